@@ -50,7 +50,7 @@ impl ReadContext<'_> {
         self.limits.series.min(self.tenants.series_read_max())
     }
 
-    /// The limits of a request whose results are not those of a query. They count only for a tenant.
+    /// The limits of a request whose memory is counted only if it is that of a tenant.
     pub(crate) fn tenant_limits(&self) -> RequestLimits {
         let budget = self.memory.owner().map(|_| Arc::clone(&self.memory));
         RequestLimits { deadline: self.deadline, budget }

@@ -35,6 +35,7 @@ pub mod search;
 mod serve;
 pub mod shared;
 pub mod stats;
+pub mod tenant_leader;
 pub mod tenants;
 pub mod token_bucket;
 pub mod usage;
@@ -69,8 +70,8 @@ use stats::CallStats;
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use tenant_leader::service::TenantService;
 use tenants::reads::RequestTenants;
-use tenants::service::TenantService;
 
 /// One core's coordinator.
 pub struct Coordinator {

@@ -85,6 +85,7 @@ mod status_api;
 mod stop;
 mod stored;
 mod streamed;
+mod tenants;
 mod tidy;
 mod tls;
 mod web_ui;

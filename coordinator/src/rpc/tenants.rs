@@ -1,4 +1,4 @@
-//! The requests to the leaders of tenants ([`crate::tenants`]).
+//! The requests to the leaders of tenants ([`crate::tenant_leader`]).
 
 use super::messages::messages;
 use m3_dbnode::message;
@@ -107,4 +107,6 @@ pub enum SeriesVerdict {
     BeyondMetric,
 }
 
-numbers!(SeriesVerdict { Pending = 0, Admitted = 1, Unchecked = 2, BeyondTotal = 3, BeyondMetric = 4 });
+numbers!(SeriesVerdict {
+    Pending = 0, Admitted = 1, Unchecked = 2, BeyondTotal = 3, BeyondMetric = 4
+});

@@ -21,7 +21,7 @@ pub(crate) struct RateBucket {
 }
 
 impl RateBucket {
-    /// The bucket for `rate`. A new rate fills it, or one that was too low would have a long effect.
+    /// The bucket for `rate`. A new rate fills it, so the debt of one that was too low ends.
     pub(crate) fn at(&self, rate: f64) -> &TokenBucket {
         if self.rate_bits.load(Relaxed) != rate.to_bits() {
             self.rate_bits.store(rate.to_bits(), Relaxed);
@@ -31,7 +31,7 @@ impl RateBucket {
     }
 
     /// Adopts the leader's level, unless the rate has changed since it was asked.
-    pub(super) fn drain_to(&self, rate: f64, at: Monotonic, deficit_ns: u64) {
+    pub(crate) fn drain_to(&self, rate: f64, at: Monotonic, deficit_ns: u64) {
         if self.rate_bits.load(Relaxed) == rate.to_bits() {
             self.tokens.drain_to(at, deficit_ns);
         }

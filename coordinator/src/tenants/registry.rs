@@ -42,8 +42,8 @@ pub struct Tenant {
     /// The last metric that was at its limit, and its series.
     pub(crate) full_metric: ArcSwap<(String, u64)>,
     /// The rank of the leader that got the last report, and when; zero before the first.
-    pub(super) leader: AtomicU64,
-    pub(super) reported_ns: AtomicU64,
+    pub(crate) leader: AtomicU64,
+    pub(crate) reported_ns: AtomicU64,
     has_series: AtomicBool,
     used_ns: AtomicU64,
 }
@@ -55,7 +55,7 @@ impl Tenant {
     }
 
     /// Whether it counts for `tenants.max`.
-    pub(super) fn has_series(&self) -> bool {
+    pub(crate) fn has_series(&self) -> bool {
         self.has_series.load(Relaxed)
     }
 
@@ -183,7 +183,7 @@ impl Registry {
     }
 
     /// Frees the place of a tenant whose series have all ended.
-    pub(super) fn note_no_series(&self, tenant: &Tenant) {
+    pub(crate) fn note_no_series(&self, tenant: &Tenant) {
         if tenant.has_series.swap(false, Relaxed) {
             self.with_series.fetch_sub(1, Relaxed);
         }
@@ -213,7 +213,7 @@ impl Registry {
     }
 
     /// Forgets the tenants that have had no series and no request for an active window.
-    pub(super) fn forget_idle(&self, now: Monotonic) {
+    pub(crate) fn forget_idle(&self, now: Monotonic) {
         let is_idle = |tenant: &Arc<Tenant>| {
             now.since(Monotonic(tenant.used_ns.load(Relaxed))) > self.window
                 && !tenant.has_series()

@@ -1,6 +1,6 @@
 //! Limits the queries that a tenant runs at once on a node. Further ones wait in order.
 //!
-//! A tenant's requests reach any core, so all cores share its slots. The lock is held only to count.
+//! A tenant's requests reach any core, so all cores share its slots. The lock is held briefly.
 
 use m3_io::{PendingReply, ReplyTo, oneshot};
 use std::collections::VecDeque;

@@ -202,14 +202,15 @@ impl<'a> Ingest<'a> {
 
         // Removed samples count as written only for the sender.
         let mut counts = response.counts;
-        if let Some(tenants) = self.tenants {
-            tenants.finish(&mut counts);
-        }
         let written = counts.accepted;
         let unstored = removed.not_elected + removed.dropped + removed.discarded;
         counts.accepted = written.saturating_sub(unstored);
         self.writer.stats.borrow_mut().write(&counts, time::now().since(self.begun));
 
+        // A tenant at its limit is no failure of the node, and so has counters of its own.
+        if let Some(tenants) = self.tenants {
+            tenants.finish(&mut counts);
+        }
         Ok(WriteOutcome { accepted: written, ..counts })
     }
 }

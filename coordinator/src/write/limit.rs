@@ -15,7 +15,7 @@ use super::rewrite::retain_samples;
 use crate::cluster::layout::Side;
 use crate::routes::{REJECTED_MAX, RouteTable};
 use crate::rpc::{SeriesLimits, SeriesVerdict, TenantReport};
-use crate::tenants::leaders::{Leaders, series_id};
+use crate::tenant_leader::leaders::{Leaders, series_id};
 use crate::tenants::registry::Tenant;
 use m3_cluster::tenants::{Limit, Tenancy};
 use m3_dbnode::request::Destination;

@@ -181,6 +181,9 @@ impl ControlPlane {
         let document = json!(LastValid { file, is_shared }).to_string();
         if self.kv.set(LAST_VALID_KEY, document.into_bytes()).await.is_ok() {
             self.tenants.is_saved_as_shared.set(Some(is_shared));
+            if is_shared && self.cluster_store.is_some() {
+                tracing::info!("the limits of tenants are in etcd");
+            }
         }
     }
 

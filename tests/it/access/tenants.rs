@@ -5,7 +5,7 @@
 //! marker, and none leaks anything else: a second node, to which the other user never wrote,
 //! responds the same. A new endpoint is covered without a change to this test.
 
-use super::{User, section, start, user};
+use super::{section, start, user};
 use crate::harness::{Client, Node, Response, encode_form, now_ms};
 use m3_formats::proto::put_bytes;
 use m3_formats::remote_read::{Query, encode_request, encode_streamed_request};
@@ -216,6 +216,7 @@ fn value_of(random: &mut Random, name: &str, kind: &str, ms: i64) -> String {
         ("target", _) => random.of(TARGETS).replace("TAG", random.of(TAG_EXPRESSIONS)),
         ("expr", _) => random.of(TAG_EXPRESSIONS).to_owned(),
         ("tag", _) => random.of(&["name", "team", "secret", "data"]).to_owned(),
+        ("tenant", _) => random.of(&["a", "b", "team=b"]).to_owned(),
         ("id", _) => "1".to_owned(),
         (_, "integer") => random.below(50_u64).to_string(),
         (_, "boolean") => random.of(&["true", "false"]).to_owned(),
@@ -256,6 +257,9 @@ fn generate(random: &mut Random, path: &str, method: &str, operation: &Json, ms:
     }
     if random.below(8) == 0 {
         headers.push(("M3-Engine", "m3query".to_owned()));
+    }
+    if random.below(6) == 0 {
+        headers.push(("X-Scope-OrgID", random.of(&["a", "b", "a|b", ".*", ""]).to_owned()));
     }
 
     let is_form = method != "GET" && random.below(2) == 0;
@@ -325,20 +329,49 @@ struct Fixture {
     theirs: Client,
 }
 
-fn side(ours: &User, theirs: &User) -> Fixture {
-    let node = start(&section(&[ours, theirs]), &["--cores", "0,1"]);
-    let [ours, theirs] = [ours, theirs].map(|user| node.client().authorized(&user.proof));
+const WITH_HEADER: [&str; 3] = ["--tenants.label", "team", "--tenants.header=true"];
+
+/// A node with a user for each of the teams `a` and `b`.
+fn with_users(args: &[&str]) -> Fixture {
+    let rights = "rights: [read, write, admin]";
+    let users = ["a", "b"].map(|team| user(team, &format!("{rights}, labels: {{team: {team}}}")));
+    let node = start(&section(&users.each_ref()), &[&["--cores", "0,1"], args].concat());
+    let [ours, theirs] = users.map(|user| node.client().authorized(&user.proof));
     Fixture { node, ours, theirs }
 }
 
 #[test]
 fn a_tenant_cannot_reach_the_data_of_another() {
-    let mut random = Random::new("tenants");
-    let rights = "rights: [read, write, admin]";
-    let [a, b] = ["a", "b"].map(|team| user(team, &format!("{rights}, labels: {{team: {team}}}")));
+    walk_endpoints(Random::new("tenants"), || with_users(&[]));
+}
+
+#[test]
+fn no_header_widens_what_a_user_may_read_or_write() {
+    walk_endpoints(Random::new("tenants with users"), || with_users(&WITH_HEADER));
+
+    let mut fixture = with_users(&WITH_HEADER);
+    for (method, path, permission) in super::routes(&fixture.node) {
+        for foreign in ["b", "a|b", "anonymous"].iter().filter(|_| permission.is_some()) {
+            let response = fixture.ours.send(&method, &path, &[("X-Scope-OrgID", foreign)], b"");
+            assert_eq!(response.status, 403, "{method} {path} as {foreign}");
+        }
+    }
+}
+
+#[test]
+fn a_tenant_that_a_proxy_names_cannot_reach_the_data_of_another() {
+    walk_endpoints(Random::new("tenants by header"), || {
+        let proxy = user("proxy", "rights: [read, write, admin]");
+        let node = start(&section(&[&proxy]), &[&["--cores", "0,1"][..], &WITH_HEADER].concat());
+        let client = |tenant| node.client().authorized(&proxy.proof).of_tenant(tenant);
+        Fixture { ours: client("a"), theirs: client("b"), node }
+    });
+}
+
+fn walk_endpoints(mut random: Random, start: impl Fn() -> Fixture) {
     // The second node never hears of the other user's samples.
-    let mut real = side(&a, &b);
-    let mut reference = side(&a, &b);
+    let mut real = start();
+    let mut reference = start();
     let ms = now_ms() / 60_000 * 60_000 - 60_000;
     write_all(&mut real.theirs, THEIRS, ms);
     write_all(&mut real.ours, OURS, ms);

@@ -43,13 +43,21 @@ pub struct Client {
     addr: SocketAddr,
     /// The `Authorization` header of each request.
     proof: Option<String>,
+    /// The `X-Scope-OrgID` header of each request.
+    tenant: Option<String>,
     connection: Option<BufReader<TcpStream>>,
 }
 
 impl Client {
     /// A client of `addr`; it connects at the first request.
     pub fn new(addr: SocketAddr) -> Self {
-        Self { addr, proof: None, connection: None }
+        Self { addr, proof: None, tenant: None, connection: None }
+    }
+
+    /// Sends this `X-Scope-OrgID` header with each request.
+    pub fn of_tenant(mut self, tenant: &str) -> Self {
+        self.tenant = Some(tenant.to_owned());
+        self
     }
 
     /// Sends this `Authorization` header with each request.
@@ -164,6 +172,9 @@ impl Client {
         let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {}\r\n", self.addr);
         if let Some(proof) = &self.proof {
             head.push_str(&format!("Authorization: {proof}\r\n"));
+        }
+        if let Some(tenant) = &self.tenant {
+            head.push_str(&format!("X-Scope-OrgID: {tenant}\r\n"));
         }
 
         for (name, value) in headers {

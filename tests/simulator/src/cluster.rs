@@ -5,7 +5,8 @@
 //! second nothing fails, and within a minute all replicas must be equal and every node must serve.
 //! In a quarter of the seeds shards move during the first phase. In another quarter it is a script
 //! of faults around one move. An eighth of the seeds downsample, some with an aggregator tier.
-//! A fifth of the seeds without a script evaluate recording and alerting rules.
+//! A fifth of the seeds without a script evaluate recording and alerting rules, and a third
+//! have `tenants`.
 //!
 //! Suggested reading order: `plan` (what a seed chooses), `ledger` (what must hold), `writers` and
 //! `readers`, `network`, `outages` and `losses` (the faults), `changes` and `markers` (namespaces,
@@ -38,6 +39,7 @@ mod site;
 mod stage;
 mod statsd;
 mod steps;
+mod tenants;
 mod tier;
 mod windows;
 mod writers;
@@ -162,6 +164,7 @@ impl Simulation {
     }
 
     async fn play(self: Rc<Self>) {
+        Box::pin(tenants::install(&self)).await;
         network::set_up(&self);
         self.start_all();
         if self.plan.is_standalone() {
@@ -175,6 +178,7 @@ impl Simulation {
         changes::prepare(&self).await;
         writers::write_history(&self).await;
         Box::pin(ruler::prepare(&self)).await;
+        Box::pin(tenants::prepare(&self)).await;
         Box::pin(windows::prepare(&self)).await;
 
         let site_tasks = site::start(&self);
@@ -207,6 +211,7 @@ impl Simulation {
             spawn_join(windows::change_closed(Rc::clone(&self))),
             spawn_join(windows::delete(Rc::clone(&self))),
             spawn_join(windows::read(Rc::clone(&self))),
+            spawn_join(tenants::explode(Rc::clone(&self))),
             spawn_join(statsd::send(Rc::clone(&self))),
         ];
 
@@ -255,6 +260,10 @@ impl Simulation {
         self.log_fault(Event::LostDisk, node);
         node.disks_lost.update(|count| count + 1);
         node.host().lose_disk();
+        if let Some(blank) = node.blank_disk.take() {
+            node.host().restore_disk(blank);
+            node.blank_disk.set(Some(node.host().snapshot_disk()));
+        }
     }
 
     /// Whether the placement in etcd names a node.

@@ -50,6 +50,9 @@ pub enum Event {
     AlertReceived,
     /// All rule groups were evaluated in time after the loss of a leader.
     RulerFailover,
+    /// A write beyond a tenant's series limit, and a series that was stored beyond it.
+    SeriesRejected,
+    SeriesBeyondLimit,
     BlockFile,
     Start,
     Kill,

@@ -6,7 +6,7 @@
 use super::decision::{Cutoffs, Decision, Validity};
 use crate::routes::{NONE, RouteTable};
 use crate::rpc::SeriesVerdict;
-use crate::tenants::leaders::series_id;
+use crate::tenant_leader::leaders::series_id;
 use crate::tenants::registry::{Registry, Tenant, TooManyTenants};
 use hashbrown::HashMap;
 use m3_cluster::tenants::Tenancy;

@@ -4,7 +4,7 @@
 
 use super::TIMEOUT;
 use crate::client::{Client, NoResponse, Response};
-use m3_io::sim::{Crash, End, Host, HostId, World};
+use m3_io::sim::{Crash, DiskSnapshot, End, Host, HostId, World};
 use m3_io::{Notify, time};
 use m3_state::settings::Settings;
 use m3ring::node;
@@ -28,6 +28,8 @@ pub(super) struct Machine {
     ended: Notify,
     /// How often the machine's disk was lost or rolled back.
     pub disks_lost: Cell<u32>,
+    /// What a disk that replaces a lost one has, if anything.
+    pub blank_disk: Cell<Option<DiskSnapshot>>,
     pub starts: Cell<u32>,
     /// Whether it stays down until it has left the placement.
     pub is_destroyed: Cell<bool>,
@@ -56,6 +58,7 @@ impl Machine {
             is_ending: Cell::default(),
             ended: Notify::default(),
             disks_lost: Cell::default(),
+            blank_disk: Cell::default(),
             starts: Cell::default(),
             is_destroyed: Cell::default(),
             series_max: Cell::default(),

@@ -4,7 +4,7 @@
 //! recovery from one fault would hide that another is never repaired.
 
 use super::machine::{API_PORT, NODE_PORT, name_of};
-use super::{RulerScenario, etcd, ruler, site, statsd, windows};
+use super::{RulerScenario, etcd, ruler, site, statsd, tenants, windows};
 use m3_io::descriptors::DescriptorShares;
 use m3_io::sim::{HostId, Rng};
 use m3_state::settings::Settings;
@@ -159,6 +159,8 @@ pub(super) struct Plan {
     pub tier: Option<Tier>,
     /// The machine of a second data center. It comes after [`Self::hosts`].
     pub site: Option<HostId>,
+    /// Whether the writers are tenants with limits.
+    pub has_tenants: bool,
 }
 
 impl Plan {
@@ -172,6 +174,7 @@ impl Plan {
 
         // Scripts rely on being the only writers, and the model of rules has no lost samples.
         let allows_ruler = !matches!(plan.moves, Moves::Scripted(_)) && !plan.loses_majority;
+        let plan = Self { has_tenants: allows_ruler && seed % 3 == 1, ..plan };
         Self { has_ruler: allows_ruler && seed.is_multiple_of(5), ..plan }
     }
 
@@ -294,6 +297,7 @@ impl Plan {
             has_ruler: false,
             tier: None,
             site: None,
+            has_tenants: false,
         }
     }
 
@@ -348,6 +352,7 @@ impl Plan {
             has_ruler: false,
             tier: None,
             site: None,
+            has_tenants: false,
         }
     }
 
@@ -487,6 +492,9 @@ impl Plan {
         if self.has_windows {
             file["coordinator"]["downsample"] =
                 json!({ "rules": windows::model::rules(self.has_rollup_rates) });
+        }
+        if self.has_tenants {
+            file["tenants"] = tenants::settings();
         }
         if let Some(other) = self.site {
             file["coordinator"]["writeForwarding"] = site::forwarding(other);

@@ -127,8 +127,15 @@ pub(super) async fn counts(sim: &Simulation, node: &Machine, level: Level) -> Re
     let step = seconds(steps_ms[1] - steps_ms[0]);
     let query = "sum(count_over_time(simulated[1h]))";
     let path = format!("/api/v1/query_range?query={query}&start={start}&end={end}&step={step}");
+
+    // Only a tenant's own late samples invalidate its cached results.
+    let tenant = (sim.plan.has_tenants && sim.chance(700)).then(|| sim.one_of(&sim.machines[..2]));
+    let name = tenant.map(|writer| writer.id.0.to_string());
+    let mut headers = vec![level.header()];
+    headers.extend(name.as_deref().map(|name| (super::tenants::HEADER, name)));
+
     let mut begun = sim.ledger.borrow().now();
-    let response = get(node, level, &path).await?;
+    let response = node.send("GET", &path, &headers, b"").await?.json();
     if level == Level::UnstrictMajority && list(&response["warnings"]).next().is_some() {
         begun = AckCount::BEGINNING;
     }
@@ -137,7 +144,8 @@ pub(super) async fn counts(sim: &Simulation, node: &Machine, level: Level) -> Re
         let mut points = list(&response["data"]["result"][0]["values"]);
         let point = points.find(|point| point[0].as_f64() == Some((step_ms / 1000) as f64));
         let count = point.and_then(|point| point[1].as_str()?.parse().ok()).unwrap_or(0);
-        let range = SampleRange { series: 0..=u32::MAX, times_ms: LATE_MS..=step_ms };
+        let series = tenant.map_or(0..=u32::MAX, |writer| series_of(writer));
+        let range = SampleRange { series, times_ms: LATE_MS..=step_ms };
         let allowed = sim.ledger.borrow().count(begun, &range);
         assert!(
             allowed.contains(&count),

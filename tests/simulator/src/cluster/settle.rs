@@ -7,7 +7,9 @@ use super::machine::{NAMESPACE, name_of};
 use super::markers::{self, Target};
 use super::readers::{self, Level};
 use super::steps::{self, Step};
-use super::{Event, Simulation, admin, losses, ruler, site, statsd, tier, until, windows, writers};
+use super::{
+    Event, Simulation, admin, losses, ruler, site, statsd, tenants, tier, until, windows, writers,
+};
 use std::collections::BTreeMap;
 
 /// Fails the run unless all moves end, all replicas become equal, and all nodes serve and stop.
@@ -50,6 +52,7 @@ pub(super) async fn check(sim: &Simulation) {
     }
 
     until("the cluster does not serve", async || serve(sim).await).await;
+    Box::pin(tenants::check_final(sim)).await;
     sim.all_nodes().iter().for_each(|node| node.begin_end(None));
     for node in sim.all_nodes() {
         node.ended().await;
@@ -135,7 +138,7 @@ async fn compare_samples(sim: &Simulation, stored: u64) -> Result<(), String> {
 
     let raw = windows::raw(sim, sim.any_node(), Level::All).await?.len();
     let read = all.len() + markers + raw + super::roaming::count_in_cluster(sim).await?;
-    let read = read + ruler::count_stored(sim).await?;
+    let read = read + ruler::count_stored(sim).await? + tenants::count_stored(sim).await?;
     if read as u64 != stored {
         return Err(format!("the digests are of {stored} samples, and {read} are read"));
     }

@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 const DELETE_SERIES: &str = "/api/v1/admin/tsdb/delete_series";
 /// The series of a writer.
-const SERIES: u64 = 12;
+pub(super) const SERIES: u64 = 12;
 /// How many of its series a writer writes at a time. The others may lose their ordinals meanwhile.
 const SERIES_AT_ONCE: u64 = 4;
 /// The time of the first out-of-order sample: in the block before, and where query results are

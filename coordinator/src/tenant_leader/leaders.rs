@@ -4,11 +4,11 @@
 //! respond. If none does, the sender leads for itself. Two leaders at once may each admit series up
 //! to the limit, but neither rejects a tenant below it.
 
-use super::registry::Tenant;
 use crate::cluster::Cluster;
 use crate::cluster::layout::Side;
 use crate::message::{Message, TenantMessage};
 use crate::rpc::{self, ReportTenants, TenantReport, TenantResponse};
+use crate::tenants::registry::Tenant;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, spawn_join};

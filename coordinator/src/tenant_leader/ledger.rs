@@ -3,10 +3,10 @@
 //! The series are a set of ids, so the count is exact whichever nodes report a series, and however
 //! often. The time is an argument.
 
-use super::rate::{RateBucket, cost_ns};
 use crate::rpc::{
     SeriesLimits, SeriesVerdict, TenantReport, TenantResponse, TenantTraffic, TenantUsage,
 };
+use crate::tenants::rate::{RateBucket, cost_ns};
 use hashbrown::HashMap;
 use m3_cluster::tenants::Limit;
 use m3_io::time::Monotonic;

@@ -1,13 +1,14 @@
-//! The leader's side, on core 0: keeps the ledgers of the tenants that other cores and nodes report.
+//! The leader's side, on core 0: keeps the ledgers of the tenants that cores and nodes report.
 //!
 //! A new ledger is filled from storage, so that no active series is taken for a new one after a
-//! restart or a change of leader. That is an ordinary read, to which shard moves make no difference.
+//! restart or a change of leader. That is an ordinary read, so shard moves make no difference.
 
 use super::leaders::series_id;
 use super::ledger::{Ledger, PARTS};
 pub use super::reporter::ClusterUsage;
 use super::reporter::Reporter;
 use crate::CoordinatorError;
+use crate::cluster::CLOCKS_DISAGREE;
 use crate::export::Export;
 use crate::fetch::Fetcher;
 use crate::message::TenantMessage;
@@ -139,6 +140,14 @@ impl TenantService {
         ledger: &SharedLedger,
     ) -> Result<(), CoordinatorError> {
         let _turn = self.counts.acquire(1).await;
+        if let Some(cluster) = self.fetcher.cluster.get() {
+            // The heartbeats of a quorum also correct a wrong clock, by which no series is active.
+            cluster.check_read_quorum()?;
+            if self.fetcher.node.cluster_time().tie_ns().is_some() {
+                return Err(CoordinatorError::Unavailable(CLOCKS_DISAGREE.to_owned()));
+            }
+        }
+
         let Some(tenancy) = self.fetcher.node.catalog().tenants.clone() else { return Ok(()) };
         let matchers = vec![TenantScope::of_one(&tenancy.label, tenant).matcher()];
         let restriction = Some(TagRestriction { matchers, strip: Vec::new() });

@@ -2,12 +2,12 @@
 //! leaders, and polls their usage for its metrics and for `tenants.max`.
 
 use super::leaders::{Leaders, TIMEOUT};
-use super::registry::Tenant;
 use crate::fetch::Fetcher;
 use crate::message::{Message, TenantMessage};
 use crate::request::{FetchOptions, SearchRequest, Selectors};
 use crate::rpc::{self, GetTenantUsage, TenantReport, TenantTraffic, TenantUsage, TenantUsageList};
 use crate::search::Searcher;
+use crate::tenants::registry::Tenant;
 use m3_cluster::tenants::{Limit, Tenancy};
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, race, spawn_join};

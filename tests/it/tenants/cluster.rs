@@ -1,0 +1,65 @@
+//! Limits that count for a whole cluster.
+
+use super::reads::check_result_cache;
+use super::{count, of_a, push, row, section, status, wait_for_series_limit, write_overrides};
+use crate::cluster::machines::{TestCluster, prepare};
+use crate::harness::{in_parallel, wait_until};
+
+fn start(limits: &str) -> Option<TestCluster> {
+    let (etcd, specs) = prepare()?;
+    specs.iter().for_each(|spec| spec.configure(&section(&spec.dir, &of_a(limits), "")));
+    Some(TestCluster::start_with_cold_writes(etcd, specs))
+}
+
+#[test]
+fn the_series_limit_holds_through_all_nodes_and_while_each_restarts() {
+    let Some(mut cluster) = start("max_global_series_per_user: 50") else { return };
+    let a = |cluster: &TestCluster, at| cluster.client(at).of_tenant("a");
+    push(&mut a(&cluster, 0), "known", 0..30).expect(200);
+
+    // The file that has changed last is in force, also after others restart with their old ones.
+    let has_shared = |at: usize| cluster.node(at).stderr().contains("tenants are in etcd");
+    wait_until("all have shared their first files", || (0..3).all(has_shared));
+    write_overrides(&cluster.specs[1].dir, &of_a("max_global_series_per_user: 100"));
+    (0..3).for_each(|at| wait_for_series_limit(&mut a(&cluster, at), 100));
+    let addrs = cluster.specs.each_ref().map(|spec| spec.api());
+    in_parallel(3, |at| {
+        let mut client = crate::harness::Client::new(addrs[at]).of_tenant("a");
+        push(&mut client, "new", 50 * at..50 * at + 100).expect(400);
+    });
+
+    for down in 0..3 {
+        cluster.kill(down);
+        for at in cluster.running() {
+            push(&mut a(&cluster, at), "newer", down..down + 1).expect(400);
+            push(&mut a(&cluster, at), "known", 0..30).expect(200);
+        }
+        cluster.revive(down);
+        cluster.wait_until_linked();
+    }
+
+    wait_until("a node reports its outdated file", || {
+        status(&mut cluster.client(0))["problems"].to_string().contains("another node has a newer")
+    });
+    for at in 0..3 {
+        let mut client = a(&cluster, at);
+        assert_eq!(count(&mut client), 100.0);
+        assert_eq!(row(&mut client)["limits"]["max_global_series_per_user"], 100);
+        wait_until("every node has the figure", || row(&mut client)["activeSeries"] == 100);
+        wait_until("the replicas are equal", || cluster.digests(at) == cluster.digests(0));
+    }
+}
+
+#[test]
+fn all_nodes_share_the_rate_and_keep_the_cached_results_of_other_tenants() {
+    let Some(cluster) = start("ingestion_rate: 0.01, ingestion_burst_size: 100") else { return };
+    let [mut first, mut second] = [0, 1].map(|at| cluster.client(at).of_tenant("a"));
+    push(&mut first, "m", 0..100).expect(200);
+    wait_until("the leader has the samples", || row(&mut first)["samplesPerSecond"] != 0.0);
+
+    // The status makes the node report, by which it learns the level of the bucket.
+    let mut statuses = (0..50).map(|_| (row(&mut second), push(&mut second, "m", 0..1).status).1);
+    assert!(statuses.any(|status| status == 429));
+
+    check_result_cache(cluster.node(0));
+}
