@@ -34,6 +34,7 @@ impl ExportBody {
                 }
                 self.encoder.add(series)?;
             }
+            let _turn = self.export.turn().await;
             self.encoder.fill(out);
         }
         Ok(true)

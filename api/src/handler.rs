@@ -12,13 +12,13 @@ mod import;
 use crate::status::rejections::WriteFailure;
 use crate::{CallHandler, HalfStored, listing};
 use m3_access::{Access, Denied};
-use m3_coordinator::queries::QueryDetails;
+use m3_coordinator::queries::{QueryDetails, QueryGuard};
 use m3_formats::Format;
 use m3_http::api::route::{Admission, OriginCheck, import_kind};
 use m3_http::api::{Api, ApiError, Call, ErrorKind, Listener, Reply, WriteCall, source_of};
 use m3_http::message::{Request, Response};
 use m3_http::reply::ReplyFormat;
-use m3_http::server::{self, BodyStream, Handler, ServerLimits, ServerStats};
+use m3_http::server::{self, BodyStream, Handler, ServerLimits, ServerStats, gzip};
 use m3_io::budget::Budget;
 use m3_io::net::{AcceptError, TcpListener};
 use m3_io::panics::{self, Panicked};
@@ -106,11 +106,17 @@ impl HttpHandler {
         wanted.map_or(Ok(()), |wanted| wanted.check(request))
     }
 
-    async fn run_call(&self, call: Call, request: &Request) -> Result<Reply, ApiError> {
+    /// A read stays `listed` as running, and keeps its tenant's slot, until that is dropped.
+    async fn run_call(
+        &self,
+        call: Call,
+        request: &Request,
+        listed: &mut Option<Rc<QueryGuard>>,
+    ) -> Result<Reply, ApiError> {
         let is_write = matches!(call, Call::Write(_));
         let result = if let Some(details) = listing::details_of(&call) {
             let details = QueryDetails { source: source_of(request), ..details };
-            let mut read = Box::pin(self.calls.read(call, request, details));
+            let mut read = Box::pin(self.calls.read(call, request, details, listed));
 
             // A read is dropped when its client disconnects. Any other call continues.
             match race(panics::catch_future(read.as_mut()), request.client_gone()).await {
@@ -132,6 +138,22 @@ impl HttpHandler {
             }
             Err(internal(&panicked))
         })
+    }
+
+    /// Writes and compresses the response to a read in the turns of its tenant. For a large result
+    /// that takes longer than the query, and other tenants must not wait for it.
+    async fn render_in_turns(
+        &self,
+        shape: &ReplyFormat,
+        reply: Reply,
+        request: &Request,
+    ) -> Response {
+        let scope = request.user.as_ref().and_then(|user| user.tenants.as_ref());
+        let mut turn = self.calls.coordinator.turn_of(scope.map_or(&[], |of| &of.names)).await;
+
+        let mut response = shape.render_in_slices(reply, async || turn.next_if_over().await).await;
+        gzip::deflate_in_slices(request, &mut response, async || turn.next_if_over().await).await;
+        response
     }
 
     /// Quarantines the body and exits the node, after a panic while the request was stored.
@@ -221,16 +243,24 @@ impl Handler for HttpHandler {
         let is_write = matches!(routed.call, Ok(Call::Write(_)));
         let is_of_site = matches!(&routed.call, Ok(Call::Write(call)) if is_from_site(call));
         let is_import = matches!(&routed.call, Ok(Call::Write(call)) if call.options.is_import);
+        let mut listed = None;
         let result = match (quarantined, routed.call) {
             (Some(error), _) | (None, Err(error)) => Err(error),
-            (None, Ok(call)) => self.run_call(call, request).await,
+            (None, Ok(call)) => self.run_call(call, request, &mut listed).await,
         };
         let failure = if is_write { WriteFailure::of(&result) } else { None };
         let rejected = rejected_for_good(&result).filter(|_| is_of_site || is_import);
-        let rendered = panics::catch(|| {
-            failpoint("render", b"");
-            routed.shape.render(result)
-        });
+        let listed = listed.filter(|_| self.calls.coordinator.catalog().tenants.is_some());
+        let rendered = match (result, &listed) {
+            (Ok(reply), Some(_)) => {
+                let mut render = Box::pin(self.render_in_turns(&routed.shape, reply, request));
+                panics::catch_future(render.as_mut()).await
+            }
+            (result, _) => panics::catch(|| {
+                failpoint("render", b"");
+                routed.shape.render(result)
+            }),
+        };
         let mut response = rendered.unwrap_or_else(|panicked| {
             ReplyFormat::plain(request).render(Err(internal(&panicked)))
         });

@@ -197,15 +197,16 @@ impl CallHandler {
         call: Call,
         request: &Request,
         details: QueryDetails,
+        listed: &mut Option<Rc<QueryGuard>>,
     ) -> Result<Reply, ApiError> {
         self.admit_call(&call).await?;
 
         let tenants = self.limits_of_read(request, &details)?;
-        let listed = Rc::new(self.coordinator.queries().begin(details));
+        let listed = &*listed.insert(Rc::new(self.coordinator.queries().begin(details)));
         let work = pin!(async {
             let slots = tenants.wait_for_slots(self.shared.settings.config.query.timeout).await;
             listed.hold(slots.map_err(|full| ApiError::exhausted(full.to_string()))?);
-            self.dispatch(call, &request.body, Some(&listed)).await
+            self.dispatch(call, &request.body, Some(listed)).await
         });
         listed.run(work).await.map_err(|Canceled| listing::canceled())?
     }

@@ -21,6 +21,7 @@ use m3_dbnode::error::FetchError;
 use m3_dbnode::query_memory::Reservation;
 use m3_dbnode::request::{MetadataQuery, MetadataResponse, QueryRead, ReadSeries, SearchLabels};
 use m3_dbnode::storage::range_ns;
+use m3_dbnode::turn::QueryTurn;
 use m3_index::Matchers;
 use m3_io::time;
 use m3_metric::fetch::StorageRestriction;
@@ -82,6 +83,13 @@ impl Export {
         let reader = PieceReader { fetcher, fetch, selectors };
         let left_ms = reader.narrow((start_ms, end_ms))?;
         Ok(Self { reader, matchers, left_ms, keeps_days_apart, pieces: Pieces::default(), held })
+    }
+
+    /// Waits for a turn in which to encode series, if the export is that of a tenant.
+    pub async fn turn(&self) -> Option<QueryTurn> {
+        let PieceReader { fetcher, fetch, .. } = &self.reader;
+        let owner = fetcher.tenants(fetch).owner(false)?;
+        Some(fetcher.node.turns().begin_for(Some(&owner)).await)
     }
 
     /// The next series, sorted by labels; none at the end. Their memory counts as that of a query

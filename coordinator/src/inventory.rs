@@ -215,9 +215,7 @@ impl Inventory {
                 #[allow(clippy::cast_possible_truncation, reason = "the low bits are meant")]
                 parts[*hash as usize % part_count].push(*hash);
             }
-            if turn.is_over() {
-                turn.next().await;
-            }
+            turn.next_if_over().await;
         }
 
         let mut count = 0;
@@ -225,9 +223,7 @@ impl Inventory {
             part.sort_unstable();
             part.dedup();
             count += part.len() as u64;
-            if turn.is_over() {
-                turn.next().await;
-            }
+            turn.next_if_over().await;
         }
 
         count

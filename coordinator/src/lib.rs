@@ -56,6 +56,7 @@ use inventory::Inventory;
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::memory::Memory;
+use m3_dbnode::turn::QueryTurn;
 use m3_io::file::{self, DiskSpace};
 use m3_io::mesh::Port;
 use m3_io::{CoreId, ReplyTo};
@@ -150,6 +151,11 @@ impl Coordinator {
     #[must_use]
     pub fn limits_of(&self, names: &[String]) -> RequestTenants {
         RequestTenants::new(&self.shared.tenants, &self.catalog(), names)
+    }
+
+    /// Waits for a turn of the tenants with these names, or else of the operators.
+    pub async fn turn_of(&self, names: &[String]) -> QueryTurn {
+        self.node.turns().begin_for(self.limits_of(names).owner(false).as_ref()).await
     }
 
     /// The tenant that the labels of a user or of a rule group name, if any.

@@ -242,9 +242,7 @@ impl QueryEngine {
                     self.shared.storage.memory.admit_query()?;
                     // The parts become results one after the other.
                     held.grow_to(evaluation.held_bytes().saturating_sub(parts_bytes))?;
-                    if turn.is_over() {
-                        turn.next().await;
-                    }
+                    turn.next_if_over().await;
                 }
                 Step::Done(output) => return Ok(output?),
             }

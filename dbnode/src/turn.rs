@@ -104,6 +104,13 @@ impl QueryTurn {
         ticket.finish(used, self.owner.as_ref().map_or(1.0, |owner| owner.weight));
     }
 
+    /// Waits for the next turn if this one is over.
+    pub async fn next_if_over(&mut self) {
+        if self.is_over() {
+            self.next().await;
+        }
+    }
+
     /// Ends this turn and waits for the next.
     pub async fn next(&mut self) {
         self.end();

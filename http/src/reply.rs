@@ -19,6 +19,7 @@ use m3_metric::{ErrorCode, MatchOp, Span, Timestamp};
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::time::Duration;
+use value::ValueWriter;
 
 pub mod export;
 mod exposition;
@@ -139,10 +140,32 @@ impl ReplyFormat {
 
     #[must_use]
     pub fn render(&self, result: Result<Reply, ApiError>) -> Response {
-        let mut response = match result {
+        self.complete(match result {
             Ok(reply) => self.reply(reply),
             Err(error) => self.error(&error),
-        };
+        })
+    }
+
+    /// As [`Self::render`], and calls `pause` between the slices of a query's result.
+    pub async fn render_in_slices(&self, reply: Reply, mut pause: impl AsyncFnMut()) -> Response {
+        let Reply::Value { value, notes } = &reply else { return self.render(Ok(reply)) };
+        let mut writer = ValueWriter::new(value, notes, &self.limits, self.step_size_ms);
+        while writer.write_slice() {
+            pause().await;
+        }
+        self.complete(self.value(writer))
+    }
+
+    fn value(&self, writer: ValueWriter<'_>) -> Response {
+        let notes = writer.notes;
+        let (body, returned) = writer.finish();
+        let mut response = self.ok(body, notes);
+        response.push_header("M3-Returned-Data-Limited", returned.header());
+        response
+    }
+
+    /// Adds the headers of all responses.
+    fn complete(&self, mut response: Response) -> Response {
         if let Some(engine) = self.engine {
             response.push_header("M3-Engine", engine.name());
         }
@@ -187,11 +210,7 @@ impl ReplyFormat {
             Reply::Filtered(outcome, dropped) => write::filtered(self.family, &outcome, dropped),
             Reply::Done => Response::new(204),
             Reply::Value { value, notes } => {
-                let (body, returned) =
-                    value::render(&value, &notes, &self.limits, self.step_size_ms);
-                let mut response = self.ok(body, &notes);
-                response.push_header("M3-Returned-Data-Limited", returned.header());
-                response
+                self.value(ValueWriter::new(&value, &notes, &self.limits, self.step_size_ms))
             }
             Reply::Names { names, notes } => self.names(&names, notes),
             Reply::Series { series, notes } => self.series(&series, notes),

@@ -198,7 +198,7 @@ impl HttpHandler {
         request.body = piece;
         self.check_quarantine(request)?;
 
-        match self.run_call(Call::Write(Box::new(call.clone())), request).await? {
+        match self.run_call(Call::Write(Box::new(call.clone())), request, &mut None).await? {
             Reply::Write(outcome) => tally.outcome += outcome,
             Reply::Filtered(outcome, dropped) => {
                 tally.outcome += outcome;

@@ -161,9 +161,7 @@ impl QueryEngine {
                     }
                     None => all.push(one),
                 }
-                if turn.is_over() {
-                    turn.next().await;
-                }
+                turn.next_if_over().await;
             }
         }
 

@@ -214,9 +214,7 @@ impl TenantService {
         let mut led = Vec::new();
         for (name, ledger) in ledgers.into_iter().filter(|(name, _)| is_wanted(name)) {
             led.push((name, ledger.borrow().usage(request.metrics_max, time::now())));
-            if turn.is_over() {
-                turn.next().await;
-            }
+            turn.next_if_over().await;
         }
 
         let tenants = self.fetcher.shared.tenants.all();

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// Bytes of a sample like `[1700000000,"1"],`. A response that grows is copied each time.
 const SAMPLE_BYTES_MIN: usize = 17;
+/// The bytes of a result that are written at once: some tens of microseconds.
+const SLICE_BYTES: usize = 16 << 10;
 /// The most steps whose text is shared between series: those of the longest range query.
 const SHARED_STEPS_MAX: usize = 11_000;
 
@@ -63,63 +65,102 @@ impl ReturnedCounts {
     }
 }
 
-/// The body of a result.
-pub(super) fn render(
-    value: &Value,
-    notes: &Notes,
-    limits: &FetchLimits,
+/// Writes the body of a result, a slice at a time.
+pub(super) struct ValueWriter<'a> {
+    value: &'a Value,
+    pub(super) notes: &'a Notes,
     step_size_ms: Option<i64>,
-) -> (String, ReturnedCounts) {
-    let begun = notes.trace.as_ref().map(|_| time::now());
-    let mut body = String::with_capacity(256);
-    body.push_str("{\"status\":\"success\",\"data\":{\"resultType\":");
+    /// Set if the query is traced.
+    begun: Option<time::Monotonic>,
+    body: String,
+    returned: ReturnedCounts,
+    steps: StepTexts,
+    /// The series that are in the body.
+    written: usize,
+}
 
-    let returned = match value {
-        Value::Scalar { time_ms, value } => {
-            body.push_str("\"scalar\",\"result\":");
-            push_sample(&mut body, *time_ms, *value);
-            ReturnedCounts::default()
+impl<'a> ValueWriter<'a> {
+    pub(super) fn new(
+        value: &'a Value,
+        notes: &'a Notes,
+        limits: &FetchLimits,
+        step_size_ms: Option<i64>,
+    ) -> Self {
+        let begun = notes.trace.as_ref().map(|_| time::now());
+        let mut body = String::with_capacity(256);
+        let mut returned = ReturnedCounts::default();
+        let mut steps = StepTexts::default();
+        body.push_str("{\"status\":\"success\",\"data\":{\"resultType\":");
+
+        match value {
+            Value::Scalar { time_ms, value } => {
+                body.push_str("\"scalar\",\"result\":");
+                push_sample(&mut body, *time_ms, *value);
+            }
+            Value::String { time_ms, text } => {
+                body.push_str("\"string\",\"result\":[");
+                push_seconds(&mut body, *time_ms);
+                body.push(',');
+                push_string(&mut body, text);
+                body.push(']');
+            }
+            Value::Vector(elements) => {
+                returned = choose(elements.iter().map(|_| 1), limits);
+                body.push_str("\"vector\",\"result\":[");
+            }
+            Value::Matrix(series) => {
+                let lengths = series.iter().map(|one| one.points.len() + one.histograms.len());
+                returned = choose(lengths, limits);
+                steps = StepTexts::of(&series[..returned.series]);
+                body.push_str("\"matrix\",\"result\":[");
+                body.reserve(returned.samples * SAMPLE_BYTES_MIN);
+            }
         }
-        Value::String { time_ms, text } => {
-            body.push_str("\"string\",\"result\":[");
-            push_seconds(&mut body, *time_ms);
-            body.push(',');
-            push_string(&mut body, text);
+        Self { value, notes, step_size_ms, begun, body, returned, steps, written: 0 }
+    }
+
+    /// Writes the next series. Returns whether any are left.
+    pub(super) fn write_slice(&mut self) -> bool {
+        let body = &mut self.body;
+        let until = body.len() + SLICE_BYTES;
+        while self.written < self.returned.series && body.len() < until {
+            if self.written > 0 {
+                body.push(',');
+            }
+            match self.value {
+                Value::Vector(elements) => push_element(body, &elements[self.written]),
+                Value::Matrix(series) => {
+                    push_series(body, &series[self.written], &self.steps, self.step_size_ms);
+                }
+                Value::Scalar { .. } | Value::String { .. } => unreachable!("they have no series"),
+            }
+            self.written += 1;
+        }
+        self.written < self.returned.series
+    }
+
+    /// Writes all that is left.
+    pub(super) fn finish(mut self) -> (String, ReturnedCounts) {
+        while self.write_slice() {}
+        let Self { value, notes, begun, mut body, returned, .. } = self;
+        if matches!(value, Value::Vector(_) | Value::Matrix(_)) {
             body.push(']');
-            ReturnedCounts::default()
         }
-        Value::Vector(elements) => {
-            let returned = choose(elements.iter().map(|_| 1), limits);
-            body.push_str("\"vector\",\"result\":");
-            push_list(&mut body, &elements[..returned.series], push_element);
-            returned
-        }
-        Value::Matrix(series) => {
-            let returned =
-                choose(series.iter().map(|one| one.points.len() + one.histograms.len()), limits);
-            body.push_str("\"matrix\",\"result\":");
-            let steps = StepTexts::of(&series[..returned.series]);
-            body.reserve(returned.samples * SAMPLE_BYTES_MIN);
-            push_list(&mut body, &series[..returned.series], |body, one| {
-                push_series(body, one, &steps, step_size_ms);
-            });
-            returned
-        }
-    };
 
-    if let Some(stats) = &notes.stats {
-        body.push_str(",\"stats\":");
-        push_stats(&mut body, stats);
+        if let Some(stats) = &notes.stats {
+            body.push_str(",\"stats\":");
+            push_stats(&mut body, stats);
+        }
+
+        body.push('}');
+        push_notes(&mut body, notes);
+        if let (Some(trace), Some(begun)) = (&notes.trace, begun) {
+            push_trace(&mut body, trace, time::now().since(begun), &returned);
+        }
+
+        body.push_str("}\n");
+        (body, returned)
     }
-
-    body.push('}');
-    push_notes(&mut body, notes);
-    if let (Some(trace), Some(begun)) = (&notes.trace, begun) {
-        push_trace(&mut body, trace, time::now().since(begun), &returned);
-    }
-
-    body.push_str("}\n");
-    (body, returned)
 }
 
 /// How many series fit. A series that does not fit as a whole is omitted, with all series after it.

@@ -2,14 +2,17 @@
 //!
 //! Always holds: a response of known length is compressed only if that makes it smaller.
 
-use crate::message::{HeaderValue, Response};
+use crate::message::{HeaderValue, Method, Request, Response};
+use crate::wire::head::accepts_gzip;
 use flate2::{Compress, Compression, Crc, FlushCompress, Status};
 use std::cell::Cell;
 
 /// Responses below this many bytes are sent as they are.
 pub const COMPRESS_BYTES_MIN: usize = 1024;
-/// Bytes compressed before other tasks of the core may run.
-const SLICE_BYTES: usize = 64 << 10;
+/// Bytes compressed at once.
+const SLICE_BYTES: usize = 16 << 10;
+/// Slices before other tasks of the core may run, unless the caller decides that.
+const SLICES_PER_YIELD: usize = 4;
 
 thread_local! {
     /// The compressor of this core's last response. Setting one up takes longer than a small query.
@@ -19,13 +22,43 @@ thread_local! {
 /// Compresses the body of `response` if that is worthwhile, and yields to other tasks between
 /// slices.
 pub(super) async fn deflate_response(response: &mut Response) {
+    deflate(response, yielding()).await;
+}
+
+/// Compresses a response before the server would, and calls `pause` between slices.
+pub async fn deflate_in_slices(
+    request: &Request,
+    response: &mut Response,
+    pause: impl AsyncFnMut(),
+) {
+    let accepted = request.headers.get("accept-encoding").unwrap_or_default();
+    if response.rest.is_none()
+        && request.method != Method::Head
+        && accepts_gzip(accepted.as_bytes())
+    {
+        deflate(response, pause).await;
+    }
+}
+
+/// A pause that yields to other tasks now and then.
+pub(super) fn yielding() -> impl AsyncFnMut() {
+    let mut slices = 0_usize;
+    async move || {
+        slices += 1;
+        if slices.is_multiple_of(SLICES_PER_YIELD) {
+            m3_io::yield_now().await;
+        }
+    }
+}
+
+async fn deflate(response: &mut Response, pause: impl AsyncFnMut()) {
     if response.body.len() <= COMPRESS_BYTES_MIN || response.header("content-encoding").is_some() {
         return;
     }
 
     let mut gzip = Gzip::fast();
     let mut compressed = Vec::new();
-    let Some(()) = gzip.push(&response.body, &mut compressed, true).await else { return };
+    let Some(()) = gzip.push(&response.body, &mut compressed, true, pause).await else { return };
     gzip.stream.reset();
     SPARE.set(Some(gzip.stream));
     if compressed.len() < response.body.len() {
@@ -45,7 +78,7 @@ pub(super) fn push_headers(response: &mut Response) {
 pub async fn pack(file: &[u8]) -> Option<Vec<u8>> {
     let stream = Compress::new(Compression::best(), false);
     let mut out = Vec::new();
-    Gzip { stream, crc: Crc::new() }.push(file, &mut out, true).await.map(|()| out)
+    Gzip { stream, crc: Crc::new() }.push(file, &mut out, true, yielding()).await.map(|()| out)
 }
 
 /// Compresses one body. The gzip frame is written by hand, because only the raw stream (with a
@@ -67,6 +100,7 @@ impl Gzip {
         part: &[u8],
         out: &mut Vec<u8>,
         is_last: bool,
+        mut pause: impl AsyncFnMut(),
     ) -> Option<()> {
         let Self { stream, crc } = self;
         if stream.total_out() == 0 {
@@ -75,7 +109,7 @@ impl Gzip {
 
         for (index, slice) in part.chunks(SLICE_BYTES).enumerate() {
             if index > 0 {
-                m3_io::yield_now().await;
+                pause().await;
             }
             crc.update(slice);
             push(stream, slice, out, FlushCompress::None)?;

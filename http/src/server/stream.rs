@@ -52,7 +52,7 @@ impl Chunks {
             content.extend(crate::reply::error_body(None, why));
         }
         if let Some((gzip, plain)) = &mut self.gzip {
-            gzip.push(plain, out, is_last).await?;
+            gzip.push(plain, out, is_last, super::gzip::yielding()).await?;
             plain.clear();
         }
 

@@ -241,7 +241,7 @@ pub(super) fn read_length(value: &[u8]) -> Result<u64, WireError> {
     Ok(value.iter().fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0')))
 }
 
-fn accepts_gzip(value: &[u8]) -> bool {
+pub(crate) fn accepts_gzip(value: &[u8]) -> bool {
     tokens(value).any(|token| {
         let mut parts = token.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
         let coding = parts.next().unwrap_or_default();

@@ -133,3 +133,19 @@ pub(super) fn check_result_cache(node: &Node) {
 fn late_samples_leave_the_cached_results_of_other_tenants() {
     check_result_cache(&start("").0);
 }
+
+#[test]
+fn a_result_that_is_written_in_turns_is_the_same() {
+    let (_node, [a, _]) = start("");
+    let plain = Node::start(&["--cores", "0"]);
+    let now_s = now_ms() / 1000;
+    let body = crate::limits::series("m", 0, 1000, now_s * 1000);
+    let path = format!("/api/v1/query_range?query=m&start={now_s}&end={}&step=1", now_s + 99);
+
+    let [in_turns, at_once] = [a, plain.client()].map(|mut client| {
+        client.send("POST", "/api/v1/push?extra_label=team=a", &[], &body).expect(200);
+        let response = client.send("GET", &path, &[("Accept-Encoding", "gzip")], b"").expect(200);
+        crate::harness::gunzip(&response.body)
+    });
+    assert!(in_turns.len() > 1 << 20 && in_turns == at_once);
+}
