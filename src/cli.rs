@@ -7,6 +7,7 @@ mod backup;
 mod client;
 mod cluster;
 mod commands;
+mod downsample;
 mod export;
 mod format;
 mod health;

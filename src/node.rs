@@ -27,6 +27,7 @@ mod member;
 mod moves;
 mod recompute;
 mod replay;
+mod retention;
 mod ruler;
 mod signals;
 mod snapshot;

@@ -81,7 +81,8 @@ impl Cover {
 }
 
 /// Escapes `text` for use in a regular expression.
-fn quote(text: &str) -> String {
+#[must_use]
+pub fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len());
     for letter in text.chars() {
         if r"\.+*?()|[]{}^$".contains(letter) {

@@ -24,6 +24,7 @@ mod read;
 mod relabel;
 mod remotes;
 mod replay;
+mod retention;
 mod rules;
 mod snapshot;
 mod status;
@@ -256,6 +257,7 @@ impl CallHandler {
                 Box::pin(self.metric_usage(call, options)).await
             }
             Call::Relabel(call) => Box::pin(self.try_relabeling(call)).await,
+            Call::Retention(call, caller) => Box::pin(self.retention(call, &caller)).await,
             Call::Ruler(call) => Box::pin(self.ruler(*call)).await,
             Call::Profile(span) => Box::pin(self.profile(span)).await,
             Call::Dump(caller) => {

@@ -23,6 +23,7 @@ mod m3msg;
 mod quoting;
 mod relabel;
 mod repair;
+mod retention;
 mod role;
 pub mod ruler;
 mod rules;
@@ -47,6 +48,7 @@ pub use lines::{CarbonConfig, StatsdConfig};
 pub use m3msg::M3msgConfig;
 pub use relabel::read as read_relabeling;
 pub use repair::RepairConfig;
+pub use retention::read_pasted as read_retention_rules;
 pub use role::Role;
 pub use rules::read_pasted as read_rules;
 pub use settings::{SETTINGS, Setting};
@@ -160,6 +162,8 @@ pub struct Config {
     pub query: QueryConfig,
     /// The downsampling rules. If `None`, the rules in the KV store apply.
     pub rules: Option<RulesDocument>,
+    /// The retention rules. If `None`, those of the cluster's other nodes apply.
+    pub retention_rules: Option<Vec<m3_dbnode::retention::Rule>>,
     pub carbon: CarbonConfig,
     pub graphite: GraphiteConfig,
     pub statsd: StatsdConfig,
@@ -300,6 +304,7 @@ impl Default for Config {
             otlp_scopes: false,
             query: QueryConfig::default(),
             rules: None,
+            retention_rules: None,
             carbon: CarbonConfig::default(),
             graphite: GraphiteConfig::default(),
             m3msg: M3msgConfig::default(),

@@ -5,7 +5,7 @@ use super::quoting::{json, quoted_always};
 use super::yaml::{Entry, Node, Tree};
 use super::{
     Config, ConfigError, RestrictMatcher, RestrictTags, document, graphite, lines, m3msg, relabel,
-    ruler, rules, sites,
+    retention, ruler, rules, sites,
 };
 use std::collections::BTreeMap;
 
@@ -36,6 +36,16 @@ pub static STRUCTURED: &[Structured] = &[
         expected: "a map with the lists mappingRules and rollupRules",
         read: |config, key, tree| rules::read(key, tree).map(|rules| config.rules = Some(rules)),
         print: |config| config.rules.as_ref().map(json),
+    },
+    Structured {
+        key: retention::KEY,
+        about: "How long the raw samples of some series are kept, and what they are downsampled \
+                to. The first rule that matches a series applies.",
+        expected: "a list of {selector, keep, then, force}",
+        read: |config, key, tree| {
+            retention::read(key, tree).map(|rules| config.retention_rules = Some(rules))
+        },
+        print: |config| config.retention_rules.as_ref().map(json),
     },
     Structured {
         key: "coordinator.query.restrictTags",

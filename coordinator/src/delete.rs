@@ -7,7 +7,12 @@
 //!
 //! In a cluster every node does so with its own data ([`crate::cluster::delete`]).
 
+mod expire;
 mod free;
+mod measure;
+
+pub use expire::ExpiredBlocks;
+pub use measure::Measurement;
 
 use crate::CoordinatorError;
 use crate::cluster::ClusterCell;

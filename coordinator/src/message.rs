@@ -6,6 +6,7 @@
 
 pub mod forward;
 pub mod replica;
+pub mod retention;
 pub mod windows;
 
 use crate::CoordinatorError;
@@ -27,6 +28,7 @@ use m3_metric::{Matcher, NamespaceId, ShardSet};
 use m3_shard::block::BlockError;
 use m3_shard::tombstones::{FileNumber, Tombstone};
 use replica::ReplicaMessage;
+use retention::RetentionMessage;
 use std::sync::Arc;
 use windows::WindowsMessage;
 
@@ -64,6 +66,8 @@ pub enum Message {
     Rewritten(NamespaceId, Arc<Vec<RewrittenFile>>, u64, ReplyTo<()>),
     /// Do a part of freeing shards that have moved away. From core 0 to all.
     Free(FreeMessage),
+    /// Do a part of the work of retention rules.
+    Retention(Box<RetentionMessage>),
     /// Forget ordinals that are about to become invalid, and respond when no write in progress has
     /// any.
     ForgetOrdinals(StaleOrdinals, ReplyTo<()>),
@@ -92,6 +96,12 @@ pub enum TenantMessage {
 }
 
 const _: () = assert!(size_of::<Message>() <= 256, "a message is moved often: box what is large");
+
+impl From<RetentionMessage> for Message {
+    fn from(message: RetentionMessage) -> Self {
+        Self::Retention(Box::new(message))
+    }
+}
 
 /// A core's part in freeing shards that have moved to other nodes.
 pub enum FreeMessage {

@@ -136,6 +136,8 @@ table! {
     // Tenants.
     104: ReportTenants => TenantsReported;
     105: GetTenantUsage => TenantUsageList;
+    // Retention rules.
+    110: MeasureRetention => Document;
     // The node itself.
     200: AwaitRevision => Empty;
     201: GetReport => Document;

@@ -28,6 +28,7 @@ impl Coordinator {
         let mut rpcs = Dispatcher::default();
         if let Some(replica) = self.replica() {
             replica.serve(&mut rpcs);
+            rpcs.on(self, async |this, request, _| this.deleter.serve_measurement(request).await);
             rpcs.on(self, async |this, request: StoreExemplars, _| {
                 Ok(ExemplarsStored { count: this.writer.store_as_replica(request).await? })
             });
@@ -105,6 +106,9 @@ impl Coordinator {
             }),
             Message::Free(message) => {
                 spawn(async move { coordinator.deleter.handle(message).await })
+            }
+            Message::Retention(message) => {
+                spawn(async move { coordinator.deleter.handle_retention(*message).await })
             }
             Message::ForgetOrdinals(request, back) => {
                 let writes = self.writer.forget_ordinals(&request);

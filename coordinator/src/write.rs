@@ -360,7 +360,11 @@ impl Writer {
         let catalog = self.node.catalog();
         let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace)?;
         let is_aggregate_only = to.origin == Origin::AggregateOnly;
-        Some(SampleValidator { options: namespace.options, now_ns, is_aggregate_only })
+        Some(SampleValidator {
+            options: catalog.write_options(namespace),
+            now_ns,
+            is_aggregate_only,
+        })
     }
 
     /// Removes the samples that the namespace rejects from a batch, and counts them.

@@ -13,6 +13,7 @@
 
 use crate::downsample::{CarbonRules, Downsampling, WindowProgress};
 use crate::namespace::Namespace;
+use crate::retention::{Policy, Retentions};
 use m3_cluster::QueryLimits;
 use m3_cluster::namespace::NamespaceMetadata;
 use m3_cluster::rules::CompiledRules;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 
 mod choice;
 mod numbers;
+mod retention;
 mod tier;
 
 pub use choice::Source;
@@ -54,6 +56,10 @@ pub struct Catalog {
     /// All numbers below this have been assigned.
     pub numbers_below: u32,
     pub downsampling: Arc<Downsampling>,
+    /// Retention by selector and by tenant; `None` if none is in force or wanted.
+    pub retentions: Option<Arc<Retentions>>,
+    /// The policy of the configuration, while it is not in force.
+    pub wanted_retention: Option<Arc<Policy>>,
     /// `None` without an aggregator tier.
     pub tier: Option<TierRouting>,
     /// The node-wide query limits from the KV store.
@@ -152,6 +158,14 @@ impl Catalog {
             (*policy, (*id, *holds_all)).write(&mut bytes);
         }
 
+        let retentions = self.retentions.as_ref().filter(|all| !all.policy.is_empty());
+        if let Some(retentions) = retentions.filter(|all| all.downsamples()) {
+            for rule in &retentions.policy.rules {
+                rule.matchers.write(&mut bytes);
+                rule.then.write(&mut bytes);
+            }
+        }
+
         let windows = murmur3_32(rules, &bytes);
         config.digest = windows;
 
@@ -160,6 +174,7 @@ impl Catalog {
         for namespace in &self.namespaces {
             (namespace.id, namespace.options.retention.0).write(&mut bytes);
         }
+        retentions.inspect(|all| all.digest.write(&mut bytes));
 
         self.namespaces_digest = murmur3_32(0, &bytes);
         self.settings_digest = murmur3_32(windows, &bytes);
@@ -191,8 +206,9 @@ impl Catalog {
     pub fn storage(&self) -> Vec<(NamespaceId, StoreOptions)> {
         let config = &self.downsampling;
         let of_inputs = self.downsampling.input_options();
-        let options =
-            |n: &Namespace| if config.has_only_inputs(n.id) { of_inputs } else { n.options };
+        let options = |n: &Namespace| {
+            if config.has_only_inputs(n.id) { of_inputs } else { self.store_options(n) }
+        };
         let all = self.namespaces.iter().chain(&self.deleted);
         all.map(|n| (n.id, options(n))).chain(config.inputs.map(|id| (id, of_inputs))).collect()
     }

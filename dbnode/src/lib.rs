@@ -20,6 +20,7 @@ pub mod recent;
 pub mod replica;
 pub mod replica_merge;
 pub mod request;
+pub mod retention;
 pub mod shared;
 pub mod snapshots;
 pub mod storage;

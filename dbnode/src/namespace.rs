@@ -1,6 +1,6 @@
 //! A namespace as storage sees it.
 
-use m3_metric::{NamespaceId, Span};
+use m3_metric::{NamespaceId, Span, StoragePolicy};
 use m3_shard::StoreOptions;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -17,4 +17,13 @@ pub struct Namespace {
     pub registered: bool,
     /// Whether queries have M3's semantics, unless the node's configuration decides.
     pub has_m3_dialect: bool,
+}
+
+impl Namespace {
+    /// The resolution and retention of an aggregated namespace.
+    #[must_use]
+    pub fn policy(&self) -> Option<StoragePolicy> {
+        let resolution_ns = self.resolution?.0;
+        Some(StoragePolicy { resolution_ns, retention_ns: self.options.retention.0 })
+    }
 }

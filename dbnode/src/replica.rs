@@ -71,9 +71,23 @@ pub struct DigestRange {
     pub shards: Arc<ShardSet>,
     /// The other core's part of its node's series.
     pub part: ShardRange,
+    /// Whether the samples that retention rules hide count too. Requests have a field of their own
+    /// for it, since the encoding of a range cannot grow.
+    pub with_hidden: bool,
 }
 
-record!(DigestRange { period, shards, part });
+impl Wire for DigestRange {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.period.write(out);
+        self.shards.write(out);
+        self.part.write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (period, (shards, part)) = Wire::read(from)?;
+        Ok(Self { period, shards, part, with_hidden: false })
+    }
+}
 
 /// The digest, count and size of a set of samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -183,6 +183,8 @@ pub enum LateRequest {
     /// Finish the taken range. `Some((until_ns, closed_ns))` if it was recomputed up to the window
     /// that ends at `until_ns`; `None` if it failed and stays dirty.
     End(Span, Option<(i64, i64)>),
+    /// Mark the windows of all stored samples between these instants dirty.
+    Backfill(i64, i64),
     /// Remove recomputed ranges from the dirty-window file.
     Forget,
 }

@@ -8,6 +8,7 @@ use crate::block::DeletedSamples;
 use crate::block::{self, BlockError, BlockFile, BlockName, FinishedFile};
 use crate::filter::SeriesFilter;
 use crate::owner::{ShardMap, ShardRange};
+use crate::stamps::DeletionScope;
 use crate::tombstones::{self, Tombstones};
 use m3_index::Postings;
 use m3_io::{Drained, Epoch, file};
@@ -41,6 +42,8 @@ pub struct VolumeList {
     /// Shared by all lists until the tombstones change.
     hidden: Epoch,
     is_replica: bool,
+    /// Series of one file that count as deleted, although no tombstone covers them.
+    omitted: Option<Rc<(BlockName, Postings)>>,
 }
 
 impl Deref for VolumeList {
@@ -64,9 +67,20 @@ impl VolumeList {
         Self { memory: Epoch::default(), hidden: Epoch::default(), ..self }
     }
 
+    /// Has a rewrite of the file `name` leave out the series `rows`.
+    #[must_use]
+    pub fn without_rows(self, name: BlockName, rows: Postings) -> Self {
+        Self { omitted: Some(Rc::new((name, rows))), ..self }
+    }
+
     /// The samples of `volume` that are deleted; `file` is that volume.
     pub async fn deleted(&self, volume: &VolumeFile, file: &BlockFile) -> Arc<DeletedSamples> {
-        volume.deleted(&self.tombstones, file).await
+        let mut deleted = volume.deleted(&self.tombstones, file).await;
+        if let Some((_, rows)) = self.omitted.as_deref().filter(|(name, _)| *name == volume.name) {
+            let always = DeletionScope { from_ns: i64::MIN, to_ns: i64::MAX, stamp_ms: 0 };
+            Arc::make_mut(&mut deleted).add(file, rows.clone(), always);
+        }
+        deleted
     }
 
     /// Resolves some of the series that [`DeletedSamples::unresolved`] has returned, and caches the
@@ -295,6 +309,11 @@ impl Volumes {
     #[must_use]
     pub fn has_receipts_of(&self, source: u64) -> bool {
         self.receipts.values().flatten().any(|receipt| receipt.source == source)
+    }
+
+    /// Forgets what was received of a block that loses samples.
+    pub fn forget_receipts(&mut self, block: (i64, i64)) {
+        self.receipts.remove(&block);
     }
 
     pub fn add_receipt(&mut self, block: (i64, i64), receipt: Receipt) {

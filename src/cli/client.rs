@@ -58,7 +58,10 @@ struct StatusResponse<T> {
 }
 
 /// The `data` of a status endpoint's response.
-fn status_data<T: DeserializeOwned>(json: &str, what: &'static str) -> Result<T, ClientError> {
+pub(super) fn status_data<T: DeserializeOwned>(
+    json: &str,
+    what: &'static str,
+) -> Result<T, ClientError> {
     let response: StatusResponse<T> = serde_json::from_str(json)
         .map_err(|error| ClientError::Malformed { what, reason: error.to_string() })?;
     Ok(response.data)

@@ -6,8 +6,8 @@ pub(super) use flags::FLAGS;
 
 use super::args::Invocation;
 use super::{
-    Outcome, backup, cluster, export, health, import, inspect, node, placement, rules, secrets,
-    sites,
+    Outcome, backup, cluster, downsample, export, health, import, inspect, node, placement, rules,
+    secrets, sites,
 };
 
 #[derive(Debug)]
@@ -325,6 +325,19 @@ pub(super) static COMMANDS: &[Command] = &[
             "coordinator.query.prometheus",
         ]),
         run: rules::backfill::run,
+    },
+    Command {
+        name: "downsample backfill",
+        args: "",
+        summary: "Downsample the samples that were stored before a rule existed.",
+        details: &[
+            "The running node computes the windows again, by all present mapping, rollup and \
+             retention rules. The command waits for that; Ctrl-C does not stop it. In a cluster, \
+             run it on one storage node. The user needs the permission admin.",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: downsample::backfill,
     },
     Command {
         name: "sites",

@@ -20,6 +20,7 @@ pub(crate) mod misread;
 pub(super) mod offline;
 mod publish;
 mod retention;
+mod retention_rules;
 mod rules;
 mod shards;
 pub(crate) mod tenants;
@@ -50,6 +51,7 @@ use m3_state::message::NodeMessage;
 use m3_state::shared::Shared;
 use membership::Membership;
 use retention::Retention;
+use retention_rules::RetentionRules;
 use rules::Configured;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -96,6 +98,7 @@ pub(super) struct ControlPlane {
     /// How long hidden data stay on disk.
     free_after: Duration,
     retention: Retention,
+    retention_rules: Box<RetentionRules>,
     configured: Box<Configured>,
     tenants: Box<TenantsFile>,
     /// The rules in the KV.
@@ -213,6 +216,7 @@ impl ControlPlane {
             grace_periods: RefCell::new(grace_periods),
             free_after: config.free_after,
             retention: Retention::new(config),
+            retention_rules: Box::default(),
             rules: RefCell::default(),
             query_limits: Cell::default(),
             switch: RefCell::default(),
@@ -270,6 +274,7 @@ impl ControlPlane {
         let catalog = catalog.with_rules(rules, &numbers, self.written.borrow().clone());
         let catalog = catalog.with_carbon(self.configured.carbon.in_force());
         let catalog = catalog.with_tier(self.switch.borrow().as_ref(), self.inputs.get());
+        let catalog = self.with_retention_rules(catalog);
         let mut catalog = catalog.with_digests(self.rules_digest());
         let mut extents = self.extents.borrow_mut();
         let extent = |(id, _)| (id, extents.get(&id).cloned().unwrap_or_default());
@@ -353,7 +358,9 @@ impl ControlPlane {
         }
 
         *self.rules.borrow_mut() = CurrentRules::load(&self.kv).await?;
-        let namespaces = Catalog::new(&registered, &numbers).namespaces;
+        let catalog = self.retention.apply(Catalog::new(&registered, &numbers));
+        self.reload_retention(catalog.unaggregated().options.retention).await?;
+        let namespaces = catalog.namespaces;
         self.query_limits.set(QueryLimits::load(&self.kv).await?);
 
         let before = self.numbers.replace(numbers);

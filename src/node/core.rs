@@ -336,7 +336,7 @@ impl Core {
 
     /// Starts everything that needs all samples in memory.
     fn spawn_tasks(self: &Rc<Self>) {
-        self.calls.set_replayed();
+        self.serve_once_retention_is_checked();
         let node = Rc::clone(&self.node);
         let every = self.tick_every;
         spawn(async move { node.retention.run(every).await });
@@ -444,6 +444,7 @@ impl Core {
         let core = Rc::clone(self);
         let of_grace = Rc::clone(control_plane);
         spawn(async move { core.run_grace_periods(&of_grace).await });
+        self.spawn_retention_tasks(control_plane);
 
         let core = Rc::clone(self);
         let plane = Rc::clone(control_plane);
@@ -602,6 +603,7 @@ impl Core {
             NodeMessage::ShortenLog(back) => self.shorten_log(back),
             NodeMessage::Drain(back) => self.drain(back),
             NodeMessage::AcceptLoss(back) => self.accept_loss(back),
+            NodeMessage::ForceRetention(back) => self.force_retention(back),
             NodeMessage::Resign(back) => self.resign(false, back),
             NodeMessage::Withdraw(back) => self.resign(true, back),
             NodeMessage::Cluster(view, back) => {

@@ -20,6 +20,7 @@ impl Core {
         let _pass = self.served.enter();
         let mut counted = time::now();
         let mut clock_ns = time::wall_ns();
+        control_plane.note_retention_time(&self.node.catalog(), self.earliest_clock_ns());
 
         while !self.stop.is_closed() {
             race(self.stop.closed(), time::sleep(self.tick_every)).await;
@@ -39,6 +40,7 @@ impl Core {
             }
 
             let catalog = self.coordinator.catalog();
+            control_plane.note_retention_time(&catalog, self.earliest_clock_ns());
             for store in self.node.store().namespaces() {
                 let is_for_inputs = catalog.downsampling.has_only_inputs(store.id());
                 // Inputs are of no use to people, only to the recomputation of windows.

@@ -91,6 +91,8 @@ pub enum NodeMessage {
     CatchUp(u64, ReplyTo<Result<(), NotAdopted>>),
     /// Give up the samples that no replica could restore. To core 0.
     AcceptLoss(ReplyTo<Result<AcceptedLoss, NotAccepted>>),
+    /// Put the configured retentions into force, whatever they hide. To core 0.
+    ForceRetention(ReplyTo<Result<(), NotInForce>>),
     /// Finish the running downsampling job and hand the leadership to another node. To core 0.
     Resign(ReplyTo<()>),
     /// The node is about to stop: resign, and do not campaign again. To core 0.
@@ -201,6 +203,7 @@ impl NodeMessage {
             Self::Cluster(..) => "cluster",
             Self::CatchUp(..) => "catch up",
             Self::AcceptLoss(_) => "accept loss",
+            Self::ForceRetention(_) => "force retention",
             Self::Resign(_) => "resign",
             Self::Withdraw(_) => "withdraw",
             Self::Heartbeat(..) => "heartbeat",
@@ -239,4 +242,24 @@ pub enum NotAccepted {
     Stopping,
     #[error("the node cannot record that its loss is accepted: {0}")]
     NotSaved(Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// Why the configured retentions were not put into force.
+#[derive(Debug, thiserror::Error)]
+pub enum NotInForce {
+    #[error("no change of retention is waiting: the configured one is in force")]
+    Unchanged,
+    #[error(
+        "the configured change of retention is not in force, because it would hide {percent}% of \
+         the stored bytes. Check it with POST /api/v1/retention/dry-run. If it is right, add \
+         force: true to the rule, or call POST /api/v1/retention/force"
+    )]
+    NeedsForce { percent: u64 },
+    #[error(
+        "retention by selector or tenant begins when all nodes are up and run a release that has \
+         it: {0}"
+    )]
+    NodeMissing(String),
+    #[error("the configured change of retention is not in force yet: {0}")]
+    Failed(Box<dyn std::error::Error + Send + Sync>),
 }

@@ -150,6 +150,10 @@ pub struct CoreStats {
     pub panics: u64,
     /// Bytes that retention has freed.
     pub expired_bytes: u64,
+    /// Bytes past a retention rule that are too few for a rewrite.
+    pub postponed_bytes: u64,
+    /// Bytes past a retention rule whose windows are missing.
+    pub waiting_bytes: u64,
     /// Block files in which corruption was found.
     pub corrupt_files: u64,
     /// Bytes of block files that were read to detect corruption.
@@ -265,6 +269,8 @@ impl CoreStats {
             tasks: m3_io::task::live_tasks() as u64,
             panics: m3_io::panics::caught(),
             expired_bytes: node.retention.expired_bytes.get(),
+            postponed_bytes: node.retention.postponed_bytes.get(),
+            waiting_bytes: node.retention.waiting_bytes.get(),
             corrupt_files: node.files.corrupt_files.get(),
             scrubbed_bytes: node.scrubber.scrubbed_bytes.get(),
             flushes: node.flusher.stats(),

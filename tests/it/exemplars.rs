@@ -24,7 +24,7 @@ fn find(client: &mut Client, query: &str) -> Value {
 }
 
 /// The traces of each series, by the label `n`.
-fn traces(client: &mut Client, query: &str) -> BTreeMap<String, Vec<String>> {
+pub fn traces(client: &mut Client, query: &str) -> BTreeMap<String, Vec<String>> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let all = find(client, query);
     let series = all.as_array().unwrap().iter();
@@ -41,7 +41,7 @@ fn written(response: &Response) -> Option<&str> {
 }
 
 /// A request of version 2 with one exemplar for each series: its `n`, time and trace.
-fn version_2(exemplars: &[(&str, i64, &str)]) -> Vec<u8> {
+pub fn version_2(exemplars: &[(&str, i64, &str)]) -> Vec<u8> {
     let mut writer = Request2Writer::default();
     for (n, ms, trace) in exemplars {
         let mut refs = Vec::new();

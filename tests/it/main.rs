@@ -67,6 +67,7 @@ mod recorded;
 mod relabel;
 mod resolutions;
 mod retention;
+mod retention_rules;
 mod round_trip;
 mod rpc;
 mod rule_commands;

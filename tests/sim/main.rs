@@ -12,6 +12,7 @@ mod full;
 mod lines;
 mod mutants;
 mod panics;
+mod retention;
 mod ruler;
 mod seeds;
 mod start;

@@ -22,7 +22,7 @@ impl CallHandler {
 
         let carbon_step_ms = self.shared.settings.config.graphite.step.as_millis() as i64;
         push_list(object.key("namespaces"), &catalog.namespaces, |out, namespace| {
-            let options = namespace.options;
+            let options = catalog.write_options(namespace);
             let mut object = Object::begin(out);
             let accepted = options.accepted(now_ns);
             let retention_ns = options.retention.0;

@@ -24,14 +24,15 @@ pub enum Topic {
     /// Recording and alerting rules.
     Rules,
     Tenants,
+    Retention,
     /// One that a later release reports.
     #[serde(other)]
     Other,
 }
 
 impl Topic {
-    pub const ALL: [Self; 5] =
-        [Self::Sites, Self::Ha, Self::Relabeling, Self::Rules, Self::Tenants];
+    pub const ALL: [Self; 6] =
+        [Self::Sites, Self::Ha, Self::Relabeling, Self::Rules, Self::Tenants, Self::Retention];
 
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -41,6 +42,7 @@ impl Topic {
             Self::Relabeling => "relabeling",
             Self::Rules => "rules",
             Self::Tenants => "tenants",
+            Self::Retention => "retention",
             Self::Other => "other",
         }
     }

@@ -69,8 +69,12 @@ impl Replica {
         let count = self.cluster.layout().map_or(1, |layout| layout.topology.shard_count());
         let period =
             Period { namespace, first_ns: self.node.kept_from(namespace), last_ns: i64::MAX };
-        let all =
-            DigestRange { period, shards: Arc::new(ShardSet::all(count)), part: ShardRange::ALL };
+        let all = DigestRange {
+            period,
+            shards: Arc::new(ShardSet::all(count)),
+            part: ShardRange::ALL,
+            with_hidden: false,
+        };
         Ok(self.node.digests.compute(&all).await?)
     }
 

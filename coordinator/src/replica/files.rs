@@ -174,9 +174,10 @@ impl Replica {
         }
 
         // Both sides cache these digests, which the pull needs anyway.
-        let here = DigestRange { period, shards: Arc::new(new), part: from.part };
+        let here =
+            DigestRange { period, shards: Arc::new(new), part: from.part, with_hidden: true };
         let range = DigestRange { part: self.node.digests.part(), ..here.clone() };
-        let theirs = self.call(from, GetChecksums { range }).await?.by_shard;
+        let theirs = self.call(from, GetChecksums { range, with_hidden: true }).await?.by_shard;
         let own = self.node.digests.by_shard(&here).await?;
         for (shard, sum) in theirs.into_iter().filter(|(shard, _)| here.shards.contains(*shard)) {
             let found = own.binary_search_by_key(&shard, |(shard, _)| *shard);

@@ -13,6 +13,7 @@ use crate::rpc::{
     ReadPiece, Rpc, RpcError,
 };
 use m3_dbnode::error::FetchError;
+use m3_dbnode::replica::DigestRange;
 use m3_dbnode::storage::{SCAN_WITHIN, TransferError};
 use m3_io::{CoreId, time};
 use m3_peer::To;
@@ -61,13 +62,15 @@ impl Replica {
             }
             ReplicaMessage::GetChecksums(forwarded) => {
                 Box::pin(self.reply(forwarded, async |request| {
-                    Ok(Checksums { by_shard: node.digests.by_shard(&request.range).await? })
+                    let range = DigestRange { with_hidden: request.with_hidden, ..request.range };
+                    Ok(Checksums { by_shard: node.digests.by_shard(&range).await? })
                 }))
                 .await;
             }
             ReplicaMessage::PullSeries(forwarded) => {
                 Box::pin(self.reply(forwarded, async |request| {
-                    node.digests.differing_series(&request.range, &request.digests).await
+                    let range = DigestRange { with_hidden: request.with_hidden, ..request.range };
+                    node.digests.differing_series(&range, &request.digests).await
                 }))
                 .await;
             }

@@ -29,7 +29,7 @@ const SLICES_MAX: u64 = 4095;
 /// Younger samples are still arriving, so replicas differ in them all the time.
 pub(super) const SETTLED_AFTER: Span = Span::from_s(60);
 
-/// Which blocks of a peer a pull covers.
+/// Which blocks of a peer a pull covers. Under retention rules, that differs between series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Blocks {
     /// Those that queries see. Replicas free hidden blocks at different times, so catch-up would
@@ -58,6 +58,11 @@ impl Replica {
         };
         let held = self.call(from, ListBlocks { with_hidden: blocks == Blocks::All }).await?.held;
 
+        // A missed write may change a window that exists, and that has a rule hide the write.
+        let downsamples =
+            self.node.catalog().retentions.as_ref().is_some_and(|all| all.downsamples());
+        let series = if downsamples && !backlog.is_everything { Blocks::All } else { blocks };
+
         for block in held.into_iter().filter(|block| !received.contains(block)) {
             // Compared separately, or whole series would be sent for a sample in flight.
             let young = Period { first_ns: settled_ns, ..block };
@@ -66,8 +71,8 @@ impl Replica {
             for period in pieces.iter().filter_map(|p| p.within(block)).flat_map(|p| backlog.of(p))
             {
                 let _one = self.comparison.acquire(1).await;
-                let differing = self.compare(from, period).await?;
-                self.pull(from, period, &differing).await?;
+                let differing = self.compare(from, period, series).await?;
+                self.pull(from, period, series, &differing).await?;
             }
         }
 
@@ -80,6 +85,7 @@ impl Replica {
         &self,
         with: &PeerCore,
         period: Period,
+        blocks: Blocks,
     ) -> Result<ShardDigests, ReplicaError> {
         let namespace = period.namespace;
         if self.node.store().namespace(namespace).is_none() {
@@ -87,9 +93,11 @@ impl Replica {
             return is_gone.then(Vec::new).ok_or(ReplicaError::UnknownNamespace { namespace });
         }
 
-        let here = DigestRange { period, shards: Arc::clone(&with.shards), part: with.part };
+        let with_hidden = blocks == Blocks::All;
+        let here =
+            DigestRange { period, shards: Arc::clone(&with.shards), part: with.part, with_hidden };
         let range = DigestRange { part: self.node.digests.part(), ..here.clone() };
-        let mut theirs = self.call(with, GetChecksums { range }).await?.by_shard;
+        let mut theirs = self.call(with, GetChecksums { range, with_hidden }).await?.by_shard;
         if !theirs.is_empty() {
             let own = self.node.digests.by_shard(&here).await?;
             theirs.retain(|(shard, sum)| {
@@ -105,12 +113,15 @@ impl Replica {
         &self,
         from: &PeerCore,
         period: Period,
+        blocks: Blocks,
         differing: &ShardDigests,
     ) -> Result<u64, ReplicaError> {
+        let with_hidden = blocks == Blocks::All;
         let mut series = 0;
         for shards in slices(differing, from.shards.of()) {
             let _one = self.transfer.acquire(1).await;
-            let here = DigestRange { period, shards: Arc::new(shards), part: from.part };
+            let here =
+                DigestRange { period, shards: Arc::new(shards), part: from.part, with_hidden };
             series += self.pull_slice(from, &here).await?;
         }
         Ok(series)
@@ -123,7 +134,8 @@ impl Replica {
         self.stats.borrow_mut().digest_bytes += size_of_val(&*digests) as u64;
 
         let range = DigestRange { part: self.node.digests.part(), ..here.clone() };
-        let theirs = self.call(from, PullSeries { range, digests }).await?;
+        let theirs =
+            self.call(from, PullSeries { range, digests, with_hidden: here.with_hidden }).await?;
         self.stats.borrow_mut().pulled_bytes += theirs.as_bytes().len() as u64;
         if !theirs.as_bytes().is_empty() {
             let lacking = self.node.digests.missing_samples(here, &theirs).await?;

@@ -5,7 +5,7 @@
 //! read is paced by the time that it takes.
 
 use super::Replica;
-use super::pull::SETTLED_AFTER;
+use super::pull::{Blocks, SETTLED_AFTER};
 use crate::cluster::peers::PeerCore;
 use crate::message::replica::ReplicaError;
 use crate::rpc::ListBlocks;
@@ -111,10 +111,10 @@ impl Replica {
         period: Period,
         options: RepairOptions,
     ) -> Result<(), ReplicaError> {
-        let differing = self.compare(peer, period).await?;
+        let differing = self.compare(peer, period, Blocks::Visible).await?;
         self.stats.borrow_mut().differing_blocks += u64::from(!differing.is_empty());
         if !options.only_compares {
-            let series = self.pull(peer, period, &differing).await?;
+            let series = self.pull(peer, period, Blocks::Visible, &differing).await?;
             self.stats.borrow_mut().differing_series += series;
         }
         Ok(())

@@ -112,12 +112,13 @@ fields! { write_plain, read_plain:
     ReadJournal { position, reader; lists_all }
     JournalPage { position, entries, is_catching_up }
     BlockList { held, corrupt }
-    GetChecksums { range }
+    GetChecksums { range; with_hidden }
     Checksums { by_shard }
-    PullSeries { range, digests }
+    PullSeries { range, digests; with_hidden }
     JournalDigest { batches, changes, deletions }
     WindowStatus { closed_ns, due_ns, progress, rules, rank, is_busy, best }
     Empty {} GetChanges { ; tenant } CleanTombstones {} GetEtcdCopy {}
+    MeasureRetention { policy, is_estimate }
     ListBlocks { ; with_hidden }
     GetLateWindows {} LateWindows { records }
 }

@@ -184,11 +184,11 @@ messages! {
     }
 
     /// Return the checksum of each shard in a range.
-    GetChecksums { range: DigestRange = 1 }
+    GetChecksums { range: DigestRange = 1, with_hidden: bool = 5 }
     Checksums { by_shard: ShardDigests = 1 }
 
     /// Return the series in a range, except those with one of these digests.
-    PullSeries { range: DigestRange = 1, digests: Vec<u64> = 2 }
+    PullSeries { range: DigestRange = 1, digests: Vec<u64> = 2, with_hidden: bool = 5 }
 
     /// Return the batches since each cursor that have samples in `periods`. The response is `None`
     /// if the node cannot tell, or may not be read.
@@ -339,6 +339,9 @@ messages! {
 
     /// A request about recording and alerting rules, in JSON.
     CallRuler { bytes: Vec<u8> = 1 }
+
+    /// Report what a retention policy would do to the node's samples. Both are JSON.
+    MeasureRetention { policy: Vec<u8> = 1, is_estimate: bool = 2 }
 
     /// A document that has a format of its own.
     Document { bytes: Vec<u8> = 1 }

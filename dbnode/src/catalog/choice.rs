@@ -8,6 +8,9 @@
 //! The default unaggregated namespace may not be the only one with samples: while it was deleted,
 //! the implicit one took its place. Then both serve.
 //!
+//! With retention rules, the shortest one decides whether aggregated namespaces are needed. The
+//! unaggregated one then serves the whole range, since other series may be kept for longer.
+//!
 //! `storage/merge.rs` combines the samples of a series from several namespaces.
 
 use super::{Catalog, Namespace};
@@ -53,10 +56,31 @@ impl Catalog {
     #[must_use]
     pub fn sources(&self, start_ms: i64, end_ms: i64, now_ms: i64) -> Vec<Source> {
         let raw = self.unaggregated();
+        let Some(retentions) = &self.retentions else {
+            return self.with_others(self.choose(raw, start_ms, end_ms, now_ms), start_ms, end_ms);
+        };
+
+        let mut sources = vec![Source::whole(raw)];
+        if start_ms < now_ms.saturating_sub(retentions.shortest().to_ms()) {
+            let mut shortest = raw.clone();
+            shortest.options.retention = retentions.shortest();
+            let chosen = self.choose(&shortest, start_ms, end_ms, now_ms);
+            let serves = |n: &&Namespace| {
+                chosen.iter().any(|source| source.namespace == n.id && n.id != raw.id)
+                    || retentions.targets().any(|target| target.namespace == n.id)
+            };
+            sources.extend(self.namespaces.iter().filter(serves).map(Source::whole));
+            sources.sort_by_key(|source| source.resolution_ms);
+        }
+        self.with_others(sources, start_ms, end_ms)
+    }
+
+    /// M3's choice, with `raw` as the unaggregated namespace.
+    fn choose(&self, raw: &Namespace, start_ms: i64, end_ms: i64, now_ms: i64) -> Vec<Source> {
         let kept_from_ms = |n: &Namespace| now_ms.saturating_sub(n.options.retention.to_ms());
         let covers = |n: &&Namespace| kept_from_ms(n) <= start_ms;
         if covers(&raw) {
-            return self.with_others(vec![Source::whole(raw)], start_ms, end_ms);
+            return vec![Source::whole(raw)];
         }
         let aggregated = || self.namespaces.iter().filter(|n| n.resolution.is_some());
         let complete = || aggregated().filter(|n| n.holds_all);
@@ -92,7 +116,7 @@ impl Catalog {
             }
         }
         sources.sort_by_key(|source| source.resolution_ms);
-        self.with_others(sources, start_ms, end_ms)
+        sources
     }
 
     /// As [`Self::sources`], with retentions that count from the newest sample. If the namespaces

@@ -135,8 +135,7 @@ impl WindowJob {
     pub fn selector(&self, config: &Downsampling) -> Option<Vec<Matcher>> {
         let mut cover = Cover::default();
         if self.is_every {
-            config.rules.cover(self.resolution, &mut cover);
-            config.carbon.iter().for_each(|_| cover.add_all());
+            config.cover(self.resolution, &mut cover);
         }
 
         self.changed.iter().for_each(|changed| cover.add(changed.labels.iter()));
@@ -226,7 +225,7 @@ impl WindowJob {
     }
 
     /// The last end of a window that is at least `span_ns` before `end_ns`.
-    pub(super) const fn before(&self, end_ns: i64, span_ns: i64) -> i64 {
+    pub(crate) const fn before(&self, end_ns: i64, span_ns: i64) -> i64 {
         let at_ns = end_ns.saturating_sub(span_ns);
         at_ns.saturating_sub(at_ns.rem_euclid(self.resolution.0))
     }

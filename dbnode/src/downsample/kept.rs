@@ -97,6 +97,10 @@ impl Downsampling {
         let dropped_ns = retained_ns.min(inputs.0);
         let raw_ns = if is_aggregator { dropped_ns } else { retained_ns };
 
+        // Any input of a rollup may be under the shortest retention rule.
+        let rules = self.retentions.as_ref().filter(|_| !is_aggregator);
+        let retained_ns = rules.map_or(retained_ns, |all| retained_ns.min(all.shortest().0));
+
         // A counter whose earlier samples have expired would look new, and a running sum would
         // start over. Only inputs are kept longer for this.
         let continued_ns = retained_ns - self.lookback_ns(resolution).min(retained_ns / 2);

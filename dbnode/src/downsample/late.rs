@@ -344,6 +344,14 @@ impl DirtyWindows {
         }
     }
 
+    /// A time before which no window is dirty.
+    pub(super) fn first_ns(&self, resolution_ns: impl Fn(u8) -> i64) -> i64 {
+        let keys = self.ranges.keys().take(1).chain(self.taken.iter().map(|(key, _)| key));
+        let long =
+            self.long.iter().map(|(at, run)| run.first_ns.saturating_sub(resolution_ns(*at)));
+        keys.map(|key| key.start_ns).chain(long).min().unwrap_or(i64::MAX)
+    }
+
     /// Whether nothing has to be recomputed.
     #[must_use]
     pub(super) fn is_empty(&self) -> bool {

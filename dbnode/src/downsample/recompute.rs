@@ -55,6 +55,12 @@ impl Downsampler {
         RecomputeBacklog { due, windows, since_ns, is_held: self.late.is_held(now_ns) }
     }
 
+    /// A time before which no window waits for recomputation.
+    #[must_use]
+    pub fn dirty_from_ns(&self) -> i64 {
+        self.late.first_ns(self.resolution_ns())
+    }
+
     /// The windows of a series' outputs that a change in the given windows affects.
     pub(super) fn extent(
         &self,

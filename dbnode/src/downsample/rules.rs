@@ -2,11 +2,12 @@
 //! results, and how far those are written.
 
 use crate::namespace::Namespace;
+use crate::retention::Retentions;
 use m3_aggregator::plan::SUM_LABEL;
-use m3_aggregator::{Plan, Reach};
+use m3_aggregator::{Aggregation, Cover, Output, Plan, Reach, Source, Target};
 use m3_cluster::rules::{CompiledRules, Policies};
 use m3_io::time;
-use m3_metric::{Labels, NamespaceId, Span, StoragePolicy};
+use m3_metric::{Labels, MatchOp, NamespaceId, Span, StoragePolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,8 +36,10 @@ pub struct Downsampling {
     pub namespaces: Vec<(StoragePolicy, NamespaceId, bool)>,
     /// The unaggregated namespace, whose samples are downsampled.
     pub source: Option<NamespaceId>,
-    /// The retention of `source` on storage nodes.
+    /// The longest retention of a series in `source` on storage nodes.
     pub raw_retention: Span,
+    /// The retention rules, whose `then` acts as a mapping rule.
+    pub retentions: Option<Arc<Retentions>>,
     /// The hidden namespace for samples that rules drop from the unaggregated one.
     pub inputs: Option<NamespaceId>,
     /// How far values had been written at `now_ns`.
@@ -85,7 +88,7 @@ impl Downsampling {
     ) -> Self {
         let raw = namespaces.iter().find(|namespace| namespace.id == source);
         let raw_retention = raw.map(|raw| raw.options.retention).unwrap_or_default();
-        let namespaces = namespaces.iter().filter_map(|n| Some((policy_of(n)?, n.id, n.holds_all)));
+        let namespaces = namespaces.iter().filter_map(|n| Some((n.policy()?, n.id, n.holds_all)));
         let namespaces = namespaces.collect();
 
         Self {
@@ -94,6 +97,7 @@ impl Downsampling {
             namespaces,
             source: Some(source),
             raw_retention,
+            retentions: None,
             inputs,
             written,
             now_ns: time::wall_ns(),
@@ -112,7 +116,35 @@ impl Downsampling {
         if labels.get(SUM_LABEL).is_some() {
             return Plan { keep_raw: true, outputs: Vec::new() };
         }
-        self.carbon_plan(labels).unwrap_or_else(|| self.rules.of(labels).plan(labels))
+
+        let mut plan =
+            self.carbon_plan(labels).unwrap_or_else(|| self.rules.of(labels).plan(labels));
+        let retentions = self.retentions.as_ref().filter(|all| plan.keep_raw && all.downsamples());
+        let Some(retentions) = retentions else { return plan };
+
+        for to in retentions.targets_of(retentions.policy.class_of(labels.as_bytes())) {
+            let policy = to.policy;
+            let target = Target::Series(labels.clone());
+            // A mapping rule may store the series there with another aggregation.
+            if !plan.outputs.iter().any(|other| other.policy == policy && other.target == target) {
+                let source = Source::Value(Aggregation::Last);
+                plan.outputs.push(Output { policy, source, transforms: Vec::new(), target });
+            }
+        }
+        plan
+    }
+
+    /// Adds the series that feed windows of this resolution to `cover`.
+    pub(super) fn cover(&self, resolution: Span, cover: &mut Cover) {
+        self.rules.cover(resolution, cover);
+        self.carbon.iter().for_each(|_| cover.add_all());
+
+        for rule in self.retentions.iter().flat_map(|all| &all.policy.rules) {
+            if rule.then.iter().any(|policy| policy.resolution_ns == resolution.0) {
+                let equal = rule.matchers.iter().filter(|matcher| matcher.op == MatchOp::Equal);
+                cover.add(equal.map(|matcher| (matcher.name.as_str(), matcher.value.as_str())));
+            }
+        }
     }
 
     /// The plan of a carbon series, to which only carbon's own rules apply; `None` for other
@@ -134,7 +166,9 @@ impl Downsampling {
     /// Whether any rule can match a series.
     #[must_use]
     pub fn is_used(&self) -> bool {
-        !self.rules.is_empty() || self.carbon.is_some() && !self.namespaces.is_empty()
+        !self.rules.is_empty()
+            || self.carbon.is_some() && !self.namespaces.is_empty()
+            || self.retentions.as_ref().is_some_and(|all| all.downsamples())
     }
 
     /// Whether a rule has a running sum.
@@ -172,11 +206,6 @@ impl Downsampling {
     pub fn resolutions(&self) -> BTreeSet<Span> {
         self.namespaces.iter().map(|(policy, ..)| Span(policy.resolution_ns)).collect()
     }
-}
-
-fn policy_of(namespace: &Namespace) -> Option<StoragePolicy> {
-    let resolution_ns = namespace.resolution?.0;
-    Some(StoragePolicy { resolution_ns, retention_ns: namespace.options.retention.0 })
 }
 
 impl WindowProgress {

@@ -24,6 +24,8 @@ record!(DigestKey { block, shard_count, part });
 #[derive(Debug, Default)]
 pub(crate) struct DigestCache {
     by_key: BTreeMap<DigestKey, Rc<OnceCell<ShardDigests>>>,
+    /// For blocks whose digests leave out what retention rules hide, a signature of that.
+    hidden: BTreeMap<Period, u32>,
     /// The end of the newest block. Nearly all writes are later.
     last_ns: Option<i64>,
     /// Whether the saved digests were loaded already, or must no longer be.
@@ -44,7 +46,24 @@ impl DigestCache {
         Rc::clone(self.by_key.entry(key).or_default())
     }
 
-    pub(crate) fn get(&self, key: DigestKey) -> Option<&ShardDigests> {
+    pub(crate) fn hidden(&self, block: Period) -> u32 {
+        self.hidden.get(&block).copied().unwrap_or_default()
+    }
+
+    /// Drops the digests of a block if they leave out other samples than `signature` stands for.
+    pub(crate) fn set_hidden(&mut self, block: Period, signature: u32) {
+        if self.hidden(block) != signature {
+            self.forget(|cached| cached == block);
+            self.hidden.insert(block, signature);
+        }
+    }
+
+    /// The digests of all stored samples of a block, if they are known.
+    pub(crate) fn of_stored(&self, key: DigestKey) -> Option<&ShardDigests> {
+        self.get(key).filter(|_| self.hidden(key.block) == 0)
+    }
+
+    fn get(&self, key: DigestKey) -> Option<&ShardDigests> {
         self.by_key.get(&key).filter(|_| !key.block.touches(self.deleting.as_slice()))?.get()
     }
 
@@ -62,6 +81,7 @@ impl DigestCache {
     /// Drops the digests of blocks for which `has_changed` is true.
     pub(crate) fn forget(&mut self, has_changed: impl Fn(Period) -> bool) {
         self.by_key.retain(|key, _| !has_changed(key.block));
+        self.hidden.retain(|block, _| !has_changed(*block));
         self.last_ns = self.by_key.keys().map(|key| key.block.last_ns).max();
     }
 

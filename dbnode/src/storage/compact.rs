@@ -4,6 +4,7 @@ use super::files::BlockFiles;
 use super::flush::FlushManager;
 use super::flush::{LATE_NS, QUERIES_EVERY, RETRY_AFTER};
 use super::state::CoreState;
+use m3_index::Postings;
 use m3_io::idle::Helper;
 use m3_io::{Semaphore, file, time};
 use m3_metric::NamespaceId;
@@ -67,7 +68,7 @@ impl Compactor {
             return false;
         }
 
-        match self.merge(namespace, files).await {
+        match self.merge(namespace, files, None).await {
             Ok(()) => true,
             Err(error) => {
                 tracing::error!(namespace = namespace.0, %error, "compaction failed");
@@ -94,12 +95,13 @@ impl Compactor {
         self.state.log.options().segment_bytes * 2
     }
 
-    /// Replaces files of one block with a single file that omits deleted samples. The caller holds
-    /// the compaction lock. Nothing has changed after an error.
+    /// Replaces files of one block with a single file that omits deleted samples, and the `expired`
+    /// rows of the first. The caller holds the compaction lock. Nothing has changed after an error.
     pub(super) async fn merge(
         &self,
         namespace: NamespaceId,
         files: Vec<Rc<VolumeFile>>,
+        expired: Option<Postings>,
     ) -> Result<(), BlockError> {
         debug_assert!(
             files.iter().all(|file| file.name.part.is_of(self.state.shared.shards)),
@@ -117,7 +119,7 @@ impl Compactor {
             )
         };
 
-        let merged = self.write_merged(namespace, &dir, list, &files).await?;
+        let merged = self.write_merged(namespace, &dir, list, &files, expired).await?;
         let is_replaced = {
             let mut store = self.state.store.borrow_mut();
             let store = store.namespace_mut(namespace);
@@ -146,8 +148,9 @@ impl Compactor {
         &self,
         namespace: NamespaceId,
         dir: &Path,
-        list: VolumeList,
+        mut list: VolumeList,
         files: &[Rc<VolumeFile>],
+        expired: Option<Postings>,
     ) -> Result<Option<FinishedFile>, BlockError> {
         debug_assert_eq!(self.lock.available(), 0, "the caller holds the compaction lock");
 
@@ -159,24 +162,28 @@ impl Compactor {
             return Ok(None);
         }
 
+        if let Some(rows) = expired {
+            list = list.without_rows(files[0].name, rows);
+        }
         let helper = &self.helper;
         let shards = self.state.shared.shards;
         compact::merge(helper, shards, namespace, dir, &list, files).await
     }
 
-    /// Rewrites a file without its deleted samples. The caller replaces the old file. Nothing has
-    /// changed after an error.
+    /// Rewrites a file without its deleted samples and `expired` rows. The caller replaces the old
+    /// file. Nothing has changed after an error.
     pub(super) async fn rewrite(
         &self,
         namespace: NamespaceId,
         files: &[Rc<VolumeFile>],
+        expired: Option<Postings>,
     ) -> Result<Option<FinishedFile>, BlockError> {
         let (dir, list) = {
             let store = self.state.store.borrow();
             let Some(store) = store.namespace(namespace) else { return Ok(None) };
             (Rc::clone(store.volumes().dir()), store.volumes().list().without_memory())
         };
-        self.write_merged(namespace, &dir, list, files).await
+        self.write_merged(namespace, &dir, list, files, expired).await
     }
 }
 

@@ -8,6 +8,7 @@ use super::find::Purpose;
 use super::peer_series::{Scope, too_long};
 use crate::error::FetchError;
 use crate::replica::{DigestRange, Period, SampleDigest};
+use crate::retention::Cutoffs;
 use m3_io::{time, yield_now};
 use m3_metric::{Details, Histogram, Timestamp, WriteBatch};
 use m3_shard::PackedSeries;
@@ -36,6 +37,19 @@ impl ScannedSeries<'_> {
 }
 
 impl Digests {
+    /// What a comparison of `range` leaves out.
+    fn cutoffs(&self, range: &DigestRange) -> Option<Cutoffs> {
+        self.state.cutoffs_by_blocks(range.period).filter(|_| !range.with_hidden)
+    }
+
+    /// Drops the digests of a range that was found to differ, if they may count raw samples whose
+    /// windows were stored since.
+    fn doubt_cached(&self, range: &DigestRange) {
+        if self.cutoffs(range).is_some_and(|cutoffs| cutoffs.retentions.downsamples()) {
+            self.state.digests.borrow_mut().forget(|block| block == range.period);
+        }
+    }
+
     /// Folds all series of a range with `add`.
     pub(super) async fn scan<T: Default>(
         &self,
@@ -53,8 +67,15 @@ impl Digests {
         add: impl Fn(&mut T, ScannedSeries<'_>) -> Result<(), FetchError>,
     ) -> Result<T, FetchError> {
         let Period { namespace, first_ns, last_ns } = range.period;
-        let mut budget = self.scanner.read_budget(time::now().plus(SCAN_WITHIN)).await;
         let scope = Scope { shards: Some(&range.shards), ..Scope::default() };
+        let mut hidden = None;
+        if let Some(cutoffs) = self.cutoffs(range) {
+            let downsampled =
+                Box::pin(self.scanner.downsampled(&cutoffs, range.period, scope)).await?;
+            hidden = Some((cutoffs.clone().without_windows(), cutoffs, downsampled));
+        }
+
+        let mut budget = self.scanner.read_budget(time::now().plus(SCAN_WITHIN)).await;
         let range_ns = (first_ns, last_ns);
         let purpose = Purpose::Replication;
         let reader =
@@ -74,6 +95,12 @@ impl Digests {
             let store = self.state.store.borrow();
             let Some(store) = store.namespace(namespace) else { break };
             let hash = reader.selection.hash(store, at).map_err(|_| FetchError::Undecodable)?;
+            if let Some((without_windows, with_windows, downsampled)) = &hidden {
+                let labels = reader.selection.labels(store, at);
+                let cutoffs =
+                    if downsampled.contains(&*labels) { with_windows } else { without_windows };
+                cutoffs.hide(&labels, &mut reader.buffer.runs);
+            }
             let runs = &reader.buffer.runs;
             if !runs.times().is_empty() && local.is_in(range.part, local.shard_of_hash(hash)) {
                 let labels = &reader.selection.labels(store, at);
@@ -86,6 +113,7 @@ impl Digests {
 
     /// The digest of each series in a range, sorted.
     pub async fn series_digests(&self, range: &DigestRange) -> Result<Vec<u64>, FetchError> {
+        self.doubt_cached(range);
         let digests = self.scan(range, |digests: &mut Vec<u64>, series| {
             digests.push(series.sum().short());
             Ok(())
@@ -101,6 +129,7 @@ impl Digests {
         range: &DigestRange,
         theirs: &[u64],
     ) -> Result<PackedSeries, FetchError> {
+        self.doubt_cached(range);
         let add = |packed: &mut PackedSeries, series: ScannedSeries<'_>| {
             if !theirs.is_empty() && theirs.binary_search(&series.sum().short()).is_ok() {
                 return Ok(());
@@ -118,16 +147,19 @@ impl Digests {
     ) -> Result<WriteBatch, FetchError> {
         let by_labels: HashMap<_, _, foldhash::fast::RandomState> =
             theirs.iter().map(|(place, one)| (one.labels, (place, one))).collect();
+        // The other replica may count from an earlier time.
+        let cutoffs = self.cutoffs(range).map(Cutoffs::without_windows);
+        let from_ns = |labels: &[u8]| cutoffs.as_ref().map_or(i64::MIN, |all| all.of(labels));
         let missing_samples = self.scan(range, |missing_samples: &mut MissingSamples, own| {
             let Some((place, one)) = by_labels.get(own.labels) else { return Ok(()) };
             missing_samples.compared.insert(*place);
-            missing_samples.add(one, own.runs)
+            missing_samples.add(one, own.runs, from_ns(one.labels))
         });
         let mut missing_samples = missing_samples.await?;
 
         for (at, (place, one)) in theirs.iter().enumerate() {
             if !missing_samples.compared.contains(&place) {
-                missing_samples.add(&one, &Runs::default())?;
+                missing_samples.add(&one, &Runs::default(), from_ns(one.labels))?;
             }
             if at % SERIES_AT_ONCE == 0 {
                 yield_now().await;
@@ -148,11 +180,16 @@ struct MissingSamples {
 }
 
 impl MissingSamples {
-    /// Adds the samples by which the union of both differs from `own`.
-    fn add(&mut self, theirs: &PackedEntry<'_>, own: &Runs) -> Result<(), FetchError> {
+    /// Adds the samples by which the union of both differs from `own`, from `from_ns` on.
+    fn add(
+        &mut self,
+        theirs: &PackedEntry<'_>,
+        own: &Runs,
+        from_ns: i64,
+    ) -> Result<(), FetchError> {
         let Self { batch, united, .. } = self;
         united.want_details(true);
-        theirs.read((i64::MIN, i64::MAX), united).map_err(|_| FetchError::Undecodable)?;
+        theirs.read((from_ns, i64::MAX), united).map_err(|_| FetchError::Undecodable)?;
         united.unite(own);
 
         let mut own = points(own).peekable();

@@ -14,7 +14,7 @@ use crate::error::{DeleteError, FetchError};
 use crate::read_range::range_ns;
 use crate::replica::Period;
 use crate::request::EraseJob;
-use m3_index::Matchers;
+use m3_index::{Matchers, Postings};
 use m3_io::panics::abort_on_panic_future;
 use m3_io::time::Monotonic;
 use m3_io::{Drained, file, time, yield_now};
@@ -70,7 +70,7 @@ pub struct Deleter {
     files: Rc<BlockFiles>,
     pub(super) flusher: Rc<FlushManager>,
     pub(super) compactor: Rc<Compactor>,
-    windows: Rc<WindowManager>,
+    pub(super) windows: Rc<WindowManager>,
     digests: Rc<Digests>,
     /// Files with freed shards that are not to be rewritten now.
     pub(super) postponed: RefCell<BTreeMap<NamespaceFile, Postponed>>,
@@ -271,7 +271,7 @@ impl Deleter {
         may_rewrite: bool,
         purged: &mut PurgeResult,
     ) -> Result<bool, BlockError> {
-        let (namespace, name) = volume.of_namespace();
+        let (namespace, _) = volume.of_namespace();
         let open = match volume.open().await {
             Ok(open) => open,
             // It has expired since.
@@ -307,18 +307,28 @@ impl Deleter {
             return Err(BlockError::Io(ErrorKind::StorageFull.into()));
         }
 
+        self.rewrite_file(files, None, purged).await.map(|()| true)
+    }
+
+    /// Rewrites the only one of `files` without deleted samples and `expired` rows.
+    pub(super) async fn rewrite_file(
+        &self,
+        files: Vec<Rc<VolumeFile>>,
+        expired: Option<Postings>,
+        purged: &mut PurgeResult,
+    ) -> Result<(), BlockError> {
+        let (namespace, name) = files[0].of_namespace();
         let written = if name.part.is_of(self.state.shared.shards) {
-            self.compactor.merge(namespace, files).await
+            self.compactor.merge(namespace, files, expired).await
         } else {
-            let written = self.compactor.rewrite(namespace, &files).await;
+            let written = self.compactor.rewrite(namespace, &files, expired).await;
             written.map(|by| purged.rewritten.push(RewrittenFile { name, by }))
         };
 
         match written {
-            Err(error) if error.is_corruption() && self.files.quarantine(namespace).await => {}
-            written => written?,
+            Err(error) if error.is_corruption() && self.files.quarantine(namespace).await => Ok(()),
+            written => written,
         }
-        Ok(true)
     }
 
     /// Switches to the new files of `rewritten`, and returns once no query reads the old ones.

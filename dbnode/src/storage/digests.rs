@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// The digests of a block, as saved on disk.
 struct SavedDigests {
     key: DigestKey,
-    /// See [`Digests::signature`].
+    /// Combines [`Digests::signature`] and [`Digests::hidden_signature`].
     signature: u32,
     sums: ShardDigests,
 }
@@ -54,9 +54,11 @@ impl Digests {
 
     /// The per-shard digests of a range. Those of a closed block are cached.
     pub async fn by_shard(&self, range: &DigestRange) -> Result<ShardDigests, FetchError> {
-        if !self.is_closed_block(range.period) {
+        let hidden = self.hidden_signature(range.period);
+        if !self.is_closed_block(range.period) || range.with_hidden && hidden != 0 {
             return self.compute(range).await;
         }
+        self.state.digests.borrow_mut().set_hidden(range.period, hidden);
 
         let part = if range.part == self.part() { ShardRange::ALL } else { range.part };
         let key = DigestKey { block: range.period, shard_count: range.shards.of(), part };
@@ -67,6 +69,8 @@ impl Digests {
                 // Cover all shards, because each peer has different ones in common with this node.
                 let shards = Arc::new(ShardSet::all(key.shard_count));
                 let all = self.compute(&DigestRange { shards, ..range.clone() }).await?;
+                let hidden = self.hidden_signature(range.period);
+                self.state.digests.borrow_mut().set_hidden(range.period, hidden);
                 cell.get_or_init(|| all)
             }
         };
@@ -81,6 +85,12 @@ impl Digests {
             Ok(())
         });
         Ok(sums.await?.into_iter().collect())
+    }
+
+    /// Identifies what retention rules hide of a block; zero if nothing.
+    fn hidden_signature(&self, block: Period) -> u32 {
+        let cutoffs = self.state.cutoffs_by_blocks(block);
+        cutoffs.map_or(0, |cutoffs| cutoffs.signature((block.first_ns, block.last_ns)))
     }
 
     /// Whether a period is exactly one block that has ended and of which nothing has expired.
@@ -168,7 +178,7 @@ impl Digests {
 
         let saved = |(key, sums): (DigestKey, &ShardDigests)| SavedDigests {
             key,
-            signature: self.signature(key.block),
+            signature: self.signature(key.block) ^ self.state.digests.borrow().hidden(key.block),
             sums: sums.clone(),
         };
         let all: Vec<SavedDigests> = self.state.digests.borrow().iter().map(saved).collect();
@@ -198,7 +208,9 @@ impl Digests {
 
         let in_memory = self.state.blocks_in_memory();
         for SavedDigests { key, signature, sums } in all {
-            if !key.block.touches(&in_memory) && signature == self.signature(key.block) {
+            let hidden = self.hidden_signature(key.block);
+            if !key.block.touches(&in_memory) && signature == self.signature(key.block) ^ hidden {
+                cache.set_hidden(key.block, hidden);
                 cache.cell(key).get_or_init(|| sums);
                 cache.has_restored = true;
             }

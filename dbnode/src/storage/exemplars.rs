@@ -102,16 +102,25 @@ impl Exemplars {
         let mut budget = self.scanner.read_budget_for(pending.owner(), pending.deadline()).await;
         let mut found = Vec::new();
         let mut last = None;
+        let cutoffs = self.state.cutoffs(*namespace, range_ns.0);
 
         loop {
+            let known = found.len();
             {
                 let store = self.state.store.borrow();
                 let place = (last.as_ref(), SERIES_AT_ONCE);
                 last = store.exemplars().find(*namespace, place, range_ns, matches, &mut found);
             }
+            if let Some(cutoffs) = &cutoffs {
+                for SeriesExemplars { series, exemplars } in &mut found[known..] {
+                    let cutoff_ns = cutoffs.of(series.as_bytes());
+                    exemplars.retain(|exemplar| exemplar.timestamp.0 >= cutoff_ns);
+                }
+            }
 
             work.check()?;
             if last.is_none() {
+                found.retain(|one| !one.exemplars.is_empty());
                 return Ok(found);
             }
 

@@ -5,6 +5,7 @@ use super::flush::FlushManager;
 use super::peer_series::PeerSeries;
 use super::state::CoreState;
 use crate::error::FetchError;
+use crate::retention::Cutoffs;
 use crate::tenant::QueryOwner;
 use crate::turn::{QueryTurn, QueryTurns};
 use m3_index::{Matchers, Postings, search_work_max};
@@ -134,6 +135,10 @@ impl Scanner {
         budget: &mut ReadBudget<'_>,
     ) -> Result<Matches, FetchError> {
         let compiled = Matchers::compile_all(selectors)?;
+        // A read of samples applies retention rules itself, after it has merged other replicas.
+        let cutoffs = (purpose == Purpose::Labels).then(|| self.state.cutoffs(namespace, from_ns));
+        let cutoffs = cutoffs.flatten().map(Cutoffs::without_windows);
+        let mut expired = None;
         let (mut found, unchecked, from_ns) = {
             self.state.check_usable()?;
             let store = self.state.store.borrow();
@@ -142,6 +147,9 @@ impl Scanner {
             let search = |matchers: &Matchers| store.search(matchers, from_ns, to_ns);
             let (memory, unchecked) =
                 search_at_once(&compiled, store.series_count().into(), search);
+            if let Some(cutoffs) = &cutoffs {
+                expired = Some(cutoffs.expired_in_memory(store, (from_ns, to_ns))?);
+            }
             let volumes = store.volumes();
             let corrupt = volumes.corrupt().iter().filter(|name| name.overlaps(from_ns, to_ns));
             let loss = self.state.loss_warning.borrow().clone();
@@ -160,6 +168,9 @@ impl Scanner {
         for (matchers, candidates) in unchecked {
             found.memory = found.memory.or(&keep(matchers, &candidates, labels_of, budget).await?);
         }
+        if let Some(expired) = expired {
+            found.memory = found.memory.and_not(&expired);
+        }
 
         let shards = shards.filter(|shards| !shards.is_all());
         if let Some(shards) = shards {
@@ -176,6 +187,13 @@ impl Scanner {
             let mut rows = search_file(&file, &compiled, budget).await?;
             if shards.is_some() || !volume.name.part.is_on_one_core(self.state.shared.shards) {
                 rows = self.ours(&file, &rows, shards, budget).await?;
+            }
+            if let Some(cutoffs) = &cutoffs {
+                rows = rows.and_not(&cutoffs.expired_rows(
+                    file.labels(),
+                    &rows,
+                    volume.name.last_ns,
+                )?);
             }
             let mut deleted = volumes.deleted(volume, &file).await;
             // A read of samples finds out by itself that a series has none left.
@@ -200,7 +218,7 @@ impl Scanner {
 
     /// Opens a block file; `None` if it has expired since the query started, or if the core that
     /// owns it has removed it.
-    async fn open(
+    pub(super) async fn open(
         &self,
         namespace: NamespaceId,
         volume: &VolumeFile,
@@ -225,7 +243,7 @@ impl Scanner {
     }
 
     /// Filters the rows of a file to the series of this core, and to `shards` if given.
-    async fn ours(
+    pub(super) async fn ours(
         &self,
         file: &BlockFile,
         rows: &Postings,

@@ -37,6 +37,7 @@ impl WindowManager {
             LateRequest::End(resolution, made) => {
                 self.downsampler.borrow_mut().end_late(resolution, made);
             }
+            LateRequest::Backfill(from_ns, to_ns) => self.backfill(from_ns, to_ns).await,
             // The record is ahead of the dirty windows in memory until those samples are stored.
             LateRequest::Forget if self.late_writes.inside() > 0 => {}
             LateRequest::Forget => {
@@ -45,6 +46,19 @@ impl WindowManager {
             }
         }
         LateResponse { waiting: self.downsampler.borrow().waiting(now_ns), taken }
+    }
+
+    async fn backfill(&self, from_ns: i64, to_ns: i64) {
+        let source = self.state.catalog().unaggregated().id;
+        let stored = self.state.with(source, |store| store.extent().range_ns()).flatten();
+        let Some((first_ns, last_ns)) = stored else { return };
+
+        let from_ns = from_ns.max(first_ns).max(self.state.kept_from(source));
+        let to_ns = to_ns.min(last_ns);
+        if from_ns <= to_ns {
+            self.downsampler.borrow_mut().mark_all_dirty(from_ns, to_ns.saturating_add(1));
+            self.save_late().await;
+        }
     }
 
     /// The namespaces whose samples feed windows.

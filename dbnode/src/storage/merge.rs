@@ -4,12 +4,16 @@
 //! different resolutions. All samples of the finest resolution are used. A coarser sample is used
 //! only if its window contains no finer one, so no time range counts twice.
 
+mod retention;
+
 use super::find::{ReadBudget, Scanner};
 use super::peer_series::Scope;
 use super::reader::NamespaceReader;
+use super::state::CoreState;
 use crate::catalog::Source;
 use crate::error::FetchError;
 use crate::read_range::ReadRange;
+use crate::retention::Cutoffs;
 use m3_metric::{Histogram, Matcher, Span};
 use m3_query::{Fragment, Samples};
 use m3_shard::select::{Selection, Union};
@@ -22,6 +26,7 @@ const SERIES_PER_LOOK: usize = 64;
 
 /// Reads the series of a selector one after the other.
 pub(super) struct SeriesReader<'a> {
+    state: &'a CoreState,
     budget: ReadBudget<'a>,
     /// One for each namespace, the finest resolution first.
     parts: Vec<NamespacePart<'a>>,
@@ -35,6 +40,8 @@ pub(super) struct SeriesReader<'a> {
     /// Start timestamps of the current series' counters, for queries that use them.
     starts: Vec<(i64, i64)>,
     choice: ChosenRuns,
+    /// What retention rules hide where windows exist.
+    cutoffs: Option<Cutoffs>,
 }
 
 /// The series of one namespace.
@@ -100,6 +107,8 @@ impl Scanner {
             _ => self.unite(&mut parts, &mut budget).await?,
         };
         Ok(SeriesReader {
+            state: &self.state,
+            cutoffs: None,
             budget,
             parts,
             len,
@@ -222,6 +231,7 @@ impl SeriesReader<'_> {
             part.next += usize::from(is_here);
         }
 
+        self.hide_downsampled();
         self.merge();
         self.take_starts();
         Ok(true)

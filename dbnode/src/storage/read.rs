@@ -135,6 +135,7 @@ impl Reads {
         let series = self.scanner.series(sources, &selectors, reach, scope, budget);
         let mut series = series.await?;
         series.read_for(fragment);
+        series.apply_retention_rules();
         trace.note_search(series.file_count());
         response.warnings = std::mem::take(&mut series.warnings);
         response.warnings.extend(scope.second.iter().flat_map(|second| second.warnings()).cloned());
@@ -331,6 +332,7 @@ impl Reads {
         let scope = Scope { shards: job.shards.as_deref(), second: pending.second.as_deref() };
         let series = self.scanner.series(&job.sources, &selectors, reach, scope, budget);
         let mut series = series.await?;
+        series.apply_retention_rules();
         series.want_starts(job.for_query.is_some_and(|query| query.uses_starts));
 
         let mut warnings = std::mem::take(&mut series.warnings);

@@ -4,6 +4,7 @@ use super::find::{Purpose, ReadBudget, Scanner, failed_load};
 use super::peer_series::{PeerSeries, Scope};
 use super::state::CoreState;
 use crate::error::FetchError;
+use crate::retention::Cutoffs;
 use m3_io::panics;
 use m3_metric::{Matcher, NamespaceId};
 use m3_shard::select::{LoadedSamples, Selection};
@@ -39,7 +40,9 @@ pub(super) struct NamespaceReader<'a> {
     state: &'a CoreState,
     pub(super) namespace: NamespaceId,
     pub(super) selection: Selection,
-    range_ns: (i64, i64),
+    pub(super) range_ns: (i64, i64),
+    /// What retention rules hide from [`Self::read`].
+    pub(super) cutoffs: Option<Cutoffs>,
     /// A range of series, and their samples loaded from files.
     loaded: (Range<usize>, LoadedSamples),
     /// The samples of the series that was read last.
@@ -92,6 +95,11 @@ impl NamespaceReader<'_> {
             let labels = self.selection.labels(store, at);
             let covers = tombstones.covers(&labels, self.range_ns);
             covers.for_each(|cover| self.buffer.runs.hide(cover));
+        }
+        if let Some(cutoffs) = &self.cutoffs
+            && let Some(store) = self.state.store.borrow().namespace(self.namespace)
+        {
+            cutoffs.hide(&self.selection.labels(store, at), &mut self.buffer.runs);
         }
 
         self.buffer.finish();
@@ -165,6 +173,7 @@ impl Scanner {
             namespace,
             selection,
             range_ns,
+            cutoffs: None,
             loaded,
             buffer,
             theirs,

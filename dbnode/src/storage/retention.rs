@@ -53,6 +53,8 @@ struct HiddenState {
     kept_from: BTreeMap<NamespaceId, i64>,
     /// The wall clock at the time of the check.
     now_ns: i64,
+    /// The number of the block from which retention rules count back, if there are any.
+    rules_block: Option<i64>,
 }
 
 /// Hides and frees a core's expired samples.
@@ -62,11 +64,22 @@ pub struct Retention {
     retained: RefCell<HiddenState>,
     /// Bytes of block files and of samples in memory that retention has freed.
     pub expired_bytes: Cell<u64>,
+    /// On core 0: the node's expired bytes that are too few for a rewrite of their blocks.
+    pub postponed_bytes: Cell<u64>,
+    /// On core 0: the node's expired bytes that stay because their windows are missing.
+    pub waiting_bytes: Cell<u64>,
 }
 
 impl Retention {
     pub(super) fn new(state: Rc<CoreState>, files: Rc<BlockFiles>) -> Self {
-        Self { state, files, retained: RefCell::default(), expired_bytes: Cell::new(0) }
+        Self {
+            state,
+            files,
+            retained: RefCell::default(),
+            expired_bytes: Cell::new(0),
+            postponed_bytes: Cell::new(0),
+            waiting_bytes: Cell::new(0),
+        }
     }
 
     /// Frees expired data once per `every`; never returns.
@@ -151,6 +164,11 @@ impl Retention {
             now.kept_from.insert(namespace.id(), limit_ns);
         }
 
+        let catalog = self.state.catalog();
+        let block_of =
+            |_| catalog.retention_now_ns(now_ns) / catalog.unaggregated().options.block.0;
+        now.rules_block = catalog.retentions.as_ref().map(block_of);
+
         let before = self.retained.replace(now);
         let now = self.retained.borrow();
         let came_back = |(id, limit_ns): (&NamespaceId, &i64)| {
@@ -158,6 +176,10 @@ impl Retention {
         };
         if now_ns < before.now_ns || now.kept_from.iter().any(came_back) {
             // Cached results may lack samples that are visible again, or be based on a wrong clock.
+            self.state.note_change();
+        }
+        if now.rules_block != before.rules_block {
+            // Cached results may have samples that a rule has come to hide.
             self.state.note_change();
         }
 

@@ -5,6 +5,7 @@ use crate::cluster_time::PeerClocks;
 use crate::error::FetchError;
 use crate::replica::Period;
 use crate::replica::cache::DigestCache;
+use crate::retention::Cutoffs;
 use crate::shared::Shared;
 use crate::tenant::TenantHash;
 use m3_io::panics::abort_on_panic_future;
@@ -110,6 +111,18 @@ impl CoreState {
     pub(super) fn kept_from(&self, namespace: NamespaceId) -> i64 {
         let store = self.store.borrow();
         store.namespace(namespace).map_or(i64::MIN, |store| store.kept_from(self.now_ns()))
+    }
+
+    /// What retention rules hide in a namespace; `None` if nothing from `from_ns` on.
+    pub(super) fn cutoffs(&self, namespace: NamespaceId, from_ns: i64) -> Option<Cutoffs> {
+        self.catalog.borrow().cutoffs(namespace, from_ns, || self.now_ns())
+    }
+
+    /// What replicas leave out when they compare a period, since they free it at different times.
+    pub(super) fn cutoffs_by_blocks(&self, period: Period) -> Option<Cutoffs> {
+        let cutoffs = self.cutoffs(period.namespace, period.first_ns)?;
+        let cutoffs = cutoffs.by_blocks(self.catalog.borrow().unaggregated().options.block);
+        (period.first_ns < cutoffs.latest()).then_some(cutoffs)
     }
 
     /// The blocks that have had samples in memory since startup.

@@ -9,6 +9,7 @@ use crate::downsample::{Lookback, RollupShare, WindowBuilder, WindowShares, Wind
 use crate::error::FetchError;
 use crate::replica_merge::SecondReplica;
 use crate::request::{CoreRequest, ReadRaw, Request, SumWindows};
+use crate::retention::Cutoffs;
 use m3_metric::Matcher;
 use std::fmt::Display;
 
@@ -174,6 +175,9 @@ impl WindowManager {
         let mut series =
             self.scanner.series(&read.sources, &selectors, range_ns.into(), scope, budget).await?;
         let mut samples = Vec::new();
+        let job = &pending.request.window_job;
+        let cutoffs = self.state.cutoffs(self.state.catalog().unaggregated().id, range_ns.0);
+        let cutoffs = cutoffs.filter(|_| job.is_recompute).map(Cutoffs::without_windows);
         let mut values = WindowValues::default();
 
         for at in 0..series.len() {
@@ -193,6 +197,13 @@ impl WindowManager {
 
             samples.clear();
             series.copy_samples(&mut samples);
+            if let Some(cutoffs) = &cutoffs
+                && let Some(labels) = series.labels(&self.state.store.borrow())
+            {
+                // The other samples of an expired window may be freed, so it keeps its value.
+                let cutoff_ns = cutoffs.of(&labels);
+                samples.retain(|(ts_ns, _)| job.before(*ts_ns, 0) >= cutoff_ns);
+            }
             if let Some(labels) =
                 series.labels(&self.state.store.borrow()).filter(|_| !samples.is_empty())
             {

@@ -79,7 +79,12 @@ async fn check_block(core: &Core, start_ms: i64, stored: &BTreeMap<Key, i64>) {
 
     let period =
         Period { namespace: NAMESPACE, first_ns: ns(start_ms), last_ns: ns(end_ms + 1) - 1 };
-    let range = DigestRange { period, shards: Arc::new(ShardSet::all(1)), part: ShardRange::ALL };
+    let range = DigestRange {
+        period,
+        shards: Arc::new(ShardSet::all(1)),
+        part: ShardRange::ALL,
+        with_hidden: false,
+    };
     let cached = core.node.digests.by_shard(&range).await.unwrap();
     let samples: usize = cached.iter().map(|(_, digest)| digest.samples as usize).sum();
     assert_eq!(samples, in_block.count());

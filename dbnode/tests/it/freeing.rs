@@ -60,7 +60,7 @@ impl Giver {
         let first_ns = NOW_NS - hours_ago * HOUR_NS;
         let period = Period { namespace: NAMESPACE, first_ns, last_ns: first_ns + HOUR_NS - 1 };
         let shards = Arc::new(ShardSet::all(self.shards.of()));
-        let range = DigestRange { period, shards, part: ShardRange::ALL };
+        let range = DigestRange { period, shards, part: ShardRange::ALL, with_hidden: false };
         let digests = self.core.node.digests.by_shard(&range).await.unwrap();
         assert_eq!(digests, self.core.node.digests.compute(&range).await.unwrap());
 

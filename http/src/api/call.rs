@@ -61,6 +61,8 @@ pub enum Call {
     Usage { call: UsageCall, options: QueryOptions },
     /// A dry run of relabeling rules. Returns [`Reply::Data`].
     Relabel(RelabelCall),
+    /// Retention rules and their downsampling. Has the caller, since it covers all tenants.
+    Retention(RetentionCall, Caller),
     /// Recording and alerting rules. Returns [`Reply::Admin`].
     Ruler(Box<RulerCall>),
     /// A CPU profile of this duration. Returns [`Reply::File`].
@@ -120,6 +122,18 @@ pub enum Call {
     Admin(Box<AdminCall>),
     /// The HTTP layer has the reply already: return it unchanged.
     Immediate(Reply),
+}
+
+/// A request about retention rules.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RetentionCall {
+    /// Show what the rules in this YAML or JSON would do. Returns [`Reply::Data`].
+    DryRun(String),
+    /// Put the configured change into force. Returns [`Reply::Done`].
+    Force,
+    /// Have the windows between two milliseconds computed, or without a range only count those that
+    /// wait. Returns [`Reply::Data`].
+    Backfill(Option<(i64, i64)>),
 }
 
 /// A dry run of relabeling rules.

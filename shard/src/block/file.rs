@@ -234,6 +234,12 @@ impl BlockFile {
         })
     }
 
+    /// The bytes of the values of series `row`. Timestamps and labels are shared with other series.
+    #[must_use]
+    pub fn value_bytes(&self, row: u32) -> u64 {
+        self.rows.place(row).map_or(0, |place| place.bytes.end - place.bytes.start)
+    }
+
     /// The times of the first and the last sample of the series `row`; `None` if there is no such
     /// series.
     #[must_use]

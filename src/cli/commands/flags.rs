@@ -22,13 +22,13 @@ pub(in crate::cli) static FLAGS: &[Flag] = &[
         name: "start",
         value: "TIME",
         about: "Only samples from this time on: RFC 3339, a date in UTC, or Unix seconds.",
-        commands: &["import", "export"],
+        commands: &["import", "export", "downsample backfill"],
     },
     Flag {
         name: "end",
         value: "TIME",
         about: "Only samples up to this time, or to the end of this date.",
-        commands: &["import", "export"],
+        commands: &["import", "export", "downsample backfill"],
     },
     Flag {
         name: "namespace",

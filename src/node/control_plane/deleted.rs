@@ -2,6 +2,7 @@
 
 use super::ControlError;
 use super::cluster_store::ClusterStore;
+use super::retention_rules::RULES_NUMBER;
 use super::{ControlPlane, GRACE_KEY, GRACE_SAVED_EVERY_MIN_MS, GRACE_SAVES, NUMBERS_KEY};
 use m3_cluster::Kv;
 use m3_dbnode::catalog::{DeletionRecord, NamespaceNumbers};
@@ -64,7 +65,9 @@ impl ControlPlane {
         let document = {
             let extents = self.extents.borrow();
             let mut grace_periods = self.grace_periods.borrow_mut();
-            grace_periods.keep_namespaces(|number| extents.contains_key(&NamespaceId(number)));
+            grace_periods.keep_namespaces(|number| {
+                number == RULES_NUMBER || extents.contains_key(&NamespaceId(number))
+            });
             grace_periods.encode()
         };
         if let Err(error) = self.kv.set(GRACE_KEY, document).await {

@@ -14,6 +14,7 @@ use m3_cluster::tenants::Overrides;
 use m3_cluster::{Error, Kv, Scope};
 use m3_config::Config;
 use m3_dbnode::downsample::{CarbonRules, Progress};
+use m3_dbnode::retention::Rule;
 use m3_formats::carbon;
 use m3_io::time;
 use m3_metric::Span;
@@ -35,6 +36,8 @@ pub(super) struct Configured {
     pub(super) carbon: Section<Arc<dyn CarbonRules>>,
     /// The limits of tenants, whose file is reloaded while the node runs.
     pub(super) overrides: Section<Overrides>,
+    /// They apply once a node has checked them ([`super::retention_rules`]).
+    pub(super) retention: Section<Vec<Rule>>,
 }
 
 /// The rules below one key of the configuration.
@@ -60,14 +63,20 @@ fn read_carbon(rules: &Value) -> Option<Arc<dyn CarbonRules>> {
     Some(Arc::new(IngesterRules(carbon::rules::Rules::new(&documents).ok()?)))
 }
 
+fn read_retention(rules: &Value) -> Option<Vec<Rule>> {
+    Vec::deserialize(rules).ok()
+}
+
 impl Configured {
     pub(super) fn new(config: &Config) -> Self {
         let downsample = config.rules.as_ref().map(|rules| json!(rules));
         let carbon = config.carbon.is_used().then(|| json!(config.carbon.rules));
+        let retention = config.retention_rules.as_ref().map(|rules| json!(rules));
         Self {
             downsample: Section::new("coordinator.downsample.rules", read_downsample, downsample),
             carbon: Section::new("coordinator.carbon.ingester.rules", read_carbon, carbon),
             overrides: Section::new("tenants.file", |file| Overrides::deserialize(file).ok(), None),
+            retention: Section::new("retentionRules", read_retention, retention),
         }
     }
 
@@ -75,6 +84,7 @@ impl Configured {
     pub(super) async fn reload(&self, kv: &dyn Kv) -> Result<(), Error> {
         self.downsample.reload(kv).await?;
         self.overrides.reload(kv).await?;
+        self.retention.reload(kv).await?;
         self.carbon.reload(kv).await
     }
 
@@ -84,6 +94,7 @@ impl Configured {
         self.downsample.set_outside(is_outside)
             | self.carbon.set_outside(is_outside)
             | self.overrides.set_outside(is_outside)
+            | self.retention.set_outside(is_outside)
     }
 
     /// A digest of the rules in force, to compare nodes by. `current` are the rules in the KV.
@@ -211,7 +222,7 @@ impl ControlPlane {
     /// Keeps the rules of the configuration in etcd, as long as the node runs.
     pub(in crate::node) async fn share_configured(&self) {
         let Some(cluster_store) = &self.cluster_store else { return };
-        let Configured { downsample, carbon, overrides } = &*self.configured;
+        let Configured { downsample, carbon, overrides, retention } = &*self.configured;
         loop {
             // Not before the node has a cluster: this may be an etcd that has lost its data.
             if self.view().is_some()
@@ -220,6 +231,7 @@ impl ControlPlane {
                     .await
                     .and(carbon.share(cluster_store).await)
                     .and(overrides.share(cluster_store).await)
+                    .and(retention.share(cluster_store).await)
             {
                 cluster_store
                     .warn(&format!("the configuration's rules are not in etcd yet: {error}"));

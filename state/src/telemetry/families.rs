@@ -361,6 +361,7 @@ fn namespaces(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Compressed series in memory that failed to decode; 0 unless memory is corrupt.";
     each(COUNTER, "m3ring_broken_streams_total", help, |n| n.writes.broken_streams);
     hidden(text, s);
+    retention_rules(text, s);
     text.gauge("m3ring_exemplars", "Exemplars in memory.", s.sum(|c| c.exemplars.0) as f64);
     let help = "Estimated memory of exemplars.";
     text.gauge("m3ring_exemplar_bytes", help, s.sum(|c| c.exemplars.1) as f64);
@@ -394,6 +395,19 @@ fn hidden(text: &mut Exposition, s: &Scrape<'_>) {
     text.family(GAUGE, "m3ring_hidden_files", ["namespace", "reason"], help, each(|sum| sum.0));
     let help = "Size of the expired or deleted block files that stay on disk for blocks.freeAfter.";
     text.family(GAUGE, "m3ring_hidden_bytes", ["namespace", "reason"], help, each(|sum| sum.1));
+}
+
+fn retention_rules(text: &mut Exposition, s: &Scrape<'_>) {
+    let rules = s.catalog.retention_policy().rules.len();
+    text.gauge("m3ring_retention_rules", "Retention rules in force.", rules as f64);
+    let help = "1 while the configured retention rules or retentions of tenants are not in force.";
+    let is_pending = s.catalog.wanted_retention.is_some();
+    text.gauge("m3ring_retention_change_pending", help, f64::from(is_pending));
+
+    let help = "Bytes past a retention rule and blocks.freeAfter that are too few for a rewrite.";
+    text.gauge("m3ring_retention_postponed_bytes", help, s.sum(|c| c.postponed_bytes) as f64);
+    let help = "Bytes past a retention rule and blocks.freeAfter that are not downsampled yet.";
+    text.gauge("m3ring_retention_waiting_bytes", help, s.sum(|c| c.waiting_bytes) as f64);
 }
 
 fn block_files(text: &mut Exposition, s: &Scrape<'_>) {

@@ -13,7 +13,7 @@
 //! rules and restores of etcd), `moves` and `steps` (shard moves), `scenarios`, `operations` and
 //! `stage` (the scripts), `windows`, `tier` and `statsd` (downsampling), `site` and `roaming` (a
 //! second data center), `ruler`, `settle` (the second phase), `machine`, `admin`, `etcd`,
-//! `counts` (costs).
+//! `retention`, `counts` (costs).
 //!
 //! Always holds: a seed gives the same run each time. No address here is reached by a real socket.
 
@@ -31,6 +31,7 @@ mod operations;
 mod outages;
 mod plan;
 mod readers;
+mod retention;
 mod roaming;
 mod ruler;
 mod scenarios;
@@ -84,6 +85,14 @@ pub fn run_with_site(seed: u64) -> Result<Report, Failure> {
 /// As [`run`], and if an alert or a recorded series is interrupted, or a failover is late.
 pub fn run_rules(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--rules ", |rng| Plan::for_ruler(seed, rng))
+}
+
+/// Runs `seed` with retention rules that change, among deletions, moves, restores and wrong clocks.
+///
+/// # Errors
+/// As [`run`], and if a hidden sample is read, or one is freed too early or never.
+pub fn run_retention(seed: u64) -> Result<Report, Failure> {
+    run_seed(seed, "--retention ", |rng| Plan::for_retention(seed, rng))
 }
 
 fn run_seed(
@@ -167,6 +176,9 @@ impl Simulation {
         Box::pin(tenants::install(&self)).await;
         network::set_up(&self);
         self.start_all();
+        if self.plan.moves == Moves::Scripted(plan::Scenario::RetentionRules) {
+            return Box::pin(retention::play(&self)).await;
+        }
         if self.plan.is_standalone() {
             Box::pin(ruler::prepare(&self)).await;
             Box::pin(RulerScenario::StandaloneRestarts.play(&self)).await;

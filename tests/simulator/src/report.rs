@@ -53,6 +53,15 @@ pub enum Event {
     /// A write beyond a tenant's series limit, and a series that was stored beyond it.
     SeriesRejected,
     SeriesBeyondLimit,
+    RetentionChange,
+    /// A sample that a read has rightly left out, since a retention rule hides it.
+    HiddenSampleAbsent,
+    /// A sample that was read after the rule that hid it was taken back.
+    HiddenSampleBack,
+    /// A sample past its rule that was read because its window did not exist.
+    RawSampleAwaitsWindow,
+    ExpiredBytesFreed,
+    Backfill,
     BlockFile,
     Start,
     Kill,

@@ -185,7 +185,7 @@ impl Transfers {
 
         let mut all = by_shard.clone();
         if !self.is_empty(self.state.store.borrow().namespace(block.namespace)?, *block) {
-            all.extend(self.state.digests.borrow().get(key_of(*block, &receipt.shards))?);
+            all.extend(self.state.digests.borrow().of_stored(key_of(*block, &receipt.shards))?);
         }
         all.sort_unstable_by_key(|(shard, _)| *shard);
         all.is_sorted_by(|a, b| a.0 < b.0).then_some(all)

@@ -190,7 +190,7 @@ impl Transfers {
         if self.has_unflushed(store, block) || self.flusher.freezing.available() == 0 {
             return None;
         }
-        let by_shard = self.state.digests.borrow().get(key_of(block, shards))?.clone();
+        let by_shard = self.state.digests.borrow().of_stored(key_of(block, shards))?.clone();
         let deletions = self.state.deletions(block.namespace, (block.first_ns, block.last_ns));
         Some(FileDigests { by_shard, deletions })
     }

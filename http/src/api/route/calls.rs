@@ -235,7 +235,7 @@ pub(super) fn check_length(name: &str, text: &str) -> Result<(), ApiError> {
     ))
 }
 
-fn bounds(request: &Request, now: Timestamp) -> Result<(i64, i64), ApiError> {
+pub(super) fn bounds(request: &Request, now: Timestamp) -> Result<(i64, i64), ApiError> {
     let start_ms = time_param(request, "start", now)?.unwrap_or(TIME_MS_MIN);
     let end_ms = time_param(request, "end", now)?.unwrap_or(TIME_MS_MAX);
     if end_ms < start_ms {

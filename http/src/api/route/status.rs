@@ -2,12 +2,12 @@
 //! status, since the node does not scrape.
 
 use super::table::StatusEndpoint;
-use super::{Api, calls};
+use super::{ADMIN_BODY_BYTES_MAX, Api, calls};
 use crate::api::options::{LimitParam, TIMEOUT_MAX};
 use crate::api::{
-    ApiError, Call, QueriesCall, RelabelCall, Reply, StatusCall, UsageCall, duration,
+    ApiError, Call, QueriesCall, RelabelCall, Reply, RetentionCall, StatusCall, UsageCall, duration,
 };
-use crate::message::Request;
+use crate::message::{Method, Request};
 use m3_formats::time::parse_exact;
 use m3_metric::quote::quote;
 use m3_metric::{Span, Timestamp};
@@ -59,6 +59,20 @@ impl Api {
         Ok(Call::Status(StatusCall::Tenants { caller, name, metrics_max }))
     }
 
+    fn retention_dry_run(&self, request: &mut Request) -> Result<Call, ApiError> {
+        self.inflate(request, ADMIN_BODY_BYTES_MAX)?;
+        let text = std::str::from_utf8(&request.body);
+        let text =
+            text.map_err(|_| ApiError::bad_data("the body must be YAML or JSON in UTF-8"))?;
+        Ok(Call::Retention(RetentionCall::DryRun(text.to_owned()), self.caller(request)))
+    }
+
+    fn backfill(&self, request: &mut Request, now: Timestamp) -> Result<Call, ApiError> {
+        self.read_form(request)?;
+        let range_ms = (request.method == Method::Post).then(|| calls::bounds(request, now));
+        Ok(Call::Retention(RetentionCall::Backfill(range_ms.transpose()?), self.caller(request)))
+    }
+
     /// Parses the parameters of a status endpoint.
     pub(super) fn status(
         &self,
@@ -89,6 +103,11 @@ impl Api {
                 let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
                 Ok(Call::Status(StatusCall::Relabeling(caller)))
             }
+            StatusEndpoint::RetentionDryRun => self.retention_dry_run(request),
+            StatusEndpoint::RetentionForce => {
+                Ok(Call::Retention(RetentionCall::Force, self.caller(request)))
+            }
+            StatusEndpoint::Backfill => self.backfill(request, now),
             StatusEndpoint::RelabelDryRun => self.relabel_dry_run(request),
             StatusEndpoint::Runtime => Ok(Call::Status(StatusCall::Runtime)),
             StatusEndpoint::Import => Ok(Call::Status(StatusCall::Import)),

@@ -98,6 +98,9 @@ pub(super) enum StatusEndpoint {
     Tenants,
     Relabeling,
     RelabelDryRun,
+    RetentionDryRun,
+    RetentionForce,
+    Backfill,
     Runtime,
     Import,
     Flags,
@@ -318,6 +321,9 @@ pub(super) static TABLE: &[Entry] = &[
     admin("/api/v1/rules/explain", GET_POST, AdminRoute::RulesExplain),
     admin("/api/v1/rules/dry-run", POST, AdminRoute::RulesDryRun),
     entry("/api/v1/relabel/dry-run", GET_POST, ADMIN, Kind::Status(StatusEndpoint::RelabelDryRun)),
+    entry("/api/v1/retention/dry-run", POST, ADMIN, Kind::Status(StatusEndpoint::RetentionDryRun)),
+    entry("/api/v1/retention/force", POST, ADMIN, Kind::Status(StatusEndpoint::RetentionForce)),
+    entry("/api/v1/downsample/backfill", GET_POST, ADMIN, Kind::Status(StatusEndpoint::Backfill)),
     prefixed("/api/v1/label/{name}/values", GET_POST, READ, Kind::LabelValues),
     prefixed("/api/v1/admin/tsdb/snapshot/{name}", DELETE, ADMIN, Kind::SnapshotNamed),
     prefixed("/config/v1/rules/{namespace}", GET_POST_DELETE, RULES, RULER_CONFIG),
@@ -545,6 +551,15 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
             "Shows what relabeling rules would do to series.",
             &[RELABEL, MATCH],
         ),
+        StatusEndpoint::RetentionDryRun => {
+            all_tenants("admin", "Shows what the retention rules in the body would hide.", &[])
+        }
+        StatusEndpoint::RetentionForce => {
+            all_tenants("admin", "Confirms a change of retention that hides most data.", &[])
+        }
+        StatusEndpoint::Backfill => {
+            all_tenants("admin", "Downsamples stored samples; GET shows the progress.", &[RANGE])
+        }
         StatusEndpoint::Runtime => per_tenant("status", "Shows runtime information.", &[]),
         StatusEndpoint::Import => {
             per_tenant("status", "Shows which times each namespace accepts.", &[])

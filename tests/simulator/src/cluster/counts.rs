@@ -132,7 +132,7 @@ async fn requests_sent(node: &Machine) -> u64 {
 }
 
 /// The sum of a family of the node's own metrics.
-async fn metric(node: &Machine, family: &str) -> u64 {
+pub(super) async fn metric(node: &Machine, family: &str) -> u64 {
     let mut client = Client::new(SocketAddr::new(node.id.ip(), METRICS_PORT));
     let page = client.get("/metrics").await.expect("the node responds").text();
     let samples = page.lines().filter(|line| line.starts_with(family));

@@ -70,7 +70,7 @@ struct Effect {
     is_acked_before: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Ledger {
     skew_ms: i64,
     are_clocks_exact: bool,
@@ -166,7 +166,7 @@ impl Ledger {
     }
 
     /// The values that a read may find at a series and time; `None` is no sample.
-    fn allowed(&self, key: SampleKey, begun: AckCount) -> Vec<Option<u64>> {
+    pub(super) fn allowed(&self, key: SampleKey, begun: AckCount) -> Vec<Option<u64>> {
         let effects = self.effects(key, begun);
         let acked = || effects.iter().filter(|effect| effect.is_acked_before);
         let is_beaten = |one: &Effect| acked().any(|other| self.surely_beats(other, one));

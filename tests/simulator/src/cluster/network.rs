@@ -124,7 +124,13 @@ fn jump(sim: &Simulation, node: &Machine, most_ms: i64) {
     shift_clock(sim, Event::ClockJump, node, is_ahead, offset);
 }
 
-fn shift_clock(sim: &Simulation, event: Event, node: &Machine, is_ahead: bool, offset: Duration) {
+pub(super) fn shift_clock(
+    sim: &Simulation,
+    event: Event,
+    node: &Machine,
+    is_ahead: bool,
+    offset: Duration,
+) {
     sim.log_fault(event, (node, if is_ahead { "ahead" } else { "behind" }, offset));
     if is_ahead {
         node.host().set_clock(offset);

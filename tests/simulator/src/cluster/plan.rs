@@ -11,6 +11,9 @@ use m3_state::settings::Settings;
 use serde_json::json;
 use std::time::Duration;
 
+/// The shortest `blocks.freeAfter` in runs with retention rules.
+pub(super) const FREE_AFTER_S: u64 = 30;
+
 /// Whether and how shards move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Moves {
@@ -58,6 +61,7 @@ pub(super) enum Scenario {
     LateSamplesAndLostDisks,
     Tier(windows::Schedule),
     Ruler(RulerScenario),
+    RetentionRules,
 }
 
 /// Each scenario with the replication factors that it may begin with. Seeds take them in turn.
@@ -186,6 +190,13 @@ impl Plan {
             has_ruler: true,
             ..Self::scripted((Scenario::Ruler(scenario), &[nodes]), rng)
         }
+    }
+
+    /// A standalone node, one replica or three, in turn.
+    pub(super) fn for_retention(seed: u64, rng: &mut Rng) -> Self {
+        let (nodes, replicas) = [(1, 1), (3, 1), (4, 3), (4, 3)][seed as usize % 4];
+        let plan = Self::scripted((Scenario::RetentionRules, &[replicas]), rng);
+        Self { nodes, has_repair: rng.chance(700), ..plan }
     }
 
     pub(super) const fn is_standalone(&self) -> bool {
@@ -452,6 +463,12 @@ impl Plan {
             settings.flush.log_bytes_max = 64;
         }
 
+        if self.moves == Moves::Scripted(Scenario::RetentionRules) {
+            // Replicas free the same samples at different times.
+            settings.config.free_after =
+                Duration::from_secs(rng.between(FREE_AFTER_S, 2 * FREE_AFTER_S));
+            settings.flush.log_bytes_max = 1 << rng.between(6, 11);
+        }
         if self.has_corruption {
             // So that what another replica has just missed is in a block file.
             settings.flush.log_bytes_max /= 16;

@@ -98,7 +98,7 @@ fn end_moves(sim: &Simulation) -> Result<(), String> {
 
 /// The number of samples, if the replicas of each shard have the same digest and others have freed
 /// it.
-async fn compare_digests(sim: &Simulation, namespace: &str) -> Result<u64, String> {
+pub(super) async fn compare_digests(sim: &Simulation, namespace: &str) -> Result<u64, String> {
     let mut first = BTreeMap::new();
     let placement = sim.etcd.placement();
 

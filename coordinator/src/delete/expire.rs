@@ -1,0 +1,175 @@
+//! Frees what retention rules have hidden for the grace period, one block at a time. Core 0 leads,
+//! since a file may have series of several cores, and only a series' own core has its windows.
+//!
+//! Nothing of this is persisted or sent to other nodes: after a start, all blocks are examined.
+
+use super::Deleter;
+use crate::CoordinatorError;
+use crate::message::retention::RetentionMessage;
+use m3_dbnode::replica::Period;
+use m3_dbnode::storage::{Expiry, SCAN_WITHIN};
+use m3_index::Postings;
+use m3_io::time::{self, Monotonic};
+use m3_metric::Timestamp;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A block is rewritten if that frees 1/N of it.
+const FREED_PART: u64 = 8;
+/// Blocks that lack windows or have failed are examined again in at most 1/N of the time.
+const RETRIES_PART: u32 = 50;
+
+/// What core 0 knows of the blocks that may have expired series.
+#[derive(Debug, Default)]
+pub struct ExpiredBlocks {
+    examined: BTreeMap<Period, Examined>,
+    retry_at: Option<Monotonic>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Examined {
+    /// Changes with the block's files, and when more series expire.
+    signature: u32,
+    /// Expired bytes that are too few for a rewrite.
+    postponed_bytes: u64,
+    /// Expired bytes whose windows are missing.
+    waiting_bytes: u64,
+    has_failed: bool,
+}
+
+impl Examined {
+    const fn is_unfinished(&self) -> bool {
+        self.has_failed || self.waiting_bytes > 0
+    }
+}
+
+impl ExpiredBlocks {
+    /// The expired bytes that are too few for a rewrite of their blocks.
+    #[must_use]
+    pub fn postponed_bytes(&self) -> u64 {
+        self.examined.values().map(|block| block.postponed_bytes).sum()
+    }
+
+    /// The expired bytes that stay because their windows are missing.
+    #[must_use]
+    pub fn waiting_bytes(&self) -> u64 {
+        self.examined.values().map(|block| block.waiting_bytes).sum()
+    }
+}
+
+impl Deleter {
+    /// Examines the blocks that have changed since the last call, and frees their expired series.
+    /// Returns early if the catalog changes. A block that fails does not hold up the others.
+    pub async fn free_expired(
+        &self,
+        expiry: &Expiry,
+        known: &mut ExpiredBlocks,
+    ) -> Result<(), CoordinatorError> {
+        let catalog = self.node.catalog();
+        let list = |back| RetentionMessage::List(expiry.clone(), back).into();
+        let mut blocks: BTreeMap<Period, u32> = BTreeMap::new();
+        for (block, hash) in self.port.call_all(list).await?.into_iter().flatten() {
+            let signature = blocks.entry(block).or_default();
+            *signature = signature.wrapping_mul(31).wrapping_add(hash);
+        }
+        known.examined.retain(|block, _| blocks.contains_key(block));
+
+        let retries = known.retry_at.is_none_or(|at| at <= time::now());
+        let mut retries_took = Duration::ZERO;
+        let mut result = Ok(());
+        for (block, signature) in blocks {
+            let before = known.examined.get(&block).filter(|of| of.signature == signature);
+            if before.is_some_and(|before| !(retries && before.is_unfinished())) {
+                continue;
+            }
+            if !Arc::ptr_eq(&catalog, &self.node.catalog()) {
+                break;
+            }
+
+            let begun = time::now();
+            let examined = self.free_block(expiry, block).await.unwrap_or_else(|error| {
+                result = Err(error);
+                Examined { has_failed: true, ..Examined::default() }
+            });
+            if examined.is_unfinished() {
+                retries_took += time::now().since(begun);
+            }
+            known.examined.insert(block, Examined { signature, ..examined });
+        }
+
+        if retries {
+            known.retry_at = Some(time::now().plus(retries_took * RETRIES_PART));
+        }
+        result
+    }
+
+    async fn free_block(
+        &self,
+        expiry: &Expiry,
+        block: Period,
+    ) -> Result<Examined, CoordinatorError> {
+        let _purging = self.purging.acquire(1).await;
+        let find = |back| RetentionMessage::Find(expiry.clone(), block, back).into();
+        let cores = self.port.call_all(find).await?.into_iter().collect::<Result<Vec<_>, _>>()?;
+
+        let bytes: u64 = cores.iter().map(|core| core.bytes).sum();
+        let file_bytes: u64 = cores.iter().map(|core| core.file_bytes).sum();
+        let waiting_bytes = cores.iter().map(|core| core.waiting_bytes).sum();
+        let examined = Examined { waiting_bytes, ..Examined::default() };
+        if bytes <= file_bytes / FREED_PART && !cores.iter().any(|core| core.is_overdue) {
+            return Ok(Examined { postponed_bytes: bytes, ..examined });
+        }
+
+        // In the order in which they were written.
+        let mut files: BTreeMap<_, Postings> = BTreeMap::new();
+        for (name, rows) in cores.into_iter().flat_map(|core| core.files) {
+            let all = files.entry((name.volume, name)).or_default();
+            *all = all.or(&rows);
+        }
+
+        for ((_, name), rows) in files {
+            let free = |back| {
+                RetentionMessage::Free(expiry.clone(), block, (name, rows.clone()), back).into()
+            };
+            let purged: Result<_, _> = self.port.call_all(free).await?.into_iter().collect();
+            let purged = purged.map_err(|error| {
+                CoordinatorError::Unavailable(format!(
+                    "cannot rewrite {}: {error}",
+                    name.file_name()
+                ))
+            })?;
+            if !self.finish_purge(block.namespace, 0, purged).await? {
+                return Ok(Examined { has_failed: true, ..examined });
+            }
+            self.port.call_all(|back| RetentionMessage::Freed(block, back).into()).await?;
+        }
+
+        self.node.retention.expired_bytes.update(|freed| freed + bytes);
+        let from = Timestamp(block.first_ns).second();
+        tracing::info!(%from, bytes, "freed the series of a block that retention rules had hidden");
+        Ok(examined)
+    }
+
+    /// Does this core's part.
+    pub(crate) async fn handle_retention(&self, message: RetentionMessage) {
+        let deleter = &self.node.deleter;
+        match message {
+            RetentionMessage::Measure { policy, is_estimate, back } => {
+                let deadline = time::now().plus(SCAN_WITHIN);
+                back.send(self.node.reads.measure_retention(policy, is_estimate, deadline).await);
+            }
+            RetentionMessage::List(expiry, back) => back.send(deleter.expiring_blocks(&expiry)),
+            RetentionMessage::Find(expiry, block, back) => {
+                back.send(deleter.find_expired(&expiry, block).await);
+            }
+            RetentionMessage::Free(expiry, block, rows, back) => {
+                back.send(deleter.free_expired(&expiry, block, rows).await);
+            }
+            RetentionMessage::Freed(block, back) => {
+                deleter.note_freed(block);
+                back.send(());
+            }
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Measures what a retention policy would do, on all cores of all nodes.
+
+use super::Deleter;
+use crate::CoordinatorError;
+use crate::cluster::layout::Side;
+use crate::message::retention::RetentionMessage;
+use crate::rpc::{self, Document, MeasureRetention, RpcError};
+use m3_dbnode::retention::{Policy, Report};
+use m3_dbnode::storage::SCAN_WITHIN;
+use m3_io::spawn_join;
+use m3_peer::To;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// What a policy would do to the samples of the nodes that have responded.
+#[derive(Debug, Default)]
+pub struct Measurement {
+    /// It counts a series once, and the bytes of all its replicas.
+    pub report: Report,
+    /// Why each of the other nodes is missing.
+    pub failures: Vec<String>,
+}
+
+impl Deleter {
+    /// Whether this node checks changes of the policy: the first storage node that is up does.
+    #[must_use]
+    pub fn checks_retention(&self) -> bool {
+        let Some(cluster) = self.cluster.get() else { return false };
+        let Some(layout) = cluster.layout_of(Side::Storage) else { return false };
+        let first = layout.topology.storing().filter(|node| cluster.is_up(node)).min();
+        first.is_some_and(|node| cluster.is_me(node))
+    }
+
+    /// Compares `policy` with the one in force. An estimate is faster, and counts no series.
+    pub async fn measure_retention(
+        &self,
+        policy: &Arc<Policy>,
+        is_estimate: bool,
+    ) -> Result<Measurement, CoordinatorError> {
+        let Some(cluster) = self.cluster.get() else {
+            let report = self.measure_node(policy, is_estimate).await?;
+            return Ok(Measurement { report, failures: Vec::new() });
+        };
+        let topology = &cluster.placed_layout_of(Side::Storage)?.topology;
+
+        // Aggregators report nothing, but their response shows that they know retention rules.
+        let layouts: Vec<_> = cluster.layouts().collect();
+        let nodes: BTreeSet<_> = layouts.iter().flat_map(|of| of.topology.storing()).collect();
+        let ask = |node: Arc<str>| {
+            let cluster = Rc::clone(cluster);
+            let request = MeasureRetention { policy: policy.encode(), is_estimate };
+            spawn_join(async move {
+                let report =
+                    rpc::call(&cluster.links, To::node(&node), request, SCAN_WITHIN).await?;
+                serde_json::from_slice(&report.bytes)
+                    .map_err(|error| RpcError::BadDocument { node, error })
+            })
+        };
+        let (up, down): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| cluster.is_up(node));
+        let others = up.into_iter().filter(|node| !cluster.is_me(node));
+        let pending: Vec<_> = others.map(|node| (node, ask(Arc::clone(node)))).collect();
+
+        let mut report = self.measure_node(policy, is_estimate).await?;
+        let mut failures: Vec<_> = down.iter().map(|node| format!("node {node} is down")).collect();
+        let mut shards = topology.held_by(&cluster.me.id).iter().count();
+        for (node, response) in pending {
+            match response.await {
+                Ok(theirs) => {
+                    report.merge(theirs);
+                    shards += topology.held_by(node).iter().count();
+                }
+                Err(error) => failures.push(format!("node {node} did not report: {error}")),
+            }
+        }
+
+        report.divide_series(shards.max(1) as f64 / f64::from(topology.shard_count()));
+        Ok(Measurement { report, failures })
+    }
+
+    async fn measure_node(
+        &self,
+        policy: &Arc<Policy>,
+        is_estimate: bool,
+    ) -> Result<Report, CoordinatorError> {
+        let message = |back| {
+            RetentionMessage::Measure { policy: Arc::clone(policy), is_estimate, back }.into()
+        };
+        let mut report = Report::default();
+        for of_core in self.port.call_all(message).await? {
+            report.merge(of_core?);
+        }
+        Ok(report)
+    }
+
+    pub(crate) async fn serve_measurement(
+        &self,
+        request: MeasureRetention,
+    ) -> Result<Document, RpcError> {
+        let policy = Arc::new(serde_json::from_slice(&request.policy).map_err(RpcError::handler)?);
+        let report = self.measure_node(&policy, request.is_estimate).await;
+        let bytes = serde_json::to_vec(&report.map_err(RpcError::handler)?);
+        Ok(Document { bytes: bytes.map_err(RpcError::handler)? })
+    }
+}

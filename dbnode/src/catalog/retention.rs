@@ -1,0 +1,88 @@
+//! Retention rules in the catalog. They apply to raw samples: aggregated namespaces keep theirs.
+//!
+//! Invariant: storage keeps whole blocks for the longest retention that is in force or wanted, and
+//! reads hide the rest.
+
+use super::{Catalog, Namespace};
+use crate::retention::{Cutoffs, Policy, Retentions};
+use m3_metric::{NamespaceId, Span};
+use m3_shard::StoreOptions;
+use std::sync::Arc;
+
+impl Catalog {
+    /// Sets the policy in force, and the one that the configuration has.
+    #[must_use]
+    pub fn with_retention_policy(mut self, in_force: Arc<Policy>, wanted: Policy) -> Self {
+        if in_force.is_empty() && wanted.is_empty() {
+            return self;
+        }
+
+        self.wanted_retention = (wanted != *in_force).then(|| Arc::new(wanted));
+        let retentions = self.retentions_of(in_force);
+        let config = Arc::get_mut(&mut self.downsampling).expect("nobody else has it yet");
+        config.raw_retention = retentions.longest();
+        config.retentions = Some(Arc::clone(&retentions));
+        self.retentions = Some(retentions);
+        self
+    }
+
+    /// Applies a policy to these namespaces.
+    #[must_use]
+    pub fn retentions_of(&self, policy: Arc<Policy>) -> Arc<Retentions> {
+        Arc::new(Retentions::new(policy, self.unaggregated().options.retention, &self.namespaces))
+    }
+
+    /// The policy in force.
+    #[must_use]
+    pub fn retention_policy(&self) -> Arc<Policy> {
+        self.retentions.as_ref().map(|all| Arc::clone(&all.policy)).unwrap_or_default()
+    }
+
+    /// The namespaces that a policy applies to: the default one, and an implicit one beside it.
+    pub fn under_retention_rules(&self) -> impl Iterator<Item = NamespaceId> {
+        let raw =
+            self.namespaces.iter().filter(|n| !n.registered || n.id == self.unaggregated().id);
+        raw.map(|namespace| namespace.id).filter(|id| !self.downsampling.has_only_inputs(*id))
+    }
+
+    fn retentions_in(&self, namespace: NamespaceId) -> Option<&Arc<Retentions>> {
+        self.retentions.as_ref().filter(|_| self.under_retention_rules().any(|id| id == namespace))
+    }
+
+    /// The options by which a namespace accepts writes: with the longest retention of any series.
+    #[must_use]
+    pub fn write_options(&self, namespace: &Namespace) -> StoreOptions {
+        let own = namespace.options;
+        let retention = self.retentions_in(namespace.id).map_or(own.retention, |all| all.longest());
+        StoreOptions { retention, ..own }
+    }
+
+    /// The options of a namespace's store. A longer rule protects samples before it is in force.
+    pub(super) fn store_options(&self, namespace: &Namespace) -> StoreOptions {
+        let mut options = self.write_options(namespace);
+        if let Some(wanted) = self.retentions_in(namespace.id).and(self.wanted_retention.as_ref()) {
+            options.retention = options.retention.max(wanted.longest());
+        }
+        options
+    }
+
+    /// The time from which retention rules count back: as for the namespace's retention, the clock
+    /// or the end of the newest block with samples.
+    #[must_use]
+    pub fn retention_now_ns(&self, clock_ns: i64) -> i64 {
+        let extent = self.extents.get(&self.unaggregated().id);
+        extent.map_or(clock_ns, |extent| extent.kept_from(clock_ns, Span(0)))
+    }
+
+    /// What the policy in force hides in a namespace; `None` if nothing from `from_ns` on.
+    pub fn cutoffs(
+        &self,
+        namespace: NamespaceId,
+        from_ns: i64,
+        clock_ns: impl FnOnce() -> i64,
+    ) -> Option<Cutoffs> {
+        let retentions = Arc::clone(self.retentions_in(namespace)?);
+        let cutoffs = Cutoffs::new(retentions, self.retention_now_ns(clock_ns()));
+        (from_ns < cutoffs.latest()).then_some(cutoffs)
+    }
+}

@@ -1,0 +1,204 @@
+//! Retention by selector and by tenant (decision 0061), without I/O.
+//!
+//! A [`Policy`] is what the operator has written, and [`Retentions`] is a policy applied to the
+//! namespaces. [`Cutoffs`] say what it hides at some time, [`Holds`] what must not be freed yet,
+//! and a [`Report`] what a change would do.
+//!
+//! Invariant: the retention of a series depends on its labels alone. The first matching rule
+//! decides, then the tenant, then the namespace.
+
+mod cutoffs;
+mod holds;
+mod report;
+mod rule;
+#[cfg(test)]
+mod tests;
+
+pub use cutoffs::Cutoffs;
+pub use holds::Holds;
+pub use report::{Report, Usage};
+pub use rule::{RULES_MAX, Rule, RuleError, duration_text};
+
+use crate::namespace::Namespace;
+use m3_metric::labels::fields;
+use m3_metric::murmur3::murmur3_32;
+use m3_metric::{NamespaceId, Span, StoragePolicy};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The tenant of series without the tenant label.
+const ANONYMOUS: &str = "anonymous";
+
+/// The retention rules, and the retentions of tenants.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Policy {
+    pub rules: Vec<Rule>,
+    pub tenants: TenantRetentions,
+}
+
+/// The retentions of tenants, in nanoseconds. `None` stands for that of the namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TenantRetentions {
+    label: String,
+    default: Option<i64>,
+    /// Only those that differ from the default.
+    overrides: BTreeMap<String, Option<i64>>,
+}
+
+/// What decides the retention of a series.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class<'a> {
+    /// The rule with this index.
+    Rule(usize),
+    Tenant(&'a str, Span),
+    Namespace,
+}
+
+impl TenantRetentions {
+    #[must_use]
+    pub fn new<'a>(
+        label: &str,
+        default: Option<Span>,
+        each: impl Iterator<Item = (&'a str, Option<Span>)>,
+    ) -> Self {
+        let overrides: BTreeMap<_, _> = each
+            .filter(|(_, keep)| *keep != default)
+            .map(|(tenant, keep)| (tenant.to_owned(), keep.map(|keep| keep.0)))
+            .collect();
+        if default.is_none() && overrides.is_empty() {
+            return Self::default();
+        }
+        Self { label: label.to_owned(), default: default.map(|keep| keep.0), overrides }
+    }
+
+    #[must_use]
+    pub fn of(&self, tenant: &str) -> Option<Span> {
+        self.overrides.get(tenant).unwrap_or(&self.default).map(Span)
+    }
+
+    /// The class of series that have this value of the tenant label, and that no rule matches.
+    fn class_of<'a>(&self, value: &'a str) -> Class<'a> {
+        let tenant = if value.is_empty() { ANONYMOUS } else { value };
+        self.of(tenant).map_or(Class::Namespace, |keep| Class::Tenant(tenant, keep))
+    }
+
+    fn spans(&self) -> impl Iterator<Item = Span> {
+        self.overrides.values().chain([&self.default]).flatten().copied().map(Span)
+    }
+}
+
+impl Policy {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The class of the series with these canonical labels.
+    #[must_use]
+    pub fn class_of<'a>(&self, labels: &'a [u8]) -> Class<'a> {
+        match self.rules.iter().position(|rule| rule.matches(labels)) {
+            Some(index) => Class::Rule(index),
+            None => self.tenants.class_of(label_value(labels, &self.tenants.label)),
+        }
+    }
+
+    /// The longest time for which a rule or a tenant may need raw samples.
+    #[must_use]
+    pub fn longest(&self) -> Span {
+        self.rules.iter().map(Rule::longest).chain(self.tenants.spans()).max().unwrap_or_default()
+    }
+
+    /// The policy as the KV store has it.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("all its keys are strings")
+    }
+}
+
+/// The value of a label among canonical `labels`; empty if there is none.
+pub(crate) fn label_value<'a>(labels: &'a [u8], name: &str) -> &'a str {
+    let field = fields(labels).find(|field| field.name == name.as_bytes());
+    field.and_then(|field| std::str::from_utf8(field.value).ok()).unwrap_or_default()
+}
+
+/// An aggregated namespace that a rule's `then` names.
+#[derive(Clone, Copy, Debug)]
+pub struct Target {
+    pub namespace: NamespaceId,
+    pub policy: StoragePolicy,
+}
+
+/// A policy, applied to the namespaces.
+#[derive(Debug)]
+pub struct Retentions {
+    pub policy: Arc<Policy>,
+    /// The retention of the unaggregated namespace.
+    pub base: Span,
+    /// A digest of the policy.
+    pub digest: u32,
+    /// For each rule, the namespaces of its `then` that exist.
+    targets: Vec<Vec<Target>>,
+    /// All distinct retentions.
+    spans: BTreeSet<Span>,
+}
+
+impl Retentions {
+    #[must_use]
+    pub fn new(policy: Arc<Policy>, base: Span, namespaces: &[Namespace]) -> Self {
+        let target = |policy: &StoragePolicy| {
+            let found = namespaces.iter().find(|namespace| namespace.policy() == Some(*policy))?;
+            Some(Target { namespace: found.id, policy: *policy })
+        };
+        let rules = || policy.rules.iter();
+        let targets = rules().map(|rule| rule.then.iter().filter_map(target).collect()).collect();
+        let spans = rules().flat_map(|rule| [rule.keep, rule.longest()]);
+        let spans = spans.chain(policy.tenants.spans()).chain([base]).collect();
+
+        Self { digest: murmur3_32(0, &policy.encode()), policy, base, targets, spans }
+    }
+
+    #[must_use]
+    pub fn shortest(&self) -> Span {
+        self.spans.first().copied().unwrap_or(self.base)
+    }
+
+    #[must_use]
+    pub fn longest(&self) -> Span {
+        self.spans.last().copied().unwrap_or(self.base)
+    }
+
+    /// Where the series of a class are downsampled to.
+    #[must_use]
+    pub fn targets_of(&self, class: Class<'_>) -> &[Target] {
+        match class {
+            Class::Rule(index) => &self.targets[index],
+            _ => &[],
+        }
+    }
+
+    /// The targets of all rules; some may repeat.
+    pub fn targets(&self) -> impl Iterator<Item = &Target> {
+        self.targets.iter().flatten()
+    }
+
+    /// Whether any rule has a target.
+    #[must_use]
+    pub fn downsamples(&self) -> bool {
+        self.targets().next().is_some()
+    }
+
+    /// A warning for each storage policy of a `then` that no namespace has.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let named = self.policy.rules.iter().flat_map(|rule| &rule.then);
+        let missing = named.filter(|policy| self.targets().all(|to| to.policy != **policy));
+        let warning = |policy| {
+            format!(
+                "a retention rule downsamples to {policy}, but no aggregated namespace has that \
+                 resolution and retention. Its raw samples stay until you create one"
+            )
+        };
+        missing.collect::<BTreeSet<_>>().into_iter().map(warning).collect()
+    }
+}

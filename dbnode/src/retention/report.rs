@@ -1,0 +1,91 @@
+//! What a policy would do to the stored samples, compared with the policy in force.
+
+use super::{Class, Policy};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The stored series of one class.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Usage {
+    pub series: u64,
+    pub bytes: u64,
+    /// What the policy hides.
+    pub hidden_bytes: u64,
+    /// The part of that which is visible now.
+    pub newly_hidden_bytes: u64,
+    /// What is hidden now, and visible under the policy.
+    pub restored_bytes: u64,
+}
+
+impl Usage {
+    pub const fn add(&mut self, other: &Self) {
+        self.series = self.series.saturating_add(other.series);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.hidden_bytes = self.hidden_bytes.saturating_add(other.hidden_bytes);
+        self.newly_hidden_bytes = self.newly_hidden_bytes.saturating_add(other.newly_hidden_bytes);
+        self.restored_bytes = self.restored_bytes.saturating_add(other.restored_bytes);
+    }
+
+    /// What the policy in force shows.
+    #[must_use]
+    pub const fn visible_bytes(&self) -> u64 {
+        let after = self.bytes.saturating_sub(self.hidden_bytes);
+        after.saturating_add(self.newly_hidden_bytes).saturating_sub(self.restored_bytes)
+    }
+}
+
+/// The usage of each class that has series.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// By the index of the rule.
+    pub rules: BTreeMap<usize, Usage>,
+    pub tenants: BTreeMap<String, Usage>,
+    pub namespace: Usage,
+}
+
+impl Report {
+    pub fn add(&mut self, class: Class<'_>, usage: &Usage) {
+        match class {
+            Class::Rule(index) => self.rules.entry(index).or_default().add(usage),
+            Class::Tenant(name, _) => self.tenants.entry(name.to_owned()).or_default().add(usage),
+            Class::Namespace => self.namespace.add(usage),
+        }
+    }
+
+    /// Adds the report of another core or node.
+    pub fn merge(&mut self, other: Self) {
+        for (index, usage) in other.rules {
+            self.rules.entry(index).or_default().add(&usage);
+        }
+        for (tenant, usage) in other.tenants {
+            self.tenants.entry(tenant).or_default().add(&usage);
+        }
+        self.namespace.add(&other.namespace);
+    }
+
+    /// Corrects the series for having been counted on so many replicas, on average.
+    pub fn divide_series(&mut self, replicas: f64) {
+        let all = self.rules.values_mut().chain(self.tenants.values_mut());
+        for usage in all.chain([&mut self.namespace]) {
+            usage.series = (usage.series as f64 / replicas).ceil() as u64;
+        }
+    }
+
+    #[must_use]
+    pub fn total(&self) -> Usage {
+        let mut total = self.namespace;
+        self.rules.values().chain(self.tenants.values()).for_each(|usage| total.add(usage));
+        total
+    }
+
+    /// Whether `policy` hides over half of the visible bytes, not counting its rules with `force`.
+    #[must_use]
+    pub fn needs_force(&self, policy: &Policy) -> bool {
+        let total = self.total();
+        let forced = policy.rules.iter().enumerate().filter(|(_, rule)| rule.force);
+        let forced = forced.filter_map(|(index, _)| self.rules.get(&index));
+        let forced = forced.map(|usage| usage.newly_hidden_bytes);
+        forced.fold(total.newly_hidden_bytes, u64::saturating_sub) > total.visible_bytes() / 2
+    }
+}

@@ -1,0 +1,147 @@
+//! Retention rules in a read of several resolutions.
+//!
+//! Invariant: under a rule with `then`, a raw sample is hidden or freed only if its window is
+//! stored. That is looked up, so it holds after restores, moves and unfinished backfills too.
+
+use super::{NamespacePart, SeriesReader};
+use crate::catalog::Source;
+use crate::error::FetchError;
+use crate::read_range::ReadRange;
+use crate::replica::Period;
+use crate::retention::{Class, Cutoffs, Target};
+use crate::storage::find::Scanner;
+use crate::storage::peer_series::Scope;
+use m3_io::time;
+use m3_metric::{Span, Timestamp};
+use std::collections::HashSet;
+use std::time::Duration;
+
+/// Timeout for looking up the windows of one rule.
+const LOOKUP_WITHIN: Duration = Duration::from_secs(1800);
+
+/// The windows of the current series in one aggregated namespace.
+struct Windows<'a> {
+    ends_ms: &'a [i64],
+    resolution_ms: i64,
+    /// Later windows were not read.
+    read_until_ms: i64,
+}
+
+impl<'a> Windows<'a> {
+    fn of(target: &Target, parts: &'a [NamespacePart<'_>]) -> Self {
+        let mut present = parts.iter().filter(|part| part.is_present).map(|part| &part.reader);
+        let reader = present.find(|reader| reader.namespace == target.namespace);
+        Self {
+            ends_ms: reader.map_or(&[], |reader| &reader.buffer.times_ms),
+            resolution_ms: Span(target.policy.resolution_ns).to_ms().max(1),
+            read_until_ms: reader.map_or(i64::MAX, |reader| Timestamp(reader.range_ns.1).to_ms()),
+        }
+    }
+
+    /// Whether the window of a sample exists. At the end of a read, the one before stands for it.
+    fn cover(&self, ms: i64) -> bool {
+        let start_ms = ms - ms.rem_euclid(self.resolution_ms);
+        let end_ms = start_ms + self.resolution_ms;
+        let wanted_ms = if end_ms > self.read_until_ms { start_ms } else { end_ms };
+        self.ends_ms.binary_search(&wanted_ms).is_ok()
+    }
+}
+
+impl SeriesReader<'_> {
+    /// Has later reads leave out what retention rules hide.
+    pub(in crate::storage) fn apply_retention_rules(&mut self) {
+        let has_windows = self.parts.iter().any(|part| part.resolution_ms > 0);
+        for NamespacePart { reader, .. } in &mut self.parts {
+            reader.cutoffs = self.state.cutoffs(reader.namespace, reader.range_ns.0);
+            if let Some(cutoffs) = reader.cutoffs.take_if(|_| has_windows) {
+                reader.cutoffs = Some(cutoffs.clone().without_windows());
+                self.cutoffs = cutoffs.retentions.downsamples().then_some(cutoffs);
+            }
+        }
+    }
+
+    /// Removes the expired raw samples of the current series whose windows were read.
+    pub(super) fn hide_downsampled(&mut self) {
+        let Some(cutoffs) = &self.cutoffs else { return };
+        let (targets, cutoff_ms) = {
+            let store = self.state.store.borrow();
+            let Some(labels) = self.labels(&store) else { return };
+            let class = cutoffs.retentions.policy.class_of(&labels);
+            (cutoffs.retentions.targets_of(class), Timestamp(cutoffs.of_class(class)).to_ms())
+        };
+
+        let raw_count = self.parts.partition_point(|part| part.resolution_ms == 0);
+        let (raw, aggregated) = self.parts.split_at_mut(raw_count);
+        for windows in targets.iter().map(|target| Windows::of(target, aggregated)) {
+            let is_kept = |ms: &i64| *ms >= cutoff_ms || !windows.cover(*ms);
+            for part in raw.iter_mut().filter(|part| part.is_present) {
+                let buffer = &mut part.reader.buffer;
+                let mut times = buffer.times_ms.iter();
+                buffer.values.retain(|_| times.next().is_some_and(is_kept));
+                buffer.times_ms.retain(is_kept);
+            }
+        }
+    }
+
+    /// Whether each of `targets` has the windows of all raw samples of the current series, as far
+    /// as it retains them. Native histograms never have windows, and NaN needs none.
+    fn is_downsampled(&self, targets: &[Target], cutoffs: &Cutoffs) -> bool {
+        let Some(raw) = self.parts.first().filter(|part| part.is_present) else { return false };
+        let buffer = &raw.reader.buffer;
+
+        let has_all = |target: &Target| {
+            let windows = Windows::of(target, &self.parts);
+            let from_ms = Timestamp(cutoffs.of_span(Span(target.policy.retention_ns))).to_ms();
+            let mut samples = buffer.times_ms.iter().zip(&buffer.values);
+            samples.all(|(ms, value)| *ms < from_ms || value.is_nan() || windows.cover(*ms))
+        };
+        buffer.histograms.is_empty() && targets.iter().all(has_all)
+    }
+}
+
+impl Scanner {
+    /// The labels of the series under rules with `then` whose expired samples in a period all have
+    /// their windows.
+    pub(in crate::storage) async fn downsampled(
+        &self,
+        cutoffs: &Cutoffs,
+        period: Period,
+        scope: Scope<'_>,
+    ) -> Result<HashSet<Vec<u8>>, FetchError> {
+        let retentions = &cutoffs.retentions;
+        let source = |namespace, resolution_ns| {
+            let resolution_ms = Span(resolution_ns).to_ms();
+            Source { namespace, resolution_ms, holds_all: false, from_ms: i64::MIN }
+        };
+        let mut complete = HashSet::new();
+
+        for (index, rule) in retentions.policy.rules.iter().enumerate() {
+            let class = Class::Rule(index);
+            let targets = retentions.targets_of(class);
+            let last_ns = period.last_ns.min(cutoffs.of_class(class).saturating_sub(1));
+            if targets.is_empty() || last_ns < period.first_ns {
+                continue;
+            }
+
+            let mut sources = vec![source(period.namespace, 0)];
+            sources.extend(targets.iter().map(|to| source(to.namespace, to.policy.resolution_ns)));
+            let selectors = [rule.matchers.as_slice()];
+            let reach = ReadRange { resolutions_after: 1, ..(period.first_ns, last_ns).into() };
+            let budget = self.read_budget(time::now().plus(LOOKUP_WITHIN)).await;
+            let mut series = self.series(&sources, &selectors, reach, scope, budget).await?;
+
+            // The series with raw samples are numbered first.
+            let raw_count = series.len_by_source().next().unwrap_or_default();
+            for at in 0..raw_count {
+                if series.read(at).await?
+                    && series.is_downsampled(targets, cutoffs)
+                    && let Some(labels) = series.labels(&self.state.store.borrow())
+                    && retentions.policy.class_of(&labels) == class
+                {
+                    complete.insert(labels.into_owned());
+                }
+            }
+        }
+        Ok(complete)
+    }
+}

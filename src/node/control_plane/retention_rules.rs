@@ -1,0 +1,127 @@
+//! The retention policy in force, and what may be freed under it (`cluster/FORMAT.md`).
+//!
+//! The configuration says which policy is wanted. It is in force once a node has checked it and
+//! stored it as a setting, so all nodes switch together and none checks it again.
+
+use super::{ControlError, ControlPlane};
+use m3_cluster::{Error, Kv, Scope};
+use m3_dbnode::catalog::Catalog;
+use m3_dbnode::retention::{Holds, Policy, TenantRetentions};
+use m3_dbnode::storage::Expiry;
+use m3_io::mesh::Port;
+use m3_io::time::{self, Monotonic};
+use m3_metric::{NamespaceId, Span};
+use m3_state::message::NodeMessage;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+/// The name of the setting with the policy in force.
+const POLICY_SETTING: &str = "m3ring.retention";
+/// The key of this node's [`Holds`].
+const HOLDS_KEY: &str = "_m3ring/retention-holds";
+/// Among the grace periods of namespaces, the number for the time from which rules count back.
+pub(super) const RULES_NUMBER: u32 = u32::MAX;
+
+#[derive(Default)]
+pub(super) struct RetentionRules {
+    in_force: RefCell<Arc<Policy>>,
+    /// `None` until they are loaded.
+    holds: RefCell<Option<Holds>>,
+    /// The earliest time from which the rules have counted back in the grace period.
+    earliest_now_ns: Cell<Option<i64>>,
+    /// When the grace periods were last advanced.
+    advanced_at: Cell<Option<Monotonic>>,
+}
+
+impl ControlPlane {
+    pub(super) fn with_retention_rules(&self, catalog: Catalog) -> Catalog {
+        let rules = self.configured.retention.in_force().unwrap_or_default();
+        let tenants = TenantRetentions::default();
+        let in_force = Arc::clone(&self.retention_rules.in_force.borrow());
+        catalog.with_retention_policy(in_force, Policy { rules, tenants })
+    }
+
+    /// Reads the policy in force, and starts the grace period of a change. `base` is the retention
+    /// of the namespace.
+    pub(super) async fn reload_retention(&self, base: Span) -> Result<(), Error> {
+        let key = Scope::default().setting_key(POLICY_SETTING);
+        let stored = self.kv.get(&key).await?.map(|found| serde_json::from_slice(&found.value));
+        // Without the policy, the samples of its longer rules would expire.
+        let stored = stored
+            .transpose()
+            .map_err(|error| Error::BadDocument { key, reason: error.to_string() })?;
+        let policy: Policy = stored.unwrap_or_default();
+
+        let RetentionRules { in_force, holds, .. } = &*self.retention_rules;
+        if holds.borrow().is_none() {
+            let saved = self.kv.get(HOLDS_KEY).await?;
+            holds.replace(saved.and_then(|found| serde_json::from_slice(&found.value).ok()));
+        }
+
+        let uptime_ms = self.exact_uptime_ms();
+        let is_new = holds.borrow_mut().get_or_insert_default().note(&policy, base, uptime_ms);
+        in_force.replace(Arc::new(policy));
+        if is_new {
+            let document = serde_json::to_vec(holds).expect("all its keys are strings");
+            if let Err(error) = self.kv.set(HOLDS_KEY, document).await {
+                tracing::warn!(%error, "after a restart, hidden samples stay on disk for longer");
+            }
+        }
+        Ok(())
+    }
+
+    /// The uptime, with the time since the grace periods were last advanced.
+    fn exact_uptime_ms(&self) -> u64 {
+        let since = self.retention_rules.advanced_at.get().map(|at| time::now().since(at));
+        self.grace_periods.borrow().uptime_ms() + since.unwrap_or_default().as_millis() as u64
+    }
+
+    /// Puts a policy into force on all nodes, unless another one is wanted by now.
+    pub(in crate::node) async fn enforce_retention(
+        &self,
+        port: &Port<NodeMessage>,
+        policy: &Policy,
+    ) -> Result<(), ControlError> {
+        let is_wanted = || self.catalog().wanted_retention.as_deref() == Some(policy);
+        if let Some(cluster_store) = &self.cluster_store {
+            cluster_store.catch_up().await?;
+            if is_wanted() {
+                let key = cluster_store.scope.setting_key(POLICY_SETTING);
+                cluster_store.etcd().set(&key, policy.encode()).await?;
+            }
+            return cluster_store.catch_up().await;
+        }
+
+        let _turn = self.turn.acquire(1).await;
+        if is_wanted() {
+            self.is_behind.set(true);
+            self.kv.set(&Scope::default().setting_key(POLICY_SETTING), policy.encode()).await?;
+        }
+        self.follow(port).await
+    }
+
+    /// Advances the grace period of what retention rules hide at `clock_ns`.
+    pub(in crate::node) fn note_retention_time(&self, catalog: &Catalog, clock_ns: i64) {
+        let note = |_| {
+            self.note_limit(NamespaceId(RULES_NUMBER), catalog.retention_now_ns(clock_ns), i64::MAX)
+        };
+        self.retention_rules.earliest_now_ns.set(catalog.retentions.as_ref().map(note));
+        self.retention_rules.advanced_at.set(Some(time::now()));
+    }
+
+    /// What the rules of `catalog` have hidden for the whole grace period, if anything.
+    pub(in crate::node) fn expiry(&self, catalog: &Catalog, clock_ns: i64) -> Option<Expiry> {
+        let in_force = &catalog.retentions.as_ref().filter(|_| !self.is_behind.get())?.policy;
+        let wanted = catalog.wanted_retention.as_ref().unwrap_or(in_force);
+        let mut holds = self.retention_rules.holds.borrow_mut();
+        let policy =
+            holds.as_mut()?.freeable(wanted, self.exact_uptime_ms(), self.free_after_ms())?;
+
+        let earliest_ns = self.retention_rules.earliest_now_ns.get()?;
+        Some(Expiry {
+            retentions: catalog.retentions_of(Arc::new(policy)),
+            now_ns: earliest_ns.min(catalog.retention_now_ns(clock_ns)),
+            namespaces_digest: catalog.namespaces_digest,
+        })
+    }
+}

@@ -1,0 +1,26 @@
+//! A few seeds with retention rules. More are run by `m3-sim --retention --seeds COUNT`.
+
+use m3_sim::cluster::run_retention;
+use m3_sim::{Event, Summary, run_seeds};
+
+#[test]
+fn retention_rules_hold_among_deletions_moves_restores_and_wrong_clocks() {
+    let Summary { report, failure, .. } = run_seeds(0..12, 2, run_retention);
+    if let Some(failure) = failure {
+        panic!("{failure}");
+    }
+
+    for event in [
+        Event::HiddenSampleAbsent,
+        Event::HiddenSampleBack,
+        Event::RawSampleAwaitsWindow,
+        Event::WindowValidated,
+        Event::ExpiredBytesFreed,
+        Event::Deletion,
+        Event::MoveWhileHidden,
+        Event::RestoredBackup,
+        Event::WrongClock,
+    ] {
+        assert!(report.count(event) > 0, "no {event:?}: {report:?}");
+    }
+}
