@@ -92,7 +92,8 @@ impl CallHandler {
 
         let cores = self.coordinator.call_all(|back| Message::LateWindows(request, back)).await;
         let cores = cores.map_err(|gone| reject(gone.into()))?;
-        let windows = cores.iter().map(|core| core.waiting.windows).max();
+        // Not all dirty windows, since late samples may never cease.
+        let windows = cores.iter().map(|core| core.waiting.of_all_series).max();
         Ok(Reply::Data(json!({ "windows": windows }).to_string()))
     }
 }

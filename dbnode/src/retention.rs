@@ -20,15 +20,13 @@ pub use report::{Report, Usage};
 pub use rule::{RULES_MAX, Rule, RuleError, duration_text};
 
 use crate::namespace::Namespace;
+use m3_metric::caller::ANONYMOUS;
 use m3_metric::labels::fields;
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::{NamespaceId, Span, StoragePolicy};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// The tenant of series without the tenant label.
-const ANONYMOUS: &str = "anonymous";
 
 /// The retention rules, and the retentions of tenants.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -50,7 +50,7 @@ fn count(client: &mut Client, policy: Option<&str>, name: &str, days: i64) -> u6
     value.map_or(0, |text| text.parse().unwrap())
 }
 
-fn block_files(node: &Node) -> Vec<PathBuf> {
+pub fn block_files(node: &Node) -> Vec<PathBuf> {
     let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().map(|e| e.unwrap().path());
     let all = list(node.dir().path().join("data/blocks")).flat_map(list);
     all.filter(|path| path.extension().is_some_and(|extension| extension == "block")).collect()

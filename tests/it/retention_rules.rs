@@ -4,6 +4,7 @@ use crate::blocks::{flushing, write_until_flushed};
 use crate::harness::{
     DAY_MS, HOUR_MS, Node, assert_contains, escape, now_ms, numbered_body, program, wait_until,
 };
+use crate::hidden_data::block_files;
 use crate::resolutions::add_namespace_of;
 use crate::{exemplars, streamed};
 use m3_formats::remote_read::Query;
@@ -37,6 +38,10 @@ fn write(node: &Node, name: &str, days: &[i64]) {
 fn count(node: &Node, selector: &str) -> u64 {
     let query = format!("sum(count_over_time({selector}[100d])) or vector(0)");
     node.client().number(&query, now_ms()) as u64
+}
+
+fn disk_bytes(node: &Node) -> f64 {
+    block_files(node).iter().flat_map(fs::metadata).map(|file| file.len() as f64).sum()
 }
 
 fn dry_run(node: &Node, body: &str) -> Value {
@@ -127,7 +132,10 @@ fn a_change_that_hides_most_bytes_waits_for_force_and_then_empties_the_result_ca
 fn the_dry_run_predicts_the_bytes_that_are_freed_with_another_number_of_cores() {
     let mut node = Node::start(&flushing("0"));
     write(&node, "other", &[10]);
-    let sent = write_until_flushed(&node, &[10], 3.0);
+    let old_ms = (now_ms() / DAY_MS - 10) * DAY_MS;
+    let samples = Vec::from_iter((0..2000).map(|at| (old_ms + at, (at as f64).sin())));
+    node.client().remote_write(&numbered_body("noise", 20, &samples)).expect(200);
+    let sent = 20 * 2000;
     let recent = write_until_flushed(&node, &[0], 3.0);
     let rule = "{selector: 'noise{n!=\"0\"}', keep: 7d, force: true}";
 
@@ -138,9 +146,11 @@ fn the_dry_run_predicts_the_bytes_that_are_freed_with_another_number_of_cores() 
 
     apply(&mut node, rule, "");
     let predicted = dry_run(&node, "[]")["total"]["restoredBytes"].as_f64().unwrap();
+    let before = disk_bytes(&node);
     apply(&mut node, rule, AT_ONCE);
     wait_until("the space is freed", || node.metric("m3ring_expired_bytes_total") >= predicted);
-    assert!(predicted > sent as f64, "{predicted} bytes for {sent} samples");
+    let freed = before - disk_bytes(&node);
+    assert!((0.8..1.25).contains(&(freed / predicted)), "{freed} freed, {predicted} predicted");
 
     apply(&mut node, "", "");
     assert_eq!([count(&node, "noise"), count(&node, "other")], [sent / 20 + recent, 4]);
@@ -174,6 +184,37 @@ fn raw_samples_stay_until_a_backfill_has_computed_their_windows() {
     wait_until("the space is freed", || node.metric("m3ring_expired_bytes_total") > 0.0);
     assert_eq!(count(&node, "load"), 4 * 4);
     assert_eq!(node.client().value("sum_over_time(load{n='0'}[9d])", now_ms()), "596");
+}
+
+#[test]
+fn tenants_get_their_retentions_from_the_overrides_file_while_the_node_runs() {
+    let mut node = Node::start(&flushing("0,1"));
+    for name in ["latency", "slo"] {
+        write(&node, name, &[50, 10, 0]);
+    }
+    node.client().write("latency", &[(now_ms() - 10 * DAY_MS, 1.0)]).expect(200);
+
+    let file = node.dir().path().join("overrides.yml");
+    fs::write(&file, "{}").unwrap();
+    let more = format!("retention: 30d\ntenants: {}", json!({ "label": "n", "file": file }));
+    apply(&mut node, "{selector: slo, keep: 20d}", &more);
+    let counts = || ["0", "1", "2", "3", ""].map(|n| count(&node, &format!("latency{{n='{n}'}}")));
+    assert_eq!(counts(), [2, 2, 2, 2, 1]);
+
+    let keep = |period| json!({ "compactor_blocks_retention_period": period });
+    let mut all =
+        json!({ "0": keep("7d"), "1": keep("60d"), "2": keep("7d"), "anonymous": keep("7d") });
+    all["2"]["enforce"] = json!(false);
+    fs::write(&file, json!({ "overrides": all }).to_string()).unwrap();
+    wait_until("the retentions apply", || counts() == [1, 3, 2, 2, 0]);
+    assert_eq!(count(&node, "slo"), 8);
+
+    let run = dry_run(&node, "");
+    let first = ["tenant", "series", "hiddenBytes"].map(|key| &run["tenants"][0][key]);
+    assert!(first[0] == "0" && first[1] == 1 && first[2] != 0, "{run}");
+
+    fs::write(&file, "{}").unwrap();
+    wait_until("the samples are back", || counts() == [2, 2, 2, 2, 1]);
 }
 
 #[test]

@@ -42,6 +42,11 @@ pub struct WindowRun {
 }
 
 impl WindowRun {
+    fn count(&self, resolution_ns: i64) -> u64 {
+        let span_ns = self.last_ns.saturating_sub(self.first_ns);
+        span_ns.div_euclid(resolution_ns.max(1)).saturating_add(1).max(1).unsigned_abs()
+    }
+
     /// Extends the run to include `other` and the windows in between.
     pub const fn merge(&mut self, other: &Self) {
         if other.first_ns < self.first_ns {
@@ -344,6 +349,13 @@ impl DirtyWindows {
         }
     }
 
+    /// About how many windows are dirty for all series, as those of a backfill are.
+    pub(super) fn of_all_series(&self, resolution_ns: impl Fn(u8) -> i64) -> u64 {
+        let long = self.long.iter().map(|(level, run)| run.count(resolution_ns(*level)));
+        let ranges = self.ranges.values().chain(self.taken()).filter(|of| of.every.is_some());
+        long.sum::<u64>() + ranges.count() as u64 * WINDOWS_AT_ONCE.unsigned_abs()
+    }
+
     /// A time before which no window is dirty.
     pub(super) fn first_ns(&self, resolution_ns: impl Fn(u8) -> i64) -> i64 {
         let keys = self.ranges.keys().take(1).chain(self.taken.iter().map(|(key, _)| key));
@@ -361,10 +373,7 @@ impl DirtyWindows {
     /// The number of dirty windows, and since when the oldest has been waiting.
     #[must_use]
     pub(super) fn waiting(&self, resolution_ns: impl Fn(u8) -> i64) -> (u64, Option<i64>) {
-        let count = |level: u8, extent: &WindowRun| {
-            let span_ns = extent.last_ns.saturating_sub(extent.first_ns);
-            span_ns.div_euclid(resolution_ns(level).max(1)).saturating_add(1).max(1).unsigned_abs()
-        };
+        let count = |level: u8, extent: &WindowRun| extent.count(resolution_ns(level));
         let taken = self.taken.iter().map(|(key, range)| (key, range));
         let ranges = || self.ranges.iter().chain(taken.clone());
         let short = ranges().map(|(key, range)| count(key.level, &range.whole));

@@ -25,6 +25,8 @@ pub struct RecomputeBacklog {
     /// The start and resolution of the range to recompute next.
     pub due: Option<(i64, Span)>,
     pub windows: u64,
+    /// About how many of them are dirty for all series.
+    pub of_all_series: u64,
     /// Since when the oldest dirty window has been waiting.
     pub since_ns: Option<i64>,
     /// Whether recomputation is paused for a deletion.
@@ -52,7 +54,14 @@ impl Downsampler {
         let due = self.late.due(&resolution_ns, now_ns);
         let due = due.map(|place| (place.start_ns, Span(resolution_ns(place.level))));
         let (windows, since_ns) = self.late.waiting(&resolution_ns);
-        RecomputeBacklog { due, windows, since_ns, is_held: self.late.is_held(now_ns) }
+        let of_all_series = self.late.of_all_series(&resolution_ns);
+        RecomputeBacklog {
+            due,
+            windows,
+            of_all_series,
+            since_ns,
+            is_held: self.late.is_held(now_ns),
+        }
     }
 
     /// A time before which no window waits for recomputation.

@@ -4,6 +4,7 @@
 //! stored it as a setting, so all nodes switch together and none checks it again.
 
 use super::{ControlError, ControlPlane};
+use m3_cluster::tenants::TenantLimits;
 use m3_cluster::{Error, Kv, Scope};
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::retention::{Holds, Policy, TenantRetentions};
@@ -33,10 +34,20 @@ pub(super) struct RetentionRules {
     advanced_at: Cell<Option<Monotonic>>,
 }
 
+/// The retentions in the overrides file. Limits that are only counted remove no samples.
+fn tenant_retentions(catalog: &Catalog) -> TenantRetentions {
+    let Some(tenancy) = &catalog.tenants else { return TenantRetentions::default() };
+    let base = catalog.unaggregated().options.retention;
+    let keep = |of: &TenantLimits| of.retention.filter(|keep| of.is_enforced || *keep > base);
+
+    let each = tenancy.overrides.iter().map(|(name, limits)| (name.as_str(), keep(limits)));
+    TenantRetentions::new(&tenancy.label, keep(&tenancy.defaults), each)
+}
+
 impl ControlPlane {
     pub(super) fn with_retention_rules(&self, catalog: Catalog) -> Catalog {
         let rules = self.configured.retention.in_force().unwrap_or_default();
-        let tenants = TenantRetentions::default();
+        let tenants = tenant_retentions(&catalog);
         let in_force = Arc::clone(&self.retention_rules.in_force.borrow());
         catalog.with_retention_policy(in_force, Policy { rules, tenants })
     }

@@ -141,6 +141,9 @@ impl Run<'_> {
 
         for node in self.members() {
             until("the rules are not in force", async || {
+                if self.members().iter().all(|member| member.id != node.id) {
+                    return Ok(());
+                }
                 node.ready().await?;
                 let run = node.post(DRY_RUN, &document).await?;
                 if run["data"]["inForce"] == true {
@@ -159,7 +162,11 @@ impl Run<'_> {
     /// The rules of the node that starts last hold for all.
     async fn change(&mut self, rules: Vec<Rule>) {
         self.sim.log_fault(Event::RetentionChange, &rules);
-        self.sim.end_somehow(&self.any_member()).await;
+        // Those of a node that has left the placement do not.
+        let mut staying = self.members();
+        staying.retain(|node| self.sim.plan.is_standalone() || !self.sim.is_leaving(node));
+        let node: &Rc<Machine> = self.sim.one_of(&staying);
+        self.sim.end_somehow(node).await;
         self.model.begin_change(&rules);
         self.start_with(&rules).await;
         self.model.end_change(rules);
