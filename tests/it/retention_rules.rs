@@ -141,6 +141,7 @@ fn the_dry_run_predicts_the_bytes_that_are_freed_with_another_number_of_cores() 
 
     let run = dry_run(&node, &format!("[{rule}]"));
     assert_eq!([&run["rules"][0]["series"], &run["namespace"]["series"]], [19, 5], "{run}");
+    assert_eq!(run["rules"][0]["keep"], "7d");
     assert_eq!(run["namespace"]["hiddenBytes"], 0);
     assert_eq!(count(&node, "noise"), sent + recent);
 

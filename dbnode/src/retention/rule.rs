@@ -26,6 +26,8 @@ pub struct Rule {
     pub then: Vec<StoragePolicy>,
     /// Whether the rule may hide any share of the stored bytes.
     pub force: bool,
+    /// `keep` as it was written.
+    keep_text: String,
     /// The pattern of each matcher. Unlike [`Matchers`], cores can share these.
     patterns: Vec<Option<Regex>>,
 }
@@ -98,15 +100,15 @@ impl TryFrom<RuleDocument> for Rule {
         then.sort_unstable();
         then.dedup();
 
-        let RuleDocument { selector, force, .. } = document;
-        Ok(Self { selector, matchers, keep, then, force, patterns })
+        let RuleDocument { selector, keep: keep_text, force, .. } = document;
+        Ok(Self { selector, matchers, keep, then, force, keep_text, patterns })
     }
 }
 
 impl From<Rule> for RuleDocument {
-    fn from(Rule { selector, keep, then, force, .. }: Rule) -> Self {
+    fn from(Rule { selector, keep_text, then, force, .. }: Rule) -> Self {
         let then = then.iter().map(ToString::to_string).collect();
-        Self { selector, keep: duration_text(keep), then, force }
+        Self { selector, keep: keep_text, then, force }
     }
 }
 

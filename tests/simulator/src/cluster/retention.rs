@@ -29,6 +29,7 @@ const STEPS: usize = 16;
 const DRY_RUN: &str = "/api/v1/retention/dry-run";
 const BACKFILL: &str = "/api/v1/downsample/backfill";
 const RAW: (&str, &str) = ("M3-Metrics-Type", "unaggregated");
+const FIRST_WINDOW_AFTER: Duration = Duration::from_secs(120);
 /// By then every node has freed what was hidden before.
 const FREED_WITHIN: Duration = Duration::from_secs(2 * FREE_AFTER_S + 15);
 
@@ -128,6 +129,11 @@ impl Run<'_> {
         let aggregation = json!({ "aggregated": true, "attributes": attributes });
         add_namespace(first, "hours", WINDOWS_HOURS, aggregation).await;
         self.flush().await;
+
+        // No window is computed until the hour before the run has closed.
+        if self.sim.chance(600) {
+            time::sleep(FIRST_WINDOW_AFTER).await;
+        }
     }
 
     /// Starts all nodes, and waits until they serve by `rules`.
@@ -145,6 +151,8 @@ impl Run<'_> {
                     return Ok(());
                 }
                 node.ready().await?;
+                // Or the next step might empty a second replica.
+                node.send("GET", "/bootstrapped", &[], b"").await?;
                 let run = node.post(DRY_RUN, &document).await?;
                 if run["data"]["inForce"] == true {
                     return Ok(());
@@ -350,6 +358,11 @@ impl Run<'_> {
     async fn check_freeing(&mut self) {
         let sim = self.sim;
         self.backfill().await;
+        within(2 * FIRST_WINDOW_AFTER, "windows wait", async || {
+            let windows = self.sum("m3ring_downsample_waiting_windows").await;
+            (windows == 0).then_some(()).ok_or(windows.to_string())
+        })
+        .await;
         self.flush().await;
         sim.pause(15_000, 16_000).await;
 
