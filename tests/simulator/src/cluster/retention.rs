@@ -151,8 +151,6 @@ impl Run<'_> {
                     return Ok(());
                 }
                 node.ready().await?;
-                // Or the next step might empty a second replica.
-                node.send("GET", "/bootstrapped", &[], b"").await?;
                 let run = node.post(DRY_RUN, &document).await?;
                 if run["data"]["inForce"] == true {
                     return Ok(());
@@ -255,6 +253,9 @@ impl Run<'_> {
             self.delete().await;
             if self.sim.chance(300) {
                 self.sim.lose_disk(&node);
+                // An older copy of a peer names a run that this disk lacks, so restoring it would
+                // look like the loss of two replicas.
+                self.saved = None;
             }
         }
         self.start_with(&self.model.rules).await;
