@@ -359,7 +359,7 @@ impl ControlPlane {
 
         *self.rules.borrow_mut() = CurrentRules::load(&self.kv).await?;
         let catalog = self.retention.apply(Catalog::new(&registered, &numbers));
-        self.reload_retention(catalog.unaggregated().options.retention).await?;
+        self.reload_retention(&catalog).await?;
         let namespaces = catalog.namespaces;
         self.query_limits.set(QueryLimits::load(&self.kv).await?);
 

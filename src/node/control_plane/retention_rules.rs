@@ -52,9 +52,9 @@ impl ControlPlane {
         catalog.with_retention_policy(in_force, Policy { rules, tenants })
     }
 
-    /// Reads the policy in force, and starts the grace period of a change. `base` is the retention
-    /// of the namespace.
-    pub(super) async fn reload_retention(&self, base: Span) -> Result<(), Error> {
+    /// Reads the policy in force, and starts the grace period of a change. `catalog` needs to have
+    /// only the namespaces.
+    pub(super) async fn reload_retention(&self, catalog: &Catalog) -> Result<(), Error> {
         let key = Scope::default().setting_key(POLICY_SETTING);
         let stored = self.kv.get(&key).await?.map(|found| serde_json::from_slice(&found.value));
         // Without the policy, the samples of its longer rules would expire.
@@ -69,16 +69,30 @@ impl ControlPlane {
             holds.replace(saved.and_then(|found| serde_json::from_slice(&found.value).ok()));
         }
 
+        let base = catalog.unaggregated().options.retention;
         let uptime_ms = self.exact_uptime_ms();
         let is_new = holds.borrow_mut().get_or_insert_default().note(&policy, base, uptime_ms);
+        let longest = policy.longest().max(in_force.borrow().longest()).max(base);
         in_force.replace(Arc::new(policy));
         if is_new {
+            self.hold_blocks(catalog, longest).await;
             let document = serde_json::to_vec(holds).expect("all its keys are strings");
             if let Err(error) = self.kv.set(HOLDS_KEY, document).await {
                 tracing::warn!(%error, "after a restart, hidden samples stay on disk for longer");
             }
         }
         Ok(())
+    }
+
+    /// Durably restarts the grace period of the whole blocks within `retention`. The periodic record
+    /// would miss a longer rule that was in force only briefly, or until a crash.
+    async fn hold_blocks(&self, catalog: &Catalog, retention: Span) {
+        for namespace in catalog.under_retention_rules() {
+            let extent = self.extents.borrow().get(&namespace).cloned().unwrap_or_default();
+            let limit_ns = extent.kept_from(self.time().earliest_ns(), retention);
+            extent.set_free_before(self.note_limit(namespace, limit_ns, i64::MAX));
+        }
+        self.save_grace_periods(true).await;
     }
 
     /// The uptime, with the time since the grace periods were last advanced.
