@@ -7,6 +7,7 @@ import { ExploreView } from './explore/view'
 import { NodeView } from './node/view'
 import { QueryView } from './query/view'
 import { AlertsView, RulesView } from './rules/view'
+import { TenantsView } from './tenants/view'
 
 /** A view's URL parameters, which it changes with `go` of `ui/router`. */
 export interface ViewProps {
@@ -35,11 +36,12 @@ export const views: readonly [View, ...View[]] = [
   { name: 'explore', title: 'Explore', component: ExploreView, help: ['Explore view', 'Cardinality'] },
   { name: 'alerts', title: 'Alerts', component: AlertsView, help: ['Alerts view', 'Alerting'] },
   { name: 'rules', title: 'Rules', component: RulesView, help: ['Rules view', 'Alerting'] },
+  { name: 'tenants', title: 'Tenants', component: TenantsView, help: ['Tenants view', 'Tenants and limits'] },
   {
     name: 'node',
     title: 'Node',
     component: NodeView,
-    help: ['Node view', 'Capacity planning', 'Rejected writes', 'Downsampling'],
+    help: ['Node view', 'Capacity planning', 'Rejected writes', 'Downsampling', 'Retention rules'],
   },
   {
     name: 'cluster',

@@ -21,6 +21,7 @@ import { pictures } from './pictures'
 import { query } from './query'
 import { rules } from './rules'
 import { type Node, start } from './server'
+import { tenants } from './tenants'
 
 /** Checks that run concurrently. */
 const AT_ONCE = 2
@@ -53,7 +54,7 @@ export async function main(args: readonly string[]): Promise<number> {
     return 2
   }
   const wanted = rest.find((arg) => !arg.startsWith('--')) ?? ''
-  const ofNodes = [...node, ...pairs(binary), ...rules(binary), ...cluster(binary)]
+  const ofNodes = [...node, ...pairs(binary), ...rules(binary), ...tenants(binary), ...cluster(binary)]
   const all = [...query, ...graphite(binary), ...explore, ...ofNodes, ...docs, ...pictures]
   const checks = all.filter(({ name }) => name.includes(wanted))
   const browser = await launch()

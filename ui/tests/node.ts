@@ -179,4 +179,26 @@ export const node: Check[] = [
       }
     },
   },
+  {
+    name: 'node: a dry run of retention rules shows what would disappear',
+    run: async (user, { picture }) => {
+      await user.open('?view=node')
+      const form = user.page.getByRole('region', { name: 'Test retention' })
+      const test = async (rules: string) => {
+        await form.getByLabel('Retention rules').fill(rules)
+        await form.getByRole('button', { name: 'Test' }).click()
+      }
+      await test('')
+      await hasText(form, /0 B would disappear.*are in force.*namespace default\s*30d/)
+      await test('- {selector: up, keep: soon}')
+      await hasText(form.getByRole('alert'), 'retention rule 1')
+
+      await test(`- {selector: '{job="node"}', keep: 1h, then: ["7m:1y"]}\n- {selector: '{job=~".+"}', keep: 1s}`)
+      await hasText(form.getByRole('row'), /\{job="node"\}\s*1h, then 7m:\w+/)
+      await hasText(form.getByRole('status'), /[KM]iB would disappear/)
+      await hasText(form.getByRole('status'), 'force: true')
+      await hasText(form.getByRole('status'), '7m:')
+      await picture(user, 'retention')
+    },
+  },
 ]

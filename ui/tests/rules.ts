@@ -7,7 +7,7 @@ import { json } from 'node:stream/consumers'
 import type { Page } from 'playwright-core'
 import { fits, hasText } from './asserts'
 import type { Check } from './main'
-import { start } from './server'
+import { withNode } from './server'
 
 const PHONE = { theme: 'dark', width: 390 } as const
 const MINUTE_MS = 60_000
@@ -25,26 +25,6 @@ const rowsOf = (page: Page, name = 'Rules') => page.getByRole('list', { name }).
 
 async function respond(page: Page, rules: object[], warnings: string[] = []): Promise<void> {
   await page.route(RULES, (route) => route.fulfill({ json: { data: { groups: [{ ...GROUP, rules }] }, warnings } }))
-}
-
-type Post = (path: string, body: string) => Promise<void>
-
-/** Runs `check` while the page's API requests go to a new node. */
-async function withNode(binary: string, page: Page, settings: object, check: (post: Post) => Promise<void>) {
-  const node = await start(binary, JSON.stringify(settings))
-  try {
-    await page.route(/\/api\/v1\//, async (route) => {
-      const { pathname, search } = new URL(route.request().url())
-      await route.fulfill({ response: await route.fetch({ url: node.url + pathname + search }) })
-    })
-    await check(async (path, body) => {
-      const response = await fetch(`${node.url}/${path}`, { method: 'POST', body })
-      assert(response.ok, await response.text())
-    })
-  } finally {
-    await page.unrouteAll({ behavior: 'ignoreErrors' })
-    await node.stop()
-  }
 }
 
 const evaluated = (binary: string): Check => ({

@@ -1,10 +1,12 @@
 /** Runs the binary under test on free ports, in a temporary directory. */
+import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import type { Page } from 'playwright-core'
 
 /** A start with an empty directory takes less than a second; a debug build on a busy machine more. */
 const START_MS_MAX = 30_000
@@ -45,6 +47,27 @@ export async function start(binary: string, configuration: string): Promise<Node
   } catch (error) {
     await stop()
     throw error
+  }
+}
+
+type Post = (path: string, body: string) => Promise<void>
+
+/** Runs `check` while the page's API requests go to a new node. */
+export async function withNode(binary: string, page: Page, settings: object, check: (post: Post, url: string) => Promise<void>) {
+  const node = await start(binary, JSON.stringify(settings))
+  try {
+    await page.route(/\/api\/v1\//, async (route) => {
+      const { pathname, search } = new URL(route.request().url())
+      await route.fulfill({ response: await route.fetch({ url: node.url + pathname + search }) })
+    })
+    const post: Post = async (path, body) => {
+      const response = await fetch(`${node.url}/${path}`, { method: 'POST', body })
+      assert(response.ok, await response.text())
+    }
+    await check(post, node.url)
+  } finally {
+    await page.unrouteAll({ behavior: 'ignoreErrors' })
+    await node.stop()
   }
 }
 

@@ -11,9 +11,14 @@ export function quote(text: string): string {
   return `"${text.replaceAll('\\', '\\\\').replaceAll('"', '\\"').replaceAll('\n', '\\n')}"`
 }
 
+/** A label's name, in quotes if PromQL needs them. */
+export function labelName(label: string): string {
+  return PLAIN_LABEL.test(label) ? label : quote(label)
+}
+
 /** An equality matcher; `label` may be `__name__`. */
 export function matcher(label: string, value: string): string {
-  return `${PLAIN_LABEL.test(label) ? label : quote(label)}=${quote(value)}`
+  return `${labelName(label)}=${quote(value)}`
 }
 
 /** Selects a metric: `up`, or `{"a.b"}` for names that older PromQL does not have. */

@@ -1,4 +1,4 @@
-// The Node view: storage, pending work, traffic, errors, queries, downsampling and relabeling.
+// The Node view: storage, pending work, traffic, errors, queries, downsampling, relabeling and retention.
 import { useCallback, useMemo, useState } from 'preact/hooks'
 import { nodeMetrics, nodeStatus } from '../api/node'
 import { ErrorBox, Notice } from '../ui/notice'
@@ -13,6 +13,7 @@ import { Pairs } from './pairs'
 import { isRejected, usePolled } from './polled'
 import { Queries } from './queries'
 import { Relabeling } from './relabeling'
+import { Retention } from './retention'
 import { DownsamplingRules } from './rules'
 import { Disk, Memory, Namespaces, Pending } from './storage'
 import { Traffic } from './traffic'
@@ -69,6 +70,7 @@ export function NodeView({ params }: ViewProps) {
       <Queries />
       <Relabeling />
       <DownsamplingRules params={params} />
+      {polled.data && <Retention />}
     </div>
   )
 }

@@ -1,0 +1,166 @@
+// The Tenants view, from nodes of its own, and from a given response for the largest list.
+import assert from 'node:assert/strict'
+import { createHash } from 'node:crypto'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { Page } from 'playwright-core'
+import { quote } from '../src/explore/selector'
+import { fits, hasText, isReadable, isSettled } from './asserts'
+import type { Session } from './browser'
+import { HOSTILE } from './data'
+import type { Check, TestContext } from './main'
+import { withNode } from './server'
+
+/** A node polls the usage of tenants every five seconds. */
+const USAGE_MS_MAX = 30_000
+const ODD = HOSTILE.image + HOSTILE.quotes
+const LIMITS = {
+  defaults: { max_global_series_per_user: 100, ingestion_rate: 5000, max_query_memory_bytes: '1GiB' },
+  overrides: { shop: { max_total_query_length: '30d', max_fetched_series_per_query: 60 }, trial: { enforce: false } },
+}
+
+const rowsOf = (page: Page, name: string) => page.getByRole('region', { name, exact: true }).locator('tbody tr')
+const login = (user: string) => ({ Authorization: `Bearer ${user}` })
+const tokens = (user: string) => [`sha256:${createHash('sha256').update(user).digest('hex')}`]
+
+async function fillTenants(url: string): Promise<void> {
+  const headers = login('operator')
+  const write = async (team: string, metric: string, length: number) => {
+    const line = (id: number) => `{${quote(metric)},team=${quote(team)},code="${id % 2}",user_id="${id}"} 1 ${Date.now() - 60_000}\n`
+    const body = Array.from({ length }, (_, id) => line(id)).join('')
+    return (await fetch(`${url}/api/v1/import/prometheus`, { method: 'POST', headers, body })).ok
+  }
+  assert(await write('shop', 'orders_total', 90))
+  assert(await write('shop', 'up', 10))
+  assert(!(await write('shop', 'rejected', 7)))
+  assert(await write(ODD, HOSTILE.script, 85))
+  assert(await write(HOSTILE.long, 'up', 2))
+  assert(await write('', 'up', 3))
+  assert(await write('trial', 'up', 41))
+
+  const deadline = Date.now() + USAGE_MS_MAX
+  for (;;) {
+    const text = await (await fetch(`${url}/api/v1/status/tenants`, { headers })).text()
+    if ([41, 7].every((figure) => text.includes(`"max_global_series_per_user":${figure}`))) return
+    assert(Date.now() < deadline, text)
+    await new Promise((resolve) => setTimeout(resolve, 500))
+  }
+}
+
+/** Runs `check` as `user` at a node with five tenants. It gets the node's URL and the path of its overrides file. */
+async function withTenants(binary: string, page: Page, user: string, check: (url: string, file: string) => Promise<void>) {
+  const directory = await mkdtemp(join(tmpdir(), 'm3ring-tenants-'))
+  const file = join(directory, 'tenants.yml')
+  const configFile = join(directory, 'web.yml')
+  const users = {
+    operator: { rights: ['read', 'write'], tokens: tokens('operator') },
+    shop: { rights: ['read'], tokens: tokens('shop'), labels: { team: 'shop' } },
+  }
+  try {
+    await writeFile(file, JSON.stringify(LIMITS))
+    await writeFile(configFile, JSON.stringify({ users }))
+    await page.setExtraHTTPHeaders(login(user))
+    await withNode(binary, page, { tenants: { label: 'team', file }, web: { configFile } }, async (_, url) => {
+      await fillTenants(url)
+      await check(url, file)
+    })
+  } finally {
+    await rm(directory, { recursive: true })
+  }
+}
+
+/** Checks the layout in both themes, on a phone and on a desk. */
+async function looksRight(user: Session, { picture }: TestContext, name: string): Promise<void> {
+  await isSettled(user.page)
+  for (const width of [360, 1280]) {
+    await user.page.setViewportSize({ width, height: 700 })
+    for (const colorScheme of ['dark', 'light'] as const) {
+      await user.page.emulateMedia({ colorScheme })
+      await fits(user.page)
+      await isReadable(user.page)
+      await picture(user, `${name}-${width}-${colorScheme}`)
+    }
+  }
+}
+
+const asOperator = (binary: string): Check => ({
+  name: 'tenants: an operator sees who is at a limit, the label that causes it, and a bad file',
+  run: (user, world) =>
+    withTenants(binary, user.page, 'operator', async (_, file) => {
+      const { page, open } = user
+      const main = page.getByRole('main')
+      await open('?view=tenants')
+      await hasText(main, '5 tenants by the label team: 1 at a limit, 1 near one')
+      await hasText(rowsOf(page, 'Tenants').first(), /shop\s*Active series\s*100 %\s*7/)
+      await hasText(rowsOf(page, 'Tenants'), /trial\s*not enforced/)
+      await looksRight(user, world, 'tenants')
+
+      await page.getByRole('link', { name: ODD }).click()
+      await hasText(rowsOf(page, 'Largest metrics'), HOSTILE.script)
+      await hasText(rowsOf(page, 'Labels').first(), /user_id\s*85/)
+      await page.getByRole('link', { name: 'user_id' }).click()
+      await page.getByRole('tab', { name: 'Table' }).click()
+      await hasText(main.getByRole('cell'), /^85$/)
+
+      await open('?view=tenants&tenant=anonymous')
+      await hasText(rowsOf(page, 'Labels').first(), /user_id\s*3$/)
+
+      await open('?view=tenants&tenant=trial')
+      await hasText(page.getByRole('status'), 'only counted')
+      await writeFile(file, 'defaults: {ingestion_rat: 1}')
+      await hasText(page.getByRole('status'), 'unknown key ingestion_rat')
+    }),
+})
+
+const asTenant = (binary: string): Check => ({
+  name: 'tenants: a restricted user sees its own limits and metrics, and no others',
+  run: (user, world) =>
+    withTenants(binary, user.page, 'shop', async (url) => {
+      const { page, open } = user
+      assert((await fetch(`${url}/?view=tenants`, { headers: { ...login('shop'), Accept: 'text/html' } })).ok)
+      await open('?view=tenants')
+      await hasText(rowsOf(page, 'Limits'), /max_global_series_per_user\s*100\s*100\s*100 %\s*7 samples/)
+      await hasText(rowsOf(page, 'Limits'), /max_total_query_length\s*–\s*30 d/)
+      // The metric has more series than the tenant may fetch.
+      await hasText(rowsOf(page, 'Labels').first(), /user_id\s*90/)
+      await looksRight(user, world, 'tenant')
+
+      await page.getByRole('link', { name: 'up', exact: true }).click()
+      await hasText(rowsOf(page, 'Labels').first(), /user_id\s*10/)
+
+      await open('?view=tenants&tenant=trial')
+      await hasText(page.getByRole('alert'), 'its own tenant')
+    }),
+})
+
+const many: Check = {
+  name: 'tenants: 10,000 can be sorted, filtered and searched',
+  run: async ({ page, open }) => {
+    const tenants = Array.from({ length: 10_000 }, (_, at) => ({
+      ...{ tenant: `team-${at}`, enforced: true, activeSeries: at, samplesPerSecond: 1, storedBytes: 10_000 - at },
+      ...{ limits: { max_global_series_per_user: 9999 }, usage: { max_global_series_per_user: at } },
+      ...{ querySeconds: 0, exceeded: at === 77 ? { ingestion_rate: 5 } : {}, largestMetrics: [], notes: [] },
+    }))
+    const data = { enabled: true, label: 'team', defaults: {}, warnings: ['the figures of node b are missing'], tenants }
+    await page.route(/\/status\/tenants/, (route) => route.fulfill({ json: { data } }))
+    const first = rowsOf(page, 'Tenants').first().getByRole('link')
+
+    await open('?view=tenants')
+    await hasText(page.getByRole('main'), /node b are missing.*1 at a limit, 1,999 near one.*200 of 10000 rows/)
+    await hasText(first, /^team-9999$/)
+    await page.getByRole('button', { name: 'Stored' }).click()
+    await hasText(first, /^team-0$/)
+
+    await page.getByLabel('Show').selectOption('exceeded')
+    await hasText(first, /^team-77$/)
+    await page.getByLabel('Show').selectOption('near')
+    await hasText(first, /^team-8000$/)
+    await page.getByLabel('Search tenants').pressSequentially('TEAM 8765')
+    await page.reload()
+    await hasText(first, /^team-8765$/)
+    assert.equal(await rowsOf(page, 'Tenants').count(), 1)
+  },
+}
+
+export const tenants = (binary: string): Check[] => [asOperator(binary), asTenant(binary), many]
