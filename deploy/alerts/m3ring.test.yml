@@ -512,3 +512,54 @@ tests:
           - {labels: '{alertname="M3ringNotificationsDropped",instance="relabeling"}', value: 1}
           - {labels: '{alertname="M3ringSetupProblem",instance="both-down",topic="ha"}', value: 1}
           - {labels: '{alertname="M3ringSetupProblem",instance="no-alertmanager",topic="rules"}', value: 1}
+  - name: a tenant near or beyond a limit has one alert for all nodes
+    interval: 1m
+    input_series:
+      # Just below the threshold, but for a short peak.
+      - {series: 'm3ring_tenant_usage{instance="a",tenant="well",name="ingestion_rate"}', values: '79x20 120x4 79x34'}
+      - {series: 'm3ring_tenant_limit{instance="a",tenant="well",name="ingestion_rate"}', values: '100x60'}
+      - {series: 'm3ring_tenant_limit{instance="a",tenant="well",name="query_weight"}', values: '1x60'}
+      - {series: 'm3ring_tenant_discarded_samples_total{instance="a",tenant="well",reason="rate_limited"}', values: '0x22 500x37'}
+      - {series: 'm3ring_tenants_config_is_good{instance="well"}', values: '1x20 0x4 1x34'}
+      - {series: 'm3ring_tenants_suspended{instance="a",cluster="well"}', values: '0x20 3x4 0x34'}
+      # These last.
+      - {series: 'm3ring_tenant_usage{instance="a",pod="a",tenant="ill",name="max_global_series_per_user"}', values: '800x60'}
+      - {series: 'm3ring_tenant_limit{instance="a",pod="a",tenant="ill",name="max_global_series_per_user"}', values: '1000x60'}
+      - {series: 'm3ring_tenant_usage{instance="b",pod="b",tenant="ill",name="max_global_series_per_user"}', values: '800x60'}
+      - {series: 'm3ring_tenant_limit{instance="b",pod="b",tenant="ill",name="max_global_series_per_user"}', values: '1000x60'}
+      - {series: 'm3ring_tenant_discarded_samples_total{instance="a",tenant="ill",reason="per_metric_series_limit"}', values: '0+4x60'}
+      - {series: 'm3ring_tenant_discarded_samples_total{instance="b",tenant="ill",reason="per_metric_series_limit"}', values: '0+4x60'}
+      - {series: 'm3ring_tenants_suspended{instance="a",cluster="ill"}', values: '3x60'}
+      - {series: 'm3ring_tenants_config_is_good{instance="ill"}', values: '0x60'}
+      - {series: 'm3ring_problems{instance="ill",topic="tenants"}', values: '1x60'}
+      - {series: 'm3ring_tenants_config_is_good{instance="ignored-header"}', values: '1x60'}
+      - {series: 'm3ring_problems{instance="ignored-header",topic="tenants"}', values: '1x60'}
+    promql_expr_test:
+      - expr: group without (alertstate, severity) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="M3ringTenantNearLimit",tenant="ill",name="max_global_series_per_user"}', value: 1}
+          - {labels: '{alertname="M3ringTenantSamplesDiscarded",tenant="ill",reason="per_metric_series_limit"}', value: 1}
+          - {labels: '{alertname="M3ringTenantLimitsSuspended",cluster="ill"}', value: 1}
+          - {labels: '{alertname="M3ringTenantsConfigBad",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringSetupProblem",instance="ignored-header",topic="tenants"}', value: 1}
+  - name: retention rules that do not take effect
+    interval: 1m
+    input_series:
+      - {series: 'm3ring_retention_change_pending{instance="a",cluster="well"}', values: '0x20 1x9 0x389'}
+      - {series: 'm3ring_retention_waiting_bytes{instance="well"}', values: '300x120 40x299'}
+      - {series: 'm3ring_disk_total_bytes{instance="well"}', values: '1000x420'}
+      - {series: 'm3ring_retention_change_pending{instance="a",cluster="ill"}', values: '1x420'}
+      - {series: 'm3ring_retention_change_pending{instance="b",cluster="ill"}', values: '1x420'}
+      - {series: 'm3ring_problems{instance="b",cluster="ill",topic="retention"}', values: '1x420'}
+      - {series: 'm3ring_retention_waiting_bytes{instance="ill"}', values: '60x420'}
+      - {series: 'm3ring_disk_total_bytes{instance="ill"}', values: '1000x420'}
+      - {series: 'm3ring_retention_change_pending{instance="no-namespace"}', values: '0x420'}
+      - {series: 'm3ring_problems{instance="no-namespace",topic="retention"}', values: '1x420'}
+    promql_expr_test:
+      - expr: group without (alertstate, severity) (count_over_time(ALERTS{alertstate="firing"}[7h]))
+        eval_time: 7h
+        exp_samples:
+          - {labels: '{alertname="M3ringRetentionChangePending",cluster="ill"}', value: 1}
+          - {labels: '{alertname="M3ringRetentionAwaitsDownsampling",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringSetupProblem",instance="no-namespace",topic="retention"}', value: 1}

@@ -454,11 +454,71 @@ groups:
           description: "An Alertmanager rejected them or was down until they expired, its queue was full, or relabeling failed. The server log says which."
           runbook: docs/alerting.md#alertmanagers
           runbook_url: http://localhost:7201/?view=docs&page=alerting&section=alertmanagers
+  - name: m3ring-tenants
+    rules:
+      - alert: M3ringTenantNearLimit
+        # One alert for all nodes. The Prometheus operator also tells them apart by pod and service.
+        expr: max without (instance, pod, service) (m3ring_tenant_usage / m3ring_tenant_limit) >= 0.8
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its limit {{ $labels.name }}."
+          description: "The Tenants view of the web UI shows its usage and its largest metrics. Have the tenant reduce its usage, or raise the limit in tenants.file."
+          runbook: docs/monitoring.md#tenants
+          runbook_url: http://localhost:7201/?view=docs&page=monitoring&section=tenants
+      - alert: M3ringTenantSamplesDiscarded
+        expr: sum without (instance, pod, service) (rate(m3ring_tenant_discarded_samples_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} sends {{ $value | humanize }} samples a second beyond a limit ({{ $labels.reason }})."
+          description: "They are rejected, unless its limits are not enforced. The Tenants view of the web UI shows which applies. For too_many_tenants, look for a sender with wrong values of the tenant label, or raise tenants.max."
+          runbook: docs/monitoring.md#tenants
+          runbook_url: http://localhost:7201/?view=docs&page=monitoring&section=tenants
+      - alert: M3ringTenantsConfigBad
+        expr: m3ring_tenants_config_is_good == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load the limits of tenants."
+          description: "The previous limits stay in effect, and a new node would not start with this tenants.file. The Tenants view of the web UI and the server log have the error."
+          runbook: docs/monitoring.md#tenants
+          runbook_url: http://localhost:7201/?view=docs&page=monitoring&section=tenants
+      - alert: M3ringTenantLimitsSuspended
+        expr: max without (instance, pod, service) (m3ring_tenants_suspended) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The series limits of {{ $value }} tenants are suspended."
+          description: "Their stored series could not be counted, so all new series are accepted. m3ring cluster status shows whether shards have too few replicas."
+          runbook: docs/monitoring.md#tenants
+          runbook_url: http://localhost:7201/?view=docs&page=monitoring&section=tenants
+  - name: m3ring-retention
+    rules:
+      - alert: M3ringRetentionChangePending
+        expr: max without (instance, pod, service) (m3ring_retention_change_pending) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A change of retention rules or of the retention of a tenant is not in force."
+          description: "The previous retentions apply. Either the change hides over half of the stored bytes and needs confirmation, or a node is down or runs an earlier release. The server log says which."
+          runbook: docs/monitoring.md#retention-rules
+          runbook_url: http://localhost:7201/?view=docs&page=monitoring&section=retention-rules
+      - alert: M3ringRetentionAwaitsDownsampling
+        # Some bytes may always wait, such as those of native histograms.
+        expr: m3ring_retention_waiting_bytes > 0.05 * m3ring_disk_total_bytes
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps {{ $value | humanize1024 }}B past a retention rule, because they are not downsampled."
+          description: "Create the aggregated namespace that the rule names in then, and run m3ring downsample backfill. Native histograms are never downsampled: give them a rule without then."
+          runbook: docs/monitoring.md#retention-rules
+          runbook_url: http://localhost:7201/?view=docs&page=monitoring&section=retention-rules
   - name: m3ring-setup
     rules:
       - alert: M3ringSetupProblem
-        # Invalid rule files and undelivered alerts are problems too, but have their own alerts.
-        expr: m3ring_problems > 0 unless (m3ring_problems{topic="rules"} and on (job, instance) (m3ring_rule_files_are_good == 0 or rate(m3ring_notifications_errors_total[5m]) / rate(m3ring_notifications_sent_total[5m]) > 0.1 or increase(m3ring_notifications_dropped_total[10m]) > 0 or increase(m3ring_notifications_invalid_total[10m]) > 0))
+        # Invalid files, undelivered alerts and pending retentions are problems too, but have their own alerts.
+        expr: m3ring_problems > 0 unless (m3ring_problems{topic="rules"} and on (job, instance) (m3ring_rule_files_are_good == 0 or rate(m3ring_notifications_errors_total[5m]) / rate(m3ring_notifications_sent_total[5m]) > 0.1 or increase(m3ring_notifications_dropped_total[10m]) > 0 or increase(m3ring_notifications_invalid_total[10m]) > 0)) unless (m3ring_problems{topic="tenants"} and on (job, instance) m3ring_tenants_config_is_good == 0) unless (m3ring_problems{topic="retention"} and on (job, instance) m3ring_retention_change_pending == 1)
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -30,7 +30,9 @@ watch_a_node() {
   local ago now
   ip link set lo up
   start_alertmanager
-  "$program" --data-dir "$work/data" --rules 'deploy/docker/rules/*.yml' --alertmanager http://127.0.0.1:9093 >"$work/log" 2>&1 &
+  echo 'defaults: {max_global_series_per_user: 1000000, max_fetched_series_per_query: 1000000}' >"$work/tenants.yml"
+  "$program" --data-dir "$work/data" --rules 'deploy/docker/rules/*.yml' --alertmanager http://127.0.0.1:9093 \
+    --tenants.label team --tenants.file "$work/tenants.yml" >"$work/log" 2>&1 &
   for _ in $(seq 300); do curl -sf http://127.0.0.1:7203/metrics | grep '^m3ring_rule_group_rules{' >/dev/null && break; sleep 0.1; done
   now=$(date +%s) watched_at=$now
   for ago in 60 45 30 15 0; do
@@ -71,6 +73,7 @@ dashboards_show_something() {
       expression=${expression//\$__rate_interval/1m}
       expression=${expression//\$instance/.*}
       expression=${expression//\$job/.*}
+      expression=${expression//\$tenant/.*}
       run_query "$expression" "$board, $where"
       [ "$found" != 0 ] || grep -qE "${optional#^}" <<<"$expression" ||
         fail "$board, $where shows nothing: $expression"
