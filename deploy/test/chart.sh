@@ -40,6 +40,8 @@ chart_renders() {
   ok "the chart renders earlier values as before, and applies those for pods, roles and access"
   chart_mounts_rules
   ok "the chart gives rule files to the storage nodes, and an edit restarts no pod"
+  chart_mounts_limits
+  ok "the chart gives tenants and retention rules to every role, and an edit of limits restarts no pod"
 }
 
 # Arguments reach the node and its probes, variables and ports the container.
@@ -126,6 +128,15 @@ ruler.files.a={"rules":[]} groups
 ruler.alertmanagers=["alertmanager:9093"] alertmanagers
 ruler.externalUrl="m3ring.example.com" externalUrl
 ruler.existingConfigMaps=["r"],args=["--rules=r.yml"] remove ruler.files from config and args
+tenants.header=true tenants.header needs tenants.label
+tenants.overrides.a.ingestion_rate=1 tenants.overrides needs tenants.label
+tenants.label="a-b" label
+tenants.label="team",tenants.defaults.max_series=1 max_series
+tenants.label="team",tenants.overrides.a.ingestion_rate=-1 ingestion_rate
+tenants.label="team",tenants.defaults.compactor_blocks_retention_period=30 compactor_blocks_retention_period
+tenants.label="team",args=["--tenants.file=t.yml"] remove tenants.file from config and args
+retentionRules=[{"selector":"up"}] keep
+retentionRules=[{"selector":"up","keep":"1d"}],config.retentionRules=[] remove retentionRules from config and args
 END
 }
 
@@ -211,4 +222,23 @@ END
   objects "${release[@]}" --set-json 'ruler.files.rules\.yml.groups=[]' --set-file 'ruler.files.added\.yml=deploy/alerts/m3ring.yml' >"$work/edited.json"
   jq -j '.[].data["added.yml"] | values' "$work/edited.json" | cmp - deploy/alerts/m3ring.yml || fail "the chart alters a rule file"
   diff <(jq "$others" "$work/rules.json") <(jq "$others" "$work/edited.json") || fail "an edit of rules changes more than their ConfigMap"
+}
+
+chart_mounts_limits() {
+  local release=(deploy/helm/m3ring --set 'tenants.label=team,cluster.enabled=true,coordinator.replicas=1,aggregator.replicas=2')
+  local others='del(.[].data["tenants.yml"])'
+  diff <(sed -n '/^limits! {/,/^}/s/.*"\(.*\)",/\1/p' cluster/src/tenants.rs | sort) \
+    <(jq -r '.definitions.tenantLimits.properties | del(.enforce) | keys[]' deploy/helm/m3ring/values.schema.json | sort) ||
+    fail "the chart's schema has other limits than a node"
+
+  # Helm reads the numbers of a file as floats, which a template prints as 2e+07.
+  objects deploy/helm/m3ring -f deploy/test/values/cluster.yaml --set tenants.enforce=false >"$work/tenants.json"
+  all_true "$work/tenants.json" <<'END'
+map(.data["tenants.yml"] | values | contains(": 20000000\n") and contains(": 68719476737\n")) == [true, true, true]
+map(.data["m3dbnode.yml"] | values | contains("enforce: false") and contains("retentionRules:")) == [true, true, true]
+END
+
+  objects "${release[@]}" >"$work/unlimited.json"
+  objects "${release[@]}" --set tenants.defaults.ingestion_rate=1,tenants.overrides.a.ingestion_rate=2 >"$work/limited.json"
+  diff <(jq "$others" "$work/unlimited.json") <(jq "$others" "$work/limited.json") || fail "an edit of limits changes more than their file"
 }

@@ -133,6 +133,11 @@ has_metric() {
     https://one-m3ring.shop.svc:7203/metrics | grep -E "^$1"
 }
 
+# has_limit KEY VALUE: of the tenant in values/cluster.yaml.
+has_limit() {
+  ask_service /api/v1/status/tenants -H 'X-Scope-OrgID: 007' | jq -e "., [.data.tenants[].limits.$1] == [$2]"
+}
+
 chart_runs_every_role() {
   local pod nodes=(one-m3ring-{0,1,2} one-m3ring-coordinator-0 one-m3ring-aggregator-{0,1}) members=(one-m3ring-etcd-{0,1,2})
   local fourth=one-m3ring-3=one-m3ring-3.one-m3ring-peers.shop.svc:9000
@@ -158,13 +163,19 @@ chart_runs_every_role() {
   eventually has_relabeled_series_once
   eventually has_alert Inline ".annotations.summary == \"$series at https://m3ring.example.com\""
   eventually has_alert Existing
+  eventually has_metric 'm3ring_retention_rules 1$'
+  eventually has_limit max_query_memory_bytes 68719476737
 
   always_firing Added >"$work/added.yml"
-  render_roles --set cluster.replicas=4 --set-file "ruler.files.added=$work/added.yml"
+  render_roles --set cluster.replicas=4 --set-file "ruler.files.added=$work/added.yml" --set tenants.defaults.ingestion_rate=3000000
   for pod in one-m3ring-{0,1,2}; do
     of_pod "$pod" 'data("ConfigMap"; "one-m3ring-inline-rules").added' >"$work/$pod/etc/m3ring-rules/one-m3ring-inline-rules/added"
   done
+  for pod in "${nodes[@]}"; do
+    of_pod "$pod" 'data("ConfigMap"; $workload)["tenants.yml"]' >"$work/$pod/etc/m3dbnode/tenants.yml"
+  done
   eventually has_alert Added
+  eventually has_limit ingestion_rate 3000000
 
   create_pod one-m3ring-3
   start_container one-m3ring-3
@@ -174,5 +185,5 @@ chart_runs_every_role() {
   eventually has_instances m3db 4
   eventually is_ready one-m3ring-3
   eventually has_relabeled_series_once
-  ok "the chart's etcd, nodes, coordinator and aggregators form a cluster with users, TLS and rules, and it grows"
+  ok "the chart's etcd, nodes, coordinator and aggregators form a cluster with users, TLS, rules and tenants, and it grows"
 }

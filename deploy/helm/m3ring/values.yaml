@@ -15,6 +15,24 @@ fullnameOverride: ""
 # How long samples are kept, as in 90d or 1y. If it is empty, one node keeps them forever, and a cluster for
 # `cluster.init.retention`. A cluster takes it only at installation: README.md says how to change it later.
 retention: ""
+# Other retentions for some series. The first match wins, and a change restarts the pods.
+#   - {selector: '{env="dev"}', keep: 7d}
+retentionRules: []
+
+# Limits and usage by tenant. Editing `defaults` or `overrides` restarts no pod.
+tenants:
+  # The label whose values are the tenants. Empty is no tenants.
+  label: ""
+  # Whether the header X-Scope-OrgID names the tenant of a request.
+  header: false
+  # The most tenants with active series.
+  max: 10000
+  # With false, the limits only count what they would reject.
+  enforce: true
+  # The limits of every tenant, as in {max_global_series_per_user: 1000000}.
+  defaults: {}
+  # Other limits by tenant, as in {shop: {ingestion_rate: 200000}}.
+  overrides: {}
 
 auth:
   # Without users, whoever reaches the API can read, write and delete. `m3ring token` and `m3ring password` print the hashes.

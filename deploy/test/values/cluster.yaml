@@ -33,3 +33,11 @@ serviceMonitor: {enabled: true, endpoint: {authorization: {credentials: {name: a
 nodeSelector: {disk: ssd}
 podLabels: {team: a}
 topologySpreadConstraints: [{maxSkew: 1, topologyKey: rack, whenUnsatisfiable: ScheduleAnyway}]
+tenants:
+  label: team
+  header: true
+  defaults: {max_global_series_per_user: 20000000}
+  overrides:
+    "007": {max_query_memory_bytes: 68719476737, query_weight: 0.5, max_total_query_length: 30d, enforce: false}
+retentionRules:
+  - {selector: '{env=~"dev\\.[0-9]+$"}', keep: 7d}

@@ -16,6 +16,11 @@
 {{- if and (.Values.auth).adminTokenSecret (not .Values.auth.users) }}
   {{- fail "auth.adminTokenSecret needs auth.users, with the hash of that token" }}
 {{- end }}
+{{- range $key, $value := pick (.Values.tenants | default dict) "header" "defaults" "overrides" }}
+  {{- if and $value (not $.Values.tenants.label) }}
+    {{- fail (printf "tenants.%s needs tenants.label, the label whose values are the tenants" $key) }}
+  {{- end }}
+{{- end }}
 {{- $credentials := pick (.Values.serviceMonitor.endpoint | default dict) "authorization" "basicAuth" "bearerTokenSecret" "bearerTokenFile" }}
 {{- if and (.Values.auth).users .Values.serviceMonitor.enabled (not $credentials) }}
   {{- fail "with auth.users, the metrics need a user with the right read: set serviceMonitor.endpoint.authorization or basicAuth" }}
@@ -30,7 +35,7 @@
 
 {{- /* `config` and `args` would override these values without a word. */ -}}
 {{- define "m3ring.checkOverrides" -}}
-{{- $values := dict "retention" "retention" "web" "auth or tls" "relabel" "relabeling" "backup" "backup" "ha" "ha" "ruler" "ruler" }}
+{{- $values := dict "retention" "retention" "web" "auth or tls" "relabel" "relabeling" "backup" "backup" "ha" "ha" "ruler" "ruler" "tenants" "tenants" "retentionRules" "retentionRules" }}
 {{- $flags := dict "web.configFile" "web.config.file" "relabel.configFile" "relabel.config.file" "ruler.files" "rules" "ruler.alertmanagers" "alertmanager" }}
 {{- range $section, $settings := include "m3ring.features" . | fromYaml }}
   {{- $own := get ($.Values.config | default dict) $section }}

@@ -22,6 +22,13 @@
 {{- if and .Values.retention (not $cluster) }}
 retention: {{ .Values.retention }}
 {{- end }}
+{{- with .Values.retentionRules }}
+retentionRules: {{ toJson . }}
+{{- end }}
+{{- /* The file exists without limits too, so that the first limit does not change the configuration. */}}
+{{- if (.Values.tenants).label }}
+tenants: {{ set (omit .Values.tenants "defaults" "overrides") "file" "/etc/m3dbnode/tenants.yml" | toJson }}
+{{- end }}
 {{- if include "m3ring.web" . }}
 web: {configFile: /etc/m3ring-web/web.yml}
 {{- end }}
@@ -112,6 +119,10 @@ data:
   {{- with .root.Values.relabeling }}
   relabel.yml: |
     {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- if (.root.Values.tenants).label }}
+  tenants.yml: |
+    {{- pick .root.Values.tenants "defaults" "overrides" | toYaml | nindent 4 }}
   {{- end }}
   m3dbnode.yml: |
     {{- include "m3ring.config" . | nindent 4 }}
