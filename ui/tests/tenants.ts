@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { quote } from '../src/explore/selector'
-import { fits, hasText, isReadable, isSettled } from './asserts'
+import { fits, hasText, isReadable, isSettled, showsAllColumns } from './asserts'
 import type { Session } from './browser'
 import { HOSTILE } from './data'
 import type { Check, TestContext } from './main'
@@ -125,6 +125,8 @@ const asTenant = (binary: string): Check => ({
       // The metric has more series than the tenant may fetch.
       await hasText(rowsOf(page, 'Labels').first(), /user_id\s*90/)
       await looksRight(user, world, 'tenant')
+      await page.setViewportSize({ width: 360, height: 700 })
+      await showsAllColumns(page)
 
       await page.getByRole('link', { name: 'up', exact: true }).click()
       await hasText(rowsOf(page, 'Labels').first(), /user_id\s*10/)
