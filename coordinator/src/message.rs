@@ -16,7 +16,7 @@ use crate::rpc::{
 };
 use crate::usage::Uses;
 use forward::ForwardMessage;
-use m3_dbnode::error::DeleteError;
+use m3_dbnode::error::{DeleteError, FetchError};
 use m3_dbnode::request::{
     CoreRequest, EraseJob, EvaluateFragment, FindExemplars, LateRequest, LateResponse, ReadRaw,
     ReadSeries, SearchLabels, StoreExemplars,
@@ -29,6 +29,7 @@ use m3_shard::block::BlockError;
 use m3_shard::tombstones::{FileNumber, Tombstone};
 use replica::ReplicaMessage;
 use retention::RetentionMessage;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use windows::WindowsMessage;
 
@@ -85,14 +86,17 @@ pub enum Message {
     LastChange(ReplyTo<u64>),
     /// Return the metrics that queries read since the last such message. From core 0 to all.
     Uses(ReplyTo<Uses>),
-    /// A request to the leader of tenants. To core 0.
+    /// A request about the usage of tenants.
     Tenants(TenantMessage),
 }
 
-/// As the RPCs with these requests.
 pub enum TenantMessage {
+    /// To core 0.
     Report(ReportTenants, ReplyTo<TenantsReported>),
+    /// To core 0.
     Usage(GetTenantUsage, ReplyTo<TenantUsageList>),
+    /// Return the bytes in block files by the value of this label. From core 0 to all.
+    StoredBytes(String, ReplyTo<Result<BTreeMap<String, u64>, FetchError>>),
 }
 
 const _: () = assert!(size_of::<Message>() <= 256, "a message is moved often: box what is large");

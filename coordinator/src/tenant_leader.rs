@@ -10,3 +10,4 @@ pub(crate) mod leaders;
 mod ledger;
 mod reporter;
 pub mod service;
+mod stored;

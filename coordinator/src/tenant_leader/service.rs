@@ -7,6 +7,7 @@ use super::leaders::series_id;
 use super::ledger::{Ledger, PARTS};
 pub use super::reporter::ClusterUsage;
 use super::reporter::Reporter;
+use super::stored;
 use crate::CoordinatorError;
 use crate::cluster::CLOCKS_DISAGREE;
 use crate::export::Export;
@@ -65,7 +66,7 @@ impl TenantService {
     /// Runs on core 0 once all samples are in memory; never returns.
     pub async fn run(self: Rc<Self>) {
         self.starting.close();
-        race(self.reporter.run(), self.expire_series()).await;
+        race(self.reporter.run(), race(self.expire_series(), stored::run(&self.fetcher))).await;
     }
 
     /// The usage of some tenants in the whole cluster, or else of all.
@@ -76,6 +77,11 @@ impl TenantService {
     pub(crate) async fn handle(self: Rc<Self>, message: TenantMessage) {
         match message {
             TenantMessage::Report(request, reply) => reply.send(self.apply(request).await),
+            TenantMessage::StoredBytes(label, reply) => {
+                let deadline = time::now().plus(stored::MEASURED_WITHIN);
+                let reads = &self.fetcher.node.reads;
+                reply.send(Box::pin(reads.stored_bytes_by_label(&label, deadline)).await);
+            }
             TenantMessage::Usage(request, reply) => {
                 self.reporter.report_traffic(true).await;
                 reply.send(self.own_usage(&request).await);

@@ -36,8 +36,7 @@ fn at_the_series_limit_known_series_are_stored_and_others_are_not_affected() {
     let largest = json!([{ "name": "known", "series": 60 }, { "name": "new", "series": 40 }]);
     assert_eq!(row(&mut a)["largestMetrics"], largest);
 
-    // The series are in block files only, and the new ones come first.
-    node.client().send("POST", "/api/v1/admin/tsdb/snapshot", &[], b"").expect(200);
+    // After a restart the new series come first.
     node.terminate();
     node.restart(&ARGS);
     let mut a = node.client().of_tenant("a");
@@ -221,4 +220,24 @@ fn the_queues_of_a_real_prometheus_drain_at_each_limit() {
     }
     assert_eq!(count(&mut clients[0].1), 50.0);
     assert_eq!(status(&mut node.client())["tenants"].as_array().unwrap().len(), 4);
+}
+
+#[test]
+fn series_that_are_only_in_block_files_stay_active_and_show_their_size() {
+    let (mut node, [mut a, mut b]) = start("max_global_series_per_user: 100");
+    push(&mut a, "known", 0..100).expect(200);
+    push(&mut b, "m", 0..2000).expect(200);
+
+    // A clean-up flushes, so that the commit log can be released.
+    for path in ["delete_series?match[]=m{n=%220%22}", "clean_tombstones"] {
+        node.client().send("POST", &format!("/api/v1/admin/tsdb/{path}"), &[], b"").expect(204);
+    }
+    node.terminate();
+    node.restart(&ARGS);
+
+    let [mut a, mut b] = ["a", "b"].map(|tenant| node.client().of_tenant(tenant));
+    wait_until("the files are measured", || row(&mut a)["storedBytes"] != 0);
+    assert!(row(&mut b)["storedBytes"].as_u64() > row(&mut a)["storedBytes"].as_u64());
+    push(&mut a, "new", 0..1).expect(400);
+    push(&mut a, "known", 0..100).expect(200);
 }
