@@ -36,7 +36,7 @@ impl CallHandler {
                 match self.call_first_core(NodeMessage::ForceRetention).await? {
                     Ok(()) => Ok(Reply::Done),
                     Err(why @ NotInForce::Unchanged) => Err(ApiError::conflict(why.to_string())),
-                    Err(why) => Err(not_ready(&why.to_string())),
+                    Err(why) => Err(not_ready(why.to_string())),
                 }
             }
             RetentionCall::Backfill(range_ms) => self.backfill(range_ms).await,
@@ -91,7 +91,7 @@ impl CallHandler {
         };
 
         let cores = self.coordinator.call_all(|back| Message::LateWindows(request, back)).await;
-        let cores = cores.map_err(|gone| reject(gone.into()))?;
+        let cores = cores.map_err(reject)?;
         // Not all dirty windows, since late samples may never cease.
         let windows = cores.iter().map(|core| core.waiting.of_all_series).max();
         Ok(Reply::Data(json!({ "windows": windows }).to_string()))
