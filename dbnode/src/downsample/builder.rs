@@ -5,6 +5,7 @@ use super::aggregated::{Destination, WatchedOutput};
 use super::job::{INCREASES_REMEMBER_NS, NEAR_NS, merge_window, remembered_ns};
 use super::targets::{NumberedRollup, Targets};
 use super::{ChangedSeries, Downsampler, Lookback, RollupShare, WindowJob, WindowValues};
+use crate::retention::Cutoffs;
 use m3_aggregator::{Cover, Reach, Rollup, Source, Summary, TransformState, transform};
 use m3_metric::labels::iter_canonical;
 use m3_metric::{Labels, Matcher, NamespaceId};
@@ -17,6 +18,8 @@ pub struct WindowBuilder<'a> {
     pub(super) level: u8,
     /// The pass over stored samples.
     pub look: Lookback,
+    /// In a recomputation, what retention rules may have freed.
+    pub cutoffs: Option<Cutoffs>,
     /// [`Downsampler::version`] and [`Downsampler::changes`] at the start.
     pub(super) version: u32,
     pub(super) changes: u64,
@@ -66,6 +69,7 @@ impl Downsampler {
             job,
             level: self.level_of(job.resolution)? as u8,
             look: Lookback::Near,
+            cutoffs: None,
             version: self.version,
             changes: self.changes,
             changed: job.changed.iter().map(|one| (one.labels.as_bytes(), one)).collect(),
@@ -249,11 +253,13 @@ impl WindowBuilder<'_> {
         let changed = self.changed.remove(series.labels);
         let level = self.level;
         let kept_ns = if series.is_dropped { self.job.inputs_first_ns } else { i64::MIN };
+        let cutoffs = self.cutoffs.as_ref().filter(|_| changed.is_some());
+        let from = (kept_ns, cutoffs.map_or(i64::MIN, |cutoffs| cutoffs.of(series.labels)));
 
         for output in series.outputs.iter().filter(|output| output.level == level) {
             match &output.to {
-                Destination::Itself => self.store(output, series.labels, changed, kept_ns, out),
-                Destination::Series(to) => self.store(output, to.as_bytes(), changed, kept_ns, out),
+                Destination::Itself => self.store(output, series.labels, changed, from, out),
+                Destination::Series(to) => self.store(output, to.as_bytes(), changed, from, out),
                 Destination::Rollup(number) => {
                     if let Some(target) = targets.get(*number).filter(|one| self.covers(one)) {
                         let has_losses = changed.is_some_and(|changed| changed.has_losses);
@@ -264,13 +270,14 @@ impl WindowBuilder<'_> {
         }
     }
 
-    /// Computes the values of the current series for windows from `kept_ns` on.
+    /// Computes the values of the current series for windows from `kept_ns` on. A window that
+    /// begins before `cutoff_ns` may be empty because its samples were freed, and keeps its value.
     fn store(
         &self,
         output: &WatchedOutput,
         labels: &[u8],
         changed: Option<&ChangedSeries>,
-        kept_ns: i64,
+        (kept_ns, cutoff_ns): (i64, i64),
         out: &mut WindowValues,
     ) {
         let job = self.job;
@@ -290,6 +297,7 @@ impl WindowBuilder<'_> {
             let at = self.windows.binary_search_by_key(&end_ns, |window| window.0).ok();
             match at.and_then(|at| self.windows[at].1.value(aggregation)) {
                 Some(value) => out.store(namespace, labels, end_ns, value),
+                None if end_ns - job.resolution.0 < cutoff_ns => {}
                 // A stale marker may have replaced the window's only sample.
                 None if has_losses || at.is_some() => out.lose(namespace, labels, end_ns),
                 None => {}

@@ -177,7 +177,8 @@ impl WindowManager {
         let mut samples = Vec::new();
         let job = &pending.request.window_job;
         let cutoffs = self.state.cutoffs(self.state.catalog().unaggregated().id, range_ns.0);
-        let cutoffs = cutoffs.filter(|_| job.is_recompute).map(Cutoffs::without_windows);
+        builder.cutoffs = cutoffs.filter(|_| job.is_recompute);
+        let cutoffs = builder.cutoffs.clone().map(Cutoffs::without_windows);
         let mut values = WindowValues::default();
 
         for at in 0..series.len() {

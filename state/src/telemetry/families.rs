@@ -400,7 +400,7 @@ fn hidden(text: &mut Exposition, s: &Scrape<'_>) {
 fn retention_rules(text: &mut Exposition, s: &Scrape<'_>) {
     let rules = s.catalog.retention_policy().rules.len();
     text.gauge("m3ring_retention_rules", "Retention rules in force.", rules as f64);
-    let help = "1 while the configured retention rules or retentions of tenants are not in force.";
+    let help = "Whether a configured change of retention by selector or tenant is not in force.";
     let is_pending = s.catalog.wanted_retention.is_some();
     text.gauge("m3ring_retention_change_pending", help, f64::from(is_pending));
 

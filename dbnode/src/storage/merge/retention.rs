@@ -12,7 +12,7 @@ use crate::retention::{Class, Cutoffs, Target};
 use crate::storage::find::Scanner;
 use crate::storage::peer_series::Scope;
 use m3_io::time;
-use m3_metric::{Span, Timestamp};
+use m3_metric::{Span, Timestamp, is_stale};
 use std::collections::HashSet;
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ const LOOKUP_WITHIN: Duration = Duration::from_secs(1800);
 /// The windows of the current series in one aggregated namespace.
 struct Windows<'a> {
     ends_ms: &'a [i64],
+    /// A stale marker stands for a value that was removed.
+    values: &'a [f64],
     resolution_ms: i64,
     /// Later windows were not read.
     read_until_ms: i64,
@@ -33,6 +35,7 @@ impl<'a> Windows<'a> {
         let reader = present.find(|reader| reader.namespace == target.namespace);
         Self {
             ends_ms: reader.map_or(&[], |reader| &reader.buffer.times_ms),
+            values: reader.map_or(&[], |reader| &reader.buffer.values),
             resolution_ms: Span(target.policy.resolution_ns).to_ms().max(1),
             read_until_ms: reader.map_or(i64::MAX, |reader| Timestamp(reader.range_ns.1).to_ms()),
         }
@@ -43,7 +46,7 @@ impl<'a> Windows<'a> {
         let start_ms = ms - ms.rem_euclid(self.resolution_ms);
         let end_ms = start_ms + self.resolution_ms;
         let wanted_ms = if end_ms > self.read_until_ms { start_ms } else { end_ms };
-        self.ends_ms.binary_search(&wanted_ms).is_ok()
+        self.ends_ms.binary_search(&wanted_ms).is_ok_and(|at| !is_stale(self.values[at]))
     }
 }
 
