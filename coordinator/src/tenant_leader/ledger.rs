@@ -12,6 +12,7 @@ use m3_cluster::tenants::Limit;
 use m3_io::time::Monotonic;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -49,13 +50,15 @@ pub(super) struct Ledger {
     parts: [HashMap<u64, Series>; PARTS],
     count: u64,
     metrics: BTreeMap<String, Metric>,
+    /// The largest metrics, unless series have been added or removed since they were found.
+    largest: Vec<(String, u64)>,
     /// When the last count of the stored series began.
     pub(super) count_begun: Option<Monotonic>,
     pub(super) is_counting: bool,
     pub(super) reported: Monotonic,
     bucket: RateBucket,
-    /// The samples of the reports within the [`RATE_WINDOW`], each with its beginning.
-    traffic: VecDeque<(Monotonic, u64)>,
+    /// The samples of the reports within the [`RATE_WINDOW`], each with its time.
+    traffic: VecDeque<(Range<Monotonic>, u64)>,
     exceeded: BTreeMap<Limit, u64>,
 }
 
@@ -77,6 +80,7 @@ impl Ledger {
         series.active_until_s = series.active_until_s.max(seconds(until));
 
         if let (None, Some(name)) = (&series.metric, metric) {
+            self.largest.clear();
             let known = self.metrics.get(name).cloned();
             series.metric =
                 known.or_else(|| Some(self.metrics.entry(name.into()).or_default().clone()));
@@ -156,8 +160,8 @@ impl Ledger {
     /// Returns what is missing from the token bucket afterwards.
     fn add_traffic(&mut self, traffic: &TenantTraffic, now: Monotonic) -> u64 {
         let begun = Monotonic(now.0.saturating_sub(traffic.age.as_nanos() as u64));
-        while self.traffic.pop_front_if(|(begun, _)| now.since(*begun) > RATE_WINDOW).is_some() {}
-        self.traffic.push_back((begun, traffic.charged));
+        while self.traffic.pop_front_if(|(time, _)| now.since(time.end) > RATE_WINDOW).is_some() {}
+        self.traffic.push_back((begun..now, traffic.charged));
 
         for (key, count) in &traffic.exceeded {
             if let Some(limit) = Limit::of_key(key) {
@@ -179,6 +183,9 @@ impl Ledger {
         let before = series.len();
         series.retain(|_, series| series.active_until_s >= seconds(now));
         self.count -= (before - series.len()) as u64;
+        if series.len() < before {
+            self.largest.clear();
+        }
         series.shrink_to(2 * series.len());
 
         if part == PARTS - 1 {
@@ -186,25 +193,36 @@ impl Ledger {
         }
     }
 
-    pub(super) fn usage(&self, metrics_max: usize, now: Monotonic) -> TenantUsage {
-        let metrics = self.metrics.iter().map(|(name, metric)| (Reverse(metric.series()), name));
-        let mut metrics = Vec::from_iter(metrics);
-        if metrics_max < metrics.len() {
-            metrics.select_nth_unstable(metrics_max);
-            metrics.truncate(metrics_max);
+    fn largest_metrics(&mut self, count: usize) -> Vec<(String, u64)> {
+        let count = count.min(self.metrics.len());
+        if self.largest.len() < count {
+            let metrics = self.metrics.iter().map(|(name, of)| (Reverse(of.series()), name));
+            let mut metrics = Vec::from_iter(metrics);
+            metrics.select_nth_unstable(count - 1);
+            metrics.truncate(count);
+            metrics.sort_unstable();
+            self.largest = metrics.into_iter().map(|(of, name)| (name.clone(), of.0)).collect();
         }
-        metrics.sort_unstable();
+        self.largest[..count].to_vec()
+    }
 
-        let recent = self.traffic.iter().filter(|(begun, _)| now.since(*begun) <= RATE_WINDOW);
-        let samples = recent.fold(0.0, |sum, (_, samples)| sum + *samples as f64);
+    /// The samples of a report count as evenly spread over its time.
+    fn samples_per_second(&self, now: Monotonic) -> f64 {
+        let within_window = |(time, samples): &(Range<Monotonic>, u64)| {
+            let outside = now.since(time.start).saturating_sub(RATE_WINDOW);
+            let length = time.end.since(time.start).max(Duration::from_nanos(1));
+            *samples as f64 * length.saturating_sub(outside).div_duration_f64(length)
+        };
+        let samples = self.traffic.iter().map(within_window).fold(0.0, |sum, more| sum + more);
+        samples / RATE_WINDOW.as_secs_f64()
+    }
+
+    pub(super) fn usage(&mut self, metrics_max: usize, now: Monotonic) -> TenantUsage {
         TenantUsage {
             idle_for: now.since(self.reported),
             active_series: self.count,
-            largest_metrics: metrics
-                .into_iter()
-                .map(|(count, name)| (name.clone(), count.0))
-                .collect(),
-            samples_per_second: samples / RATE_WINDOW.as_secs_f64(),
+            largest_metrics: self.largest_metrics(metrics_max),
+            samples_per_second: self.samples_per_second(now),
             exceeded: self.exceeded.iter().map(|(of, count)| (of.key().into(), *count)).collect(),
             is_counting: self.is_counting,
             is_suspended: self.is_suspended(now),

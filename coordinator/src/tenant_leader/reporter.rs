@@ -25,6 +25,9 @@ const REPORT_EVERY: Duration = Duration::from_millis(200);
 /// Less than this part of a tenant's burst is reported only before a poll.
 const BURST_PART: u64 = 16;
 const POLL_EVERY: Duration = Duration::from_secs(5);
+/// A poll costs some microseconds for each tenant, so many are polled less often.
+const MANY_TENANTS: usize = 200;
+const POLL_MANY_EVERY: Duration = Duration::from_secs(15);
 /// How long a poll waits for the node's own reports. A leader may hang.
 const REPORT_WAIT_MAX: Duration = Duration::from_millis(500);
 
@@ -104,8 +107,10 @@ impl Reporter {
                 // A standalone node's own bucket sees all samples.
                 if self.fetcher.cluster.get().is_some() {
                     self.report_traffic(false).await;
+                    time::tick(REPORT_EVERY).await;
+                } else {
+                    time::tick(POLL_EVERY / 5).await;
                 }
-                time::tick(REPORT_EVERY).await;
             }
         };
         let poll = async {
@@ -113,8 +118,8 @@ impl Reporter {
             loop {
                 let tenancy = self.tenancy().await;
                 knows_stored = knows_stored || self.find_stored_tenants(&tenancy).await;
-                self.poll_all().await;
-                time::tick(POLL_EVERY).await;
+                let is_many = self.poll_all().await > MANY_TENANTS;
+                time::tick(if is_many { POLL_MANY_EVERY } else { POLL_EVERY }).await;
             }
         };
         race(report, poll).await;
@@ -182,14 +187,16 @@ impl Reporter {
         let _ = time::timeout(REPORT_WAIT_MAX, sent).await;
     }
 
-    /// Polls all tenants, and finds a leader for those with series that have lost theirs.
-    async fn poll_all(&self) {
+    /// Polls all tenants, and finds a leader for those with series that have lost theirs. Returns
+    /// their number.
+    async fn poll_all(&self) -> usize {
         let usage = self.poll(GetTenantUsage { names: None, metrics_max: 1 }).await;
         let mut tenants = self.fetcher.shared.tenants.all();
         tenants.retain(|tenant| tenant.has_series() && !usage.led.contains_key(tenant.name()));
 
         let reports = tenants.into_iter().map(|tenant| (tenant, TenantReport::default()));
         self.leaders().report(&Vec::from_iter(reports)).await;
+        usage.led.len()
     }
 
     /// Asks all leaders, and keeps their figures in the registry.

@@ -219,7 +219,7 @@ impl TenantService {
         let mut turn = self.fetcher.node.turns().begin().await;
         let mut led = Vec::new();
         for (name, ledger) in ledgers.into_iter().filter(|(name, _)| is_wanted(name)) {
-            led.push((name, ledger.borrow().usage(request.metrics_max, time::now())));
+            led.push((name, ledger.borrow_mut().usage(request.metrics_max, time::now())));
             turn.next_if_over().await;
         }
 

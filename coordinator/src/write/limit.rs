@@ -262,7 +262,7 @@ impl TenantWrite {
             return None;
         }
 
-        let mut kept = Vec::new();
+        let mut kept = Vec::with_capacity(runs.iter().map(|(_, count)| count).sum());
         runs.iter().for_each(|(kind, count)| kept.resize(kept.len() + count, is_kept(kind).into()));
         Some(kept)
     }
