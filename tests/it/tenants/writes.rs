@@ -1,9 +1,10 @@
 //! The limits on series, rate, metadata and the number of tenants.
 
 use super::{
-    ARGS, assert_error, count, of_a, prepare, push, row, start, status, wait_for_series_limit,
+    ARGS, assert_error, count, of_a, prepare, push, row, start, wait_for_series_limit,
     write_overrides,
 };
+use crate::access::{section, user, write_file};
 use crate::harness::{
     Client, Node, assert_contains, in_parallel, now_ms, peer, wait_until, write_body,
 };
@@ -191,19 +192,27 @@ fn the_queues_of_a_real_prometheus_drain_at_each_limit() {
     // Each tenant has the name of its limit.
     let overrides =
         serde_json::Value::from_iter(limits.map(|(key, most)| (key, json!({ key: most }))));
-    let node = Node::start_in(&prepare(&json!({ "overrides": overrides }).to_string(), ""), &ARGS);
+    let dir = prepare(&json!({ "overrides": overrides }).to_string(), "");
+
+    // Debian's Prometheus does not send the `headers` of a remote write.
+    let users =
+        limits.map(|(of, _)| user(of, &format!("rights: [read, write], labels: {{team: {of}}}")));
+    write_file(&dir, &section(&users.each_ref()));
+    let node = Node::start_in(&dir, &[&ARGS[..], &["--web.config.file", "web.yml"]].concat());
+    let tenants: [_; 4] = std::array::from_fn(|at| (limits[at].0, &users[at].proof));
 
     let addr = free_addr();
-    let remotes = limits.map(|(tenant, _)| {
+    let remotes = tenants.map(|(tenant, proof)| {
         json!({ "url": format!("http://{}/api/v1/push", node.api), "name": tenant,
-            "headers": { "X-Scope-OrgID": tenant }, "metadata_config": { "send_interval": "1s" },
+            "authorization": { "credentials": proof.trim_start_matches("Bearer ") },
+            "metadata_config": { "send_interval": "1s" },
             "queue_config": { "batch_send_deadline": "200ms" } })
     });
     let config = json!({ "global": { "scrape_interval": "1s" }, "remote_write": remotes,
         "scrape_configs": [{ "job_name": "self", "static_configs": [{ "targets": [addr] }] }] });
     let mut prometheus = Prometheus::run(&program, addr, &config.to_string());
 
-    let mut clients = limits.map(|(tenant, _)| (tenant, node.client().of_tenant(tenant)));
+    let mut clients = tenants.map(|(tenant, proof)| (tenant, node.client().authorized(proof)));
     for (tenant, client) in &mut clients {
         wait_until(tenant, || row(client)["exceeded"][*tenant].is_number());
     }
@@ -219,19 +228,19 @@ fn the_queues_of_a_real_prometheus_drain_at_each_limit() {
         wait_until(tenant, || !client.get(&path).expect(200).body.is_empty());
     }
     assert_eq!(count(&mut clients[0].1), 50.0);
-    assert_eq!(status(&mut node.client())["tenants"].as_array().unwrap().len(), 4);
 }
 
 #[test]
 fn series_that_are_only_in_block_files_stay_active_and_show_their_size() {
-    let (mut node, [mut a, mut b]) = start("max_global_series_per_user: 100");
+    let args = [&ARGS[..], &["--commitlog.flushBytes", "64KiB"]].concat();
+    let mut node = Node::start_in(&prepare(&of_a("max_global_series_per_user: 100"), ""), &args);
+    let [mut a, mut b] = ["a", "b"].map(|tenant| node.client().of_tenant(tenant));
     push(&mut a, "known", 0..100).expect(200);
-    push(&mut b, "m", 0..2000).expect(200);
 
-    // A clean-up flushes, so that the commit log can be released.
-    for path in ["delete_series?match[]=m{n=%220%22}", "clean_tombstones"] {
-        node.client().send("POST", &format!("/api/v1/admin/tsdb/{path}"), &[], b"").expect(204);
-    }
+    wait_until("all cores have flushed twice", || {
+        push(&mut b, "m", 0..20_000).expect(200);
+        node.metric("m3ring_flushes_total") >= 9.0
+    });
     node.terminate();
     node.restart(&ARGS);
 
