@@ -152,6 +152,19 @@ fn beyond_the_rate_nothing_of_the_tenant_is_stored() {
 }
 
 #[test]
+fn rejected_series_do_not_use_up_the_rate_of_known_ones() {
+    for key in ["max_global_series_per_user", "max_global_series_per_metric"] {
+        let limits = format!("{key}: 2, ingestion_rate: 0.01, ingestion_burst_size: 50");
+        let (_node, [mut a, _]) = start(&limits);
+        push(&mut a, "m", 0..2).expect(200);
+        for _ in 0..3 {
+            assert_error(push(&mut a, "m", 2..40), 400, &[key]);
+            push(&mut a, "m", 0..2).expect(200);
+        }
+    }
+}
+
+#[test]
 fn an_import_is_slowed_down_to_the_rate() {
     let (_node, [mut a, _]) = start("ingestion_rate: 5, ingestion_burst_size: 1");
     for number in 0..5 {

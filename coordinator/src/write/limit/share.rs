@@ -62,12 +62,21 @@ impl Share {
             admitted -= if self.limits.is_enforced { count } else { 0 };
         }
         self.tenant.samples.fetch_add(admitted, Relaxed);
-        self.tenant.charged.fetch_add(self.charged.unwrap_or(0), Relaxed);
+
+        // Otherwise a tenant's rejected series would use up the rate of its known ones.
+        let charged = self.charged.unwrap_or(0);
+        let rejected = charged.min(self.beyond_total + self.beyond_metric);
+        self.give_back(rejected);
+        self.tenant.charged.fetch_add(charged - rejected, Relaxed);
     }
 
     /// Returns the tokens of a write that the sender will repeat.
     pub(super) fn refund(&self) {
-        if let Some((samples, rate)) = self.charged.zip(self.limits.value(Limit::Rate)) {
+        self.give_back(self.charged.unwrap_or(0));
+    }
+
+    fn give_back(&self, samples: u64) {
+        if let (1.., Some(rate)) = (samples, self.limits.value(Limit::Rate)) {
             self.tenant.bucket.at(rate).give_back(cost_ns(samples, rate));
         }
     }
