@@ -23,17 +23,17 @@ const FOREIGN_SECTIONS: [&str; 4] = [
 ];
 /// The beginnings of Mimir's other keys, separated by spaces.
 const FOREIGN_KEYS: &str = "accept_ha_ active_series_ alertmanager_ align_queries_ blocked_ cache_ \
-    cardinality_ compactor_block_ compactor_in_ compactor_max_ compactor_partial_ compactor_split_ \
-    compactor_tenant_ compactor_upload_ cost_attribution_ creation_grace_ drop_labels enable \
-    enforce_metadata_ ha_ ignore_ooo_ ingest_storage_ ingestion_artificial_ ingestion_burst_factor \
-    ingestion_partitions_ ingestion_rate_strategy ingestion_tenant_ label limited_queries \
-    max_active_ max_cache_ max_cost_ max_estimated_ max_exemplars_ max_fetched_chunk \
-    max_global_exemplars_ max_global_metadata_per_metric max_label max_metadata_length max_native_ \
-    max_partial_ max_queriers_ max_query_expression_ max_query_into_ max_query_lookback \
-    max_query_parallelism max_series_query_ metric_relabel name_validation_ native_histograms_ \
-    ooo_ otel_ out_of_order_ past_grace_ prom query_ingesters_ query_sharding_ reduce_native_ \
-    request_ results_cache_ ruler_alert ruler_evaluation_ ruler_max_independent_ \
-    ruler_max_rule_evaluation_ ruler_max_rule_groups_per_tenant_by_ \
+    cardinality_ compactor_block_upload_ compactor_in_ compactor_max_ compactor_partial_ \
+    compactor_split_ compactor_tenant_ compactor_upload_ cost_attribution_ creation_grace_ \
+    drop_labels enable enforce_metadata_ ha_ ignore_ooo_ ingest_storage_ ingestion_artificial_ \
+    ingestion_burst_factor ingestion_partitions_ ingestion_rate_strategy ingestion_tenant_ label \
+    limited_queries max_active_ max_cache_ max_cost_ max_estimated_ max_exemplars_ \
+    max_fetched_chunk max_global_exemplars_ max_global_metadata_per_metric max_label \
+    max_metadata_length max_native_ max_partial_ max_queriers_ max_query_expression_ \
+    max_query_into_ max_query_lookback max_query_parallelism max_series_query_ metric_relabel \
+    name_validation_ native_histograms_ ooo_ otel_ out_of_order_ past_grace_ prom query_ingesters_ \
+    query_sharding_ reduce_native_ request_ results_cache_ ruler_alert ruler_evaluation_ \
+    ruler_max_independent_ ruler_max_rule_evaluation_ ruler_max_rule_groups_per_tenant_by_ \
     ruler_max_rules_per_rule_group_by_ ruler_min_ ruler_protected_ ruler_recording_ ruler_sync_ \
     ruler_tenant_ s3_sse_ separate_metrics_ service_overload_ split_ store_gateway_ subquery_";
 
@@ -78,7 +78,7 @@ impl TenantsConfig {
 /// A valid overrides file.
 #[derive(Debug, Default)]
 pub struct OverridesFile {
-    /// `None` if the file has nothing, not even `{}`. The label is not set.
+    /// `None` if the file has no value, not even `{}`. The label is not set.
     pub content: Option<Overrides>,
     /// Mimir's keys that have no effect.
     pub ignored: BTreeSet<String>,
@@ -97,6 +97,7 @@ impl OverridesFile {
                 "defaults" => content.defaults = parsed.read_section(entry)?,
                 "overrides" => {
                     for tenant in entries_of("overrides", &entry.value)? {
+                        check_tenant(tenant)?;
                         content.overrides.insert(tenant.key.clone(), parsed.read_section(tenant)?);
                     }
                 }
@@ -107,7 +108,7 @@ impl OverridesFile {
         }
 
         content.defaults.enforce = content.defaults.enforce.or(enforce);
-        parsed.content = (!matches!(tree.node, Node::Null)).then_some(content);
+        parsed.content = has_value(&tree).then_some(content);
         Ok(parsed)
     }
 
@@ -128,6 +129,24 @@ impl OverridesFile {
         }
         Ok(section)
     }
+}
+
+/// False for a file that was cut off before its first value.
+fn has_value(tree: &Tree) -> bool {
+    let value = if let [only] = tree.entries() { &only.value } else { tree };
+    !matches!(value.node, Node::Null)
+}
+
+/// Rejects the names that are meant for all tenants, and would apply to none.
+fn check_tenant(tenant: &Entry) -> Result<(), ConfigError> {
+    if !["defaults", "*"].contains(&tenant.key.as_str()) {
+        return Ok(());
+    }
+    Err(ConfigError::Rule {
+        location: tenant.location(),
+        rule: format!("{} is listed as a tenant", tenant.key),
+        words: "put the limits of all tenants under defaults, at the top level".to_owned(),
+    })
 }
 
 fn entries_of<'a>(key: &str, value: &'a Tree) -> Result<&'a [Entry], ConfigError> {

@@ -51,11 +51,31 @@ fn errors_name_the_line_and_what_would_be_right() {
         ("defaults: {max_global_series_per_user: }", "expected a whole number"),
         ("defaults: {compactor_blocks_retention_period: 30}", "expected a duration with a unit"),
         ("defaults: {query_weight: 0}", "from 0.01 to 1000"),
+        ("overrides: {defaults: {}}", "under defaults, at the top level"),
         ("enforce: maybe", "expected true or false"),
         ("overrides: {a: {}, a: {}}", "appears twice"),
     ] {
         let error = parse(text).unwrap_err();
         assert!(error.contains(words), "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_key_without_one_of_its_letters_is_not_taken_for_another_of_mimir() {
+    for key in Limit::ALL.iter().map(|limit| limit.key()) {
+        for at in 0..key.len() {
+            let text = format!("defaults: {{{}{}: 0}}", &key[..at], &key[at + 1..]);
+            assert!(parse(&text).expect_err(&text).contains(key), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_file_that_ends_before_its_first_value_is_empty() {
+    for (text, is_empty) in
+        [("", true), ("overrides:\n", true), ("{}", false), ("overrides: {}", false)]
+    {
+        assert_eq!(parse(text).unwrap().content.is_none(), is_empty, "{text}");
     }
 }
 
