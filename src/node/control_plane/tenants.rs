@@ -154,15 +154,18 @@ impl ControlPlane {
         let label = self.tenants.config.label.clone();
         let file = json!(Overrides { label, ..parsed.content.unwrap_or_default() });
         let section = &self.configured.overrides;
+        // Any edit applies a file that is not in force, also that of a comment.
+        let is_reapplied = self.tenants.seen.borrow().is_some() && section.is_overridden();
         match &*section.own.borrow() {
-            Some(own) if *own == file => return Ok(false),
+            Some(own) if *own == file && !is_reapplied => return Ok(false),
             Some(_) if is_empty => return Err(OverridesError::Empty(path.to_owned())),
             _ => {}
         }
 
-        section.own.replace(Some(file));
-        // A node that joins with an empty file does not remove the limits of its cluster.
-        section.is_shared.set(is_empty);
+        // A node may join with an outdated file. So its first one applies only if the cluster has
+        // none.
+        let is_first = section.own.replace(Some(file)).is_none();
+        section.is_shared.set(is_first);
         self.tenants.is_saved_as_shared.set(None);
         tracing::info!(file = %path.display(), "read the limits of tenants");
         Ok(true)
@@ -181,9 +184,6 @@ impl ControlPlane {
         let document = json!(LastValid { file, is_shared }).to_string();
         if self.kv.set(LAST_VALID_KEY, document.into_bytes()).await.is_ok() {
             self.tenants.is_saved_as_shared.set(Some(is_shared));
-            if is_shared && self.cluster_store.is_some() {
-                tracing::info!("the limits of tenants are in etcd");
-            }
         }
     }
 
@@ -238,7 +238,7 @@ impl ControlPlane {
                 Err(error) => Some(error.as_str()),
                 Ok(()) if differing_polls <= DIFFERING_POLLS_MAX => None,
                 Ok(()) if section.is_shared.get() => {
-                    Some("another node has a newer one. Give all nodes the same file")
+                    Some("another node has a newer one. Copy that, or edit this one to apply it")
                 }
                 Ok(()) => Some("it cannot be written to etcd"),
             };

@@ -18,8 +18,6 @@ fn the_series_limit_holds_through_all_nodes_and_while_each_restarts() {
     push(&mut a(&cluster, 0), "known", 0..30).expect(200);
 
     // The file that has changed last is in force, also after others restart with their old ones.
-    let has_shared = |at: usize| cluster.node(at).stderr().contains("tenants are in etcd");
-    wait_until("all have shared their first files", || (0..3).all(has_shared));
     write_overrides(&cluster.specs[1].dir, &of_a("max_global_series_per_user: 100"));
     (0..3).for_each(|at| wait_for_series_limit(&mut a(&cluster, at), 100));
     let addrs = cluster.specs.each_ref().map(|spec| spec.api());
@@ -48,6 +46,28 @@ fn the_series_limit_holds_through_all_nodes_and_while_each_restarts() {
         wait_until("every node has the figure", || row(&mut client)["activeSeries"] == 100);
         wait_until("the replicas are equal", || cluster.digests(at) == cluster.digests(0));
     }
+}
+
+#[test]
+fn the_first_file_of_a_node_replaces_that_of_its_cluster_only_when_it_is_edited() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let [current, outdated] =
+        [50, 5].map(|most| of_a(&format!("max_global_series_per_user: {most}")));
+    specs[0].configure(&section(&specs[0].dir, &current, ""));
+    let mut cluster = TestCluster::start_with_cold_writes(etcd, specs);
+    wait_until("the cluster has the file", || status(&mut cluster.client(1))["enabled"] == true);
+
+    cluster.kill(1);
+    cluster.specs[1].configure(&section(&cluster.specs[1].dir, &outdated, ""));
+    cluster.revive(1);
+    wait_until("the node reports its file", || {
+        status(&mut cluster.client(1))["problems"].to_string().contains("another node has a newer")
+    });
+    let mut a = cluster.client(0).of_tenant("a");
+    assert_eq!(row(&mut a)["limits"]["max_global_series_per_user"], 50);
+
+    write_overrides(&cluster.specs[1].dir, &format!("{outdated} # intended"));
+    wait_for_series_limit(&mut a, 5);
 }
 
 #[test]
