@@ -109,7 +109,8 @@ impl CallHandler {
         // The errors of the file may name other tenants.
         if caller.tenants.is_none() {
             let all = problems::merged(cores.iter().flat_map(|core| &core.problems));
-            status["problems"] = json!(problems::texts(&all, Topic::Tenants));
+            let texts = [Topic::Tenants, Topic::Retention].map(|of| problems::texts(&all, of));
+            status["problems"] = json!(texts.concat());
             status["defaults"] = figures(tenancy.defaults.all());
         }
         Ok(status.to_string())

@@ -18,6 +18,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long reads wait at startup for the check of new rules, and how often they look.
 const STARTUP_WAIT: Duration = Duration::from_secs(2);
 const STARTUP_POLL: Duration = Duration::from_millis(5);
+/// How many of the rules and tenants that lose samples the log names.
+const LOGGED_LOSSES_MAX: usize = 20;
 
 impl Core {
     /// Lets reads through. A standalone node that starts with new rules first gives them a moment
@@ -113,10 +115,7 @@ impl Core {
         }
         let total = report.total();
         if !is_forced && report.needs_force(wanted) {
-            let hidden = total.newly_hidden_bytes.saturating_mul(100);
-            return Err(NotInForce::NeedsForce {
-                percent: hidden.div_ceil(total.visible_bytes().max(1)),
-            });
+            return Err(NotInForce::NeedsForce { percent: total.newly_hidden_percent() });
         }
 
         let enforced = control_plane.enforce_retention(&self.port, wanted).await;
@@ -125,9 +124,19 @@ impl Core {
             rules = wanted.rules.len(),
             hidden_bytes = total.newly_hidden_bytes,
             restored_bytes = total.restored_bytes,
-            "a change of retention is in force. Reverting it within blocks.freeAfter brings back \
-             what it hides"
+            "a change of retention is in force"
         );
+
+        // A small tenant can lose all its samples in a change that needs no confirmation.
+        let losses = report.losses();
+        if !losses.is_empty() {
+            tracing::warn!(
+                affected = losses.len(),
+                "the change of retention hides {}. Reverting it within blocks.freeAfter brings \
+                 those samples back",
+                losses[..losses.len().min(LOGGED_LOSSES_MAX)].join(", ")
+            );
+        }
         Ok(())
     }
 

@@ -229,6 +229,9 @@ fn tenants_get_their_retentions_from_the_overrides_file_while_the_node_runs() {
 
     fs::write(&file, "{}").unwrap();
     wait_until("the samples are back", || counts() == [2, 2, 2, 2, 1]);
+    for loss in ["100% of tenant \"anonymous\"", "% of the series with the namespace's retention"] {
+        wait_until("the log says what each change hides", || node.stderr().contains(loss));
+    }
 }
 
 #[test]

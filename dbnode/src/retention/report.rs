@@ -2,6 +2,7 @@
 
 use super::{Class, Policy};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// The stored series of one class.
@@ -25,6 +26,12 @@ impl Usage {
         self.hidden_bytes = self.hidden_bytes.saturating_add(other.hidden_bytes);
         self.newly_hidden_bytes = self.newly_hidden_bytes.saturating_add(other.newly_hidden_bytes);
         self.restored_bytes = self.restored_bytes.saturating_add(other.restored_bytes);
+    }
+
+    /// The part of the visible bytes that the policy hides.
+    #[must_use]
+    pub fn newly_hidden_percent(&self) -> u64 {
+        self.newly_hidden_bytes.saturating_mul(100).div_ceil(self.visible_bytes().max(1))
     }
 
     /// What the policy in force shows.
@@ -77,6 +84,19 @@ impl Report {
         let mut total = self.namespace;
         self.rules.values().chain(self.tenants.values()).for_each(|usage| total.add(usage));
         total
+    }
+
+    /// The classes with newly hidden bytes, as text. The one that loses the most is first.
+    #[must_use]
+    pub fn losses(&self) -> Vec<String> {
+        let rules = self.rules.iter().map(|(index, of)| (format!("rule {}", index + 1), of));
+        let tenants = self.tenants.iter().map(|(name, of)| (format!("tenant {name:?}"), of));
+        let others = ("the series with the namespace's retention".to_owned(), &self.namespace);
+
+        let mut all = Vec::from_iter(rules.chain(tenants).chain([others]));
+        all.retain(|(_, usage)| usage.newly_hidden_bytes > 0);
+        all.sort_by_key(|(_, usage)| Reverse(usage.newly_hidden_percent()));
+        all.iter().map(|(name, of)| format!("{}% of {name}", of.newly_hidden_percent())).collect()
     }
 
     /// Whether `policy` hides over half of the visible bytes, not counting its rules with `force`.
