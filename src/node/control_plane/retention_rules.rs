@@ -84,8 +84,8 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// Durably restarts the grace period of the whole blocks within `retention`. The periodic record
-    /// would miss a longer rule that was in force only briefly, or until a crash.
+    /// Durably restarts the grace period of the whole blocks within `retention`. The periodic
+    /// record would miss a longer rule that was in force only briefly, or until a crash.
     async fn hold_blocks(&self, catalog: &Catalog, retention: Span) {
         for namespace in catalog.under_retention_rules() {
             let extent = self.extents.borrow().get(&namespace).cloned().unwrap_or_default();
