@@ -27,7 +27,8 @@ const WORDS: [&str; 18] = [
 ];
 
 /// Files with every kind of structured setting, in which `@` stands for a text.
-const STRUCTURES: [&str; 9] = [
+const STRUCTURES: [&str; 10] = [
+    "tenants: {label: no, header: true, file: @}",
     "global: {external_labels: {a: @, @: b}}",
     "query: {restrictTags: {match: [{name: @, value: @}], strip: [@]}}",
     "rpc: {remotes: [{name: @, url: 'https://a', owns: {@: [@]}, tls: {caFile: @, serverName: @}}]}",
@@ -64,8 +65,9 @@ fn every_text_setting_is_read_as_written() {
     for setting in SETTINGS {
         let expected = setting.expected();
         let is_text = expected == "a string" || expected.starts_with("a path");
-        // These need a second setting. `STRUCTURES` has them.
+        // These need a second setting, or are label names. `STRUCTURES` has them.
         if !is_text
+            || setting.is_under(&["tenants.label", "tenants.file"])
             || setting.is_under(&["db.discovery.m3dbCluster.tls", "db.discovery.m3dbCluster.auth"])
         {
             continue;
@@ -189,6 +191,7 @@ fn the_dump_of_every_setting_loads_back() {
     let is_special = |setting: &super::Setting| {
         setting.expected().starts_with("only ")
             || setting.is_under(&["db.discovery.", "db.hostID.resolver"])
+            || setting.is_under(&["tenants.header", "tenants.file"])
     };
     unchanged.retain(|setting| !is_special(setting));
     assert!(unchanged.is_empty(), "{unchanged:?}");
