@@ -3,7 +3,7 @@
 //! Always holds: a series is added before its sample is written and removed after its marker is,
 //! so a write that fails or is dropped loses no marker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use m3_metric::Labels;
 use m3_metric::labels::write_label;
@@ -49,6 +49,15 @@ impl LiveSeries {
     /// Markers for the series that the result at `time_ms` lacks.
     pub(super) fn markers(&self, time_ms: i64) -> impl Iterator<Item = Sample> {
         self.ended(time_ms).map(move |(labels, _)| Sample::stale(labels, time_ms))
+    }
+
+    /// Markers for the series of later turns that `result`, which is for `time_ms`, lacks.
+    pub(super) fn markers_of_later(&self, time_ms: i64, result: &[Sample]) -> Vec<Sample> {
+        let present: BTreeSet<_> = result.iter().map(|sample| &sample.labels).collect();
+        self.ended(i64::MAX)
+            .filter(|(labels, times)| times.seen_ms > time_ms && !present.contains(labels))
+            .map(|(labels, _)| Sample::stale(labels, time_ms))
+            .collect()
     }
 
     /// Markers for all series, each after its last sample.

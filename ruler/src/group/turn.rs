@@ -152,6 +152,11 @@ impl<'a, B: Backend> Turn<'a, B> {
             state.writing_since_ms.get_or_insert(self.time_ms);
             samples.iter().for_each(|sample| state.series.add(&sample.labels, sample.time_ms));
             samples.extend(state.series.markers(self.sample_ms()));
+
+            // The clock was set back. A series that a later turn had may end at this one.
+            if rule.is_recording() && state.newest_ms > Some(self.time_ms) {
+                samples.extend(state.series.markers_of_later(self.sample_ms(), &samples));
+            }
         }
 
         let warning = if evaluator.missing.is_empty() {
