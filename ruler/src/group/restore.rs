@@ -32,8 +32,13 @@ pub(super) async fn restore(
     backend: &impl Backend,
 ) -> Result<Restored, RuleError> {
     let restorer = Restorer { group, backend, time_ms, is_lenient };
-    let alerts_ms = restorer.restore_alerts().await?;
+    let mut alerts_ms = restorer.restore_alerts().await?;
     let recorded = restorer.restore_recorded().await?;
+
+    // The last leader may be finishing a turn right now, in which a pending alert fires.
+    if alerts_ms.is_some() && alerts_ms < recorded.last_turn_ms {
+        alerts_ms = restorer.restore_alerts().await?;
+    }
 
     Ok(Restored {
         missed_ms: recorded.missed_ms,
