@@ -223,6 +223,15 @@ pub(super) async fn check_final(sim: &Simulation, end_moves: impl Fn() -> Result
     network::end_latency(sim);
     check_stored(sim, || end_moves().map(|()| Rc::clone(sim.any_node()))).await;
 
+    // A leader whose clock was before the start of an alert cannot restore it, and starts over.
+    until("a leader does not fire its alerts", async || {
+        let groups = groups(sim, sim.any_node()).await?;
+        let mut rules = groups.iter().flat_map(|group| list(&group["rules"]));
+        let other = rules.find(|rule| rule["name"] == STEADY && rule["state"] != "firing");
+        other.map_or(Ok(()), |rule| Err(rule.to_string()))
+    })
+    .await;
+
     sim.ruler.is_continuous.set(false);
     until("the rule groups are not deleted", async || {
         let node = sim.any_node();
