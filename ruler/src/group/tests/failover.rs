@@ -284,3 +284,31 @@ fn a_leader_that_is_paused_in_a_turn_sends_no_expired_alert() {
     assert!(interrupt(group.evaluate(at(&group, 0), &world), 100, pause_in_query));
     assert_eq!(world.memory.take_notifications()[0].ends_at_ms, at(&group, 14));
 }
+
+#[test]
+fn series_end_at_turns_after_the_clock_was_set_back() {
+    let world = World::new(&["x 1 2 0 0 5"]);
+    let group = group("rules: [{record: a, expr: x > 0}]");
+    world.run(&group, 4..5);
+    world.run(&group, 0..4);
+    assert_eq!(world.values("a", &group, 0..5), "1 2 _ _ 5");
+}
+
+#[test]
+fn an_alert_that_fires_during_the_takeover_is_restored_as_firing() {
+    let keys = "rules: [{record: r, expr: x}, {alert: A, expr: x, for: 2m}]";
+    let world = World::new(&["x 1x9"]);
+    let old = group(keys);
+    world.run(&old, 0..2);
+    world.calls.take();
+
+    let new = group(keys);
+    // The first three queries have read the states of the alerts.
+    let finish_turn = || {
+        if *world.calls.borrow() == "qqqq" {
+            assert_eq!(world.run(&old, 2..3), "2+A");
+        }
+    };
+    assert!(interrupt(new.restore(at(&new, 3), &world), 100, finish_turn));
+    assert_eq!(states(&new), [AlertState::Firing]);
+}
