@@ -69,8 +69,8 @@ impl Api {
 
     fn backfill(&self, request: &mut Request, now: Timestamp) -> Result<Call, ApiError> {
         self.read_form(request)?;
-        let range_ms = (request.method == Method::Post).then(|| calls::bounds(request, now));
-        Ok(Call::Retention(RetentionCall::Backfill(range_ms.transpose()?), self.caller(request)))
+        let range_ms = (request.method == Method::Post).then_some(calls::bounds(request, now)?);
+        Ok(Call::Retention(RetentionCall::Backfill(range_ms), self.caller(request)))
     }
 
     /// Parses the parameters of a status endpoint.

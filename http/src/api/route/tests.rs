@@ -479,9 +479,15 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/api/v1/import/csv",
         "/api/v1/import/native",
         "/api/v1/status/import",
+        "/api/v1/push",
+        "/prometheus/api/v1/push",
+        "/api/v1/push/influx/write",
+        "/otlp/v1/metrics",
     ];
 
     const ADMIN: &[&str] = &[
+        "/api/v1/retention/",
+        "/api/v1/downsample/",
         "/api/v1/admin/",
         "/api/v1/database/",
         "/api/v1/services/",
