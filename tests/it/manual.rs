@@ -76,8 +76,9 @@ impl Reader {
         let file = file.replace("0.0.0.0:7507", "127.0.0.1:0");
 
         // The node runs in another directory than its reader.
-        let here = format!("configFile: {}/", self.dir.path().display());
-        let file = file.replace("configFile: ", &here);
+        let file = ["configFile: ", "\n  file: "].iter().fold(file, |file, key| {
+            file.replace(key, &format!("{key}{}/", self.dir.path().display()))
+        });
         let file = file.replace("/backup", self.dir.path().join("backup").to_str().unwrap());
         fs::write(self.dir.path().join(name), file).unwrap();
     }
@@ -282,7 +283,9 @@ fn metrics_and_settings_have_the_names_that_the_manual_uses() {
         let names = names.filter(|name| name.starts_with("m3ring_") && !others.contains(name));
         let unknown = names.filter(|name| !metrics.contains(*name));
         let keys = words(&text).filter_map(|word| word.split([':', ' ', '*']).next());
+        // A dashboard may be named after a section.
         let keys = keys
+            .filter(|key| key.rsplit('.').next() != Some("json"))
             .filter(|key| key.split_once('.').is_some_and(|(first, _)| sections.contains(first)));
         let unknown =
             unknown.chain(keys.filter(|key| !settings().any(|name| name.starts_with(key))));
