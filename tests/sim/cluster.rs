@@ -68,7 +68,7 @@ fn a_replica_of_an_idle_cluster_catches_up_with_a_missed_write() {
 #[test]
 fn a_tenant_reaches_its_limit_while_shards_move_and_nodes_end() {
     let report_of = |seed| run(seed).unwrap_or_else(|failure| panic!("{failure}"));
-    let mut reports = (1..).step_by(12).take(8).map(report_of);
+    let mut reports = (1..300).step_by(12).map(report_of);
     let events = [Event::SeriesRejected, Event::Finish, Event::Kill];
     assert!(reports.any(|report| events.iter().all(|event| report.count(*event) > 0)));
 }

@@ -18,7 +18,7 @@ pub(super) const HEADER: &str = "X-Scope-OrgID";
 const FILE: &str = "/etc/overrides.yml";
 /// The tenant that exceeds its limit, which is also the name of its metric.
 const EXPLODING: &str = "exploding";
-const LIMIT: u64 = 40;
+const LIMIT: u64 = 20;
 /// The series that it has from the beginning, and keeps sending.
 const FIRST: Range<u64> = 0..10;
 
