@@ -155,6 +155,8 @@ impl Incoming {
         open.message.body.extend_from_slice(part);
         open.crc = crc32c::crc32c_append(open.crc, part);
         open.left -= part.len();
+        // Most reads within a long frame contain no head, although the link is busy.
+        self.is_busy |= part.len() >= READ_BYTES_QUIET;
         self.begin += part.len();
         if open.left > 0 {
             self.open = Some(open);

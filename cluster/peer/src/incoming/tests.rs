@@ -145,3 +145,19 @@ fn a_quiet_link_holds_little_memory() {
     incoming.put(buffer);
     assert!(incoming.held_bytes() <= READ_BYTES_QUIET, "{} bytes", incoming.held_bytes());
 }
+
+#[test]
+fn a_long_frame_is_read_in_large_pieces_to_its_end() {
+    let mut incoming = Incoming::new();
+    incoming.agree(1, MAX);
+
+    let bytes = frame(Kind::RESPONSE, 0, &vec![1; PART_BYTES], false);
+    for (number, piece) in bytes.chunks(READ_BYTES_QUIET).enumerate() {
+        let mut buffer = incoming.buffer();
+        assert!(number == 0 || buffer.capacity() >= READ_BYTES, "read {number}");
+
+        buffer.extend_from_slice(piece);
+        incoming.put(buffer);
+        while incoming.next().unwrap().is_some() {}
+    }
+}
