@@ -15,6 +15,7 @@ pub use expire::ExpiredBlocks;
 pub use measure::Measurement;
 
 use crate::CoordinatorError;
+use crate::bucket::BucketManager;
 use crate::cluster::ClusterCell;
 use crate::cluster::delete::exchange::POLL_EVERY;
 use crate::fetch::Fetcher;
@@ -32,7 +33,7 @@ use m3_metric::{Matcher, NamespaceId};
 use m3_query::promql;
 use m3_shard::block;
 use m3_shard::tombstones::{self, FileNumber, TOMBSTONES_MAX, Tombstone};
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -51,10 +52,12 @@ pub struct Deleter {
     fetcher: Rc<Fetcher>,
     cluster: ClusterCell,
     /// Admits one deletion at a time.
-    turn: Semaphore,
+    pub(crate) turn: Semaphore,
     /// Held while files are rewritten, so that none is rewritten twice at once. It is acquired
     /// before `turn`.
-    purging: Semaphore,
+    pub(crate) purging: Semaphore,
+    /// Set once the node has begun to use its bucket.
+    pub(crate) bucket: OnceCell<Rc<BucketManager>>,
     /// The highest number that a tombstone had since the start.
     last_number: Cell<u64>,
     /// The number of tombstones that could not be dropped the last time.
@@ -70,7 +73,8 @@ impl Deleter {
         let purging = Semaphore::new(1);
         let last_number = Cell::new(0);
         let stuck = Cell::new(0);
-        Self { node, port, fetcher, cluster, turn, purging, last_number, stuck }
+        let bucket = OnceCell::new();
+        Self { node, port, fetcher, cluster, turn, purging, bucket, last_number, stuck }
     }
 
     /// The first of `count` new numbers, above those of `before` and of all that were dropped.
@@ -298,15 +302,30 @@ impl Deleter {
 
     /// Removes deleted samples from the disk in all namespaces, on core 0.
     pub async fn lead_cleaning(&self) -> Result<(), CoordinatorError> {
-        let _purging = self.purging.acquire(1).await;
-        let _turn = self.turn.acquire(1).await;
+        let mut cleaned = Ok(());
         for (namespace, _) in self.node.catalog().storage() {
-            self.clean(namespace).await?;
+            cleaned = cleaned.and(self.clean(namespace).await);
         }
-        Ok(())
+        cleaned
     }
 
+    /// Removes deleted samples from the objects of a namespace, and then from its files. The files
+    /// are cleaned also if the bucket fails.
     async fn clean(&self, namespace: NamespaceId) -> Result<(), CoordinatorError> {
+        let of_objects = match self.bucket.get() {
+            Some(bucket) => Box::pin(bucket.rewrite_deleted(namespace)).await,
+            None => Ok(()),
+        };
+        let of_objects = of_objects.map_err(|error| {
+            let text = format!("deleted samples are hidden, but still in the bucket: {error}");
+            CoordinatorError::Unavailable(text)
+        });
+        of_objects.and(self.clean_files(namespace).await)
+    }
+
+    async fn clean_files(&self, namespace: NamespaceId) -> Result<(), CoordinatorError> {
+        let _purging = self.purging.acquire(1).await;
+        let _turn = self.turn.acquire(1).await;
         let tombstones = self.node.deleter.tombstones(namespace);
         let Some(last) = tombstones.last() else { return Ok(()) };
 
@@ -382,8 +401,6 @@ impl Deleter {
             let ids: Vec<_> = ids.collect();
 
             for namespace in ids {
-                let _purging = self.purging.acquire(1).await;
-                let _turn = self.turn.acquire(1).await;
                 if let Err(error) = self.clean(namespace).await {
                     self.stuck.set(self.node.deleter.tombstones(namespace).len());
                     tracing::warn!(namespace = namespace.0, %error, "deleted samples stay on disk");

@@ -118,6 +118,7 @@ impl From<FetchError> for CoordinatorError {
             FetchError::Memory(no_memory) => Self::Memory(no_memory),
             FetchError::Undecodable => Self::BrokenStream,
             FetchError::Block(text) | FetchError::FileGone(text) => Self::Block(text),
+            FetchError::Bucket(text) => Self::Unavailable(text),
             FetchError::Panicked(panicked) => Self::Panicked(panicked),
             FetchError::Exiting => Self::Stopping,
         }

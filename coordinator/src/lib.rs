@@ -7,6 +7,7 @@
 //! Suggested reading order: [`request`], `write`, `query`, `read`, [`search`], [`cluster`],
 //! [`rpc`], [`replica`].
 
+pub mod bucket;
 pub mod cluster;
 mod delete;
 pub mod downsample;

@@ -4,6 +4,7 @@
 //! If an inbox is full, the sender waits, so back-pressure reaches the client's socket; no message
 //! is dropped. Every message carries its reply channel.
 
+pub mod bucket;
 pub mod forward;
 pub mod replica;
 pub mod retention;
@@ -35,6 +36,10 @@ use windows::WindowsMessage;
 
 /// A request of one core to another.
 pub enum Message {
+    /// Do a part of the work on the bucket. From core 0.
+    BucketTask(Box<bucket::CoreTask>),
+    /// To core 0.
+    Bucket(Box<bucket::BucketRequest>),
     /// Do a part of write forwarding.
     Forward(Box<ForwardMessage>),
     /// Do a part of anti-entropy, of a bootstrap or of a digest read.

@@ -173,6 +173,11 @@ pub enum RpcError {
     StalePlacement { node: Arc<str> },
     #[error("the node has other cores than before")]
     CoreCountChanged,
+    #[error(
+        "node {node} has samples in a bucket: a replica of its shards needs this release or a later \
+         one, and the same --bucket"
+    )]
+    NeedsBucket { node: Arc<str> },
     #[error("this core has no copy of etcd")]
     NoEtcdCopy,
     /// The requested work failed.

@@ -65,6 +65,12 @@ impl Coordinator {
                     spawn(async move { replica.handle(message).await });
                 }
             }
+            Message::BucketTask(task) => {
+                spawn(async move { crate::bucket::run_task(&node, *task).await })
+            }
+            Message::Bucket(request) => {
+                spawn(async move { coordinator.serve_bucket(*request).await })
+            }
             Message::WriteExemplars(job) => spawn(async move {
                 job.reply.send(node.exemplars.write(job.request).await);
             }),

@@ -44,6 +44,9 @@ pub enum FetchError {
     /// A block file cannot be read; the text names it and says why.
     #[error("{0}")]
     Block(String),
+    /// The bucket does not respond, or lacks an object that the read cannot do without.
+    #[error("{0}")]
+    Bucket(String),
 }
 
 impl From<IndexError> for FetchError {

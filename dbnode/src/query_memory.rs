@@ -54,6 +54,7 @@ impl QueriesMemory {
             all: Arc::clone(self),
             bytes: Default::default(),
             left: AtomicU64::default(),
+            bucket_requests: AtomicU64::default(),
         })
     }
 }
@@ -66,6 +67,7 @@ pub struct QueryMemory {
     bytes: AtomicU64,
     /// Memory that reservations handed over to the query when their results were sent.
     left: AtomicU64,
+    bucket_requests: AtomicU64,
 }
 
 impl QueryMemory {
@@ -73,6 +75,11 @@ impl QueryMemory {
     #[must_use]
     pub const fn owner(&self) -> Option<&QueryOwner> {
         self.owner.as_ref()
+    }
+
+    /// Counts requests to the bucket, and returns those of all cores so far.
+    pub fn add_bucket_requests(&self, more: u64) -> u64 {
+        self.bucket_requests.fetch_add(more, Relaxed) + more
     }
 
     /// An empty reservation for one part of the results.

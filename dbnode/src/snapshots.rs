@@ -187,6 +187,7 @@ impl PendingSnapshot {
 
     /// Links the tombstones and namespace documents, which are also replaced atomically.
     pub async fn add_documents(&self) -> io::Result<()> {
+        self.link(Path::new(m3_bucket::directory::RECORD_FILE)).await?;
         for namespace in &self.namespaces {
             let dir = block::directory(Path::new(BLOCKS_DIR), *namespace);
             for name in [tombstones::FILE_NAME, NAMESPACE_FILE] {

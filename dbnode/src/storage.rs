@@ -9,12 +9,14 @@
 //! 4. `Scanner`: finds and reads series in turns, for [`Reads`], [`Exemplars`] and [`Digests`].
 //! 5. [`WindowManager`]: the downsampler, and the reads for its windows.
 //! 6. [`Deleter`] and [`Snapshotter`], which hold back several of the others while they work, and
-//!    [`Transfers`], which exchanges files with other nodes.
+//!    [`Transfers`], which exchanges files with other nodes. `bucket` has a core's part in uploads.
 //!
 //! A write is appended to memory and to the commit log's pending payload, a few thousand samples
 //! between yields, and returns once the log has acknowledged it. A read goes series by series and
 //! yields often. The store may change meanwhile, but ordinals stay valid.
 
+mod bucket;
+mod budget;
 mod clock;
 mod compact;
 mod compare;
@@ -45,6 +47,7 @@ mod transfer;
 mod window_job;
 mod windows;
 
+pub use bucket::{CoreFiles, KeptBlockFile};
 pub use compact::Compactor;
 pub use compare::SCAN_WITHIN;
 pub use delete::{Deleter, PurgeResult, RewrittenFile};
@@ -188,6 +191,12 @@ impl DbNode {
     #[must_use]
     pub fn data_dir(&self) -> &Path {
         &self.state.shared.data_dir
+    }
+
+    /// What all cores of the node share.
+    #[must_use]
+    pub fn shared(&self) -> &Shared {
+        &self.state.shared
     }
 
     /// The queries' turns on this core.

@@ -3,6 +3,7 @@
 //! Invariant: an untraced query reads no clock and allocates nothing for this.
 
 use m3_io::time::{self, Monotonic};
+use m3_shard::block::BucketUsage;
 use std::time::Duration;
 
 /// The timings and counts of one fragment on one core.
@@ -21,6 +22,9 @@ pub struct FragmentSteps {
     pub files: u64,
     /// Bytes that were read from block files.
     pub disk_bytes: u64,
+    /// Requests to the bucket for what the cache lacked, without retries.
+    pub bucket_requests: u64,
+    pub bucket_bytes: u64,
 }
 
 /// Records timings if tracing is on.
@@ -74,8 +78,10 @@ impl Trace {
 
     /// Finishes the trace; `None` if tracing is off.
     #[must_use]
-    pub fn end(self) -> Option<Box<FragmentSteps>> {
+    pub fn end(self, bucket: &BucketUsage) -> Option<Box<FragmentSteps>> {
         let (begun, mut steps) = self.0?;
+        steps.bucket_requests = bucket.requests.get();
+        steps.bucket_bytes = bucket.bytes.get();
         let others = steps.waited + steps.searched + steps.evaluated;
         steps.read = time::now().since(begun).saturating_sub(others);
         Some(steps)

@@ -104,7 +104,32 @@ record!(SeriesDetails { starts, resolutions });
 record!(RawSeries { sources, warnings, deletions });
 record!(RawSource { namespace, from_ms, series });
 record!(Source { namespace, resolution_ms, holds_all, from_ms });
-record!(FragmentSteps { waited, searched, read, evaluated, series, samples, files, disk_bytes });
+record!(
+    FragmentSteps { waited, searched, read, evaluated, series, samples, files, disk_bytes }
+    not sent: bucket_requests, bucket_bytes
+);
+
+/// Writes a trace as earlier releases do, unless it has requests to a bucket.
+fn write_trace(trace: Option<&FragmentSteps>, out: &mut Vec<u8>) {
+    let Some(steps) = trace else { return out.push(0) };
+    out.push(if steps.bucket_requests == 0 { 1 } else { 2 });
+    steps.write(out);
+    if steps.bucket_requests > 0 {
+        (steps.bucket_requests, steps.bucket_bytes).write(out);
+    }
+}
+
+fn read_trace(from: &mut Reader<'_>) -> Result<Option<Box<FragmentSteps>>, WireError> {
+    match u8::read(from)? {
+        0 => Ok(None),
+        1 => Ok(Some(Wire::read(from)?)),
+        2 => {
+            let (steps, (bucket_requests, bucket_bytes)) = Wire::read(from)?;
+            Ok(Some(Box::new(FragmentSteps { bucket_requests, bucket_bytes, ..steps })))
+        }
+        _ => Err(WireError::Malformed("trace")),
+    }
+}
 
 impl DataRequest for EvaluateFragment {
     fn write_result(result: &FragmentResponse, out: &mut Vec<u8>) {
@@ -130,7 +155,7 @@ impl DataRequest for EvaluateFragment {
         resolutions_ms.write(out);
         metrics.write(out);
         warnings.write(out);
-        trace.write(out);
+        write_trace(trace.as_deref(), out);
         partial.is_ok().write(out);
         match partial {
             Ok(partial) => write_inner(out, |out| partial.encode(out)),
@@ -151,7 +176,7 @@ impl DataRequest for EvaluateFragment {
             resolutions_ms: Wire::read(from)?,
             metrics: Wire::read(from)?,
             warnings: Wire::read(from)?,
-            trace: Wire::read(from)?,
+            trace: read_trace(from)?,
             partial: if bool::read(from)? {
                 Ok(from.inner(|from| Partial::read(&self.fragment, from))?)
             } else {
@@ -249,6 +274,7 @@ impl Wire for FetchError {
             Self::Undecodable => (12, ""),
             Self::FileGone(text) => (13, text.as_str()),
             Self::Block(text) => (14, text.as_str()),
+            Self::Bucket(text) => (15, text.as_str()),
         };
 
         kind.write(out);
@@ -274,6 +300,7 @@ impl Wire for FetchError {
             12 => Self::Undecodable,
             13 => Self::FileGone(text),
             14 => Self::Block(text),
+            15 => Self::Bucket(text),
             _ => return Err(WireError::Malformed("error")),
         })
     }

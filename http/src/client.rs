@@ -21,7 +21,7 @@ use std::fmt;
 use std::io;
 use std::time::Duration;
 
-/// Idle connections that a client keeps.
+/// Idle connections that a client keeps by default.
 const IDLE_CONNECTIONS_MAX: usize = 16;
 /// How long a connection may have been idle when it is reused. Load balancers and NAT gateways drop
 /// idle connections after a minute or more, some of them silently.
@@ -68,6 +68,7 @@ pub struct Client {
     rotation: RefCell<Rotation>,
     /// Each with the time when it became idle, the latest last.
     idle: RefCell<Vec<(TcpStream, Monotonic)>>,
+    idle_max: usize,
 }
 
 impl Proxy {
@@ -87,7 +88,14 @@ impl fmt::Debug for Client {
 impl Client {
     #[must_use]
     pub fn new(url: Url, proxy: Option<Proxy>) -> Self {
-        Self { url, proxy, rotation: RefCell::default(), idle: RefCell::default() }
+        let idle_max = IDLE_CONNECTIONS_MAX;
+        Self { url, proxy, rotation: RefCell::default(), idle: RefCell::default(), idle_max }
+    }
+
+    /// Keeps up to `idle_max` idle connections.
+    #[must_use]
+    pub fn with_idle_connections(self, idle_max: usize) -> Self {
+        Self { idle_max, ..self }
     }
 
     #[must_use]
@@ -258,7 +266,7 @@ impl ClientResponse<'_> {
 impl Drop for ClientResponse<'_> {
     fn drop(&mut self) {
         let mut idle = self.client.idle.borrow_mut();
-        if self.reader.is_reusable() && idle.len() < IDLE_CONNECTIONS_MAX {
+        if self.reader.is_reusable() && idle.len() < self.client.idle_max {
             idle.push((self.stream.clone(), time::now()));
         }
     }

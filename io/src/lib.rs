@@ -55,7 +55,9 @@ pub use failpoint::failpoint;
 pub use local::{Gate, Notify, Pass, Permit, Semaphore};
 pub use oneshot::{PendingReply, ReplyTo, all_settled, oneshot};
 pub use pool::run as run_blocking;
-pub use task::{Either, JoinHandle, give_way, race, spawn, spawn_join, try_spawn, yield_now};
+pub use task::{
+    Either, JoinHandle, give_way, race, spawn, spawn_join, try_join_all, try_spawn, yield_now,
+};
 
 /// One pinned thread with its ring, counted from 0. Neither a CPU number nor a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

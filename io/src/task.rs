@@ -219,3 +219,40 @@ pub async fn race<A: Future, B: Future>(left: A, right: B) -> Either<A::Output, 
     })
     .await
 }
+
+/// Runs at most `at_once` of the futures at a time, in the calling task, and returns their results
+/// in order. The first error drops the others, so the warning of [`race`] applies.
+pub async fn try_join_all<T, E, F: Future<Output = Result<T, E>>>(
+    at_once: usize,
+    futures: impl IntoIterator<Item = F>,
+) -> Result<Vec<T>, E> {
+    assert!(at_once > 0, "at least one future runs");
+    let mut waiting = futures.into_iter();
+    let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
+    let mut results: Vec<Option<T>> = Vec::new();
+
+    let all_done = poll_fn(|cx| {
+        let mut at = 0;
+        loop {
+            if at == running.len() {
+                let next = (running.len() < at_once).then(|| waiting.next()).flatten();
+                let Some(next) = next else { break };
+                running.push((results.len(), Box::pin(next)));
+                results.push(None);
+            }
+
+            let (position, future) = &mut running[at];
+            match future.as_mut().poll(cx)? {
+                Poll::Ready(value) => {
+                    results[*position] = Some(value);
+                    drop(running.remove(at));
+                }
+                Poll::Pending => at += 1,
+            }
+        }
+        if running.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending }
+    });
+
+    all_done.await?;
+    Ok(results.into_iter().flatten().collect())
+}

@@ -72,6 +72,38 @@ impl ShardSet {
         self.len == self.of
     }
 
+    /// The shards that are in both sets.
+    #[must_use]
+    pub fn and(&self, other: &Self) -> Self {
+        self.combine(other, |own, other| own & other)
+    }
+
+    /// The shards that are in either set.
+    #[must_use]
+    pub fn or(&self, other: &Self) -> Self {
+        self.combine(other, |own, other| own | other)
+    }
+
+    /// The shards that are not in `other`.
+    #[must_use]
+    pub fn and_not(&self, other: &Self) -> Self {
+        self.combine(other, |own, other| own & !other)
+    }
+
+    /// Whether it has all shards of `other`. Never if the placements differ.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        self.of == other.of && other.and_not(self).is_empty()
+    }
+
+    /// A set of a placement with another number of shards counts as empty.
+    fn combine(&self, other: &Self, bits: impl Fn(u64, u64) -> u64) -> Self {
+        let others = other.words.iter().map(|word| if self.of == other.of { *word } else { 0 });
+        let pairs = self.words.iter().zip(others.chain(std::iter::repeat(0)));
+        let words: Box<[u64]> = pairs.map(|(own, other)| bits(*own, other)).collect();
+        Self { of: self.of, len: words.iter().map(|word| word.count_ones()).sum(), words }
+    }
+
     /// The shards, ascending.
     pub fn iter(&self) -> impl Iterator<Item = u32> + '_ {
         (0..self.of).filter(|shard| self.contains(*shard))

@@ -5,11 +5,13 @@
 //! Object Lock takes no upload without.
 
 use crate::Env;
+use crate::agent::{SILENCE_MAX, agent};
 use crate::aws::{Provider, Settings};
 use crate::error::{AwsConfigError, FailureCause, RequestError};
 use crate::request::{Failure, PAUSE_MIN, RETRIES, exchange, header, text_of, with_retries};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use m3_io::net::tls::client::Client as TlsClient;
 use m3_io::{helper, time};
 use md5::{Digest, Md5};
 use rusty_s3::actions::list_objects_v2::{ListObjectsContent, ListObjectsV2};
@@ -19,13 +21,13 @@ use std::io::{self, Read};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use ureq::http::Response;
-use ureq::{Agent, Body, BodyReader};
+use ureq::{Agent, Body, BodyReader, Proxy};
 
 pub const S3_SCHEME: &str = "s3://";
 /// The most bytes that a download hands on at once.
 const PIECE_BYTES: usize = 1 << 20;
 /// How long a request's signature is valid.
-const SIGNED_FOR: Duration = Duration::from_secs(15 * 60);
+pub(crate) const SIGNED_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// A request that is ready to be sent.
 pub(super) struct Signed<'a> {
@@ -42,16 +44,23 @@ impl<'a> Signed<'a> {
     }
 
     pub(super) fn with_body<'b, A: S3Action<'b>>(mut action: A, body: &'a [u8]) -> Self {
-        let md5 = BASE64_STANDARD.encode(Md5::digest(body));
+        let md5 = content_md5(body);
         action.headers_mut().insert("content-md5", md5.clone());
         Self { header: Some(("content-md5", md5)), body: Some(body), ..Self::new(&action) }
     }
 }
 
+/// The value of the header `Content-MD5`.
+pub(crate) fn content_md5(body: &[u8]) -> String {
+    BASE64_STANDARD.encode(Md5::digest(body))
+}
+
 #[derive(Debug)]
 pub struct Bucket {
     pub(super) actions: rusty_s3::Bucket,
-    credentials: Provider,
+    pub(super) credentials: Provider,
+    pub(super) tls: Option<TlsClient>,
+    pub(super) proxy: Option<Proxy>,
     /// The prefix of all keys: empty, or a path that ends in a slash.
     prefix: String,
     agent: Agent,
@@ -60,7 +69,16 @@ pub struct Bucket {
 }
 
 impl Bucket {
+    /// Reads the settings, and fetches the first credentials.
     pub fn new(name: &str, prefix: &str, env: Env<'_>) -> Result<Self, RequestError> {
+        let bucket = Self::configure(name, prefix, env)?;
+        bucket.credentials.start()?;
+        Ok(bucket)
+    }
+
+    /// Reads the settings, and sends no request. Only a [`crate::client::Client`] may use the
+    /// result, which fetches credentials when it needs them.
+    pub fn configure(name: &str, prefix: &str, env: Env<'_>) -> Result<Self, RequestError> {
         let settings = Settings::read(env)?;
         // Certificates of AWS cover only one label before the endpoint's name, and few other
         // storages support virtual hosts at all.
@@ -79,8 +97,11 @@ impl Bucket {
             .into());
         };
 
+        let (tls, proxy) = settings.route(actions.base_url().as_str())?;
         Ok(Self {
-            agent: settings.agent(actions.base_url().as_str())?,
+            agent: agent(tls.clone(), proxy.clone(), SILENCE_MAX),
+            tls,
+            proxy,
             credentials: Provider::new(&settings)?,
             prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
             ahead_ns: AtomicI64::new(0),
@@ -110,25 +131,29 @@ impl Bucket {
         read: impl Fn(Response<Body>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         with_retries(wanted, RETRIES, || {
-            let credentials = self.credentials.current()?;
+            let (credentials, _) = self.credentials.current()?;
             let Signed { method, url, header: own, body } = sign(Some(&credentials));
             let headers: Vec<_> = own.iter().map(|(name, value)| (*name, &**value)).collect();
             let response = exchange(&self.agent, method, &url, &headers, body);
-            let done = response.inspect(|response| self.note_clock(response)).and_then(&read);
+            let dated = |response: &Response<Body>| {
+                self.note_clock(header(response.headers(), "date"));
+            };
+            let done = response.inspect(dated).and_then(&read);
             done.map_err(|failure| self.explain(failure, &credentials))
         })
     }
 
-    fn note_clock(&self, response: &Response<Body>) {
+    /// Takes the storage's time from the `Date` of a response.
+    pub(super) fn note_clock(&self, date: Option<&str>) {
         let parser = jiff::fmt::rfc2822::DateTimeParser::new();
-        let date = header(response.headers(), "date").and_then(|d| parser.parse_timestamp(d).ok());
+        let date = date.and_then(|date| parser.parse_timestamp(date).ok());
         if let Some(there_ns) = date.and_then(|date| i64::try_from(date.as_nanosecond()).ok()) {
             self.ahead_ns.store(there_ns.saturating_sub(time::wall_ns()), Ordering::Relaxed);
         }
     }
 
     /// Renews expired credentials, and adds the source of rejected ones to the message.
-    fn explain(&self, mut failure: Failure, used: &Credentials) -> Failure {
+    pub(super) fn explain(&self, mut failure: Failure, used: &Credentials) -> Failure {
         if failure.cause == FailureCause::Expired && self.credentials.replace(used) {
             return Failure::transient(&"the session has expired");
         }

@@ -1,14 +1,16 @@
 //! A client of S3-compatible object storage, and the HTTP client below it, which the commands use
 //! for other servers too.
 //!
-//! Suggested reading order: `bucket` and `upload` (objects), `request` (retries and failures),
-//! `aws` (settings and credentials), `agent`, `proxy` and `tls` (connections).
+//! Suggested reading order: `bucket` and `upload` (objects, for helper threads), `client` (objects,
+//! for cores), `request` (retries and failures), `aws` (settings and credentials), `agent`, `proxy`
+//! and `tls` (connections).
 //!
-//! Invariants: all of this blocks and belongs on helper threads. No message has a secret in it.
+//! Invariants: all but `client` blocks and belongs on helper threads. No message has a secret in it.
 
 mod agent;
 mod aws;
 mod bucket;
+pub mod client;
 mod error;
 mod proxy;
 mod request;

@@ -13,9 +13,9 @@ pub(crate) const RETRIES: u32 = 7;
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Bytes of a response that is read as a text.
-const TEXT_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const TEXT_BYTES_MAX: u64 = 16 << 20;
 /// Bytes of a response that says what is wrong.
-const ERROR_BYTES_MAX: u64 = 64 << 10;
+pub(crate) const ERROR_BYTES_MAX: u64 = 64 << 10;
 
 /// A failed request.
 #[derive(Debug)]

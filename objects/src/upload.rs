@@ -5,7 +5,7 @@ use crate::error::RequestError;
 use crate::request::{Failure, header, text_of, xml_text};
 use rusty_s3::Credentials;
 use ureq::Body;
-use ureq::http::Response;
+use ureq::http::{HeaderMap, Response};
 
 pub struct Upload<'a> {
     bucket: &'a Bucket,
@@ -60,11 +60,7 @@ impl<'a> Upload<'a> {
 
         let read = |response: Response<Body>| {
             let headers = response.headers().clone();
-            match text_of(response)? {
-                text if text.contains("<Error") => Err(Failure::of_response(200, &headers, &text)),
-                text if has_result(&text) => Ok(()),
-                _ => Err(Failure::transient(&"the response ends without a result")),
-            }
+            check_completion(&headers, &text_of(response)?)
         };
         self.bucket.send(&self.wanted, sign, read).map_err(|f| f.into_error(&self.wanted))
     }
@@ -79,6 +75,12 @@ impl<'a> Upload<'a> {
     }
 }
 
-fn has_result(text: &str) -> bool {
-    text.contains("<CompleteMultipartUploadResult") && text.trim_end().ends_with('>')
+/// Whether the response to a completion says that it succeeded.
+pub(crate) fn check_completion(headers: &HeaderMap, text: &str) -> Result<(), Failure> {
+    if text.contains("<Error") {
+        return Err(Failure::of_response(200, headers, text));
+    }
+    let has_result =
+        text.contains("<CompleteMultipartUploadResult") && text.trim_end().ends_with('>');
+    if has_result { Ok(()) } else { Err(Failure::transient(&"the response ends without a result")) }
 }

@@ -164,7 +164,8 @@ impl ShardMap {
     }
 
     /// The positions of the shards in `part`: those `p` with `p * of / num_shards == number`.
-    pub(crate) fn places(&self, part: ShardRange) -> Range<u32> {
+    #[must_use]
+    pub fn places(&self, part: ShardRange) -> Range<u32> {
         let begin = |number: u64| {
             let place = (number * u64::from(self.num_shards)).div_ceil(part.of.into());
             u32::try_from(place).unwrap_or(u32::MAX)

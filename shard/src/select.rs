@@ -7,7 +7,7 @@
 //! Another replica may add samples to these series, and series of its own.
 
 use crate::block::DeletedSamples;
-use crate::block::{BlockError, BlockFile, LoadedRows};
+use crate::block::{Access, BlockError, BlockFile, BucketUsage, LoadedRows};
 use crate::labels::LabelPicker;
 use crate::namespace::{NamespaceStore, ReadBuffer, WARMED_AT_ONCE};
 use crate::volumes::VolumeList;
@@ -15,6 +15,7 @@ use foldhash::fast;
 use foldhash::quality::RandomState;
 use hashbrown::{HashMap, HashTable};
 use m3_index::Postings;
+use m3_io::try_join_all;
 use m3_metric::SeriesOrdinal;
 use std::borrow::Cow;
 use std::hash::BuildHasher;
@@ -28,6 +29,10 @@ pub use union::Union;
 
 /// The file number that refers to other replicas.
 const REPLICAS: u32 = u32::MAX;
+/// Local files that are read at a time.
+const FILES_AT_ONCE: usize = 4;
+/// Files that are read at a time if some are objects, whose reads mostly wait.
+const OBJECTS_AT_ONCE: usize = 64;
 
 /// The matching series, each with the sources of its samples.
 #[derive(Default)]
@@ -76,6 +81,12 @@ impl Selection {
     #[must_use]
     pub const fn has_files(&self) -> bool {
         !self.files.is_empty()
+    }
+
+    /// Whether objects in the bucket have samples of the selected series.
+    #[must_use]
+    pub fn has_objects(&self) -> bool {
+        self.files.iter().any(|(file, _)| file.stub().is_some())
     }
 
     /// The number of block files with samples of the selected series.
@@ -269,14 +280,27 @@ impl Selection {
     /// `samples_max` samples in the files together, and at least one.
     #[must_use]
     pub fn batch(&self, at: usize, samples_max: u64) -> Range<usize> {
-        let mut samples = 0;
+        self.batch_by(at, samples_max, BlockFile::weight)
+    }
+
+    fn batch_by(&self, at: usize, most: u64, weigh: fn(&BlockFile, u32) -> u64) -> Range<usize> {
+        let mut sum = 0;
         for (series, file, row) in self.rows_of(at..self.len()) {
-            samples += self.files.get(*file as usize).map_or(0, |(file, _)| file.weight(*row));
-            if samples > samples_max {
+            sum += self.files.get(*file as usize).map_or(0, |(file, _)| weigh(file, *row));
+            if sum > most {
                 return at..(*series as usize).max(at + 1);
             }
         }
         at..self.len()
+    }
+
+    /// The files that have the series number `series`, each with their rows in it.
+    fn rows_by_file(&self, series: Range<usize>) -> Vec<(u32, Vec<u32>)> {
+        let rows = self.rows_of(series).iter().filter(|(_, file, _)| *file != REPLICAS);
+        let mut all: Vec<(u32, u32)> = rows.map(|(_, file, row)| (*file, *row)).collect();
+        all.sort_unstable();
+        let by_file = all.chunk_by(|a, b| a.0 == b.0);
+        by_file.map(|rows| (rows[0].0, rows.iter().map(|(_, row)| *row).collect())).collect()
     }
 
     /// Reads the samples of the series number `series` from the files.
@@ -284,20 +308,34 @@ impl Selection {
         &self,
         series: Range<usize>,
         range_ns: (i64, i64),
+        access: Access<'_>,
     ) -> Result<LoadedSamples, BlockError> {
-        let rows = self.rows_of(series).iter().filter(|(_, file, _)| *file != REPLICAS);
-        let mut by_file: Vec<(u32, u32)> = rows.map(|(_, file, row)| (*file, *row)).collect();
-        by_file.sort_unstable();
+        let load = async |(number, rows): (u32, Vec<u32>)| {
+            let (file, deleted) = &self.files[number as usize];
+            Ok((number, file.load_for(access, &rows, range_ns).await?.without(deleted)))
+        };
+        let at_once = if self.has_objects() { OBJECTS_AT_ONCE } else { FILES_AT_ONCE };
+        let loads = self.rows_by_file(series).into_iter().map(|rows| load(rows));
+        try_join_all(at_once, loads).await.map(LoadedSamples)
+    }
 
-        let mut loaded = Vec::new();
-        for rows in by_file.chunk_by(|a, b| a.0 == b.0) {
-            let file = rows[0].0;
-            let rows: Vec<u32> = rows.iter().map(|(_, row)| *row).collect();
-            let (from, deleted) = &self.files[file as usize];
-            loaded.push((file, from.load(&rows, range_ns).await?.without(deleted)));
-        }
+    /// Brings about `bytes_max` bytes of the series from number `at` on from the bucket into the
+    /// cache, so that several batches share one round of requests. Returns the end of those series.
+    pub async fn prefetch(
+        &self,
+        (at, bytes_max): (usize, u64),
+        range_ns: (i64, i64),
+        usage: &BucketUsage,
+    ) -> Result<usize, BlockError> {
+        let series = self.batch_by(at, bytes_max, BlockFile::value_bytes);
+        let mut wanted = self.rows_by_file(series.clone());
+        wanted.retain(|(number, _)| self.files[*number as usize].0.stub().is_some());
 
-        Ok(LoadedSamples(loaded))
+        let fetches = wanted
+            .iter()
+            .map(|(number, rows)| self.files[*number as usize].0.prefetch(usage, rows, range_ns));
+        try_join_all(OBJECTS_AT_ONCE, fetches).await?;
+        Ok(series.end)
     }
 
     /// The hash of the id of series number `at`.

@@ -1,6 +1,6 @@
 //! All namespaces of one core.
 
-use crate::block::{BlockName, FinishedFile};
+use crate::block::{BlockName, FinishedFile, ObjectReader};
 use crate::exemplars::Exemplars;
 use crate::extent::Extent;
 use crate::namespace::{NamespaceStore, StoreOptions};
@@ -28,6 +28,7 @@ pub struct CoreStore {
     namespaces: BTreeMap<NamespaceId, NamespaceStore>,
     exemplars: Exemplars,
     is_replica: bool,
+    objects: Option<Rc<dyn ObjectReader>>,
 }
 
 impl CoreStore {
@@ -45,7 +46,14 @@ impl CoreStore {
             namespaces: BTreeMap::default(),
             exemplars: Exemplars::default(),
             is_replica: false,
+            objects: None,
         }
+    }
+
+    /// Has stubs read their objects by `objects`. Call this before the first namespace is added.
+    pub fn set_objects(&mut self, objects: Rc<dyn ObjectReader>) {
+        debug_assert!(self.namespaces.is_empty(), "no stub is known yet");
+        self.objects = Some(objects);
     }
 
     /// Makes this store a replica, where [`crate::stamps`] resolve conflicts. Call this before the
@@ -104,6 +112,7 @@ impl CoreStore {
                     store.set_series_max(self.series_max);
                     store.set_label_limits(self.label_limits);
                     store.volumes_mut().set_replica(self.is_replica);
+                    store.volumes_mut().set_objects(self.objects.clone());
                     self.namespaces.insert(id, store);
                 }
             }

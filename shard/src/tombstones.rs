@@ -16,7 +16,7 @@ mod stamped;
 #[cfg(test)]
 mod tests;
 
-pub use document::{FILE_NAME, read, write};
+pub use document::{DecodeError, FILE_NAME, decode, read, write};
 pub use stamped::{Deletion, with_deletions};
 
 use crate::block::{BlockFile, BlockName, DeletedSamples};
@@ -184,6 +184,24 @@ impl Tombstones {
     #[must_use]
     pub fn have_left(&self, name: &BlockName, after: u64) -> bool {
         self.each.iter().any(|one| !one.is_deletion() && one.number > after && one.concerns(name))
+    }
+
+    /// The deletions that concern the file `name` and match one of its series.
+    pub fn matching<'a>(
+        &'a self,
+        name: &'a BlockName,
+        file: &'a BlockFile,
+    ) -> impl Iterator<Item = &'a Tombstone> {
+        let has_match = |tombstone: &Tombstone, matchers| {
+            let is_in_range = |bounds| tombstone.cover().overlaps(bounds);
+            let rows = file.labels().search(matchers);
+            rows.iter().any(|row| file.bounds(row.0).is_some_and(is_in_range))
+        };
+        let all = self.each.iter().zip(&self.matchers);
+        all.filter(move |(one, matchers)| {
+            one.is_deletion() && one.concerns(name) && has_match(one, matchers)
+        })
+        .map(|(one, _)| one)
     }
 
     /// The samples of `file` that tombstones with a number above `after` cover.

@@ -4,21 +4,25 @@
 //! from there. Queries hold the list of files that they began with. So memory is freed, and files
 //! are removed, only after all queries with the previous list have ended.
 
-use crate::block::DeletedSamples;
-use crate::block::{self, BlockError, BlockFile, BlockName, FinishedFile};
+mod file;
+
+pub use file::VolumeFile;
+
+use crate::block::{self, Access, BlockError, BlockFile, BlockName, FinishedFile};
+use crate::block::{DeletedSamples, ObjectReader};
 use crate::filter::SeriesFilter;
 use crate::owner::{ShardMap, ShardRange};
-use crate::stamps::DeletionScope;
 use crate::tombstones::{self, Tombstones};
 use m3_index::Postings;
-use m3_io::{Drained, Epoch, file};
+use m3_io::file::{exists, list_dir, remove, remove_dir};
+use m3_io::{Drained, Epoch};
 use m3_metric::{NamespaceId, ShardSet};
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::ops::Deref;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -77,8 +81,7 @@ impl VolumeList {
     pub async fn deleted(&self, volume: &VolumeFile, file: &BlockFile) -> Arc<DeletedSamples> {
         let mut deleted = volume.deleted(&self.tombstones, file).await;
         if let Some((_, rows)) = self.omitted.as_deref().filter(|(name, _)| *name == volume.name) {
-            let always = DeletionScope { from_ns: i64::MIN, to_ns: i64::MAX, stamp_ms: 0 };
-            Arc::make_mut(&mut deleted).add(file, rows.clone(), always);
+            Arc::make_mut(&mut deleted).omit(file, rows.clone());
         }
         deleted
     }
@@ -90,115 +93,11 @@ impl VolumeList {
         (volume, file): (&VolumeFile, &BlockFile),
         deleted: &Arc<DeletedSamples>,
         unresolved: &Postings,
+        access: Access<'_>,
     ) -> Result<Arc<DeletedSamples>, BlockError> {
-        let resolved = Arc::new(deleted.resolve(file, unresolved).await?);
+        let resolved = Arc::new(deleted.resolve(file, unresolved, access).await?);
         *volume.deleted.borrow_mut() = Some((Rc::clone(&self.tombstones), Arc::clone(&resolved)));
         Ok(resolved)
-    }
-}
-
-/// A block file, opened when it is needed.
-#[derive(Debug)]
-pub struct VolumeFile {
-    pub name: BlockName,
-    /// The file size.
-    pub bytes: u64,
-    dir: Rc<Path>,
-    namespace: NamespaceId,
-    open: RefCell<Option<Rc<BlockFile>>>,
-    /// The last use, by a counter that all files of the namespace share.
-    used: Cell<u64>,
-    uses: Rc<Cell<u64>>,
-    /// Whether corruption was found when it was opened.
-    is_corrupt: Cell<bool>,
-    /// The file has nothing that this tombstone or an earlier one covers.
-    purged: Cell<u64>,
-    /// The cached samples that these tombstones cover.
-    deleted: RefCell<Option<(Rc<Tombstones>, Arc<DeletedSamples>)>>,
-}
-
-impl VolumeFile {
-    #[must_use]
-    pub fn path(&self) -> PathBuf {
-        self.dir.join(self.name.file_name())
-    }
-
-    #[must_use]
-    pub const fn of_namespace(&self) -> (NamespaceId, BlockName) {
-        (self.namespace, self.name)
-    }
-
-    /// Opens the file, unless it is open.
-    pub async fn open(&self) -> Result<Rc<BlockFile>, BlockError> {
-        if let Some(open) = self.opened() {
-            return Ok(open);
-        }
-
-        let mut opened = BlockFile::open(&self.dir, self.namespace, &self.name).await;
-        if opened.as_ref().is_err_and(BlockError::is_gone) && self.is_quarantined().await {
-            opened = Err(BlockError::Quarantined);
-        }
-        if opened.as_ref().is_err_and(BlockError::is_corruption) {
-            self.is_corrupt.set(true);
-        }
-
-        let open = Rc::new(opened?);
-        *self.open.borrow_mut() = Some(Rc::clone(&open));
-        Ok(open)
-    }
-
-    /// Whether another core has quarantined the file. Several cores read the files of a run with a
-    /// different core count.
-    async fn is_quarantined(&self) -> bool {
-        file::exists(self.dir.join(self.name.corrupt_name())).await.unwrap_or(false)
-    }
-
-    /// Closes the file. Current readers are unaffected.
-    pub fn close(&self) {
-        *self.open.borrow_mut() = None;
-        *self.deleted.borrow_mut() = None;
-    }
-
-    /// The last tombstone up to which the file is known to have nothing that they cover.
-    #[must_use]
-    pub const fn purged(&self) -> &Cell<u64> {
-        &self.purged
-    }
-
-    /// Notes that a query uses the file.
-    pub fn touch(&self) {
-        self.uses.set(self.uses.get() + 1);
-        self.used.set(self.uses.get());
-    }
-
-    /// The file, if it is open and was not found to be removed.
-    #[must_use]
-    pub fn opened(&self) -> Option<Rc<BlockFile>> {
-        self.open.borrow().clone().filter(|open| !open.is_gone())
-    }
-
-    /// The samples that `tombstones` cover; `file` is this one.
-    async fn deleted(&self, tombstones: &Rc<Tombstones>, file: &BlockFile) -> Arc<DeletedSamples> {
-        if !tombstones.concern(&self.name, self.purged.get()) {
-            return Arc::default();
-        }
-        if let Some((of, deleted)) = &*self.deleted.borrow()
-            && Rc::ptr_eq(of, tombstones)
-        {
-            return Arc::clone(deleted);
-        }
-
-        let deleted = Arc::new(tombstones.deleted(&self.name, file, self.purged.get()).await);
-        *self.deleted.borrow_mut() = Some((Rc::clone(tombstones), Arc::clone(&deleted)));
-        deleted
-    }
-
-    fn is_corrupt(&self) -> bool {
-        self.is_corrupt.get() || self.opened().is_some_and(|open| open.is_corrupt())
-    }
-
-    fn memory_bytes(&self) -> u64 {
-        self.open.borrow().as_ref().map_or(0, |open| open.memory_bytes())
     }
 }
 
@@ -242,6 +141,8 @@ pub struct Volumes {
     uses: Rc<Cell<u64>>,
     /// Has the series of all files that were written from memory, and knows the time of the others.
     filter: Arc<SeriesFilter>,
+    /// Reads the objects of stubs, if the node has a bucket.
+    objects: Option<Rc<dyn ObjectReader>>,
 }
 
 impl Volumes {
@@ -259,6 +160,7 @@ impl Volumes {
             receipts: BTreeMap::default(),
             uses: Rc::default(),
             filter: Arc::default(),
+            objects: None,
         }
     }
 
@@ -273,8 +175,13 @@ impl Volumes {
         self.visible.is_replica
     }
 
-    pub(crate) const fn set_replica(&mut self, is_replica: bool) {
+    pub const fn set_replica(&mut self, is_replica: bool) {
         self.visible.is_replica = is_replica;
+    }
+
+    /// Has the stubs that are added from now on read their objects by `objects`.
+    pub fn set_objects(&mut self, objects: Option<Rc<dyn ObjectReader>>) {
+        self.objects = objects;
     }
 
     /// The directory of the files.
@@ -292,6 +199,11 @@ impl Volumes {
     /// All files: those of [`Self::list`], and those whose samples are still in memory.
     pub fn all(&self) -> impl Iterator<Item = &BlockName> {
         self.files().map(|file| &file.name)
+    }
+
+    /// The files of [`Self::files`] that have their samples on this disk.
+    pub fn local(&self) -> impl Iterator<Item = &Rc<VolumeFile>> {
+        self.files().filter(|file| !file.name.is_stub())
     }
 
     /// The files that [`Self::all`] names.
@@ -378,7 +290,9 @@ impl Volumes {
             open: RefCell::default(),
             used: Cell::default(),
             uses,
-            is_corrupt: Cell::default(),
+            health: Rc::default(),
+            objects: self.objects.clone().filter(|_| name.is_stub()),
+            narrowed: Cell::default(),
             purged: Default::default(),
             deleted: RefCell::default(),
         })
@@ -414,7 +328,7 @@ impl Volumes {
 
     /// Unlists the files that were found corrupt since the last call.
     pub fn unlist_corrupt(&mut self) -> Vec<Rc<VolumeFile>> {
-        let is_corrupt = |file: &Rc<VolumeFile>| file.is_corrupt();
+        let is_corrupt = |file: &Rc<VolumeFile>| file.health.is_corrupt();
         let (corrupt, kept): (Vec<_>, Vec<_>) = self.visible.iter().cloned().partition(is_corrupt);
         if !corrupt.is_empty() {
             self.visible.files = Rc::new(kept);
@@ -521,7 +435,8 @@ impl Volumes {
 
     /// The files of one block that should be compacted, the oldest first; `None` if there is
     /// nothing to do. `files_max` files are compacted whatever their sizes. `has_ended` tells
-    /// whether a block that ends at a time gets few further samples.
+    /// whether a block that ends at a time gets few further samples. Files in the range `pinned`
+    /// are left alone.
     ///
     /// A finished block becomes one file. While samples still arrive, a few files are cheaper than
     /// rewriting old samples repeatedly. The same holds for out-of-order samples, until they are a
@@ -532,11 +447,14 @@ impl Volumes {
         shards: ShardMap,
         files_max: usize,
         has_ended: impl Fn(i64) -> bool,
+        pinned: Option<(i64, i64)>,
     ) -> Option<Vec<Rc<VolumeFile>>> {
         let mut by_block: BTreeMap<(i64, i64), Vec<&Rc<VolumeFile>>> = BTreeMap::new();
         // On a replica the order of files decides nothing, so those of other cores are no obstacle.
         let counts = |file: &&Rc<VolumeFile>| !self.is_replica() || file.name.part.is_of(shards);
-        for file in self.visible.iter().filter(counts) {
+        let (stubs, local): (Vec<_>, Vec<_>) =
+            self.visible.iter().partition(|file| file.name.is_stub());
+        for file in local.into_iter().filter(counts) {
             by_block.entry((file.name.start_ns, file.name.last_ns)).or_default().push(file);
         }
 
@@ -544,6 +462,14 @@ impl Volumes {
         // the order in which they were written decides between them.
         let is_apart = |start_ns: i64, end_ns: i64| {
             by_block.keys().filter(|block| block.0 <= end_ns && block.1 >= start_ns).count() == 1
+        };
+        // A compaction would move an older file's samples in front of the stub that replaces them.
+        let must_wait = |name: &BlockName| {
+            let is_later = |stub: &&Rc<VolumeFile>| {
+                stub.name.volume > name.volume && stub.name.overlaps(name.start_ns, name.last_ns)
+            };
+            pinned.is_some_and(|(from_ns, to_ns)| name.overlaps(from_ns, to_ns))
+                || !self.is_replica() && stubs.iter().any(is_later)
         };
         let mut chosen: Option<&Vec<&Rc<VolumeFile>>> = None;
 
@@ -554,7 +480,12 @@ impl Volumes {
                 || files.len() > 1 && has_ended(*end_ns) && others >= largest / LATE_PART;
             let is_ours = files.iter().all(|file| file.name.part.is_of(shards));
             let is_best = chosen.is_none_or(|chosen| chosen.len() < files.len());
-            if is_due && is_ours && is_best && is_apart(*start_ns, *end_ns) {
+            if is_due
+                && is_ours
+                && is_best
+                && is_apart(*start_ns, *end_ns)
+                && !must_wait(&files[0].name)
+            {
                 chosen = Some(files);
             }
         }
@@ -568,7 +499,8 @@ impl Volumes {
     pub fn replace(&mut self, merged: &[Rc<VolumeFile>], by: Option<FinishedFile>, purged: u64) {
         let is_merged = |file: &Rc<VolumeFile>| merged.iter().any(|m| m.name == file.name);
         let by = by.map(|by| self.file(by));
-        by.iter().for_each(|file| file.purged.set(purged));
+        // The object of a stub still has its deleted samples.
+        by.iter().filter(|file| !file.name.is_stub()).for_each(|file| file.purged.set(purged));
         if self.recent.iter().any(is_merged) {
             debug_assert_eq!(merged.len(), 1, "a recent file is rewritten alone");
             // The file's samples are still read from memory. Such a file is never compacted with
@@ -626,11 +558,11 @@ pub async fn remove_deleted(
     blocks: &Path,
     is_deleted: impl Fn(NamespaceId) -> bool,
 ) -> io::Result<()> {
-    if !file::exists(blocks).await? {
+    if !exists(blocks).await? {
         return Ok(());
     }
 
-    for entry in file::list_dir(blocks).await? {
+    for entry in list_dir(blocks).await? {
         let Ok(number) = entry.name.parse().map(NamespaceId) else { continue };
         let dir = blocks.join(&entry.name);
         if !is_deleted(number) || dir != block::directory(blocks, number) {
@@ -638,7 +570,7 @@ pub async fn remove_deleted(
         }
 
         let mut is_empty = true;
-        for entry in file::list_dir(&dir).await? {
+        for entry in list_dir(&dir).await? {
             let name = &entry.name;
             let parsed = BlockName::parse(name).or_else(|| BlockName::parse_unfinished(name));
 
@@ -647,7 +579,7 @@ pub async fn remove_deleted(
                 || name.starts_with(tombstones::FILE_NAME)
                 || name.starts_with(NAMESPACE_FILE)
             {
-                let removed = file::remove(dir.join(name)).await;
+                let removed = remove(dir.join(name)).await;
                 // A core that was writing it may have removed it.
                 removed.or_else(|e| (e.kind() == ErrorKind::NotFound).then_some(()).ok_or(e))?;
             } else {
@@ -656,7 +588,7 @@ pub async fn remove_deleted(
         }
 
         if is_empty {
-            file::remove_dir(&dir).await?;
+            remove_dir(&dir).await?;
         }
     }
 

@@ -82,10 +82,14 @@ fn of_fragment(fragment: &Fragment, cores: &[(String, FragmentSteps)]) -> TraceS
 
 fn of_core((core, steps): &(String, FragmentSteps)) -> TraceSpan {
     let plural = if steps.files == 1 { "" } else { "s" };
-    let message = format!(
+    let mut message = format!(
         "{core}: {} series, {} samples; {} block file{plural}, {} bytes from disk",
         steps.series, steps.samples, steps.files, steps.disk_bytes
     );
+    if let FragmentSteps { bucket_requests: requests @ 1.., bucket_bytes, .. } = steps {
+        let plural = if *requests == 1 { "" } else { "s" };
+        message += &format!("; {requests} request{plural}, {bucket_bytes} bytes from the bucket");
+    }
 
     let parts = [
         ("wait in the query queue", steps.waited),

@@ -75,7 +75,7 @@ impl Replica {
             part: ShardRange::ALL,
             with_hidden: false,
         };
-        Ok(self.node.digests.compute(&all).await?)
+        Ok(self.node.digests.of_everything(&all).await?)
     }
 
     /// Pulls this core's series.

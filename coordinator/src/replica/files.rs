@@ -29,7 +29,7 @@ const PIECES_IN_FLIGHT: usize = 8;
 /// The most groups that a core fetches at a time, each from another peer.
 const GROUPS_AT_ONCE: usize = 4;
 /// The first protocol version with requests for files.
-const VERSION_MIN: u8 = 2;
+pub(crate) const VERSION_MIN: u8 = 2;
 
 /// A core's transfers of block files.
 pub(super) struct Fetches {
@@ -70,13 +70,13 @@ impl Drop for Planned<'_> {
     }
 }
 
-fn source_of(peer: &PeerCore) -> FileSource {
+pub(super) fn source_of(peer: &PeerCore) -> FileSource {
     let PeerCore { node, part, shards, epoch, is_move } = peer.clone();
     let Member { id, incarnation, .. } = node;
     FileSource { id, incarnation, part, shards, epoch: epoch.get(), is_move }
 }
 
-fn peer_of(source: &FileSource) -> PeerCore {
+pub(crate) fn peer_of(source: &FileSource) -> PeerCore {
     let FileSource { id, incarnation, part, shards, epoch, is_move } = source.clone();
     let node = Member { id, incarnation, cores: part.of, is_local: false };
     PeerCore { node, part, shards, epoch: Cell::new(epoch), is_move }
@@ -121,7 +121,7 @@ impl Replica {
 
     /// The groups of a peer that may have series of this core.
     async fn list_groups(&self, from: &PeerCore) -> Result<Vec<FileGroup>, ReplicaError> {
-        let mut groups = self.call(from, ListFiles {}).await?.groups;
+        let mut groups = self.call(from, ListFiles { objects_unless: None }).await?.groups;
         let core = self.cluster.port.core();
         let shards = self.cluster.shared.storage.shards;
         groups.retain(|group| group.part.concerns(core, shards));

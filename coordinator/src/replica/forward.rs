@@ -5,12 +5,14 @@
 
 use super::Replica;
 use crate::CoordinatorError;
+use crate::cluster::Cluster;
 use crate::cluster::peers::PeerCore;
 use crate::message::Message;
+use crate::message::bucket::BucketRequest;
 use crate::message::replica::{FileRequest, Forwarded, ReplicaMessage};
 use crate::rpc::{
-    self, Checksums, CoreHeader, FileList, FilePiece, JournalPage, OfferFiles, ReadJournal,
-    ReadPiece, Rpc, RpcError,
+    self, Checksums, CoreHeader, FileList, FilePiece, JournalPage, ListFiles, OfferFiles,
+    ReadJournal, ReadPiece, Rpc, RpcError,
 };
 use m3_dbnode::error::FetchError;
 use m3_dbnode::replica::DigestRange;
@@ -18,6 +20,31 @@ use m3_dbnode::storage::{SCAN_WITHIN, TransferError};
 use m3_io::{CoreId, time};
 use m3_peer::To;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Cluster {
+    /// Sends a request to a core of another node.
+    pub(crate) async fn call_core<Q>(
+        &self,
+        peer: &PeerCore,
+        request: Q,
+        timeout: Duration,
+    ) -> Result<<(CoreHeader, Q) as Rpc>::Response, RpcError>
+    where
+        (CoreHeader, Q): Rpc,
+    {
+        let header = CoreHeader {
+            core: peer.part,
+            settings: self.settings(),
+            epoch: peer.epoch.get(),
+            is_move: peer.is_move,
+            has_bucket: self.node.bucket().is_some(),
+        };
+        let to = To { incarnation: Some(peer.node.incarnation), ..To::node(&peer.node.id) };
+        rpc::call(&self.links, to, (header, request), timeout).await
+    }
+}
 
 impl Replica {
     /// Sends a request to a core of another replica.
@@ -29,11 +56,7 @@ impl Replica {
     where
         (CoreHeader, Q): Rpc,
     {
-        let settings = self.cluster.settings();
-        let epoch = peer.epoch.get();
-        let header = CoreHeader { core: peer.part, settings, epoch, is_move: peer.is_move };
-        let to = To { incarnation: Some(peer.node.incarnation), ..To::node(&peer.node.id) };
-        rpc::call(&self.cluster.links, to, (header, request), SCAN_WITHIN).await
+        self.cluster.call_core(peer, request, SCAN_WITHIN).await
     }
 
     /// Has the core that a request addresses serve it.
@@ -131,7 +154,17 @@ impl Replica {
 
         match request {
             FileRequest::List(forwarded) => {
-                self.reply(forwarded, async |_| Ok(FileList { groups: transfers.groups() })).await;
+                self.reply(forwarded, async |ListFiles { objects_unless }| {
+                    let Some(digest) = objects_unless else {
+                        return Ok(FileList { groups: transfers.groups(), objects: None });
+                    };
+                    let request = |reply| BucketRequest::Offers(digest, reply).into();
+                    let objects = self.cluster.port.call(CoreId::FIRST, request).await;
+                    let objects = objects.map_err(|_| FetchError::Exiting)?;
+                    let objects = objects.map_err(|error| FetchError::Bucket(error.to_string()))?;
+                    Ok(FileList { groups: Vec::new(), objects })
+                })
+                .await;
             }
             FileRequest::Offer(forwarded) => {
                 self.reply(forwarded, async |OfferFiles { block, part, shards }| {
@@ -157,6 +190,9 @@ impl Replica {
             self.admit(&header)?;
             let result = read(request).await.map_err(CoordinatorError::from);
             self.cluster.check_still_held(header.epoch)?;
+            if !header.has_bucket && self.node.has_stubs(None) {
+                return Err(RpcError::NeedsBucket { node: Arc::clone(&self.cluster.me.id) });
+            }
             result.map_err(RpcError::handler)
         };
         reply.send(checked.await);

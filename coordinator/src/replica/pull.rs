@@ -5,9 +5,11 @@
 //! They are stored like any write, so index, windows and cached results follow.
 
 use super::Replica;
+use super::files::source_of;
 use crate::CoordinatorError;
 use crate::cluster::peers::{Backlog, PeerCore};
 use crate::message::Message;
+use crate::message::bucket::{Adoption, BucketRequest};
 use crate::message::replica::{ReplicaError, ReplicaMessage};
 use crate::rpc::{GetChecksums, JournalEntry, ListBlocks, PullSeries, Recipient};
 use m3_cluster::topology::WriteLevel;
@@ -51,6 +53,10 @@ impl Replica {
         // Deletions come first, or what the peer has deleted would look like a difference.
         self.cluster.take_deletions(&from.node.id).await?;
 
+        // Samples move between a peer's files and its objects meanwhile, so objects are adopted both
+        // before and after. A failure waits, so that recent samples do not depend on the bucket.
+        let adopted = self.adopt_objects(from, backlog, blocks).await;
+
         let settled_ns = self.node.now_ns().saturating_sub(SETTLED_AFTER.0);
         let received = match backlog.is_everything {
             true => self.received_blocks(from).await?,
@@ -76,8 +82,28 @@ impl Replica {
             }
         }
 
+        adopted?;
+        self.adopt_objects(from, backlog, blocks).await?;
+
         // Also if nothing came: what was found equal may have come a moment ago.
         self.node.synced().await.map_err(|error| error.to_string()).map_err(ReplicaError::storage)
+    }
+
+    /// Has the node adopt the objects that a peer has in the periods of a backlog. Returns whether
+    /// both then have the same objects, and no local copies of them.
+    pub(super) async fn adopt_objects(
+        &self,
+        from: &PeerCore,
+        backlog: &Backlog,
+        blocks: Blocks,
+    ) -> Result<bool, ReplicaError> {
+        if self.node.bucket().is_none() {
+            return Ok(true);
+        }
+        let with_hidden = blocks == Blocks::All;
+        let adoption = Adoption { source: source_of(from), backlog: backlog.clone(), with_hidden };
+        let request = |reply| BucketRequest::Adopt(Box::new(adoption), reply).into();
+        self.cluster.port.call(CoreId::FIRST, request).await?.map_err(ReplicaError::storage)
     }
 
     /// The peer's checksums of the shards in which it differs.

@@ -6,7 +6,7 @@
 
 use super::Replica;
 use super::pull::{Blocks, SETTLED_AFTER};
-use crate::cluster::peers::PeerCore;
+use crate::cluster::peers::{Backlog, PeerCore};
 use crate::message::replica::ReplicaError;
 use crate::rpc::ListBlocks;
 use m3_dbnode::replica::Period;
@@ -81,7 +81,16 @@ impl Replica {
         self.cluster.take_deletions(&peer.node.id).await?;
         let settled_ns = self.node.now_ns().saturating_sub(SETTLED_AFTER.0);
 
+        // The node adopts objects by itself, so this only asks whether the peer has all of them.
+        let has_same_objects =
+            self.adopt_objects(peer, &Backlog::default(), Blocks::Visible).await?;
+
         for block in self.call(peer, ListBlocks { with_hidden: false }).await?.held {
+            // The peer would send all that it is about to remove.
+            if !has_same_objects && self.node.has_stubs(Some(block)) {
+                continue;
+            }
+
             let Some(period) = block.within(Period { last_ns: settled_ns, ..block }) else {
                 continue;
             };

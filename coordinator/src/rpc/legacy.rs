@@ -126,7 +126,7 @@ fields! { write_plain, read_plain:
 fields! { write_sized, read_sized:
     ReadHeader { second, series_max, owners; settings, epoch, tenant }
     WriteHeader { round, batch, owners; settings, epoch, is_forwarded, is_only_copy }
-    CoreHeader { core; settings, epoch, is_move }
+    CoreHeader { core; settings, epoch, is_move, has_bucket }
     LastChanges { changes }
     DeleteSeries { namespaces, selectors, start_ms, end_ms, stamp_ms; settings, epoch }
     ReadDigest { owners, periods, cursors; settings, epoch, tenant }
@@ -144,8 +144,8 @@ fields! { write_plain, read_plain:
     NodeWriteAcks { acks }
     GetJournalState {}
     JournalState { incarnation, entries, epoch, settings }
-    ListFiles {}
-    FileList { groups }
+    ListFiles { ; objects_unless }
+    FileList { groups; objects }
     OfferFiles { block, part, shards }
     FileOffer { id, files, signature, digests }
     ReadPiece { offer, file, offset, len }

@@ -8,6 +8,7 @@
 
 use super::{Cause, RpcError};
 use crate::result_cache::Change;
+use m3_bucket::inventory::Offer;
 use m3_cluster::topology::journal::JournalPosition;
 use m3_dbnode::downsample::{Progress, WindowJob};
 use m3_dbnode::error::FetchError;
@@ -147,6 +148,8 @@ messages! {
         /// Whether the sender is to become an owner by what it gets. A node that has lost samples
         /// rejects such a request.
         is_move: bool = 4,
+        /// Whether the sender adopts objects. Otherwise it would take the local samples for all.
+        has_bucket: bool = 5,
     }
 
     /// Return the journal entries from `position` on that concern `reader`.
@@ -219,8 +222,28 @@ messages! {
 // Block files.
 messages! {
     /// List the core's files.
-    ListFiles {}
-    FileList { groups: Vec<FileGroup> = 1 }
+    ListFiles {
+        /// List the node's objects instead, unless they have this digest. Only for core 0.
+        objects_unless: Option<u64> = 1,
+    }
+    FileList {
+        groups: Vec<FileGroup> = 1,
+        /// `None` from a node that has no bucket, or whose release knows none.
+        objects: Option<ObjectList> = 2,
+    }
+
+    /// What a node has in its bucket.
+    ObjectList {
+        url: String = 1,
+        /// Whether it has reached the bucket since its start.
+        is_verified: bool = 2,
+        is_downloading: bool = 3,
+        /// Whether its local files may have samples that its objects have too.
+        has_untrimmed: bool = 4,
+        digest: u64 = 5,
+        /// Empty if the request had that digest.
+        offers: Vec<Offer> = 6,
+    }
 
     /// Prepare files with the samples that a group has of some shards. The response is `None` if
     /// the core cannot.

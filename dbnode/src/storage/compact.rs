@@ -4,13 +4,15 @@ use super::files::BlockFiles;
 use super::flush::FlushManager;
 use super::flush::{LATE_NS, QUERIES_EVERY, RETRY_AFTER};
 use super::state::CoreState;
+use crate::replica::Period;
 use m3_index::Postings;
 use m3_io::idle::Helper;
 use m3_io::{Semaphore, file, time};
-use m3_metric::NamespaceId;
-use m3_shard::block::{BlockError, BlockName, FinishedFile, Volume};
+use m3_metric::{NamespaceId, SeriesOrdinal};
+use m3_shard::block::{BlockError, FinishedFile, Stub, stub};
 use m3_shard::compact;
 use m3_shard::volumes::{VolumeFile, VolumeList};
+use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -26,6 +28,8 @@ pub struct Compactor {
     pub(super) helper: Helper,
     /// Held while block files are compacted or rewritten.
     pub(super) lock: Semaphore,
+    /// The period whose files an upload is reading.
+    pub(super) pinned: Cell<Option<Period>>,
 }
 
 impl Compactor {
@@ -35,7 +39,7 @@ impl Compactor {
         flusher: Rc<FlushManager>,
         helper: Helper,
     ) -> Self {
-        Self { state, files, flusher, helper, lock: Semaphore::new(1) }
+        Self { state, files, flusher, helper, lock: Semaphore::new(1), pinned: Cell::new(None) }
     }
 
     /// Compacts block files whenever there is work; never returns.
@@ -59,7 +63,11 @@ impl Compactor {
             let has_ended = |last_ns: i64| now_ns.saturating_sub(LATE_NS) > last_ns;
             let volumes = store.volumes();
             let files_max = self.flusher.options.files_per_block_max;
-            let Some(files) = volumes.to_merge(shards, files_max, has_ended) else { return false };
+            let pinned = self.pinned.get().filter(|period| period.namespace == namespace);
+            let pinned = pinned.map(|period| (period.first_ns, period.last_ns));
+            let Some(files) = volumes.to_merge(shards, files_max, has_ended, pinned) else {
+                return false;
+            };
             (files, Rc::clone(volumes.dir()))
         };
 
@@ -157,9 +165,13 @@ impl Compactor {
         // A crash after a compaction may leave a source file beside its output. Rewriting the
         // source would reuse the output's name, and the output may have more samples.
         if let [file] = files
-            && list.iter().any(|other| is_made_of(&other.name, &file.name))
+            && list.iter().any(|other| other.name.is_made_of(&file.name))
         {
             return Ok(None);
+        }
+
+        if files[0].name.is_stub() {
+            return self.rewrite_stub(dir, &files[0], expired.unwrap_or_default()).await;
         }
 
         if let Some(rows) = expired {
@@ -168,6 +180,29 @@ impl Compactor {
         let helper = &self.helper;
         let shards = self.state.shared.shards;
         compact::merge(helper, shards, namespace, dir, &list, files).await
+    }
+
+    /// Rewrites a stub without freed shards and `expired` rows. Its object stays as it is.
+    async fn rewrite_stub(
+        &self,
+        dir: &Path,
+        volume: &VolumeFile,
+        mut expired: Postings,
+    ) -> Result<Option<FinishedFile>, BlockError> {
+        let (namespace, name) = volume.of_namespace();
+        let file = volume.open().await?;
+        let before = file.stub().expect("the file is a stub");
+        let shards = before.shards_left(&name, &self.state.tombstones(namespace));
+        if shards.is_empty() {
+            return Ok(None);
+        }
+
+        expired.extend(before.omitted.iter().copied().map(SeriesOrdinal));
+        let change = |stub: &mut Stub| {
+            stub.shards = shards;
+            stub.omitted = expired.iter().map(|SeriesOrdinal(row)| row).collect();
+        };
+        stub::rewrite(dir, namespace, (&name, name.rewritten()), change).await.map(Some)
     }
 
     /// Rewrites a file without its deleted samples and `expired` rows. The caller replaces the old
@@ -185,10 +220,4 @@ impl Compactor {
         };
         self.write_merged(namespace, &dir, list, files, expired).await
     }
-}
-
-/// Whether `merged` is a compaction output of `source`, and so has all its samples.
-fn is_made_of(merged: &BlockName, source: &BlockName) -> bool {
-    let volume = Volume { merges: merged.volume.merges, ..source.volume };
-    volume.merges > source.volume.merges && *merged == BlockName { volume, ..*source }
 }

@@ -3,6 +3,7 @@
 //!
 //! Scans share time slices with queries, and quarantine corrupt files as queries do.
 
+use super::budget::ObjectUse;
 use super::digests::Digests;
 use super::find::Purpose;
 use super::peer_series::{Scope, too_long};
@@ -54,16 +55,18 @@ impl Digests {
     pub(super) async fn scan<T: Default>(
         &self,
         range: &DigestRange,
+        objects: ObjectUse<'_>,
         add: impl Fn(&mut T, ScannedSeries<'_>) -> Result<(), FetchError>,
     ) -> Result<T, FetchError> {
         self.scanner
-            .retrying([range.period.namespace], async || self.scan_once(range, &add).await)
+            .retrying([range.period.namespace], async || self.scan_once(range, objects, &add).await)
             .await
     }
 
     async fn scan_once<T: Default>(
         &self,
         range: &DigestRange,
+        objects: ObjectUse<'_>,
         add: impl Fn(&mut T, ScannedSeries<'_>) -> Result<(), FetchError>,
     ) -> Result<T, FetchError> {
         let Period { namespace, first_ns, last_ns } = range.period;
@@ -76,6 +79,7 @@ impl Digests {
         }
 
         let mut budget = self.scanner.read_budget(time::now().plus(SCAN_WITHIN)).await;
+        budget.objects = objects;
         let range_ns = (first_ns, last_ns);
         let purpose = Purpose::Replication;
         let reader =
@@ -114,7 +118,7 @@ impl Digests {
     /// The digest of each series in a range, sorted.
     pub async fn series_digests(&self, range: &DigestRange) -> Result<Vec<u64>, FetchError> {
         self.doubt_cached(range);
-        let digests = self.scan(range, |digests: &mut Vec<u64>, series| {
+        let digests = self.scan(range, ObjectUse::Skipped, |digests: &mut Vec<u64>, series| {
             digests.push(series.sum().short());
             Ok(())
         });
@@ -136,7 +140,7 @@ impl Digests {
             }
             packed.push(series.hash, series.labels, series.runs).map_err(too_long)
         };
-        self.scan(range, add).await
+        self.scan(range, ObjectUse::Skipped, add).await
     }
 
     /// The samples of another replica that this core lacks, or that win over its own.
@@ -150,12 +154,17 @@ impl Digests {
         // The other replica may count from an earlier time.
         let cutoffs = self.cutoffs(range).map(Cutoffs::without_windows);
         let from_ns = |labels: &[u8]| cutoffs.as_ref().map_or(i64::MIN, |all| all.of(labels));
-        let missing_samples = self.scan(range, |missing_samples: &mut MissingSamples, own| {
+        let add = |missing_samples: &mut MissingSamples, own: ScannedSeries<'_>| {
             let Some((place, one)) = by_labels.get(own.labels) else { return Ok(()) };
             missing_samples.compared.insert(*place);
             missing_samples.add(one, own.runs, from_ns(one.labels))
-        });
-        let mut missing_samples = missing_samples.await?;
+        };
+        let is_theirs = |labels: &[u8]| by_labels.contains_key(labels);
+        let mut missing_samples = match self.scan(range, ObjectUse::Only(&is_theirs), add).await {
+            // What an object has too is removed from local files later.
+            Err(FetchError::Bucket(_)) => self.scan(range, ObjectUse::Skipped, add).await?,
+            found => found?,
+        };
 
         for (at, (place, one)) in theirs.iter().enumerate() {
             if !missing_samples.compared.contains(&place) {

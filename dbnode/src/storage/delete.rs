@@ -19,7 +19,7 @@ use m3_io::panics::abort_on_panic_future;
 use m3_io::time::Monotonic;
 use m3_io::{Drained, file, time, yield_now};
 use m3_metric::{NamespaceId, SeriesOrdinal};
-use m3_shard::block::{self, BlockError, BlockName, FinishedFile};
+use m3_shard::block::{self, BlockError, BlockFile, BlockName, FinishedFile};
 use m3_shard::commitlog::Payload;
 use m3_shard::register::{NamespaceFile, RegisterChange};
 use m3_shard::stamps::DeletionScope;
@@ -43,7 +43,8 @@ const QUERY_WAIT: Duration = Duration::from_secs(5);
 pub struct PurgeResult {
     /// Whether no deleted sample is left.
     pub is_clean: bool,
-    /// Rewritten files from a run with a different core count, which all cores must now switch to.
+    /// Rewritten stubs, and files from a run with a different core count, which all cores must now
+    /// switch to.
     pub rewritten: Vec<RewrittenFile>,
 }
 
@@ -257,7 +258,8 @@ impl Deleter {
             }
         }
 
-        purged.is_clean = purged.rewritten.is_empty()
+        purged.is_clean = purged.is_clean
+            && purged.rewritten.is_empty()
             && !self.flusher.is_writing()
             && self.has_no_leftovers(namespace).await?;
         Ok(purged)
@@ -282,6 +284,10 @@ impl Deleter {
             }
             Err(error) => return Err(error),
         };
+
+        if volume.name.is_stub() {
+            return self.purge_stub(volume, &open, purged).await.map(|()| true);
+        }
 
         let listed = self.state.with(namespace, |store| {
             let volumes = store.volumes();
@@ -310,6 +316,28 @@ impl Deleter {
         self.rewrite_file(files, None, purged).await.map(|()| true)
     }
 
+    /// Removes freed shards from a stub. Deleted samples leave with a rewrite of its object, which
+    /// must come first; only a tombstone with a stamp stays to hide them.
+    async fn purge_stub(
+        &self,
+        volume: Rc<VolumeFile>,
+        open: &BlockFile,
+        purged: &mut PurgeResult,
+    ) -> Result<(), BlockError> {
+        let (namespace, name) = volume.of_namespace();
+        let tombstones =
+            self.state.with(namespace, |store| Rc::clone(store.volumes().tombstones()));
+        let Some(tombstones) = tombstones else { return Ok(()) };
+        purged.is_clean &= tombstones.matching(&name, open).all(|one| one.stamp_ms != 0);
+
+        let stub = open.stub().expect("the file is a stub");
+        if stub.shards_left(&name, tombstones.each()) == stub.shards {
+            volume.freed().update(|known| known.max(tombstones.last_number()));
+            return Ok(());
+        }
+        self.rewrite_file(vec![volume], None, purged).await
+    }
+
     /// Rewrites the only one of `files` without deleted samples and `expired` rows.
     pub(super) async fn rewrite_file(
         &self,
@@ -318,7 +346,8 @@ impl Deleter {
         purged: &mut PurgeResult,
     ) -> Result<(), BlockError> {
         let (namespace, name) = files[0].of_namespace();
-        let written = if name.part.is_of(self.state.shared.shards) {
+        // Core 0 removes the stubs that are replaced, so that it sees one or the other in a claim.
+        let written = if name.part.is_of(self.state.shared.shards) && !name.is_stub() {
             self.compactor.merge(namespace, files, expired).await
         } else {
             let written = self.compactor.rewrite(namespace, &files, expired).await;

@@ -1,5 +1,8 @@
 //! Per-shard digests of a core's samples, which replicas compare ([`crate::replica`]).
+//!
+//! They leave out what is in the bucket: replicas share those objects instead of comparing them.
 
+use super::budget::ObjectUse;
 use super::find::Scanner;
 use super::state::CoreState;
 use crate::error::{FetchError, SaveError};
@@ -56,7 +59,7 @@ impl Digests {
     pub async fn by_shard(&self, range: &DigestRange) -> Result<ShardDigests, FetchError> {
         let hidden = self.hidden_signature(range.period);
         if !self.is_closed_block(range.period) || range.with_hidden && hidden != 0 {
-            return self.compute(range).await;
+            return self.compute(range, ObjectUse::Skipped).await;
         }
         self.state.digests.borrow_mut().set_hidden(range.period, hidden);
 
@@ -68,7 +71,9 @@ impl Digests {
             None => {
                 // Cover all shards, because each peer has different ones in common with this node.
                 let shards = Arc::new(ShardSet::all(key.shard_count));
-                let all = self.compute(&DigestRange { shards, ..range.clone() }).await?;
+                let all = self
+                    .compute(&DigestRange { shards, ..range.clone() }, ObjectUse::Skipped)
+                    .await?;
                 let hidden = self.hidden_signature(range.period);
                 self.state.digests.borrow_mut().set_hidden(range.period, hidden);
                 cell.get_or_init(|| all)
@@ -77,10 +82,19 @@ impl Digests {
         Ok(all.iter().filter(|(shard, _)| range.shards.contains(*shard)).copied().collect())
     }
 
+    /// The per-shard digests of all samples in a range, those in the bucket too.
+    pub async fn of_everything(&self, range: &DigestRange) -> Result<ShardDigests, FetchError> {
+        self.compute(range, ObjectUse::Required).await
+    }
+
     /// Computes the per-shard digests of a range from its samples, bypassing the cache.
-    pub async fn compute(&self, range: &DigestRange) -> Result<ShardDigests, FetchError> {
+    async fn compute(
+        &self,
+        range: &DigestRange,
+        objects: ObjectUse<'_>,
+    ) -> Result<ShardDigests, FetchError> {
         let count = range.shards.of().max(1);
-        let sums = self.scan(range, |sums: &mut BTreeMap<u32, SampleDigest>, series| {
+        let sums = self.scan(range, objects, |sums: &mut BTreeMap<u32, SampleDigest>, series| {
             *sums.entry(series.hash % count).or_default() += series.sum();
             Ok(())
         });
@@ -99,7 +113,7 @@ impl Digests {
         let store = self.state.store.borrow();
         let Some(store) = store.namespace(namespace) else { return false };
         let has_file = || {
-            let mut files = store.volumes().all();
+            let mut files = store.volumes().local().map(|file| file.name);
             files.any(|name| (name.start_ns, name.last_ns) == (first_ns, last_ns))
         };
         last_ns < time::wall_ns()
@@ -125,7 +139,7 @@ impl Digests {
     fn files_in(&self, range: Period) -> Vec<Rc<VolumeFile>> {
         let store = self.state.store.borrow();
         let files =
-            store.namespace(range.namespace).into_iter().flat_map(|of| of.volumes().files());
+            store.namespace(range.namespace).into_iter().flat_map(|of| of.volumes().local());
         files.filter(|file| file.name.overlaps(range.first_ns, range.last_ns)).cloned().collect()
     }
 
@@ -161,7 +175,8 @@ impl Digests {
         let store = self.state.store.borrow();
         let Some(store) = store.namespace(block.namespace) else { return 0 };
         let volumes = store.volumes();
-        let files = volumes.all().filter(|name| name.overlaps(block.first_ns, block.last_ns));
+        let files = volumes.local().map(|file| &file.name);
+        let files = files.filter(|name| name.overlaps(block.first_ns, block.last_ns));
         let each = files.map(|name| {
             let tombstones = volumes.tombstones().each().iter().filter(|one| one.concerns(name));
             let last = tombstones.map(|one| one.number).max().unwrap_or_default();

@@ -99,7 +99,7 @@ impl Exemplars {
         let matches = |labels: &[u8]| {
             compiled.iter().any(|matchers| matchers.matches_within(labels, &work) == Ok(true))
         };
-        let mut budget = self.scanner.read_budget_for(pending.owner(), pending.deadline()).await;
+        let mut budget = self.scanner.budget_of(pending).await;
         let mut found = Vec::new();
         let mut last = None;
         let cutoffs = self.state.cutoffs(*namespace, range_ns.0);

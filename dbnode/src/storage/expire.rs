@@ -1,5 +1,6 @@
 //! A core's part in freeing what retention rules hide: it finds the expired series of a block, and
-//! rewrites its files without them. Core 0 leads (`coordinator/src/delete/expire.rs`).
+//! rewrites its files without them. Core 0 leads (`coordinator/src/delete/expire.rs`). A stub only
+//! records the rows, and its object is rewritten later.
 //!
 //! Invariant: a series leaves a block as a whole, and the oldest file first. So no overwritten
 //! value shows if the rule is removed later.
@@ -13,8 +14,8 @@ use crate::replica::Period;
 use crate::retention::{Cutoffs, Retentions};
 use m3_index::Postings;
 use m3_io::time;
-use m3_metric::Span;
 use m3_metric::murmur3::murmur3_32;
+use m3_metric::{SeriesOrdinal, Span};
 use m3_shard::block::{BlockError, BlockName};
 use m3_shard::volumes::VolumeFile;
 use std::collections::{BTreeMap, HashSet};
@@ -115,7 +116,10 @@ impl Deleter {
         for volume in files {
             let Some(file) = scanner.open_briefly(&volume, &mut budget).await? else { continue };
             let table = file.labels();
-            let all = Postings::range(0..table.row_count());
+            let mut all = Postings::range(0..table.row_count());
+            all.remove(
+                file.stub().iter().flat_map(|stub| &stub.omitted).copied().map(SeriesOrdinal),
+            );
             let mut rows = due.expired_rows(table, &all, block.last_ns)?;
             if !volume.name.part.is_on_one_core(self.state.shared.shards) {
                 rows = scanner.ours(&file, &rows, None, &mut budget).await?;
@@ -138,7 +142,7 @@ impl Deleter {
             found.waiting_bytes += waiting.iter().map(|row| bytes_of(row.0)).sum::<u64>();
             found.bytes += rows.iter().map(|row| bytes_of(row.0)).sum::<u64>();
             if self.state.store.borrow().keeps(&volume.name) {
-                found.file_bytes += volume.bytes;
+                found.file_bytes += file.file_bytes();
             }
             found.is_overdue |= !overdue.expired_rows(table, &rows, block.last_ns)?.is_empty();
             found.files.extend((!rows.is_empty()).then_some((volume.name, rows)));

@@ -50,12 +50,12 @@ impl BlockFiles {
     }
 
     /// The blocks that the core serves, and if `with_hidden` also those that it keeps for the grace
-    /// period: expired ones, and those of deleted namespaces.
+    /// period: expired ones, and those of deleted namespaces. Objects are not among them.
     #[must_use]
     pub fn blocks(&self, with_hidden: bool) -> BlockList {
         let mut held = self.state.blocks_in_memory();
         for store in self.state.store.borrow().namespaces() {
-            held.extend(store.volumes().all().map(|name| block_of(store.id(), name)));
+            held.extend(store.volumes().local().map(|file| block_of(store.id(), &file.name)));
         }
         held.retain(|block| with_hidden || self.serves(*block));
         held.sort_unstable_by_key(|block| (Reverse(block.last_ns), *block));

@@ -1,37 +1,30 @@
-//! Finds the series of a query in memory and in block files, and limits a read's share of the core.
+//! Finds the series of a query in memory and in block files.
 
+use super::budget::{ObjectUse, ReadBudget};
 use super::files::BlockFiles;
 use super::flush::FlushManager;
 use super::peer_series::PeerSeries;
 use super::state::CoreState;
 use crate::error::FetchError;
 use crate::retention::Cutoffs;
-use crate::tenant::QueryOwner;
-use crate::turn::{QueryTurn, QueryTurns};
+use crate::turn::QueryTurns;
 use m3_index::{Matchers, Postings, search_work_max};
-use m3_io::failpoint;
-use m3_io::time::{self, Monotonic};
 use m3_metric::go_regex::Budget;
 use m3_metric::{Matcher, NamespaceId, SeriesOrdinal, ShardSet, Timestamp};
 use m3_shard::block::DeletedSamples;
-use m3_shard::block::{BlockError, BlockFile, BlockName, BlockSummary};
+use m3_shard::block::{Access, BlockError, BlockFile, BlockName, BlockSummary};
 use m3_shard::select::Selection;
 use m3_shard::volumes::{VolumeFile, VolumeList};
-use std::future::Future;
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// Series between two checks of the clock.
-const SERIES_PER_LOOK: usize = 8;
-/// Samples between two checks of the clock, for long series.
-const SAMPLES_PER_LOOK: usize = 4_000;
 /// Series compared by their labels before the clock is checked.
 const LABELS_PER_LOOK: usize = 64;
-/// How long a running query waits for memory that is about to be freed. Bounded, because the flush
-/// that frees it may be waiting for this query.
-const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Beyond the limit of open files, a query keeps only its own series of a file if they are at most
+/// 1/N of it.
+const EXTRACTED_PART: u64 = 4;
 
 /// The series that match a search, in memory and in each block file.
 #[derive(Default)]
@@ -69,11 +62,38 @@ pub(super) struct FileRows {
     deleted: Arc<DeletedSamples>,
 }
 
+impl FileRows {
+    /// Keeps only the matching series of the file in memory, if that saves much.
+    async fn shrink(self) -> Result<Self, FetchError> {
+        if self.rows.len() > u64::from(self.file.summary().series) / EXTRACTED_PART {
+            return Ok(self);
+        }
+
+        let rows: Vec<u32> = self.rows.iter().map(|SeriesOrdinal(row)| row).collect();
+        let file = self.file.extract(&rows).await.map_err(|_| FetchError::Undecodable)?;
+        Ok(Self {
+            file: Rc::new(file),
+            rows: Postings::range(0..rows.len() as u32),
+            deleted: Arc::new(self.deleted.extract(&rows)),
+        })
+    }
+}
+
+/// What a search looks for in block files.
+struct FileSearch<'a> {
+    namespace: NamespaceId,
+    selectors: &'a [Matchers],
+    range_ns: (i64, i64),
+    shards: Option<&'a ShardSet>,
+    purpose: Purpose,
+    cutoffs: Option<&'a Cutoffs>,
+}
+
 /// Finds and reads series on behalf of queries, downsampling and replica comparison.
 pub(super) struct Scanner {
     pub(super) state: Rc<CoreState>,
     pub(super) files: Rc<BlockFiles>,
-    flusher: Rc<FlushManager>,
+    pub(super) flusher: Rc<FlushManager>,
     pub(super) turns: QueryTurns,
 }
 
@@ -88,31 +108,6 @@ impl Scanner {
 
     pub(super) fn no_memory(&self) -> FetchError {
         FetchError::Memory(self.state.shared.memory.reject_query())
-    }
-
-    pub(super) async fn read_budget(&self, deadline: Monotonic) -> ReadBudget<'_> {
-        self.read_budget_for(None, deadline).await
-    }
-
-    /// The budget of a read that takes the turns of a tenant, if it has an `owner`.
-    pub(super) async fn read_budget_for(
-        &self,
-        owner: Option<&QueryOwner>,
-        deadline: Monotonic,
-    ) -> ReadBudget<'_> {
-        let turn = self.turns.begin_for(owner).await;
-        let series = 0;
-        let samples = 0;
-        let checks_memory = true;
-        ReadBudget {
-            scanner: self,
-            deadline,
-            turn,
-            series,
-            samples,
-            checks_memory,
-            is_canceled: None,
-        }
     }
 
     /// The oldest instant that a search sees.
@@ -176,44 +171,174 @@ impl Scanner {
         if let Some(shards) = shards {
             found.memory = self.within(namespace, &found.memory, shards, budget).await?;
         }
-        let volumes = found.volumes.clone();
-        for volume in volumes.iter().filter(|volume| volume.name.overlaps(from_ns, to_ns)) {
-            let Some(file) = self.open(namespace, volume, budget).await? else { continue };
-            volume.touch();
-            let BlockSummary { first_ns, last_ns, .. } = *file.summary();
-            if purpose != Purpose::Labels && (last_ns < from_ns || to_ns < first_ns) {
-                continue;
-            }
-            let mut rows = search_file(&file, &compiled, budget).await?;
-            if shards.is_some() || !volume.name.part.is_on_one_core(self.state.shared.shards) {
-                rows = self.ours(&file, &rows, shards, budget).await?;
-            }
-            if let Some(cutoffs) = &cutoffs {
-                rows = rows.and_not(&cutoffs.expired_rows(
-                    file.labels(),
-                    &rows,
-                    volume.name.last_ns,
-                )?);
-            }
-            let mut deleted = volumes.deleted(volume, &file).await;
-            // A read of samples finds out by itself that a series has none left.
-            while purpose == Purpose::Labels
-                && let unresolved = deleted.unresolved(&rows)
-                && !unresolved.is_empty()
-            {
-                let resolve = volumes.resolve((volume, &file), &deleted, &unresolved);
-                deleted = budget.wait(resolve).await?.map_err(|error| failed_load(&error))?;
-            }
-            rows = rows.and_not(deleted.whole());
-            if !rows.is_empty() {
-                found.files.push(FileRows { file, rows, deleted });
-            }
-        }
+        let search = FileSearch {
+            namespace,
+            selectors: &compiled,
+            range_ns: (from_ns, to_ns),
+            shards,
+            purpose,
+            cutoffs: cutoffs.as_ref(),
+        };
+        self.search_files(&search, &mut found, budget).await?;
         order_by_time(&mut found.files, |rows| {
             let summary = rows.file.summary();
             (summary.first_ns, summary.last_ns)
         });
         Ok(found)
+    }
+
+    /// Adds the matches in block files to `found`.
+    async fn search_files(
+        &self,
+        search: &FileSearch<'_>,
+        found: &mut Matches,
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<(), FetchError> {
+        let FileSearch { namespace, range_ns: (from_ns, to_ns), purpose, .. } = *search;
+        let volumes = found.volumes.clone();
+        // How much more memory the open files may take, once the search has opened one.
+        let mut room = None;
+
+        for volume in volumes.iter().filter(|volume| volume.name.overlaps(from_ns, to_ns)) {
+            if volume.name.is_stub() && matches!(budget.objects, ObjectUse::Skipped) {
+                continue;
+            }
+
+            let room =
+                volume.opened().is_none().then(|| room.get_or_insert_with(|| self.room(namespace)));
+            let Some(file) = self.open(namespace, volume, budget).await? else { continue };
+            volume.touch();
+            let stays_open = room.is_none_or(|room| {
+                let had_room = *room > 0;
+                *room = room.saturating_sub(file.memory_bytes());
+                had_room
+            });
+
+            let matches = self.search_one(search, (&volumes, volume), file, budget).await;
+            if !stays_open {
+                volume.close();
+            }
+            let Some(mut matches) = matches? else { continue };
+
+            if let Some(why) = volume.health().lost().filter(|_| purpose != Purpose::Labels) {
+                let text = missing_because(&volume.name, &why);
+                if !matches!(budget.objects, ObjectUse::WarnedOf) {
+                    return Err(FetchError::Bucket(text));
+                }
+                found.warnings.push(text);
+                continue;
+            }
+
+            if !stays_open {
+                matches = Box::pin(matches.shrink()).await?;
+                budget.hold_file(matches.file.memory_bytes())?;
+            }
+            found.files.push(matches);
+        }
+        Ok(())
+    }
+
+    /// The memory that further open files of a namespace may take. Twice their limit is allowed
+    /// until the next tick closes the unused ones, so that new files can replace those.
+    fn room(&self, namespace: NamespaceId) -> u64 {
+        let open = self.state.with(namespace, |store| store.volumes().memory_bytes());
+        (2 * self.state.open_files_bytes_max()).saturating_sub(open.unwrap_or_default())
+    }
+
+    /// The matches in one file; `None` if there are none.
+    async fn search_one(
+        &self,
+        search: &FileSearch<'_>,
+        (volumes, volume): (&VolumeList, &VolumeFile),
+        file: Rc<BlockFile>,
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<Option<FileRows>, FetchError> {
+        let FileSearch { selectors, range_ns: (from_ns, to_ns), shards, purpose, .. } = *search;
+        let BlockSummary { first_ns, last_ns, .. } = *file.summary();
+        if purpose != Purpose::Labels && (last_ns < from_ns || to_ns < first_ns) {
+            return Ok(None);
+        }
+
+        let mut rows = search_file(&file, selectors, budget).await?;
+        if shards.is_some() || !volume.name.part.is_on_one_core(self.state.shared.shards) {
+            rows = self.ours(&file, &rows, shards, budget).await?;
+        }
+        if volume.name.is_stub() {
+            rows = Box::pin(self.in_blocks_of(search, &file, &rows, budget)).await?;
+        } else if let Some(cutoffs) = search.cutoffs {
+            rows =
+                rows.and_not(&cutoffs.expired_rows(file.labels(), &rows, volume.name.last_ns)?);
+        }
+
+        let mut deleted = volumes.deleted(volume, &file).await;
+        // A read of samples finds out by itself that a series has none left.
+        while purpose == Purpose::Labels
+            && let unresolved = deleted.unresolved(&rows)
+            && !unresolved.is_empty()
+        {
+            let usage = Rc::clone(&budget.bucket);
+            let resolve =
+                volumes.resolve((volume, &file), &deleted, &unresolved, Access::Query(&usage));
+            match budget.wait(resolve).await? {
+                Ok(resolved) => deleted = resolved,
+                // Rather than fail, the search lists series that may have no sample left.
+                Err(_) if volume.name.is_stub() => break,
+                Err(error) => return Err(failed_load(&error)),
+            }
+        }
+
+        let rows = rows.and_not(deleted.whole());
+        Ok((!rows.is_empty()).then_some(FileRows { file, rows, deleted }))
+    }
+
+    /// Filters the rows of a stub as the blocks of its period would: to the series that reach into
+    /// the blocks of the search, and that retention rules do not hide in all of them.
+    async fn in_blocks_of(
+        &self,
+        search: &FileSearch<'_>,
+        file: &BlockFile,
+        rows: &Postings,
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<Postings, FetchError> {
+        let block_of = |ts_ns: i64| {
+            self.state
+                .with(search.namespace, |store| store.block_bounds(ts_ns))
+                .unwrap_or((ts_ns, ts_ns))
+        };
+        let summary = file.summary();
+        let from_ns = block_of(search.range_ns.0.max(summary.first_ns)).0;
+        let to_ns = block_of(search.range_ns.1.min(summary.last_ns)).1;
+
+        let mut by_last_block: BTreeMap<i64, Vec<SeriesOrdinal>> = BTreeMap::new();
+        let mut labels = Vec::new();
+        for (at, row) in rows.iter().enumerate() {
+            if at % LABELS_PER_LOOK == 0 {
+                budget.look().await?;
+            }
+            let Some((first_ns, last_ns)) = file.bounds(row.0) else { continue };
+            if first_ns > to_ns || last_ns < from_ns {
+                continue;
+            }
+
+            if let ObjectUse::Only(is_wanted) = budget.objects {
+                file.labels_of(row.0, &mut labels).map_err(|_| FetchError::Undecodable)?;
+                if !is_wanted(&labels) {
+                    continue;
+                }
+            }
+            let end_ns = search.cutoffs.map_or(0, |_| block_of(last_ns.min(to_ns)).1);
+            by_last_block.entry(end_ns).or_default().push(row);
+        }
+
+        let mut kept = Postings::default();
+        for (end_ns, rows) in by_last_block {
+            let mut rows: Postings = rows.into_iter().collect();
+            if let Some(cutoffs) = search.cutoffs {
+                rows = rows.and_not(&cutoffs.expired_rows(file.labels(), &rows, end_ns)?);
+            }
+            kept = kept.or(&rows);
+        }
+        Ok(kept)
     }
 
     /// Opens a block file; `None` if it has expired since the query started, or if the core that
@@ -457,11 +582,12 @@ fn order_by_time<T>(files: &mut [T], span: impl Fn(&T) -> (i64, i64)) {
 
 /// The warning in a response that lacks the samples of a corrupt file.
 fn missing(file: &BlockName) -> String {
+    missing_because(file, &format!("the block file {} is corrupt", file.corrupt_name()))
+}
+
+fn missing_because(file: &BlockName, why: &str) -> String {
     let [start, last] = [file.start_ns, file.last_ns].map(|ns| Timestamp(ns).second());
-    format!(
-        "samples between {start} and {last} may be missing: the block file {} is corrupt",
-        file.corrupt_name()
-    )
+    format!("samples between {start} and {last} may be missing: {why}")
 }
 
 /// The error of a query that needs a file which cannot be read.
@@ -473,87 +599,15 @@ pub(super) fn unreadable(volume: &VolumeFile, error: &BlockError) -> FetchError 
 
 /// The error of a read whose samples cannot be loaded from a file. See [`Scanner::should_retry`].
 pub(super) fn failed_load(error: &BlockError) -> FetchError {
-    match error.is_gone() {
-        true => FetchError::FileGone(error.to_string()),
-        false => FetchError::Block(error.to_string()),
-    }
-}
-
-/// A read's share of the core: it yields after each time slice, and fails at its deadline or when
-/// the node runs out of memory.
-pub(super) struct ReadBudget<'a> {
-    scanner: &'a Scanner,
-    deadline: Monotonic,
-    turn: QueryTurn,
-    series: usize,
-    samples: usize,
-    checks_memory: bool,
-    /// Tells whether the caller has stopped waiting.
-    is_canceled: Option<&'a dyn Fn() -> bool>,
-}
-
-impl<'a> ReadBudget<'a> {
-    /// Aborts the read once `is_canceled` returns true.
-    pub(super) fn cancel_if(&mut self, is_canceled: &'a dyn Fn() -> bool) {
-        self.is_canceled = Some(is_canceled);
-    }
-
-    /// Lets the read continue when the node is at its memory limit.
-    pub(super) const fn ignore_memory_limit(&mut self) {
-        self.checks_memory = false;
-    }
-
-    /// Charges work equivalent to reading `samples` samples.
-    pub(super) const fn spend(&mut self, samples: usize) {
-        self.samples = self.samples.saturating_add(samples);
-    }
-
-    /// To be called between two series; `samples` were read from the last one.
-    pub(super) async fn pause(&mut self, samples: usize) -> Result<(), FetchError> {
-        failpoint("fetch", b"");
-        self.series += 1;
-        self.spend(samples);
-        if self.series < SERIES_PER_LOOK && self.samples < SAMPLES_PER_LOOK {
-            return Ok(());
+    match error {
+        BlockError::Bucket(_) => {
+            FetchError::Bucket(format!("the query needs samples from the bucket: {error}"))
         }
-        self.series = 0;
-        self.samples = 0;
-        self.look().await
-    }
-
-    /// Checks the deadline, and yields if the time slice is used up.
-    pub(super) async fn look(&mut self) -> Result<(), FetchError> {
-        if time::now() > self.deadline {
-            return Err(FetchError::Timeout);
+        // The retry finds the object noted as lost.
+        _ if error.is_gone() || error.lost_object().is_some() => {
+            FetchError::FileGone(error.to_string())
         }
-
-        if self.turn.is_over() {
-            if self.is_canceled.is_some_and(|is_canceled| is_canceled()) {
-                return Err(FetchError::Canceled);
-            }
-
-            if self.checks_memory && self.scanner.state.shared.memory.is_full() {
-                self.turn.end();
-                let until = time::now().plus(MEMORY_WAIT_MAX).min(self.deadline);
-                if self.scanner.flusher.wait_for_memory(until).await {
-                    return Err(self.scanner.no_memory());
-                }
-            }
-            self.turn.next().await;
-
-            // Other tasks ran, and one of their writes may have panicked.
-            self.scanner.state.check_usable()?;
-        }
-        Ok(())
-    }
-
-    /// Awaits `work` (such as disk I/O) without holding the query turn.
-    pub(super) async fn wait<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FetchError> {
-        self.turn.end();
-        let done = work.await;
-        self.turn.next().await;
-        self.scanner.state.check_usable()?;
-        if time::now() > self.deadline { Err(FetchError::Timeout) } else { Ok(done) }
+        _ => FetchError::Block(error.to_string()),
     }
 }
 

@@ -186,7 +186,7 @@ impl Deleter {
 
         let mut files = volumes.to_purge();
         files.retain(|file| {
-            stores.keeps(&file.name) && tombstones.have_left(&file.name, file.purged().get())
+            stores.keeps(&file.name) && tombstones.have_left(&file.name, file.freed().get())
         });
         files
     }

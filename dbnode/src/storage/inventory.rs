@@ -3,7 +3,7 @@
 //! Counting walks the index in time slices like a query, so it never blocks ingest or other
 //! queries, however many series there are.
 
-use super::find::ReadBudget;
+use super::budget::ReadBudget;
 use super::read::Reads;
 use crate::error::FetchError;
 use m3_index::{Index, Matchers, PairCount, Postings, search_work_max};
@@ -311,7 +311,7 @@ impl Reads {
             name: file.name.file_name(),
             range_ns: (file.name.start_ns, file.name.last_ns),
             bytes: file.bytes,
-            merges: file.name.volume.merges,
+            merges: file.name.compactions(),
             held: file.opened().map(|open| (open.summary().series, open.summary().samples)),
         });
         summary.collect()

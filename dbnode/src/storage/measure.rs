@@ -3,7 +3,8 @@
 //! A series has the bytes of its values, and an equal part of the rest of its file. Only labels and
 //! directories are read, one file at a time, in the time slices of queries.
 
-use super::find::{ReadBudget, Scanner};
+use super::budget::ReadBudget;
+use super::find::Scanner;
 use super::read::Reads;
 use crate::error::FetchError;
 use crate::retention::{Cutoffs, Policy, Report, Usage, label_value};

@@ -6,7 +6,8 @@
 
 mod retention;
 
-use super::find::{ReadBudget, Scanner};
+use super::budget::ReadBudget;
+use super::find::Scanner;
 use super::peer_series::Scope;
 use super::reader::NamespaceReader;
 use super::state::CoreState;

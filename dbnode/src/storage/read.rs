@@ -1,8 +1,9 @@
 //! Serves a core's read requests: query fragments, whole series, labels, and raw series for other
 //! replicas.
 
+use super::budget::ReadBudget;
 use super::find::Scanner;
-use super::find::{FileRows, Matches, Purpose, ReadBudget};
+use super::find::{FileRows, Matches, Purpose};
 use super::merge::SeriesReader;
 use super::peer_series::{PeerSeries, Scope, too_long};
 use super::state::CoreState;
@@ -125,8 +126,9 @@ impl Reads {
         let is_canceled = || pending.reply.is_abandoned();
         let mut trace = Trace::begin(request.is_traced);
         let mut held = pending.budget.as_ref().map(QueryMemory::hold);
-        let mut budget = self.scanner.read_budget_for(pending.owner(), pending.deadline()).await;
+        let mut budget = self.scanner.budget_of(pending).await;
         trace.note_turn();
+        let bucket = Rc::clone(&budget.bucket);
         budget.cancel_if(&is_canceled);
 
         let sources = &request.sources;
@@ -193,7 +195,7 @@ impl Reads {
         }
 
         response.metrics = metrics.finish();
-        response.trace = trace.end();
+        response.trace = trace.end(&bucket);
         response.held_bytes = held.map_or(0, Reservation::leave);
         Ok(evaluation.finish())
     }
@@ -215,13 +217,12 @@ impl Reads {
         let everything: [&[Matcher]; 1] = [&[]];
         let selectors: Vec<&[Matcher]> = job.selectors.iter().map(Vec::as_slice).collect();
         let selectors = if selectors.is_empty() { &everything[..] } else { &selectors };
-        let deadline = pending.deadline();
 
         // Other replicas may have acknowledged a deletion that is still in progress here.
         let erased = time::timeout(pending.time_left, self.state.erasing.acquire(1));
         drop(erased.await.map_err(|_| FetchError::Timeout)?);
 
-        let mut budget = self.scanner.read_budget_for(pending.owner(), deadline).await;
+        let mut budget = self.scanner.budget_of(pending).await;
         let mut found = self
             .scanner
             .find(job.namespace, selectors, range, None, Purpose::Labels, &mut budget)
@@ -325,7 +326,7 @@ impl Reads {
         let reach = job.reach();
         let is_canceled = || pending.reply.is_abandoned();
         let mut held = pending.budget.as_ref().map(QueryMemory::hold);
-        let mut budget = self.scanner.read_budget_for(pending.owner(), pending.deadline()).await;
+        let mut budget = self.scanner.budget_of(pending).await;
         budget.cancel_if(&is_canceled);
 
         let selectors = [job.matchers.as_slice()];
@@ -423,7 +424,7 @@ impl Reads {
         let request = &pending.request;
         let is_canceled = || pending.reply.is_abandoned();
         let mut held = pending.budget.as_ref().map(QueryMemory::hold);
-        let mut budget = self.scanner.read_budget_for(pending.owner(), pending.deadline()).await;
+        let mut budget = self.scanner.budget_of(pending).await;
         budget.cancel_if(&is_canceled);
 
         let selectors = [request.matchers.as_slice()];

@@ -1,12 +1,14 @@
 //! Reads the series of a selection in one namespace, from memory, block files and other replicas.
 
-use super::find::{Purpose, ReadBudget, Scanner, failed_load};
+use super::budget::ReadBudget;
+use super::find::{Purpose, Scanner, failed_load};
 use super::peer_series::{PeerSeries, Scope};
 use super::state::CoreState;
 use crate::error::FetchError;
 use crate::retention::Cutoffs;
 use m3_io::panics;
 use m3_metric::{Matcher, NamespaceId};
+use m3_shard::block::{Access, ObjectReader};
 use m3_shard::select::{LoadedSamples, Selection};
 use m3_shard::tombstones::{Tombstones, with_deletions};
 use m3_shard::{CoreStore, ReadBuffer};
@@ -45,6 +47,8 @@ pub(super) struct NamespaceReader<'a> {
     pub(super) cutoffs: Option<Cutoffs>,
     /// A range of series, and their samples loaded from files.
     loaded: (Range<usize>, LoadedSamples),
+    /// The end of the series whose samples were brought into the cache of the bucket.
+    prefetched: usize,
     /// The samples of the series that was read last.
     pub(super) buffer: ReadBuffer,
     /// The samples of other replicas.
@@ -119,8 +123,12 @@ impl NamespaceReader<'_> {
             self.loaded = (0..0, LoadedSamples::default());
 
             let series = self.selection.batch(at, samples_at_once(self.state));
-            let load = self.selection.load(series.clone(), self.range_ns);
-            let loaded = budget.wait(load).await?.map_err(|error| failed_load(&error))?;
+            let loaded = if self.selection.has_objects() {
+                Box::pin(self.load_with_objects(series.clone(), budget)).await?
+            } else {
+                let load = self.selection.load(series.clone(), self.range_ns, Access::Background);
+                budget.wait(load).await?.map_err(|error| failed_load(&error))?
+            };
             self.disk_bytes += loaded.bytes();
             self.loaded = (series, loaded);
         }
@@ -131,6 +139,25 @@ impl NamespaceReader<'_> {
             .gather(store, at, &self.loaded.1, self.range_ns, &mut self.buffer)
             .map_err(|error| FetchError::Block(error.to_string()))?;
         Ok(true)
+    }
+
+    /// Loads a batch of series, and prefetches later ones if there are any.
+    async fn load_with_objects(
+        &mut self,
+        series: Range<usize>,
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<LoadedSamples, FetchError> {
+        let usage = Rc::clone(&budget.bucket);
+        let bytes_max = self.state.objects.get().map_or(0, |store| store.prefetch_bytes_max());
+        if bytes_max > 0 && (self.prefetched + 1..self.selection.len()).contains(&series.end) {
+            let prefetch =
+                self.selection.prefetch((series.start, bytes_max), self.range_ns, &usage);
+            let end = budget.wait_for_bucket(prefetch).await?;
+            self.prefetched = end.map_err(|error| failed_load(&error))?;
+        }
+
+        let load = self.selection.load(series, self.range_ns, Access::Query(&usage));
+        budget.wait_for_bucket(load).await?.map_err(|error| failed_load(&error))
     }
 }
 
@@ -175,6 +202,7 @@ impl Scanner {
             range_ns,
             cutoffs: None,
             loaded,
+            prefetched: 0,
             buffer,
             theirs,
             tombstones: self.tombstones_of_both(namespace, scope)?,

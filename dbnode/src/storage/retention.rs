@@ -7,6 +7,7 @@
 use super::files::BlockFiles;
 use super::state::CoreState;
 use crate::snapshots;
+use m3_bucket::plan::PERIOD_MAX;
 use m3_io::file::{self, DiskSpace};
 use m3_io::time;
 use m3_metric::{NamespaceId, Timestamp};
@@ -33,8 +34,12 @@ const OPEN_FILES_PART: u64 = 16;
 /// How many bytes must be freed until disk space is no longer short.
 #[must_use]
 pub fn lacking_bytes(space: DiskSpace) -> u64 {
-    let wanted = (space.total / SPACE_PART).min(SPACE_WANTED_MAX);
-    wanted.saturating_sub(space.available)
+    wanted_bytes(space).saturating_sub(space.available)
+}
+
+/// The free space below which it is short.
+pub(super) fn wanted_bytes(space: DiskSpace) -> u64 {
+    (space.total / SPACE_PART).min(SPACE_WANTED_MAX)
 }
 
 /// When data hidden now will be freed, if the node keeps running and its clock is right.
@@ -112,7 +117,7 @@ impl Retention {
             let Ok(space) = file::disk_space(&self.state.log.options().dir).await else { continue };
             let lacking = lacking_bytes(space).div_ceil(self.state.shared.shards.core_count.into());
             let kept = self.files_in_snapshots().await;
-            let frees_space = |file: &NamespaceFile| !kept.contains(file);
+            let frees_space = |file: &NamespaceFile| !kept.contains(file) && !file.1.is_stub();
             let files =
                 self.state.store.borrow_mut().take_hidden(time::wall_ns(), lacking, frees_space);
             if files.is_empty() {
@@ -229,7 +234,8 @@ impl Retention {
     }
 
     /// The instant before which samples are permanently deleted, or about to be. It is the start of
-    /// a block, because searches list the series of a block until all of it has expired.
+    /// a block, because searches list the series of a block until all of it has expired. With a
+    /// bucket it is two periods earlier, since an object keeps its samples until its last one goes.
     #[must_use]
     pub fn gone_before(&self, namespace: NamespaceId) -> i64 {
         let store = self.state.store.borrow();
@@ -237,26 +243,29 @@ impl Retention {
         let kept_from = store.kept_from(time::wall_ns());
         let is_held = !self.state.shared.free_after.is_zero();
         let gone_ns = if is_held { store.extent().free_before().min(kept_from) } else { kept_from };
-        store.block_bounds(gone_ns).0
+        let periods_ns = self.state.objects.get().map_or(0, |_| 2 * PERIOD_MAX.0);
+        store.block_bounds(gone_ns.saturating_sub(periods_ns)).0
     }
 
     /// Closes block files that were not used recently if open files use too much memory, and all of
     /// them while memory is scarce.
     pub(super) fn free_caches(&self) {
-        let memory = &self.state.shared.memory;
-        let bytes_max = if memory.is_scarce() {
-            0
-        } else {
-            let part = memory.limit() / OPEN_FILES_PART;
-            if memory.limit() == 0 {
-                OPEN_FILES_BYTES
-            } else {
-                part.max(OPEN_FILES_BYTES.min(2 * part))
-            }
-        };
-
-        let cores = u64::from(self.state.shared.shards.core_count);
+        let bytes_max = self.state.open_files_bytes_max();
         let store = self.state.store.borrow();
-        store.namespaces().for_each(|store| store.volumes().close_unused(bytes_max / cores));
+        store.namespaces().for_each(|store| store.volumes().close_unused(bytes_max));
+    }
+}
+
+impl CoreState {
+    /// The memory that the open block files of a namespace may take on this core.
+    pub(super) fn open_files_bytes_max(&self) -> u64 {
+        let memory = &self.shared.memory;
+        let part = memory.limit() / OPEN_FILES_PART;
+        let bytes_max = match memory.limit() {
+            _ if memory.is_scarce() => 0,
+            0 => OPEN_FILES_BYTES,
+            _ => part.max(OPEN_FILES_BYTES.min(2 * part)),
+        };
+        bytes_max / u64::from(self.shared.shards.core_count)
     }
 }

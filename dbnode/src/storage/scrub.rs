@@ -6,6 +6,7 @@
 
 use super::files::BlockFiles;
 use super::state::CoreState;
+use crate::replica::Period;
 use m3_io::time;
 use m3_metric::NamespaceId;
 use m3_shard::block::BlockName;
@@ -55,6 +56,7 @@ impl Scrubber {
 
             for (namespace, name, len) in files {
                 let span = every.mul_f64(len as f64 / bytes.max(1) as f64);
+                let len = if name.is_stub() { PIECE_BYTES } else { len };
                 let pieces = u32::try_from(len.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX);
                 self.scrub(namespace, name, span / pieces.max(1)).await;
             }
@@ -74,6 +76,15 @@ impl Scrubber {
         all.filter(|(_, name, _)| name.part.is_kept_by(core, shards)).collect()
     }
 
+    /// Reads at once the local files and stubs of a period, in one of which corruption was found.
+    pub async fn scrub_now(&self, period: Period) {
+        for (namespace, name, _) in self.own_files() {
+            if namespace == period.namespace && name.overlaps(period.first_ns, period.last_ns) {
+                self.scrub(namespace, name, Duration::ZERO).await;
+            }
+        }
+    }
+
     /// Reads a file, with a pause before each piece.
     async fn scrub(&self, namespace: NamespaceId, name: BlockName, pause: Duration) {
         let mut next = Some(0);
@@ -82,7 +93,13 @@ impl Scrubber {
             // The file may have been compacted or have expired since.
             let Some(file) = self.listed(namespace, name) else { return };
             let was_open = file.opened().is_some();
-            let read = async { file.open().await?.check_pages(page).await };
+            let read = async {
+                // A stub is verified by opening it.
+                if name.is_stub() {
+                    file.close();
+                }
+                file.open().await?.check_pages(page).await
+            };
 
             next = match read.await {
                 Ok(next) => next,

@@ -8,6 +8,7 @@ use crate::replica::cache::DigestCache;
 use crate::retention::Cutoffs;
 use crate::shared::Shared;
 use crate::tenant::TenantHash;
+use m3_bucket::store::ObjectStore;
 use m3_io::panics::abort_on_panic_future;
 use m3_io::time::Monotonic;
 use m3_io::{CoreId, Notify, Semaphore};
@@ -15,8 +16,9 @@ use m3_metric::{NamespaceId, Sample};
 use m3_shard::commitlog::{CommitLog, LogRejection};
 use m3_shard::tombstones::{Deletion, Tombstone};
 use m3_shard::{CoreStore, NamespaceStore};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// A core's store, commit log, catalog and clock, and the caches that a change of samples
@@ -27,6 +29,8 @@ pub(super) struct CoreState {
     pub(super) log: CommitLog,
     pub(super) catalog: RefCell<Arc<Catalog>>,
     pub(super) shared: Arc<Shared>,
+    /// Set at the start if the node has a bucket.
+    pub(super) objects: OnceCell<Rc<ObjectStore>>,
     pub(super) digests: RefCell<DigestCache>,
     /// Held by a replica's deletion from before its tombstone until its samples have left memory.
     pub(super) erasing: Semaphore,
@@ -55,6 +59,7 @@ impl CoreState {
             log,
             catalog: RefCell::new(catalog),
             shared,
+            objects: OnceCell::new(),
             digests: RefCell::default(),
             erasing: Semaphore::new(1),
             loss_warning: RefCell::default(),
@@ -157,8 +162,8 @@ impl CoreState {
     pub(super) fn deletions(&self, namespace: NamespaceId, range_ns: (i64, i64)) -> Vec<Deletion> {
         let all = self.tombstones(namespace);
         all.iter()
-            .filter(|one| one.stamp_ms != 0 && one.cover().overlaps(range_ns))
-            .map(|one| Deletion { namespace, matchers: one.matchers.clone(), cover: one.cover() })
+            .filter(|one| one.cover().overlaps(range_ns))
+            .filter_map(|one| Deletion::of(namespace, one))
             .collect()
     }
 }

@@ -97,9 +97,10 @@ const fn span(block: Period) -> (i64, i64) {
     (block.first_ns, block.last_ns)
 }
 
-/// The files with samples in a block, whatever their own blocks and shard ranges are.
+/// The local files with samples in a block, whatever their own blocks and shard ranges are.
 fn touching(store: &NamespaceStore, block: Period) -> impl Iterator<Item = &BlockName> {
-    store.volumes().all().filter(move |name| name.overlaps(block.first_ns, block.last_ns))
+    let names = store.volumes().local().map(|file| &file.name);
+    names.filter(move |name| name.overlaps(block.first_ns, block.last_ns))
 }
 
 /// The key of the digests of all series that the core has in a block.

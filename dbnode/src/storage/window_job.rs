@@ -2,7 +2,7 @@
 //! stored samples otherwise, merged with those of other replicas if they differ, and with those of
 //! the other side of a switch if this one may lack some.
 
-use super::find::ReadBudget;
+use super::budget::ReadBudget;
 use super::peer_series::Scope;
 use super::windows::WindowManager;
 use crate::downsample::{Lookback, RollupShare, WindowBuilder, WindowShares, WindowValues};

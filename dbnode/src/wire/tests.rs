@@ -90,6 +90,7 @@ fn error(random: &mut Random) -> FetchError {
         10 => FetchError::Panicked(Panicked { text }),
         11 => FetchError::Exiting,
         12 => FetchError::Undecodable,
+        13 if text.len().is_multiple_of(2) => FetchError::Bucket(text),
         13 => FetchError::FileGone(text),
         _ => FetchError::Block(text),
     }
@@ -166,6 +167,8 @@ fn steps(random: &mut Random) -> Box<FragmentSteps> {
         samples,
         files,
         disk_bytes,
+        bucket_requests: series % 2,
+        bucket_bytes: series % 2 * disk_bytes,
     })
 }
 

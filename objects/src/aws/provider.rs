@@ -34,11 +34,12 @@ const PROCESS_MAX: Duration = Duration::from_secs(60);
 const PROCESS_POLL: Duration = Duration::from_millis(20);
 const TOKEN_BYTES_MAX: u64 = 64 << 10;
 
-/// Gives the threads of one backup their credentials.
+/// Gives the threads that use one bucket their credentials.
 pub(crate) struct Provider {
     fetcher: Fetcher,
     source: Source,
-    session: Mutex<Session>,
+    /// `None` before the first fetch.
+    session: Mutex<Option<Session>>,
 }
 
 impl fmt::Debug for Provider {
@@ -89,20 +90,31 @@ impl Session {
 }
 
 impl Provider {
-    /// Finds the source, and fetches the first credentials.
+    /// Finds the source. Sends no request.
     pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, RequestError> {
         let source = Source::choose(settings)?;
         let fetcher = Fetcher::new(settings, &source)?;
-        let session = fetcher.fetch(&source).map_err(|mut failure| {
-            if let Source::Instance(_) = source {
+        Ok(Self { fetcher, source, session: Mutex::default() })
+    }
+
+    /// Fetches the first credentials, unless there are some.
+    pub(crate) fn start(&self) -> Result<(), RequestError> {
+        let mut session = self.session();
+        if session.is_some() {
+            return Ok(());
+        }
+
+        let first = self.fetcher.fetch(&self.source).map_err(|mut failure| {
+            if let Source::Instance(_) = self.source {
                 failure.why.push_str(
                     ". Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE, or give \
                      the instance a role and, for containers, a metadata hop limit of 2",
                 );
             }
-            failure.into_error(&format!("get credentials from {}", source.name()))
+            failure.into_error(&format!("get credentials from {}", self.source()))
         })?;
-        Ok(Self { fetcher, source, session: Mutex::new(session) })
+        *session = Some(first);
+        Ok(())
     }
 
     /// Where the credentials come from, for messages.
@@ -110,13 +122,15 @@ impl Provider {
         self.source.name()
     }
 
-    fn session(&self) -> MutexGuard<'_, Session> {
+    fn session(&self) -> MutexGuard<'_, Option<Session>> {
         self.session.lock().expect("nothing panics meanwhile")
     }
 
-    /// The credentials for a request that is sent now.
-    pub(crate) fn current(&self) -> Result<Credentials, Failure> {
+    /// The credentials for a request that is sent now, and when to ask again. Call [`Self::start`]
+    /// first.
+    pub(crate) fn current(&self) -> Result<(Credentials, i64), Failure> {
         let mut session = self.session();
+        let session = session.as_mut().expect("the first credentials were fetched");
         if time::wall_ns() >= session.renew_ns {
             match self.fetcher.fetch(&self.source) {
                 Ok(new) => *session = new,
@@ -131,12 +145,13 @@ impl Provider {
                 }
             }
         }
-        Ok(session.credentials.clone())
+        Ok((session.credentials.clone(), session.renew_ns))
     }
 
     /// Replaces credentials that the storage has called expired. Returns whether there are others.
     pub(crate) fn replace(&self, expired: &Credentials) -> bool {
         let mut session = self.session();
+        let Some(session) = session.as_mut() else { return false };
         if session.credentials == *expired
             && let Ok(new) = self.fetcher.fetch(&self.source)
         {

@@ -8,8 +8,8 @@ use crate::proxy::proxy_for;
 use m3_io::blocking;
 use m3_io::net::tls::client::Client;
 use std::path::{Path, PathBuf};
-use ureq::Agent;
 use ureq::http::Uri;
+use ureq::{Agent, Proxy};
 
 /// Bytes of a file with certificates.
 const BUNDLE_BYTES_MAX: u64 = 16 << 20;
@@ -97,11 +97,17 @@ impl<'a> Settings<'a> {
         })
     }
 
-    /// A client for requests to `url`, through the proxy that is configured for it.
-    pub(crate) fn agent(&self, url: &str) -> Result<Agent, RequestError> {
+    /// The trusted certificates and the proxy for requests to `url`.
+    pub(crate) fn route(&self, url: &str) -> Result<(Option<Client>, Option<Proxy>), RequestError> {
         let url = parse_url(url)?;
         let proxy = proxy_for(&url, &|name| self.var(name))?;
-        Ok(agent(self.tls_for(&url)?, proxy, SILENCE_MAX))
+        Ok((self.tls_for(&url)?, proxy))
+    }
+
+    /// A client for requests to `url`, through the proxy that is configured for it.
+    pub(crate) fn agent(&self, url: &str) -> Result<Agent, RequestError> {
+        let (tls, proxy) = self.route(url)?;
+        Ok(agent(tls, proxy, SILENCE_MAX))
     }
 
     /// The trusted certificates for `url`; `None` means the built-in authorities.

@@ -1,16 +1,18 @@
 //! Encodes a block file as a stream: series go in, bytes come out in file order.
 
 use super::digest::{Digest, LabelsHash};
-use super::layout::{Content, FOOTER_MAGIC, Footer, HEADER_MAGIC, Header};
-use super::name::BlockName;
+use super::layout::{Content, FOOTER_MAGIC, Footer, Header, OBJECT_VERSION};
+use super::name::{BlockName, Volume};
+use super::object::Descriptor;
 use super::pages::PageWriter;
+use super::stub;
 use crate::column;
 use crate::column::bits::zigzag;
 use crate::owner::ShardMap;
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
 use m3_index::TableBuilder;
-use m3_metric::labels::{QUOTED_ID_VERSION, write_varint};
+use m3_metric::labels::write_varint;
 use m3_metric::{Details, Histogram, NamespaceId};
 use std::hash::BuildHasher;
 use std::ops::Range;
@@ -31,6 +33,8 @@ pub struct BlockBuilder {
     summary: BlockSummary,
     content: Content,
     stamp_ms_max: i64,
+    /// The encoded descriptor of an object; empty for a local file.
+    descriptor: Vec<u8>,
     column: Vec<u8>,
     bits: Vec<u64>,
 }
@@ -79,30 +83,29 @@ impl BlockBuilder {
         name: &BlockName,
         shards: ShardMap,
     ) -> Self {
-        let header = Header {
-            magic: HEADER_MAGIC,
-            version: (content as u32).into(),
-            namespace: namespace.0.into(),
-            cluster: [0; 16],
-            num_shards: shards.num_shards.into(),
-            hash_seed: shards.hash_seed.into(),
-            id_version: QUOTED_ID_VERSION.into(),
-            core: name.part.number.into(),
-            cores: name.part.of.into(),
-            shard: u32::MAX.into(),
-            epoch: name.volume.epoch.into(),
-            number: name.volume.number.into(),
-            merges: name.volume.merges.into(),
-            start_ns: name.start_ns.into(),
-            last_ns: name.last_ns.into(),
-        };
+        let header = Header::new(content as u32, namespace, name, shards);
+        Self::with_header(content, &header, name.identity(namespace))
+    }
 
-        let mut pages = PageWriter::new(name.identity(namespace));
+    /// A builder for an object.
+    #[must_use]
+    pub fn for_object(object: &Descriptor, shards: ShardMap) -> Self {
+        let (start_ns, last_ns) = object.range_ns;
+        let volume = Volume { epoch: 0, number: 0, merges: 0 };
+        let name = BlockName { start_ns, last_ns, part: object.part, volume };
+        let header = Header::new(OBJECT_VERSION, object.namespace, &name, shards);
+        let header = Header { cluster: object.id.id.0, ..header };
+        let builder = Self::with_header(object.content, &header, object.id.identity());
+        Self { descriptor: stub::encode_sized(object), ..builder }
+    }
+
+    fn with_header(content: Content, header: &Header, identity: u32) -> Self {
+        let mut pages = PageWriter::new(identity);
         pages.write(header.as_bytes());
 
         Self {
             pages,
-            block_start_ns: name.start_ns,
+            block_start_ns: header.start_ns.get(),
             labels: TableBuilder::new(),
             rows: Vec::new(),
             last_timeline: 0,
@@ -116,6 +119,7 @@ impl BlockBuilder {
             },
             content,
             stamp_ms_max: 0,
+            descriptor: Vec::new(),
             column: Vec::new(),
             bits: Vec::new(),
         }
@@ -197,9 +201,10 @@ impl BlockBuilder {
         let rows_at = self.pages.position();
         self.pages.write(&self.rows);
         let rows_end = self.pages.position();
-        if self.content == Content::Stamps {
+        if self.content == Content::Stamps || !self.descriptor.is_empty() {
             self.pages.write(&self.stamp_ms_max.to_le_bytes());
         }
+        self.pages.write(&self.descriptor);
 
         let footer = Footer {
             times_at: times_at.into(),

@@ -1,6 +1,6 @@
 //! The deleted samples of an immutable block file.
 
-use super::{BlockError, BlockFile};
+use super::{Access, BlockError, BlockFile};
 use crate::runs::Runs;
 use crate::stamps::DeletionScope;
 use m3_index::Postings;
@@ -63,6 +63,7 @@ impl DeletedSamples {
         self: &Arc<Self>,
         file: &BlockFile,
         unresolved: &Postings,
+        access: Access<'_>,
     ) -> Result<Self, BlockError> {
         let mut samples = 0;
         let has_room = |row: &u32| {
@@ -71,7 +72,7 @@ impl DeletedSamples {
             samples_before < SAMPLES_AT_ONCE
         };
         let rows: Vec<u32> = unresolved.iter().map(|row| row.0).take_while(has_room).collect();
-        let loaded = file.load(&rows, (i64::MIN, i64::MAX)).await?.without(self);
+        let loaded = file.load_for(access, &rows, (i64::MIN, i64::MAX)).await?.without(self);
 
         let mut resolved = Self::clone(self);
         let mut runs = Runs::default();
@@ -82,6 +83,27 @@ impl DeletedSamples {
         }
         resolved.first_covered.remove(rows.into_iter().map(SeriesOrdinal));
         Ok(resolved)
+    }
+
+    /// The same for [`BlockFile::extract`] of `rows`.
+    #[must_use]
+    pub fn extract(&self, rows: &[u32]) -> Self {
+        let renumber = |of: &Postings| {
+            let kept = (0..).zip(rows).filter(|(_, row)| of.contains(SeriesOrdinal(**row)));
+            kept.map(|(at, _)| SeriesOrdinal(at)).collect::<Postings>()
+        };
+        Self {
+            parts: self.parts.iter().map(|(of, range_ns)| (renumber(of), *range_ns)).collect(),
+            by_stamps: self.by_stamps.iter().map(|(of, cover)| (renumber(of), *cover)).collect(),
+            whole: renumber(&self.whole),
+            first_covered: renumber(&self.first_covered),
+            last_covered: renumber(&self.last_covered),
+        }
+    }
+
+    /// Has the series `rows` count as deleted, although no tombstone covers them.
+    pub(crate) fn omit(&mut self, file: &BlockFile, rows: Postings) {
+        self.add(file, rows, DeletionScope { from_ns: i64::MIN, to_ns: i64::MAX, stamp_ms: 0 });
     }
 
     #[must_use]

@@ -1,10 +1,16 @@
 //! The parts of a block file that have a fixed size.
 
+use super::name::BlockName;
+use crate::owner::ShardMap;
+use m3_metric::NamespaceId;
+use m3_metric::labels::QUOTED_ID_VERSION;
 use zerocopy::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(super) const HEADER_MAGIC: [u8; 8] = *b"M3RBLK\r\n";
 pub(super) const FOOTER_MAGIC: [u8; 8] = *b"M3REND\r\n";
+/// The format version of objects and stubs. Their descriptor has the [`Content`].
+pub(super) const OBJECT_VERSION: u32 = 5;
 
 /// The kinds of data that a file may contain. Each level includes the previous ones and is a format
 /// version, so older programs reject only files that they cannot read.
@@ -53,6 +59,43 @@ pub(super) struct Header {
     pub(super) merges: U32,
     pub(super) start_ns: I64,
     pub(super) last_ns: I64,
+}
+
+impl Header {
+    pub(super) fn new(
+        version: u32,
+        namespace: NamespaceId,
+        name: &BlockName,
+        shards: ShardMap,
+    ) -> Self {
+        Self {
+            magic: HEADER_MAGIC,
+            version: version.into(),
+            namespace: namespace.0.into(),
+            cluster: [0; 16],
+            num_shards: shards.num_shards.into(),
+            hash_seed: shards.hash_seed.into(),
+            id_version: QUOTED_ID_VERSION.into(),
+            core: name.part.number.into(),
+            cores: name.part.of.into(),
+            shard: u32::MAX.into(),
+            epoch: name.volume.epoch.into(),
+            number: name.volume.number.into(),
+            merges: name.volume.merges.into(),
+            start_ns: name.start_ns.into(),
+            last_ns: name.last_ns.into(),
+        }
+    }
+
+    /// The shard mapping that the file was written with.
+    pub(super) fn shards(&self) -> ShardMap {
+        ShardMap {
+            // This program never writes a file with zero shards or cores.
+            num_shards: self.num_shards.get().max(1),
+            core_count: self.cores.get(),
+            hash_seed: self.hash_seed.get(),
+        }
+    }
 }
 
 /// The last bytes of the stream. Positions are in the stream.

@@ -8,11 +8,13 @@
 //! The part is a range of the shards ([`ShardRange`]): here the second half, as core 1 of 2 has it.
 //! A file thus belongs to shards, and is found by whichever cores own them now.
 //!
-//! Times are nanoseconds since the epoch, so the names alone show which files a query needs.
+//! Times are nanoseconds since the epoch, so the names alone show which files a query needs. They
+//! also show which files are stubs, by the number of merges.
 
 use crate::owner::ShardRange;
 use m3_metric::NamespaceId;
 use m3_metric::wire::record;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 const SUFFIX: &str = ".block";
@@ -20,6 +22,9 @@ const SUFFIX: &str = ".block";
 const UNFINISHED: &str = ".unfinished";
 /// The suffix of a file that was found corrupt.
 const CORRUPT: &str = ".damaged";
+/// The numbers of merges that mark a stub. Earlier releases take such a file for a block file of a
+/// later version, so they fail the queries that need it instead of overlooking it.
+const STUB_MERGES: Range<u32> = 1_000_000_000..2_000_000_000;
 
 /// The identity of a block file within its namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -49,7 +54,47 @@ pub struct Volume {
 record!(BlockName { start_ns, last_ns, part, volume });
 record!(Volume { epoch, number, merges });
 
+impl Volume {
+    /// The volume of a new stub.
+    #[must_use]
+    pub const fn of_stub(epoch: u32, number: u32) -> Self {
+        Self { epoch, number, merges: STUB_MERGES.start }
+    }
+}
+
 impl BlockName {
+    /// Whether the file is the stub of an object.
+    #[must_use]
+    pub const fn is_stub(&self) -> bool {
+        STUB_MERGES.start <= self.volume.merges && self.volume.merges < STUB_MERGES.end
+    }
+
+    /// How often the file was rewritten, without what marks a stub or its download.
+    #[must_use]
+    pub const fn compactions(&self) -> u32 {
+        self.volume.merges % STUB_MERGES.start
+    }
+
+    /// The name of this file once it is rewritten. It keeps its position in write order.
+    #[must_use]
+    pub const fn rewritten(&self) -> Self {
+        Self { volume: Volume { merges: self.volume.merges + 1, ..self.volume }, ..*self }
+    }
+
+    /// The name of the local file that replaces this stub.
+    #[must_use]
+    pub const fn downloaded(&self) -> Self {
+        let merges = self.volume.merges + (STUB_MERGES.end - STUB_MERGES.start);
+        Self { volume: Volume { merges, ..self.volume }, ..*self }
+    }
+
+    /// Whether this file is a rewrite or a compaction of `source`, and so replaces it.
+    #[must_use]
+    pub fn is_made_of(&self, source: &Self) -> bool {
+        let volume = Volume { merges: self.volume.merges, ..source.volume };
+        volume.merges > source.volume.merges && *self == Self { volume, ..*source }
+    }
+
     #[must_use]
     pub fn file_name(&self) -> String {
         let Self { start_ns, last_ns, part, volume } = self;

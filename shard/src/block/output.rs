@@ -91,6 +91,14 @@ impl<'a> Files<'a> {
         Ok(())
     }
 
+    /// Gives up a file that is not complete.
+    pub(crate) async fn discard(&mut self, name: &BlockName) {
+        if self.unfinished.remove(name).is_some() {
+            // The next start removes what is left.
+            let _ = file::remove(self.dir.join(name.unfinished_name())).await;
+        }
+    }
+
     /// Syncs what was appended so far.
     pub(super) async fn sync_unfinished(&self) -> io::Result<()> {
         for file in self.unfinished.values().filter_map(|(file, _)| file.as_ref()) {

@@ -4,9 +4,9 @@
 //! covers the file's identity, the page's number and its bytes. So a flipped bit is found, and so
 //! is a whole page that lies in the wrong place or is left from another file.
 
-use super::file::BlockError;
+use super::error::BlockError;
 use super::name::BlockName;
-use super::source::PageSource;
+use super::source::{Access, PageSource};
 use m3_metric::NamespaceId;
 use std::ops::Range;
 
@@ -78,20 +78,24 @@ impl PageWriter {
     }
 }
 
-/// Reads the bytes `range` of the stream in `source` and checks their pages.
-pub(super) async fn read(
-    source: &dyn PageSource,
-    identity: u32,
-    range: Range<u64>,
-) -> Result<Vec<u8>, BlockError> {
-    match read_once(source, identity, range.clone()).await {
-        // The fault may have happened in transfer, so read again before the file is quarantined.
-        Err(BlockError::Corrupt { .. }) => read_once(source, identity, range).await,
-        read => read,
+/// The number of pages of a file with `bytes` bytes.
+pub(super) const fn count(bytes: u64) -> Result<u64, BlockError> {
+    let count = bytes / PAGE_BYTES as u64;
+    if count == 0 || !bytes.is_multiple_of(PAGE_BYTES as u64) {
+        return Err(BlockError::corrupt(count));
     }
+    Ok(count)
 }
 
-async fn read_once(
+/// The pages with the bytes `range` of the stream, as a range of the file.
+pub(super) const fn covering(range: &Range<u64>) -> Range<u64> {
+    let payload = PAYLOAD_BYTES as u64;
+    let page = PAGE_BYTES as u64;
+    range.start / payload * page..range.end.div_ceil(payload).saturating_mul(page)
+}
+
+/// Reads the bytes `range` of the stream in `source` and checks their pages.
+pub(super) async fn read(
     source: &dyn PageSource,
     identity: u32,
     range: Range<u64>,
@@ -99,27 +103,55 @@ async fn read_once(
     if range.is_empty() {
         return Ok(Vec::new());
     }
+    let mut read = read_many(source, identity, &[range], Access::Background).await?;
+    Ok(read.pop().expect("one range was read"))
+}
 
-    let payload = PAYLOAD_BYTES as u64;
-    let first = range.start / payload;
-    let last = (range.end - 1) / payload;
-    let count = usize::try_from(last - first + 1).map_err(|_| BlockError::corrupt(first))?;
-    let bytes = count.checked_mul(PAGE_BYTES).ok_or_else(|| BlockError::corrupt(first))?;
-    let pages = source.read_at(first * PAGE_BYTES as u64, bytes).await?;
-    debug_assert_eq!(pages.len(), bytes, "a source returns all bytes or an error");
+/// Like [`read`], for many ranges at once. They ascend.
+pub(super) async fn read_many(
+    source: &dyn PageSource,
+    identity: u32,
+    ranges: &[Range<u64>],
+    access: Access<'_>,
+) -> Result<Vec<Vec<u8>>, BlockError> {
+    let pages: Vec<_> = ranges.iter().map(covering).collect();
+    let read_once = async |access| {
+        let read = source.read(&pages, access).await?;
+        ranges.iter().zip(read).map(|(range, pages)| unpack(identity, range, pages)).collect()
+    };
 
-    let mut stream = Vec::with_capacity(count * PAYLOAD_BYTES);
-    let mut skipped = (range.start - first * payload) as usize;
-    for (number, page) in (first..).zip(pages.chunks_exact(PAGE_BYTES)) {
-        let (content, crc) = page.split_at(PAYLOAD_BYTES);
+    match (read_once(access).await, access) {
+        // The fault may have happened in transfer or in the cache, so read again before the file
+        // counts as corrupt.
+        (Err(BlockError::Corrupt { .. }), Access::Query(usage)) => {
+            read_once(Access::Refresh(usage)).await
+        }
+        (Err(BlockError::Corrupt { .. }), _) => read_once(access).await,
+        (read, _) => read,
+    }
+}
+
+/// Checks the pages that cover `range` of the stream, and leaves only that range of them.
+fn unpack(identity: u32, range: &Range<u64>, mut pages: Vec<u8>) -> Result<Vec<u8>, BlockError> {
+    let first = range.start / PAYLOAD_BYTES as u64;
+    let wanted = covering(range);
+    if pages.len() as u64 != wanted.end - wanted.start {
+        return Err(BlockError::corrupt(first + (pages.len() / PAGE_BYTES) as u64));
+    }
+
+    let mut skipped = (range.start - first * PAYLOAD_BYTES as u64) as usize;
+    let mut len = 0;
+    for (number, at) in (first..).zip((0..pages.len()).step_by(PAGE_BYTES)) {
+        let (content, crc) = pages[at..at + PAGE_BYTES].split_at(PAYLOAD_BYTES);
         if checksum(identity, number, content).to_le_bytes() != crc {
             return Err(BlockError::corrupt(number));
         }
-        stream.extend_from_slice(&content[std::mem::take(&mut skipped)..]);
+        pages.copy_within(at + skipped..at + PAYLOAD_BYTES, len);
+        len += PAYLOAD_BYTES - std::mem::take(&mut skipped);
     }
 
-    stream.truncate((range.end - range.start) as usize);
-    Ok(stream)
+    pages.truncate((range.end - range.start) as usize);
+    Ok(pages)
 }
 
 /// Verifies the pages of a block file that is streamed from start to end.
@@ -186,8 +218,9 @@ mod tests {
     struct Scripted(RefCell<Vec<io::Result<Vec<u8>>>>);
 
     impl PageSource for Scripted {
-        fn read_at(&self, _: u64, _: usize) -> PagesRead<'_> {
-            Box::pin(std::future::ready(self.0.borrow_mut().pop().unwrap()))
+        fn read<'a>(&'a self, _: &'a [Range<u64>], _: Access<'a>) -> PagesRead<'a> {
+            let response = self.0.borrow_mut().pop().unwrap();
+            Box::pin(std::future::ready(response.map(|page| vec![page]).map_err(BlockError::Io)))
         }
     }
 

@@ -5,7 +5,8 @@
 //!
 //! Always holds: a file gets its name only after all its pages were verified and synced.
 
-use super::file::{BlockError, BlockFile};
+use super::error::BlockError;
+use super::file::BlockFile;
 use super::layout::{Content, FOOTER_BYTES, FOOTER_MAGIC, Footer, HEADER_MAGIC, Header};
 use super::name::BlockName;
 use super::output::{Files, FinishedFile, Output};

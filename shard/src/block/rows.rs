@@ -1,6 +1,6 @@
 //! The directory of a block file, which locates the samples of each series.
 
-use super::file::BlockError;
+use super::error::BlockError;
 use m3_metric::labels::read_varint;
 use std::cell::Cell;
 use std::ops::Range;
@@ -63,9 +63,44 @@ pub(super) struct Row {
 /// Where the entry of a series is, where its values begin, and the timeline of the series before.
 type Mark = (u32, u64, u32);
 
-/// The directory of the series.
+/// Where the samples of each series lie.
 #[derive(Debug)]
-pub(super) struct Rows {
+pub(super) enum Rows {
+    Encoded(Directory),
+    /// Some series of a file.
+    Listed(Vec<Row>),
+}
+
+impl Rows {
+    /// Parses the directory of `count` series, whose values are the range `place` of the stream.
+    pub(super) fn parse(
+        bytes: Vec<u8>,
+        count: u32,
+        timelines: usize,
+        place: Range<u64>,
+    ) -> Result<Self, BlockError> {
+        Directory::parse(bytes, count, timelines, place).map(Self::Encoded)
+    }
+
+    /// Where the samples of `row` lie; `None` if there is no such series.
+    pub(super) fn place(&self, row: u32) -> Option<Row> {
+        match self {
+            Self::Encoded(directory) => directory.place(row),
+            Self::Listed(rows) => rows.get(row as usize).cloned(),
+        }
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        match self {
+            Self::Encoded(directory) => directory.memory_bytes(),
+            Self::Listed(rows) => (rows.capacity() * size_of::<Row>()) as u64,
+        }
+    }
+}
+
+/// The directory of the series, as the file has it.
+#[derive(Debug)]
+pub(super) struct Directory {
     bytes: Vec<u8>,
     count: u32,
     /// One for every [`ROWS_PER_MARK`] series.
@@ -74,9 +109,8 @@ pub(super) struct Rows {
     last: Cell<(u32, Mark)>,
 }
 
-impl Rows {
-    /// Parses the directory of `count` series, whose values are the range `place` of the stream.
-    pub(super) fn parse(
+impl Directory {
+    fn parse(
         bytes: Vec<u8>,
         count: u32,
         timelines: usize,
@@ -110,8 +144,7 @@ impl Rows {
         }
     }
 
-    /// Where the samples of `row` lie; `None` if there is no such series.
-    pub(super) fn place(&self, row: u32) -> Option<Row> {
+    fn place(&self, row: u32) -> Option<Row> {
         if row >= self.count {
             return None;
         }
@@ -131,7 +164,7 @@ impl Rows {
         read_row(&mut rest, at, timeline)
     }
 
-    pub(super) fn memory_bytes(&self) -> u64 {
+    fn memory_bytes(&self) -> u64 {
         (self.bytes.capacity() + self.marks.capacity() * size_of::<Mark>()) as u64
     }
 }

@@ -8,6 +8,8 @@ use super::{CorruptColumn, PAGE_LEN, page_from, sequence, write_pages};
 
 /// Nanoseconds in the units that a column may have. The first byte is the index.
 const UNITS_NS: [i64; 4] = [1_000_000_000, 1_000_000, 1_000, 1];
+/// Fewer pages are decoded rather than searched.
+const SKIPPED_PAGES_MIN: usize = 4;
 
 /// Appends the encoded column of times to `out`: nanoseconds since the epoch, ascending.
 ///
@@ -38,16 +40,42 @@ pub fn encode(times_ns: &[i64], out: &mut Vec<u8>) {
 ///
 /// If the bytes are not a column of `count` times; `out` may then have some times more.
 pub fn decode(bytes: &[u8], count: usize, out: &mut Vec<i64>) -> Result<(), CorruptColumn> {
+    decode_within(bytes, count, (i64::MIN, i64::MAX), out).map(drop)
+}
+
+/// Like [`decode`], but may leave out pages without a time in `range_ns`. Returns the number of
+/// times before the first that it appends.
+pub fn decode_within(
+    bytes: &[u8],
+    count: usize,
+    (from_ns, to_ns): (i64, i64),
+    out: &mut Vec<i64>,
+) -> Result<usize, CorruptColumn> {
     let mut source = Source(bytes);
     let unit = *UNITS_NS.get(usize::from(source.byte()?)).ok_or(CorruptColumn)?;
     let first = source.signed()?;
+    let time_of = |number: &i64| number.wrapping_add(first).wrapping_mul(unit);
     let mut numbers = [0; PAGE_LEN];
-    let mut pages = Source(page_from(source.0, count.max(1), 0)?);
-    for start in (0..count).step_by(PAGE_LEN) {
-        let numbers = &mut numbers[..PAGE_LEN.min(count - start)];
-        sequence::decode(&mut pages, numbers)?;
-        out.extend(numbers.iter().map(|n| n.wrapping_add(first).wrapping_mul(unit)));
+
+    // The last page that begins at or before the range, by bisection.
+    let mut begin = 0;
+    let mut end = count.div_ceil(PAGE_LEN);
+    while end - begin > SKIPPED_PAGES_MIN && time_of(&0) < from_ns {
+        let middle = begin.midpoint(end);
+        let numbers = &mut numbers[..PAGE_LEN.min(count - middle * PAGE_LEN)];
+        sequence::decode(&mut Source(page_from(source.0, count, middle)?), numbers)?;
+        if time_of(&numbers[0]) <= from_ns { begin = middle } else { end = middle }
     }
 
-    Ok(())
+    let mut pages = Source(page_from(source.0, count.max(1), begin)?);
+    for start in (begin * PAGE_LEN..count).step_by(PAGE_LEN) {
+        let numbers = &mut numbers[..PAGE_LEN.min(count - start)];
+        sequence::decode(&mut pages, numbers)?;
+        out.extend(numbers.iter().map(time_of));
+        if out.last().is_some_and(|last_ns| *last_ns > to_ns) {
+            break;
+        }
+    }
+
+    Ok(begin * PAGE_LEN)
 }

@@ -98,6 +98,38 @@ impl Runs {
         Ok(())
     }
 
+    /// Removes the samples that add nothing to `covering`, and returns whether there were any. Both
+    /// must be settled. Unless ranks decide, as on a replica, `covering` was written later.
+    pub(crate) fn subtract(&mut self, covering: &Self, by_rank: bool) -> bool {
+        let Some(first_ns) = self.times.first().copied() else { return false };
+        let begin = covering.times.partition_point(|ts| *ts < first_ns);
+        let same = begin..begin + self.times.len();
+        let is_plain = |runs: &Self| runs.details.is_empty() && runs.histograms.is_empty();
+        let is_copy = covering.times.get(same.clone()) == Some(&self.times)
+            && covering.values[same].as_bytes() == self.values.as_bytes();
+        if is_copy && is_plain(self) && covering.histograms.is_empty() {
+            self.clear();
+            return true;
+        }
+
+        let own = self.split_off(i64::MIN);
+        let mut theirs = covering.wholes_from(begin).peekable();
+        for one in own.wholes() {
+            while theirs.next_if(|other| other.ts_ns < one.ts_ns).is_some() {}
+            let is_covered = theirs.peek().is_some_and(|other| {
+                let joined = one.join(*other);
+                let adds_nothing =
+                    joined.rank.compare(&other.rank).is_eq() && joined.start_ms == other.start_ms;
+                other.ts_ns == one.ts_ns && (adds_nothing || !by_rank)
+            });
+            if !is_covered {
+                self.push_whole(one);
+            }
+        }
+        self.begin = self.times.len();
+        self.times.len() < own.times.len()
+    }
+
     fn is_same(&self, other: &Self) -> bool {
         // Equal sums may differ in their bits: 0 and -0.
         let sum = |(_, histogram): &(i64, Histogram)| histogram.sum.to_bits();
@@ -151,8 +183,17 @@ impl Runs {
     }
 
     fn wholes(&self) -> impl Iterator<Item = FullSample<'_>> {
-        let mut histograms = self.histograms.iter().peekable();
-        self.samples().enumerate().map(move |(at, (ts_ns, bits))| {
+        self.wholes_from(0)
+    }
+
+    /// The samples from number `begin` on.
+    fn wholes_from(&self, begin: usize) -> impl Iterator<Item = FullSample<'_>> {
+        let from_ns = self.times.get(begin).copied().unwrap_or(i64::MAX);
+        let skipped = self.histograms.partition_point(|(ts, _)| *ts < from_ns);
+        let mut histograms = self.histograms[skipped..].iter().peekable();
+        (begin..self.times.len()).map(move |at| {
+            let ts_ns = self.times[at];
+            let bits = self.values[at].to_bits();
             let histogram = histograms.next_if(|(ts, _)| *ts == ts_ns).map(|(_, one)| one);
             let Details { start_ms, stamp_ms } = self.details.get(at).copied().unwrap_or_default();
             FullSample { ts_ns, rank: Rank { stamp_ms, bits, histogram }, start_ms }

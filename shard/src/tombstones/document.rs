@@ -130,7 +130,7 @@ fn write_shards(body: &mut Vec<u8>, shards: Option<&ShardSet>) {
 
 /// Why a tombstone file cannot be decoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum DecodeError {
+pub enum DecodeError {
     #[error("it is cut off")]
     Truncated,
     #[error("it is not a tombstone file")]
@@ -143,7 +143,7 @@ pub(super) enum DecodeError {
     Content,
 }
 
-pub(super) fn decode(bytes: &[u8], namespace: NamespaceId) -> Result<Vec<Tombstone>, DecodeError> {
+pub fn decode(bytes: &[u8], namespace: NamespaceId) -> Result<Vec<Tombstone>, DecodeError> {
     let (head, mut body) = bytes.split_at_checked(HEAD_BYTES).ok_or(DecodeError::Truncated)?;
     if head[..8] != MAGIC {
         return Err(DecodeError::Magic);

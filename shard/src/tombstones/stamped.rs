@@ -26,6 +26,14 @@ pub struct Deletion {
 record!(Deletion { namespace, matchers, cover });
 
 impl Deletion {
+    /// The deletion behind a tombstone of `namespace`; `None` unless it has a stamp.
+    #[must_use]
+    pub fn of(namespace: NamespaceId, tombstone: &Tombstone) -> Option<Self> {
+        let matchers = || tombstone.matchers.clone();
+        let deletion = || Self { namespace, matchers: matchers(), cover: tombstone.cover() };
+        (tombstone.stamp_ms != 0).then(deletion)
+    }
+
     /// Whether one of the namespace's tombstones already covers this deletion.
     #[must_use]
     pub fn is_among(&self, each: &[Tombstone]) -> bool {

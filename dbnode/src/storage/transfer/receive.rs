@@ -7,7 +7,7 @@ use super::{TransferError, Transfers, key_of, span, touching};
 use crate::replica::files::{FileDigests, FileGroup, FileOffer};
 use crate::replica::{Period, ShardDigests};
 use m3_io::file;
-use m3_metric::ShardSet;
+use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::NamespaceStore;
 use m3_shard::block::{self, BlockName, FinishedFile, StoredFiles};
 use m3_shard::register::RegisterChange;
@@ -155,19 +155,23 @@ impl Transfers {
             is_freed
         };
 
-        if self.state.catalog().downsampling.is_made_of(block.namespace) {
-            self.windows.with_downsampler(|downsampler| downsampler.doubt_until(stored.last_ns));
-        }
-
-        let last_ns = stored.last_ns.min(self.state.now_ns());
-        self.received_until_ns.update(|until_ns| until_ns.max(last_ns));
-        self.state.note_change();
-
+        self.note_received(block.namespace, stored.last_ns);
         let mut cache = self.state.digests.borrow_mut();
         cache.forget(|cached| cached.touches(&[*block]));
         if let Some(digests) = digests.filter(|_| !is_freed) {
             cache.cell(key_of(*block, &receipt.shards)).get_or_init(|| digests);
         }
+    }
+
+    /// Takes note that files have brought samples up to `last_ns`, which memory never had.
+    pub(in crate::storage) fn note_received(&self, namespace: NamespaceId, last_ns: i64) {
+        if self.state.catalog().downsampling.is_made_of(namespace) {
+            self.windows.with_downsampler(|downsampler| downsampler.doubt_until(last_ns));
+        }
+
+        let last_ns = last_ns.min(self.state.now_ns());
+        self.received_until_ns.update(|until_ns| until_ns.max(last_ns));
+        self.state.note_change();
     }
 
     /// The digests that the block has once the files are installed, if they follow from the known

@@ -47,12 +47,12 @@ fn hash_of(name: &BlockName) -> u64 {
 }
 
 impl Transfers {
-    /// The files of the core, also the hidden ones, the newest block first.
+    /// The local files of the core, also the hidden ones, the newest block first.
     #[must_use]
     pub fn groups(&self) -> Vec<FileGroup> {
         let mut groups = BTreeMap::new();
         for store in self.state.store.borrow().namespaces() {
-            for file in store.volumes().files() {
+            for file in store.volumes().local() {
                 let BlockName { start_ns: first_ns, last_ns, part, .. } = file.name;
                 let block = Period { namespace: store.id(), first_ns, last_ns };
                 let group = groups.entry((Reverse(last_ns), block, part)).or_insert_with(|| {
@@ -165,7 +165,7 @@ impl Transfers {
             (name.start_ns, name.last_ns, name.part) == (block.first_ns, block.last_ns, part)
         };
         let files: Vec<_> =
-            volumes.files().filter(|file| is_in_group(&file.name)).cloned().collect();
+            volumes.local().filter(|file| is_in_group(&file.name)).cloned().collect();
         let has_local_tombstones =
             files.iter().any(|file| volumes.has_local_tombstone(&file.name, file.purged().get()));
         let is_all = part == self.own_part() && touching(store, block).all(is_in_group);

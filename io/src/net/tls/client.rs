@@ -28,6 +28,12 @@ impl Client {
         config(ServerVerifier::signed_by(signers)?, None, vec![HTTP_1_1.to_vec()]).map(Self)
     }
 
+    /// A connector for cores that trusts the same servers.
+    #[must_use]
+    pub fn for_cores(&self) -> super::Connector {
+        super::Connector::with_config(Arc::clone(&self.0))
+    }
+
     /// Like [`Self::trusting`], with a client certificate and its key, both in PEM.
     pub fn trusting_as(signers: &[u8], chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         let shown = Some((certificates_of("cert", chain)?, key));

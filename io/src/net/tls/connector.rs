@@ -44,6 +44,10 @@ impl Connector {
         Self { server_name: name.map(Arc::from), ..self }
     }
 
+    pub(super) const fn with_config(config: Arc<ClientConfig>) -> Self {
+        Self { config, server_name: None }
+    }
+
     fn verifying(
         servers: ServerVerifier,
         shown: Option<(&[u8], &[u8])>,
@@ -54,7 +58,7 @@ impl Connector {
             None => None,
         };
         let protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-        Ok(Self { config: config(servers, shown, protocols)?, server_name: None })
+        Ok(Self::with_config(config(servers, shown, protocols)?))
     }
 
     /// Performs the client handshake on `stream`, which is encrypted afterwards.

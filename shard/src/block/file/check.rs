@@ -12,16 +12,25 @@ const ROWS_AT_ONCE: u32 = 1024;
 
 impl BlockFile {
     /// Verifies a batch of pages, starting at page `first`. Returns the next page; `None` at the
-    /// end.
+    /// end. Opening a stub has verified all of it; of its object only a sample is read.
     pub async fn check_pages(&self, first: u64) -> Result<Option<u64>, BlockError> {
+        if self.stub.is_some() {
+            return self.check_object().await.map(|()| None).map_err(|error| self.failed(error));
+        }
+
         let next = self.page_count.min(first.saturating_add(PAGES_AT_ONCE));
         let [begin, end] = [first, next].map(|page| page * PAYLOAD_BYTES as u64);
         let read = pages::read(&*self.source, self.identity, begin..end).await;
-        if read.as_ref().is_err_and(BlockError::is_corruption) {
-            self.is_corrupt.set(true);
-        }
-        read?;
+        read.map_err(|error| self.failed(error))?;
         Ok((next < self.page_count).then_some(next))
+    }
+
+    /// Verifies a random page of the object.
+    async fn check_object(&self) -> Result<(), BlockError> {
+        let random = m3_io::blocking::random()?;
+        let random = u64::from_le_bytes(*random.first_chunk().expect("there are 32 bytes"));
+        let begin = random % self.page_count * PAYLOAD_BYTES as u64;
+        pages::read(&*self.source, self.identity, begin..begin + 1).await.map(drop)
     }
 
     /// Decodes all samples and compares them with the footer's summary.

@@ -1,0 +1,227 @@
+//! Rebuilds a data directory from the bucket alone: the stubs, tombstones and namespaces that the
+//! last claims of a lost node or cluster name. The result is that of a standalone node.
+//!
+//! The lost claims stay, so the objects are safe until the new node has written its own.
+
+use crate::claim::{self, ClaimKey, ClaimedNamespace, HolderKind, StoredClaim};
+use crate::directory::Record;
+use crate::error::BucketError;
+use crate::store::ObjectStore;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use m3_io::{file, try_join_all};
+use m3_metric::{NamespaceId, ShardSet, Timestamp};
+use m3_shard::ShardMap;
+use m3_shard::block::{self, BlockError, BlockName, ObjectRef, Stub, Volume, stub};
+use m3_shard::tombstones::{self, FileNumber, Tombstone};
+use m3_shard::volumes::{BLOCKS_DIR, NAMESPACE_FILE};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::rc::Rc;
+
+/// Objects whose ends are read at a time.
+const OBJECTS_AT_ONCE: usize = 16;
+/// The run that the stubs of a cluster's objects are numbered in.
+const EPOCH: u32 = 1;
+
+/// What [`attach`] has done.
+#[derive(Debug, Default)]
+pub struct Attached {
+    /// The keys of the claims that it has used.
+    pub claims: Vec<String>,
+    pub objects: u64,
+    pub bytes: u64,
+    /// Why objects were left out.
+    pub lost: Vec<BlockError>,
+}
+
+/// The last claim of each data directory that `id` stands for: a store, or one directory.
+async fn find_claims(store: &ObjectStore, id: &str) -> Result<Vec<StoredClaim>, BucketError> {
+    let mut latest: BTreeMap<String, StoredClaim> = BTreeMap::new();
+    for folder in claim::list_stores(&store.client).await? {
+        let is_named = folder.to_string() == id;
+        let has_holder =
+            |(key, _): &(String, _)| ClaimKey::parse(key).is_some_and(|of| of.holder == id);
+        if !is_named && !claim::list(&store.client, folder).await?.iter().any(has_holder) {
+            continue;
+        }
+
+        let mut claims = claim::read_all(&store.client, folder).await?;
+        claims
+            .retain(|one| one.claim.kind != HolderKind::Backup && (is_named || one.holder() == id));
+        claims.sort_by_key(|one| (one.written_ns, one.key.clone()));
+        latest.extend(claims.into_iter().map(|one| (one.holder().to_owned(), one)));
+    }
+
+    let mut claims: Vec<_> = latest.into_values().collect();
+    claims.sort_by_key(|one| one.written_ns);
+    // A cluster that was founded on a standalone node has all that this one had.
+    if claims.iter().any(|one| one.claim.kind == HolderKind::Replica) {
+        claims.retain(|one| one.claim.kind == HolderKind::Replica);
+    } else if claims.len() > 1 {
+        let describe = |one: &StoredClaim| {
+            let written = Timestamp(one.written_ns.unwrap_or_default()).second();
+            format!("{}, last seen {written}", one.holder())
+        };
+        let directories = claims.iter().map(describe).collect::<Vec<_>>().join("; ");
+        return Err(BucketError::SeveralDirectories { store: id.to_owned(), directories });
+    }
+
+    if claims.is_empty() { Err(BucketError::NoSuchClaim(id.to_owned())) } else { Ok(claims) }
+}
+
+/// Gives the empty `data_dir` what the store or the directory `id` has in the bucket.
+pub async fn attach(
+    store: &Rc<ObjectStore>,
+    id: &str,
+    data_dir: &Path,
+    cores: ShardMap,
+) -> Result<Attached, BucketError> {
+    let claims = find_claims(store, id).await?;
+    let newest = claims.last().expect("a claim was found");
+    let mut attached = Attached {
+        claims: claims.iter().map(|one| one.key.clone()).collect(),
+        ..Attached::default()
+    };
+
+    // The newest claim comes last.
+    let mut by_number: BTreeMap<u32, Vec<&ClaimedNamespace>> = BTreeMap::new();
+    for namespace in claims.iter().flat_map(|one| &one.claim.namespaces) {
+        by_number.entry(namespace.number).or_default().push(namespace);
+    }
+
+    let is_standalone = newest.claim.kind == HolderKind::Standalone;
+    for (number, claimed) in by_number {
+        let dir = block::directory(&data_dir.join(BLOCKS_DIR), NamespaceId(number));
+        let namespace = Namespace { store, id: NamespaceId(number), dir: &dir, cores, claimed };
+        namespace.attach(is_standalone, &newest.key, &mut attached).await?;
+    }
+
+    let bad_key = || BucketError::NoSuchClaim(id.to_owned());
+    let folder = ClaimKey::parse(&newest.key).ok_or_else(bad_key)?.store;
+    Record::new(store.setup.url.to_string(), folder).write(data_dir).await?;
+    Ok(attached)
+}
+
+/// One namespace, as the claims have it.
+struct Namespace<'a> {
+    store: &'a Rc<ObjectStore>,
+    id: NamespaceId,
+    dir: &'a Path,
+    cores: ShardMap,
+    claimed: Vec<&'a ClaimedNamespace>,
+}
+
+impl Namespace<'_> {
+    async fn attach(
+        &self,
+        is_standalone: bool,
+        key: &str,
+        attached: &mut Attached,
+    ) -> Result<(), BucketError> {
+        let bad = |why: &str| BucketError::BadClaim { key: key.to_owned(), why: why.to_owned() };
+        let mut all_tombstones = Vec::new();
+        for text in self.claimed.iter().filter_map(|one| one.tombstones.as_ref()) {
+            let bytes = BASE64_STANDARD.decode(text).ok();
+            let each = bytes.and_then(|bytes| tombstones::decode(&bytes, self.id).ok());
+            all_tombstones.extend(each.ok_or_else(|| bad("its tombstones cannot be decoded"))?);
+        }
+
+        let mut stubs = Vec::new();
+        for one in self.claimed.iter().flat_map(|one| &one.stubs) {
+            let name = BlockName::parse(&one.file).filter(BlockName::is_stub);
+            let name = name.ok_or_else(|| bad("it names a file that is no stub"))?;
+            stubs.push((ObjectRef { id: one.object.0, bytes: one.bytes }, name));
+        }
+        if !is_standalone {
+            (stubs, all_tombstones) = self.put_in_order(stubs, all_tombstones, attached).await?;
+        }
+
+        // Before the stubs, so that no interruption leaves deleted samples visible.
+        file::create_dir_all(self.dir).await?;
+        if !all_tombstones.is_empty() {
+            tombstones::write(self.dir, self.id, &all_tombstones).await?;
+        }
+        if let Some(document) = self.claimed.iter().rev().find_map(|one| one.document.clone()) {
+            file::replace_file(self.dir.join(NAMESPACE_FILE), document.into_bytes()).await?;
+        }
+
+        let write = async |(object, name): (ObjectRef, BlockName)| {
+            let index = stub::fetch_index(&self.store.reader(), object, self.cores).await?;
+            if index.descriptor.range_ns != (name.start_ns, name.last_ns) {
+                return Err(BlockError::Unknown("a claim names an object of another period"));
+            }
+            let shards = ShardSet::all(1);
+            let descriptor = index.descriptor.clone();
+            let stub = Stub {
+                object: descriptor,
+                object_bytes: object.bytes,
+                shards,
+                omitted: Vec::new(),
+            };
+            stub::write(self.dir, name, &stub, &index).await.map(|_| object.bytes)
+        };
+        let written = for_intact(stubs.into_iter().map(|one| write(one)), attached).await?;
+        attached.objects += written.len() as u64;
+        attached.bytes += written.iter().sum::<u64>();
+        Ok(())
+    }
+
+    /// Turns the stubs and deletions of a cluster's nodes into those of a standalone node, where
+    /// the order of files decides instead of stamps. That order is the one of the uploads.
+    async fn put_in_order(
+        &self,
+        stubs: Vec<(ObjectRef, BlockName)>,
+        mut deletions: Vec<Tombstone>,
+        attached: &mut Attached,
+    ) -> Result<(Vec<(ObjectRef, BlockName)>, Vec<Tombstone>), BucketError> {
+        let distinct: BTreeMap<ObjectRef, BlockName> = stubs.into_iter().collect();
+        let date = async |(object, name): (ObjectRef, BlockName)| {
+            let index = stub::fetch_index(&self.store.reader(), object, self.cores).await?;
+            Ok((index.descriptor.uploaded_ns, object, name))
+        };
+        let dated = for_intact(distinct.into_iter().map(|one| date(one)), attached).await?;
+        let dated: BTreeSet<_> = dated.into_iter().collect();
+
+        // The other tombstones are those of shards that have left one node.
+        deletions.retain(|one| one.stamp_ms != 0);
+        let mut tombstones: Vec<Tombstone> = Vec::new();
+        for deletion in deletions {
+            // Later objects were made without the deleted samples.
+            let is_earlier = |of: &&(i64, _, _)| Timestamp(of.0).to_ms() <= deletion.stamp_ms;
+            let last =
+                FileNumber { epoch: EPOCH, number: dated.iter().filter(is_earlier).count() as u32 };
+            let tombstone =
+                Tombstone { number: 0, last_files: vec![last], stamp_ms: 0, ..deletion };
+            if !tombstones.contains(&tombstone) {
+                tombstones.push(tombstone);
+            }
+        }
+        (1..).zip(&mut tombstones).for_each(|(number, one)| one.number = number);
+
+        let rename = |(number, (_, object, name))| {
+            (object, BlockName { volume: Volume::of_stub(EPOCH, number), ..name })
+        };
+        Ok(((1..).zip(dated).map(rename).collect(), tombstones))
+    }
+}
+
+/// The results of `reads`, without those of missing or corrupt objects.
+async fn for_intact<T>(
+    reads: impl Iterator<Item = impl Future<Output = Result<T, BlockError>>>,
+    attached: &mut Attached,
+) -> Result<Vec<T>, BlockError> {
+    let reads = reads.map(async |read| match read.await {
+        Err(error) if error.lost_object().is_none() => Err(error),
+        result => Ok(result),
+    });
+
+    let mut intact = Vec::new();
+    for result in try_join_all(OBJECTS_AT_ONCE, reads).await? {
+        match result {
+            Ok(value) => intact.push(value),
+            Err(error) => attached.lost.push(error),
+        }
+    }
+    Ok(intact)
+}

@@ -1,0 +1,184 @@
+//! Claims: the documents in a bucket that say which objects a data directory or a backup needs.
+//!
+//! A claim is never changed. Its holder writes a new one, and then deletes the one before. Keys
+//! ascend, so even a listing of several pages sees one of the two.
+
+use crate::error::BucketError;
+use crate::text::Text;
+use m3_io::try_join_all;
+use m3_objects::FailureCause;
+use m3_objects::client::Client;
+use m3_shard::block::{ObjectId, RandomId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// The version of the claims that this program writes and reads.
+const VERSION: u32 = 1;
+const BYTES_MAX: u64 = 1 << 30;
+/// Claims that are read at a time.
+const READ_AT_ONCE: usize = 8;
+/// How often the claims are listed, if one is gone each time before it is read.
+const LISTINGS_MAX: usize = 5;
+
+/// The key of a claim: `STORE/claims/HOLDER/COUNTER-RUN`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClaimKey {
+    pub store: RandomId,
+    /// The id of a data directory, or the name of a backup.
+    pub holder: String,
+    pub counter: u64,
+    /// New at each start, so that a clone never writes the keys of its original.
+    pub run: RandomId,
+}
+
+impl fmt::Display for ClaimKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { store, holder, counter, run } = self;
+        write!(f, "{store}/claims/{holder}/{counter:012}-{run}")
+    }
+}
+
+impl ClaimKey {
+    #[must_use]
+    pub fn parse(key: &str) -> Option<Self> {
+        let (store, rest) = key.split_once("/claims/")?;
+        let (holder, rest) = rest.split_once('/')?;
+        let (counter, run) = rest.split_once('-')?;
+        let holder = holder.to_owned();
+        Some(Self {
+            store: store.parse().ok()?,
+            holder,
+            counter: counter.parse().ok()?,
+            run: run.parse().ok()?,
+        })
+    }
+}
+
+/// The key of the mark that forbids adopting an object.
+#[must_use]
+pub fn mark_key(object: ObjectId) -> String {
+    format!("{}/marks/{}", object.store, object.id)
+}
+
+/// Who has written a claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum HolderKind {
+    Standalone,
+    Replica,
+    Backup,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Claim {
+    version: u32,
+    pub kind: HolderKind,
+    /// The name of the node, or where the backup is. For people.
+    pub name: String,
+    /// The objects that must stay: those of stubs, of snapshots and of running uploads.
+    pub objects: BTreeSet<Text<ObjectId>>,
+    /// What is needed to rebuild the data directory from the bucket.
+    pub namespaces: Vec<ClaimedNamespace>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClaimedNamespace {
+    pub number: u32,
+    /// The text of its `namespace.json`.
+    pub document: Option<String>,
+    /// Its file of tombstones, in Base64.
+    pub tombstones: Option<String>,
+    pub stubs: Vec<ClaimedStub>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClaimedStub {
+    /// The name of the stub.
+    pub file: String,
+    pub object: Text<ObjectId>,
+    /// The length of the object.
+    pub bytes: u64,
+}
+
+impl Claim {
+    #[must_use]
+    pub fn new(kind: HolderKind, name: String, objects: impl Iterator<Item = ObjectId>) -> Self {
+        let objects = objects.map(Text).collect();
+        Self { version: VERSION, kind, name, objects, namespaces: Vec::new() }
+    }
+
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a claim has only texts and numbers")
+    }
+
+    fn decode(key: &str, bytes: &[u8]) -> Result<Self, BucketError> {
+        let bad = |why: String| BucketError::BadClaim { key: key.to_owned(), why };
+        let claim: Self = serde_json::from_slice(bytes).map_err(|error| bad(error.to_string()))?;
+        if claim.version != VERSION {
+            return Err(bad(format!("it has version {}, of a later release", claim.version)));
+        }
+        Ok(claim)
+    }
+
+    /// The stores that its objects are in. Each gets a copy of it.
+    #[must_use]
+    pub fn stores(&self) -> BTreeSet<RandomId> {
+        self.objects.iter().map(|object| object.0.store).collect()
+    }
+}
+
+/// A claim in the bucket.
+#[derive(Clone, Debug)]
+pub struct StoredClaim {
+    pub key: String,
+    /// By the storage's clock.
+    pub written_ns: Option<i64>,
+    pub claim: Claim,
+}
+
+impl StoredClaim {
+    /// The id of its data directory or backup.
+    #[must_use]
+    pub fn holder(&self) -> &str {
+        self.key.split('/').nth(2).unwrap_or_default()
+    }
+}
+
+/// The keys of the claims of a store, each with the time when it was written.
+pub async fn list(
+    client: &Client,
+    store: RandomId,
+) -> Result<Vec<(String, Option<i64>)>, BucketError> {
+    let listed = client.list(&format!("{store}/claims")).await?.into_iter();
+    // Some storages and consoles list folders as empty objects.
+    let files = listed.filter(|one| !one.name.is_empty() && !one.name.ends_with('/'));
+    Ok(files.map(|one| (format!("{store}/claims/{}", one.name), one.written_ns)).collect())
+}
+
+/// Lists and reads all claims of a store. Every object that was claimed all the while is in one of
+/// them: if a listed claim is gone, its successor may not have been listed, so it begins again.
+pub async fn read_all(client: &Client, store: RandomId) -> Result<Vec<StoredClaim>, BucketError> {
+    let read = async |(key, written_ns): (String, Option<i64>)| {
+        let claim = Claim::decode(&key, &client.get(&key, BYTES_MAX).await?)?;
+        Ok(StoredClaim { key, written_ns, claim })
+    };
+
+    for _ in 0..LISTINGS_MAX {
+        let listed = list(client, store).await?.into_iter();
+        match try_join_all(READ_AT_ONCE, listed.map(|one| read(one))).await {
+            Err(BucketError::Request(error)) if error.is(FailureCause::Missing) => {}
+            claims => return claims,
+        }
+    }
+    Err(BucketError::ClaimsChange)
+}
+
+/// The stores below the prefix of the bucket.
+pub async fn list_stores(client: &Client) -> Result<Vec<RandomId>, BucketError> {
+    Ok(client.list_folders().await?.iter().filter_map(|name| name.parse().ok()).collect())
+}

@@ -1,0 +1,249 @@
+//! Keeps the claim of a data directory.
+//!
+//! Invariant: from before an object is uploaded or adopted until its last stub is durably gone, a
+//! claim in the bucket names it. A claim is made from what is on the disk, so it also covers the
+//! stubs that the node does not serve, and those of snapshots.
+
+use crate::claim::{self, Claim, ClaimKey, HolderKind, StoredClaim};
+use crate::directory::{Contents, RECORD_FILE, Record, RecordedRun};
+use crate::error::BucketError;
+use crate::store::ObjectStore;
+use crate::text::Text;
+use m3_io::time::{self, Monotonic};
+use m3_io::{Semaphore, file};
+use m3_shard::block::{ObjectId, RandomId};
+use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+/// Runs that a directory remembers. The claims of earlier ones stay until they are forgotten.
+const RUNS_MAX: usize = 1000;
+
+/// Whose claim it is.
+#[derive(Clone, Debug)]
+pub struct Holder {
+    /// The id of the data directory. A directory that is known to be a copy has a new one.
+    pub directory: String,
+    pub node: String,
+    /// The id of the node's cluster; `None` on a standalone node.
+    pub cluster: Option<RandomId>,
+}
+
+#[derive(Debug)]
+pub struct Claimant {
+    store: Rc<ObjectStore>,
+    data_dir: PathBuf,
+    pub holder: Holder,
+    run: RandomId,
+    record: RefCell<Record>,
+    /// Held while the record or a claim is written.
+    writing: Semaphore,
+    /// The objects that are being uploaded or adopted.
+    pending: RefCell<BTreeSet<ObjectId>>,
+    /// The claims of this run that may exist, the latest ones last.
+    written: RefCell<Vec<ClaimKey>>,
+    /// The counter of the last claim that was written to all its stores, and when.
+    renewed: Cell<Option<(u64, Monotonic)>>,
+    has_unreadable_stub: Cell<bool>,
+    started: Monotonic,
+}
+
+impl Claimant {
+    /// Begins a run. Sends no request.
+    pub async fn start(
+        store: Rc<ObjectStore>,
+        data_dir: &Path,
+        holder: Holder,
+    ) -> Result<Self, BucketError> {
+        let url = store.setup.url.to_string();
+        let run = RandomId::generate()?;
+        let found = Record::read(data_dir).await?;
+        let mut record = found.unwrap_or(Record::new(url.clone(), RandomId::generate()?));
+        if record.directory != holder.directory {
+            // The original may still need its claims.
+            record.runs.clear();
+        }
+
+        let counter = record.runs.last().map_or(0, |last| last.counter);
+        record.runs.push(RecordedRun { run: Text(run), counter, stores: BTreeSet::new() });
+        record.runs.drain(..record.runs.len().saturating_sub(RUNS_MAX));
+        record.url = url;
+        record.directory.clone_from(&holder.directory);
+        record.store = holder.cluster.map_or(record.store, Text);
+        record.write(data_dir).await?;
+
+        Ok(Self {
+            store,
+            data_dir: data_dir.to_owned(),
+            holder,
+            run,
+            record: RefCell::new(record),
+            writing: Semaphore::new(1),
+            pending: RefCell::default(),
+            written: RefCell::default(),
+            renewed: Cell::new(None),
+            has_unreadable_stub: Cell::new(false),
+            started: time::now(),
+        })
+    }
+
+    #[must_use]
+    pub fn record(&self) -> Ref<'_, Record> {
+        self.record.borrow()
+    }
+
+    /// Durably changes the record.
+    pub async fn update(&self, change: impl FnOnce(&mut Record)) -> Result<(), BucketError> {
+        let _one = self.writing.acquire(1).await;
+        let mut record = self.record().clone();
+        change(&mut record);
+        record.write(&self.data_dir).await?;
+        self.record.replace(record);
+        Ok(())
+    }
+
+    /// Has the claims from now on name `objects`, until [`Self::release`].
+    pub fn hold(&self, objects: &[ObjectId]) {
+        self.pending.borrow_mut().extend(objects);
+    }
+
+    /// From now on `objects` are claimed only if they have stubs.
+    pub fn release(&self, objects: &[ObjectId]) {
+        self.pending.borrow_mut().retain(|object| !objects.contains(object));
+    }
+
+    /// When the last claim was written; `None` before the first one of this run.
+    #[must_use]
+    pub fn renewed_at(&self) -> Option<Monotonic> {
+        self.renewed.get().map(|(_, at)| at)
+    }
+
+    /// The stores in which this run has a claim now.
+    #[must_use]
+    pub fn stores(&self) -> BTreeSet<RandomId> {
+        self.written.borrow().iter().map(|key| key.store).collect()
+    }
+
+    /// Whether this run has written the claim.
+    #[must_use]
+    pub fn has_written(&self, key: &str) -> bool {
+        ClaimKey::parse(key).is_some_and(|key| key.run == self.run)
+    }
+
+    /// Whether the claim is of an earlier run on this directory, and so will be deleted.
+    #[must_use]
+    pub fn has_recorded(&self, key: &str) -> bool {
+        let record = self.record();
+        let Some(key) = ClaimKey::parse(key) else { return false };
+        let mut earlier = record.runs.iter().filter(|one| one.run.0 != self.run);
+        earlier.any(|one| one.run.0 == key.run && key.counter <= one.counter)
+    }
+
+    /// Writes a claim for what `scan` finds on the disk, and then deletes the claim before.
+    pub async fn renew(
+        &self,
+        scan: impl AsyncFnOnce() -> Result<Contents, BucketError>,
+    ) -> Result<(), BucketError> {
+        let _one = self.writing.acquire(1).await;
+        // Before the scan: an object is released only after its stub is written.
+        let pending = self.pending.borrow().clone();
+        let contents = scan().await?;
+        let path = self.data_dir.join(RECORD_FILE);
+        if !file::exists(&path).await? {
+            let why = "it was removed under the running node, perhaps with stubs".to_owned();
+            return Err(BucketError::BadRecord { path, why });
+        }
+
+        let kind = self.holder.cluster.map_or(HolderKind::Standalone, |_| HolderKind::Replica);
+        let objects = contents.objects.into_iter().chain(pending);
+        let mut claim = Claim::new(kind, self.holder.node.clone(), objects);
+        claim.namespaces = contents.namespaces;
+        self.has_unreadable_stub.set(contents.has_unreadable_stub);
+
+        let mut stores = claim.stores();
+        stores.extend((!self.record().is_downloading).then(|| self.record().store.0));
+        let counter = self.next_counter(&stores).await;
+        let bytes = claim.encode();
+        for store in stores {
+            let holder = self.holder.directory.clone();
+            let key = ClaimKey { store, holder, counter, run: self.run };
+            self.written.borrow_mut().push(key.clone());
+            self.store.client.put(&key.to_string(), &bytes).await?;
+        }
+
+        self.renewed.set(Some((counter, time::now())));
+        self.delete_replaced(counter).await;
+        Ok(())
+    }
+
+    /// Records the next claim before it is written, since a request that fails may take effect.
+    async fn next_counter(&self, stores: &BTreeSet<RandomId>) -> u64 {
+        let mut record = self.record().clone();
+        let run = record.runs.last_mut().expect("this run is recorded");
+        run.counter += 1;
+        run.stores.extend(stores.iter().copied().map(Text));
+        let counter = run.counter;
+
+        // A full disk must not keep the node from claiming.
+        if let Err(error) = record.write(&self.data_dir).await {
+            tracing::warn!(%error, "the next run will not delete this claim of the bucket");
+        }
+        self.record.replace(record);
+        counter
+    }
+
+    /// Deletes this run's claims before `counter`. Those that stay only keep objects for longer.
+    async fn delete_replaced(&self, counter: u64) {
+        let written = self.written.borrow().clone();
+        for key in written.iter().filter(|key| key.counter < counter) {
+            if self.store.client.remove(&key.to_string()).await.is_err() {
+                return;
+            }
+            self.written.borrow_mut().retain(|other| other != key);
+        }
+    }
+
+    /// Checks that `claims`, which are all of a store, have one of this run. Deletes those of this
+    /// run that the storage has written after they were deleted.
+    pub async fn review(&self, store: RandomId, claims: &[StoredClaim]) -> Result<(), BucketError> {
+        let own = claims.iter().filter_map(|one| ClaimKey::parse(&one.key));
+        let own: Vec<_> = own.filter(|key| key.run == self.run).collect();
+        if own.is_empty() {
+            return Err(BucketError::OwnClaimMissing(format!("in {store}/claims")));
+        }
+
+        let current = self.renewed.get().map_or(0, |(counter, _)| counter);
+        for key in own.iter().filter(|key| key.counter < current) {
+            self.store.client.remove(&key.to_string()).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether [`Self::delete_earlier_runs`] has work, and may do it.
+    #[must_use]
+    pub fn may_delete_earlier_runs(&self) -> bool {
+        let uptime = time::now().since(self.started);
+        let timing = &self.store.setup.timing;
+        // The claim must be recent, in case it was forgotten.
+        let is_recent = |at| time::now().since(at) < 2 * timing.renew_every;
+        self.record().runs.len() > 1
+            && uptime >= timing.earlier_runs_after
+            && self.renewed_at().is_some_and(is_recent)
+            && !self.has_unreadable_stub.get()
+    }
+
+    /// Deletes the claims that the directory records of its earlier runs.
+    pub async fn delete_earlier_runs(&self) -> Result<(), BucketError> {
+        let runs = self.record().runs.clone();
+        let stores: BTreeSet<_> = runs.iter().flat_map(|run| &run.stores).collect();
+        for Text(store) in stores {
+            for (key, _) in claim::list(&self.store.client, *store).await? {
+                if self.has_recorded(&key) {
+                    self.store.client.remove(&key).await?;
+                }
+            }
+        }
+        self.update(|record| record.runs.retain(|one| one.run.0 == self.run)).await
+    }
+}

@@ -1,0 +1,225 @@
+//! What a data directory has of a bucket: its stubs, those of its snapshots, and its record.
+
+use crate::claim::{ClaimedNamespace, ClaimedStub};
+use crate::error::BucketError;
+use crate::text::Text;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use m3_io::file;
+use m3_metric::NamespaceId;
+use m3_shard::block::{self, BlockError, BlockName, ObjectId, RandomId, Stub, stub};
+use m3_shard::register::NamespaceFile;
+use m3_shard::tombstones;
+use m3_shard::volumes::{BLOCKS_DIR, NAMESPACE_FILE};
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The [`Record`], in the data directory. It is beside the stubs, so that it is lost with them: the
+/// claims that it names are then never deleted.
+pub const RECORD_FILE: &str = "blocks/bucket.json";
+const RECORD_VERSION: u32 = 1;
+/// The most bytes of the record, of a namespace's document and of its tombstones.
+pub const DOCUMENT_BYTES_MAX: u64 = 256 << 20;
+
+/// What a data directory remembers of its bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Record {
+    version: u32,
+    /// The bucket of the last run, in which backups claim their objects.
+    pub url: String,
+    /// Where new objects go.
+    pub store: Text<RandomId>,
+    /// The id of the data directory that has written the claims of `runs`.
+    pub directory: String,
+    /// The runs whose claims may be in the bucket, the latest one last.
+    pub runs: Vec<RecordedRun>,
+    /// Whether `m3ring bucket download` has ended the uploads.
+    pub is_downloading: bool,
+    /// The objects that were downloaded since, which peers may still offer.
+    pub downloaded: BTreeSet<Text<ObjectId>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RecordedRun {
+    pub run: Text<RandomId>,
+    /// The counter of its last claim. If this directory is a clone, the original has later ones.
+    pub counter: u64,
+    pub stores: BTreeSet<Text<RandomId>>,
+}
+
+impl Record {
+    #[must_use]
+    pub fn new(url: String, store: RandomId) -> Self {
+        Self {
+            version: RECORD_VERSION,
+            url,
+            store: Text(store),
+            directory: String::new(),
+            runs: Vec::new(),
+            is_downloading: false,
+            downloaded: BTreeSet::new(),
+        }
+    }
+
+    pub fn decode(path: &Path, bytes: &[u8]) -> Result<Self, BucketError> {
+        let bad = |why: String| BucketError::BadRecord { path: path.to_owned(), why };
+        let record: Self = serde_json::from_slice(bytes).map_err(|error| bad(error.to_string()))?;
+        if record.version != RECORD_VERSION {
+            return Err(bad(format!("it has version {}, of a later release", record.version)));
+        }
+        Ok(record)
+    }
+
+    /// `None` if no node has run there with a bucket.
+    pub async fn read(data_dir: &Path) -> Result<Option<Self>, BucketError> {
+        let path = data_dir.join(RECORD_FILE);
+        read_if_there(&path).await?.map(|bytes| Self::decode(&path, &bytes)).transpose()
+    }
+
+    pub async fn write(&self, data_dir: &Path) -> Result<(), BucketError> {
+        let bytes = serde_json::to_vec_pretty(self).expect("it has only texts and numbers");
+        file::create_dir_all(data_dir.join(BLOCKS_DIR)).await?;
+        Ok(file::replace_file(data_dir.join(RECORD_FILE), bytes).await?)
+    }
+}
+
+async fn read_if_there(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match file::read_file(path, DOCUMENT_BYTES_MAX).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// The stubs on a disk.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// The objects of all stubs, also of those in snapshots.
+    pub objects: BTreeSet<ObjectId>,
+    pub namespaces: Vec<ClaimedNamespace>,
+    /// Whether a stub that the node serves is corrupt, so that its object is not known.
+    pub has_unreadable_stub: bool,
+}
+
+/// Reads the records of stubs, each once.
+#[derive(Debug)]
+pub struct Stubs {
+    data_dir: PathBuf,
+    known: RefCell<BTreeMap<NamespaceFile, Arc<Stub>>>,
+}
+
+impl Stubs {
+    #[must_use]
+    pub fn new(data_dir: &Path) -> Self {
+        Self { data_dir: data_dir.to_owned(), known: RefCell::default() }
+    }
+
+    #[must_use]
+    pub fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
+    /// The record of a stub that the node serves.
+    pub async fn get(&self, file: NamespaceFile) -> Result<Arc<Stub>, BlockError> {
+        self.get_in(&block::directory(&self.data_dir.join(BLOCKS_DIR), file.0), file).await
+    }
+
+    async fn get_in(&self, dir: &Path, file: NamespaceFile) -> Result<Arc<Stub>, BlockError> {
+        if let Some(known) = self.known.borrow().get(&file) {
+            return Ok(Arc::clone(known));
+        }
+        let stub = Arc::new(stub::read(dir, file.0, &file.1).await?);
+        self.known.borrow_mut().insert(file, Arc::clone(&stub));
+        Ok(stub)
+    }
+
+    /// Finds the stubs of the data directory and of the `snapshots` in it. A stub that it does not
+    /// find is durably gone. The caller keeps stubs from being replaced meanwhile.
+    pub async fn scan(&self, snapshots: &str) -> Result<Contents, BucketError> {
+        let mut seen = BTreeSet::new();
+        let mut contents = self.scan_one(&self.data_dir, &mut seen).await?;
+
+        // After the node's own: a snapshot links a stub before the node may remove it.
+        let snapshots = self.data_dir.join(snapshots);
+        if file::exists(&snapshots).await? {
+            for entry in file::list_dir(&snapshots).await?.iter().filter(|entry| entry.is_dir) {
+                let snapshot = snapshots.join(&entry.name);
+                contents.objects.extend(self.scan_one(&snapshot, &mut seen).await?.objects);
+                // A snapshot that was renamed meanwhile has looked empty.
+                file::list_dir(&snapshot).await?;
+            }
+            file::sync_dir(&snapshots).await?;
+        }
+
+        self.known.borrow_mut().retain(|file, _| seen.contains(file));
+        Ok(contents)
+    }
+
+    async fn scan_one(
+        &self,
+        data_dir: &Path,
+        seen: &mut BTreeSet<NamespaceFile>,
+    ) -> Result<Contents, BucketError> {
+        let mut contents = Contents::default();
+        let blocks = data_dir.join(BLOCKS_DIR);
+        if !file::exists(&blocks).await? {
+            return Ok(contents);
+        }
+
+        for entry in file::list_dir(&blocks).await? {
+            let Ok(namespace) = entry.name.parse().map(NamespaceId) else { continue };
+            let dir = blocks.join(&entry.name);
+            // First, since a tombstone goes only after the stubs that it covers.
+            let tombstones = read_if_there(&dir.join(tombstones::FILE_NAME)).await?;
+            let document = read_if_there(&dir.join(NAMESPACE_FILE)).await?;
+            let stubs = self.scan_namespace((&dir, namespace), &mut contents, seen).await?;
+
+            contents.objects.extend(stubs.iter().map(|stub| stub.object.0));
+            contents.namespaces.push(ClaimedNamespace {
+                number: namespace.0,
+                document: document.and_then(|bytes| String::from_utf8(bytes).ok()),
+                tombstones: tombstones.map(|bytes| BASE64_STANDARD.encode(bytes)),
+                stubs,
+            });
+        }
+        file::sync_dir(&blocks).await?;
+        Ok(contents)
+    }
+
+    async fn scan_namespace(
+        &self,
+        (dir, namespace): (&Path, NamespaceId),
+        contents: &mut Contents,
+        seen: &mut BTreeSet<NamespaceFile>,
+    ) -> Result<Vec<ClaimedStub>, BucketError> {
+        let entries = file::list_dir(dir).await?;
+        // Without the sync, a power cut could bring back a removed stub.
+        file::sync_dir(dir).await?;
+
+        let mut stubs = Vec::new();
+        for entry in &entries {
+            let served = BlockName::parse(&entry.name);
+            let name = served.or_else(|| BlockName::parse_corrupt(&entry.name));
+            let Some(name) = name.filter(BlockName::is_stub) else { continue };
+            seen.insert((namespace, name));
+
+            match self.get_in(dir, (namespace, name)).await {
+                Ok(stub) => stubs.push(ClaimedStub {
+                    file: name.file_name(),
+                    object: Text(stub.object.id),
+                    bytes: stub.object_bytes,
+                }),
+                // A quarantined stub is known only if it was read before.
+                Err(error) if error.is_gone() && served.is_none() => {}
+                Err(error) if error.is_corruption() => contents.has_unreadable_stub = true,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(stubs)
+    }
+}

@@ -1,0 +1,93 @@
+//! Divides time into the periods that become objects.
+//!
+//! Where there are stubs, their periods stand, whatever the retention and the block size are now.
+//! Replicas may choose different ones; overlapping periods then count as one.
+
+use crate::inventory::Inventory;
+use m3_metric::Span;
+use m3_shard::block::BlockName;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The longest period, unless one block is longer.
+pub const PERIOD_MAX: Span = Span::from_s(14 * 24 * 3600);
+/// A period is at most 1/N of the retention, since it is freed as a whole.
+const RETENTION_PART: i64 = 10;
+
+/// The first and the last instant of a period.
+pub(super) type Period = (i64, i64);
+
+/// The periods that have stubs or local samples, in order. A new one is halved until no core has
+/// more than `bytes_max` bytes of it.
+pub(super) fn of(inventory: &Inventory, bytes_max: u64) -> BTreeSet<Period> {
+    let taken = of_stubs(inventory);
+    let files = inventory.local.iter().map(|one| (one.file.name.start_ns, one.file.name.last_ns));
+    let blocks: BTreeSet<Period> = files.chain(inventory.unflushed.iter().copied()).collect();
+
+    let mut periods = taken.clone();
+    for (first_ns, last_ns) in blocks {
+        let mut next = Some(first_ns);
+        while let Some(at_ns) = next.filter(|at_ns| *at_ns <= last_ns) {
+            let before = periods.range(..=(at_ns, i64::MAX)).next_back().copied();
+            let period = before.filter(|period| period.1 >= at_ns);
+            let period = period.unwrap_or_else(|| new_period(inventory, &taken, at_ns, bytes_max));
+            periods.insert(period);
+            next = period.1.checked_add(1);
+        }
+    }
+    periods
+}
+
+fn of_stubs(inventory: &Inventory) -> BTreeSet<Period> {
+    let ranges: BTreeSet<Period> =
+        inventory.stubs.iter().map(|one| one.stub.object.range_ns).collect();
+    let mut joined: Vec<Period> = Vec::new();
+    for (first_ns, last_ns) in ranges {
+        match joined.last_mut().filter(|before| before.1 >= first_ns) {
+            Some(before) => before.1 = before.1.max(last_ns),
+            None => joined.push((first_ns, last_ns)),
+        }
+    }
+    joined.into_iter().collect()
+}
+
+/// The period around an instant that is in none of the `taken` ones.
+fn new_period(
+    inventory: &Inventory,
+    taken: &BTreeSet<Period>,
+    at_ns: i64,
+    bytes_max: u64,
+) -> Period {
+    let block_ns = inventory.block.0;
+    let longest_ns = PERIOD_MAX.0.min(inventory.retention.0 / RETENTION_PART);
+    let len_ns = (longest_ns / block_ns).max(1) * block_ns;
+    let into_ns = at_ns.rem_euclid(len_ns);
+
+    let before = taken.range(..(at_ns, i64::MIN)).next_back().map_or(i64::MIN, |of| of.1 + 1);
+    let after = taken.range((at_ns, i64::MIN)..).next().map_or(i64::MAX, |of| of.0 - 1);
+    let first_ns = at_ns.saturating_sub(into_ns).max(before);
+    let last_ns = at_ns.saturating_add(len_ns - 1 - into_ns).min(after);
+
+    let mut period = (first_ns, last_ns);
+    while period.1 - period.0 >= 2 * block_ns - 1 && largest_part(inventory, period) > bytes_max {
+        let middle_ns = period.0 + (period.1 - period.0 + 1) / block_ns / 2 * block_ns;
+        period = if at_ns < middle_ns { (period.0, middle_ns - 1) } else { (middle_ns, period.1) };
+    }
+    period
+}
+
+/// The most bytes that the files of one part have in a period.
+fn largest_part(inventory: &Inventory, period: Period) -> u64 {
+    let mut by_part = BTreeMap::new();
+    for one in &inventory.local {
+        *by_part.entry(one.file.name.part).or_default() +=
+            share(&one.file.name, one.file.bytes, period);
+    }
+    by_part.into_values().max().unwrap_or_default()
+}
+
+/// The part of a file's `bytes` that belongs to a period, if its samples are spread evenly.
+pub(super) fn share(name: &BlockName, bytes: u64, (first_ns, last_ns): Period) -> u64 {
+    let len = |first_ns: i64, last_ns: i64| (i128::from(last_ns) - i128::from(first_ns) + 1).max(0);
+    let within = len(name.start_ns.max(first_ns), name.last_ns.min(last_ns));
+    (i128::from(bytes) * within / len(name.start_ns, name.last_ns).max(1)) as u64
+}

@@ -1,0 +1,358 @@
+//! The objects of a bucket, as one core reads and writes them.
+//!
+//! A query reads whole pieces through the cache: those that it lacks are joined into spans, which
+//! are all requested at once. Background work bypasses the cache, and keeps to a rate.
+
+use crate::cache::{CACHE_DIR, Cache, PIECE_BYTES};
+use crate::error::BucketError;
+use crate::options::BucketSetup;
+use m3_io::time::{self, Monotonic};
+use m3_io::{CoreId, try_join_all};
+use m3_objects::client::{Client, Multipart, RequestStats};
+use m3_objects::{FailureCause, RequestError};
+use m3_shard::block::{
+    Access, BlockError, BucketUsage, ObjectId, ObjectReader, ObjectRef, PagesRead,
+};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::{AddAssign, Range};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Ranges that are less far apart are requested as one, since a request costs more than the gap.
+const GAP_BYTES: u64 = 256 << 10;
+/// A query's request ends after so many bytes. Several connections are faster than one.
+const SPAN_BYTES_MAX: u64 = 2 << 20;
+const BACKGROUND_SPAN_BYTES_MAX: u64 = 8 << 20;
+/// The requests of one read that are in flight, if the core's share of the concurrency allows.
+const SPANS_AT_ONCE: usize = 32;
+const BACKGROUND_SPANS_AT_ONCE: usize = 4;
+/// Ranges that are read from the cache at a time.
+const CACHED_AT_ONCE: usize = 8;
+/// A query prefetches at most so many bytes, and 1/N of the core's cache.
+const PREFETCH_BYTES_MAX: u64 = 32 << 20;
+const PREFETCH_PART: u64 = 8;
+
+/// A core's use of the bucket since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StoreStats {
+    pub requests: RequestStats,
+    /// Pieces that queries found in the cache.
+    pub cache_hits: u64,
+    /// Pieces that queries had to request.
+    pub cache_misses: u64,
+    pub cache_bytes: u64,
+}
+
+impl AddAssign for StoreStats {
+    fn add_assign(&mut self, other: Self) {
+        self.requests += other.requests;
+        self.cache_hits += other.cache_hits;
+        self.cache_misses += other.cache_misses;
+        self.cache_bytes += other.cache_bytes;
+    }
+}
+
+/// One core's access to the bucket.
+#[derive(Debug)]
+pub struct ObjectStore {
+    pub setup: Arc<BucketSetup>,
+    pub(crate) client: Client,
+    cache: Rc<Cache>,
+    /// The core's share of the rate of background work; 0 is no limit.
+    bytes_per_second: u64,
+    /// Until when the bytes so far use up that rate.
+    paced_until: Cell<Monotonic>,
+    hits: Cell<u64>,
+    misses: Cell<u64>,
+}
+
+impl ObjectStore {
+    /// The store of one of a node's `cores`, which share its limits evenly.
+    #[must_use]
+    pub fn new(setup: Arc<BucketSetup>, data_dir: &Path, core: CoreId, cores: u16) -> Rc<Self> {
+        let options = &setup.options;
+        let share = |whole: usize| whole.div_ceil(cores.into());
+        let client = Client::new(Arc::clone(&setup.bucket), share(options.concurrency).max(1));
+        let path = data_dir.join(CACHE_DIR).join(format!("core-{:04}", core.0));
+
+        Rc::new(Self {
+            client: client.expect("the setup has made a client before"),
+            cache: Cache::new(path, (options.cache_bytes / usize::from(cores)) as u64),
+            bytes_per_second: share(options.bytes_per_second) as u64,
+            paced_until: Cell::new(time::now()),
+            hits: Cell::new(0),
+            misses: Cell::new(0),
+            setup,
+        })
+    }
+
+    /// A store for a command, which caches nothing.
+    #[must_use]
+    pub fn uncached(setup: Arc<BucketSetup>) -> Rc<Self> {
+        Self::new(setup, Path::new(""), CoreId::FIRST, 1)
+    }
+
+    #[must_use]
+    pub const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    #[must_use]
+    pub fn reader(self: &Rc<Self>) -> Rc<dyn ObjectReader> {
+        Rc::clone(self) as _
+    }
+
+    #[must_use]
+    pub fn stats(&self) -> StoreStats {
+        StoreStats {
+            requests: self.client.stats(),
+            cache_hits: self.hits.get(),
+            cache_misses: self.misses.get(),
+            cache_bytes: self.cache.bytes(),
+        }
+    }
+
+    /// Lets the cache grow by `spare_bytes` within its limit, or shrinks it if they are negative.
+    pub async fn fit_cache(&self, spare_bytes: i64) {
+        self.cache.fit(spare_bytes).await;
+    }
+
+    /// Waits until background work may transfer `bytes`.
+    async fn pace(&self, bytes: u64) {
+        let Some(nanos) = bytes.saturating_mul(1_000_000_000).checked_div(self.bytes_per_second)
+        else {
+            return;
+        };
+        let begin = self.paced_until.get().max(time::now());
+        self.paced_until.set(begin.plus(Duration::from_nanos(nanos)));
+        time::sleep_until(begin).await;
+    }
+
+    /// Requests exactly the bytes `span` of an object.
+    async fn fetch(
+        &self,
+        object: ObjectId,
+        span: Range<u64>,
+        usage: Option<&BucketUsage>,
+    ) -> Result<Vec<u8>, BlockError> {
+        let len = span.end - span.start;
+        match usage {
+            Some(usage) => {
+                usage.requests.update(|requests| requests + 1);
+                usage.bytes.update(|bytes| bytes + len);
+            }
+            None => self.pace(len).await,
+        }
+
+        match self.client.get_range(&object.to_string(), span, usage.is_some()).await {
+            Ok(bytes) if bytes.len() as u64 == len => Ok(bytes),
+            Ok(_) => Err(BlockError::Unknown("fewer bytes than were uploaded")),
+            Err(error) if error.is(FailureCause::Missing) => Err(BlockError::MissingObject(object)),
+            Err(error) => Err(BlockError::Bucket(error.into())),
+        }
+    }
+
+    async fn read_directly(
+        &self,
+        object: ObjectId,
+        ranges: &[Range<u64>],
+    ) -> Result<Vec<Vec<u8>>, BlockError> {
+        let read = async |(span, count): (Range<u64>, usize)| {
+            Ok::<_, BlockError>((span.start, self.fetch(object, span, None).await?, count))
+        };
+        let spans = join(ranges.iter().cloned(), BACKGROUND_SPAN_BYTES_MAX);
+        let spans = try_join_all(BACKGROUND_SPANS_AT_ONCE, spans.into_iter().map(|of| read(of)));
+
+        let mut ranges = ranges.iter();
+        let mut read = Vec::with_capacity(ranges.len());
+        for (begin, bytes, count) in spans.await? {
+            let within = |of: &Range<u64>| (of.start - begin) as usize..(of.end - begin) as usize;
+            read.extend(ranges.by_ref().take(count).map(|range| bytes[within(range)].to_vec()));
+        }
+        Ok(read)
+    }
+
+    /// Requests these pieces, which ascend, and caches them. Returns them if it `keeps` them.
+    async fn fetch_pieces(
+        &self,
+        object: ObjectRef,
+        pieces: &[u64],
+        usage: &BucketUsage,
+        keeps: bool,
+    ) -> Result<BTreeMap<u64, Vec<u8>>, BlockError> {
+        let fetch = async |(span, _): (Range<u64>, usize)| {
+            let first = span.start / PIECE_BYTES;
+            let bytes = self.fetch(object.id, span, Some(usage)).await?;
+            let each = (first..).zip(bytes.chunks(PIECE_BYTES as usize));
+            let wanted = each.filter(|(piece, _)| pieces.binary_search(piece).is_ok());
+            let copy = |(piece, bytes): (u64, &[u8])| ((object.id, piece), bytes.to_vec());
+            self.cache.insert(wanted.clone().map(copy).collect()).await;
+
+            let kept = wanted.filter(|_| keeps).map(|(piece, bytes)| (piece, bytes.to_vec()));
+            Ok::<_, BlockError>(kept.collect::<Vec<_>>())
+        };
+
+        self.misses.update(|misses| misses + pieces.len() as u64);
+        let bytes_of =
+            |piece: &u64| piece * PIECE_BYTES..object.bytes.min((piece + 1) * PIECE_BYTES);
+        let spans = join(pieces.iter().map(bytes_of), SPAN_BYTES_MAX);
+        let fetched =
+            try_join_all(SPANS_AT_ONCE, spans.into_iter().map(|span| fetch(span))).await?;
+        Ok(fetched.into_iter().flatten().collect())
+    }
+
+    async fn read_cached(
+        &self,
+        object: ObjectRef,
+        ranges: &[Range<u64>],
+        access: Access<'_>,
+        usage: &BucketUsage,
+    ) -> Result<Vec<Vec<u8>>, BlockError> {
+        let pieces_of =
+            |range: &Range<u64>| range.start / PIECE_BYTES..range.end.div_ceil(PIECE_BYTES);
+        let mut missing: Vec<u64> = ranges.iter().flat_map(pieces_of).collect();
+        missing.dedup();
+        if !matches!(access, Access::Refresh(_)) {
+            missing.retain(|piece| !self.cache.has((object.id, *piece)));
+        }
+
+        let is_prefetch = matches!(access, Access::Prefetch(_));
+        let fetched = self.fetch_pieces(object, &missing, usage, !is_prefetch).await?;
+        if is_prefetch {
+            return Ok(Vec::new());
+        }
+
+        let assemble = async |range: &Range<u64>| {
+            let mut bytes = Vec::with_capacity((range.end - range.start) as usize);
+            for piece in pieces_of(range) {
+                let begin = piece * PIECE_BYTES;
+                let within = range.start.max(begin) - begin..PIECE_BYTES.min(range.end - begin);
+                if let Some(whole) = fetched.get(&piece) {
+                    bytes.extend_from_slice(&whole[within.start as usize..within.end as usize]);
+                } else if self.cache.read((object.id, piece), within, &mut bytes).await {
+                    self.hits.update(|hits| hits + 1);
+                } else {
+                    // The piece was replaced meanwhile.
+                    return self.fetch(object.id, range.clone(), Some(usage)).await;
+                }
+            }
+            Ok(bytes)
+        };
+        try_join_all(CACHED_AT_ONCE, ranges.iter().map(|range| assemble(range))).await
+    }
+}
+
+impl ObjectReader for ObjectStore {
+    fn read<'a>(
+        &'a self,
+        object: ObjectRef,
+        ranges: &'a [Range<u64>],
+        access: Access<'a>,
+    ) -> PagesRead<'a> {
+        debug_assert!(ranges.iter().all(|of| of.end <= object.bytes), "ranges are in the object");
+        match access {
+            Access::Background => Box::pin(self.read_directly(object.id, ranges)),
+            Access::Query(usage) | Access::Refresh(usage) | Access::Prefetch(usage) => {
+                Box::pin(self.read_cached(object, ranges, access, usage))
+            }
+        }
+    }
+
+    fn prefetch_bytes_max(&self) -> u64 {
+        PREFETCH_BYTES_MAX.min(self.cache.capacity_bytes() / PREFETCH_PART)
+    }
+}
+
+/// Joins ascending ranges that are near each other. Returns each span with its number of ranges.
+fn join(ranges: impl Iterator<Item = Range<u64>>, bytes_max: u64) -> Vec<(Range<u64>, usize)> {
+    let mut spans: Vec<(Range<u64>, usize)> = Vec::new();
+    for range in ranges {
+        match spans.last_mut() {
+            Some((span, count))
+                if range.start < span.end + GAP_BYTES && range.end - span.start <= bytes_max =>
+            {
+                span.end = span.end.max(range.end);
+                *count += 1;
+            }
+            _ => spans.push((range, 1)),
+        }
+    }
+    spans
+}
+
+/// An object that is being written. A small one takes a single request.
+pub(crate) struct ObjectUpload<'a> {
+    store: &'a ObjectStore,
+    object: ObjectRef,
+    unsent: Vec<u8>,
+    parts: Option<Multipart<'a>>,
+}
+
+impl<'a> ObjectUpload<'a> {
+    pub(crate) const fn new(store: &'a ObjectStore, id: ObjectId) -> Self {
+        Self { store, object: ObjectRef { id, bytes: 0 }, unsent: Vec::new(), parts: None }
+    }
+
+    pub(crate) async fn append(&mut self, bytes: &[u8]) -> Result<(), RequestError> {
+        self.object.bytes += bytes.len() as u64;
+        self.unsent.extend_from_slice(bytes);
+
+        // Some storages need parts of one size, and the last one must not be empty.
+        let part_bytes = self.store.setup.part_bytes;
+        while self.unsent.len() > part_bytes {
+            let rest = self.unsent.split_off(part_bytes);
+            self.send_part().await?;
+            self.unsent = rest;
+        }
+        Ok(())
+    }
+
+    async fn send_part(&mut self) -> Result<&Multipart<'a>, RequestError> {
+        let parts = match self.parts.take() {
+            Some(parts) => parts,
+            None => self.store.client.begin_upload(&self.object.id.to_string()).await?,
+        };
+        let parts = self.parts.insert(parts);
+        self.store.pace(self.unsent.len() as u64).await;
+        parts.send(&self.unsent).await?;
+        Ok(parts)
+    }
+
+    pub(crate) async fn finish(&mut self) -> Result<ObjectRef, BucketError> {
+        let client = &self.store.client;
+        let name = self.object.id.to_string();
+        if self.parts.is_none() {
+            self.store.pace(self.unsent.len() as u64).await;
+            client.put(&name, &self.unsent).await?;
+            return Ok(self.object);
+        }
+
+        match self.send_part().await?.complete().await {
+            // A completion whose response was lost cannot be repeated.
+            Err(error) if !client.exists(&name).await? => Err(error.into()),
+            _ => Ok(self.object),
+        }
+    }
+
+    pub(crate) async fn abort(&self) {
+        if let Some(parts) = &self.parts {
+            parts.abort().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn near_ranges_are_joined_up_to_a_size() {
+        let far = 10 + GAP_BYTES;
+        let ranges = [0..4, 3..10, far..far + 5, far + 90..far + 100, far + 100..far + 101];
+        let spans = join(ranges.into_iter(), 100);
+        assert_eq!(spans, [(0..10, 2), (far..far + 100, 2), (far + 100..far + 101, 1)]);
+    }
+}

@@ -1,0 +1,338 @@
+//! Moves a node's old blocks to its bucket, and keeps them there (decision 0062). Runs on core 0,
+//! and has the cores do the jobs.
+//!
+//! Three tasks run side by side. This file chooses the work on files, which `rounds` carries out.
+//! `claims` renews the claim and collects garbage. `peers` learns of the objects of other nodes.
+//!
+//! Invariant: no file changes until this run has claimed its objects and found them unmarked. The
+//! directory may be an old copy, whose objects are about to be deleted.
+
+mod claims;
+mod peers;
+mod rounds;
+mod status;
+mod tasks;
+
+pub(crate) use tasks::run_task;
+
+use crate::Coordinator;
+use crate::cluster::ClusterCell;
+use crate::message::Message;
+use crate::message::bucket::CoreTask;
+use m3_bucket::claimant::{Claimant, Holder};
+use m3_bucket::directory::Stubs;
+use m3_bucket::inventory::{Inventory, ObjectState, Offer};
+use m3_bucket::job::Job;
+use m3_bucket::plan::{OBJECT_BYTES_MAX, Plan, Planner, Round, Situation};
+use m3_bucket::status::NamespaceStatus;
+use m3_bucket::store::ObjectStore;
+use m3_bucket::{BucketError, Text, Timing};
+use m3_dbnode::DbNode;
+use m3_io::mesh::Port;
+use m3_io::time::{self, Monotonic};
+use m3_io::{Semaphore, spawn};
+use m3_metric::NamespaceId;
+use m3_shard::block::ObjectId;
+use rounds::Listing;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A namespace without any change is planned once in so many looks, since periods come of age.
+const IDLE_LOOKS: u32 = 30;
+
+/// What is known of a namespace since the last look at it.
+#[derive(Debug, Default)]
+struct Summary {
+    /// `None` while the node has no placement.
+    offers: Option<Vec<Offer>>,
+    status: NamespaceStatus,
+    has_corrupt_stubs: bool,
+    plan: Plan,
+    /// A hash of the files that `plan` was made for, and when that was.
+    planned: Option<(u64, Monotonic)>,
+    /// A hash of the stubs and tombstones that the claim has.
+    claimed: Option<u64>,
+    /// The last failure, until a round succeeds or nothing is left to do.
+    failure: Option<String>,
+    /// When stubs may be adopted, restored or downloaded again after a failure.
+    retry_at: Option<Monotonic>,
+}
+
+pub struct BucketManager {
+    node: Rc<DbNode>,
+    port: Rc<Port<Message>>,
+    cluster: ClusterCell,
+    store: Rc<ObjectStore>,
+    timing: Timing,
+    /// Held while files are rewritten, by this or by a deletion.
+    purging: Semaphore,
+    /// Held by a deletion while the cores may have different tombstones.
+    deleting: Semaphore,
+    claimant: Claimant,
+    stubs: Stubs,
+    planner: RefCell<Planner>,
+    summaries: RefCell<BTreeMap<NamespaceId, Summary>>,
+    /// The node's objects that are not intact.
+    states: RefCell<BTreeMap<ObjectId, ObjectState>>,
+    is_verified: Cell<bool>,
+    claims: RefCell<claims::ClaimsState>,
+    peers: RefCell<peers::Peers>,
+    /// When a flush was last requested, and the pause before the next.
+    flushed: Cell<(Monotonic, Duration)>,
+}
+
+impl Coordinator {
+    /// On core 0: uses the node's bucket as long as the node runs. Returns only if it cannot begin.
+    pub async fn run_bucket(&self, holder: Holder) -> Result<(), BucketError> {
+        let store = Rc::clone(self.node.bucket().ok_or(BucketError::NoBucket)?);
+        let data_dir = self.node.data_dir();
+        let timing = store.setup.timing;
+        let manager = Rc::new(BucketManager {
+            node: Rc::clone(&self.node),
+            port: Rc::clone(&self.port),
+            cluster: Rc::clone(&self.cluster),
+            claimant: Claimant::start(Rc::clone(&store), data_dir, holder).await?,
+            store,
+            timing,
+            purging: self.deleter.purging.clone(),
+            deleting: self.deleter.turn.clone(),
+            stubs: Stubs::new(data_dir),
+            planner: RefCell::new(Planner::new(timing)),
+            summaries: RefCell::default(),
+            states: RefCell::default(),
+            is_verified: Cell::new(false),
+            claims: RefCell::default(),
+            peers: RefCell::new(peers::Peers::new(time::now())),
+            flushed: Cell::new((time::now(), Duration::ZERO)),
+        });
+
+        assert!(self.deleter.bucket.set(Rc::clone(&manager)).is_ok(), "a node has one bucket");
+        spawn(Rc::clone(&manager).keep_claim());
+        spawn(Rc::clone(&manager).poll_peers());
+        manager.work().await
+    }
+}
+
+impl BucketManager {
+    fn namespaces(&self) -> Vec<NamespaceId> {
+        self.node.catalog().storage().into_iter().map(|(id, _)| id).collect()
+    }
+
+    fn with_summary<T>(&self, namespace: NamespaceId, work: impl FnOnce(&mut Summary) -> T) -> T {
+        work(self.summaries.borrow_mut().entry(namespace).or_default())
+    }
+
+    fn is_downloading(&self) -> bool {
+        self.claimant.record().is_downloading
+    }
+
+    /// Does the rounds of all namespaces in turn.
+    async fn work(&self) -> ! {
+        loop {
+            let namespaces = self.namespaces();
+            self.summaries.borrow_mut().retain(|id, _| namespaces.contains(id));
+
+            let mut has_worked = false;
+            for namespace in namespaces {
+                match Box::pin(self.step(namespace)).await {
+                    Ok(has_work) => has_worked |= has_work,
+                    Err(BucketError::Stopping) => std::future::pending().await,
+                    Err(error) => self.note_failure(namespace, &error),
+                }
+            }
+
+            if !has_worked {
+                time::tick(self.timing.look_every).await;
+            }
+        }
+    }
+
+    fn note_failure(&self, namespace: NamespaceId, error: &BucketError) {
+        let text = error.to_string();
+        let before = self.with_summary(namespace, |summary| summary.failure.replace(text.clone()));
+        if before.is_none() {
+            tracing::warn!(
+                namespace = namespace.0,
+                error = text,
+                "work on the bucket has failed, and is retried"
+            );
+        }
+    }
+
+    /// Does one round in a namespace. Returns false if it had nothing to do.
+    async fn step(&self, namespace: NamespaceId) -> Result<bool, BucketError> {
+        let _purging = self.purging.acquire(1).await;
+        let Some(listing) = self.look_at(namespace).await? else { return Ok(false) };
+        let Some(situation) = self.situation(false) else { return Ok(false) };
+        let round = self.plan(&listing.inventory, &situation);
+        if !self.is_verified.get() {
+            return Ok(false);
+        }
+
+        if self.with_summary(namespace, |summary| summary.retry_at) <= Some(time::now()) {
+            let stepped = self.step_on_stubs(&listing, round.is_none()).await;
+            let retry_at = stepped.is_err().then(|| time::now().plus(self.timing.retry_after));
+            self.with_summary(namespace, |summary| summary.retry_at = retry_at);
+            if stepped? {
+                return Ok(true);
+            }
+        }
+
+        // Samples leave the disk only once the claim says where they are.
+        let claimed = self.with_summary(namespace, |summary| summary.claimed);
+        if claimed != Some(self.claim_fingerprint(&listing.inventory)) {
+            return Ok(false);
+        }
+
+        let Some(Round { range_ns, .. }) = round else {
+            self.request_flush_if_wanted(namespace).await?;
+            self.with_summary(namespace, |summary| {
+                summary.failure.take_if(|_| !summary.plan.is_waiting && summary.retry_at.is_none());
+            });
+            return Ok(false);
+        };
+        let done = self.run_period(namespace, range_ns, false).await;
+        if !matches!(done, Ok(true)) {
+            self.planner.borrow_mut().postpone(namespace, range_ns, time::now());
+        }
+        self.with_summary(namespace, |summary| summary.failure.take_if(|_| done.is_ok()));
+        done
+    }
+
+    /// Restores, claims, adopts or downloads stubs. Returns whether any has changed.
+    async fn step_on_stubs(&self, listing: &Listing, is_idle: bool) -> Result<bool, BucketError> {
+        let Listing { inventory, corrupt_stubs } = listing;
+        let namespace = inventory.namespace;
+        let fingerprint = self.claim_fingerprint(inventory);
+        if self.with_summary(namespace, |summary| summary.claimed) != Some(fingerprint) {
+            self.renew().await?;
+            self.with_summary(namespace, |summary| summary.claimed = Some(fingerprint));
+        }
+
+        if !self.offered_adoptions(inventory).is_empty() {
+            return self.run_round(namespace, None, |now| self.offered_adoptions(now)).await;
+        }
+        if !corrupt_stubs.is_empty() {
+            return self.restore_stubs(inventory, corrupt_stubs).await.map(|()| true);
+        }
+
+        let readable = inventory.stubs.iter().filter(|one| one.state != ObjectState::Lost);
+        let Some(next) =
+            readable.max_by_key(|one| one.name()).filter(|_| is_idle && self.is_downloading())
+        else {
+            return Ok(false);
+        };
+        self.download(inventory, next.stub.object.range_ns).await
+    }
+
+    /// Replaces the stubs of one period by local files.
+    async fn download(
+        &self,
+        inventory: &Inventory,
+        range_ns: (i64, i64),
+    ) -> Result<bool, BucketError> {
+        let of_period = |inventory: &Inventory| {
+            let stubs = inventory.stubs.iter().filter(|one| one.stub.object.range_ns == range_ns);
+            stubs.filter(|one| one.state != ObjectState::Lost).cloned().collect::<Vec<_>>()
+        };
+        let objects = of_period(inventory).into_iter().map(|one| Text(one.id()));
+        self.claimant.update(|record| record.downloaded.extend(objects)).await?;
+
+        let jobs = |now: &Inventory| of_period(now).into_iter().map(Job::Download).collect();
+        self.run_round(inventory.namespace, None, jobs).await
+    }
+
+    /// The next round of a namespace. A plan without work stands for a while if no file changes.
+    fn plan(&self, inventory: &Inventory, situation: &Situation) -> Option<Round> {
+        let fingerprint = inventory.fingerprint();
+        let is_current = |(of, at): (u64, Monotonic)| {
+            of == fingerprint && situation.now.since(at) < self.timing.look_every * IDLE_LOOKS
+        };
+
+        self.with_summary(inventory.namespace, |summary| {
+            if summary.plan.is_waiting || !summary.planned.is_some_and(is_current) {
+                summary.plan = self.planner.borrow_mut().plan(inventory, situation);
+                summary.planned = Some((fingerprint, situation.now));
+            }
+            summary.plan.round.take()
+        })
+    }
+
+    async fn run_period(
+        &self,
+        namespace: NamespaceId,
+        range_ns: (i64, i64),
+        is_cleaning: bool,
+    ) -> Result<bool, BucketError> {
+        let jobs = |inventory: &Inventory| {
+            let Some(situation) = self.situation(is_cleaning) else { return Vec::new() };
+            self.planner.borrow_mut().jobs_of(inventory, range_ns, &situation)
+        };
+        self.run_round(namespace, Some(range_ns), jobs).await
+    }
+
+    /// `None` while a node of a cluster has no placement.
+    fn situation(&self, is_cleaning: bool) -> Option<Situation> {
+        let now_ns = self.node.now_ns();
+        let after_ns = i64::try_from(self.store.setup.options.after.as_nanos()).unwrap_or(i64::MAX);
+        let storage = self.node.shared();
+        // An upload has the labels of all its files in memory, a few percent of their bytes.
+        let memory = Some(storage.memory.limit()).filter(|limit| *limit > 0).unwrap_or(u64::MAX);
+
+        Some(Situation {
+            now: time::now(),
+            now_ns,
+            uploads_before_ns: if self.is_downloading() {
+                i64::MIN
+            } else {
+                now_ns.saturating_sub(after_ns)
+            },
+            groups: self.groups()?,
+            may_upload: self.obstacle().is_none(),
+            is_cleaning,
+            peers_changed_at: self.peers.borrow().changed_at,
+            object_bytes_max: OBJECT_BYTES_MAX.min(memory / u64::from(storage.shards.core_count)),
+        })
+    }
+
+    /// Has the cores flush, if old samples would otherwise stay in the memory of an idle node. The
+    /// pauses grow, since a trickle of such samples must not cause a flush each.
+    async fn request_flush_if_wanted(&self, namespace: NamespaceId) -> Result<(), BucketError> {
+        let Timing { settle, takeover, .. } = self.timing;
+        let (requested_at, pause) = self.flushed.get();
+        let since = time::now().since(requested_at);
+        if since < pause || !self.with_summary(namespace, |summary| summary.plan.wants_flush) {
+            return Ok(());
+        }
+
+        let pause = if since >= 2 * pause + settle { settle / 2 } else { takeover.min(2 * pause) };
+        self.flushed.set((time::now(), pause));
+        self.port.call_all(|back| CoreTask::Flush(back).into()).await?;
+        Ok(())
+    }
+
+    /// Rewrites the objects with deleted samples that this node is the first to upload.
+    pub(crate) async fn rewrite_deleted(&self, namespace: NamespaceId) -> Result<(), BucketError> {
+        loop {
+            let _purging = self.purging.acquire(1).await;
+            let Some(Listing { inventory, .. }) = self.look_at(namespace).await? else {
+                return Ok(());
+            };
+            let Some(situation) = self.situation(true) else { return Ok(()) };
+            let plan = self.planner.borrow_mut().plan(&inventory, &situation);
+
+            match (plan.round, self.obstacle()) {
+                (Some(round), _) => {
+                    self.check_verified()?;
+                    if !self.run_period(namespace, round.range_ns, true).await? {
+                        return Err(BucketError::Busy);
+                    }
+                }
+                (None, Some(why)) if plan.has_deleted => return Err(BucketError::Blocked(why)),
+                (None, _) => return Ok(()),
+            }
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Renews the node's claim, checks its objects, and collects garbage.
+
+use super::BucketManager;
+use crate::message::bucket::CoreTask;
+use m3_bucket::BucketError;
+use m3_bucket::claim::{self, StoredClaim};
+use m3_bucket::collect::{self, Survey};
+use m3_bucket::inventory::{Inventory, ObjectState};
+use m3_bucket::job::Job;
+use m3_bucket::plan::fingerprint;
+use m3_bucket::status::ClaimStatus;
+use m3_dbnode::snapshots::SNAPSHOTS_DIR;
+use m3_dbnode::storage::CorruptFile;
+use m3_io::time::{self, Monotonic};
+use m3_shard::block::{BlockName, ObjectId, ObjectRef, RandomId, stub};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Until the bucket has been reached, it is tried N times as often as other work.
+const STARTING_FACTOR: u32 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct ClaimsState {
+    /// The objects of the stubs in the last claim.
+    objects: BTreeSet<ObjectRef>,
+    checked_at: Option<Monotonic>,
+    /// The time between two checks while objects are lost. It grows, since each reads them.
+    recheck_after: Duration,
+    pub(super) collected_at: Option<Monotonic>,
+    /// All claims, as of then.
+    pub(super) all: Vec<ClaimStatus>,
+    pub(super) failure: Option<String>,
+}
+
+impl ClaimsState {
+    /// Whether the disk had no stub when the last claim was written.
+    pub(super) fn has_no_stubs(&self) -> bool {
+        self.objects.is_empty()
+    }
+}
+
+impl BucketManager {
+    /// Writes a claim for the stubs on the disk.
+    pub(super) async fn renew(&self) -> Result<(), BucketError> {
+        let mut objects = BTreeSet::new();
+        let scan = async || {
+            // A stub that is being replaced might be missed under both its names.
+            let _no_removal = self.node.files.hold_snapshots().await;
+            let contents = self.stubs.scan(SNAPSHOTS_DIR).await?;
+            let stubs = contents.namespaces.iter().flat_map(|namespace| &namespace.stubs);
+            objects.extend(stubs.map(|one| ObjectRef { id: one.object.0, bytes: one.bytes }));
+            Ok(contents)
+        };
+        Box::pin(self.claimant.renew(scan)).await?;
+        self.claims.borrow_mut().objects = objects;
+        Ok(())
+    }
+
+    /// A hash of what the claim should say of a namespace.
+    pub(super) fn claim_fingerprint(&self, inventory: &Inventory) -> u64 {
+        let namespaces =
+            (!inventory.stubs.is_empty()).then(|| self.node.catalog().namespaces_digest);
+        fingerprint(&(inventory.stubs_fingerprint(), namespaces, self.is_downloading()))
+    }
+
+    pub(super) fn check_verified(&self) -> Result<(), BucketError> {
+        let why =
+            || self.claims.borrow().failure.clone().unwrap_or("the node is starting".to_owned());
+        if self.is_verified.get() { Ok(()) } else { Err(BucketError::Unverified(why())) }
+    }
+
+    pub(super) fn note_lost(&self, object: ObjectId) {
+        let is_own = self.claims.borrow().objects.iter().any(|own| own.id == object);
+        if is_own
+            && self.states.borrow_mut().insert(object, ObjectState::Lost) != Some(ObjectState::Lost)
+        {
+            tracing::error!(%object, "an object is missing or corrupt; results lack its samples and carry a warning");
+            self.claims.borrow_mut().recheck_after = self.timing.retry_after;
+        }
+    }
+
+    /// Never returns.
+    pub(super) async fn keep_claim(self: Rc<Self>) {
+        loop {
+            let failure =
+                Box::pin(self.do_what_is_due()).await.err().map(|error| error.to_string());
+            let pause = match &failure {
+                None => self.timing.look_every,
+                Some(_) if self.is_verified.get() => self.timing.retry_after,
+                Some(_) => self.timing.retry_after / STARTING_FACTOR,
+            };
+
+            let before = std::mem::replace(&mut self.claims.borrow_mut().failure, failure.clone());
+            if let (None, Some(error)) = (before, failure) {
+                tracing::warn!(error, "the bucket cannot be used, and is tried again");
+            }
+            time::sleep(pause).await;
+        }
+    }
+
+    async fn do_what_is_due(&self) -> Result<(), BucketError> {
+        let is_over =
+            |at: Option<Monotonic>, span| at.is_none_or(|at| time::now().since(at) >= span);
+        let has_lost = self.states.borrow().values().any(|state| *state == ObjectState::Lost);
+        let ClaimsState { checked_at, recheck_after, collected_at, .. } = *self.claims.borrow();
+        let must_check = !self.is_verified.get() || has_lost && is_over(checked_at, recheck_after);
+        let must_collect = is_over(collected_at, self.timing.collect_every);
+
+        if must_check
+            || must_collect
+            || is_over(self.claimant.renewed_at(), self.timing.renew_every)
+        {
+            self.renew().await?;
+        }
+        if must_check || must_collect {
+            let surveys = self.check_objects().await?;
+            if must_collect {
+                self.collect(&surveys).await?;
+            }
+        }
+
+        let has_corrupt_stubs = self.summaries.borrow().values().any(|of| of.has_corrupt_stubs);
+        if self.claimant.may_delete_earlier_runs() && !has_corrupt_stubs {
+            self.claimant.delete_earlier_runs().await?;
+        }
+        Ok(())
+    }
+
+    /// Finds out which objects of the last claim are marked or lost.
+    async fn check_objects(&self) -> Result<BTreeMap<RandomId, Survey>, BucketError> {
+        let objects = self.claims.borrow().objects.clone();
+        let mut surveys = BTreeMap::new();
+        for store in self.claimant.stores() {
+            surveys.insert(store, Survey::of(self.store.client(), store).await?);
+        }
+
+        for object in &objects {
+            let Some(survey) = surveys.get(&object.id.store) else { continue };
+            let was_lost = self.states.borrow().get(&object.id) == Some(&ObjectState::Lost);
+            if survey.objects.get(&object.id) != Some(&object.bytes) {
+                self.note_lost(object.id);
+            } else if was_lost && stub::verify(&self.store.reader(), *object).await.is_err() {
+                continue;
+            } else if survey.marks.contains_key(&object.id) {
+                self.states.borrow_mut().insert(object.id, ObjectState::Marked);
+            } else {
+                self.states.borrow_mut().remove(&object.id);
+            }
+        }
+
+        let mut claims = self.claims.borrow_mut();
+        self.states.borrow_mut().retain(|id, _| claims.objects.iter().any(|own| own.id == *id));
+        claims.checked_at = Some(time::now());
+        claims.recheck_after = (2 * claims.recheck_after).min(self.timing.renew_every);
+        self.is_verified.set(true);
+        Ok(surveys)
+    }
+
+    async fn collect(&self, surveys: &BTreeMap<RandomId, Survey>) -> Result<(), BucketError> {
+        let client = self.store.client();
+        let mut all = Vec::new();
+        for (store, survey) in surveys {
+            let claims = claim::read_all(client, *store).await?;
+            self.claimant.review(*store, &claims).await?;
+            all.extend(claims.iter().map(|one| ClaimStatus::of(one, client.bucket().now_ns())));
+
+            let collect::Collected { marked, deleted, deleted_bytes } =
+                collect::collect(&self.store, survey, &claims).await?;
+            if marked + deleted > 0 {
+                tracing::info!(
+                    marked,
+                    deleted,
+                    deleted_bytes,
+                    "collected objects that no claim names"
+                );
+            }
+        }
+
+        let mut claims = self.claims.borrow_mut();
+        claims.collected_at = Some(time::now());
+        claims.all = all;
+        Ok(())
+    }
+
+    /// Writes corrupt stubs again, from the objects that this directory's claims name for them.
+    pub(super) async fn restore_stubs(
+        &self,
+        inventory: &Inventory,
+        corrupt: &BTreeSet<CorruptFile>,
+    ) -> Result<(), BucketError> {
+        let mut claims = Vec::new();
+        for store in self.claimant.stores() {
+            claims.extend(claim::read_all(self.store.client(), store).await?);
+        }
+        claims.retain(|one| one.holder() == self.claimant.holder.directory);
+
+        for file in corrupt {
+            let is_restored = inventory.stubs.iter().any(|one| one.name().is_made_of(&file.name));
+            if !is_restored {
+                let unknown = || BucketError::UnknownStub(file.name.corrupt_name());
+                let object = object_of(&claims, file).ok_or_else(unknown)?;
+                let job = Job::Restore { name: file.name, object, shards: self.held_shards() };
+                self.run_round(file.namespace, None, |_| vec![job]).await?;
+                // It was not among the objects that were checked.
+                self.is_verified.set(false);
+            }
+
+            self.port.call_all(|back| CoreTask::Restored(*file, back).into()).await?;
+            tracing::info!(
+                name = file.name.corrupt_name(),
+                "restored a corrupt stub from the bucket"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The object that claims name for a stub, or for one that it was rewritten from.
+fn object_of(claims: &[StoredClaim], file: &CorruptFile) -> Option<ObjectRef> {
+    let namespaces = claims.iter().rev().flat_map(|one| &one.claim.namespaces);
+    let mut stubs = namespaces.filter(|of| of.number == file.namespace.0).flat_map(|of| &of.stubs);
+    let is_it = |name: BlockName| name == file.name || file.name.is_made_of(&name);
+    let found = stubs.find(|one| BlockName::parse(&one.file).is_some_and(is_it))?;
+    Some(ObjectRef { id: found.object.0, bytes: found.bytes })
+}

@@ -1,0 +1,293 @@
+//! The objects of other nodes: who may upload, and what this node adopts.
+//!
+//! Replicas do not compare the samples of objects. A node has all that a peer has in the bucket if
+//! it has the peer's objects, or objects that were made of them.
+
+use super::BucketManager;
+use crate::cluster::Cluster;
+use crate::cluster::peers::PeerCore;
+use crate::message::bucket::Adoption;
+use crate::replica::{FILES_VERSION_MIN, peer_of};
+use crate::rpc::{ListFiles, ObjectList};
+use m3_bucket::inventory::{Inventory, Offer};
+use m3_bucket::job::Job;
+use m3_bucket::plan::ShardGroup;
+use m3_bucket::{BucketError, Text};
+use m3_dbnode::replica::Period;
+use m3_io::CoreId;
+use m3_io::time::{self, Monotonic};
+use m3_metric::ShardSet;
+use m3_metric::wire::Wire;
+use m3_shard::ShardRange;
+use m3_shard::block::ObjectId;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Peers {
+    /// The last response of each node; `None` from one without a bucket.
+    lists: BTreeMap<Arc<str>, Option<Rc<ObjectList>>>,
+    /// When the objects of one last changed.
+    pub(super) changed_at: Monotonic,
+}
+
+impl Peers {
+    pub(super) const fn new(now: Monotonic) -> Self {
+        Self { lists: BTreeMap::new(), changed_at: now }
+    }
+}
+
+impl BucketManager {
+    /// This node's objects, for a peer that has the list with the digest `known`.
+    pub(super) fn object_list(&self, known: u64) -> Result<ObjectList, BucketError> {
+        let summaries = self.summaries.borrow();
+        let mut offers = Vec::new();
+        for namespace in self.namespaces() {
+            let of_one = summaries.get(&namespace).and_then(|summary| summary.offers.as_ref());
+            offers.extend_from_slice(of_one.ok_or(BucketError::Busy)?);
+        }
+
+        let mut bytes = Vec::new();
+        offers.write(&mut bytes);
+        let digest = twox_hash::XxHash64::oneshot(0, &bytes);
+        Ok(ObjectList {
+            url: self.store.setup.url.to_string(),
+            is_verified: self.is_verified.get(),
+            is_downloading: self.is_downloading(),
+            has_untrimmed: summaries.values().any(|summary| summary.plan.has_untrimmed),
+            digest,
+            offers: if digest == known { Vec::new() } else { offers },
+        })
+    }
+
+    /// Asks the other storage nodes for their objects; never returns in a cluster.
+    pub(super) async fn poll_peers(self: Rc<Self>) {
+        while self.claimant.holder.cluster.is_some() {
+            if let Some((cluster, layout)) =
+                self.cluster.get().and_then(|of| Some((of, of.layout()?)))
+            {
+                let topology = &layout.topology;
+                self.peers.borrow_mut().lists.retain(|id, _| topology.storing().any(|of| of == id));
+                for id in topology.storing().filter(|id| !cluster.is_me(id) && cluster.is_up(id)) {
+                    let peer = PeerCore {
+                        node: cluster.member(id),
+                        part: ShardRange::ALL,
+                        shards: Arc::new(ShardSet::new(topology.shard_count())),
+                        epoch: Cell::new(topology.epoch()),
+                        is_move: false,
+                    };
+                    if let Err(error) = self.fetch_list(cluster, &peer).await {
+                        tracing::debug!(node = %id, %error, "the objects of a node are not known");
+                    }
+                }
+            }
+            time::tick(self.timing.look_every).await;
+        }
+    }
+
+    /// The objects that the node of `peer` has now; `None` if it has no bucket.
+    async fn fetch_list(
+        &self,
+        cluster: &Cluster,
+        peer: &PeerCore,
+    ) -> Result<Option<Rc<ObjectList>>, BucketError> {
+        let id = &peer.node.id;
+        let known = self.peers.borrow().lists.get(id).cloned().flatten();
+        let version = cluster.links.peer(id).map(|peer| peer.version);
+        let listed = match version.filter(|_| peer.node.cores > 0) {
+            None => return Err(BucketError::Peer(format!("node {id} is down").into())),
+            Some(..FILES_VERSION_MIN) => None,
+            Some(_) => {
+                let first = PeerCore {
+                    part: ShardRange::of_core(CoreId::FIRST, peer.node.cores),
+                    ..peer.clone()
+                };
+                let request =
+                    ListFiles { objects_unless: Some(known.as_ref().map_or(0, |of| of.digest)) };
+                let response = cluster.call_core(&first, request, TIMEOUT).await;
+                response.map_err(|error| BucketError::Peer(error.into()))?.objects
+            }
+        };
+
+        let mut peers = self.peers.borrow_mut();
+        let list = listed.map(|list| match known.filter(|known| known.digest == list.digest) {
+            Some(known) => Rc::new(ObjectList { offers: known.offers.clone(), ..list }),
+            None => {
+                peers.changed_at = time::now();
+                Rc::new(list)
+            }
+        });
+        peers.lists.insert(Arc::clone(id), list.clone());
+        Ok(list)
+    }
+
+    /// The shards that this node serves, by their replicas. `None` while it has no placement.
+    pub(super) fn groups(&self) -> Option<Vec<ShardGroup>> {
+        if self.claimant.holder.cluster.is_none() {
+            return Some(vec![ShardGroup { shards: ShardSet::all(1), position: 0, replicas: 1 }]);
+        }
+
+        let cluster = self.cluster.get()?;
+        let layout = cluster.layout()?;
+        let topology = &layout.topology;
+        let mut groups = BTreeMap::new();
+        for shard in 0..topology.shard_count() {
+            let replicas: BTreeSet<_> = topology.serving(shard).map(|one| &one.instance).collect();
+            let Some(position) = replicas.iter().position(|id| cluster.is_me(id)) else { continue };
+            let group = ShardGroup {
+                shards: ShardSet::new(topology.shard_count()),
+                position: position as u32,
+                replicas: replicas.len() as u32,
+            };
+            groups.entry(replicas).or_insert(group).shards.insert(shard);
+        }
+        Some(groups.into_values().collect())
+    }
+
+    /// The shards that the node has or copies; `None` on a standalone node, which has all.
+    pub(super) fn held_shards(&self) -> Option<ShardSet> {
+        let cluster = self.cluster.get()?;
+        Some(cluster.layout()?.topology.held_by(&cluster.me.id))
+    }
+
+    /// What keeps this node from uploading, if anything.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        if self.is_downloading() {
+            return Some("the node downloads its objects".to_owned());
+        }
+
+        let cluster = self.cluster.get()?;
+        let Some(layout) = cluster.layout() else {
+            return Some("there is no placement".to_owned());
+        };
+        if !cluster.is_complete(&cluster.me.id) {
+            return Some("the node bootstraps".to_owned());
+        }
+
+        let url = self.store.setup.url.to_string();
+        let peers = self.peers.borrow();
+        let mut others = layout.topology.storing().filter(|id| !cluster.is_me(id));
+        others.find_map(|id| {
+            let why = match peers.lists.get(id) {
+                None => "has not been reached since this node started",
+                Some(None) => "has no bucket, or an earlier release",
+                Some(Some(list)) if list.url != url => "has another bucket",
+                Some(Some(list)) if !list.is_verified => "has not reached the bucket",
+                Some(Some(list)) if list.is_downloading => "downloads its objects",
+                Some(Some(_)) => return None,
+            };
+            Some(format!("node {id} {why}"))
+        })
+    }
+
+    /// Jobs for the shards of `offers` that are `wanted` of each, and that this node lacks.
+    fn adoptions<'a>(
+        &self,
+        inventory: &Inventory,
+        offers: impl Iterator<Item = (&'a Offer, &'a ShardSet)>,
+        with_hidden: bool,
+    ) -> Vec<Job> {
+        let held = self.held_shards().unwrap_or(ShardSet::new(inventory.shard_count));
+        let record = self.claimant.record();
+        let is_wanted = |offer: &Offer| {
+            let is_downloaded = record.downloaded.contains(&Text(offer.object.id));
+            offer.namespace == inventory.namespace
+                && (with_hidden || offer.range_ns.1 >= inventory.kept_from_ns && !is_downloaded)
+        };
+
+        let mut by_object: BTreeMap<ObjectId, Offer> = BTreeMap::new();
+        for (offer, wanted) in offers.filter(|(offer, _)| is_wanted(offer)) {
+            let lacking = inventory.lacking(offer, &held.and(wanted));
+            if lacking.is_empty() {
+                continue;
+            }
+
+            // The new stub replaces the one that the node may have for other shards.
+            let same = inventory.stubs.iter().filter(|one| one.id() == offer.object.id);
+            let shards = same.fold(lacking, |all, one| all.or(&one.shards));
+            let adopted = by_object
+                .entry(offer.object.id)
+                .or_insert(Offer { shards: shards.clone(), ..offer.clone() });
+            adopted.shards = adopted.shards.or(&shards);
+        }
+        by_object.into_values().map(Job::Adopt).collect()
+    }
+
+    /// Jobs for what the other replicas had when they were last asked.
+    pub(super) fn offered_adoptions(&self, inventory: &Inventory) -> Vec<Job> {
+        let Some((cluster, layout)) = self.cluster.get().and_then(|of| Some((of, of.layout()?)))
+        else {
+            return Vec::new();
+        };
+
+        let url = self.store.setup.url.to_string();
+        let peers = self.peers.borrow();
+        let mut owners = cluster.co_owners(&layout);
+        // The list of a node that is down may name objects that are long gone.
+        owners.retain(|(node, _)| cluster.is_up(&node.id));
+        let offers = owners.iter().flat_map(|(node, shards)| {
+            let list =
+                peers.lists.get(&node.id).and_then(Option::as_ref).filter(|list| list.url == url);
+            list.into_iter().flat_map(|list| &list.offers).map(move |offer| (offer, &**shards))
+        });
+        self.adoptions(inventory, offers, false)
+    }
+
+    /// Adopts the objects that a peer has now, in the shards and periods that a core pulls from it.
+    /// Returns whether the peer has all objects of this node, and no local copies of them.
+    pub(super) async fn adopt(&self, adoption: &Adoption) -> Result<bool, BucketError> {
+        let cluster = self.cluster.get().ok_or(BucketError::Busy)?;
+        let peer = peer_of(&adoption.source);
+        let Some(list) = self.fetch_list(cluster, &peer).await? else { return Ok(false) };
+
+        let is_pulled = |offer: &&Offer| {
+            let Offer { namespace, range_ns: (first_ns, last_ns), .. } = **offer;
+            !adoption.backlog.of(Period { namespace, first_ns, last_ns }).is_empty()
+        };
+        let offers: Vec<_> = list.offers.iter().filter(is_pulled).collect();
+        if !offers.is_empty() && list.url != self.store.setup.url.to_string() {
+            return Err(BucketError::OtherBucket {
+                node: peer.node.id.to_string(),
+                url: list.url.clone(),
+            });
+        }
+
+        let jobs = |inventory: &Inventory| {
+            let offers = offers.iter().map(|offer| (*offer, &*peer.shards));
+            self.adoptions(inventory, offers, adoption.with_hidden)
+        };
+        for namespace in offers.iter().map(|offer| offer.namespace).collect::<BTreeSet<_>>() {
+            while let Some(listing) = self.list_files(namespace).await?
+                && !jobs(&listing.inventory).is_empty()
+            {
+                self.check_verified()?;
+                let _purging = self.purging.acquire(1).await;
+                self.run_round(namespace, None, jobs).await?;
+                self.look_at(namespace).await?;
+            }
+        }
+
+        // Under another placement, other shards were wanted or offered.
+        let are_comparable = offers.iter().all(|offer| offer.shards.of() == peer.shards.of());
+        if cluster.epoch() != peer.epoch.get() || !are_comparable {
+            return Err(BucketError::Busy);
+        }
+        Ok(self.is_like(&list, &peer.shards))
+    }
+
+    /// Whether a peer has this node's objects in `shards`, and no local copies of their samples.
+    fn is_like(&self, peer: &ObjectList, shards: &ShardSet) -> bool {
+        let theirs: BTreeSet<_> = peer.offers.iter().map(|offer| offer.object.id).collect();
+        let summaries = self.summaries.borrow();
+        let mut own = summaries.values().flat_map(|summary| summary.offers.iter().flatten());
+        let is_shared = |offer: &Offer| {
+            theirs.contains(&offer.object.id) || offer.shards.and(shards).is_empty()
+        };
+        !peer.has_untrimmed && !peer.is_downloading && own.all(is_shared)
+    }
+}

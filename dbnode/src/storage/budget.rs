@@ -1,0 +1,184 @@
+//! What one read may take of a core: time slices, memory, and requests to the bucket.
+
+use super::find::Scanner;
+use crate::error::FetchError;
+use crate::query_memory::{QueryMemory, Reservation};
+use crate::request::{CoreRequest, Request};
+use crate::tenant::QueryOwner;
+use crate::turn::QueryTurn;
+use m3_io::failpoint;
+use m3_io::time::{self, Monotonic};
+use m3_query::QueryError;
+use m3_shard::block::BucketUsage;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Series between two checks of the clock.
+const SERIES_PER_LOOK: usize = 8;
+/// Samples between two checks of the clock, for long series.
+const SAMPLES_PER_LOOK: usize = 4_000;
+/// How long a running query waits for memory that is about to be freed. Bounded, because the flush
+/// that frees it may be waiting for this query.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// What a read does with the samples in the bucket.
+#[derive(Clone, Copy)]
+pub(super) enum ObjectUse<'a> {
+    /// A missing or corrupt object fails the read, whose result could carry no warning.
+    Required,
+    /// A missing or corrupt object is left out, with a warning.
+    WarnedOf,
+    /// Only local samples are read.
+    Skipped,
+    /// Like [`Self::Required`], for the series whose labels it accepts.
+    Only(&'a dyn Fn(&[u8]) -> bool),
+}
+
+impl Scanner {
+    /// The budget of a read in the background.
+    pub(super) async fn read_budget(&self, deadline: Monotonic) -> ReadBudget<'_> {
+        self.begin_read(None, deadline).await
+    }
+
+    /// The budget of a client's request, which takes the turns of its tenant.
+    pub(super) async fn budget_of<R: Request>(&self, pending: &CoreRequest<R>) -> ReadBudget<'_> {
+        let budget = self.begin_read(pending.owner(), pending.deadline()).await;
+        ReadBudget { query: pending.budget.clone(), objects: ObjectUse::WarnedOf, ..budget }
+    }
+
+    async fn begin_read(&self, owner: Option<&QueryOwner>, deadline: Monotonic) -> ReadBudget<'_> {
+        ReadBudget {
+            scanner: self,
+            deadline,
+            turn: self.turns.begin_for(owner).await,
+            series: 0,
+            samples: 0,
+            checks_memory: true,
+            is_canceled: None,
+            query: None,
+            files: (0, None),
+            objects: ObjectUse::Required,
+            bucket: Rc::default(),
+            counted_requests: 0,
+        }
+    }
+}
+
+/// A read's share of the core: it yields after each time slice, and fails at its deadline or when
+/// the node runs out of memory.
+pub(super) struct ReadBudget<'a> {
+    scanner: &'a Scanner,
+    deadline: Monotonic,
+    turn: QueryTurn,
+    series: usize,
+    samples: usize,
+    checks_memory: bool,
+    /// Tells whether the caller has stopped waiting.
+    is_canceled: Option<&'a dyn Fn() -> bool>,
+    /// The account of the query, if the read is for one.
+    query: Option<Arc<QueryMemory>>,
+    /// The memory of the files that only this read keeps open, and its reservation.
+    files: (u64, Option<Reservation>),
+    pub(super) objects: ObjectUse<'a>,
+    pub(super) bucket: Rc<BucketUsage>,
+    /// The requests that the query's account has already.
+    counted_requests: u64,
+}
+
+impl<'a> ReadBudget<'a> {
+    /// Aborts the read once `is_canceled` returns true.
+    pub(super) fn cancel_if(&mut self, is_canceled: &'a dyn Fn() -> bool) {
+        self.is_canceled = Some(is_canceled);
+    }
+
+    /// Lets the read continue when the node is at its memory limit.
+    pub(super) const fn ignore_memory_limit(&mut self) {
+        self.checks_memory = false;
+    }
+
+    /// Charges work equivalent to reading `samples` samples.
+    pub(super) const fn spend(&mut self, samples: usize) {
+        self.samples = self.samples.saturating_add(samples);
+    }
+
+    /// To be called between two series; `samples` were read from the last one.
+    pub(super) async fn pause(&mut self, samples: usize) -> Result<(), FetchError> {
+        failpoint("fetch", b"");
+        self.series += 1;
+        self.spend(samples);
+        if self.series < SERIES_PER_LOOK && self.samples < SAMPLES_PER_LOOK {
+            return Ok(());
+        }
+        self.series = 0;
+        self.samples = 0;
+        self.look().await
+    }
+
+    /// Checks the deadline, and yields if the time slice is used up.
+    pub(super) async fn look(&mut self) -> Result<(), FetchError> {
+        if time::now() > self.deadline {
+            return Err(FetchError::Timeout);
+        }
+
+        if self.turn.is_over() {
+            if self.is_canceled.is_some_and(|is_canceled| is_canceled()) {
+                return Err(FetchError::Canceled);
+            }
+
+            if self.checks_memory && self.scanner.state.shared.memory.is_full() {
+                self.turn.end();
+                let until = time::now().plus(MEMORY_WAIT_MAX).min(self.deadline);
+                if self.scanner.flusher.wait_for_memory(until).await {
+                    return Err(self.scanner.no_memory());
+                }
+            }
+            self.turn.next().await;
+
+            // Other tasks ran, and one of their writes may have panicked.
+            self.scanner.state.check_usable()?;
+        }
+        Ok(())
+    }
+
+    /// Awaits `work` (such as disk I/O) without holding the query turn.
+    pub(super) async fn wait<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FetchError> {
+        self.turn.end();
+        let done = work.await;
+        self.turn.next().await;
+        self.scanner.state.check_usable()?;
+        if time::now() > self.deadline { Err(FetchError::Timeout) } else { Ok(done) }
+    }
+
+    /// Like [`Self::wait`], for reads of the bucket. They end at the deadline, and count toward the
+    /// query's limit of requests.
+    pub(super) async fn wait_for_bucket<T>(
+        &mut self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, FetchError> {
+        let work = time::timeout(self.deadline.since(time::now()), work);
+        let done = self.wait(work).await?.map_err(|_| FetchError::Timeout)?;
+
+        let requests = self.bucket.requests.get();
+        let more = requests - std::mem::replace(&mut self.counted_requests, requests);
+        let Some((query, store)) = self.query.as_ref().zip(self.scanner.state.objects.get()) else {
+            return Ok(done);
+        };
+        let most = store.setup.options.requests_per_query_max as u64;
+        if query.add_bucket_requests(more) > most && most > 0 {
+            return Err(FetchError::Query(QueryError::Execution(format!(
+                "the query sends more than {most} requests to the bucket: query fewer series or a \
+                 shorter range, or raise coordinator.limits.perQuery.maxBucketRequests"
+            ))));
+        }
+        Ok(done)
+    }
+
+    /// Charges the query for a file that stays in memory until the read ends.
+    pub(super) fn hold_file(&mut self, bytes: u64) -> Result<(), FetchError> {
+        let Some(query) = &self.query else { return Ok(()) };
+        let (held_bytes, reservation) = &mut self.files;
+        *held_bytes += bytes;
+        reservation.get_or_insert_with(|| query.hold()).grow_to(*held_bytes)
+    }
+}

@@ -1,0 +1,63 @@
+//! What a core has asked of a bucket since the start.
+
+use std::ops::AddAssign;
+use std::time::Duration;
+
+/// A kind of request, as storages bill them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Get,
+    Head,
+    /// Also the steps of a multipart upload.
+    Put,
+    List,
+    Delete,
+}
+
+impl Operation {
+    pub const ALL: [Self; 5] = [Self::Get, Self::Head, Self::Put, Self::List, Self::Delete];
+
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Get => "get",
+            Self::Head => "head",
+            Self::Put => "put",
+            Self::List => "list",
+            Self::Delete => "delete",
+        }
+    }
+}
+
+/// The requests of one kind. Each attempt counts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OperationStats {
+    pub succeeded: u64,
+    /// Requests for an object that does not exist, which is the usual response for a mark.
+    pub not_found: u64,
+    pub failed: u64,
+    /// Bytes of the bodies, sent and received.
+    pub bytes: u64,
+    pub took: Duration,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RequestStats {
+    /// In the order of [`Operation::ALL`].
+    pub operations: [OperationStats; 5],
+    /// Slow reads that were sent a second time.
+    pub hedges: u64,
+}
+
+impl AddAssign for RequestStats {
+    fn add_assign(&mut self, other: Self) {
+        for (sum, one) in self.operations.iter_mut().zip(other.operations) {
+            sum.succeeded += one.succeeded;
+            sum.not_found += one.not_found;
+            sum.failed += one.failed;
+            sum.bytes += one.bytes;
+            sum.took += one.took;
+        }
+        self.hedges += other.hedges;
+    }
+}

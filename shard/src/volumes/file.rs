@@ -1,0 +1,138 @@
+//! One block file of a namespace, with what a core remembers of it.
+
+use crate::block::{BlockError, BlockFile, BlockName, DeletedSamples, Health, ObjectReader};
+use crate::tombstones::Tombstones;
+use m3_index::Postings;
+use m3_io::file;
+use m3_metric::{NamespaceId, SeriesOrdinal};
+use std::cell::{Cell, RefCell};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// A block file, opened when it is needed.
+#[derive(Debug)]
+pub struct VolumeFile {
+    pub name: BlockName,
+    /// The file size.
+    pub bytes: u64,
+    pub(super) dir: Rc<Path>,
+    pub(super) namespace: NamespaceId,
+    pub(super) open: RefCell<Option<Rc<BlockFile>>>,
+    /// The last use, by a counter that all files of the namespace share.
+    pub(super) used: Cell<u64>,
+    pub(super) uses: Rc<Cell<u64>>,
+    pub(super) health: Rc<Health>,
+    pub(super) objects: Option<Rc<dyn ObjectReader>>,
+    /// The file has nothing that this tombstone or an earlier one covers.
+    pub(super) purged: Cell<u64>,
+    /// A stub reads no shard that this tombstone or an earlier one has freed.
+    pub(super) narrowed: Cell<u64>,
+    /// The cached samples that these tombstones cover.
+    pub(super) deleted: RefCell<Option<(Rc<Tombstones>, Arc<DeletedSamples>)>>,
+}
+
+impl VolumeFile {
+    #[must_use]
+    pub fn path(&self) -> PathBuf {
+        self.dir.join(self.name.file_name())
+    }
+
+    #[must_use]
+    pub const fn of_namespace(&self) -> (NamespaceId, BlockName) {
+        (self.namespace, self.name)
+    }
+
+    /// Opens the file, unless it is open.
+    pub async fn open(&self) -> Result<Rc<BlockFile>, BlockError> {
+        if let Some(open) = self.opened() {
+            return Ok(open);
+        }
+
+        let name = (self.namespace, &self.name);
+        let health = Rc::clone(&self.health);
+        let mut opened =
+            BlockFile::open_with(self.path(), name, self.objects.clone(), health).await;
+        if opened.as_ref().is_err_and(BlockError::is_gone) && self.is_quarantined().await {
+            opened = Err(BlockError::Quarantined);
+        }
+
+        let open = Rc::new(opened.inspect_err(|error| self.health.note(error))?);
+        *self.open.borrow_mut() = Some(Rc::clone(&open));
+        Ok(open)
+    }
+
+    /// Whether another core has quarantined the file. Several cores read the files of a run with a
+    /// different core count.
+    async fn is_quarantined(&self) -> bool {
+        file::exists(self.dir.join(self.name.corrupt_name())).await.unwrap_or(false)
+    }
+
+    /// Closes the file. Current readers are unaffected.
+    pub fn close(&self) {
+        *self.open.borrow_mut() = None;
+        *self.deleted.borrow_mut() = None;
+    }
+
+    /// The last tombstone up to which the file is known to have nothing that they cover.
+    #[must_use]
+    pub const fn purged(&self) -> &Cell<u64> {
+        &self.purged
+    }
+
+    /// The last tombstone up to which the file is known to serve no freed shard.
+    #[must_use]
+    pub const fn freed(&self) -> &Cell<u64> {
+        if self.name.is_stub() { &self.narrowed } else { &self.purged }
+    }
+
+    #[must_use]
+    pub fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// Notes that a query uses the file.
+    pub fn touch(&self) {
+        self.uses.set(self.uses.get() + 1);
+        self.used.set(self.uses.get());
+    }
+
+    /// The file, if it is open and was not found to be removed.
+    #[must_use]
+    pub fn opened(&self) -> Option<Rc<BlockFile>> {
+        self.open.borrow().clone().filter(|open| !open.is_gone())
+    }
+
+    /// The samples that `tombstones` cover, and those that a stub does not read; `file` is this one.
+    pub(super) async fn deleted(
+        &self,
+        tombstones: &Rc<Tombstones>,
+        file: &BlockFile,
+    ) -> Arc<DeletedSamples> {
+        let partial = file.stub().filter(|stub| !stub.is_whole() || !stub.omitted.is_empty());
+        if partial.is_none() && !tombstones.concern(&self.name, self.purged.get()) {
+            return Arc::default();
+        }
+        if let Some((of, deleted)) = &*self.deleted.borrow()
+            && Rc::ptr_eq(of, tombstones)
+        {
+            return Arc::clone(deleted);
+        }
+
+        let mut deleted = tombstones.deleted(&self.name, file, self.purged.get()).await;
+        if let Some(stub) = partial {
+            let all = Postings::range(0..file.summary().series);
+            let mut unread = all.and_not(&file.rows_of(&stub.shards).await);
+            unread.extend(stub.omitted.iter().copied().map(SeriesOrdinal));
+            deleted.omit(file, unread);
+        }
+
+        let deleted = Arc::new(deleted);
+        *self.deleted.borrow_mut() = Some((Rc::clone(tombstones), Arc::clone(&deleted)));
+        deleted
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.open.borrow().as_ref().map_or(0, |open| open.memory_bytes())
+    }
+}
