@@ -4,6 +4,7 @@
 
 mod args;
 mod backup;
+mod bucket;
 mod client;
 mod cluster;
 mod commands;

@@ -13,11 +13,12 @@ use std::path::{Path, PathBuf};
 
 /// The entries that a node creates. A later version may create more, but only after
 /// [`has_node_data`] has become true.
-const OURS: [&str; 9] = [
+const OURS: [&str; 10] = [
     LOCK_FILE,
     "commitlog",
     "kv",
     BLOCKS_DIR,
+    m3_bucket::CACHE_DIR,
     "late-windows",
     "quarantine",
     REPLICA_STATE_DIR,

@@ -10,6 +10,7 @@
 mod address;
 mod backups;
 mod bootstrap;
+mod bucket;
 mod candidates;
 mod checkpoints;
 mod complete_marker;

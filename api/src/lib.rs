@@ -6,6 +6,7 @@
 
 mod admin;
 mod audit;
+mod bucket;
 mod cluster;
 mod debug;
 mod deletions;
@@ -258,6 +259,7 @@ impl CallHandler {
             }
             Call::Relabel(call) => Box::pin(self.try_relabeling(call)).await,
             Call::Retention(call, caller) => Box::pin(self.retention(call, &caller)).await,
+            Call::Bucket(call, caller) => Box::pin(self.bucket(call, &caller)).await,
             Call::Ruler(call) => Box::pin(self.ruler(*call)).await,
             Call::Profile(span) => Box::pin(self.profile(span)).await,
             Call::Dump(caller) => {

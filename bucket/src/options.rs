@@ -55,11 +55,11 @@ pub struct BucketOptions {
     pub url: String,
     /// How long after its end a period is uploaded.
     pub after: Duration,
-    pub cache_bytes: usize,
+    pub cache_bytes: u64,
     /// Reads of queries that the node has in flight.
     pub concurrency: usize,
     /// The rate of the node's uploads and of their reads; 0 is no limit.
-    pub bytes_per_second: usize,
+    pub bytes_per_second: u64,
     /// From the mark of an unclaimed object to its deletion.
     pub delete_after: Duration,
     /// The most requests of one query on one node; 0 is no limit.

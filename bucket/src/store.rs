@@ -74,14 +74,14 @@ impl ObjectStore {
     #[must_use]
     pub fn new(setup: Arc<BucketSetup>, data_dir: &Path, core: CoreId, cores: u16) -> Rc<Self> {
         let options = &setup.options;
-        let share = |whole: usize| whole.div_ceil(cores.into());
-        let client = Client::new(Arc::clone(&setup.bucket), share(options.concurrency).max(1));
+        let reads_max = options.concurrency.div_ceil(cores.into()).max(1);
+        let client = Client::new(Arc::clone(&setup.bucket), reads_max);
         let path = data_dir.join(CACHE_DIR).join(format!("core-{:04}", core.0));
 
         Rc::new(Self {
             client: client.expect("the setup has made a client before"),
-            cache: Cache::new(path, (options.cache_bytes / usize::from(cores)) as u64),
-            bytes_per_second: share(options.bytes_per_second) as u64,
+            cache: Cache::new(path, options.cache_bytes / u64::from(cores)),
+            bytes_per_second: options.bytes_per_second.div_ceil(cores.into()),
             paced_until: Cell::new(time::now()),
             hits: Cell::new(0),
             misses: Cell::new(0),

@@ -138,6 +138,7 @@ pub struct Config {
     pub retention: Duration,
     /// How long expired data, deleted namespaces and shards that have moved away stay on disk.
     pub free_after: Duration,
+    pub bucket: m3_bucket::BucketOptions,
     pub backup: BackupConfig,
     pub log_format: LogFormat,
     pub log_level: LogLevel,
@@ -288,6 +289,7 @@ impl Default for Config {
             scrub_every: SCRUB_EVERY,
             retention: Duration::ZERO,
             free_after: FREE_AFTER,
+            bucket: m3_bucket::BucketOptions::default(),
             backup: BackupConfig::default(),
             log_format: LogFormat::Text,
             log_level: LogLevel::Info,

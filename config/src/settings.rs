@@ -194,6 +194,27 @@ pub static SETTINGS: &[Setting] = settings! {
     /// recovers the first two. They are deleted earlier if the disk is nearly full; 0s deletes them
     /// at once.
     "blocks.freeAfter", flag "blocks.freeAfter" => Duration(free_after, Duration::ZERO, EVER);
+    /// Object storage for old blocks: s3://BUCKET/PREFIX, with endpoint and credentials found as
+    /// the AWS tools find them. It then has the only copy of their samples. Empty keeps all blocks
+    /// on the local disk.
+    "blocks.bucket.url", flag "bucket" => Text(bucket.url);
+    /// How long after its end a period of blocks moves from the local disk to the bucket.
+    "blocks.bucket.after", flag "blocks.bucket.after" =>
+        Duration(bucket.after, Duration::ZERO, CENTURY);
+    /// Size of the disk cache for data from the bucket; 0 disables it. It shrinks if the disk is
+    /// nearly full.
+    "blocks.bucket.cacheBytes", flag "blocks.bucket.cacheBytes" =>
+        Rate(bucket.cache_bytes, 0, 1 << 46);
+    /// Maximum number of reads from the bucket that the node's queries have in flight.
+    "blocks.bucket.concurrency", flag "blocks.bucket.concurrency" =>
+        Count(bucket.concurrency, 1, 10_000);
+    /// Rate limit for uploads, rewrites and downloads of objects; 0 means no limit.
+    "blocks.bucket.bytesPerSecond", flag "blocks.bucket.bytesPerSecond" =>
+        Rate(bucket.bytes_per_second, 0, 1 << 40);
+    /// How long an object stays in the bucket after garbage collection has found that no node and
+    /// no backup needs it.
+    "blocks.bucket.deleteAfter", flag "blocks.bucket.deleteAfter" =>
+        Duration(bucket.delete_after, SECOND, CENTURY);
     /// Destination of scheduled backups: a directory or s3://BUCKET/PREFIX, with credentials found
     /// as the AWS tools find them. Empty disables scheduled backups.
     "backup.to" => Text(backup.to);
@@ -207,6 +228,9 @@ pub static SETTINGS: &[Setting] = settings! {
     /// limit.
     "backup.bytesPerSecond", flag "backup.bytesPerSecond" =>
         Rate(backup.bytes_per_second, 0, 1 << 40);
+    /// Whether backups copy the old blocks that are in object storage, so that a restore does not
+    /// need the bucket.
+    "backup.withObjects" => Flag(backup.with_objects);
     /// Format of the server log.
     "logging.encoding"
         | "coordinator.logging.encoding"
@@ -446,6 +470,9 @@ pub static SETTINGS: &[Setting] = settings! {
     "coordinator.limits.perQuery.requireExhaustive" => Flag(query.require_exhaustive);
     /// Limit on the estimated memory of one query's results; 0 means no limit.
     "coordinator.limits.perQuery.maxMemoryBytes" => Bytes(query.memory_max);
+    /// Maximum number of requests to the bucket that one query makes on a node; 0 means no limit.
+    "coordinator.limits.perQuery.maxBucketRequests" =>
+        Count(bucket.requests_per_query_max, 0, 1 << 32);
     /// Maximum number of entries in the response header M3-Metric-Stats.
     "coordinator.limits.perQuery.maxMetricMetadataStats" =>
         Number(query.metric_stats_max, 0, 10_000);

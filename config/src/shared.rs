@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 /// The beginnings of the keys that concern the nodes which store samples.
 const OF_REPLICAS: &[&str] = &[
     "alerting.",
+    "blocks.bucket.url",
     "global.evaluation_interval",
     "global.rule_query_offset",
     "ruler.alertmanagers",

@@ -22,11 +22,11 @@ pub mod source;
 pub mod time;
 
 pub use call::{
-    AdminCall, AdminRoute, Call, EngineName, ExemplarsCall, ExportCall, ExportFormat, FetchLimits,
-    FindCall, FindKind, GraphiteCall, GraphiteEndpoint, MetadataCall, QueriesCall, QueryCall,
-    QueryOptions, QueryRangeCall, ReadQuery, RelabelCall, RemoteReadCall, RetentionCall, RuleKind,
-    RulesRoute, SearchCall, Selection, Service, SnapshotCall, StatsLevel, StatusCall, SyntaxCall,
-    SyntaxView, UsageCall, WebUiCall, WriteCall, WriteOptions,
+    AdminCall, AdminRoute, BucketCall, Call, EngineName, ExemplarsCall, ExportCall, ExportFormat,
+    FetchLimits, FindCall, FindKind, GraphiteCall, GraphiteEndpoint, MetadataCall, QueriesCall,
+    QueryCall, QueryOptions, QueryRangeCall, ReadQuery, RelabelCall, RemoteReadCall, RetentionCall,
+    RuleKind, RulesRoute, SearchCall, Selection, Service, SnapshotCall, StatsLevel, StatusCall,
+    SyntaxCall, SyntaxView, UsageCall, WebUiCall, WriteCall, WriteOptions,
 };
 pub use error::{ApiError, ErrorKind, NO_MEMORY_RETRY_S};
 pub use reply::{

@@ -29,6 +29,7 @@ pub mod held;
 pub mod helper;
 pub mod idle;
 mod kernel;
+pub mod latency;
 pub mod local;
 pub mod mesh;
 pub mod net;

@@ -353,6 +353,8 @@ impl Core {
         let node = Rc::clone(&self.node);
         let every = self.scrub_every;
         spawn(async move { node.scrubber.run(every).await });
+        let node = Rc::clone(&self.node);
+        spawn(async move { node.fit_cache_always().await });
         self.ruler().start();
 
         if let Some(control_plane) = &self.control_plane {
@@ -362,6 +364,7 @@ impl Core {
             self.spawn_node_tasks(control_plane);
             self.start_jobs(control_plane);
             spawn(Rc::clone(self).run_backups(Arc::clone(&self.shared)));
+            spawn(Rc::clone(self).run_bucket(Rc::clone(control_plane)));
             tracing::info!("serving");
         }
     }
@@ -694,6 +697,8 @@ impl Core {
         stats.hedges = self.coordinator.cluster().map(|of| of.hedge_counts()).unwrap_or_default();
         stats.snapshots = self.snapshots.get();
         stats.backups = self.backups.get();
+        stats.bucket = self.node.bucket().map(|objects| objects.stats());
+        stats.bucket_status = self.coordinator.known_bucket_status();
         stats.anti_entropy = self.coordinator.replica().map(|replica| replica.stats());
         stats.backlog = self.port.backlog() as u64;
         stats.heartbeats =

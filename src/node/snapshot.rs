@@ -54,7 +54,8 @@ impl Core {
 
     /// Records this node and a new generation in the id of its data directory. If there is no id,
     /// `creates_id` creates one: the command that backs up a snapshot may be unable to write there.
-    pub(super) async fn claim_directory(&self, creates_id: bool) {
+    /// Returns the id, unless it is not stored.
+    pub(super) async fn claim_directory(&self, creates_id: bool) -> Option<String> {
         let path = self.data_dir().join(ID_FILE);
         let claim = async {
             let found = match file::read_file(&path, ID_FILE_BYTES_MAX).await {
@@ -64,18 +65,19 @@ impl Core {
             let id = match found {
                 Some(id) => id,
                 None if creates_id => DirectoryId::new(None)?,
-                None => return Ok(()),
+                None => return Ok(None),
             };
             let id = id.claimed(&self.shared.settings.config.host.id, self.data_dir())?;
             file::create_dir_all(path.parent().unwrap_or(&path)).await?;
 
             let written = file::replace_file(&path, id.encode()).await;
-            written.map(drop).map_err(|error| io::Error::other(error.to_string()))
+            written.map(|_| Some(id.id)).map_err(|error| io::Error::other(error.to_string()))
         };
 
-        if let Err(error) = claim.await {
-            tracing::warn!(%error, "the id by which backups know the data directory is not updated");
-        }
+        claim.await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "the id of the data directory is not updated");
+            None
+        })
     }
 
     /// On core 0: removes a snapshot and replies whether there was one of that name.

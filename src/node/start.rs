@@ -10,10 +10,12 @@
 //! leaves that for later (`replay.rs`).
 
 use super::CorePlan;
+use super::bucket;
 use super::complete_marker::CompleteMarker;
 use super::control_plane::ControlPlane;
 use super::error::StartError;
 use crate::missing;
+use m3_bucket::store::ObjectStore;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::snapshots;
 use m3_dbnode::storage::{DbNode, FlushSetup};
@@ -76,6 +78,8 @@ async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> 
         // It takes space and does no other harm.
         tracing::warn!(%error, "cannot remove an unfinished snapshot");
     }
+
+    bucket::remove_cache(&settings.config.data_dir).await;
 
     let catalog = Arc::new(control_plane.catalog());
     control_plane.remove_deleted(&catalog);
@@ -201,6 +205,7 @@ async fn report_missing(dir: &Path, catalog: &Catalog) -> u64 {
 /// The state of a core that has found its files.
 struct Prepared {
     store: CoreStore,
+    objects: Option<Rc<ObjectStore>>,
     replay: Replay,
     /// The number of this run in the names of block files.
     volume_epoch: u32,
@@ -211,12 +216,14 @@ struct Prepared {
 async fn find_files(
     plan: &CorePlan,
     mut store: CoreStore,
+    objects: Option<Rc<ObjectStore>>,
     replay: Replay,
 ) -> Result<Prepared, StartError> {
     let id = plan.port.core();
     let epoch = plan.listing.next_epoch();
     let last_epoch =
         store.find_volumes().await.map_err(|error| StartError::ListBlocks(id, error))?;
+    bucket::check_stubs(&plan.shared.settings, &store).await?;
 
     // Above that of every block file, even if someone has removed the commit log.
     let volume_epoch = epoch.max(last_epoch.saturating_add(1));
@@ -231,7 +238,7 @@ async fn find_files(
     let register = Register { owner, files: store.own_files(), logs };
     let dirs: Vec<_> = store.namespaces().map(|of| Rc::clone(of.volumes().dir())).collect();
     let register = RegisterFile::begin(&plan.log_dir, register, &dirs).await;
-    Ok(Prepared { store, replay, volume_epoch, register })
+    Ok(Prepared { store, objects, replay, volume_epoch, register })
 }
 
 /// Creates the core's store, and replays the commit log into it unless it `defers` that.
@@ -241,6 +248,11 @@ async fn prepare(plan: &CorePlan, catalog: &Catalog, defers: bool) -> Result<Pre
     let mut store = CoreStore::new(core, plan.shared.storage.shards, plan.blocks_dir.clone());
     if plan.shared.settings.config.discovery.is_cluster() {
         store.become_replica();
+    }
+
+    let objects = bucket::open(plan);
+    if let Some(objects) = &objects {
+        store.set_objects(objects.reader());
     }
 
     catalog.apply(&mut store);
@@ -271,7 +283,7 @@ async fn prepare(plan: &CorePlan, catalog: &Catalog, defers: bool) -> Result<Pre
     let unreadable = |error| StartError::Replay(id, error);
     if defers && !plan.listing.segments.is_empty() {
         replay::check_versions(&plan.log_dir, &plan.listing).await.map_err(unreadable)?;
-        return find_files(plan, store, Replay::Pending(options)).await;
+        return find_files(plan, store, objects, Replay::Pending(options)).await;
     }
 
     let store = RefCell::new(store);
@@ -281,7 +293,7 @@ async fn prepare(plan: &CorePlan, catalog: &Catalog, defers: bool) -> Result<Pre
     }
 
     report(id, &stats, time::now().since(begun));
-    find_files(plan, store.into_inner(), Replay::Done(stats)).await
+    find_files(plan, store.into_inner(), objects, Replay::Done(stats)).await
 }
 
 /// Opens the core's storage, with a log that accepts writes.
@@ -290,7 +302,7 @@ async fn open(
     prepared: Prepared,
     catalog: Arc<Catalog>,
 ) -> Result<(DbNode, Replay), StartError> {
-    let Prepared { store, replay, volume_epoch, register } = prepared;
+    let Prepared { store, objects, replay, volume_epoch, register } = prepared;
     let id = plan.port.core();
     let cpu = plan.shared.settings.cpus[id.index()];
     let flusher = Flusher {
@@ -319,6 +331,9 @@ async fn open(
     });
 
     let node = DbNode::new(store, log, catalog, Arc::clone(&plan.shared.storage), flushing);
+    if let Some(objects) = objects {
+        node.set_bucket(objects);
+    }
     if node.catalog().downsampling.is_used() {
         node.windows.restore_late().await;
     }

@@ -3,6 +3,7 @@
 use crate::relabeling::{LoadedRules, RelabelFileError};
 use crate::ruler::{Namespace, RuleFilesError, read_files};
 use m3_access::{WebError, WebFile};
+use m3_bucket::{BucketError, BucketSetup};
 use m3_config::{Config, RestrictTags};
 use m3_dbnode::storage::FlushOptions;
 use m3_io::cgroup::cpu_quota;
@@ -24,6 +25,8 @@ pub enum SettingsError {
     /// The destination of scheduled backups is unusable, or would be lost with the data directory.
     #[error("backup.to: {0}")]
     Backup(#[from] m3_backup::BackupError),
+    #[error("--bucket (blocks.bucket.url): {0}")]
+    Bucket(#[from] BucketError),
     #[error("there is no CPU to run on: give a list with --cores")]
     NoCpu,
     #[error(transparent)]
@@ -50,6 +53,8 @@ pub struct Settings {
     pub restriction: Option<TagRestriction>,
     /// Users and TLS; `None` means no authentication and no TLS.
     pub web: Option<WebFile>,
+    /// Where old blocks go; `None` keeps them on the local disk.
+    pub bucket: Option<Arc<BucketSetup>>,
     /// The relabeling rules at the start.
     pub relabeling: Arc<LoadedRules>,
     /// The rule files at the start, which are valid.
@@ -109,6 +114,7 @@ impl Settings {
             },
             restriction: config.query.restrict.as_ref().map(restriction),
             web: config.web_config_file.as_deref().map(WebFile::open).transpose()?,
+            bucket: bucket(config)?,
             relabeling: Arc::new(relabeling.transpose()?.unwrap_or_default()),
             rule_files: rule_files.into(),
             flush: FlushOptions {
@@ -125,6 +131,15 @@ impl Settings {
             config: config.clone(),
         })
     }
+}
+
+/// Nodes without shards ignore the key, so that all nodes of a cluster can share one file.
+fn bucket(config: &Config) -> Result<Option<Arc<BucketSetup>>, BucketError> {
+    if config.bucket.url.is_empty() || !config.role.has_shards() {
+        return Ok(None);
+    }
+    let setup = BucketSetup::new(&config.bucket, &|name| std::env::var(name).ok())?;
+    Ok(Some(Arc::new(setup)))
 }
 
 fn restriction(configured: &RestrictTags) -> TagRestriction {

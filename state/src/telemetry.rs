@@ -3,6 +3,7 @@
 //! Families that exist in M3's coordinator have M3's names; our own begin with `m3ring_`.
 //! Invariant: counters are plain fields of one core, and cores share nothing for counting.
 
+mod bucket;
 mod cluster;
 mod exposition;
 mod families;
@@ -23,6 +24,8 @@ use crate::backup::BackupStats;
 use crate::rejections::RejectionsByCause;
 use crate::ruler::RulerStats;
 use m3_access::AccessStats;
+use m3_bucket::status::BucketStatus;
+use m3_bucket::store::StoreStats;
 use m3_cluster::topology::Topology;
 use m3_coordinator::cluster::HedgeCounts;
 use m3_coordinator::jobs::WindowStats;
@@ -144,6 +147,10 @@ pub struct CoreStats {
     pub to_free: (u64, u64),
     /// The counters of scheduled backups; core 0 has them.
     pub backups: BackupStats,
+    /// `None` if the node has no bucket.
+    pub bucket: Option<StoreStats>,
+    /// The state of the bucket; core 0 has it.
+    pub bucket_status: Option<BucketStatus>,
     /// The number and size of snapshots; core 0 has them.
     pub snapshots: SnapshotUsage,
     /// Requests whose work panicked.

@@ -48,7 +48,7 @@ impl BucketManager {
             problems,
             backlog_seconds,
             cache_bytes: 0,
-            cache_limit_bytes: options.cache_bytes as u64,
+            cache_limit_bytes: options.cache_bytes,
             namespaces: summaries.values().map(|summary| summary.status.clone()).collect(),
             missing_objects,
             claims: all_claims,

@@ -63,6 +63,8 @@ pub enum Call {
     Relabel(RelabelCall),
     /// Retention rules and their downsampling. Has the caller, since it covers all tenants.
     Retention(RetentionCall, Caller),
+    /// The node's object storage. Has the caller, since it covers all tenants.
+    Bucket(BucketCall, Caller),
     /// Recording and alerting rules. Returns [`Reply::Admin`].
     Ruler(Box<RulerCall>),
     /// A CPU profile of this duration. Returns [`Reply::File`].
@@ -122,6 +124,17 @@ pub enum Call {
     Admin(Box<AdminCall>),
     /// The HTTP layer has the reply already: return it unchanged.
     Immediate(Reply),
+}
+
+/// A request about the node's object storage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BucketCall {
+    /// Returns [`Reply::Data`]; the others return [`Reply::Done`].
+    Status,
+    Download,
+    CancelDownload,
+    /// Give up the missing object with this key.
+    Forget(String),
 }
 
 /// A request about retention rules.

@@ -140,7 +140,7 @@ impl Client {
         let response = self.exchange(request, md5, credentials).await;
 
         let stats = &mut self.stats.borrow_mut().operations[request.operation as usize];
-        stats.took += time::now().since(begun);
+        stats.latency.observe(time::now().since(begun));
         stats.bytes += request.body.map_or(0, <[u8]>::len) as u64;
         match &response {
             Ok(response) => {

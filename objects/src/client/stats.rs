@@ -1,7 +1,7 @@
 //! What a core has asked of a bucket since the start.
 
+use m3_io::latency::Latency;
 use std::ops::AddAssign;
-use std::time::Duration;
 
 /// A kind of request, as storages bill them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct OperationStats {
     pub failed: u64,
     /// Bytes of the bodies, sent and received.
     pub bytes: u64,
-    pub took: Duration,
+    pub latency: Latency,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,7 +56,7 @@ impl AddAssign for RequestStats {
             sum.not_found += one.not_found;
             sum.failed += one.failed;
             sum.bytes += one.bytes;
-            sum.took += one.took;
+            sum.latency.add(&one.latency);
         }
         self.hedges += other.hedges;
     }

@@ -297,6 +297,11 @@ impl ControlPlane {
         })
     }
 
+    /// `None` on a standalone node, and until a new node has reached etcd.
+    pub(in crate::node) fn cluster_id(&self) -> Option<m3_cluster::kv::ClusterId> {
+        self.cluster_store.as_ref()?.membership.borrow().cluster
+    }
+
     /// The cluster view for the cores; `None` until the node has one.
     pub(in crate::node) fn view(&self) -> Option<Arc<ClusterView>> {
         self.cluster_store.as_ref()?.view.borrow().clone()

@@ -5,15 +5,18 @@
 //! has changed, and those from runs with other numbers of cores. Here every group of files that may
 //! overlap is replaced, by files of a new run.
 //!
+//! A group with stubs becomes local files, which the cluster uploads again.
+//!
 //! Invariant: the new files are read after their inputs, and have all that queries got from these.
 //! So inputs that a crash leaves are harmless, as long as the tombstones remain.
 
 use super::error::FoundError;
 use super::{FoundStep, Report, run};
+use m3_bucket::store::ObjectStore;
 use m3_io::idle::{Helper, Priority};
 use m3_io::{file, helper};
-use m3_metric::NamespaceId;
-use m3_shard::block::{self, BlockError, BlockName, FinishedFile, Volume};
+use m3_metric::{NamespaceId, ShardSet};
+use m3_shard::block::{self, BlockError, BlockName, FinishedFile, ObjectReader, Volume, stub};
 use m3_shard::compact::{self, CopyTarget};
 use m3_shard::owner::LOCAL_SHARDS;
 use m3_shard::tombstones::{self, Tombstone, Tombstones};
@@ -62,8 +65,9 @@ pub(super) fn compact_blocks(
     let done = AtomicU64::new(0);
 
     let take_turns = async |encoder: Helper| {
+        let objects = settings.bucket.clone().map(|setup| ObjectStore::uncached(setup).reader());
         while let Some(group) = groups.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if let Err(reason) = group.replace(&blocks, &encoder, shards).await {
+            if let Err(reason) = group.replace(&blocks, &encoder, shards, objects.clone()).await {
                 next.store(groups.len(), Ordering::Relaxed);
                 let dir = block::directory(&blocks, group.namespace);
                 let file = dir.join(group.files[0].name.file_name());
@@ -163,23 +167,50 @@ impl Group {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
+    /// Whether two files may have the same series and time. Stubs of different shards do not.
+    async fn shares_samples(&self, dir: &Path) -> Result<bool, BlockError> {
+        if !self.files.iter().all(|file| file.name.is_stub()) {
+            return Ok(self.files.len() > 1);
+        }
+
+        let mut earlier = Vec::<(BlockName, ShardSet)>::new();
+        for FinishedFile { name, .. } in &self.files {
+            let shards = stub::read(dir, self.namespace, name).await?.shards;
+            let overlaps = |(other, of_other): &(BlockName, ShardSet)| {
+                other.overlaps(name.start_ns, name.last_ns)
+                    && other.part.overlaps(name.part)
+                    && !shards.and(of_other).is_empty()
+            };
+            if earlier.iter().any(overlaps) {
+                return Ok(true);
+            }
+            earlier.push((*name, shards));
+        }
+        Ok(false)
+    }
+
     /// Writes one file for each core that the run of the newest input had, and removes the inputs.
     async fn replace(
         &self,
         blocks: &Path,
         encoder: &Helper,
         shards: ShardMap,
+        objects: Option<Rc<dyn ObjectReader>>,
     ) -> Result<(), BlockError> {
         let mut volumes = Volumes::new(blocks, self.namespace);
+        volumes.set_objects(objects);
         let tombstones = Tombstones::new(Arc::clone(&self.tombstones)).map_err(io::Error::other)?;
         volumes.set_tombstones(Rc::new(tombstones));
         volumes.found(self.files.clone());
 
         let list = volumes.list();
         let dir = &**volumes.dir();
-        if let [only] = &list[..]
-            && list.deleted(only, &*only.open().await?).await.is_empty()
-        {
+        let mut must_replace = self.shares_samples(dir).await?;
+        for file in list.iter() {
+            must_replace =
+                must_replace || !list.deleted(file, &*file.open().await?).await.is_empty();
+        }
+        if !must_replace {
             return Ok(());
         }
 

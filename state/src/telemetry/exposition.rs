@@ -1,6 +1,6 @@
 //! Writes Prometheus' text exposition format, version 0.0.4.
 
-use m3_coordinator::stats::{LATENCY_BOUNDS_S, Latency};
+use m3_io::latency::{LATENCY_BOUNDS_S, Latency};
 use std::io::Write;
 
 pub(super) const COUNTER: &str = "counter";

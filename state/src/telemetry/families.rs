@@ -5,13 +5,13 @@
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::{CoreStats, LinesStats, NamespaceStats, cluster, ha, m3msg, relabel, sites};
 use crate::shared::Shared;
-use m3_coordinator::stats::{LATENCY_BOUNDS_S, Latency};
 use m3_coordinator::tenants::registry::Tenant;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::downsample::DownsampleStats;
 use m3_dbnode::recent::ReadTotal;
 use m3_http::server::StatsSnapshot;
 use m3_io::file::DiskSpace;
+use m3_io::latency::{LATENCY_BOUNDS_S, Latency};
 use m3_io::net::tls::{HandshakeCounts, HandshakeFailure};
 use m3_metric::time::NS_PER_MS;
 use std::collections::BTreeMap;
@@ -73,6 +73,7 @@ pub(super) const SECTIONS: &[Section] = &[
     ("Tenants", super::tenants::tenants),
     ("Namespaces", namespaces),
     ("Block files", block_files),
+    ("Object storage", super::bucket::bucket),
     ("Commit log", commit_log),
     ("Memory, disk and backups", resources),
     ("Downsampling", downsampling),

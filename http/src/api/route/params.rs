@@ -148,5 +148,7 @@ pub(super) const RULE_FILTER: Params = &[
 ];
 pub(super) const TENANT: Params =
     &[param("tenant", "string", "For a user without labels: a label of a tenant, as in team=a.")];
+pub(super) const OBJECT: Params =
+    &[param("object", "string", "The key of an object, as the status of the bucket shows it.")];
 pub(super) const TENANT_NAME: Params =
     &[param("tenant", "string", "Only the tenant of this name.")];

@@ -5,7 +5,8 @@ use super::table::StatusEndpoint;
 use super::{ADMIN_BODY_BYTES_MAX, Api, calls};
 use crate::api::options::{LimitParam, TIMEOUT_MAX};
 use crate::api::{
-    ApiError, Call, QueriesCall, RelabelCall, Reply, RetentionCall, StatusCall, UsageCall, duration,
+    ApiError, BucketCall, Call, QueriesCall, RelabelCall, Reply, RetentionCall, StatusCall,
+    UsageCall, duration,
 };
 use crate::message::{Method, Request};
 use m3_formats::time::parse_exact;
@@ -59,6 +60,20 @@ impl Api {
         Ok(Call::Status(StatusCall::Tenants { caller, name, metrics_max }))
     }
 
+    fn bucket(&self, endpoint: StatusEndpoint, request: &mut Request) -> Result<Call, ApiError> {
+        self.read_form(request)?;
+        let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
+        let call = match (endpoint, request.method) {
+            (StatusEndpoint::BucketDownload, Method::Delete) => BucketCall::CancelDownload,
+            (StatusEndpoint::BucketDownload, _) => BucketCall::Download,
+            (StatusEndpoint::BucketForget, _) => {
+                BucketCall::Forget(request.query.get("object").unwrap_or_default().to_owned())
+            }
+            _ => BucketCall::Status,
+        };
+        Ok(Call::Bucket(call, caller))
+    }
+
     fn retention_dry_run(&self, request: &mut Request) -> Result<Call, ApiError> {
         self.inflate(request, ADMIN_BODY_BYTES_MAX)?;
         let text = std::str::from_utf8(&request.body);
@@ -95,6 +110,9 @@ impl Api {
                 let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
                 Ok(Call::Status(StatusCall::Sites(caller)))
             }
+            StatusEndpoint::Bucket
+            | StatusEndpoint::BucketDownload
+            | StatusEndpoint::BucketForget => self.bucket(endpoint, request),
             StatusEndpoint::Ha => {
                 let caller = self.query_options(request, None, LimitParam::Fetch)?.caller;
                 Ok(Call::Status(StatusCall::Ha(caller)))

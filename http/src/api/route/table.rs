@@ -7,7 +7,7 @@ use super::aggregator;
 use super::description::{Description, all_tenants, per_tenant, write};
 use super::params::{
     AT, BY_GLOB, CSV, ENTRIES, EVALUATION, EXPORT, EXPRESSIONS, EXTRA, FETCH, FILTER, FROM_UNTIL,
-    GLOB, GROUPS, HEAD, ID, JSON_STYLE, LIMIT, MATCH, NODES, Params, QUERY, RANGE, RELABEL,
+    GLOB, GROUPS, HEAD, ID, JSON_STYLE, LIMIT, MATCH, NODES, OBJECT, Params, QUERY, RANGE, RELABEL,
     RULE_FILTER, SAMPLED, SEARCH, STEP, TAG_PREFIX, TAG_VALUES, TAGGED, TARGETS, TENANT,
     TENANT_NAME,
 };
@@ -94,6 +94,9 @@ pub(super) enum StatusEndpoint {
     Node,
     Cluster,
     Sites,
+    Bucket,
+    BucketDownload,
+    BucketForget,
     Ha,
     Tenants,
     Relabeling,
@@ -260,6 +263,7 @@ pub(super) static TABLE: &[Entry] = &[
     status("/api/v1/status/node", GET, READ, StatusEndpoint::Node),
     status("/api/v1/status/cluster", GET, READ, StatusEndpoint::Cluster),
     status("/api/v1/status/sites", GET, READ, StatusEndpoint::Sites),
+    status("/api/v1/status/bucket", GET, READ, StatusEndpoint::Bucket),
     status("/api/v1/status/ha", GET, READ, StatusEndpoint::Ha),
     status("/api/v1/status/tenants", GET, READ, StatusEndpoint::Tenants),
     status("/api/v1/status/relabeling", GET, READ, StatusEndpoint::Relabeling),
@@ -292,6 +296,8 @@ pub(super) static TABLE: &[Entry] = &[
     prefixed("/api/v1/admin/tsdb/clean_tombstones", POST_PUT, ADMIN, Kind::CleanTombstones),
     prefixed("/api/v1/admin/tsdb/snapshot", POST_PUT, ADMIN, Kind::Snapshot),
     entry("/api/v1/admin/cluster/accept_loss", POST, ADMIN, Kind::AcceptLoss),
+    entry("/api/v1/admin/bucket/download", POST_DELETE, ADMIN, BUCKET_DOWNLOAD),
+    entry("/api/v1/admin/bucket/forget", POST, ADMIN, Kind::Status(StatusEndpoint::BucketForget)),
     entry("/health", GET, OPEN, Kind::Health),
     entry("/ready", GET, OPEN, Kind::Ready),
     entry(BOOTSTRAPPED, GET, READ, Kind::Bootstrapped { is_required: true }),
@@ -340,6 +346,7 @@ pub(super) static METRICS_TABLE: &[Entry] = &[
     entry("/-/ready", GET, OPEN, Kind::ReadyText),
 ];
 
+const BUCKET_DOWNLOAD: Kind = Kind::Status(StatusEndpoint::BucketDownload);
 const RULER_CONFIG: Kind = Kind::Ruler(RulerEndpoint::Config);
 const BOOTSTRAPPED: &str = "/bootstrappedinplacementornoplacement";
 
@@ -536,6 +543,15 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
         }
         StatusEndpoint::Sites => {
             all_tenants("status", "Remotes and forwarding targets: errors, lag.", &[])
+        }
+        StatusEndpoint::Bucket => {
+            all_tenants("status", "Object storage: bytes, backlog, missing objects, claims.", &[])
+        }
+        StatusEndpoint::BucketDownload => {
+            all_tenants("admin", "Begins or cancels the download of all objects.", &[])
+        }
+        StatusEndpoint::BucketForget => {
+            all_tenants("admin", "Gives up the samples of a missing object.", &[OBJECT])
         }
         StatusEndpoint::Ha => all_tenants("status", "HA pairs and their elected replicas.", &[]),
         StatusEndpoint::Tenants => per_tenant(

@@ -1,0 +1,90 @@
+//! The start of a node's bucket. No step here sends a request, so an outage delays no start.
+
+use super::CorePlan;
+use super::control_plane::ControlPlane;
+use super::core::Core;
+use super::error::StartError;
+use m3_bucket::claimant::Holder;
+use m3_bucket::directory::Record;
+use m3_bucket::store::ObjectStore;
+use m3_bucket::{BucketError, CACHE_DIR};
+use m3_io::{file, time};
+use m3_shard::CoreStore;
+use m3_shard::block::{BlockName, RandomId};
+use m3_state::settings::Settings;
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// A core's access to the bucket, if the node has one.
+pub(super) fn open(plan: &CorePlan) -> Option<Rc<ObjectStore>> {
+    let settings = &plan.shared.settings;
+    let setup = Arc::clone(settings.bucket.as_ref()?);
+    let cores = plan.shared.storage.shards.core_count;
+    Some(ObjectStore::new(setup, &settings.config.data_dir, plan.port.core(), cores))
+}
+
+/// Removes the cache of the last run, whose index was in memory.
+pub(super) async fn remove_cache(data_dir: &Path) {
+    let cache = data_dir.join(CACHE_DIR);
+    if file::exists(&cache).await.unwrap_or(false)
+        && let Err(error) = file::remove_all(&cache).await
+    {
+        tracing::warn!(%error, "cannot remove the last run's cache of the bucket");
+    }
+}
+
+/// On a node that has started without a bucket: lets it upload again if it gets one later.
+async fn end_download(data_dir: &Path) -> Result<(), BucketError> {
+    let Some(mut record) = Record::read(data_dir).await?.filter(|record| record.is_downloading)
+    else {
+        return Ok(());
+    };
+    record.is_downloading = false;
+    record.downloaded.clear();
+    record.write(data_dir).await
+}
+
+/// Fails if a node without a bucket has stubs, whose samples it could not serve.
+pub(super) async fn check_stubs(settings: &Settings, store: &CoreStore) -> Result<(), StartError> {
+    let mut names = store.namespaces().flat_map(|namespace| namespace.volumes().all());
+    if settings.bucket.is_some() || !names.any(BlockName::is_stub) {
+        return Ok(());
+    }
+
+    let record = Record::read(&settings.config.data_dir).await.ok().flatten();
+    Err(StartError::NeedsBucket(record.map_or_else(|| "a bucket".to_owned(), |record| record.url)))
+}
+
+impl Core {
+    /// On core 0: uses the bucket as long as the node runs.
+    pub(super) async fn run_bucket(self: Rc<Self>, control_plane: Rc<ControlPlane>) {
+        let config = &self.shared.settings.config;
+        let Some(setup) = &self.shared.settings.bucket else {
+            if let Err(error) = end_download(&config.data_dir).await {
+                tracing::warn!(%error, "cannot record the end of the download from the bucket");
+            }
+            return;
+        };
+
+        while config.discovery.is_cluster() && control_plane.cluster_id().is_none() {
+            time::sleep(setup.timing.look_every).await;
+        }
+        let cluster = control_plane.cluster_id().map(|id| RandomId(id.0));
+
+        let run = async || {
+            let no_snapshot = self.snapshotting.acquire(1).await;
+            let directory = self.claim_directory(true).await;
+            drop(no_snapshot);
+
+            let directory = directory.ok_or(io::Error::other("the data directory has no id"))?;
+            let holder = Holder { directory, node: config.host.id.clone(), cluster };
+            self.coordinator.run_bucket(holder).await
+        };
+        while let Err(error) = Box::pin(run()).await {
+            tracing::error!(%error, "cannot begin to use the bucket; uploads wait");
+            time::sleep(setup.timing.retry_after).await;
+        }
+    }
+}
