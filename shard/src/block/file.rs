@@ -100,6 +100,12 @@ impl BlockFile {
         self.stub.as_deref()
     }
 
+    /// The shard mapping that the file was written with.
+    #[must_use]
+    pub const fn shard_map(&self) -> ShardMap {
+        self.shards
+    }
+
     /// The label table, with one row per series.
     #[must_use]
     pub const fn labels(&self) -> &Arc<LabelTable> {

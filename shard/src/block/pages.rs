@@ -6,6 +6,7 @@
 
 use super::error::BlockError;
 use super::name::BlockName;
+use super::object::ObjectId;
 use super::source::{Access, PageSource};
 use m3_metric::NamespaceId;
 use std::ops::Range;
@@ -169,6 +170,11 @@ impl PageCheck {
     pub fn new(namespace: NamespaceId, name: &BlockName) -> Self {
         let page = Vec::with_capacity(PAGE_BYTES);
         Self { identity: name.identity(namespace), number: 0, page }
+    }
+
+    #[must_use]
+    pub fn of_object(object: ObjectId) -> Self {
+        Self { identity: object.identity(), number: 0, page: Vec::with_capacity(PAGE_BYTES) }
     }
 
     /// Takes the next bytes.
