@@ -7,7 +7,7 @@ mod credentials;
 mod directories;
 pub mod mock;
 mod origins;
-mod s3;
+pub mod s3;
 mod schedule;
 
 use crate::harness::{Node, Random, TempDir, now_ms, program, wait_until, write_body};
@@ -24,11 +24,11 @@ const SERIES: usize = 20;
 /// Samples of each after which such a node certainly writes block files.
 const FLUSHED: i64 = 500;
 /// An endpoint on loopback that nothing can listen on.
-const NOWHERE: &str = "http://127.0.0.1:0";
+pub const NOWHERE: &str = "http://127.0.0.1:0";
 
 /// The output of a command, and whether it succeeded.
 #[derive(Debug)]
-struct CommandOutput {
+pub struct CommandOutput {
     is_good: bool,
     text: String,
     error: String,
@@ -37,14 +37,14 @@ struct CommandOutput {
 impl CommandOutput {
     /// Returns what it showed if it succeeded, otherwise panics.
     #[track_caller]
-    fn good(self) -> String {
+    pub fn good(self) -> String {
         assert!(self.is_good, "{self:?}");
         self.text
     }
 
     /// Returns both output streams if the command failed, otherwise panics.
     #[track_caller]
-    fn bad(self) -> String {
+    pub fn bad(self) -> String {
         assert!(!self.is_good, "{self:?}");
         self.text + &self.error
     }
@@ -61,7 +61,7 @@ impl CommandOutput {
 
 /// A command that this machine's own settings do not change, and that reaches no service of AWS
 /// whatever a test leaves unset.
-fn command(words: &[&str]) -> Command {
+pub fn command(words: &[&str]) -> Command {
     let mut command = Command::new(program());
     // Not in the checkout, where `cargo run` leaves the default data directory.
     command.args(words).current_dir("/");
@@ -82,7 +82,7 @@ fn command(words: &[&str]) -> Command {
     command
 }
 
-fn output(command: &mut Command) -> CommandOutput {
+pub fn output(command: &mut Command) -> CommandOutput {
     let output = command.output().expect("the program can be run");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     CommandOutput {
@@ -97,7 +97,7 @@ fn m3ring(words: &[&str]) -> CommandOutput {
     output(&mut command(words))
 }
 
-fn text(path: &Path) -> &str {
+pub fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 

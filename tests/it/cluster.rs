@@ -16,7 +16,7 @@ pub mod machines;
 mod mistakes;
 mod moves;
 mod operator;
-mod placement_commands;
+pub mod placement_commands;
 mod readiness;
 mod restores;
 mod roles;

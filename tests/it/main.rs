@@ -24,6 +24,7 @@ mod access;
 mod admin_api;
 mod backup;
 mod blocks;
+mod bucket;
 mod cache;
 mod cluster;
 mod commands;

@@ -31,15 +31,19 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("cluster/peer", &["io"]),
     ("aggregator", &["metric"]),
     ("cluster", &["metric", "io", "aggregator"]),
-    ("dbnode", &["metric", "io", "index", "query", "shard", "aggregator", "cluster"]),
+    ("objects", &["metric", "io", "http"]),
+    ("bucket", &["metric", "io", "objects", "shard"]),
+    ("dbnode", &["metric", "io", "index", "query", "shard", "aggregator", "cluster", "bucket"]),
     // Other protocols, rules and other nodes call the same coordinator as HTTP does.
     (
         "coordinator",
-        &["metric", "io", "index", "query", "graphite", "shard", "peer", "cluster", "dbnode"],
+        &[
+            "metric", "io", "index", "query", "graphite", "shard", "peer", "cluster", "dbnode",
+            "bucket",
+        ],
     ),
-    ("objects", &["metric", "io"]),
     ("api/client", &["metric", "io", "objects"]),
-    ("dbnode/backup", &["metric", "io", "objects", "shard"]),
+    ("dbnode/backup", &["metric", "io", "objects", "shard", "bucket"]),
     ("migration", &["metric", "io", "formats", "client"]),
     ("tests/support", &[]),
 ];

@@ -9,8 +9,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-const KEY: &str = "backup-key";
-const SECRET: &str = "backup-secret";
+pub const KEY: &str = "backup-key";
+pub const SECRET: &str = "backup-secret";
 /// How often the program retries a request.
 const RETRIES: u32 = 7;
 /// The configuration of SeaweedFS: one user, who may not create buckets by writing to them.
@@ -33,7 +33,7 @@ fn port() -> u16 {
 }
 
 /// Runs SeaweedFS with a bucket `backups`. Returns its address.
-fn seaweed(dir: &TempDir) -> Option<(Program, String)> {
+pub fn seaweed(dir: &TempDir) -> Option<(Program, String)> {
     let weed = peer("weed")?;
     std::fs::write(dir.path().join("users.json"), USERS).unwrap();
 

@@ -40,6 +40,8 @@ pub struct NodeSpec {
     pub role: Option<&'static str>,
     /// Another program than the one under test.
     pub program: Option<String>,
+    /// Environment variables, each as `NAME=VALUE`.
+    pub variables: Vec<String>,
 }
 
 impl NodeSpec {
@@ -51,7 +53,16 @@ impl NodeSpec {
     /// [`Self::new`] in an existing directory.
     pub fn in_dir(id: &'static str, etcd: &Etcd, dir: Arc<TempDir>) -> Self {
         let ports = free_ports();
-        let spec = Self { id, dir, ports, proxy_port: None, cores: "0", role: None, program: None };
+        let spec = Self {
+            id,
+            dir,
+            ports,
+            proxy_port: None,
+            cores: "0",
+            role: None,
+            program: None,
+            variables: Vec::new(),
+        };
         spec.configure("{}");
         spec.use_etcd(&etcd.endpoints());
         spec
@@ -113,6 +124,7 @@ impl NodeSpec {
 
         // These nodes start often and hold little: clearing huge pages would dominate their work.
         let mut through = vec!["env", "MIMALLOC_ALLOW_THP=0"];
+        through.extend(self.variables.iter().map(String::as_str));
         if let Some(program) = &self.program {
             through.extend(["sh", "-c", r#"shift; exec "$0" "$@""#, program]);
         }

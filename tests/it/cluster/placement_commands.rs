@@ -17,6 +17,7 @@ impl Running {
         command.args(["-f", "n.yml", "-f", "more.yml", "--data-dir", "data", "--http.listen"]);
         command.arg(spec.api().to_string()).args(line.split(' '));
         command.env_clear().current_dir(spec.dir.path());
+        command.envs(spec.variables.iter().filter_map(|variable| variable.split_once('=')));
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let stdout = Output::collect(child.stdout.take().unwrap());
         let stderr = Output::collect(child.stderr.take().unwrap());

@@ -1,0 +1,202 @@
+//! One node and its bucket: the life of uploaded samples, outages, and the operator's commands.
+
+use super::storage::{Storage, URL};
+use super::{SERIES, Samples, query_path, reads, status, total, wait_until_uploaded};
+use crate::backup::text;
+use crate::harness::{Node, Random, TempDir, assert_contains, now_ms, wait_until};
+use serde_json::Value as Json;
+use std::sync::Arc;
+
+/// Starts a node, and waits until it has uploaded some samples.
+pub fn uploaded(storage: &Storage, args: &[&str], random: &mut Random) -> (Node, Samples) {
+    let node = storage.start(&Arc::new(TempDir::new("bucket")), args);
+    let samples = Samples::write_old(&mut node.client(), random);
+    wait_until_uploaded(&node);
+    (node, samples)
+}
+
+fn restart(storage: &Storage, node: &mut Node, args: &[&str]) {
+    node.kill();
+    *node = storage.start(&Arc::clone(node.dir()), args);
+}
+
+/// Waits until the requests of a start are over.
+fn wait_until_active(node: &Node) {
+    wait_until("the node has verified its objects", || {
+        let status = status(&mut node.client());
+        status["state"] == "active" && !status["collectedSecondsAgo"].is_null()
+    });
+}
+
+/// Upload, cold and warm reads, late writes, a deletion, garbage collection and the download.
+fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
+    let (mut node, mut samples) = uploaded(storage, &["--cores", "0,1"], &mut random);
+    samples.assert_served(&mut node.client());
+    let first_objects = storage.list("objects");
+    assert_eq!(first_objects.values().sum::<u64>(), total(&mut node.client(), "bucketBytes"));
+    assert_contains(&storage.run_at(&node, &["bucket", "status"]).good(), &[URL, "no problems"]);
+    let verified = storage.run_at(&node, &["bucket", "verify"]).good();
+    assert_contains(&verified, &["deleting work", " 0 missing or corrupt"]);
+
+    // With another number of cores, an empty cache, and 50 ms for each request.
+    storage.set_delay_ms(50);
+    restart(storage, &mut node, &[]);
+    wait_until_active(&node);
+    let mut client = node.client();
+    let at_start = reads(&node);
+    let found = client.get("/api/v1/series?match[]=old&start=0").expect(200).json();
+    assert_eq!(found["data"].as_array().unwrap().len(), SERIES);
+    assert_eq!(reads(&node), at_start, "a search of labels needs no request");
+
+    let traced = client.get(&format!("{}&trace=1", query_path("sum(count_over_time(old[30d]))")));
+    assert_contains(&traced.expect(200).text(), &["bytes from the bucket"]);
+    samples.assert_served(&mut client);
+    let cold = reads(&node) - at_start;
+    assert!((1.0..=4.0 * first_objects.len() as f64).contains(&cold), "{cold} requests");
+    samples.assert_served(&mut client);
+    assert_eq!(reads(&node) - at_start, cold, "the cache has everything");
+
+    // One write replaces an uploaded sample, and one is new.
+    let first_ms = samples.first_ms();
+    samples.write(&mut client, 3, &[first_ms, first_ms + 1], &mut random);
+    samples.delete(&mut client, 5);
+    samples.assert_served(&mut client);
+    client.post_form("/api/v1/admin/tsdb/clean_tombstones", &[]).expect(204);
+    assert!(storage.list("objects").len() > first_objects.len(), "objects are rewritten");
+    samples.assert_served(&mut client);
+
+    // The claim of the first run keeps the old objects until it is forgotten.
+    storage.set_delay_ms(0);
+    let earlier: Vec<_> = storage.list("claims").into_keys().collect();
+    restart(storage, &mut node, &["--blocks.bucket.deleteAfter", "2s"]);
+    wait_until_active(&node);
+    assert!(first_objects.keys().all(|key| storage.list("objects").contains_key(key)));
+    let rejected = storage.run_at(&node, &["bucket", "forget", &earlier[0]]).bad();
+    assert_contains(&rejected, &["nothing was removed", "--force"]);
+    let left = storage.list("claims");
+    for claim in earlier.iter().filter(|claim| left.contains_key(*claim)) {
+        storage.run_at(&node, &["bucket", "forget", claim, "--force"]).good();
+    }
+    wait_until("the bucket has only what the node reads", || {
+        storage.list("objects").values().sum::<u64>() == total(&mut node.client(), "bucketBytes")
+    });
+    samples.assert_served(&mut node.client());
+
+    node.kill();
+    let failed = Node::try_start_in(node.dir(), &["--cores", "0"]).unwrap_err();
+    assert_contains(&failed.stderr, &[URL, "--bucket", "bucket download"]);
+    restart(storage, &mut node, &[]);
+    let downloaded = storage.run_at(&node, &["bucket", "download"]).good();
+    assert_contains(&downloaded, &["all samples of this node are on its disk"]);
+    storage.set_outage(true);
+    node.restart(&["--cores", "0"]);
+    samples.assert_served(&mut node.client());
+    assert_eq!(status(&mut node.client())["state"], "disabled");
+}
+
+#[test]
+fn samples_go_to_seaweedfs_and_back() {
+    let Some(storage) = Storage::seaweedfs() else { return };
+    samples_go_to_the_bucket_and_back(&storage, Random::new("samples_go_to_seaweedfs"));
+}
+
+#[test]
+fn samples_go_to_minio_and_back() {
+    let Some(storage) = Storage::minio() else { return };
+    samples_go_to_the_bucket_and_back(&storage, Random::new("samples_go_to_minio"));
+}
+
+#[test]
+fn an_outage_or_a_lost_object_is_never_silent() {
+    let Some(storage) = Storage::minio() else { return };
+    let mut random = Random::new("an_outage_or_a_lost_object");
+    let (mut node, samples) = uploaded(&storage, &["--cores", "0,1"], &mut random);
+    let uncached = ["--cores", "0,1", "--blocks.bucket.cacheBytes", "0"];
+
+    storage.set_outage(true);
+    restart(&storage, &mut node, &uncached);
+    let mut client = node.client();
+    let now = now_ms();
+    client.write("recent", &[(now, 7.0)]).expect(200);
+    assert_eq!(client.number("recent", now), 7.0);
+    assert_contains(&client.get(&query_path("old[30d]")).expect(503).text(), &["bucket"]);
+    storage.set_outage(false);
+    samples.assert_served(&mut client);
+
+    let objects = storage.list("objects");
+    let key = objects.keys().next().unwrap();
+    let bytes = storage.get(key);
+    let mut assert_partial = || {
+        let (found, warnings) = Samples::read(&mut client);
+        assert!(found.0.len() < samples.0.len());
+        assert!(found.0.iter().all(|(at, bits)| samples.0.get(at) == Some(bits)));
+        assert_ne!(warnings, Json::Null);
+        assert_contains(&storage.run(&["bucket", "verify", "--bucket", URL]).bad(), &[key]);
+    };
+
+    let mut corrupt = bytes.clone();
+    corrupt[1000] ^= 1;
+    storage.put(key, &corrupt);
+    assert_partial();
+    storage.remove(key);
+    assert_partial();
+
+    storage.put(key, &bytes);
+    samples.assert_served(&mut client);
+    let rejected = storage.run_at(&node, &["bucket", "forget", objects.keys().last().unwrap()]);
+    assert_contains(&rejected.bad(), &["not among this node's missing objects"]);
+
+    storage.remove(key);
+    restart(&storage, &mut node, &uncached);
+    wait_until_active(&node);
+    wait_until("the alert's metric", || node.metric("m3ring_bucket_missing_objects") == 1.0);
+    assert_contains(&storage.run_at(&node, &["bucket", "status"]).bad(), &[key, "forget"]);
+    let (left, _) = Samples::read(&mut node.client());
+    storage.run_at(&node, &["bucket", "forget", key]).good();
+    left.assert_served(&mut node.client());
+}
+
+#[test]
+fn a_query_with_too_many_requests_is_rejected() {
+    let Some(storage) = Storage::minio() else { return };
+    let mut random = Random::new("too_many_requests");
+    let (mut node, _) = uploaded(&storage, &["--cores", "0,1"], &mut random);
+
+    let limit = "coordinator: {limits: {perQuery: {maxBucketRequests: 1}}}";
+    std::fs::write(node.dir().path().join("limit.yml"), limit).unwrap();
+    restart(&storage, &mut node, &["--cores", "0,1", "-f", "limit.yml"]);
+    let rejected = node.client().get(&query_path("old[30d]")).expect(422);
+    assert_contains(&rejected.text(), &["maxBucketRequests"]);
+}
+
+#[test]
+fn a_lost_node_is_recovered_from_the_bucket() {
+    let Some(storage) = Storage::minio() else { return };
+    let mut random = Random::new("a_lost_node_is_recovered");
+    let (node, mut samples) = uploaded(&storage, &["--cores", "0,1"], &mut random);
+    let claims = storage.list("claims");
+    samples.delete(&mut node.client(), 2);
+    wait_until("a claim has the deletion", || {
+        storage.list("claims").keys().all(|key| !claims.contains_key(key))
+    });
+    let store = status(&mut node.client())["store"].as_str().unwrap().to_owned();
+
+    let attach = |id: &str, dir: &TempDir| {
+        let data = dir.path().join("data");
+        storage.run(&["bucket", "attach", id, "--bucket", URL, "--data-dir", text(&data)])
+    };
+    assert_contains(&attach(&store, node.dir()).bad(), &["is not empty"]);
+    let listed = ["bucket", "status", "--bucket", URL, "--http.listen", &node.api.to_string()];
+    drop(node);
+    assert_contains(&storage.run(&listed).good(), &[&store, "standalone"]);
+
+    let dir = Arc::new(TempDir::new("attached"));
+    assert_contains(&attach("0123", &dir).bad(), &["no claim of 0123"]);
+    attach(&store, &dir).good();
+    let node = storage.start(&dir, &[]);
+    samples.assert_served(&mut node.client());
+
+    // The deletion hides only what was written before it.
+    samples.write(&mut node.client(), 2, &[samples.first_ms()], &mut random);
+    samples.assert_served(&mut node.client());
+}
