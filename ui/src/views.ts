@@ -41,7 +41,7 @@ export const views: readonly [View, ...View[]] = [
     name: 'node',
     title: 'Node',
     component: NodeView,
-    help: ['Node view', 'Capacity planning', 'Rejected writes', 'Downsampling', 'Retention rules'],
+    help: ['Node view', 'Capacity planning', 'Rejected writes', 'Downsampling', 'Retention rules', 'Object storage'],
   },
   {
     name: 'cluster',

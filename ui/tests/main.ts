@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import type { Browser } from 'playwright-core'
 import { preview } from 'vite'
 import { launch, type Appearance, visit, type Session } from './browser'
+import { bucket } from './bucket'
 import { cluster } from './cluster'
 import { fill } from './data'
 import { docs } from './docs'
@@ -54,7 +55,7 @@ export async function main(args: readonly string[]): Promise<number> {
     return 2
   }
   const wanted = rest.find((arg) => !arg.startsWith('--')) ?? ''
-  const ofNodes = [...node, ...pairs(binary), ...rules(binary), ...tenants(binary), ...cluster(binary)]
+  const ofNodes = [...node, ...bucket, ...pairs(binary), ...rules(binary), ...tenants(binary), ...cluster(binary)]
   const all = [...query, ...graphite(binary), ...explore, ...ofNodes, ...docs, ...pictures]
   const checks = all.filter(({ name }) => name.includes(wanted))
   const browser = await launch()

@@ -1,9 +1,10 @@
-// The Node view: storage, pending work, traffic, errors, queries, downsampling, relabeling and retention.
+// The Node view: storage, pending work, traffic, errors, the bucket, queries, downsampling, relabeling and retention.
 import { useCallback, useMemo, useState } from 'preact/hooks'
 import { nodeMetrics, nodeStatus } from '../api/node'
 import { ErrorBox, Notice } from '../ui/notice'
 import { count, plural, span } from '../ui/units'
 import type { ViewProps } from '../views'
+import { Bucket } from './bucket'
 import { Errors, Rejections } from './errors'
 import { parseExposition } from './exposition'
 import { statusOfMetrics } from './fallback'
@@ -66,6 +67,7 @@ export function NodeView({ params }: ViewProps) {
         <Errors history={history} />
       </div>
       {status && <Rejections refusals={status.refusals} />}
+      <Bucket />
       <Pairs />
       <Queries />
       <Relabeling />
