@@ -563,3 +563,36 @@ tests:
           - {labels: '{alertname="M3ringRetentionChangePending",cluster="ill"}', value: 1}
           - {labels: '{alertname="M3ringRetentionAwaitsDownsampling",instance="ill"}', value: 1}
           - {labels: '{alertname="M3ringSetupProblem",instance="no-namespace",topic="retention"}', value: 1}
+  - name: a bucket that fails, falls behind or loses objects
+    interval: 1m
+    input_series:
+      # A few retries, an outage of four minutes, and marks that do not exist.
+      - {series: 'm3ring_bucket_requests_total{instance="well",op="get",result="success"}', values: '0+100x120'}
+      - {series: 'm3ring_bucket_requests_total{instance="well",op="get",result="failure"}', values: '0+5x120'}
+      - {series: 'm3ring_bucket_requests_total{instance="well",op="put",result="success"}', values: '1x60 2x59'}
+      - {series: 'm3ring_bucket_requests_total{instance="well",op="put",result="failure"}', values: '0x20 9+9x3 36x95'}
+      - {series: 'm3ring_bucket_requests_total{instance="well",op="head",result="not_found"}', values: '0+9x120'}
+      - {series: 'm3ring_bucket_requests_total{instance="well",op="head",result="failure"}', values: '0x120'}
+      - {series: 'm3ring_bucket_requests_total{instance="well",op="list",result="failure"}', values: '0x120'}
+      - {series: 'm3ring_bucket_backlog_seconds{instance="well"}', values: '0+60x120'}
+      - {series: 'm3ring_bucket_missing_objects{instance="well"}', values: '0x120'}
+      - {series: 'm3ring_bucket_stale_claims{instance="well",cluster="well"}', values: '0x120'}
+      # Reads succeed, and far outnumber the uploads.
+      - {series: 'm3ring_bucket_requests_total{instance="full",op="get",result="success"}', values: '0+1000x120'}
+      - {series: 'm3ring_bucket_requests_total{instance="full",op="get",result="failure"}', values: '0x120'}
+      - {series: 'm3ring_bucket_requests_total{instance="full",op="put",result="failure"}', values: '0+3x120'}
+      - {series: 'm3ring_bucket_requests_total{instance="ill",op="get",result="failure"}', values: '0+3x120'}
+      - {series: 'm3ring_bucket_requests_total{instance="ill",op="put",result="failure"}', values: '0+3x120'}
+      - {series: 'm3ring_bucket_backlog_seconds{instance="ill"}', values: '86000+60x120'}
+      - {series: 'm3ring_bucket_missing_objects{instance="ill"}', values: '0x100 2x19'}
+      - {series: 'm3ring_bucket_stale_claims{instance="a",cluster="ill"}', values: '1x120'}
+      - {series: 'm3ring_bucket_stale_claims{instance="b",cluster="ill"}', values: '1x120'}
+    promql_expr_test:
+      - expr: group without (alertstate) (count_over_time(ALERTS{alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{alertname="M3ringBucketRequestsFail",instance="full",severity="warning"}', value: 1}
+          - {labels: '{alertname="M3ringBucketRequestsFail",instance="ill",severity="warning"}', value: 1}
+          - {labels: '{alertname="M3ringBucketBacklog",instance="ill",severity="warning"}', value: 1}
+          - {labels: '{alertname="M3ringBucketObjectsMissing",instance="ill",severity="critical"}', value: 1}
+          - {labels: '{alertname="M3ringBucketStaleClaims",cluster="ill",severity="warning"}', value: 1}

@@ -587,6 +587,47 @@ groups:
           runbook: docs/backup.md#scheduled-backups
           runbook_url: http://localhost:7201/?view=docs&page=backup&section=scheduled-backups
 
+  - name: m3ring-bucket
+    rules:
+      - alert: M3ringBucketRequestsFail
+        # By operation, or the reads of queries would hide that every upload fails.
+        expr: max without (op) (sum without (result) (rate(m3ring_bucket_requests_total{result="failure"}[10m])) / sum without (result) (rate(m3ring_bucket_requests_total[10m]))) > 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of one kind of request from {{ $labels.instance }} to its bucket fail."
+          description: "Writes and recent queries continue, but queries of uploaded samples can fail, and old blocks stay on the disk. m3ring bucket status and the server log have the error. Check the endpoint, the credentials and the bucket's quota."
+          runbook: docs/object-storage.md#outages-and-missing-objects
+          runbook_url: http://localhost:7201/?view=docs&page=object-storage&section=outages-and-missing-objects
+      - alert: M3ringBucketBacklog
+        # A replica waits an hour for each one before it to upload.
+        expr: m3ring_bucket_backlog_seconds > 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Uploads from {{ $labels.instance }} to its bucket are {{ $value | humanizeDuration }} behind."
+          description: "Nothing is lost, but old blocks stay on the disk. This is expected until a node that was given a bucket has uploaded its history. Otherwise see m3ring bucket status, and if it shows no problem, raise blocks.bucket.bytesPerSecond."
+          runbook: docs/object-storage.md#outages-and-missing-objects
+          runbook_url: http://localhost:7201/?view=docs&page=object-storage&section=outages-and-missing-objects
+      - alert: M3ringBucketObjectsMissing
+        expr: m3ring_bucket_missing_objects > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} objects that {{ $labels.instance }} needs are missing from its bucket or corrupt."
+          description: "Queries of their periods are incomplete, and warn. m3ring bucket status lists the keys. Restore them from the bucket's earlier versions or from a backup with objects, and check that no lifecycle rule expires objects. m3ring bucket forget gives up one that cannot be restored."
+          runbook: docs/object-storage.md#outages-and-missing-objects
+          runbook_url: http://localhost:7201/?view=docs&page=object-storage&section=outages-and-missing-objects
+      - alert: M3ringBucketStaleClaims
+        # The nodes of a cluster see the same claims.
+        expr: max by (cluster, namespace, job) (m3ring_bucket_stale_claims) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} claims in the bucket have not been renewed for two days."
+          description: "Their objects are never deleted, even after the retention. m3ring bucket status lists them. If a claim's data directory is gone for good and other nodes have its samples, remove the claim with m3ring bucket forget. Objects that no other claim names are then deleted."
+          runbook: docs/object-storage.md#claims-and-garbage-collection
+          runbook_url: http://localhost:7201/?view=docs&page=object-storage&section=claims-and-garbage-collection
+
   - name: m3ring-election
     rules:
       - alert: M3ringNoElectedLeader

@@ -4,10 +4,10 @@
 api=http://127.0.0.1:7201
 # Counters of M3 that lack the suffix _total. They keep the names that M3's dashboards query.
 names_of_m3='^coordinator_(fetch_errors|fetch_success|http_handler_http_handler_request|write_errors|write_success) counter metrics should have "_total" suffix$'
-# Metrics that exist only with backups or in a cluster, or have series only with an aggregated namespace;
+# Metrics that exist only with backups, a bucket or in a cluster, or have series only with an aggregated namespace;
 # tests/it/cluster/status.rs and election.rs check the latter two. compose_runs_two_sites checks those of other sites,
 # and chart_runs_every_role the one that exists only with TLS.
-optional='^m3ring_(backup|cluster|downsample_flushed|election|etcd|forwarding|move|peer|remote|repair|replica|read_hedges|setting|tls_certificate)_'
+optional='^m3ring_(backup|bucket|cluster|downsample_flushed|election|etcd|forwarding|move|peer|remote|repair|replica|read_hedges|setting|tls_certificate)_'
 
 alerts_are_tested() {
   local alert page anchor
