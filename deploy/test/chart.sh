@@ -42,6 +42,8 @@ chart_renders() {
   ok "the chart gives rule files to the storage nodes, and an edit restarts no pod"
   chart_mounts_limits
   ok "the chart gives tenants and retention rules to every role, and an edit of limits restarts no pod"
+  chart_names_a_bucket
+  ok "the chart gives the bucket and its credentials to the storage nodes only"
 }
 
 # Arguments reach the node and its probes, variables and ports the container.
@@ -137,6 +139,17 @@ tenants.label="team",tenants.defaults.compactor_blocks_retention_period=30 compa
 tenants.label="team",args=["--tenants.file=t.yml"] remove tenants.file from config and args
 retentionRules=[{"selector":"up"}] keep
 retentionRules=[{"selector":"up","keep":"1d"}],config.retentionRules=[] remove retentionRules from config and args
+bucket.url="gs://b" url
+bucket.url="s3://minio:9000/b" url
+bucket.url="s3://b",bucket.cacheBytes="10Gi" cacheBytes
+bucket.url="s3://b",bucket.after=7 after
+bucket.url="s3://b",bucket.endpoint="minio:9000" endpoint
+bucket.credentialsSecret="s" bucket.credentialsSecret needs bucket.url
+bucket.url="s3://b",config.blocks.bucket.after="1d" remove blocks.bucket from config and args
+bucket.url="s3://b",args=["--bucket=s3://c"] remove blocks.bucket from config and args
+bucket.url="s3://b",args=["--blocks.bucket.after","1d"] remove blocks.bucket from config and args
+bucket.url="s3://b",bucket.region="r",env=[{"name":"AWS_REGION","value":"s"}] remove AWS_REGION from env
+bucket.url="s3://b",bucket.credentialsSecret="s",backup.to="s3://c",backup.credentialsSecret="t" one set of credentials
 END
 }
 
@@ -241,4 +254,28 @@ END
   objects "${release[@]}" >"$work/unlimited.json"
   objects "${release[@]}" --set tenants.defaults.ingestion_rate=1,tenants.overrides.a.ingestion_rate=2 >"$work/limited.json"
   diff <(jq "$others" "$work/unlimited.json") <(jq "$others" "$work/limited.json") || fail "an edit of limits changes more than their file"
+}
+
+chart_names_a_bucket() {
+  cat >"$work/bucket.yaml" <<'END'
+bucket: {url: s3://metrics/old, after: 3d, cacheBytes: 20000000000, endpoint: "http://127.0.0.1:1", region: north, credentialsSecret: s3}
+backup: {to: s3://backups, credentialsSecret: s3}
+config: {blocks: {freeAfter: 2h}}
+END
+  objects deploy/helm/m3ring -f "$work/bucket.yaml" --set cluster.enabled=true,coordinator.replicas=1,aggregator.replicas=2 \
+    --set cluster.zones.a=1,cluster.zones.b=1,cluster.zones.c=1 >"$work/bucket.json"
+  all_true "$work/bucket.json" <<'END'
+map(select(.data["m3dbnode.yml"] // "" | contains("bucket:")).metadata.name) == ["one-m3ring"]
+map(.data["m3dbnode.yml"] | values | contains("freeAfter: 2h")) == [true, true, true]
+any(.data["m3dbnode.yml"] // "" | contains("url: s3://metrics/old\n") and contains("after: 3d") and contains("cacheBytes: 20000000000\n"))
+map(select(.spec.template.spec.containers[0].envFrom == [{secretRef: {name: "s3"}}]).metadata.name) == ["one-m3ring-" + ("a", "b", "c")]
+map(select(any(.spec.template.spec.containers[0].env[]?; .name | startswith("AWS_"))).metadata.name) == ["one-m3ring-" + ("a", "b", "c")]
+pod("one-m3ring-a").spec.containers[0].env | from_entries | [.AWS_ENDPOINT_URL_S3, .AWS_REGION] == ["http://127.0.0.1:1", "north"]
+END
+
+  objects deploy/helm/m3ring -f "$work/bucket.yaml" --set backup.to= >"$work/bucket.json"
+  all_true "$work/bucket.json" <<<'pod("one-m3ring").spec.containers[0].envFrom == [{secretRef: {name: "s3"}}]'
+  jq -r '.[].data["m3dbnode.yml"] | values' "$work/bucket.json" >"$work/m3dbnode.yml"
+  AWS_ENDPOINT_URL_S3=http://127.0.0.1:1 AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret \
+    "$program" --check -f "$work/m3dbnode.yml" >/dev/null || fail "the chart's configuration with a bucket"
 }

@@ -60,6 +60,25 @@ backup:
   # A secret with variables such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For an IAM role, see `serviceAccount`.
   credentialsSecret: ""
 
+# Old blocks in object storage, which then has their only copy. All storage nodes get these settings.
+bucket:
+  # s3://BUCKET/PREFIX. Empty keeps all blocks on the volume. README.md says what to do before you empty it again.
+  url: ""
+  # How long after its end a period leaves the volume.
+  after: 7d
+  # The cache of each pod. It is on the data volume, so count it in `persistence.size`.
+  cacheBytes: 10GiB
+  # For each pod: the reads in flight, and the rate of uploads.
+  concurrency: 128
+  bytesPerSecond: 64MiB
+  # How long an object that no node or backup needs is kept.
+  deleteAfter: 48h
+  # These three apply to backups to S3, too. The endpoint is for storage other than AWS, as in http://minio.minio.svc:9000.
+  endpoint: ""
+  region: ""
+  # A secret with variables such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For an IAM role, see `serviceAccount`.
+  credentialsSecret: ""
+
 # Stores one replica of each pair of Prometheus servers. The labels are those of the Prometheus operator, too.
 ha:
   enabled: false
@@ -212,7 +231,7 @@ serviceAccount:
   create: false
   # If it is empty, the account that is created has the name of the other objects. Without either, pods run as `default`.
   name: ""
-  # As in {eks.amazonaws.com/role-arn: ROLE}, for backups to S3.
+  # As in {eks.amazonaws.com/role-arn: ROLE}, for `bucket` and for backups to S3.
   annotations: {}
   # The node does not use the Kubernetes API.
   automountServiceAccountToken: false

@@ -8,6 +8,7 @@
   {{- end }}
 {{- end }}
 {{- include "m3ring.checkOverrides" . }}
+{{- include "m3ring.checkBucket" . }}
 {{- range $zone, $_ := .Values.persistence.zoneStorageClasses }}
   {{- if not (hasKey (($.Values.cluster).zones | default dict) $zone) }}
     {{- fail (printf "persistence.zoneStorageClasses has %s, which is not in cluster.zones" $zone) }}
@@ -35,8 +36,8 @@
 
 {{- /* `config` and `args` would override these values without a word. */ -}}
 {{- define "m3ring.checkOverrides" -}}
-{{- $values := dict "retention" "retention" "web" "auth or tls" "relabel" "relabeling" "backup" "backup" "ha" "ha" "ruler" "ruler" "tenants" "tenants" "retentionRules" "retentionRules" }}
-{{- $flags := dict "web.configFile" "web.config.file" "relabel.configFile" "relabel.config.file" "ruler.files" "rules" "ruler.alertmanagers" "alertmanager" }}
+{{- $values := dict "retention" "retention" "web" "auth or tls" "relabel" "relabeling" "backup" "backup" "blocks" "bucket" "ha" "ha" "ruler" "ruler" "tenants" "tenants" "retentionRules" "retentionRules" }}
+{{- $flags := dict "web.configFile" "web.config.file" "relabel.configFile" "relabel.config.file" "ruler.files" "rules" "ruler.alertmanagers" "alertmanager" "blocks.bucket" "(bucket|blocks.bucket.[a-zA-Z]+)" }}
 {{- range $section, $settings := include "m3ring.features" . | fromYaml }}
   {{- $own := get ($.Values.config | default dict) $section }}
   {{- $given := dict $section $own }}
@@ -50,6 +51,21 @@
       {{- fail (printf "remove %s from config and args: the value %s sets it" $key (get $values $section)) }}
     {{- end }}
   {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "m3ring.checkBucket" -}}
+{{- $bucket := .Values.bucket | default dict }}
+{{- range $key, $value := pick $bucket "endpoint" "region" "credentialsSecret" }}
+  {{- if and $value (not $bucket.url) }}{{ fail (printf "bucket.%s needs bucket.url" $key) }}{{ end }}
+{{- end }}
+{{- $secret := and (.Values.backup).to .Values.backup.credentialsSecret }}
+{{- if and $secret $bucket.credentialsSecret (ne $secret $bucket.credentialsSecret) }}
+  {{- fail "bucket.credentialsSecret and backup.credentialsSecret differ: a node has one set of credentials for both" }}
+{{- end }}
+{{- $variables := include "m3ring.bucketVariables" . | fromYaml }}
+{{- range .Values.env }}
+  {{- if hasKey $variables .name }}{{ fail (printf "remove %s from env: the value bucket sets it" .name) }}{{ end }}
 {{- end }}
 {{- end }}
 

@@ -2,6 +2,7 @@
 {{- define "m3ring.config" -}}
 {{- $values := .root.Values }}
 {{- $config := include "m3ring.features" .root | fromYaml }}
+{{- if ne .role "storage" }}{{ $config = omit $config "blocks" }}{{ end }}
 {{- if ($values.cluster).enabled }}
   {{- $config = merge $config (include "m3ring.memberConfig" .root | fromYaml) }}
 {{- end }}
@@ -51,11 +52,25 @@ backup:
   {{ $key }}: {{ toJson $value }}
   {{- end }}
 {{- end }}
+{{- if (.Values.bucket).url }}
+blocks:
+  bucket: {{ omit .Values.bucket "endpoint" "region" "credentialsSecret" | toJson }}
+{{- end }}
 {{- if (.Values.ha).enabled }}
 ha:
   {{- range $key, $value := .Values.ha }}
   {{ $key }}: {{ ternary (join "," $value) $value (kindIs "slice" $value) | toJson }}
   {{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The variables for the bucket, by name. AWS_ENDPOINT_URL would also redirect the token service of a role. */ -}}
+{{- define "m3ring.bucketVariables" -}}
+{{- with (.Values.bucket).endpoint }}
+AWS_ENDPOINT_URL_S3: {{ quote . }}
+{{- end }}
+{{- with (.Values.bucket).region }}
+AWS_REGION: {{ quote . }}
 {{- end }}
 {{- end }}
 

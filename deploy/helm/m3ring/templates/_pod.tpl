@@ -77,6 +77,13 @@ spec:
   {{- $env = append $env (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) }}
   {{- with $values.backup.credentialsSecret }}{{ $envFrom = list (dict "secretRef" (dict "name" .)) }}{{ end }}
 {{- end }}
+{{- if and (eq .role "storage") ($values.bucket).url }}
+  {{- range $name, $value := include "m3ring.bucketVariables" .root | fromYaml }}
+    {{- $env = append $env (dict "name" $name "value" $value) }}
+  {{- end }}
+  {{- /* If backups have a secret, it is the same. */}}
+  {{- with $values.bucket.credentialsSecret }}{{ $envFrom = list (dict "secretRef" (dict "name" .)) }}{{ end }}
+{{- end }}
 {{- /* The image has no shell, so a command in `kubectl exec` has only the container's variables. */}}
 {{- if and (ne .role "coordinator") ($values.auth).adminTokenSecret }}
   {{- $env = append $env (dict "name" "M3RING_TOKEN" "valueFrom" (dict "secretKeyRef" (dict "name" $values.auth.adminTokenSecret "key" "token"))) }}
