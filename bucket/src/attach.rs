@@ -12,10 +12,11 @@ use base64::prelude::BASE64_STANDARD;
 use m3_io::{file, try_join_all};
 use m3_metric::{NamespaceId, ShardSet, Timestamp};
 use m3_shard::ShardMap;
-use m3_shard::block::{self, BlockError, BlockName, ObjectRef, Stub, Volume, stub};
+use m3_shard::block::{self, BlockError, BlockName, Descriptor, ObjectRef, Stub, Volume, stub};
 use m3_shard::tombstones::{self, FileNumber, Tombstone};
 use m3_shard::volumes::{BLOCKS_DIR, NAMESPACE_FILE};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -168,41 +169,51 @@ impl Namespace<'_> {
     }
 
     /// Turns the stubs and deletions of a cluster's nodes into those of a standalone node, where
-    /// the order of files decides instead of stamps. That order is the one of the uploads.
+    /// the order of files decides instead of stamps. A tombstone covers the objects that were made
+    /// without it, so those come first. Otherwise the order is that of the uploads.
     async fn put_in_order(
         &self,
         stubs: Vec<(ObjectRef, BlockName)>,
         mut deletions: Vec<Tombstone>,
         attached: &mut Attached,
     ) -> Result<(Vec<(ObjectRef, BlockName)>, Vec<Tombstone>), BucketError> {
-        let distinct: BTreeMap<ObjectRef, BlockName> = stubs.into_iter().collect();
-        let date = async |(object, name): (ObjectRef, BlockName)| {
-            let index = stub::fetch_index(&self.store.reader(), object, self.cores).await?;
-            Ok((index.descriptor.uploaded_ns, object, name))
-        };
-        let dated = for_intact(distinct.into_iter().map(|one| date(one)), attached).await?;
-        let dated: BTreeSet<_> = dated.into_iter().collect();
-
         // The other tombstones are those of shards that have left one node.
         deletions.retain(|one| one.stamp_ms != 0);
+
+        let distinct: BTreeMap<ObjectRef, BlockName> = stubs.into_iter().collect();
+        let describe = async |(object, name): (ObjectRef, BlockName)| {
+            let index = stub::fetch_index(&self.store.reader(), object, self.cores).await?;
+            let Descriptor { uploaded_ns, deletion_stamps, .. } = index.descriptor;
+            let is_unapplied = |one: &&Tombstone| {
+                name.overlaps(one.from_ns, one.to_ns) && !deletion_stamps.contains(&one.stamp_ms)
+            };
+            let unapplied: Vec<_> = deletions.iter().filter(is_unapplied).collect();
+            Ok((unapplied, uploaded_ns, object, name))
+        };
+        let mut found = for_intact(distinct.into_iter().map(|one| describe(one)), attached).await?;
+        found.sort_by_key(|(unapplied, uploaded_ns, ..)| (Reverse(unapplied.len()), *uploaded_ns));
+
+        // One for each deletion and period, since only that period's objects are in this order.
         let mut tombstones: Vec<Tombstone> = Vec::new();
-        for deletion in deletions {
-            // Later objects were made without the deleted samples.
-            let is_earlier = |of: &&(i64, _, _)| Timestamp(of.0).to_ms() <= deletion.stamp_ms;
-            let last =
-                FileNumber { epoch: EPOCH, number: dated.iter().filter(is_earlier).count() as u32 };
-            let tombstone =
-                Tombstone { number: 0, last_files: vec![last], stamp_ms: 0, ..deletion };
-            if !tombstones.contains(&tombstone) {
-                tombstones.push(tombstone);
+        for (number, (unapplied, .., name)) in (1..).zip(&found) {
+            for deletion in unapplied {
+                let from_ns = deletion.from_ns.max(name.start_ns);
+                let to_ns = deletion.to_ns.min(name.last_ns);
+                tombstones.retain(|earlier| {
+                    (earlier.from_ns, earlier.to_ns) != (from_ns, to_ns)
+                        || earlier.matchers != deletion.matchers
+                });
+                let last_files = vec![FileNumber { epoch: EPOCH, number }];
+                let deletion = (*deletion).clone();
+                tombstones.push(Tombstone { from_ns, to_ns, last_files, stamp_ms: 0, ..deletion });
             }
         }
         (1..).zip(&mut tombstones).for_each(|(number, one)| one.number = number);
 
-        let rename = |(number, (_, object, name))| {
+        let rename = |(number, (_, _, object, name))| {
             (object, BlockName { volume: Volume::of_stub(EPOCH, number), ..name })
         };
-        Ok(((1..).zip(dated).map(rename).collect(), tombstones))
+        Ok(((1..).zip(found).map(rename).collect(), tombstones))
     }
 }
 

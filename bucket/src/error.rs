@@ -38,6 +38,13 @@ pub enum BucketError {
     OwnClaimMissing(String),
     #[error("the object {0} is marked for deletion; a node that has it will upload it again")]
     Marked(ObjectId),
+    #[error("an object was uploaded, and then could not be used: {0}")]
+    NotAdopted(Box<Self>),
+    #[error(
+        "the object {object} of node {node} is missing or corrupt: put it back, or give it up on \
+         that node with m3ring bucket forget"
+    )]
+    LostAtPeer { node: String, object: ObjectId },
     #[error("the object {0} has another namespace, period or part than expected")]
     OtherObject(ObjectId),
     #[error("no claim of this data directory names the object of the corrupt stub {0}")]

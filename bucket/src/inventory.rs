@@ -4,7 +4,7 @@
 //! if the node hides all that the uploader has left out of them.
 
 use crate::plan::fingerprint;
-use m3_metric::wire::record;
+use m3_metric::wire::{numbers, record};
 use m3_metric::{NamespaceId, ShardSet, Span};
 use m3_shard::block::{BlockName, FinishedFile, Input, ObjectId, ObjectRef, Stub};
 use m3_shard::tombstones::Tombstone;
@@ -29,6 +29,8 @@ pub enum ObjectState {
     /// It is missing or corrupt.
     Lost,
 }
+
+numbers!(ObjectState { Intact = 1, Marked = 2, Lost = 3 });
 
 #[derive(Clone, Debug)]
 pub struct StubFile {
@@ -60,9 +62,10 @@ pub struct Offer {
     pub part: ShardRange,
     /// The shards that the node reads of it.
     pub shards: ShardSet,
+    pub state: ObjectState,
 }
 
-record!(Offer { object, namespace, range_ns, part, shards });
+record!(Offer { object, namespace, range_ns, part, shards, state });
 
 #[derive(Clone, Debug)]
 pub struct Inventory {
@@ -120,7 +123,15 @@ impl Inventory {
             range_ns: one.stub.object.range_ns,
             part: one.name().part,
             shards: one.shards.clone(),
+            state: one.state,
         })
+    }
+
+    /// The stamps of the cluster's deletions that overlap a period.
+    pub(crate) fn deletion_stamps(&self, (first_ns, last_ns): (i64, i64)) -> Vec<i64> {
+        let within = |one: &&Tombstone| one.from_ns <= last_ns && one.to_ns >= first_ns;
+        let stamps = self.tombstones.iter().filter(within).map(|one| one.stamp_ms);
+        stamps.filter(|stamp_ms| *stamp_ms != 0).collect()
     }
 
     /// The inputs of an object that count here. None do unless it will stay, and this node has the

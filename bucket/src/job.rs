@@ -231,15 +231,19 @@ impl Worker<'_> {
             uploaded_ns: assignment.planned_ns,
             inputs: Vec::new(),
             deletions: deletions.stamped,
+            deletion_stamps: inventory.deletion_stamps(*range_ns),
         };
         upload.stubs.iter().for_each(|one| add_input(&mut descriptor, inventory, one));
         let object = self.send(&inputs, &descriptor, inventory).await?;
 
-        // All of it, since older objects go without being compared with it.
-        stub::verify(&self.store.reader(), object).await?;
         let name =
             BlockName { start_ns: range_ns.0, last_ns: range_ns.1, part: *part, volume: *volume };
-        self.adopt(inventory, object, name, Some(shards)).await.map(Some)
+        let adopt = async {
+            // All of it, since older objects go without being compared with it.
+            stub::verify(&self.store.reader(), object).await?;
+            self.adopt(inventory, object, name, Some(shards)).await
+        };
+        adopt.await.map(Some).map_err(|error| BucketError::NotAdopted(Box::new(error)))
     }
 
     async fn send(
@@ -297,7 +301,11 @@ impl Worker<'_> {
             return Err(BucketError::OtherObject(object.id));
         }
 
-        let shards = shards.unwrap_or(&index.descriptor.shards).clone();
+        let all = &index.descriptor.shards;
+        let shards = match shards {
+            Some(shards) if shards.of() == all.of() => shards.and(all),
+            other => other.unwrap_or(all).clone(),
+        };
         let descriptor = index.descriptor.clone();
         let stub =
             Stub { object: descriptor, object_bytes: object.bytes, shards, omitted: Vec::new() };

@@ -346,6 +346,11 @@ impl Planner {
         }
     }
 
+    /// Lets every upload be tried again, since the samples of one may no longer have an object.
+    pub fn forget_uploads(&mut self) {
+        self.tried.clear();
+    }
+
     /// Has a period wait after a failure, so that it does not hold up the others.
     pub fn postpone(&mut self, namespace: NamespaceId, range_ns: Period, now: Monotonic) {
         if let Some(waiting) = self.waiting.get_mut(&(namespace, range_ns)) {
@@ -380,7 +385,10 @@ fn replacements(period: &PeriodFiles<'_>) -> Vec<Job> {
     let names: Vec<_> = period.names().copied().collect::<BTreeSet<_>>().into_iter().collect();
     let leftovers = names.windows(2).filter(|pair| pair[1].is_made_of(&pair[0]));
     let is_recent = |name| period.local.iter().any(|one| one.is_recent && one.file.name == name);
-    let leftovers = leftovers.map(|pair| pair[0]).filter(|name| !is_recent(*name));
+    // What a trim has left out of a local file may be only in an object that is about to go.
+    let are_intact = period.stubs.iter().all(|one| one.state == ObjectState::Intact);
+    let may_go = |name: &BlockName| !is_recent(*name) && (are_intact || name.is_stub());
+    let leftovers = leftovers.map(|pair| pair[0]).filter(may_go);
     let leftovers: Vec<_> = leftovers.map(Job::Remove).collect();
     if !leftovers.is_empty() {
         return leftovers;

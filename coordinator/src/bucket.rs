@@ -42,6 +42,28 @@ use std::time::Duration;
 /// A namespace without any change is planned once in so many looks, since periods come of age.
 const IDLE_LOOKS: u32 = 30;
 
+/// Pauses that double while the occasions for them follow each other closely.
+#[derive(Clone, Copy, Debug, Default)]
+struct Backoff {
+    /// When the last pause began, and its length.
+    last: Option<(Monotonic, Duration)>,
+}
+
+impl Backoff {
+    fn is_over(self) -> bool {
+        self.last.is_none_or(|(begun, pause)| time::now().since(begun) >= pause)
+    }
+
+    /// With a pause that begins now.
+    fn next(self, shortest: Duration, longest: Duration) -> Self {
+        let is_recent = |(begun, pause): &(Monotonic, Duration)| {
+            time::now().since(*begun) < 2 * *pause + 2 * shortest
+        };
+        let pause = self.last.filter(is_recent).map_or(shortest, |(_, pause)| 2 * pause);
+        Self { last: Some((time::now(), pause.min(longest))) }
+    }
+}
+
 /// What is known of a namespace since the last look at it.
 #[derive(Debug, Default)]
 struct Summary {
@@ -79,8 +101,10 @@ pub struct BucketManager {
     is_verified: Cell<bool>,
     claims: RefCell<claims::ClaimsState>,
     peers: RefCell<peers::Peers>,
-    /// When a flush was last requested, and the pause before the next.
-    flushed: Cell<(Monotonic, Duration)>,
+    /// Between requests for a flush.
+    flushes: Cell<Backoff>,
+    /// After an upload that was in vain, since each leaves an object behind for days.
+    uploads: Cell<Backoff>,
 }
 
 impl Coordinator {
@@ -105,7 +129,8 @@ impl Coordinator {
             is_verified: Cell::new(false),
             claims: RefCell::default(),
             peers: RefCell::new(peers::Peers::new(time::now())),
-            flushed: Cell::new((time::now(), Duration::ZERO)),
+            flushes: Cell::default(),
+            uploads: Cell::default(),
         });
 
         assert!(self.deleter.bucket.set(Rc::clone(&manager)).is_ok(), "a node has one bucket");
@@ -196,6 +221,12 @@ impl BucketManager {
         let done = self.run_period(namespace, range_ns, false).await;
         if !matches!(done, Ok(true)) {
             self.planner.borrow_mut().postpone(namespace, range_ns, time::now());
+        }
+        if matches!(done, Err(BucketError::NotAdopted(_))) {
+            let Timing { retry_after, takeover, .. } = self.timing;
+            // Long enough that the time of the next upload does not end the series of pauses.
+            self.uploads
+                .update(|backoff| backoff.next(retry_after.max(takeover / 12), 4 * takeover));
         }
         self.with_summary(namespace, |summary| summary.failure.take_if(|_| done.is_ok()));
         done
@@ -290,7 +321,7 @@ impl BucketManager {
                 now_ns.saturating_sub(after_ns)
             },
             groups: self.groups()?,
-            may_upload: self.obstacle().is_none(),
+            may_upload: self.obstacle().is_none() && (is_cleaning || self.uploads.get().is_over()),
             is_cleaning,
             peers_changed_at: self.peers.borrow().changed_at,
             object_bytes_max: OBJECT_BYTES_MAX.min(memory / u64::from(storage.shards.core_count)),
@@ -301,14 +332,12 @@ impl BucketManager {
     /// pauses grow, since a trickle of such samples must not cause a flush each.
     async fn request_flush_if_wanted(&self, namespace: NamespaceId) -> Result<(), BucketError> {
         let Timing { settle, takeover, .. } = self.timing;
-        let (requested_at, pause) = self.flushed.get();
-        let since = time::now().since(requested_at);
-        if since < pause || !self.with_summary(namespace, |summary| summary.plan.wants_flush) {
+        let is_wanted = self.with_summary(namespace, |summary| summary.plan.wants_flush);
+        if !is_wanted || !self.flushes.get().is_over() {
             return Ok(());
         }
 
-        let pause = if since >= 2 * pause + settle { settle / 2 } else { takeover.min(2 * pause) };
-        self.flushed.set((time::now(), pause));
+        self.flushes.update(|backoff| backoff.next(settle / 2, takeover));
         self.port.call_all(|back| CoreTask::Flush(back).into()).await?;
         Ok(())
     }

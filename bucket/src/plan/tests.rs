@@ -80,6 +80,7 @@ fn add_stub(inventory: &mut Inventory, number: u8, members: &[u32], inputs: &[u8
         uploaded_ns: 30 * DAY_NS,
         inputs: inputs.iter().map(input).collect(),
         deletions: Vec::new(),
+        deletion_stamps: Vec::new(),
     };
 
     let stub =
@@ -198,4 +199,19 @@ fn two_uploads_of_a_period_are_merged_and_a_marked_object_is_rewritten_at_once()
 
     inventory.stubs[0].state = ObjectState::Marked;
     assert!(matches!(jobs(&inventory, &situation(0, 2))[..], [Job::Upload(_)]));
+}
+
+#[test]
+fn the_input_of_an_interrupted_trim_stays_unless_the_object_is_intact() {
+    let mut inventory = replica(&[0], 1000);
+    let input = inventory.local[0].file;
+    let output = FinishedFile { name: input.name.rewritten(), ..input };
+    inventory.local.push(LocalFile { file: output, is_recent: false });
+    add_stub(&mut inventory, 1, &[0, 1, 2, 3], &[]);
+
+    for state in [ObjectState::Intact, ObjectState::Marked, ObjectState::Lost] {
+        inventory.stubs[0].state = state;
+        let is_removed = matches!(jobs(&inventory, &situation(0, 1))[..], [Job::Remove(_)]);
+        assert_eq!(is_removed, state == ObjectState::Intact);
+    }
 }

@@ -1,14 +1,14 @@
 //! Renews the node's claim, checks its objects, and collects garbage.
 
-use super::BucketManager;
+use super::{Backoff, BucketManager};
 use crate::message::bucket::CoreTask;
-use m3_bucket::BucketError;
 use m3_bucket::claim::{self, StoredClaim};
 use m3_bucket::collect::{self, Survey};
 use m3_bucket::inventory::{Inventory, ObjectState};
 use m3_bucket::job::Job;
 use m3_bucket::plan::fingerprint;
 use m3_bucket::status::ClaimStatus;
+use m3_bucket::{BucketError, Timing};
 use m3_dbnode::snapshots::SNAPSHOTS_DIR;
 use m3_dbnode::storage::CorruptFile;
 use m3_io::time::{self, Monotonic};
@@ -31,6 +31,9 @@ pub(super) struct ClaimsState {
     /// All claims, as of then.
     pub(super) all: Vec<ClaimStatus>,
     pub(super) failure: Option<String>,
+    /// Why the last garbage collection has failed.
+    pub(super) collect_failure: Option<String>,
+    collections: Backoff,
 }
 
 impl ClaimsState {
@@ -103,9 +106,11 @@ impl BucketManager {
         let is_over =
             |at: Option<Monotonic>, span| at.is_none_or(|at| time::now().since(at) >= span);
         let has_lost = self.states.borrow().values().any(|state| *state == ObjectState::Lost);
-        let ClaimsState { checked_at, recheck_after, collected_at, .. } = *self.claims.borrow();
+        let ClaimsState { checked_at, recheck_after, collected_at, collections, .. } =
+            *self.claims.borrow();
         let must_check = !self.is_verified.get() || has_lost && is_over(checked_at, recheck_after);
-        let must_collect = is_over(collected_at, self.timing.collect_every);
+        let must_collect =
+            is_over(collected_at, self.timing.collect_every) && collections.is_over();
 
         if must_check
             || must_collect
@@ -116,7 +121,8 @@ impl BucketManager {
         if must_check || must_collect {
             let surveys = self.check_objects().await?;
             if must_collect {
-                self.collect(&surveys).await?;
+                let failure = self.collect(&surveys).await.err().map(|error| error.to_string());
+                self.note_collection(failure);
             }
         }
 
@@ -125,6 +131,17 @@ impl BucketManager {
             self.claimant.delete_earlier_runs().await?;
         }
         Ok(())
+    }
+
+    /// A collection may fail for long, as on a claim that cannot be read. Nothing else waits for it.
+    fn note_collection(&self, failure: Option<String>) {
+        let mut claims = self.claims.borrow_mut();
+        if let Some(error) = &failure {
+            tracing::warn!(error, "garbage collection in the bucket has failed, and is retried");
+            let Timing { retry_after, collect_every, .. } = self.timing;
+            claims.collections = claims.collections.next(retry_after, collect_every);
+        }
+        claims.collect_failure = failure;
     }
 
     /// Finds out which objects of the last claim are marked or lost.

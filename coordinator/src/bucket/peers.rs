@@ -9,7 +9,7 @@ use crate::cluster::peers::PeerCore;
 use crate::message::bucket::Adoption;
 use crate::replica::{FILES_VERSION_MIN, peer_of};
 use crate::rpc::{ListFiles, ObjectList};
-use m3_bucket::inventory::{Inventory, Offer};
+use m3_bucket::inventory::{Inventory, ObjectState, Offer};
 use m3_bucket::job::Job;
 use m3_bucket::plan::ShardGroup;
 use m3_bucket::{BucketError, Text};
@@ -60,6 +60,7 @@ impl BucketManager {
             is_verified: self.is_verified.get(),
             is_downloading: self.is_downloading(),
             has_untrimmed: summaries.values().any(|summary| summary.plan.has_untrimmed),
+            has_corrupt_stubs: summaries.values().any(|summary| summary.has_corrupt_stubs),
             digest,
             offers: if digest == known { Vec::new() } else { offers },
         })
@@ -196,8 +197,10 @@ impl BucketManager {
         let record = self.claimant.record();
         let is_wanted = |offer: &Offer| {
             let is_downloaded = record.downloaded.contains(&Text(offer.object.id));
+            // Another object must not replace a good copy here. Its node uploads a marked one again.
+            let is_usable = offer.state == ObjectState::Intact && !is_downloaded;
             offer.namespace == inventory.namespace
-                && (with_hidden || offer.range_ns.1 >= inventory.kept_from_ns && !is_downloaded)
+                && (with_hidden || offer.range_ns.1 >= inventory.kept_from_ns && is_usable)
         };
 
         let mut by_object: BTreeMap<ObjectId, Offer> = BTreeMap::new();
@@ -257,6 +260,18 @@ impl BucketManager {
             });
         }
 
+        // A move or a bootstrap must not finish without some samples, and without their warning.
+        let node = peer.node.id.to_string();
+        let is_lost = |offer: &&&Offer| {
+            offer.state == ObjectState::Lost && !offer.shards.and(&peer.shards).is_empty()
+        };
+        if let Some(lost) = offers.iter().find(is_lost).filter(|_| adoption.with_hidden) {
+            return Err(BucketError::LostAtPeer { node, object: lost.object.id });
+        }
+        if list.has_corrupt_stubs && adoption.with_hidden {
+            return Err(BucketError::Peer(format!("node {node} has a corrupt stub").into()));
+        }
+
         let jobs = |inventory: &Inventory| {
             let offers = offers.iter().map(|offer| (*offer, &*peer.shards));
             self.adoptions(inventory, offers, adoption.with_hidden)
@@ -268,7 +283,6 @@ impl BucketManager {
                 self.check_verified()?;
                 let _purging = self.purging.acquire(1).await;
                 self.run_round(namespace, None, jobs).await?;
-                self.look_at(namespace).await?;
             }
         }
 

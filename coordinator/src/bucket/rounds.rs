@@ -96,7 +96,7 @@ impl BucketManager {
         })
     }
 
-    /// Lists the files of a namespace, and tells peers and the status. Since this precedes every
+    /// Lists the files of a namespace, and tells peers and the status. Since this follows every
     /// round, a peer learns of an object before any local file loses samples to it.
     pub(super) async fn look_at(
         &self,
@@ -159,6 +159,7 @@ impl BucketManager {
         let done = Box::pin(run).await;
 
         self.port.call_all(|back| CoreTask::Pin(None, back).into()).await?;
+        self.look_at(namespace).await?;
         done
     }
 

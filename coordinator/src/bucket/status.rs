@@ -23,7 +23,8 @@ impl BucketManager {
         let backlog_seconds =
             u64::try_from(age_s).unwrap_or_default().saturating_sub(options.after.as_secs());
 
-        let mut problems: Vec<String> = claims.failure.iter().cloned().collect();
+        let mut problems: Vec<String> =
+            claims.failure.iter().chain(&claims.collect_failure).cloned().collect();
         problems.extend(summaries.values().filter_map(|summary| summary.failure.clone()));
         let obstacle = self.obstacle().filter(|_| !self.is_downloading());
         problems.extend(obstacle.map(|why| BucketError::Blocked(why).to_string()));
@@ -119,7 +120,7 @@ impl BucketManager {
         for namespace in self.namespaces() {
             if self.run_round(namespace, None, removals).await? {
                 tracing::warn!(%object, "the operator has given up the samples of an object");
-                self.look_at(namespace).await?;
+                self.planner.borrow_mut().forget_uploads();
                 return Ok(());
             }
         }

@@ -243,6 +243,8 @@ messages! {
         digest: u64 = 5,
         /// Empty if the request had that digest.
         offers: Vec<Offer> = 6,
+        /// Whether it has objects that it cannot offer until their stubs are restored.
+        has_corrupt_stubs: bool = 7,
     }
 
     /// Prepare files with the samples that a group has of some shards. The response is `None` if

@@ -261,8 +261,18 @@ impl Deleter {
         purged.is_clean = purged.is_clean
             && purged.rewritten.is_empty()
             && !self.flusher.is_writing()
+            && !self.covers_corrupt_stub(namespace)
             && self.has_no_leftovers(namespace).await?;
         Ok(purged)
+    }
+
+    /// Whether a tombstone concerns a quarantined stub, which will be restored with all samples.
+    fn covers_corrupt_stub(&self, namespace: NamespaceId) -> bool {
+        let tombstones = self.state.tombstones(namespace);
+        let is_covered = |name: &BlockName| {
+            name.is_stub() && tombstones.iter().any(|one| one.stamp_ms == 0 && one.concerns(name))
+        };
+        self.state.with(namespace, |of| of.volumes().corrupt().iter().any(is_covered)) == Some(true)
     }
 
     /// Removes from a file what tombstones cover. Unless it `may_rewrite`, it does so only if that

@@ -62,7 +62,7 @@ impl Giver {
         let shards = Arc::new(ShardSet::all(self.shards.of()));
         let range = DigestRange { period, shards, part: ShardRange::ALL, with_hidden: false };
         let digests = self.core.node.digests.by_shard(&range).await.unwrap();
-        assert_eq!(digests, self.core.node.digests.compute(&range).await.unwrap());
+        assert_eq!(digests, self.core.node.digests.of_everything(&range).await.unwrap());
 
         let mut counts = [0, 0];
         for (shard, digest) in digests {

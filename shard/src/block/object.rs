@@ -117,6 +117,9 @@ pub struct Descriptor {
     pub inputs: Vec<Input>,
     /// The deletions of a cluster that were applied to those inputs.
     pub deletions: Vec<Deletion>,
+    /// The stamps of all deletions of the period that the uploader had, matching or not. It has no
+    /// sample that they cover.
+    pub deletion_stamps: Vec<i64>,
 }
 
 record!(Descriptor {
@@ -129,7 +132,8 @@ record!(Descriptor {
     content,
     uploaded_ns,
     inputs,
-    deletions
+    deletions,
+    deletion_stamps
 });
 
 numbers!(Content { Floats = 1, Histograms = 2, Details = 3, Stamps = 4 });
