@@ -112,6 +112,9 @@ fn text(announcement: &Announcement) -> String {
     }
 
     line(format!("  data       {}", settings.config.data_dir.display()));
+    if let Some(bucket) = &settings.bucket {
+        line(format!("  bucket     {} (the only copy of old blocks)", bucket.url));
+    }
     if !settings.config.discovery.is_cluster() {
         line(format!("  retention  {}", retention(settings.config.retention)));
     }

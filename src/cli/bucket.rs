@@ -31,6 +31,7 @@ use std::time::Duration;
 
 const DOWNLOAD: &str = "/api/v1/admin/bucket/download";
 const POLL_EVERY: Duration = Duration::from_millis(500);
+const START_POLLS_MAX: u32 = 120;
 
 #[derive(Debug, thiserror::Error)]
 enum CommandError {
@@ -90,6 +91,15 @@ async fn all_claims(store: &ObjectStore) -> Result<Vec<StoredClaim>, BucketError
 
 pub(super) fn download(invocation: &Invocation) -> Outcome {
     let node = client::node(&invocation.config()?)?;
+    // A node that has just started takes no command before it knows its directory.
+    let is_starting = |now: BucketStatus| now.state == Phase::Verifying && now.directory.is_empty();
+    for _ in 0..START_POLLS_MAX {
+        if !is_starting(node_status(&node)?) {
+            break;
+        }
+        helper::sleep(POLL_EVERY);
+    }
+
     if invocation.has("cancel") {
         administer(&node, "DELETE", DOWNLOAD, "cancel the download")?;
         return show("the node uploads again\n");

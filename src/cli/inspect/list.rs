@@ -77,6 +77,7 @@ async fn list_blocks(
 
         let (start_ns, last_ns) = files[0].bounds();
         let [start, last] = [start_ns, last_ns].map(|ns| Timestamp(ns).second());
+        let stubs = files.iter().filter(|file| file.name.is_stub()).count();
         let BlockTotals { files, series, samples, bytes, unreadable } = totals;
         write!(
             out,
@@ -84,6 +85,9 @@ async fn list_blocks(
              {bytes} bytes"
         )?;
 
+        if stubs > 0 {
+            write!(out, ", {stubs} files are in the bucket")?;
+        }
         if last_ns < kept_from_ns {
             write!(out, ", hidden since it is older than the retention")?;
         }

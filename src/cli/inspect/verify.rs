@@ -55,6 +55,11 @@ pub(super) async fn one(file: &DataFile, out: &mut dyn Write) -> Result<bool, In
 
 async fn read_block(block: &BlockPath) -> Result<(), BlockError> {
     let Some(open) = block.open().await? else { return Ok(()) };
+    if block.name.is_stub() {
+        // Opening has checked all its pages. `bucket verify` checks its object.
+        return Ok(());
+    }
+
     let mut next = Some(0);
     while let Some(page) = next {
         next = unless_removed(open.check_pages(page).await)?.flatten();

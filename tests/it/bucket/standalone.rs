@@ -5,7 +5,9 @@ use super::{SERIES, Samples, query_path, reads, status, total, wait_until_upload
 use crate::backup::text;
 use crate::harness::{Node, Random, TempDir, assert_contains, now_ms, wait_until};
 use serde_json::Value as Json;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Starts a node, and waits until it has uploaded some samples.
 pub fn uploaded(storage: &Storage, args: &[&str], random: &mut Random) -> (Node, Samples) {
@@ -37,6 +39,9 @@ fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
     assert_contains(&storage.run_at(&node, &["bucket", "status"]).good(), &[URL, "no problems"]);
     let verified = storage.run_at(&node, &["bucket", "verify"]).good();
     assert_contains(&verified, &["deleting work", " 0 missing or corrupt"]);
+
+    let data = node.dir().path().join("data");
+    storage.run(&["inspect", "verify", "--data-dir", text(&data)]).good();
 
     // With another number of cores, an empty cache, and 50 ms for each request.
     storage.set_delay_ms(50);
@@ -126,23 +131,24 @@ fn an_outage_or_a_lost_object_is_never_silent() {
     let objects = storage.list("objects");
     let key = objects.keys().next().unwrap();
     let bytes = storage.get(key);
-    let mut assert_partial = || {
-        let (found, warnings) = Samples::read(&mut client);
+    let assert_partial = |node: &Node| {
+        let (found, warnings) = Samples::read(&mut node.client());
         assert!(found.0.len() < samples.0.len());
         assert!(found.0.iter().all(|(at, bits)| samples.0.get(at) == Some(bits)));
-        assert_ne!(warnings, Json::Null);
+        assert_contains(&warnings.to_string(), &[key]);
         assert_contains(&storage.run(&["bucket", "verify", "--bucket", URL]).bad(), &[key]);
+        found
     };
 
     let mut corrupt = bytes.clone();
     corrupt[1000] ^= 1;
     storage.put(key, &corrupt);
-    assert_partial();
-    storage.remove(key);
-    assert_partial();
-
+    assert_partial(&node);
     storage.put(key, &bytes);
-    samples.assert_served(&mut client);
+    wait_until("the object is tried again", || {
+        std::thread::sleep(Duration::from_secs(1));
+        Samples::read(&mut client) == (samples.clone(), Json::Null)
+    });
     let rejected = storage.run_at(&node, &["bucket", "forget", objects.keys().last().unwrap()]);
     assert_contains(&rejected.bad(), &["not among this node's missing objects"]);
 
@@ -151,7 +157,7 @@ fn an_outage_or_a_lost_object_is_never_silent() {
     wait_until_active(&node);
     wait_until("the alert's metric", || node.metric("m3ring_bucket_missing_objects") == 1.0);
     assert_contains(&storage.run_at(&node, &["bucket", "status"]).bad(), &[key, "forget"]);
-    let (left, _) = Samples::read(&mut node.client());
+    let left = assert_partial(&node);
     storage.run_at(&node, &["bucket", "forget", key]).good();
     left.assert_served(&mut node.client());
 }
@@ -199,4 +205,43 @@ fn a_lost_node_is_recovered_from_the_bucket() {
     // The deletion hides only what was written before it.
     samples.write(&mut node.client(), 2, &[samples.first_ms()], &mut random);
     samples.assert_served(&mut node.client());
+}
+
+/// The files below `dir`, by their paths in it.
+fn files_in(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(dir).unwrap().map(Result::unwrap) {
+        let name = PathBuf::from(entry.file_name());
+        if entry.path().is_dir() {
+            let inner = files_in(&entry.path()).into_iter();
+            files.extend(inner.map(|(path, bytes)| (name.join(path), bytes)));
+        } else {
+            files.push((name, std::fs::read(entry.path()).unwrap()));
+        }
+    }
+    files
+}
+
+/// `version-1` has an object, a claim, a stub and a record as the first release wrote them.
+#[test]
+fn the_first_formats_are_read() {
+    let Some(storage) = Storage::minio() else { return };
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/bucket/version-1");
+    let keys = files_in(&stored.join("bucket"));
+    keys.iter().for_each(|(key, bytes)| storage.put(text(key), bytes));
+
+    let [attached, copied] = ["attached", "copied"].map(|name| Arc::new(TempDir::new(name)));
+    let store = text(&keys[0].0).split('/').next().unwrap();
+    let data = attached.path().join("data");
+    storage.run(&["bucket", "attach", store, "--bucket", URL, "--data-dir", text(&data)]).good();
+    for (path, bytes) in files_in(&stored.join("blocks")) {
+        let path = copied.path().join("data/blocks").join(path);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, bytes).unwrap();
+    }
+
+    for dir in [attached, copied] {
+        let node = storage.start(&dir, &[]);
+        assert_eq!(node.client().number("sum(sum_over_time(up[1m]))", 1_700_006_430_000), 23.0);
+    }
 }
