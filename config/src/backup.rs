@@ -19,6 +19,8 @@ pub struct BackupConfig {
     pub keep_for: Duration,
     /// Read rate limit while the node is running.
     pub bytes_per_second: u64,
+    /// Whether backups copy the objects of the bucket instead of claiming them.
+    pub with_objects: bool,
 }
 
 impl Default for BackupConfig {
@@ -29,6 +31,7 @@ impl Default for BackupConfig {
             keep: KEEP,
             keep_for: Duration::ZERO,
             bytes_per_second: BYTES_PER_SECOND,
+            with_objects: false,
         }
     }
 }

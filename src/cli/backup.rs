@@ -9,7 +9,7 @@ mod report;
 use super::args::Invocation;
 use super::{Outcome, client, env, show};
 use m3_backup::origin::DirectoryId;
-use m3_backup::{Access, BackupReport, Catalog, RestoreRequest, Store, Throttle};
+use m3_backup::{Access, BackupReport, Catalog, Pruned, RestoreRequest, Store, Throttle};
 use m3_client::Node;
 use m3_config::{Config, ConfigError};
 use m3_dbnode::snapshots::{MANIFEST_FILE, SNAPSHOTS_DIR};
@@ -38,10 +38,11 @@ fn prepare(invocation: &Invocation) -> Result<(Config, &str), ConfigError> {
 }
 
 pub(super) fn create(invocation: &Invocation) -> Outcome {
-    let (config, to) = prepare(invocation)?;
+    let (mut config, to) = prepare(invocation)?;
+    config.backup.with_objects |= invocation.has("with-objects");
     let taken = take(&config, to)?;
     show(&report::taken(&taken, to))?;
-    Ok(taken.corrupt.is_empty())
+    Ok(taken.corrupt.is_empty() && taken.lost_objects.is_empty())
 }
 
 pub(super) fn list(invocation: &Invocation) -> Outcome {
@@ -52,7 +53,7 @@ pub(super) fn list(invocation: &Invocation) -> Outcome {
 pub(super) fn verify(invocation: &Invocation) -> Outcome {
     let (_, to) = prepare(invocation)?;
     let store = Store::open(to, Access::Read, &env)?;
-    let found = m3_backup::verify(&store, invocation.optional(1), &Throttle::default())?;
+    let found = m3_backup::verify(&store, invocation.optional(1), &Throttle::default(), &env)?;
     show(&report::verified(&found))?;
     Ok(found.corrupt.is_empty())
 }
@@ -67,13 +68,18 @@ pub(super) fn prune(invocation: &Invocation) -> Outcome {
     let own = own.map(|own| own.map(|own| catalog.directory_of(&own)));
     let directory = catalog.directory_to_prune(named, own.as_ref().map(Option::as_deref))?;
     let keep = keep(&config.backup);
-    show(&report::pruned(&m3_backup::prune(&store, &catalog, &directory, keep, time::wall_ns())?))
+    show_pruned(&m3_backup::prune(&store, &catalog, &directory, keep, time::wall_ns(), &env)?)
 }
 
 pub(super) fn remove(invocation: &Invocation) -> Outcome {
     let (_, to) = prepare(invocation)?;
     let store = Store::open(to, Access::Remove, &env)?;
-    show(&report::pruned(&m3_backup::remove(&store, &invocation.args[1])?))
+    show_pruned(&m3_backup::remove(&store, &invocation.args[1], &env)?)
+}
+
+fn show_pruned(done: &Pruned) -> Outcome {
+    show(&report::pruned(done))?;
+    Ok(done.claims_left.is_empty())
 }
 
 pub(super) fn restore(invocation: &Invocation) -> Outcome {
@@ -87,7 +93,7 @@ pub(super) fn restore(invocation: &Invocation) -> Outcome {
     let accepts_partial = invocation.has("partial");
     let wanted = RestoreRequest { name, is_selective: only.is_some(), accepts_partial };
     let choose = |dir: &Path| Ok(namespace::choose(dir, only.unwrap_or_default())?);
-    show(&report::restored(&m3_backup::restore(&store, wanted, dir, choose)?, dir, only))
+    show(&report::restored(&m3_backup::restore(&store, wanted, dir, choose, &env)?, dir, only))
 }
 
 /// Backs up the configured data directory, whether or not a node runs on it.
@@ -117,7 +123,7 @@ fn take(config: &Config, to: &str) -> Result<BackupReport, Box<dyn Error>> {
     let above = path.parent().filter(|parent| parent.ends_with(SNAPSHOTS_DIR));
     let above = above.and_then(Path::parent).filter(|_| path.join(MANIFEST_FILE).is_file());
     let info = backup_info(config, above.unwrap_or(dir), time::wall_ns());
-    Ok(m3_backup::take(&store, dir, info, &Throttle::default())?)
+    Ok(m3_backup::take(&store, dir, info, &Throttle::default(), &env)?)
 }
 
 /// Requests a snapshot from the running node, and backs it up.
@@ -131,7 +137,7 @@ fn take_running(config: &Config, store: &Store) -> Result<BackupReport, Box<dyn 
     }
 
     let name = create_snapshot(&node)?;
-    let taken = store_snapshot(config, store, &name);
+    let taken = store_snapshot(config, store, &name, &env);
     if let Err(error) = remove_snapshot(&node, &name) {
         tracing::warn!(%error, name, "a snapshot is left in the data directory");
     }

@@ -190,7 +190,15 @@ pub(super) static COMMANDS: &[Command] = &[
             DESTINATION,
             CLIENT,
         ],
-        settings: Some(&[DATA_DIR, LISTEN, WEB, LOGGING, "backup.bytesPerSecond", "db.hostID"]),
+        settings: Some(&[
+            DATA_DIR,
+            LISTEN,
+            WEB,
+            LOGGING,
+            "backup.bytesPerSecond",
+            "backup.withObjects",
+            "db.hostID",
+        ]),
         run: backup::create,
     },
     Command {

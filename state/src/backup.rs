@@ -69,6 +69,7 @@ pub fn store_snapshot(
     config: &Config,
     store: &Store,
     name: &str,
+    env: Env<'_>,
 ) -> Result<BackupReport, SnapshotBackupError> {
     let dir = config.data_dir.join(SNAPSHOTS_DIR).join(name);
     // The lock shows other backups that the snapshot is in use, whichever container they run in.
@@ -83,13 +84,14 @@ pub fn store_snapshot(
     let about: Manifest = serde_json::from_slice(&about)
         .map_err(|error| SnapshotBackupError::Manifest { name: name.to_owned(), source: error })?;
     let info = backup_info(config, &config.data_dir, about.begun_ns);
-    Ok(m3_backup::take(store, &dir, info, &Throttle::new(config.backup.bytes_per_second))?)
+    Ok(m3_backup::take(store, &dir, info, &Throttle::new(config.backup.bytes_per_second), env)?)
 }
 
 pub fn backup_info(config: &Config, data_dir: &Path, taken_ns: i64) -> BackupInfo {
     let id = DirectoryId::of(data_dir, &config.host.id);
     let origin = Origin::of(&id, data_dir, &config.host.id);
-    BackupInfo { taken_ns, program: env!("CARGO_PKG_VERSION").to_owned(), id, origin }
+    let program = env!("CARGO_PKG_VERSION").to_owned();
+    BackupInfo { taken_ns, program, id, origin, with_objects: config.backup.with_objects }
 }
 
 /// The time of this data directory's newest backup at the configured destination, if there is
@@ -113,11 +115,15 @@ pub fn store_scheduled(
     m3_backup::check_destination(&config.data_dir, &config.backup.to)?;
 
     let store = Store::open(&config.backup.to, Access::Change, env)?;
-    let taken = store_snapshot(config, &store, name)?;
+    let taken = store_snapshot(config, &store, name, env)?;
     let pruned = Catalog::read(&store).and_then(|catalog| {
-        m3_backup::prune(&store, &catalog, &taken.directory, keep(&config.backup), time::wall_ns())
+        let keep = keep(&config.backup);
+        m3_backup::prune(&store, &catalog, &taken.directory, keep, time::wall_ns(), env)
     });
 
+    for line in pruned.iter().flat_map(|done| &done.claims_left) {
+        tracing::warn!("{line}");
+    }
     match pruned {
         Ok(done) if done.removed.is_empty() && done.notes.is_empty() => {}
         Ok(done) => {
@@ -142,6 +148,7 @@ pub fn warnings(taken: &BackupReport) -> Vec<String> {
             &taken.quarantined,
             "was quarantined by the node; an older backup may have it intact",
         ),
+        taken.lost_objects.iter().map(|why| format!("{why}; the backup lacks it")).collect(),
     ]
     .concat();
 

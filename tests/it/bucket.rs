@@ -1,5 +1,6 @@
 //! Old blocks in object storage, against real S3 servers. The simulator has the schedules of faults.
 
+mod backups;
 mod clusters;
 mod standalone;
 mod storage;

@@ -36,6 +36,7 @@ pub struct Backup {
     pub(crate) checked: Option<FileId>,
     files: usize,
     bytes: u64,
+    bucket: Option<String>,
     /// Files that are missing or have the wrong length.
     pub(crate) missing: usize,
 }
@@ -58,6 +59,9 @@ impl fmt::Display for Backup {
         write!(f, "{name}  {files} files  {bytes} bytes  directory {directory}")?;
         if let Some(Origin { node, host, path, .. }) = &self.origin {
             write!(f, "  node {node}  {host}:{path}")?;
+        }
+        if let Some(url) = &self.bucket {
+            write!(f, "  needs {url}")?;
         }
         if *missing > 0 {
             write!(f, "  incomplete: {missing} files are missing")?;
@@ -118,6 +122,7 @@ impl Catalog {
                 checked,
                 files: files.len(),
                 bytes,
+                bucket: manifest.bucket,
                 missing: missing.count(),
             });
         }

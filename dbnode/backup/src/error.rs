@@ -1,7 +1,9 @@
 //! Errors of backups and restores. Each message says what to do about it.
 
+use m3_bucket::BucketError;
 use m3_io::IoError;
 use m3_objects::{FailureCause, RequestError};
+use m3_shard::block::BlockError;
 use std::io;
 use std::path::PathBuf;
 
@@ -71,6 +73,18 @@ pub enum BackupError {
         .losses.join("\n  ")
     )]
     Incomplete { name: String, losses: Vec<String> },
+    /// A request to the bucket with the old blocks has failed, and not one to the destination.
+    #[error("the bucket with the old blocks cannot be used: {0}")]
+    Bucket(RequestError),
+    #[error(transparent)]
+    Record(#[from] BucketError),
+    #[error(
+        "the data directory has stubs, but their bucket is unknown: {0}. Start the node once with \
+         its --bucket"
+    )]
+    NoRecord(io::Error),
+    #[error("cannot read the stub {path}: {source}")]
+    Stub { path: String, source: BlockError },
     /// `error` is probably a consequence of a corrupt file.
     #[error("{error}; {corruption}")]
     AfterCorruption { error: Box<Self>, corruption: String },

@@ -4,14 +4,15 @@
 //! and where each part begins. Together with the file's name and length this is its identity, so a
 //! backup reads one page of a file that an earlier one has. The name alone would not do: after a
 //! restore, two nodes continue from the same run and give the same names to other samples. All
-//! other files are small, and known by the hash of their bytes.
+//! other files are small, and known by the hash of their bytes. An object of a bucket has a random
+//! id and is never overwritten, so its key and its length identify it without a request.
 
 use crate::error::BackupError;
 use crate::manifest::{Entry, FileId, Kind};
 use crate::throttle::{PIECE_BYTES, Throttle};
 use m3_io::helper::Source;
 use m3_metric::NamespaceId;
-use m3_shard::block::{BlockName, PageCheck};
+use m3_shard::block::{BlockName, ObjectId, ObjectRef, PageCheck};
 use m3_shard::volumes::BLOCKS_DIR;
 use sha2::{Digest, Sha256};
 use std::io::{self, Read};
@@ -19,6 +20,8 @@ use std::path::Path;
 
 /// The suffix that a node appends to the name of a corrupt block file.
 pub(crate) const QUARANTINED: &str = ".damaged";
+/// The folder of the copies of objects, in a manifest. No data directory has it.
+pub(crate) const COPIES: &str = "bucket-objects";
 /// Bytes of the last page.
 const PAGE_BYTES: usize = 4096;
 
@@ -46,6 +49,17 @@ fn block_id(path: &str, bytes: u64, last_page: &[u8]) -> FileId {
     hash.update(bytes.to_le_bytes());
     hash.update(last_page);
     FileId { kind: Kind::Block, hash: hash.finalize().into() }
+}
+
+/// The file of a backup that is a copy of `object`.
+pub(crate) fn object_copy(ObjectRef { id, bytes }: ObjectRef) -> Entry {
+    let path = format!("{COPIES}/{id}");
+    Entry { id: block_id(&path, bytes, &[]), path, bytes }
+}
+
+/// The object that the file at `path` is a copy of.
+pub(crate) fn object_of(path: &str) -> Option<ObjectId> {
+    path.strip_prefix(COPIES)?.strip_prefix('/')?.parse().ok()
 }
 
 /// The identity of the file `dir`/`path`.
@@ -117,10 +131,11 @@ enum Checked {
 
 impl<'a> Check<'a> {
     pub(crate) fn new(entry: &'a Entry) -> Self {
-        let what = match (entry.id.kind, block_of(&entry.path)) {
-            (Kind::Block, Some((namespace, name))) => {
+        let what = match (entry.id.kind, block_of(&entry.path), object_of(&entry.path)) {
+            (Kind::Block, Some((namespace, name)), _) => {
                 Checked::Pages(PageCheck::new(namespace, &name))
             }
+            (Kind::Block, _, Some(object)) => Checked::Pages(PageCheck::of_object(object)),
             // A block file at any other path has a hash that never matches its bytes.
             _ => Checked::Bytes(Sha256::new()),
         };
@@ -157,7 +172,8 @@ impl<'a> Check<'a> {
             Checked::Pages(pages) => {
                 let last = pages.finish();
                 let last = last.map_err(|page| self.corrupt(format!("page {page} is cut")))?;
-                block_id(&self.entry.path, self.bytes, &last)
+                let is_object = object_of(&self.entry.path).is_some();
+                block_id(&self.entry.path, self.bytes, if is_object { &[] } else { &last })
             }
             Checked::Bytes(hash) => FileId { kind: Kind::Bytes, hash: hash.finalize().into() },
         };

@@ -8,7 +8,8 @@
 //! [`take()`] makes a backup of a directory that does not change: a node's snapshot, or the data
 //! directory of a node that is stopped. [`verify()`] reads backups back, [`prune()`] removes old
 //! ones, [`restore()`] makes a data directory of one. Each backup names its data directory
-//! ([`origin`]), and a [`Catalog`] groups the backups of a destination by that.
+//! ([`origin`]), and a [`Catalog`] groups the backups of a destination by that. `objects` claims or
+//! copies what the stubs of a backup have in object storage.
 //!
 //! Always holds: all of this blocks and belongs on helper threads. A process that changes a
 //! destination holds its lock. Everything read from a destination is validated: it may be corrupt,
@@ -19,6 +20,7 @@ mod destination;
 mod error;
 mod identity;
 mod manifest;
+mod objects;
 pub mod origin;
 mod prune;
 mod restore;
@@ -32,6 +34,7 @@ pub use catalog::{Backup, Catalog, OTHER_DIRECTORIES};
 pub use destination::{check_apart, check_destination};
 pub use error::{BackupError, DestinationError};
 pub use manifest::{Entry, FileId, Kind, Manifest, Origin, is_name};
+pub use objects::local::remove_registers;
 pub use prune::{BackupRetention, Pruned, prune, remove};
 pub use restore::{RESTORING, RestoreRequest, Restored, restore};
 pub use source::{TAKEN_BY, has_data};

@@ -5,15 +5,17 @@
 //! whoever wrote the manifest.
 
 use crate::error::BackupError;
+use m3_bucket::BucketUrl;
 use m3_metric::Hex;
+use m3_shard::block::ObjectRef;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};
 use std::str::FromStr;
 
 const HEAD: &str = "m3ring backup ";
-/// The latest version, the first one that names the origin of a backup.
-const VERSION: u32 = 2;
+/// The latest version. Only a backup with stubs has it, which earlier programs must not restore.
+const VERSION: u32 = 3;
 /// Bytes of a manifest, enough for a million files.
 pub(crate) const BYTES_MAX: u64 = 256 << 20;
 /// The most components of a path.
@@ -129,6 +131,10 @@ pub struct Manifest {
     pub number: u64,
     /// The last stored file that this backup verified. The next backup continues there.
     pub checked: Option<FileId>,
+    /// The URL of the bucket in which it has claimed its objects; `None` if it needs no bucket.
+    pub bucket: Option<String>,
+    /// The objects of its stubs, whether they are claimed or copied.
+    pub objects: BTreeSet<ObjectRef>,
     /// The files, sorted by path.
     pub files: Vec<Entry>,
 }
@@ -143,7 +149,12 @@ impl Manifest {
     /// The manifest as it is stored.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut text = format!("{HEAD}{}\n", if self.origin.is_some() { VERSION } else { 1 });
+        let version = match &self.origin {
+            None => 1,
+            Some(_) if self.objects.is_empty() => 2,
+            Some(_) => VERSION,
+        };
+        let mut text = format!("{HEAD}{version}\n");
         let mut line = |line: fmt::Arguments<'_>| {
             writeln!(text, "{line}").expect("a string takes everything");
         };
@@ -159,6 +170,10 @@ impl Manifest {
             self.checked.iter().for_each(|id| line(format_args!("checked {id}")));
         }
 
+        self.bucket.iter().for_each(|url| line(format_args!("bucket {url}")));
+        for ObjectRef { id, bytes } in &self.objects {
+            line(format_args!("object {id} {bytes}"));
+        }
         for Entry { path, bytes, id } in &self.files {
             line(format_args!("file {id} {bytes} {path}"));
         }
@@ -217,6 +232,12 @@ impl Manifest {
 
     /// Parses one line; `None` if it is invalid. `paths` are those of the files so far.
     fn read_line(&mut self, line: &str, paths: &mut BTreeSet<String>) -> Option<()> {
+        // A prefix may have any letters, but no control characters.
+        if let Some(url) = line.strip_prefix("bucket ") {
+            self.bucket = Some(url.parse::<BucketUrl>().ok()?.to_string());
+            return Some(());
+        }
+
         // The values are printed on terminals.
         let is_printable = line.bytes().all(|byte| (b' '..=b'~').contains(&byte));
         let (key, value) = line.split_once(' ').filter(|_| is_printable)?;
@@ -237,6 +258,10 @@ impl Manifest {
             "path" => self.origin.as_mut()?.path = value.to_owned(),
             "restored-from" => self.origin.as_mut()?.restored_from = Some(value.to_owned()),
             "checked" => self.checked = Some(value.parse().ok()?),
+            "object" => {
+                let (id, bytes) = value.split_once(' ')?;
+                self.objects.insert(ObjectRef { id: id.parse().ok()?, bytes: bytes.parse().ok()? });
+            }
             "file" => {
                 let entry = read_entry(value).filter(|entry| paths.insert(entry.path.clone()))?;
                 self.files.push(entry);
@@ -295,6 +320,8 @@ mod tests {
             }),
             number: 3,
             checked: Some(FileId { kind: Kind::Block, hash: [7; 32] }),
+            bucket: None,
+            objects: BTreeSet::new(),
             files: vec![file(path, Kind::Block, 7), file("kv/store.kv", Kind::Bytes, 0xfe)],
         }
     }
@@ -337,10 +364,10 @@ mod tests {
 
     #[test]
     fn a_later_version_is_reported() {
-        let text = format!("{HEAD}3\nsomething new\n");
+        let text = format!("{HEAD}4\nsomething new\n");
         let later = format!("{text}sum {}\n", Hex(&Sha256::digest(&text)));
         let message = error_text(later.as_bytes());
-        assert!(message.contains("format 3") && message.contains("later version"), "{message}");
+        assert!(message.contains("format 4") && message.contains("later version"), "{message}");
     }
 
     /// Write access to the destination must not allow writing outside the data directory on the

@@ -1,4 +1,4 @@
-//! Removes old backups of one data directory, and the stored files that no backup needs.
+//! Removes old backups of one data directory, and the files and claims that no backup needs.
 //!
 //! Manifests are removed first, so every file that a manifest lists exists even after a crash.
 //! Always holds: a backup that lacks files does not count as kept, and the last intact copy of a
@@ -8,7 +8,9 @@ use crate::catalog::{Backup, Catalog, OTHER_DIRECTORIES};
 use crate::error::BackupError;
 use crate::identity::corrupt_block;
 use crate::manifest::{FileId, Kind, Manifest};
+use crate::objects::claims;
 use crate::store::Store;
+use m3_objects::Env;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,6 +30,8 @@ pub struct Pruned {
     pub removed: Vec<String>,
     /// Backups that stay although they are old or not this directory's, a line each.
     pub notes: Vec<String>,
+    /// The claims of removed backups that could not be deleted, a line each.
+    pub claims_left: Vec<String>,
     /// How many are left, of all data directories.
     pub kept: usize,
     /// Stored files that were removed.
@@ -44,6 +48,7 @@ pub fn prune(
     directory: &str,
     keep: BackupRetention,
     now_ns: i64,
+    env: Env<'_>,
 ) -> Result<Pruned, BackupError> {
     let own = catalog.of(directory);
     let young_ns = now_ns.saturating_sub(i64::try_from(keep.age.as_nanos()).unwrap_or(i64::MAX));
@@ -75,28 +80,31 @@ pub fn prune(
     }
 
     notes.extend(catalog.unreadable.iter().map(|(name, why)| format!("{name} stays: {why}")));
-    remove_all(store, removed, notes)
+    remove_all(store, removed, notes, env)
 }
 
 /// Removes the backup `name`, of any data directory. `store` is open for changes.
 ///
 /// # Errors
 /// There is no such backup, or the destination cannot be changed.
-pub fn remove(store: &Store, name: &str) -> Result<Pruned, BackupError> {
-    remove_all(store, vec![store.find(name)?], Vec::new())
+pub fn remove(store: &Store, name: &str, env: Env<'_>) -> Result<Pruned, BackupError> {
+    remove_all(store, vec![store.find(name)?], Vec::new(), env)
 }
 
 fn remove_all(
     store: &Store,
     removed: Vec<String>,
     notes: Vec<String>,
+    env: Env<'_>,
 ) -> Result<Pruned, BackupError> {
     store.remove_backups(&removed)?;
     let (files, bytes) = sweep(store)?;
     if store.try_lock()? {
         store.end()?;
     }
-    Ok(Pruned { removed, notes, kept: store.backups()?.len(), files, bytes })
+
+    let claims_left = claims::delete_unused(store, None, env)?;
+    Ok(Pruned { removed, notes, claims_left, kept: store.backups()?.len(), files, bytes })
 }
 
 /// The paths of the block files that are corrupt in `backup`.

@@ -9,14 +9,16 @@ use crate::catalog::{Catalog, UNKNOWN};
 use crate::error::BackupError;
 use crate::identity::{QUARANTINED, block_of, corrupt_block};
 use crate::manifest::{Entry, FileId, Kind, Manifest};
+use crate::objects::restore::RestoredStubs;
 use crate::origin::DirectoryId;
-use crate::source::{LOG_DIR, NODE_DIRS, is_left_out};
+use crate::source::{NODE_DIRS, consequence, is_left_out, is_segment};
 use crate::store::Store;
 use crate::throttle::Throttle;
 use crate::verify::{check_there, find_corrupt, read_checked};
+use m3_bucket::directory::RECORD_FILE;
 use m3_io::blocking::{self, LOCK_FILE};
 use m3_io::helper::{self, NewFile, sync_dir};
-use m3_metric::Timestamp;
+use m3_objects::Env;
 use m3_shard::volumes::BLOCKS_DIR;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -44,6 +46,8 @@ pub struct RestoreRequest<'a> {
 pub struct Restored {
     /// The backup's name.
     pub name: String,
+    /// The new id of the data directory, which is the holder of its claims.
+    pub directory: String,
     /// The moment up to which there are samples.
     pub taken_ns: i64,
     /// Files that were restored intact.
@@ -52,6 +56,8 @@ pub struct Restored {
     pub bytes: u64,
     /// What is corrupt and what follows from that, a line each. The restore is partial if any is.
     pub losses: Vec<String>,
+    /// The URL of the bucket that the node needs, if the directory has stubs.
+    pub bucket: Option<String>,
     /// Whether a node that does not run as root may be unable to use the files.
     pub may_need_chown: bool,
 }
@@ -68,6 +74,7 @@ pub fn restore(
     wanted: RestoreRequest<'_>,
     dir: &Path,
     choose: impl FnOnce(&Path) -> Result<BTreeSet<String>, BackupError>,
+    env: Env<'_>,
 ) -> Result<Restored, BackupError> {
     let name = match wanted.name {
         Some(name) => store.find(name)?,
@@ -83,7 +90,7 @@ pub fn restore(
     helper::write_file(&dir.join(RESTORING), note.as_bytes())?;
     sync_dir(dir)?;
 
-    let files = manifest.files.into_iter().filter(|file| !is_left_out(&file.path));
+    let files = manifest.files.iter().filter(|file| !is_left_out(&file.path)).cloned();
     let (blocks, others): (Vec<_>, Vec<_>) =
         files.partition(|file| file.path.starts_with(&format!("{BLOCKS_DIR}/")));
     let mut corrupt = fetch(store, &there, &others, dir)?;
@@ -97,38 +104,71 @@ pub fn restore(
     })?;
     let is_wanted = |file: &Entry| {
         let directory = file.path.split('/').nth(1).unwrap_or_default();
-        chosen.as_ref().is_none_or(|chosen| chosen.contains(directory))
+        file.path == RECORD_FILE || chosen.as_ref().is_none_or(|chosen| chosen.contains(directory))
     };
     let (blocks, unwanted): (Vec<_>, Vec<_>) = blocks.into_iter().partition(is_wanted);
     if is_begun {
         // The attempt before may have wanted more.
-        unwanted.iter().try_for_each(|file| helper::remove(&dir.join(&file.path)))?;
+        unwanted.iter().try_for_each(|file| remove_restored(dir, &file.path))?;
     }
     corrupt.append(&mut fetch(store, &there, &blocks, dir)?);
     losses.extend(corrupt.iter().map(|(file, why)| format!("{why}; {}", consequence(&file.path))));
+
+    let all = || others.iter().chain(&blocks);
+    let intact = || all().filter(|file| corrupt.iter().all(|(bad, _)| bad.path != file.path));
+    let id = DirectoryId::new(None)?;
+    let mut stubs = RestoredStubs::new(dir);
+    stubs.provide((store, &manifest), intact(), &id.id, env).inspect_err(|_| stubs.abandon())?;
+    losses.append(&mut stubs.losses);
     if !losses.is_empty() && !wanted.accepts_partial {
+        stubs.abandon();
         return Err(unfinished(&name, &losses));
     }
+
+    stubs.substitute()?;
     corrupt.iter().try_for_each(|(file, _)| substitute(store, &there, file, dir))?;
-    let all = || others.iter().chain(&blocks);
     losses.extend(all().filter_map(corrupt_block).map(|path| {
         format!(
             "{path} was corrupt on the node; {}, unless an older backup has it",
             consequence(path)
         )
     }));
-    let directory = manifest.origin.as_ref().map_or(UNKNOWN, |origin| &origin.directory);
+    let original = manifest.origin.as_ref().map_or(UNKNOWN, |origin| &origin.directory);
     let is_whole = losses.is_empty() && !wanted.is_selective;
-    let parent = if is_whole { format!("{directory}/{name}") } else { "partial".to_owned() };
-    DirectoryId::new(Some(parent))?.write(dir)?;
+    let parent = if is_whole { format!("{original}/{name}") } else { "partial".to_owned() };
+    let id = DirectoryId { restored_from: Some(parent), ..id };
+    let may_need_chown = finish(dir, &id)?;
+
+    Ok(Restored {
+        name,
+        directory: id.id,
+        taken_ns: manifest.taken_ns,
+        files: intact().count(),
+        bytes: intact().map(|file| file.bytes).sum(),
+        losses,
+        bucket: stubs.url,
+        may_need_chown,
+    })
+}
+
+/// Removes the file at `path`, and the local one that was made of it if it is a stub.
+fn remove_restored(dir: &Path, path: &str) -> Result<(), BackupError> {
+    let file = dir.join(path);
+    if let Some((_, name)) = block_of(path).filter(|(_, name)| name.is_stub()) {
+        helper::remove(&file.with_file_name(name.downloaded().file_name()))?;
+    }
+    Ok(helper::remove(&file)?)
+}
+
+/// Lets a node start on `dir`. Returns [`Restored::may_need_chown`].
+fn finish(dir: &Path, id: &DirectoryId) -> Result<bool, BackupError> {
+    id.write(dir)?;
     let owner = helper::metadata(&dir.join(RESTORING))?.uid();
     let may_need_chown = owner == 0 || owner != helper::metadata(dir)?.uid();
+
     helper::remove(&dir.join(RESTORING))?;
     sync_dir(dir)?;
-    let intact = || all().filter(|file| corrupt.iter().all(|(bad, _)| bad.path != file.path));
-    let files = intact().count();
-    let bytes = intact().map(|file| file.bytes).sum();
-    Ok(Restored { name, taken_ns: manifest.taken_ns, files, bytes, losses, may_need_chown })
+    Ok(may_need_chown)
 }
 
 /// The manifest, or what is left of it together with a line that says so.
@@ -153,28 +193,6 @@ fn read_manifest(
 
 fn unfinished(name: &str, losses: &[String]) -> BackupError {
     BackupError::Incomplete { name: name.to_owned(), losses: losses.to_vec() }
-}
-
-/// Whether `path` is a segment of the commit log.
-fn is_segment(path: &str) -> bool {
-    Path::new(path).starts_with(LOG_DIR)
-        && Path::new(path).extension().is_some_and(|end| end == "log")
-}
-
-/// The consequence for a node of losing the file at `path`.
-fn consequence(path: &str) -> String {
-    if let Some((namespace, name)) = block_of(path.strip_suffix(QUARANTINED).unwrap_or(path)) {
-        let [from, to] = [name.start_ns, name.last_ns].map(|ns| Timestamp(ns).second());
-        return format!("namespace number {} lacks samples from {from} to {to}", namespace.0);
-    }
-
-    let text = match path.rsplit('/').next().unwrap_or(path) {
-        _ if is_segment(path) => "recent samples may be missing",
-        m3_shard::tombstones::FILE_NAME => "deleted samples may be back",
-        _ if path.starts_with("kv/") => "rules, topics and the placement may be missing",
-        _ => "the node starts without it",
-    };
-    text.to_owned()
 }
 
 /// Writes a substitute for the corrupt `file`, so that the node can serve the rest and warn its

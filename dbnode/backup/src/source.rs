@@ -1,13 +1,15 @@
-//! Selects the files of a data directory or snapshot that belong in a backup.
+//! Selects the files of a data directory or snapshot that belong in a backup, and says what is lost
+//! with each.
 //!
 //! Symbolic links are followed where the node follows them. Of the commit log, what a start would
 //! not read is left out.
 
 use crate::error::BackupError;
-use crate::identity::empty;
+use crate::identity::{COPIES, QUARANTINED, block_of, empty};
 use crate::manifest::{Entry, is_inside};
 use crate::origin::ID_FILE;
 use m3_io::{blocking, helper};
+use m3_metric::Timestamp;
 use m3_shard::commitlog::SegmentId;
 use m3_shard::commitlog::release::Disposal;
 use m3_shard::commitlog::segment::{self, Listing, Name};
@@ -23,8 +25,10 @@ pub(crate) const NODE_DIRS: [&str; 6] =
     [BLOCKS_DIR, LOG_DIR, "kv", "late-windows", "quarantine", "replica"];
 /// Files that are specific to one directory or run. With `whole.json` a restored replica would
 /// claim to have everything that it ever acknowledged.
-const LEFT_OUT: [&str; 7] = [
+const LEFT_OUT: [&str; 9] = [
     blocking::LOCK_FILE,
+    m3_bucket::CACHE_DIR,
+    COPIES,
     "snapshots",
     "snapshot.json",
     TAKEN_BY,
@@ -35,9 +39,9 @@ const LEFT_OUT: [&str; 7] = [
 /// The suffixes of files that are being written.
 const UNFINISHED: [&str; 3] = [".unfinished", ".tmp", helper::PARTIAL];
 
-/// Whether the file at `path` is neither backed up nor restored.
+/// Whether the file at `path` is neither backed up nor restored as it is.
 pub(crate) fn is_left_out(path: &str) -> bool {
-    LEFT_OUT.contains(&path)
+    LEFT_OUT.iter().any(|left_out| Path::new(path).starts_with(left_out))
 }
 
 /// Whether a node has run on `dir`.
@@ -118,4 +122,26 @@ pub(crate) fn epoch_holder(dir: &Path) -> Option<Entry> {
     let id = SegmentId { epoch: log.last_epoch, core: 0, seq: 0 };
     let holder = || empty(format!("{LOG_DIR}/{}", segment::free_name(id)));
     (log.last_epoch > 0 && is_needed).then(holder)
+}
+
+/// Whether `path` is a segment of the commit log.
+pub(crate) fn is_segment(path: &str) -> bool {
+    Path::new(path).starts_with(LOG_DIR)
+        && Path::new(path).extension().is_some_and(|end| end == "log")
+}
+
+/// The consequence for a node of losing the file at `path`.
+pub(crate) fn consequence(path: &str) -> String {
+    if let Some((namespace, name)) = block_of(path.strip_suffix(QUARANTINED).unwrap_or(path)) {
+        let [from, to] = [name.start_ns, name.last_ns].map(|ns| Timestamp(ns).second());
+        return format!("namespace number {} lacks samples from {from} to {to}", namespace.0);
+    }
+
+    let text = match path.rsplit('/').next().unwrap_or(path) {
+        _ if is_segment(path) => "recent samples may be missing",
+        m3_shard::tombstones::FILE_NAME => "deleted samples may be back",
+        _ if path.starts_with("kv/") => "rules, topics and the placement may be missing",
+        _ => "the node starts without it",
+    };
+    text.to_owned()
 }

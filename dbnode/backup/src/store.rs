@@ -11,9 +11,11 @@ mod s3;
 
 use crate::destination::Destination;
 use crate::error::BackupError;
+use crate::identity::each_piece;
 use crate::manifest::{self, Entry, FileId, Manifest};
 use crate::throttle::Throttle;
 use dir::Dir;
+use m3_io::helper::Source;
 use m3_objects::Env;
 use m3_objects::FailureCause;
 use s3::S3;
@@ -28,6 +30,8 @@ const BACKUPS: &str = "backups";
 const UNFINISHED: &str = "unfinished";
 /// Lists the stored files that `verify` found corrupt.
 const SUSPECTS: &str = "damaged";
+/// Before the name of a backup: the list of its claims.
+const CLAIMS: &str = "claims-";
 
 /// What a destination is opened for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +45,9 @@ pub enum Access {
 }
 
 /// Takes the bytes of a file, piece by piece.
-type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), BackupError>;
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), BackupError>;
+/// Gives the bytes of a file to a sink.
+pub(crate) type Feed<'a> = &'a dyn Fn(Sink<'_>) -> Result<(), BackupError>;
 
 /// A destination of backups.
 #[derive(Debug)]
@@ -230,6 +236,25 @@ impl Store {
         self.remove(&[UNFINISHED.to_owned()])
     }
 
+    /// The names of the backups that may have claims, also of removed and failed ones.
+    pub(crate) fn claim_lists(&self) -> Result<Vec<String>, BackupError> {
+        let all = self.list("")?;
+        let names = all.iter().filter_map(|(name, _)| name.strip_prefix(CLAIMS));
+        Ok(names.filter(|name| parse_name(name).is_some()).map(str::to_owned).collect())
+    }
+
+    pub(crate) fn claim_list(&self, name: &str) -> Result<String, BackupError> {
+        Ok(String::from_utf8_lossy(&self.get(&format!("{CLAIMS}{name}"))?).into_owned())
+    }
+
+    pub(crate) fn add_claim_list(&self, name: &str, text: &str) -> Result<(), BackupError> {
+        self.put(&format!("{CLAIMS}{name}"), text.as_bytes())
+    }
+
+    pub(crate) fn remove_claim_list(&self, name: &str) -> Result<(), BackupError> {
+        self.remove(&[format!("{CLAIMS}{name}")])
+    }
+
     /// The stored files that `verify` found corrupt. The list is only a hint, and has no lock.
     pub(crate) fn suspects(&self) -> Result<BTreeSet<FileId>, BackupError> {
         let bytes = if self.has(SUSPECTS)? { self.get(SUSPECTS)? } else { Vec::new() };
@@ -286,8 +311,18 @@ impl Store {
         if entry.bytes == 0 {
             return self.put(&file_name(&entry.id), b"");
         }
+        self.add(entry, &|take| each_piece(&mut Source::open(from)?, throttle, take), throttle)
+    }
+
+    /// Like [`Self::add_file`], for the bytes that `from` gives at its own pace.
+    pub(crate) fn add(
+        &self,
+        entry: &Entry,
+        from: Feed<'_>,
+        throttle: &Throttle,
+    ) -> Result<(), BackupError> {
         match &self.kind {
-            Kind::Dir(dir) => dir.add(&file_name(&entry.id), from, entry, throttle),
+            Kind::Dir(dir) => dir.add(&file_name(&entry.id), from, entry),
             Kind::S3(s3) => s3.add(&file_name(&entry.id), from, entry, throttle),
         }
     }

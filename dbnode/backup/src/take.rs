@@ -2,28 +2,30 @@
 //!
 //! First each file gets its identity, which reads little of a block file. Files that the
 //! destination already has are verified. Then the missing and corrupt ones are stored, and finally
-//! the manifest.
+//! the manifest. The objects of stubs are claimed and checked before any file is stored.
 //!
 //! Always holds: a backup is reported as successful only if all of its files were there, and the
 //! destination was still locked, after its manifest was written.
 
 use crate::catalog::Catalog;
 use crate::error::BackupError;
-use crate::identity::{QUARANTINED, corrupt_block, identify, identify_bytes};
-use crate::manifest::{Entry, FileId, Kind, Manifest, Origin};
+use crate::identity::{QUARANTINED, corrupt_block, identify, identify_bytes, object_of};
+use crate::manifest::{Entry, Kind, Manifest, Origin};
+use crate::objects::{Needed, claims};
 use crate::origin::{COPY, DirectoryId};
 use crate::prune;
 use crate::source::{Contents, epoch_holder};
 use crate::store::Store;
 use crate::throttle::Throttle;
-use crate::verify::{check_there, recheck};
+use crate::verify::{check_there, find_corrupt, recheck};
 use m3_io::helper::{self, Source};
 use m3_metric::Timestamp;
+use m3_objects::Env;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Mutex;
 
-/// The time and origin of a new backup.
+/// The time, origin and extent of a new backup.
 #[derive(Clone, Debug)]
 pub struct BackupInfo {
     /// The backup has all samples stored before this time, in nanoseconds since 1970.
@@ -34,6 +36,8 @@ pub struct BackupInfo {
     pub id: DirectoryId,
     /// Its names.
     pub origin: Origin,
+    /// Whether the objects of stubs are copied instead of claimed.
+    pub with_objects: bool,
 }
 
 /// The result of a backup.
@@ -57,11 +61,16 @@ pub struct BackupReport {
     pub corrupt: Vec<String>,
     /// Block files that the node has quarantined.
     pub quarantined: Vec<String>,
+    /// The objects that are missing or corrupt in the bucket and have no copy, a line each.
+    pub lost_objects: Vec<String>,
+    /// The URL of the bucket that a restore needs.
+    pub bucket: Option<String>,
     /// Backups at the destination that are not known to be of this data directory.
     pub foreign_backups: usize,
 }
 
-/// Makes a backup of `dir` in `store`, which is open for changes.
+/// Makes a backup of `dir` in `store`, which is open for changes. `env` has the variables for the
+/// bucket of its stubs.
 ///
 /// # Errors
 /// Earlier backups are unaffected.
@@ -70,20 +79,35 @@ pub fn take(
     dir: &Path,
     moment: BackupInfo,
     throttle: &Throttle,
+    env: Env<'_>,
 ) -> Result<BackupReport, BackupError> {
     let is_left = store.begin()?;
+    let name = new_name(store, moment.taken_ns)?;
+    let taken = take_as(store, (dir, &name), moment, throttle, env);
+    if taken.is_ok()
+        && let Err(error) = clean_up(store, is_left)
+    {
+        tracing::warn!(%error, "the backup succeeded, but unused files could not be removed");
+    }
+
+    if is_left || taken.is_err() {
+        match claims::delete_unused(store, taken.is_err().then_some(&*name), env) {
+            Ok(left) => left.iter().for_each(|line| tracing::warn!("{line}")),
+            Err(error) => tracing::debug!(%error, "unused claims stay until the next prune"),
+        }
+    }
+    taken
+}
+
+fn take_as(
+    store: &Store,
+    (dir, name): (&Path, &str),
+    moment: BackupInfo,
+    throttle: &Throttle,
+    env: Env<'_>,
+) -> Result<BackupReport, BackupError> {
     let contents = Contents::of(dir)?;
-    for path in &contents.foreign {
-        tracing::warn!(path, "is not in the backup: it cannot be a file of a node");
-    }
-
-    let mut files = Vec::new();
-    for (path, _) in &contents.files {
-        store.keep_lock()?;
-        files.push(identify(dir, path, throttle)?);
-    }
-
-    files.extend(epoch_holder(dir));
+    let mut files = identify_all(store, dir, &contents, throttle)?;
     let catalog = Catalog::read(store)?;
     if catalog.backups.is_empty() {
         // A mistyped path, or a disk that is not mounted, looks like this.
@@ -91,6 +115,11 @@ pub fn take(
     }
 
     let origin = origin_at(&catalog, &moment);
+    let mut needed = Needed::find(dir, &files, env)?;
+    let bucket =
+        if moment.with_objects { None } else { claims::write(store, &needed, (name, &origin))? };
+    files.append(&mut needed.check(moment.with_objects)?);
+
     let directory = origin.directory.clone();
     let before = catalog.of(&directory).pop();
     let there = store.files()?;
@@ -109,6 +138,13 @@ pub fn take(
         }
     }
 
+    let lost = find_corrupt(store, &missing, |file| match object_of(&file.path) {
+        Some(id) => needed.copy(store, (id, file), throttle),
+        None => Ok(()),
+    })?;
+    let is_stored = |file: &Entry| lost.iter().all(|(copy, _)| copy.id != file.id);
+    files.retain(is_stored);
+    missing.retain(is_stored);
     if Contents::of(dir)?.files != contents.files {
         return Err(BackupError::SourceChanged(dir.to_owned()));
     }
@@ -121,35 +157,75 @@ pub fn take(
         origin: Some(origin),
         number: before.map_or(0, |before| before.number).saturating_add(1),
         checked: checked.last,
+        bucket,
+        objects: needed.objects,
         files,
     };
-    let name = commit(store, &manifest)?;
-    if let Err(error) = clean_up(store, is_left, &checked.settled) {
-        tracing::warn!(%error, "the backup succeeded, but unused files could not be removed");
+    commit(store, name, &manifest)?;
+    if let Err(error) = store.forget_suspects(&checked.settled) {
+        tracing::warn!(%error, "the next backup reads the repaired files back again");
     }
-
-    let corrupt_files = manifest.files.iter().filter(|file| corrupt_block(file).is_some());
-    let (quarantined, corrupt): (Vec<_>, Vec<_>) =
-        corrupt_files.map(|file| file.path.clone()).partition(|path| path.ends_with(QUARANTINED));
-    let repaired = checked.corrupt_files.into_iter().map(|file| file.path);
 
     // Only now can backups of version 1 be attributed to a data directory.
     let is_mixed = catalog.backups.iter().any(|one| one.directory != directory);
     let all = if is_mixed { Catalog::read(store).unwrap_or(catalog) } else { catalog };
+    let repaired = checked.corrupt_files.into_iter().filter(is_stored).map(|file| file.path);
 
     Ok(BackupReport {
-        name,
+        name: name.to_owned(),
+        unchecked_bytes: checked.unchecked_bytes,
+        lost_objects: lost.iter().map(|(_, why)| why.clone()).collect(),
+        foreign_backups: all.backups.len() - all.of(&directory).len(),
+        directory,
+        ..report(&manifest, &missing, repaired, needed.corrupt_stubs)
+    })
+}
+
+fn identify_all(
+    store: &Store,
+    dir: &Path,
+    contents: &Contents,
+    throttle: &Throttle,
+) -> Result<Vec<Entry>, BackupError> {
+    for path in &contents.foreign {
+        tracing::warn!(path, "is not in the backup: it cannot be a file of a node");
+    }
+
+    let mut files = Vec::new();
+    for (path, _) in &contents.files {
+        store.keep_lock()?;
+        files.push(identify(dir, path, throttle)?);
+    }
+
+    files.extend(epoch_holder(dir));
+    Ok(files)
+}
+
+/// What a report says about the files of a backup.
+fn report(
+    manifest: &Manifest,
+    new: &[Entry],
+    repaired: impl Iterator<Item = String>,
+    corrupt_stubs: Vec<String>,
+) -> BackupReport {
+    let corrupt_files = manifest.files.iter().filter(|file| corrupt_block(file).is_some());
+    // The object of a corrupt stub is left out, even if an earlier backup has the stub intact.
+    let paths: BTreeSet<_> =
+        corrupt_files.map(|file| file.path.clone()).chain(corrupt_stubs).collect();
+    let (quarantined, corrupt): (Vec<_>, Vec<_>) =
+        paths.into_iter().partition(|path| path.ends_with(QUARANTINED));
+
+    BackupReport {
         files: manifest.files.len(),
         bytes: manifest.bytes(),
-        new_files: missing.len(),
-        new_bytes: missing.iter().map(|file| file.bytes).sum(),
-        unchecked_bytes: checked.unchecked_bytes,
+        new_files: new.len(),
+        new_bytes: new.iter().map(|file| file.bytes).sum(),
+        bucket: manifest.bucket.clone(),
         repaired: repaired.filter(|path| !corrupt.contains(path)).collect(),
         corrupt,
         quarantined,
-        foreign_backups: all.backups.len() - all.of(&directory).len(),
-        directory,
-    })
+        ..BackupReport::default()
+    }
 }
 
 /// The origin of a new backup, with the id that its data directory has at this destination.
@@ -161,8 +237,8 @@ fn origin_at(catalog: &Catalog, moment: &BackupInfo) -> Origin {
     Origin { directory, restored_from: Some(COPY.to_owned()), ..moment.origin.clone() }
 }
 
-/// Writes the manifest, and returns the backup's name.
-fn commit(store: &Store, manifest: &Manifest) -> Result<String, BackupError> {
+/// Writes the manifest.
+fn commit(store: &Store, name: &str, manifest: &Manifest) -> Result<(), BackupError> {
     let is_complete = || {
         store.confirm_lock()?;
         let there = store.files()?;
@@ -170,28 +246,26 @@ fn commit(store: &Store, manifest: &Manifest) -> Result<String, BackupError> {
     };
     is_complete()?;
 
-    let name = new_name(store, manifest.taken_ns)?;
-    store.add_backup(&name, manifest)?;
+    store.add_backup(name, manifest)?;
 
     // The process may have been stopped for longer than its lock lasts.
     if let Err(error) = is_complete() {
         // If the manifest stays, list and verify name what it lacks.
-        let _ = store.withdraw_backup(&name);
+        let _ = store.withdraw_backup(name);
         return Err(error);
     }
-    Ok(name)
+    Ok(())
 }
 
-fn clean_up(store: &Store, is_left: bool, settled: &[FileId]) -> Result<(), BackupError> {
-    store.forget_suspects(settled)?;
+fn clean_up(store: &Store, is_left: bool) -> Result<(), BackupError> {
     if is_left {
         prune::sweep(store)?;
     }
     store.end()
 }
 
-/// Stores files. Returns those that are corrupt where they are. They are stored as they are, since
-/// most of their samples can be read, and have the identity of their bytes.
+/// Stores the files of `dir`. Returns those that are corrupt there. They are stored as they are,
+/// since most of their samples can be read, and have the identity of their bytes.
 fn store_all(
     store: &Store,
     dir: &Path,
@@ -199,7 +273,8 @@ fn store_all(
     throttle: &Throttle,
 ) -> Result<Vec<Entry>, BackupError> {
     let corrupt = Mutex::new(Vec::new());
-    helper::each(store.threads(), files, |file| {
+    let local: Vec<_> = files.iter().filter(|file| object_of(&file.path).is_none()).collect();
+    helper::each(store.threads(), &local, |file| {
         let from = dir.join(&file.path);
         match store.add_file(&from, file, throttle) {
             Err(BackupError::Corrupt { .. }) if file.id.kind == Kind::Block => {
@@ -216,7 +291,8 @@ fn store_all(
 
 /// A name for a backup of that moment, so that names are in the order of their times.
 fn new_name(store: &Store, taken_ns: i64) -> Result<String, BackupError> {
-    let there = store.backups()?;
+    // The claims of a failed backup must not be taken for those of this one.
+    let there = [store.backups()?, store.claim_lists()?].concat();
     let time = Timestamp(taken_ns).second().to_string().replace(':', "");
     let others = (2..).map(|number| format!("{time}-{number}"));
     let free = std::iter::once(time.clone()).chain(others).find(|name| !there.contains(name));

@@ -2,13 +2,15 @@
 //! a share of those that a new backup reuses.
 
 use crate::error::BackupError;
-use crate::identity::{Check, QUARANTINED, corrupt_block};
-use crate::manifest::{Entry, FileId};
+use crate::identity::{Check, QUARANTINED, corrupt_block, object_copy};
+use crate::manifest::{Entry, FileId, Manifest};
+use crate::objects::{ObjectBucket, claims};
 use crate::store::Store;
 use crate::throttle::Throttle;
 use m3_io::helper;
-use m3_objects::FailureCause;
-use std::collections::BTreeMap;
+use m3_objects::{Env, FailureCause};
+use m3_shard::block::ObjectRef;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 /// Bytes of reused files that a backup reads back in any case.
@@ -25,6 +27,8 @@ pub struct Verified {
     pub files: usize,
     /// The total size of those files.
     pub bytes: u64,
+    /// Claimed objects that were looked for in their bucket.
+    pub objects: usize,
     /// What is corrupt or missing, a line each.
     pub corrupt: Vec<String>,
 }
@@ -38,6 +42,7 @@ pub fn verify(
     store: &Store,
     name: Option<&str>,
     throttle: &Throttle,
+    env: Env<'_>,
 ) -> Result<Verified, BackupError> {
     let names = match name {
         Some(name) => vec![store.find(name)?],
@@ -49,10 +54,14 @@ pub fn verify(
 
     let there = store.files()?;
     let mut wanted: BTreeMap<FileId, Entry> = BTreeMap::new();
+    let mut objects = Uncopied::default();
     let mut corrupt = Vec::new();
     for name in &names {
         match store.manifest(name) {
-            Ok(manifest) => wanted.extend(manifest.files.into_iter().map(|file| (file.id, file))),
+            Ok(manifest) => {
+                objects.add(name, &manifest);
+                wanted.extend(manifest.files.into_iter().map(|file| (file.id, file)));
+            }
             Err(error @ BackupError::Corrupt { .. }) => corrupt.push(error.to_string()),
             Err(error) => return Err(error),
         }
@@ -72,9 +81,53 @@ pub fn verify(
     }
 
     corrupt.extend(corrupt_files.into_iter().map(|(_, why)| why));
+    let objects = objects.check(store, &mut corrupt, env)?;
     corrupt.sort();
     let bytes = wanted.iter().map(|file| file.bytes).sum();
-    Ok(Verified { backups: names.len(), files: wanted.len(), bytes, corrupt })
+    Ok(Verified { backups: names.len(), files: wanted.len(), bytes, objects, corrupt })
+}
+
+/// The objects of which backups have no copy.
+#[derive(Default)]
+struct Uncopied {
+    /// By the URL of their bucket, with the names of the backups that claim them.
+    claimed: BTreeMap<String, (Vec<String>, BTreeSet<ObjectRef>)>,
+    /// Those that a self-contained backup could not copy.
+    lost: BTreeSet<ObjectRef>,
+}
+
+impl Uncopied {
+    fn add(&mut self, name: &str, manifest: &Manifest) {
+        let stored: BTreeSet<_> = manifest.files.iter().map(|file| file.id).collect();
+        let uncopied = manifest.objects.iter().filter(|of| !stored.contains(&object_copy(**of).id));
+        let Some(url) = &manifest.bucket else { return self.lost.extend(uncopied) };
+
+        let (names, objects) = self.claimed.entry(url.clone()).or_default();
+        names.push(name.to_owned());
+        objects.extend(uncopied);
+    }
+
+    /// Adds the objects and claims that are missing to `corrupt`. Returns how many objects it has
+    /// looked for.
+    fn check(
+        &self,
+        store: &Store,
+        corrupt: &mut Vec<String>,
+        env: Env<'_>,
+    ) -> Result<usize, BackupError> {
+        let why = "was missing or corrupt when a backup was made";
+        corrupt.extend(self.lost.iter().map(|object| format!("the object {} {why}", object.id)));
+
+        for (url, (names, objects)) in &self.claimed {
+            let bucket = ObjectBucket::open(url, env)?;
+            for name in names {
+                corrupt.append(&mut claims::find_missing(store, &bucket, name)?);
+            }
+            let lost = bucket.survey(objects)?.lost.into_iter();
+            corrupt.extend(lost.map(|(id, why)| bucket.corrupt(id, why).to_string()));
+        }
+        Ok(self.claimed.values().map(|(_, objects)| objects.len()).sum())
+    }
 }
 
 /// The result of verifying the files that a backup reuses.

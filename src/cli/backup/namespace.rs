@@ -28,12 +28,7 @@ enum ChooseError {
 pub(super) fn choose(dir: &Path, name: &str) -> io::Result<BTreeSet<String>> {
     // The registers list the block files of all namespaces, and a start would report the others as
     // missing.
-    let log = dir.join("commitlog");
-    for entry in blocking::list_dir(&log).unwrap_or_default() {
-        if entry.name.starts_with("register-") {
-            helper::remove(&log.join(entry.name))?;
-        }
-    }
+    m3_backup::remove_registers(dir)?;
 
     let path = dir.join("kv").join("store.kv");
     let work = async {

@@ -22,7 +22,10 @@ pub(super) fn taken(taken: &BackupReport, to: &str) -> String {
         "backup {name} in {to}: {files} files with {bytes} bytes, of which {new_files} with \
          {new_bytes} bytes are new"
     );
-    text(warnings(taken).into_iter().chain(unchecked), &summary)
+    let bucket = taken.bucket.as_ref().map(|url| {
+        format!("old blocks stay in {url}, which a restore needs; --with-objects copies them")
+    });
+    text(warnings(taken).into_iter().chain(unchecked).chain(bucket), &summary)
 }
 
 pub(super) fn list(catalog: &Catalog) -> String {
@@ -34,21 +37,23 @@ pub(super) fn list(catalog: &Catalog) -> String {
 }
 
 pub(super) fn verified(found: &Verified) -> String {
-    let Verified { backups, files, bytes, corrupt } = found;
+    let Verified { backups, files, bytes, objects, corrupt } = found;
     let bad = corrupt.len();
     let summary =
         format!("{backups} backups: {files} files with {bytes} bytes were read, {bad} are corrupt");
-    text(corrupt.clone(), &summary)
+    let objects = (*objects > 0).then(|| format!("{objects} objects were looked up in the bucket"));
+    text(corrupt.iter().cloned().chain(objects), &summary)
 }
 
 pub(super) fn pruned(done: &Pruned) -> String {
-    let Pruned { removed, notes, kept, files, bytes } = done;
+    let Pruned { removed, notes, claims_left, kept, files, bytes } = done;
     let lines = removed.iter().map(|name| format!("removed {name}")).chain(notes.clone());
+    let lines = lines.chain(claims_left.clone());
     text(lines, &format!("{kept} backups are left, {files} files ({bytes} bytes) were freed"))
 }
 
 pub(super) fn restored(done: &Restored, dir: &Path, namespace: Option<&str>) -> String {
-    let Restored { name, taken_ns, files, bytes, losses, may_need_chown } = done;
+    let Restored { name, directory, taken_ns, files, bytes, losses, bucket, may_need_chown } = done;
     let dir = dir.display();
     let chown = may_need_chown.then(|| {
         format!("if the node runs as another user than this command: chown -R USER: {dir}")
@@ -60,7 +65,13 @@ pub(super) fn restored(done: &Restored, dir: &Path, namespace: Option<&str>) -> 
         format!(". The restore is partial: {} files are corrupt", losses.len())
     };
     let summary = format!("restored {what}{name} into {dir}: {files} files, {bytes} bytes{extent}");
-    let lines = std::iter::once(summary).chain(losses.iter().cloned()).chain(chown);
+    let bucket = bucket.as_ref().map(|url| {
+        format!(
+            "start the node with --bucket '{url}'. If you discard this directory, release its \
+             objects with m3ring bucket forget {directory} --force"
+        )
+    });
+    let lines = std::iter::once(summary).chain(losses.iter().cloned()).chain(bucket).chain(chown);
     lines.map(|line| line + "\n").collect()
 }
 

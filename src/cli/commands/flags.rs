@@ -221,6 +221,12 @@ pub(in crate::cli) static FLAGS: &[Flag] = &[
         commands: &["health"],
     },
     Flag {
+        name: "with-objects",
+        value: "",
+        about: "Copy the old blocks in object storage too. [backup.withObjects]",
+        commands: &["backup"],
+    },
+    Flag {
         name: "namespace",
         value: "NAME",
         about: "Restore only this namespace.",

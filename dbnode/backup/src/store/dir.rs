@@ -3,7 +3,7 @@
 //! Every file is copied. A hard link or a reflink would share its blocks with the node's file, and
 //! one flipped bit would then be in the node and in all of its backups.
 
-use super::{Access, BACKUPS, FILES, Sink};
+use super::{Access, BACKUPS, FILES, Feed, Sink};
 use crate::error::{BackupError, DestinationError};
 use crate::identity::{Check, each_piece};
 use crate::manifest::{Entry, FileId};
@@ -129,18 +129,10 @@ impl Dir {
         }
     }
 
-    pub(super) fn add(
-        &self,
-        name: &str,
-        from: &Path,
-        entry: &Entry,
-        throttle: &Throttle,
-    ) -> Result<(), BackupError> {
-        let to = self.path.join(name);
-        let mut source = Source::open(from)?;
-        let mut file = NewFile::create(&to)?;
+    pub(super) fn add(&self, name: &str, from: Feed<'_>, entry: &Entry) -> Result<(), BackupError> {
+        let mut file = NewFile::create(&self.path.join(name))?;
         let mut check = Check::new(entry);
-        each_piece(&mut source, throttle, |piece| {
+        from(&mut |piece| {
             check.push(piece)?;
             Ok(file.write_all(piece)?)
         })?;

@@ -4,9 +4,9 @@
 //! when complete. Long transfers renew the lease as they go.
 
 use super::lease::Lease;
-use super::{Access, Sink};
+use super::{Access, Feed, Sink};
 use crate::error::BackupError;
-use crate::identity::{Check, each_piece};
+use crate::identity::Check;
 use crate::manifest::Entry;
 use crate::throttle::Throttle;
 use m3_io::helper;
@@ -14,7 +14,6 @@ use m3_objects::Bucket;
 use m3_objects::Env;
 use m3_objects::FailureCause;
 use m3_objects::Upload;
-use std::path::Path;
 use std::sync::OnceLock;
 
 /// Files that are sent or fetched at once, each with a part in memory.
@@ -112,19 +111,17 @@ impl S3 {
     pub(super) fn add(
         &self,
         name: &str,
-        from: &Path,
+        from: Feed<'_>,
         entry: &Entry,
         throttle: &Throttle,
     ) -> Result<(), BackupError> {
         let part_bytes = PART_BYTES.max(entry.bytes.div_ceil(PARTS_MAX));
         if entry.bytes <= part_bytes {
-            return self
-                .put(name, &self.each_part(from, entry, throttle, u64::MAX, &mut |_| Ok(()))?);
+            return self.put(name, &self.each_part(from, entry, u64::MAX, &mut |_| Ok(()))?);
         }
 
         let mut upload = Upload::begin(&self.bucket, name)?;
-        let rest =
-            self.each_part(from, entry, throttle, part_bytes, &mut |part| Ok(upload.send(part)?));
+        let rest = self.each_part(from, entry, part_bytes, &mut |part| Ok(upload.send(part)?));
         let sent =
             rest.and_then(|rest| if rest.is_empty() { Ok(()) } else { Ok(upload.send(&rest)?) });
 
@@ -142,15 +139,14 @@ impl S3 {
     /// file is checked.
     fn each_part(
         &self,
-        from: &Path,
+        from: Feed<'_>,
         entry: &Entry,
-        throttle: &Throttle,
         part_bytes: u64,
         take: Sink<'_>,
     ) -> Result<Vec<u8>, BackupError> {
         let mut check = Check::new(entry);
         let mut part = Vec::new();
-        each_piece(&mut helper::Source::open(from)?, throttle, |piece| {
+        from(&mut |piece| {
             self.keep_lock()?;
             check.push(piece)?;
             part.extend_from_slice(piece);
