@@ -4,6 +4,7 @@
 // Release builds have no simulated world (`m3_io::sim`).
 #![cfg(debug_assertions)]
 
+mod bucket;
 mod clock;
 mod cluster;
 mod cores;

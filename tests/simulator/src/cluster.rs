@@ -13,11 +13,12 @@
 //! rules and restores of etcd), `moves` and `steps` (shard moves), `scenarios`, `operations` and
 //! `stage` (the scripts), `windows`, `tier` and `statsd` (downsampling), `site` and `roaming` (a
 //! second data center), `ruler`, `settle` (the second phase), `machine`, `admin`, `etcd`,
-//! `retention`, `counts` (costs).
+//! `retention`, `bucket`, `counts` (costs).
 //!
 //! Always holds: a seed gives the same run each time. No address here is reached by a real socket.
 
 mod admin;
+mod bucket;
 mod changes;
 mod counts;
 mod etcd;
@@ -50,7 +51,7 @@ pub use counts::{Requests, catch_up_after_idling, count_requests};
 use etcd::Etcd;
 use ledger::Ledger;
 use m3_io::sim::{Crash, Rng, World};
-use m3_io::{Notify, Semaphore, spawn_join, time};
+use m3_io::{Notify, Semaphore, spawn, spawn_join, time};
 use machine::{Machine, name_of};
 use plan::{Moves, Plan};
 pub use ruler::scenarios::RulerScenario;
@@ -95,6 +96,14 @@ pub fn run_retention(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--retention ", |rng| Plan::for_retention(seed, rng))
 }
 
+/// Runs `seed` with a bucket whose requests are slow, lost and late.
+///
+/// # Errors
+/// As [`run`], and if an object is overwritten, deleted while it is needed, or never collected.
+pub fn run_bucket(seed: u64) -> Result<Report, Failure> {
+    run_seed(seed, "--bucket ", |rng| Plan::for_bucket(seed, rng))
+}
+
 fn run_seed(
     seed: u64,
     flags: &'static str,
@@ -125,6 +134,7 @@ struct Simulation {
     aggregators: Vec<Rc<Machine>>,
     site: Option<site::Site>,
     ruler: ruler::Ruler,
+    bucket: bucket::Server,
     ledger: RefCell<Ledger>,
     /// Those that are checked again when the faults are over.
     markers: RefCell<Vec<markers::Markers>>,
@@ -155,6 +165,7 @@ impl Simulation {
             world: Rc::clone(world),
             site,
             ruler: ruler::Ruler::default(),
+            bucket: bucket::Server::default(),
             ledger: RefCell::new(Ledger::new(plan.time_error_ms())),
             inputs: windows::Inputs::new(seed, plan.time_error_ms()),
             markers: RefCell::default(),
@@ -175,6 +186,13 @@ impl Simulation {
     async fn play(self: Rc<Self>) {
         Box::pin(tenants::install(&self)).await;
         network::set_up(&self);
+        if self.plan.has_bucket {
+            spawn(bucket::listen(Rc::clone(&self)));
+        }
+        if let Moves::Scripted(plan::Scenario::Bucket(race)) = self.plan.moves {
+            return Box::pin(bucket::play(&self, race)).await;
+        }
+
         self.start_all();
         if self.plan.moves == Moves::Scripted(plan::Scenario::RetentionRules) {
             return Box::pin(retention::play(&self)).await;

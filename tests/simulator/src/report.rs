@@ -62,6 +62,26 @@ pub enum Event {
     RawSampleAwaitsWindow,
     ExpiredBytesFreed,
     Backfill,
+    BucketRequest,
+    ObjectUploaded,
+    ObjectCollected,
+    /// A replica has looked for the mark of an object that was being collected.
+    AdoptionRaced,
+    ClaimForgotten,
+    TombstonesCleaned,
+    /// A download from the bucket that was begun or canceled, and one that has ended its use.
+    Download,
+    Downloaded,
+    /// A data directory that was rebuilt from the bucket.
+    Attach,
+    Clone,
+    SlowRequest,
+    FailedRequest,
+    LostRequest,
+    LostResponse,
+    /// A request to the bucket that took effect after its connection had ended.
+    LateRequest,
+    BucketOutage,
     BlockFile,
     Start,
     Kill,

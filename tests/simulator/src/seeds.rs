@@ -3,7 +3,8 @@
 //! `m3-sim --seed N` runs one and prints its figures; `m3-sim --seeds COUNT [--from N] [--threads
 //! T]` runs many. With `--cluster` they are seeds with several nodes, and with `--sites` these also
 //! have a second data center. `--rules` plays scripts of faults against recording and alerting
-//! rules, and `--retention` random schedules against retention rules.
+//! rules, `--retention` random schedules against retention rules, and `--bucket` against old blocks
+//! in object storage.
 //! `--log` shows what the nodes log, and what is done to a cluster.
 
 use m3_sim::{RunSeed, Summary, cluster, run_seeds};
@@ -13,8 +14,8 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
 
-const USAGE: &str = "usage: m3-sim [--cluster | --sites | --rules | --retention] [--log] \
-                     (--seed N | --seeds COUNT [--from N] [--threads T])";
+const USAGE: &str = "usage: m3-sim [--cluster | --sites | --rules | --retention | --bucket] \
+                     [--log] (--seed N | --seeds COUNT [--from N] [--threads T])";
 
 #[derive(Debug, Default)]
 struct Plan {
@@ -80,6 +81,7 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
             "--sites" => plan.run = Some(cluster::run_with_site),
             "--rules" => plan.run = Some(cluster::run_rules),
             "--retention" => plan.run = Some(cluster::run_retention),
+            "--bucket" => plan.run = Some(cluster::run_bucket),
             "--log" => plan.is_logged = true,
             "--seed" => plan.seed = Some(number()?),
             "--seeds" => plan.seeds = number()?,

@@ -389,7 +389,7 @@ pub(super) fn corrupt(sim: &Simulation, node: &Machine, dir: &Path) {
     });
 }
 
-fn files_below(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn files_below(dir: &Path) -> Vec<PathBuf> {
     let entries = blocking::list_dir(dir).unwrap_or_default().into_iter();
     let files = entries.flat_map(|entry| {
         let path = dir.join(&entry.name);

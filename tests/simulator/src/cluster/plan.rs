@@ -4,7 +4,7 @@
 //! recovery from one fault would hide that another is never repaired.
 
 use super::machine::{API_PORT, NODE_PORT, name_of};
-use super::{RulerScenario, etcd, ruler, site, statsd, tenants, windows};
+use super::{RulerScenario, bucket, etcd, ruler, site, statsd, tenants, windows};
 use m3_io::descriptors::DescriptorShares;
 use m3_io::sim::{HostId, Rng};
 use m3_state::settings::Settings;
@@ -62,6 +62,8 @@ pub(super) enum Scenario {
     Tier(windows::Schedule),
     Ruler(RulerScenario),
     RetentionRules,
+    /// A random schedule against a bucket, or a directed one.
+    Bucket(Option<bucket::Race>),
 }
 
 /// Each scenario with the replication factors that it may begin with. Seeds take them in turn.
@@ -122,7 +124,7 @@ pub(super) struct Tier {
 pub(super) struct Plan {
     pub moves: Moves,
     nodes: u8,
-    /// How many of the nodes are in the first placement.
+    /// How many of the nodes are in the first placement. Without any, they are standalone.
     pub members: u8,
     etcd_members: u8,
     pub replicas: u8,
@@ -165,6 +167,8 @@ pub(super) struct Plan {
     pub site: Option<HostId>,
     /// Whether the writers are tenants with limits.
     pub has_tenants: bool,
+    /// Whether old blocks go to a bucket.
+    pub has_bucket: bool,
 }
 
 impl Plan {
@@ -199,8 +203,37 @@ impl Plan {
         Self { nodes, has_repair: rng.chance(700), ..plan }
     }
 
+    /// Standalone nodes, which cost least, and clusters of one to three replicas. A few seeds have
+    /// races, and very few the long schedules of retention rules, which also downsample.
+    pub(super) fn for_bucket(seed: u64, rng: &mut Rng) -> Self {
+        if seed % 1000 == 999 {
+            return Self { has_bucket: true, ..Self::for_retention(seed / 1000, rng) };
+        }
+
+        let race = bucket::Race::ALL[(seed / 45) as usize % bucket::Race::ALL.len()];
+        let race = (seed % 45 == 2).then_some(race);
+        let (nodes, members, replicas) = match (race, seed % 15) {
+            (Some(race), _) => (race.replicas(), race.replicas(), race.replicas()),
+            (_, 1) => (2, 1 + rng.below(2) as u8, 1),
+            (_, 4) => (3, 2 + rng.below(2) as u8, 2),
+            (_, 7) => (4, 3 + u8::from(rng.chance(300)), 3),
+            _ => (2, 0, 1),
+        };
+
+        Self {
+            nodes,
+            members,
+            shards: rng.between(3, 6),
+            write_timeout_ms: 500,
+            has_repair: members > 0 && rng.chance(500),
+            free_after: rng.chance(700).then_some(Duration::from_secs(1)),
+            has_bucket: true,
+            ..Self::scripted((Scenario::Bucket(race), &[replicas]), rng)
+        }
+    }
+
     pub(super) const fn is_standalone(&self) -> bool {
-        self.nodes == 1
+        self.nodes == 1 || self.members == 0
     }
 
     /// The plan of the seed that is number `turn` among those that downsample.
@@ -309,6 +342,7 @@ impl Plan {
             tier: None,
             site: None,
             has_tenants: false,
+            has_bucket: false,
         }
     }
 
@@ -364,6 +398,7 @@ impl Plan {
             tier: None,
             site: None,
             has_tenants: false,
+            has_bucket: false,
         }
     }
 
@@ -406,7 +441,12 @@ impl Plan {
 
     /// With three cores, a core's series are on two cores of a peer that has two.
     pub(super) fn cores_max(&self) -> u64 {
-        if self.moves == Moves::Random && self.nodes == 3 { 3 } else { 2 }
+        match self.moves {
+            Moves::Scripted(Scenario::Bucket(Some(_))) => 1,
+            Moves::Scripted(Scenario::Bucket(None)) if self.nodes < 4 => 3,
+            Moves::Random if self.nodes == 3 => 3,
+            _ => 2,
+        }
     }
 
     /// How far the time that a node works by is from the true time at most.
@@ -474,7 +514,18 @@ impl Plan {
             settings.flush.log_bytes_max /= 16;
             settings.config.scrub_every = Duration::from_secs(5);
         }
+
+        if self.has_bucket {
+            let collects = matches!(self.moves, Moves::Scripted(Scenario::Bucket(_)));
+            settings.bucket = Some(bucket::setup(rng, collects));
+            settings.flush.look_every /= if collects { 3 } else { 1 };
+        }
         settings
+    }
+
+    /// The settings of a node that is no longer one of the cluster.
+    pub(super) fn standalone_settings(&self, host: HostId, rng: &mut Rng) -> Settings {
+        Self { members: 0, ..*self }.settings(host, rng)
     }
 
     fn file(&self, host: HostId) -> String {

@@ -4,7 +4,7 @@
 //! After each step, reads are validated by the ledger and the [`model`]. In the end the hidden
 //! samples must leave the disks, and repair must not bring them back.
 
-mod model;
+pub(super) mod model;
 
 use super::admin::{self, NAMESPACES};
 use super::counts::metric;
@@ -77,7 +77,7 @@ pub(super) async fn play(sim: &Simulation) {
     run.check_freeing().await;
 }
 
-async fn add_namespace(node: &Machine, name: &str, hours: i64, aggregation: Value) {
+pub(super) async fn add_namespace(node: &Machine, name: &str, hours: i64, aggregation: Value) {
     let retention = json!({ "retentionPeriodDuration": format!("{hours}h"),
         "blockSizeDuration": "2h", "bufferPastDuration": "10m", "bufferFutureDuration": "2m" });
     let options = json!({ "coldWritesEnabled": true, "retentionOptions": retention,
@@ -90,7 +90,7 @@ fn number_of(labels: &Value) -> u32 {
     labels["n"].as_str().and_then(|n| n.parse().ok()).expect("each series has its number")
 }
 
-async fn read(node: &Machine, headers: &[(&str, &str)]) -> Result<Found, String> {
+pub(super) async fn read(node: &Machine, headers: &[(&str, &str)]) -> Result<Found, String> {
     let path = format!("/api/v1/query?query=kept[80h]&time={}", seconds(EPOCH_MS + 1));
     let response = node.send("GET", &path, headers, b"").await?.json();
     let mut found = Found::new();

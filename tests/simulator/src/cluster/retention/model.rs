@@ -11,7 +11,7 @@ use crate::now_ms;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) const HOUR_MS: i64 = 3_600_000;
+pub(in crate::cluster) const HOUR_MS: i64 = 3_600_000;
 pub(super) const SERIES: u32 = 12;
 /// The ages of samples in hours. Each sample is alone in its window of an hour.
 pub(super) const AGES: [i64; 7] = [1, 5, 15, 16, 30, 40, 70];
@@ -27,9 +27,9 @@ const SELECTORS: [(&str, &[u32]); 4] = [
     (r#"kept{odd="",n!="0"}"#, &[2, 4, 6, 8, 10]),
 ];
 
-pub(super) type Found = BTreeMap<SampleKey, u64>;
+pub(in crate::cluster) type Found = BTreeMap<SampleKey, u64>;
 
-pub(super) const fn time_of(age: i64) -> i64 {
+pub(in crate::cluster) const fn time_of(age: i64) -> i64 {
     EPOCH_MS - age * HOUR_MS + HOUR_MS / 2
 }
 

@@ -1,0 +1,37 @@
+//! A few seeds with a bucket. More are run by `m3-sim --bucket --seeds COUNT`.
+
+use m3_sim::cluster::run_bucket;
+use m3_sim::{Event, Summary, run_seeds};
+
+#[test]
+fn objects_stay_among_late_requests_crashes_clones_restores_and_moves() {
+    let Summary { report, failure, .. } = run_seeds(0..30, 2, run_bucket);
+    if let Some(failure) = failure {
+        panic!("{failure}");
+    }
+
+    for event in [
+        Event::SampleCompared,
+        Event::ObjectUploaded,
+        Event::ObjectCollected,
+        Event::AdoptionRaced,
+        Event::SlowRequest,
+        Event::LostRequest,
+        Event::LostResponse,
+        Event::LateRequest,
+        Event::Deletion,
+        Event::RetentionChange,
+        Event::PowerCut,
+        Event::Clone,
+        Event::RestoredBackup,
+        Event::Attach,
+    ] {
+        assert!(report.count(event) > 0, "no {event:?}: {report:?}");
+    }
+}
+
+#[test]
+fn a_seed_with_a_bucket_gives_the_same_run_each_time() {
+    let [first, second] = [0, 0].map(|seed| run_bucket(seed).unwrap_or_else(|it| panic!("{it}")));
+    assert_eq!(first, second);
+}

@@ -1,0 +1,372 @@
+//! Random schedules against a bucket: old periods are uploaded, rewritten and collected among late
+//! writes, deletions, retention changes, crashes, lost disks, moves, clones, restores, downloads
+//! and wrong clocks, while requests are slow, lost or late. Days of the protocol take seconds.
+//!
+//! Suggested reading order: `server` (the faults, and what must hold at each request), `database`
+//! (the clients), this file (the steps), `copies`, `settle` (what must hold in the end), `races`
+//! (schedules that chance would not find), `storage`, `request` and `disks`.
+
+mod copies;
+mod database;
+mod disks;
+mod races;
+mod request;
+mod server;
+mod settle;
+mod storage;
+
+pub(super) use races::Race;
+pub(super) use server::{Server, listen};
+
+use super::losses::Backup;
+use super::machine::Machine;
+use super::{Event, Simulation, moves, network, until};
+use copies::BackupClaim;
+use database::{Contents, Database};
+use m3_bucket::status::BucketStatus;
+use m3_bucket::{BucketOptions, BucketSetup, Timing};
+use m3_io::sim::{DiskSnapshot, Rng};
+use m3_io::time;
+use request::{BUCKET_NAME, PREFIX};
+use server::Faults;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+const DOWNLOAD: &str = "/api/v1/admin/bucket/download";
+const SNAPSHOT: &str = "/api/v1/admin/tsdb/snapshot";
+const CLEAN: &str = "/api/v1/admin/tsdb/clean_tombstones";
+const HOUR: Duration = Duration::from_secs(3600);
+
+const TIMING: Timing = Timing {
+    look_every: Duration::from_millis(150),
+    settle: Duration::from_millis(150),
+    takeover: Duration::from_millis(600),
+    retry_after: Duration::from_millis(400),
+    renew_every: Duration::from_millis(1000),
+    collect_every: Duration::from_millis(1000),
+    earlier_runs_after: Duration::from_millis(1500),
+};
+
+/// The bucket of a node. One that does not `collect` suits runs that restore disks without claims.
+pub(super) fn setup(rng: &mut Rng, collects: bool) -> Arc<BucketSetup> {
+    let options = BucketOptions {
+        url: format!("s3://{BUCKET_NAME}/{PREFIX}"),
+        after: HOUR,
+        cache_bytes: [0, 200 << 10, 4 << 20][rng.index(3)],
+        concurrency: 1 + rng.index(8),
+        delete_after: if collects { Duration::from_millis(rng.below(1000)) } else { HOUR },
+        ..BucketOptions::default()
+    };
+    let env = |name: &str| match name {
+        "AWS_ENDPOINT_URL" => Some(format!("http://{}", server::address())),
+        "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("simulated".to_owned()),
+        _ => None,
+    };
+
+    let mut setup = BucketSetup::new(&options, &env).expect("the settings are good");
+    setup.part_bytes = if rng.chance(200) { 3000 } else { setup.part_bytes };
+    setup.timing = match collects {
+        true => TIMING,
+        false => Timing { takeover: Duration::from_secs(10), ..setup.timing },
+    };
+    Arc::new(setup)
+}
+
+/// Sets the uptime after which a node deletes the claims of earlier runs, from its next start on.
+fn set_day(node: &Machine, day: Duration) {
+    let mut settings = node.settings.borrow_mut();
+    let setup = settings.bucket.as_mut().expect("the node has a bucket");
+    Arc::make_mut(setup).timing.earlier_runs_after = day;
+}
+
+async fn status(node: &Machine) -> Result<BucketStatus, String> {
+    let mut response = node.get("/api/v1/status/bucket").await?;
+    Ok(serde_json::from_value(response["data"].take()).expect("the status is understood"))
+}
+
+/// Repeats `attempt` until it succeeds, often enough that a run spends little time on waiting.
+async fn soon<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
+    for pause_ms in [10, 20, 50, 100, 100, 200, 200, 200] {
+        if let Ok(done) = attempt().await {
+            return done;
+        }
+        time::sleep(Duration::from_millis(pause_ms)).await;
+    }
+    until(what, attempt).await
+}
+
+/// A copy of a disk that a later step restores.
+enum Saved {
+    Replica(Rc<Machine>, Backup),
+    Standalone(DiskSnapshot, Contents),
+}
+
+/// A second standalone node on a copy of the first one's disk, which it cannot tell from its own.
+struct Twin<'a> {
+    database: Database<'a>,
+    /// How many claims the original had written when it was cloned.
+    claims_before: u32,
+}
+
+struct Run<'a> {
+    sim: &'a Simulation,
+    database: Database<'a>,
+    twin: Option<Twin<'a>>,
+    saved: Option<(Saved, BackupClaim)>,
+    /// The claims that protect restored disks until their nodes have written their own.
+    restored: Vec<(Rc<Machine>, BackupClaim)>,
+}
+
+pub(super) async fn play(sim: &Rc<Simulation>, race: Option<Race>) {
+    sim.bucket.are_copies_claimed.set(true);
+    let standalone = sim.plan.is_standalone().then(|| Rc::clone(&sim.machines[0]));
+    let ages = if race.is_some() { 1 } else { 1 + sim.below(3) as usize };
+    let database = Database::new(sim, standalone, Contents::new(sim, ages));
+    let mut run = Run { sim, database, twin: None, saved: None, restored: Vec::new() };
+
+    run.nodes().iter().for_each(|node| sim.start(node));
+    run.database.create().await;
+    match race {
+        Some(race) => Box::pin(race.play(sim, &mut run.database)).await,
+        None => Box::pin(run.play_at_random()).await,
+    }
+    Box::pin(settle::check(run)).await;
+}
+
+impl<'a> Run<'a> {
+    /// The nodes that run between two steps.
+    fn nodes(&self) -> Vec<Rc<Machine>> {
+        let count = if self.sim.plan.is_standalone() && self.twin.is_none() { 1 } else { 9 };
+        self.sim.machines.iter().take(count).cloned().collect()
+    }
+
+    fn any_database(&mut self) -> &mut Database<'a> {
+        match &mut self.twin {
+            Some(twin) if self.sim.chance(500) => &mut twin.database,
+            _ => &mut self.database,
+        }
+    }
+
+    async fn play_at_random(&mut self) {
+        let sim = self.sim;
+        let faults = Faults::choose(sim);
+        tracing::info!("{faults:?}");
+        sim.bucket.faults.set(faults);
+        self.database.write(700).await;
+        sim.pause(300, 1200).await;
+        if !sim.plan.is_standalone() && sim.chance(500) {
+            moves::operate(sim).await;
+        }
+
+        for _ in 0..3 + sim.below(7) {
+            Box::pin(self.step()).await;
+            if sim.chance(600) {
+                sim.pause(1, 900).await;
+            }
+
+            disks::check(sim);
+            self.prune_restored().await;
+            if sim.chance(500) {
+                let database = self.any_database();
+                let _ = database.check(&database.any_member()).await;
+            }
+        }
+    }
+
+    async fn step(&mut self) {
+        let sim = self.sim;
+        match sim.below(24) {
+            0..5 => self.any_database().write(*sim.one_of(&[50, 300])).await,
+            5..8 => {
+                let database = self.any_database();
+                database.delete_through(&database.members()).await;
+                if sim.chance(600) {
+                    let cleaned = database.any_member().send("POST", CLEAN, &[], b"").await;
+                    sim.count(Event::TombstonesCleaned, cleaned.is_ok().into());
+                }
+            }
+            8 | 9 => self.any_database().change_retention().await,
+            10..13 => self.restart().await,
+            13..16 if sim.plan.is_standalone() => self.clone_node().await,
+            13..16 => moves::operate(sim).await,
+            16..19 => self.back_up_or_restore().await,
+            19 => {
+                let span = Duration::from_millis(sim.below(3000));
+                sim.log_fault(Event::BucketOutage, span);
+                sim.bucket.is_down_until.set(Some(time::now().plus(span)));
+            }
+            20 => {
+                let node = self.any_database().any_member();
+                let method = if sim.chance(700) { "POST" } else { "DELETE" };
+                sim.log_fault(Event::Download, (method, &node));
+                let _ = node.send(method, DOWNLOAD, &[], b"").await;
+            }
+            21 => drop(self.any_database().any_member().send("POST", SNAPSHOT, &[], b"").await),
+            22 if sim.plan.is_standalone() || sim.chance(200) => self.misset_clock().await,
+            _ => self.forget_claims().await,
+        }
+    }
+
+    /// Starts the nodes that are down, and waits until they serve.
+    async fn start_all(&self) {
+        let sim = self.sim;
+        if let Some(twin) = &self.twin {
+            // The protocol assumes that an original writes a claim within a day of its clone's
+            // uptime. One may have been under way when it was cloned.
+            let has_renewed = self.claims_of_original() >= twin.claims_before + 2;
+            set_day(&sim.machines[1], if has_renewed { TIMING.earlier_runs_after } else { HOUR });
+        }
+
+        self.nodes().iter().for_each(|node| sim.start(node));
+        for node in self.nodes() {
+            let is_outside = || !sim.plan.is_standalone() && !sim.is_member(&node);
+            let is_ready =
+                async || node.ready().await.or_else(|why| is_outside().then_some(()).ok_or(why));
+            soon("a node is not ready", is_ready).await;
+        }
+    }
+
+    fn claims_of_original(&self) -> u32 {
+        let written = self.sim.bucket.claims_written.borrow();
+        written.get(&self.sim.machines[0].id).copied().unwrap_or_default()
+    }
+
+    /// Ends a node, if possible while it works on an object. With replicas it misses writes and a
+    /// deletion, or loses its disk.
+    async fn restart(&mut self) {
+        let sim = self.sim;
+        if sim.chance(500) {
+            self.any_database().write(100).await;
+            for _ in 0..=sim.below(6) {
+                let _ = time::timeout(TIMING.takeover, sim.bucket.busy.notified()).await;
+            }
+            sim.pause(0, 8).await;
+        }
+
+        let node = self.any_database().any_member();
+        sim.end_somehow(&node).await;
+        if sim.plan.replicas > 1 && !sim.is_moving() {
+            let mut others = sim.members();
+            others.retain(|other| other.is_running());
+            if sim.plan.replicas == 3 && sim.chance(500) {
+                self.database.write_through(&others, 100).await;
+                self.database.delete_through(&others).await;
+                sim.pause(1, 1500).await;
+            }
+            if sim.chance(300) && !sim.is_moving() {
+                sim.lose_disk(&node);
+                self.prune_saved();
+            }
+        }
+        self.start_all().await;
+    }
+
+    /// An older copy of a peer names a run that a new disk lacks, so restoring it would look like
+    /// the loss of two replicas.
+    fn prune_saved(&mut self) {
+        if let Some((_, claim)) = self.saved.take() {
+            claim.prune(self.sim);
+        }
+    }
+
+    /// Starts a twin. In half of the cases the original is off meanwhile, for less than a day.
+    async fn clone_node(&mut self) {
+        let sim = self.sim;
+        let [original, node] = [0, 1].map(|at| Rc::clone(&sim.machines[at]));
+        let Some(claim) = BackupClaim::write(sim, &original) else { return };
+        let disk = original.host().snapshot_disk();
+        let claims_before = self.claims_of_original();
+        if node.is_running() {
+            sim.end_somehow(&node).await;
+        }
+
+        sim.log_fault(Event::Clone, &node);
+        node.host().restore_disk(disk);
+        node.disks_lost.update(|count| count + 1);
+        self.restored.push((Rc::clone(&node), claim));
+        let contents = self.database.contents.clone();
+        let mut database = Database::new(sim, Some(Rc::clone(&node)), contents);
+
+        if sim.chance(500) {
+            sim.end_somehow(&original).await;
+            set_day(&node, HOUR);
+            sim.start(&node);
+            soon("a clone is not ready", async || node.ready().await).await;
+            database.write(300).await;
+            sim.pause(100, 300).await;
+            self.prune_restored().await;
+            sim.pause(500, 2000).await;
+        }
+        self.twin = Some(Twin { database, claims_before });
+        self.start_all().await;
+    }
+
+    async fn back_up_or_restore(&mut self) {
+        let sim = self.sim;
+        let Some((saved, claim)) = self.saved.take() else {
+            let node = self.database.any_member();
+            let saved = match sim.plan.is_standalone() {
+                true => {
+                    Saved::Standalone(node.host().snapshot_disk(), self.database.contents.clone())
+                }
+                false if sim.plan.replicas == 1 || sim.is_moving() => return,
+                false => Saved::Replica(Rc::clone(&node), Backup::take(sim, &node)),
+            };
+            self.saved = BackupClaim::write(sim, &node).map(|claim| (saved, claim));
+            return self.database.write(300).await;
+        };
+
+        let node = match saved {
+            Saved::Replica(..) if sim.is_moving() => return claim.prune(sim),
+            Saved::Replica(node, backup) => {
+                sim.end_somehow(&node).await;
+                backup.restore(sim, &node).await;
+                node
+            }
+            Saved::Standalone(disk, contents) => {
+                let node = self.database.any_member();
+                sim.end_somehow(&node).await;
+                sim.log_fault(Event::RestoredBackup, &node);
+                node.host().restore_disk(disk);
+                node.disks_lost.update(|count| count + 1);
+                self.database.contents = contents;
+                node
+            }
+        };
+        self.restored.push((node, claim));
+        self.start_all().await;
+    }
+
+    async fn prune_restored(&mut self) {
+        for (node, claim) in std::mem::take(&mut self.restored) {
+            match copies::is_verified(&node).await {
+                true => claim.prune(self.sim),
+                false => self.restored.push((node, claim)),
+            }
+        }
+    }
+
+    async fn forget_claims(&self) {
+        for node in self.nodes() {
+            if copies::is_verified(&node).await {
+                copies::forget_claims(self.sim, &node);
+            }
+        }
+    }
+
+    /// Sets a clock wrong by days, in which periods come of age and marks look old.
+    async fn misset_clock(&mut self) {
+        let sim = self.sim;
+        let node = self.any_database().any_member();
+        let offset = HOUR * (30 + sim.below(200) as u32);
+        network::shift_clock(sim, Event::WrongClock, &node, sim.chance(700), offset);
+        sim.pause(300, 1500).await;
+
+        node.host().set_clock(Duration::ZERO);
+        if !sim.plan.is_standalone() {
+            // The other nodes learn of it by heartbeats.
+            sim.pause(5000, 6000).await;
+        }
+    }
+}

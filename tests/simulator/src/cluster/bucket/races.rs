@@ -1,0 +1,181 @@
+//! Schedules that take several delays in the right order, which chance would rarely find.
+//!
+//! In most, a replica adopts an object that its uploader has meanwhile replaced, while garbage
+//! collection is at some step of deleting it. The server holds the requests of both.
+
+use super::database::Database;
+use super::request::Request;
+use super::server::Gate;
+use super::storage::objects_of_claim;
+use super::{TIMING, disks, soon};
+use crate::cluster::network::Cuts;
+use crate::cluster::{Event, Simulation};
+use m3_bucket::claim::mark_key;
+use m3_io::sim::HostId;
+use m3_io::time;
+use m3_shard::block::ObjectId;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Long enough for every node to collect garbage once more.
+const PASS_MS: u64 = 2 * TIMING.collect_every.as_millis() as u64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) enum Race {
+    /// The adopter's claim arrives after the object and its mark are gone.
+    ClaimAfterDeletion,
+    /// It arrives while the deletion is under way, which lands after the adopter looks for the mark.
+    DeletionAfterCheck,
+    /// The same, but the deletions of object and mark land before it looks.
+    DeletionBeforeCheck,
+    /// The mark lands after the adoption. Then the adopter renews its claim whenever the collector
+    /// has listed it.
+    MarkAfterAdoption,
+    /// A replica learns of an object without deleted samples, and perhaps only then of the deletion.
+    ObjectBeforeDeletion,
+}
+
+impl Race {
+    pub(in crate::cluster) const ALL: [Self; 5] = [
+        Self::ClaimAfterDeletion,
+        Self::DeletionAfterCheck,
+        Self::DeletionBeforeCheck,
+        Self::MarkAfterAdoption,
+        Self::ObjectBeforeDeletion,
+    ];
+
+    pub(in crate::cluster) const fn replicas(self) -> u8 {
+        if matches!(self, Self::ObjectBeforeDeletion) { 3 } else { 2 }
+    }
+
+    pub(super) async fn play(self, sim: &Rc<Simulation>, database: &mut Database<'_>) {
+        sim.log_fault(Event::Scenario, self);
+        if self == Self::ObjectBeforeDeletion {
+            return miss_deletion(sim, database).await;
+        }
+
+        let server = &sim.bucket;
+        let (claiming, adopter, object) = hold_adopters_claim(sim, database).await;
+        let key = object.to_string();
+        let mark = mark_key(object);
+        let is_gone = |key: &str| !server.storage.borrow().stored.contains_key(key);
+
+        // The adopter keeps whatever stub it gets, since it cannot read the next object.
+        let own = key.clone();
+        let _reading = server.hold(move |request| {
+            let is_other = request.key.contains("/objects/") && request.key != own;
+            request.sender.host == adopter && is_other
+        });
+
+        let collecting = match self {
+            Self::ClaimAfterDeletion => None,
+            Self::MarkAfterAdoption => Some(hold_one(sim, "PUT", &mark)),
+            _ => Some(hold_one(sim, "DELETE", &key)),
+        };
+        database.write(500).await;
+        wait("the object is not collected", || match &collecting {
+            Some(gate) => gate.caught.get().is_some(),
+            None => is_gone(&key) && is_gone(&mark),
+        })
+        .await;
+
+        let checking = server.hold(is_from(adopter, "HEAD", &mark));
+        drop(claiming);
+        pause(sim, if self == Self::DeletionAfterCheck { PASS_MS } else { 200 }).await;
+        let has_checked = checking.caught.get().is_some();
+
+        let [first, second] = match self {
+            Self::DeletionBeforeCheck => [collecting, Some(checking)],
+            _ => [Some(checking), collecting],
+        };
+        drop(first);
+        pause(sim, 100).await;
+        drop(second);
+
+        if self == Self::MarkAfterAdoption {
+            let is_read = move |of: &Request| of.sender.host != adopter && of.is_on_claim("GET");
+            let _slow = server.delay(2 * TIMING.renew_every, is_read);
+            pause(sim, 4 * PASS_MS).await;
+        }
+        pause(sim, 100).await;
+        sim.count(Event::AdoptionRaced, has_checked.into());
+    }
+}
+
+fn is_from(host: HostId, method: &'static str, key: &str) -> impl Fn(&Request) -> bool + use<> {
+    let key = key.to_owned();
+    move |request| request.sender.host == host && request.is(method, &key)
+}
+
+fn hold_one(sim: &Simulation, method: &'static str, key: &str) -> Rc<Gate> {
+    let key = key.to_owned();
+    sim.bucket.hold(move |request| request.is(method, &key))
+}
+
+async fn wait(what: &str, has_happened: impl Fn() -> bool) {
+    soon(what, async || has_happened().then_some(()).ok_or_else(String::new)).await;
+}
+
+async fn pause(sim: &Simulation, ms: u64) {
+    sim.pause(ms, ms + ms / 4).await;
+    disks::check(sim);
+}
+
+/// Has one replica upload an object, and holds the other's claim of it.
+async fn hold_adopters_claim(
+    sim: &Rc<Simulation>,
+    database: &mut Database<'_>,
+) -> (Rc<Gate>, HostId, ObjectId) {
+    let adopted = Rc::new(Cell::new(None));
+    let own = Rc::clone(sim);
+    let noted = Rc::clone(&adopted);
+    let claiming = sim.bucket.hold(move |request| {
+        let storage = own.bucket.storage.borrow();
+        let is_foreign = |object: &ObjectId| {
+            let stored = storage.stored.get(&object.to_string());
+            stored.is_some_and(|stored| stored.sender.host != request.sender.host)
+        };
+        if noted.get().is_none() && request.is_on_claim("PUT") {
+            let object = objects_of_claim(&request.body).into_iter().find(is_foreign);
+            noted.set(object.map(|object| (request.sender.host, object)));
+        }
+        noted.get().is_some_and(|(host, _)| host == request.sender.host)
+            && request.is_on_claim("PUT")
+    });
+
+    database.write(1000).await;
+    wait("no replica adopts an object", || adopted.get().is_some()).await;
+    let (adopter, object) = adopted.get().expect("it was awaited");
+    (claiming, adopter, object)
+}
+
+/// A replica must keep an object until it has the deletions that were applied to it. They may be
+/// lost with the others' disks, and it would lack samples that nobody has deleted.
+async fn miss_deletion(sim: &Simulation, database: &mut Database<'_>) {
+    let nodes = sim.shuffle(database.members());
+    let (behind, others) = nodes.split_first().expect("there are replicas");
+    database.write(1000).await;
+    wait("a replica has no stub", || nodes.iter().all(|of| !disks::objects(sim, of).is_empty()))
+        .await;
+
+    // Long enough for its connections to end, with the deletion in them.
+    let cuts = Cuts::from_nodes(sim, behind.id);
+    pause(sim, 4000).await;
+    let before = disks::objects(sim, behind);
+    database.delete_through(others).await;
+    database.write_through(others, 300).await;
+    wait("no replica rewrites an object", || disks::objects(sim, &others[0]).is_disjoint(&before))
+        .await;
+
+    pause(sim, 100).await;
+    cuts.heal(&sim.world);
+    for _ in 0..2000 {
+        if disks::has_tombstones(sim, behind) {
+            break;
+        }
+        let is_kept = disks::objects(sim, behind).is_superset(&before);
+        assert!(is_kept, "{behind:?} has dropped samples for a deletion that it does not have");
+        time::sleep(Duration::from_millis(5)).await;
+    }
+}
