@@ -187,7 +187,8 @@ fn a_backup_with_objects_is_restored_without_the_bucket() {
     site.manage("verify", &[]).good();
     let dir = new_dir();
     assert!(!site.restore(&dir, &[]).good().contains("--bucket"));
-    let is_private = |path: &Path| fs::metadata(path).unwrap().permissions().mode() % 8 == 0;
+    let is_private =
+        |path: &Path| fs::metadata(path).unwrap().permissions().mode().is_multiple_of(8);
     assert!(blocks(&dir).iter().all(|(path, name)| !name.is_stub() && is_private(path)));
     assert!(files(&dir.path().join("data")).iter().all(|at| at.is_dir() || at.ends_with("LOCK")));
     let data = dir.path().join("data");
