@@ -29,9 +29,9 @@ impl CallHandler {
 
         match self.coordinator.command_bucket(command).await {
             Ok(()) => Ok(Reply::Done),
-            Err(why @ (BucketError::NoBucket | BucketError::NotMissing(_))) => {
-                Err(ApiError::conflict(why.to_string()))
-            }
+            Err(
+                why @ (BucketError::NoBucket | BucketError::NotMissing(_) | BucketError::Intact(_)),
+            ) => Err(ApiError::conflict(why.to_string())),
             Err(why) => Err(not_ready(why)),
         }
     }

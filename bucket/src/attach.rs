@@ -162,7 +162,7 @@ impl Namespace<'_> {
             };
             stub::write(self.dir, name, &stub, &index).await.map(|_| object.bytes)
         };
-        let written = for_intact(stubs.into_iter().map(|one| write(one)), attached).await?;
+        let written = for_intact(stubs.into_iter().map(&write), attached).await?;
         attached.objects += written.len() as u64;
         attached.bytes += written.iter().sum::<u64>();
         Ok(())
@@ -190,7 +190,7 @@ impl Namespace<'_> {
             let unapplied: Vec<_> = deletions.iter().filter(is_unapplied).collect();
             Ok((unapplied, uploaded_ns, object, name))
         };
-        let mut found = for_intact(distinct.into_iter().map(|one| describe(one)), attached).await?;
+        let mut found = for_intact(distinct.into_iter().map(&describe), attached).await?;
         found.sort_by_key(|(unapplied, uploaded_ns, ..)| (Reverse(unapplied.len()), *uploaded_ns));
 
         // One for each deletion and period, since only that period's objects are in this order.

@@ -170,7 +170,7 @@ pub async fn read_all(client: &Client, store: RandomId) -> Result<Vec<StoredClai
 
     for _ in 0..LISTINGS_MAX {
         let listed = list(client, store).await?.into_iter();
-        match try_join_all(READ_AT_ONCE, listed.map(|one| read(one))).await {
+        match try_join_all(READ_AT_ONCE, listed.map(&read)).await {
             Err(BucketError::Request(error)) if error.is(FailureCause::Missing) => {}
             claims => return claims,
         }

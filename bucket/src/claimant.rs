@@ -59,7 +59,7 @@ impl Claimant {
         let url = store.setup.url.to_string();
         let run = RandomId::generate()?;
         let found = Record::read(data_dir).await?;
-        let mut record = found.unwrap_or(Record::new(url.clone(), RandomId::generate()?));
+        let mut record = found.unwrap_or(Record::new(url, RandomId::generate()?));
         if record.directory != holder.directory {
             // The original may still need its claims.
             record.runs.clear();
@@ -68,7 +68,6 @@ impl Claimant {
         let counter = record.runs.last().map_or(0, |last| last.counter);
         record.runs.push(RecordedRun { run: Text(run), counter, stores: BTreeSet::new() });
         record.runs.drain(..record.runs.len().saturating_sub(RUNS_MAX));
-        record.url = url;
         record.directory.clone_from(&holder.directory);
         record.store = holder.cluster.map_or(record.store, Text);
         record.write(data_dir).await?;

@@ -30,7 +30,7 @@ pub const DOCUMENT_BYTES_MAX: u64 = 256 << 20;
 #[serde(rename_all = "camelCase")]
 pub struct Record {
     version: u32,
-    /// The bucket of the last run, in which backups claim their objects.
+    /// The bucket in which the objects were last found. Backups claim them there.
     pub url: String,
     /// Where new objects go.
     pub store: Text<RandomId>,

@@ -47,7 +47,10 @@ pub enum BucketError {
     LostAtPeer { node: String, object: ObjectId },
     #[error("the object {0} has another namespace, period or part than expected")]
     OtherObject(ObjectId),
-    #[error("no claim of this data directory names the object of the corrupt stub {0}")]
+    #[error(
+        "no claim of this data directory names the object of the corrupt stub {0}. Copy the stub \
+         from a snapshot, or rebuild the directory with m3ring bucket attach"
+    )]
     UnknownStub(String),
     #[error("the disk has no space for the {0} bytes of an object: free some, or enlarge the disk")]
     NoSpace(u64),
@@ -71,6 +74,8 @@ pub enum BucketError {
          object can be forgotten"
     )]
     NotMissing(ObjectId),
+    #[error("the object {0} is intact again, so nothing was given up")]
+    Intact(ObjectId),
     #[error("the bucket has no claim of {0}: m3ring bucket status --bucket URL lists what it has")]
     NoSuchClaim(String),
     #[error(

@@ -3,12 +3,12 @@
 //! It also knows which objects replace others: the [`Input`]s of an object count on this node only
 //! if the node hides all that the uploader has left out of them.
 
-use crate::plan::fingerprint;
 use m3_metric::wire::{numbers, record};
 use m3_metric::{NamespaceId, ShardSet, Span};
 use m3_shard::block::{BlockName, FinishedFile, Input, ObjectId, ObjectRef, Stub};
 use m3_shard::tombstones::Tombstone;
 use m3_shard::{ShardMap, ShardRange};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -84,6 +84,14 @@ pub struct Inventory {
     /// The blocks with samples that are only in memory.
     pub unflushed: Vec<(i64, i64)>,
     pub tombstones: Arc<Vec<Tombstone>>,
+}
+
+/// A hash that is not stored, and not sent to other nodes for them to compute.
+#[must_use]
+pub fn fingerprint(subject: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    subject.hash(&mut hasher);
+    hasher.finish()
 }
 
 impl Inventory {

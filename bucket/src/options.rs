@@ -29,8 +29,11 @@ impl FromStr for BucketUrl {
         let prefix = prefix.trim_end_matches('/');
 
         let is_name = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
-        let is_folder =
-            |folder: &str| !["", ".", ".."].contains(&folder) && !folder.contains(char::is_control);
+        let is_folder = |folder: &str| {
+            !["", ".", ".."].contains(&folder)
+                && !folder.contains(char::is_control)
+                && folder.trim() == folder
+        };
         if name.is_empty() || !name.chars().all(is_name) {
             return Err(wrong());
         }
@@ -142,9 +145,16 @@ mod tests {
         {
             assert_eq!(text.parse::<BucketUrl>().unwrap().to_string(), shown);
         }
-        for text in
-            ["b/x", "gs://b", "s3://", "s3:///x", "s3://b//x", "s3://b/../x", "s3://h:9000/b"]
-        {
+        for text in [
+            "b/x",
+            "gs://b",
+            "s3://",
+            "s3:///x",
+            "s3://b//x",
+            "s3://b/../x",
+            "s3://b/x ",
+            "s3://h:9000/b",
+        ] {
             assert!(text.parse::<BucketUrl>().is_err(), "{text}");
         }
     }

@@ -16,7 +16,7 @@ mod uploads;
 
 pub use periods::PERIOD_MAX;
 
-use crate::inventory::{Inventory, LocalFile, ObjectState, StubFile};
+use crate::inventory::{Inventory, LocalFile, ObjectState, StubFile, fingerprint};
 use crate::job::Job;
 use crate::options::Timing;
 use m3_io::time::Monotonic;
@@ -25,7 +25,6 @@ use m3_shard::block::{BlockName, FinishedFile, Input};
 use m3_shard::register::NamespaceFile;
 use periods::Period;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 use uploads::{Reason, Wanted};
 
@@ -70,7 +69,7 @@ pub struct Situation {
     pub may_upload: bool,
     /// Whether `clean_tombstones` waits for the objects with deleted samples.
     pub is_cleaning: bool,
-    /// When the objects of a peer last changed. Until a while after that, it is taken to be at work.
+    /// When the objects of a peer last changed. For a while after that, it is taken to be at work.
     pub peers_changed_at: Monotonic,
     pub object_bytes_max: u64,
 }
@@ -146,14 +145,6 @@ pub struct Planner {
     tried: BTreeSet<u64>,
 }
 
-/// A hash that is not stored, and not sent to other nodes for them to compute.
-#[must_use]
-pub fn fingerprint(subject: &impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    subject.hash(&mut hasher);
-    hasher.finish()
-}
-
 /// Whether this node has freed all series that were left out of an input.
 fn has_omitted(older: &StubFile, input: &Input) -> bool {
     input.omitted.iter().all(|row| older.stub.omitted.binary_search(row).is_ok())
@@ -220,14 +211,17 @@ impl Planner {
             || period.local.iter().any(|one| one.is_recent && is_untrimmed(one));
         plan.has_untrimmed |= period.local.iter().any(is_untrimmed);
         plan.has_deleted |= wanted.iter().any(|one| one.reason == Reason::Deleted && one.rank == 0);
-        if wanted.iter().any(|one| one.reason == Reason::Due) {
-            plan.oldest_due_ns.get_or_insert(period.range_ns.1);
-        }
         if replacements.is_empty() && trims.is_empty() && wanted.is_empty() && !is_in_memory {
             return None;
         }
 
         let waiting = self.note_waiting(period, now.now);
+        // Before its turn a replica cannot tell whether the period has anything to upload.
+        let is_own_turn = |rank| now.now.since(waiting.since) >= self.timing.takeover * rank;
+        if wanted.iter().any(|one| one.reason == Reason::Due && is_own_turn(one.rank)) {
+            plan.oldest_due_ns.get_or_insert(period.range_ns.1);
+        }
+
         let unchanged_for = now.now.since(waiting.changed_at);
         plan.wants_flush |= is_in_memory && unchanged_for >= self.timing.settle;
         if now.now < waiting.retry_at && !now.is_cleaning {

@@ -164,7 +164,7 @@ impl ObjectStore {
             Ok::<_, BlockError>((span.start, self.fetch(object, span, None).await?, count))
         };
         let spans = join(ranges.iter().cloned(), BACKGROUND_SPAN_BYTES_MAX);
-        let spans = try_join_all(BACKGROUND_SPANS_AT_ONCE, spans.into_iter().map(|of| read(of)));
+        let spans = try_join_all(BACKGROUND_SPANS_AT_ONCE, spans.into_iter().map(&read));
 
         let mut ranges = ranges.iter();
         let mut read = Vec::with_capacity(ranges.len());
@@ -199,8 +199,7 @@ impl ObjectStore {
         let bytes_of =
             |piece: &u64| piece * PIECE_BYTES..object.bytes.min((piece + 1) * PIECE_BYTES);
         let spans = join(pieces.iter().map(bytes_of), SPAN_BYTES_MAX);
-        let fetched =
-            try_join_all(SPANS_AT_ONCE, spans.into_iter().map(|span| fetch(span))).await?;
+        let fetched = try_join_all(SPANS_AT_ONCE, spans.into_iter().map(&fetch)).await?;
         Ok(fetched.into_iter().flatten().collect())
     }
 

@@ -5,7 +5,7 @@
 //! for cores), `request` (retries and failures), `aws` (settings and credentials), `agent`, `proxy`
 //! and `tls` (connections).
 //!
-//! Invariants: all but `client` blocks and belongs on helper threads. No message has a secret in it.
+//! Invariants: all but `client` blocks and belongs on helper threads. No message has a secret.
 
 mod agent;
 mod aws;

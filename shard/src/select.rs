@@ -315,7 +315,7 @@ impl Selection {
             Ok((number, file.load_for(access, &rows, range_ns).await?.without(deleted)))
         };
         let at_once = if self.has_objects() { OBJECTS_AT_ONCE } else { FILES_AT_ONCE };
-        let loads = self.rows_by_file(series).into_iter().map(|rows| load(rows));
+        let loads = self.rows_by_file(series).into_iter().map(&load);
         try_join_all(at_once, loads).await.map(LoadedSamples)
     }
 

@@ -8,7 +8,7 @@
 //! frame of the commit log, the same block file.
 
 use crate::series_map::SeriesMap;
-use m3_metric::Histogram;
+use m3_metric::{Histogram, Matcher, NamespaceId};
 
 /// Stamps per page, which bounds the cost of an insertion.
 const PAGE_STAMPS: usize = 512;
@@ -58,6 +58,17 @@ pub struct DeletionScope {
 }
 
 m3_metric::wire::record!(DeletionScope { from_ns, to_ns, stamp_ms });
+
+/// A deletion as replicas exchange it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Deletion {
+    pub namespace: NamespaceId,
+    /// The series match all of these.
+    pub matchers: Vec<Matcher>,
+    pub cover: DeletionScope,
+}
+
+m3_metric::wire::record!(Deletion { namespace, matchers, cover });
 
 impl DeletionScope {
     /// Whether a sample with this timestamp and stamp is covered.

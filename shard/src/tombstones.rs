@@ -16,10 +16,11 @@ mod stamped;
 #[cfg(test)]
 mod tests;
 
+pub use crate::stamps::Deletion;
 pub use document::{DecodeError, FILE_NAME, decode, read, write};
-pub use stamped::{Deletion, with_deletions};
+pub use stamped::with_deletions;
 
-use crate::block::{BlockFile, BlockName, DeletedSamples};
+use crate::block::{BlockFile, BlockName, DeletedSamples, Stub};
 use crate::owner::ShardRange;
 use crate::stamps::DeletionScope;
 use m3_index::{IndexError, Matchers};
@@ -49,6 +50,19 @@ pub struct Tombstone {
     pub last_files: Vec<FileNumber>,
     /// The stamp of a [`Deletion`] in a cluster, which concerns all files; otherwise zero.
     pub stamp_ms: i64,
+}
+
+impl Stub {
+    /// Its shards without those that `tombstones` have freed, if it is the file `name`.
+    #[must_use]
+    pub fn shards_left(&self, name: &BlockName, tombstones: &[Tombstone]) -> ShardSet {
+        let freed = tombstones.iter().filter(|one| one.concerns(name));
+        let freed = freed.filter_map(|one| one.shards.as_ref());
+        freed.fold(self.shards.clone(), |left, gone| {
+            let left = if left.of() == gone.of() { left } else { ShardSet::all(gone.of()) };
+            left.and_not(gone)
+        })
+    }
 }
 
 /// The position of a block file in the order in which a core writes them: epoch and number of its

@@ -6,8 +6,8 @@ pub(super) use flags::FLAGS;
 
 use super::args::Invocation;
 use super::{
-    Outcome, backup, cluster, downsample, export, health, import, inspect, node, placement, rules,
-    secrets, sites,
+    Outcome, backup, bucket, cluster, downsample, export, health, import, inspect, node, placement,
+    rules, secrets, sites,
 };
 
 #[derive(Debug)]
@@ -65,6 +65,7 @@ const DATA_DIR: &str = "dataDir";
 const LISTEN: &str = "coordinator.listenAddress";
 const WEB: &str = "web.configFile";
 const LOGGING: &str = "logging";
+const BUCKET: &str = "blocks.bucket.url";
 
 const READ_ONLY: &str = "The command only reads, so the node may be running.";
 const DESTINATION: &str = "TO is a directory or s3://BUCKET/PREFIX. S3 credentials are found as \
@@ -72,6 +73,8 @@ const DESTINATION: &str = "TO is a directory or s3://BUCKET/PREFIX. S3 credentia
 const CLIENT: &str = "A running node is reached at the address in its configuration, or at \
     M3RING_URL. For authentication set M3RING_TOKEN, or M3RING_USER and M3RING_PASSWORD. For TLS \
     set M3RING_CA_FILE, and for a client certificate M3RING_CERT_FILE and M3RING_KEY_FILE.";
+const BUCKET_ACCESS: &str = "The bucket is that of --bucket or the configuration, or else that of \
+    the running node. Its endpoint and credentials are found as the AWS tools find them.";
 const MOVES: &str = "The command shows the progress until the shards have moved. Ctrl-C does not \
     stop the moves. It exits with 0 if they have finished, with 1 if the change was rejected, and \
     with 2 if they were canceled. The user needs the permission admin.";
@@ -245,6 +248,69 @@ pub(super) static COMMANDS: &[Command] = &[
              s3://BUCKET/PREFIX."],
         settings: Some(&[DATA_DIR, LOGGING]),
         run: backup::restore,
+    },
+    Command {
+        name: "bucket status",
+        args: "",
+        summary: "Show what is in object storage, and what needs attention.",
+        details: &[
+            "It asks the running node. With --bucket it also lists the claims in the bucket, \
+             which needs no node. Exits with 1 if there is a problem.",
+            CLIENT,
+        ],
+        settings: Some(&[BUCKET, LISTEN, WEB]),
+        run: bucket::status,
+    },
+    Command {
+        name: "bucket verify",
+        args: "",
+        summary: "Try each kind of request on the bucket, and check all objects for corruption.",
+        details: &[
+            "It reads every claimed object whole. Exits with 1 if a request fails, or an object is \
+             missing or corrupt.",
+            BUCKET_ACCESS,
+        ],
+        settings: Some(&[BUCKET, LISTEN, WEB, "blocks.bucket.bytesPerSecond"]),
+        run: bucket::verify,
+    },
+    Command {
+        name: "bucket forget",
+        args: "KEY",
+        summary: "Remove the claim of a lost data directory or backup, or give up a missing object.",
+        details: &[
+            "KEY is the key of a claim, the ID of its holder, or the key of a missing object, as \
+             bucket status shows them. Objects that no other claim names are deleted after \
+             blocks.bucket.deleteAfter. A missing object is given up by the running node.",
+            BUCKET_ACCESS,
+            CLIENT,
+        ],
+        settings: Some(&[BUCKET, LISTEN, WEB]),
+        run: bucket::forget,
+    },
+    Command {
+        name: "bucket attach",
+        args: "ID",
+        summary: "Rebuild an empty data directory from the bucket, after all disks are lost.",
+        details: &[
+            "ID is a store or a data directory, as bucket status --bucket URL lists them. The \
+             result is the directory of a standalone node with all uploaded samples. Exits with 1 \
+             if an object is missing or corrupt; the others are attached.",
+        ],
+        settings: Some(&[BUCKET, DATA_DIR]),
+        run: bucket::attach,
+    },
+    Command {
+        name: "bucket download",
+        args: "",
+        summary: "Bring all samples of the running node back from the bucket to its disk.",
+        details: &[
+            "The node stops uploading, and the command shows the progress. Ctrl-C does not stop \
+             the download. Afterwards, restart the node without --bucket. The user needs the \
+             permission admin.",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB, BUCKET]),
+        run: bucket::download,
     },
     Command {
         name: "import",

@@ -4,6 +4,8 @@ use super::CorePlan;
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use super::error::StartError;
+use m3_backup::Origin;
+use m3_backup::origin::DirectoryId;
 use m3_bucket::claimant::Holder;
 use m3_bucket::directory::Record;
 use m3_bucket::store::ObjectStore;
@@ -79,7 +81,10 @@ impl Core {
             drop(no_snapshot);
 
             let directory = directory.ok_or(io::Error::other("the data directory has no id"))?;
-            let holder = Holder { directory, node: config.host.id.clone(), cluster };
+            // Standalone nodes have the same id by default.
+            let Origin { node, host, path, .. } =
+                Origin::of(&DirectoryId::default(), &config.data_dir, &config.host.id);
+            let holder = Holder { directory, node: format!("{node} at {host}:{path}"), cluster };
             self.coordinator.run_bucket(holder).await
         };
         while let Err(error) = Box::pin(run()).await {

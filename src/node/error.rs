@@ -48,8 +48,8 @@ pub(super) enum StartError {
     #[error("core {0} cannot list the block files: {1}")]
     ListBlocks(CoreId, io::Error),
     #[error(
-        "the data directory has blocks in {0}: start the node with --bucket (blocks.bucket.url in \
-         a file). To end the use of a bucket, run m3ring bucket download on the node first"
+        "the data directory has blocks in {0}: give that as --bucket (blocks.bucket.url in a \
+         file). To end the use of a bucket, run m3ring bucket download on the node first"
     )]
     NeedsBucket(String),
     #[error("core {0} cannot read the commit log: {1}")]

@@ -1,4 +1,4 @@
-//! Old blocks in object storage, against real S3 servers. The simulator has the schedules of faults.
+//! Old blocks in object storage, against real S3 servers. The simulator has the fault schedules.
 
 mod backups;
 mod clusters;

@@ -139,6 +139,8 @@ fn a_period_is_a_tenth_of_the_retention_and_fits_an_object() {
 fn each_further_replica_waits_another_hour() {
     let inventory = replica(&[0], 1000);
     let uploads = |seconds, position| !jobs(&inventory, &situation(seconds, position)).is_empty();
+    let backlog = |position| planner().plan(&inventory, &situation(0, position)).oldest_due_ns;
+    assert_eq!([0, 1].map(backlog), [Some(PERIOD.1), None]);
     assert!(!uploads(HOUR_S - 1, 1) && uploads(HOUR_S, 1));
     assert!(!uploads(2 * HOUR_S - 1, 2) && uploads(2 * HOUR_S, 2));
 }

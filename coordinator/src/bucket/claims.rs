@@ -4,9 +4,8 @@ use super::{Backoff, BucketManager};
 use crate::message::bucket::CoreTask;
 use m3_bucket::claim::{self, StoredClaim};
 use m3_bucket::collect::{self, Survey};
-use m3_bucket::inventory::{Inventory, ObjectState};
+use m3_bucket::inventory::{Inventory, ObjectState, fingerprint};
 use m3_bucket::job::Job;
-use m3_bucket::plan::fingerprint;
 use m3_bucket::status::ClaimStatus;
 use m3_bucket::{BucketError, Timing};
 use m3_dbnode::snapshots::SNAPSHOTS_DIR;
@@ -133,7 +132,7 @@ impl BucketManager {
         Ok(())
     }
 
-    /// A collection may fail for long, as on a claim that cannot be read. Nothing else waits for it.
+    /// A collection may keep failing, as on an unreadable claim. Nothing else waits for it.
     fn note_collection(&self, failure: Option<String>) {
         let mut claims = self.claims.borrow_mut();
         if let Some(error) = &failure {
@@ -164,6 +163,13 @@ impl BucketManager {
             } else {
                 self.states.borrow_mut().remove(&object.id);
             }
+        }
+
+        let url = self.store.setup.url.to_string();
+        let is_there = |id| surveys.values().any(|survey| survey.objects.contains_key(&id));
+        let is_found = objects.is_empty() || objects.iter().any(|object| is_there(object.id));
+        if is_found && self.claimant.record().url != url {
+            self.claimant.update(|record| record.url = url).await?;
         }
 
         let mut claims = self.claims.borrow_mut();
@@ -210,13 +216,22 @@ impl BucketManager {
         for store in self.claimant.stores() {
             claims.extend(claim::read_all(self.store.client(), store).await?);
         }
-        claims.retain(|one| one.holder() == self.claimant.holder.directory);
+        let holder = &self.claimant.holder;
+        let (own, others): (Vec<_>, Vec<_>) =
+            claims.into_iter().partition(|one| one.holder() == holder.directory);
+        // A copied directory has a new id. In a cluster, other nodes use the same file names.
+        let inherited = |file| {
+            let objects = others.chunks(1).filter_map(|claim| object_of(claim, file));
+            let mut objects: BTreeSet<_> = objects.collect();
+            objects.pop_first().filter(|_| objects.is_empty() && holder.cluster.is_none())
+        };
 
         for file in corrupt {
             let is_restored = inventory.stubs.iter().any(|one| one.name().is_made_of(&file.name));
             if !is_restored {
                 let unknown = || BucketError::UnknownStub(file.name.corrupt_name());
-                let object = object_of(&claims, file).ok_or_else(unknown)?;
+                let object =
+                    object_of(&own, file).or_else(|| inherited(file)).ok_or_else(unknown)?;
                 let job = Job::Restore { name: file.name, object, shards: self.held_shards() };
                 self.run_round(file.namespace, None, |_| vec![job]).await?;
                 // It was not among the objects that were checked.

@@ -162,6 +162,16 @@ impl BucketManager {
             return Some("the node downloads its objects".to_owned());
         }
 
+        // A mistake in the URL would divide the only copy of the samples between two places.
+        let url = self.store.setup.url.to_string();
+        let before = self.claimant.record().url.clone();
+        if before != url {
+            return Some(format!(
+                "none of this node's objects is found in {url}. They were in {before}: correct \
+                 --bucket, or copy them"
+            ));
+        }
+
         let cluster = self.cluster.get()?;
         let Some(layout) = cluster.layout() else {
             return Some("there is no placement".to_owned());
@@ -170,7 +180,6 @@ impl BucketManager {
             return Some("the node bootstraps".to_owned());
         }
 
-        let url = self.store.setup.url.to_string();
         let peers = self.peers.borrow();
         let mut others = layout.topology.storing().filter(|id| !cluster.is_me(id));
         others.find_map(|id| {
@@ -197,7 +206,7 @@ impl BucketManager {
         let record = self.claimant.record();
         let is_wanted = |offer: &Offer| {
             let is_downloaded = record.downloaded.contains(&Text(offer.object.id));
-            // Another object must not replace a good copy here. Its node uploads a marked one again.
+            // A lost object must not replace a good copy here. A marked one is uploaded again.
             let is_usable = offer.state == ObjectState::Intact && !is_downloaded;
             offer.namespace == inventory.namespace
                 && (with_hidden || offer.range_ns.1 >= inventory.kept_from_ns && is_usable)
@@ -250,7 +259,7 @@ impl BucketManager {
 
         let is_pulled = |offer: &&Offer| {
             let Offer { namespace, range_ns: (first_ns, last_ns), .. } = **offer;
-            !adoption.backlog.of(Period { namespace, first_ns, last_ns }).is_empty()
+            (adoption.is_pulled)(Period { namespace, first_ns, last_ns })
         };
         let offers: Vec<_> = list.offers.iter().filter(is_pulled).collect();
         if !offers.is_empty() && list.url != self.store.setup.url.to_string() {

@@ -1,8 +1,8 @@
 //! Carries out a round of jobs: lists the files of all cores, claims the new objects, runs each job
 //! on the core that keeps its files, and has all cores use the results.
 //!
-//! The caller holds `purging`. So no tombstone is dropped, and no file is rewritten by others, while
-//! a job works from its inventory.
+//! The caller holds `purging`. So no tombstone is dropped, and no file is rewritten by others,
+//! while a job works from its inventory.
 
 use super::BucketManager;
 use crate::message::bucket::CoreTask;
@@ -230,10 +230,9 @@ impl BucketManager {
             let at_once =
                 if matches!(assignments[0].job, Job::Adopt(_)) { ADOPTIONS_AT_ONCE } else { 1 };
             let run = async |assignment| Ok::<_, BucketError>(self.run_job(core, assignment).await);
-            try_join_all(at_once, assignments.into_iter().map(|one| run(one))).await
+            try_join_all(at_once, assignments.into_iter().map(&run)).await
         };
-        let results =
-            try_join_all(usize::MAX, by_core.into_iter().map(|core| run_on(core))).await?;
+        let results = try_join_all(usize::MAX, by_core.into_iter().map(&run_on)).await?;
         results.into_iter().flatten().collect()
     }
 

@@ -8,7 +8,7 @@ use m3_bucket::job::Job;
 use m3_bucket::status::{BucketStatus, MissingObject, Phase};
 use m3_io::time;
 use m3_metric::Timestamp;
-use m3_shard::block::ObjectId;
+use m3_shard::block::{ObjectId, stub};
 
 impl BucketManager {
     /// All but the size of the cache, which the other cores know.
@@ -36,6 +36,13 @@ impl BucketManager {
         }));
         problems.dedup();
 
+        // Deleted and internal namespaces matter only if they take space.
+        let catalog = self.node.catalog();
+        let shown = summaries.iter().filter(|(id, summary)| {
+            summary.status.local_bytes + summary.status.stub_bytes > 0
+                || catalog.namespaces.iter().any(|named| named.id == **id)
+        });
+
         let collected_ago = claims.collected_at.map(|at| time::now().since(at).as_secs());
         let mut all_claims = claims.all.clone();
         all_claims
@@ -50,7 +57,7 @@ impl BucketManager {
             backlog_seconds,
             cache_bytes: 0,
             cache_limit_bytes: options.cache_bytes,
-            namespaces: summaries.values().map(|summary| summary.status.clone()).collect(),
+            namespaces: shown.map(|(_, summary)| summary.status.clone()).collect(),
             missing_objects,
             claims: all_claims,
             collected_seconds_ago: collected_ago,
@@ -115,6 +122,22 @@ impl BucketManager {
                 .filter(|one| one.id() == object && one.state == ObjectState::Lost);
             stubs.map(|one| Job::Remove(*one.name())).collect()
         };
+
+        // It may have been put back since the last check.
+        let offered = self.summaries.borrow().values().find_map(|summary| {
+            let mut offers = summary.offers.iter().flatten();
+            offers.find(|offer| offer.object.id == object).map(|offer| offer.object)
+        });
+        let is_lost = self.states.borrow().get(&object) == Some(&ObjectState::Lost);
+        let offered = offered.filter(|_| is_lost).ok_or(BucketError::NotMissing(object))?;
+        match stub::verify(&self.store.reader(), offered).await {
+            Ok(()) => {
+                self.is_verified.set(false);
+                return Err(BucketError::Intact(object));
+            }
+            Err(error) if error.lost_object().is_none() => return Err(error.into()),
+            Err(_) => {}
+        }
 
         let _purging = self.purging.acquire(1).await;
         for namespace in self.namespaces() {

@@ -10,21 +10,35 @@ use m3_io::CoreId;
 pub(crate) async fn run_task(node: &DbNode, task: CoreTask) {
     match task {
         CoreTask::ListFiles(namespace, back) => back.send(node.core_files(namespace)),
-        CoreTask::Pin(period, back) => back.send(node.pin_files(period).await),
+        CoreTask::Pin(period, back) => {
+            node.pin_files(period).await;
+            back.send(());
+        }
         CoreTask::LastVolume(back) => back.send(node.last_volume()),
         CoreTask::Reserve(numbers, back) => back.send(node.reserve_numbers(numbers)),
         CoreTask::Run(assignment, back) => back.send(Box::pin(node.run_job(&assignment)).await),
-        CoreTask::AddStub(assignment, stub, back) => back.send(node.add_stub(&assignment, stub)),
+        CoreTask::AddStub(assignment, stub, back) => {
+            node.add_stub(&assignment, stub);
+            back.send(());
+        }
         CoreTask::Replace(namespace, files, back) => {
-            back.send(node.replace_files(namespace, &files).await)
+            node.replace_files(namespace, &files).await;
+            back.send(());
         }
         CoreTask::Restored(file, back) => {
             node.files.exclude_corrupt(file);
             node.files.remove_repaired(file).await;
-            back.send(node.files.publish_corrupt());
+            node.files.publish_corrupt();
+            back.send(());
         }
-        CoreTask::Scrub(period, back) => back.send(Box::pin(node.scrubber.scrub_now(period)).await),
-        CoreTask::Flush(back) => back.send(node.flusher.request_cleanup()),
+        CoreTask::Scrub(period, back) => {
+            Box::pin(node.scrubber.scrub_now(period)).await;
+            back.send(());
+        }
+        CoreTask::Flush(back) => {
+            node.flusher.request_cleanup();
+            back.send(());
+        }
         CoreTask::CacheBytes(back) => {
             back.send(node.bucket().map_or(0, |store| store.stats().cache_bytes));
         }

@@ -2,7 +2,6 @@
 
 use super::Message;
 use super::replica::FileSource;
-use crate::cluster::peers::Backlog;
 use crate::rpc::ObjectList;
 use m3_bucket::BucketError;
 use m3_bucket::job::{Assignment, Outcome};
@@ -35,10 +34,10 @@ pub enum CoreTask {
 }
 
 /// The objects of a peer that a core needs.
-#[derive(Clone, Debug)]
 pub struct Adoption {
     pub(crate) source: FileSource,
-    pub(crate) backlog: Backlog,
+    /// Whether the core pulls any part of a period.
+    pub(crate) is_pulled: Box<dyn Fn(Period) -> bool + Send>,
     /// Whether that includes those which retention hides.
     pub(crate) with_hidden: bool,
 }

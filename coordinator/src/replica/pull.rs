@@ -53,7 +53,7 @@ impl Replica {
         // Deletions come first, or what the peer has deleted would look like a difference.
         self.cluster.take_deletions(&from.node.id).await?;
 
-        // Samples move between a peer's files and its objects meanwhile, so objects are adopted both
+        // Samples move between a peer's files and its objects meanwhile, so objects are adopted
         // before and after. A failure waits, so that recent samples do not depend on the bucket.
         let adopted = self.adopt_objects(from, backlog, blocks).await;
 
@@ -101,7 +101,9 @@ impl Replica {
             return Ok(true);
         }
         let with_hidden = blocks == Blocks::All;
-        let adoption = Adoption { source: source_of(from), backlog: backlog.clone(), with_hidden };
+        let backlog = backlog.clone();
+        let is_pulled = Box::new(move |period| !backlog.of(period).is_empty());
+        let adoption = Adoption { source: source_of(from), is_pulled, with_hidden };
         let request = |reply| BucketRequest::Adopt(Box::new(adoption), reply).into();
         self.cluster.port.call(CoreId::FIRST, request).await?.map_err(ReplicaError::storage)
     }

@@ -3,9 +3,8 @@
 //! An object describes itself ([`Descriptor`]). A node reads it through a local [`Stub`].
 
 use super::layout::Content;
-use super::name::BlockName;
 use crate::owner::ShardRange;
-use crate::tombstones::{Deletion, Tombstone};
+use crate::stamps::Deletion;
 use m3_metric::wire::{Reader, Wire, WireError, numbers, record};
 use m3_metric::{NamespaceId, ShardSet};
 use std::fmt;
@@ -174,17 +173,6 @@ impl Stub {
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.shards.is_all() || self.shards.includes(&self.object.shards)
-    }
-
-    /// Its shards without those that `tombstones` have freed, if it is the file `name`.
-    #[must_use]
-    pub fn shards_left(&self, name: &BlockName, tombstones: &[Tombstone]) -> ShardSet {
-        let freed = tombstones.iter().filter(|one| one.concerns(name));
-        let freed = freed.filter_map(|one| one.shards.as_ref());
-        freed.fold(self.shards.clone(), |left, gone| {
-            let left = if left.of() == gone.of() { left } else { ShardSet::all(gone.of()) };
-            left.and_not(gone)
-        })
     }
 
     /// The shards that it may have series of, in a placement with `count` shards.

@@ -66,9 +66,7 @@ impl PageSource for KeptFile {
             let (read, bytes) = self.read_exact_at(Vec::with_capacity(len), len, range.start).await;
             read.map(|()| bytes).map_err(BlockError::Io)
         };
-        Box::pin(
-            async move { try_join_all(FILE_READS_AT_ONCE, ranges.iter().map(|of| read(of))).await },
-        )
+        Box::pin(async move { try_join_all(FILE_READS_AT_ONCE, ranges.iter().map(&read)).await })
     }
 }
 

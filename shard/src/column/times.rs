@@ -9,7 +9,7 @@ use super::{CorruptColumn, PAGE_LEN, page_from, sequence, write_pages};
 /// Nanoseconds in the units that a column may have. The first byte is the index.
 const UNITS_NS: [i64; 4] = [1_000_000_000, 1_000_000, 1_000, 1];
 /// Fewer pages are decoded rather than searched.
-const SKIPPED_PAGES_MIN: usize = 4;
+const OMITTED_PAGES_MIN: usize = 4;
 
 /// Appends the encoded column of times to `out`: nanoseconds since the epoch, ascending.
 ///
@@ -60,7 +60,7 @@ pub fn decode_within(
     // The last page that begins at or before the range, by bisection.
     let mut begin = 0;
     let mut end = count.div_ceil(PAGE_LEN);
-    while end - begin > SKIPPED_PAGES_MIN && time_of(&0) < from_ns {
+    while end - begin > OMITTED_PAGES_MIN && time_of(&0) < from_ns {
         let middle = begin.midpoint(end);
         let numbers = &mut numbers[..PAGE_LEN.min(count - middle * PAGE_LEN)];
         sequence::decode(&mut Source(page_from(source.0, count, middle)?), numbers)?;

@@ -9,21 +9,9 @@
 
 use super::{Tombstone, Tombstones};
 use crate::owner::ShardRange;
-use crate::stamps::DeletionScope;
+use crate::stamps::{Deletion, DeletionScope};
 use m3_index::Matchers;
-use m3_metric::wire::record;
-use m3_metric::{Matcher, NamespaceId};
-
-/// A deletion as replicas exchange it.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Deletion {
-    pub namespace: NamespaceId,
-    /// The series match all of these.
-    pub matchers: Vec<Matcher>,
-    pub cover: DeletionScope,
-}
-
-record!(Deletion { namespace, matchers, cover });
+use m3_metric::NamespaceId;
 
 impl Deletion {
     /// The deletion behind a tombstone of `namespace`; `None` unless it has a stamp.

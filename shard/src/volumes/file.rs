@@ -103,7 +103,7 @@ impl VolumeFile {
         self.open.borrow().clone().filter(|open| !open.is_gone())
     }
 
-    /// The samples that `tombstones` cover, and those that a stub does not read; `file` is this one.
+    /// The samples that `tombstones` cover, and those a stub does not read; `file` is this one.
     pub(super) async fn deleted(
         &self,
         tombstones: &Rc<Tombstones>,

@@ -58,14 +58,17 @@ fn reason_to_keep(claims: &[StoredClaim], keys: &[String]) -> Option<String> {
     let needed: BTreeSet<_> = kept.iter().flat_map(|one| &one.claim.objects).collect();
     let objects: BTreeSet<_> = removed.iter().flat_map(|one| &one.claim.objects).collect();
     let unclaimed = objects.difference(&needed).count();
-    if unclaimed > 0 {
-        return Some(format!(
+    let deletes = (unclaimed > 0).then(|| {
+        format!(
             "no other claim names {unclaimed} of its objects, so they would be deleted, and their \
              samples may have no other copy"
-        ));
-    }
+        )
+    });
 
-    let recent = removed.iter().find(|one| ClaimStatus::of(one, time::wall_ns()).is_recent())?;
-    let name = recent.claim.name.escape_debug();
-    Some(format!("node {name} has renewed it within a day, and may still be running"))
+    let recent = removed.iter().find(|one| ClaimStatus::of(one, time::wall_ns()).is_recent());
+    let may_run = recent.map(|one| {
+        let name = one.claim.name.escape_debug();
+        format!("node {name} has renewed it within a day, and may still be running")
+    });
+    may_run.into_iter().chain(deletes).reduce(|first, second| format!("{first}; and {second}"))
 }

@@ -33,10 +33,16 @@ pub(in crate::cli) fn status(invocation: &Invocation) -> Outcome {
             Ok(claims.iter().map(|one| ClaimStatus::of(one, time::wall_ns())).collect())
         })?;
         print(&format!("\nclaims in {}:\n{}", config.bucket.url, claims(&status.claims)));
+        let is_unused = status.claims.is_empty() && status.state != Phase::Downloaded;
+        let unused = || format!("no node has a claim in {}: check the prefix", config.bucket.url);
+        status.problems.extend(is_unused.then(unused));
     } else if let Some(seconds) = status.collected_seconds_ago {
         print(&format!("\nclaims, as of {} ago:\n{}", age(seconds), claims(&status.claims)));
     }
 
+    if status.state == Phase::Verifying && status.problems.is_empty() {
+        status.problems.push("the bucket has not responded since the node started".to_owned());
+    }
     let stale = status.claims.iter().filter(|claim| claim.stale).count();
     status.problems.extend((stale > 0).then(|| {
         format!(

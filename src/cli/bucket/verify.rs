@@ -1,11 +1,12 @@
 //! `m3ring bucket verify`.
 
-use super::with_store;
+use super::{all_claims, node_status, with_store};
 use crate::cli::args::Invocation;
 use crate::cli::format::size;
-use crate::cli::{Outcome, print};
+use crate::cli::{Outcome, client, print};
 use m3_bucket::BucketError;
 use m3_bucket::claim::{self, HolderKind};
+use m3_bucket::status::Phase;
 use m3_bucket::store::ObjectStore;
 use m3_io::try_join_all;
 use m3_objects::client::Client;
@@ -25,7 +26,9 @@ const OBJECTS_AT_ONCE: usize = 4;
 struct Inconsistent(&'static str);
 
 pub(in crate::cli) fn verify(invocation: &Invocation) -> Outcome {
-    with_store(&invocation.config()?, async |store| {
+    let config = invocation.config()?;
+    let running = client::node(&config).and_then(|node| node_status(&node)).ok();
+    with_store(&config, async |store| {
         let probed = try_requests(store.client()).await;
         match &probed {
             Ok(()) => print("writing, reading, listing, multipart uploads and deleting work\n"),
@@ -36,6 +39,17 @@ pub(in crate::cli) fn verify(invocation: &Invocation) -> Outcome {
         let mut is_intact = true;
         for folder in claim::list_stores(store.client()).await? {
             is_intact &= verify_store(store, folder).await?;
+        }
+
+        let url = store.setup.url.to_string();
+        if let Some(node) = running.filter(|node| node.url == url && node.state == Phase::Active)
+            && !all_claims(store).await?.iter().any(|claim| claim.holder() == node.directory)
+        {
+            print(
+                "the running node's claim is not in the bucket, so its objects are neither checked \
+                 nor protected. Restart the node, which writes it again and lists missing objects\n",
+            );
+            is_intact = false;
         }
         Ok(probed.is_ok() && is_intact)
     })
@@ -96,7 +110,7 @@ async fn verify_store(store: &Rc<ObjectStore>, folder: RandomId) -> Result<bool,
             verified => verified.map(|()| true),
         }
     };
-    let results = try_join_all(OBJECTS_AT_ONCE, wanted.iter().map(|id| check(*id))).await?;
+    let results = try_join_all(OBJECTS_AT_ONCE, wanted.iter().copied().map(&check)).await?;
 
     let lost = results.iter().filter(|is_intact| !**is_intact).count();
     let bytes = wanted.iter().filter_map(|id| lengths.get(id)).sum();

@@ -159,6 +159,18 @@ pub(in crate::cli) static FLAGS: &[Flag] = &[
     Flag {
         name: "force",
         value: "",
+        about: "Remove the claim although it is recent, a backup's, or the last to name an object.",
+        commands: &["bucket forget"],
+    },
+    Flag {
+        name: "cancel",
+        value: "",
+        about: "End the download, and let the node upload again.",
+        commands: &["bucket download"],
+    },
+    Flag {
+        name: "force",
+        value: "",
         about: "Import although the node will reject the oldest samples.",
         commands: &["import"],
     },

@@ -157,9 +157,44 @@ fn an_outage_or_a_lost_object_is_never_silent() {
     wait_until_active(&node);
     wait_until("the alert's metric", || node.metric("m3ring_bucket_missing_objects") == 1.0);
     assert_contains(&storage.run_at(&node, &["bucket", "status"]).bad(), &[key, "forget"]);
+    storage.put(key, &bytes);
+    assert_contains(&storage.run_at(&node, &["bucket", "forget", key]).bad(), &["intact again"]);
+    wait_until("the alert ends", || node.metric("m3ring_bucket_missing_objects") == 0.0);
+
+    storage.remove(key);
     let left = assert_partial(&node);
+    wait_until("the alert's metric", || node.metric("m3ring_bucket_missing_objects") == 1.0);
     storage.run_at(&node, &["bucket", "forget", key]).good();
     left.assert_served(&mut node.client());
+}
+
+#[test]
+fn a_wrong_prefix_gets_no_object_and_a_copied_directory_restores_its_stub() {
+    let Some(storage) = Storage::minio() else { return };
+    let mut random = Random::new("a_wrong_prefix");
+    let (mut node, mut samples) = uploaded(&storage, &[], &mut random);
+
+    restart(&storage, &mut node, &["--bucket", "s3://backups/typo"]);
+    wait_until_active(&node);
+    assert_contains(&storage.run_at(&node, &["bucket", "status"]).bad(), &["nothing is upl", URL]);
+    node.kill();
+
+    let copy = Arc::new(TempDir::new("copied"));
+    let mut files = files_in(&node.dir().path().join("data"));
+    files.iter_mut().find(|(path, _)| text(path).ends_with(".block")).unwrap().1[100] ^= 1;
+    write_files(&copy.path().join("data"), files);
+    let node = storage.start(&copy, &[]);
+    samples.write(&mut node.client(), 0, &[samples.first_ms() + 1], &mut random);
+    wait_until("the stub is restored", || {
+        Samples::read(&mut node.client()) == (samples.clone(), Json::Null)
+    });
+
+    wait_until_active(&node);
+    wait_until("a removed claim is reported", || {
+        storage.list("claims").keys().for_each(|key| storage.remove(key));
+        let verified = storage.run_at(&node, &["bucket", "verify"]);
+        format!("{verified:?}").contains("claim is not in the bucket")
+    });
 }
 
 #[test]
@@ -222,6 +257,14 @@ fn files_in(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     files
 }
 
+fn write_files(dir: &Path, files: Vec<(PathBuf, Vec<u8>)>) {
+    for (path, bytes) in files {
+        let path = dir.join(path);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, bytes).unwrap();
+    }
+}
+
 /// `version-1` has an object, a claim, a stub and a record as the first release wrote them.
 #[test]
 fn the_first_formats_are_read() {
@@ -234,11 +277,7 @@ fn the_first_formats_are_read() {
     let store = text(&keys[0].0).split('/').next().unwrap();
     let data = attached.path().join("data");
     storage.run(&["bucket", "attach", store, "--bucket", URL, "--data-dir", text(&data)]).good();
-    for (path, bytes) in files_in(&stored.join("blocks")) {
-        let path = copied.path().join("data/blocks").join(path);
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, bytes).unwrap();
-    }
+    write_files(&copied.path().join("data/blocks"), files_in(&stored.join("blocks")));
 
     for dir in [attached, copied] {
         let node = storage.start(&dir, &[]);

@@ -10,7 +10,6 @@ use m3_objects::client::Client;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -57,7 +56,7 @@ impl Storage {
             minio.display()
         );
         let words: Vec<_> = words.split_whitespace().map(str::to_owned).collect();
-        let server = Program::run(Path::new("env"), &words, dir.path());
+        let server = Program::run(&peer("env")?, &words, dir.path());
         Some(Self::of(server, dir, format!("http://{address}")))
     }
 

@@ -251,7 +251,10 @@ impl Replica {
         }
 
         selection.finish();
-        let loaded = selection.load(0..selection.len(), EVER).await.unwrap();
+        let loaded = selection
+            .load(0..selection.len(), EVER, crate::block::Access::Background)
+            .await
+            .unwrap();
         let mut packed = PackedSeries::default();
         let mut buffer = ReadBuffer::default();
         buffer.runs.want_details(true);
