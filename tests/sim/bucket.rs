@@ -5,7 +5,7 @@ use m3_sim::{Event, Summary, run_seeds};
 
 #[test]
 fn objects_stay_among_late_requests_crashes_clones_restores_and_moves() {
-    let Summary { report, failure, .. } = run_seeds(0..30, 2, run_bucket);
+    let Summary { report, failure, .. } = run_seeds(0..20, 2, run_bucket);
     if let Some(failure) = failure {
         panic!("{failure}");
     }
@@ -14,7 +14,6 @@ fn objects_stay_among_late_requests_crashes_clones_restores_and_moves() {
         Event::SampleCompared,
         Event::ObjectUploaded,
         Event::ObjectCollected,
-        Event::AdoptionRaced,
         Event::SlowRequest,
         Event::LostRequest,
         Event::LostResponse,
@@ -28,6 +27,17 @@ fn objects_stay_among_late_requests_crashes_clones_restores_and_moves() {
     ] {
         assert!(report.count(event) > 0, "no {event:?}: {report:?}");
     }
+}
+
+#[test]
+fn adoptions_are_safe_in_races_with_collection_deletions_and_moves() {
+    // One seed in 45 is a race, and they take the seven kinds in turn.
+    let Summary { report, failure, .. } = run_seeds(0..7, 2, |turn| run_bucket(2 + 45 * turn));
+    if let Some(failure) = failure {
+        panic!("{failure}");
+    }
+    assert_eq!(report.count(Event::Scenario), 7, "{report:?}");
+    assert_eq!(report.count(Event::AdoptionRaced), 4, "{report:?}");
 }
 
 #[test]

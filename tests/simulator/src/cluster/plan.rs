@@ -213,7 +213,7 @@ impl Plan {
         let race = bucket::Race::ALL[(seed / 45) as usize % bucket::Race::ALL.len()];
         let race = (seed % 45 == 2).then_some(race);
         let (nodes, members, replicas) = match (race, seed % 15) {
-            (Some(race), _) => (race.replicas(), race.replicas(), race.replicas()),
+            (Some(race), _) => race.cluster(),
             (_, 1) => (2, 1 + rng.below(2) as u8, 1),
             (_, 4) => (3, 2 + rng.below(2) as u8, 2),
             (_, 7) => (4, 3 + u8::from(rng.chance(300)), 3),

@@ -57,7 +57,7 @@ impl Contents {
         ledger.keys().filter(is_stored).collect()
     }
 
-    pub(super) fn validate(&self, found: &Found) -> Result<(), String> {
+    fn validate(&self, found: &Found) -> Result<(), String> {
         let ledger = self.ledger.borrow();
         for key in ledger.keys().chain(found.keys().copied()) {
             let mut allowed = ledger.allowed(key, ledger.now());
@@ -205,6 +205,15 @@ impl<'a> Database<'a> {
         .await;
         // It reaches all nodes and their cores.
         sim.pause(200, 250).await;
+    }
+
+    /// Whether each replica alone has the right samples.
+    pub(super) async fn check_each_replica(&self) -> Result<(), String> {
+        for node in self.members() {
+            let found = read(&node, &[Level::One.header()]).await?;
+            self.contents.validate(&found).map_err(|why| format!("at {node:?}, {why}"))?;
+        }
+        Ok(())
     }
 
     /// Reads all samples through `node`. That may fail, but must not be wrong.

@@ -6,8 +6,11 @@
 use super::database::Database;
 use super::request::Request;
 use super::server::Gate;
+use super::settle::shards_of;
 use super::storage::objects_of_claim;
-use super::{TIMING, disks, soon};
+use super::{CLEAN, TIMING, disks, soon};
+use crate::cluster::machine::Machine;
+use crate::cluster::moves::Operation;
 use crate::cluster::network::Cuts;
 use crate::cluster::{Event, Simulation};
 use m3_bucket::claim::mark_key;
@@ -25,36 +28,52 @@ const PASS_MS: u64 = 2 * TIMING.collect_every.as_millis() as u64;
 pub(in crate::cluster) enum Race {
     /// The adopter's claim arrives after the object and its mark are gone.
     ClaimAfterDeletion,
-    /// It arrives while the deletion is under way, which lands after the adopter looks for the mark.
+    /// It arrives during the deletion, which lands after the adopter looks for the mark.
     DeletionAfterCheck,
     /// The same, but the deletions of object and mark land before it looks.
     DeletionBeforeCheck,
     /// The mark lands after the adoption. Then the adopter renews its claim whenever the collector
     /// has listed it.
     MarkAfterAdoption,
-    /// A replica learns of an object without deleted samples, and perhaps only then of the deletion.
+    /// A replica learns of a rewritten object, and perhaps only then of the deletion in it.
     ObjectBeforeDeletion,
+    /// A replica cleans its files, and only then learns of the object without the deleted samples.
+    CleaningBeforeObject,
+    /// The shards of an object get different replicas, and some of them a new object.
+    RewriteAfterMove,
 }
 
 impl Race {
-    pub(in crate::cluster) const ALL: [Self; 5] = [
+    pub(in crate::cluster) const ALL: [Self; 7] = [
         Self::ClaimAfterDeletion,
         Self::DeletionAfterCheck,
         Self::DeletionBeforeCheck,
         Self::MarkAfterAdoption,
         Self::ObjectBeforeDeletion,
+        Self::CleaningBeforeObject,
+        Self::RewriteAfterMove,
     ];
 
-    pub(in crate::cluster) const fn replicas(self) -> u8 {
-        if matches!(self, Self::ObjectBeforeDeletion) { 3 } else { 2 }
+    /// The number of nodes, of those in the first placement, and of replicas.
+    pub(in crate::cluster) const fn cluster(self) -> (u8, u8, u8) {
+        match self {
+            Self::ObjectBeforeDeletion => (3, 3, 3),
+            Self::RewriteAfterMove => (3, 2, 2),
+            _ => (2, 2, 2),
+        }
     }
 
     pub(super) async fn play(self, sim: &Rc<Simulation>, database: &mut Database<'_>) {
         sim.log_fault(Event::Scenario, self);
-        if self == Self::ObjectBeforeDeletion {
-            return miss_deletion(sim, database).await;
+        match self {
+            Self::ObjectBeforeDeletion => miss_deletion(sim, database).await,
+            Self::CleaningBeforeObject => clean_early(sim, database).await,
+            Self::RewriteAfterMove => rewrite_after_move(sim, database).await,
+            _ => self.adopt_garbage(sim, database).await,
         }
+    }
 
+    async fn adopt_garbage(self, sim: &Rc<Simulation>, database: &mut Database<'_>) {
         let server = &sim.bucket;
         let (claiming, adopter, object) = hold_adopters_claim(sim, database).await;
         let key = object.to_string();
@@ -150,14 +169,54 @@ async fn hold_adopters_claim(
     (claiming, adopter, object)
 }
 
+/// Writes samples, and waits until all replicas have a stub of them.
+async fn upload(sim: &Simulation, database: &mut Database<'_>) {
+    let nodes = database.members();
+    let has_stub = |node: &Rc<Machine>| !disks::objects(sim, node).is_empty();
+    database.write(1000).await;
+    wait("a replica has no stub", || nodes.iter().all(has_stub)).await;
+}
+
+/// Only a tombstone hides the deleted samples of an object that another replica is to rewrite.
+async fn clean_early(sim: &Simulation, database: &mut Database<'_>) {
+    upload(sim, database).await;
+    pause(sim, 500).await;
+    database.delete_through(&database.members()).await;
+
+    for node in sim.shuffle(database.members()) {
+        soon("deleted samples stay", async || node.send("POST", CLEAN, &[], b"").await).await;
+        database.check_each_replica().await.unwrap_or_else(|why| panic!("after cleaning: {why}"));
+    }
+}
+
+/// A replica must keep reading an object for the shards that its successor lacks.
+async fn rewrite_after_move(sim: &Simulation, database: &mut Database<'_>) {
+    upload(sim, database).await;
+    let operation = Operation::Add(sim.spares().pop().expect("one node is left"));
+    soon("no move begins", async || operation.send(&database.any_member(), false).await).await;
+    wait("a move does not end", || !sim.is_moving()).await;
+
+    let members = database.members();
+    for _ in 0..2 {
+        database.write(0).await;
+        for _ in 0..300 {
+            for node in &members {
+                let owned = shards_of(sim, node);
+                let stubs = disks::stubs(sim, node);
+                let lacking = stubs.iter().fold(owned, |left, (_, of)| left.and_not(&of.shards));
+                assert!(lacking.is_empty(), "{node:?} has lost its stub of {lacking:?}");
+            }
+            time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
 /// A replica must keep an object until it has the deletions that were applied to it. They may be
 /// lost with the others' disks, and it would lack samples that nobody has deleted.
 async fn miss_deletion(sim: &Simulation, database: &mut Database<'_>) {
     let nodes = sim.shuffle(database.members());
     let (behind, others) = nodes.split_first().expect("there are replicas");
-    database.write(1000).await;
-    wait("a replica has no stub", || nodes.iter().all(|of| !disks::objects(sim, of).is_empty()))
-        .await;
+    upload(sim, database).await;
 
     // Long enough for its connections to end, with the deletion in them.
     let cuts = Cuts::from_nodes(sim, behind.id);

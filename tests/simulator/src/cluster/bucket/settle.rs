@@ -7,8 +7,6 @@ use super::database::Database;
 use super::server::Faults;
 use super::{CLEAN, DOWNLOAD, HOUR, Run, SNAPSHOT, TIMING, copies, disks, set_day, soon, status};
 use crate::cluster::machine::{Machine, name_of};
-use crate::cluster::readers::Level;
-use crate::cluster::retention::read;
 use crate::cluster::{EPOCH_MS, Event, Simulation};
 use m3_bucket::attach::attach;
 use m3_bucket::status::Phase;
@@ -61,7 +59,7 @@ pub(super) async fn check(mut run: Run<'_>) {
         sim.machines.iter().for_each(|node| copies::forget_claims(sim, node));
         is_uploaded_once(sim, database)?;
         is_collected(sim)?;
-        are_replicas_equal(database).await
+        database.check_each_replica().await
     })
     .await;
     let node = database.any_member();
@@ -87,7 +85,7 @@ async fn remove_snapshots(sim: &Simulation, node: &Machine) {
 }
 
 /// The shards that a node owns.
-fn shards_of(sim: &Simulation, node: &Machine) -> ShardSet {
+pub(super) fn shards_of(sim: &Simulation, node: &Machine) -> ShardSet {
     if sim.plan.is_standalone() {
         return ShardSet::all(1);
     }
@@ -173,15 +171,6 @@ fn is_collected(sim: &Simulation) -> Result<(), String> {
     left.next().map_or(Ok(()), |key| Err(format!("{key} stays")))
 }
 
-/// Whether each replica alone has all samples.
-async fn are_replicas_equal(database: &Database<'_>) -> Result<(), String> {
-    for node in database.members() {
-        let found = read(&node, &[Level::One.header()]).await?;
-        database.contents.validate(&found).map_err(|why| format!("at {node:?}, {why}"))?;
-    }
-    Ok(())
-}
-
 /// Loses all disks, and has a standalone node read all old samples from the bucket.
 async fn recover(sim: &Simulation, database: &Database<'_>) {
     // Only then does an empty disk show that no late sample waits for its upload.
@@ -244,7 +233,7 @@ async fn download(run: &Run<'_>) {
     sim.count(Event::Downloaded, 1);
     run.start_all().await;
     soon("a node does not serve without the bucket", async || {
-        are_replicas_equal(&run.database).await?;
+        run.database.check_each_replica().await?;
         run.database.check(&members[0]).await
     })
     .await;
