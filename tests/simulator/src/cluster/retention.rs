@@ -74,6 +74,10 @@ pub(super) async fn play(sim: &Simulation) {
         }
         run.check().await;
     }
+
+    if sim.plan.has_bucket {
+        run.change(model::freeing_periods(&run.model.rules)).await;
+    }
     run.check_freeing().await;
 }
 

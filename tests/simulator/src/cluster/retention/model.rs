@@ -48,6 +48,12 @@ pub(super) fn choose_rules(sim: &Simulation) -> Vec<Rule> {
     selectors.into_iter().map(rule).collect()
 }
 
+/// The rules without the shortest retention, whose cutoff is in a period with hidden samples.
+/// In a bucket a series is freed only when all of its period has expired.
+pub(super) fn freeing_periods(rules: &[Rule]) -> Vec<Rule> {
+    rules.iter().map(|rule| Rule { hours: rule.hours.max(KEEP_HOURS[1]), ..*rule }).collect()
+}
+
 pub(super) fn document(rules: &[Rule]) -> Value {
     let one = |rule: &Rule| {
         let then = Vec::from_iter(rule.downsamples.then(|| format!("1h:{WINDOWS_HOURS}h")));
