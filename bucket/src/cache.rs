@@ -17,6 +17,7 @@ use std::rc::Rc;
 /// The directory of the caches, in the data directory.
 pub const CACHE_DIR: &str = "bucket-cache";
 pub(crate) const PIECE_BYTES: u64 = 64 << 10;
+const PASSES_MAX: u8 = 3;
 
 /// An object, and the number of a piece of it.
 pub(crate) type PieceKey = (ObjectId, u64);
@@ -26,8 +27,8 @@ struct Slot {
     key: PieceKey,
     /// Whether its bytes are in the file.
     is_written: bool,
-    /// Whether it was read since the hand last passed it.
-    is_used: bool,
+    /// How often the hand passes it before it is replaced. Each read adds one.
+    passes: u8,
 }
 
 /// Which piece each slot has. The clock algorithm chooses those that are replaced.
@@ -42,7 +43,7 @@ struct Slots {
 impl Slots {
     fn find(&mut self, key: PieceKey) -> Option<usize> {
         let at = *self.by_key.get(&key)?;
-        self.each[at].is_used = true;
+        self.each[at].passes = PASSES_MAX.min(self.each[at].passes + 1);
         self.each[at].is_written.then_some(at)
     }
 
@@ -52,7 +53,7 @@ impl Slots {
             return Some(*at);
         }
 
-        let slot = Slot { key, is_written: false, is_used: true };
+        let slot = Slot { key, is_written: false, passes: 1 };
         let at = if self.each.len() < self.capacity {
             self.each.push(slot);
             self.each.len() - 1
@@ -68,9 +69,9 @@ impl Slots {
     fn next_unused(&mut self) -> Option<usize> {
         loop {
             self.hand = (self.hand + 1).checked_rem(self.each.len())?;
-            if !std::mem::take(&mut self.each[self.hand].is_used) {
-                return Some(self.hand);
-            }
+            let slot = &mut self.each[self.hand];
+            let Some(passes) = slot.passes.checked_sub(1) else { return Some(self.hand) };
+            slot.passes = passes;
         }
     }
 

@@ -204,7 +204,7 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Size of the disk cache for data from the bucket; 0 disables it. It shrinks if the disk is
     /// nearly full.
     "blocks.bucket.cacheBytes", flag "blocks.bucket.cacheBytes" =>
-        Rate(bucket.cache_bytes, 0, 1 << 46);
+        Bytes(bucket.cache_bytes);
     /// Maximum number of reads from the bucket that the node's queries have in flight.
     "blocks.bucket.concurrency", flag "blocks.bucket.concurrency" =>
         Count(bucket.concurrency, 1, 10_000);
@@ -472,7 +472,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "coordinator.limits.perQuery.maxMemoryBytes" => Bytes(query.memory_max);
     /// Maximum number of requests to the bucket that one query makes on a node; 0 means no limit.
     "coordinator.limits.perQuery.maxBucketRequests" =>
-        Count(bucket.requests_per_query_max, 0, 1 << 32);
+        Count(bucket.requests_per_query_max, 0, 100_000_000);
     /// Maximum number of entries in the response header M3-Metric-Stats.
     "coordinator.limits.perQuery.maxMetricMetadataStats" =>
         Number(query.metric_stats_max, 0, 10_000);

@@ -310,7 +310,8 @@ fn no_failure_leaves_a_claim_for_good() {
     site.samples.assert_served(&mut site.storage.start(&dir, &[]).client());
 
     let list = site.manage("list", &[]).good();
-    let name = list.split(' ').next().unwrap();
+    let mut names = list.lines().filter_map(|line| line.split(' ').next());
+    let name = names.find(|name| claims[0].contains(&format!("-{name}/"))).unwrap();
     let removed = site.run_rejected(&["backup", "remove", &site.to, name]).bad();
     assert_contains(&removed, &["1 backups are left", &format!("bucket forget {}", claims[0])]);
     assert_eq!(site.claims("backup-").len(), 2);
