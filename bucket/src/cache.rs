@@ -4,7 +4,7 @@
 //! the reader checks each page, whose checksum covers its object and place, and then bypasses the
 //! cache. So no failure here is more than a miss.
 
-use m3_io::file::{self, File};
+use m3_io::file::{self, File, KeptFile};
 use m3_io::{Semaphore, spawn_join};
 use m3_shard::block::ObjectId;
 use std::cell::{OnceCell, RefCell};
@@ -89,7 +89,7 @@ impl Slots {
 #[derive(Debug)]
 struct CacheFile {
     written: File,
-    read: File,
+    read: KeptFile,
 }
 
 #[derive(Debug)]
@@ -135,11 +135,12 @@ impl Cache {
         let before = out.len();
         let len = (within.end - within.start) as usize;
         let offset = slot as u64 * PIECE_BYTES + within.start;
-        let (read, bytes) = file.read.read_exact_at(Vec::with_capacity(len), len, offset).await;
-        if read.is_ok() {
-            out.extend_from_slice(&bytes);
+        let read;
+        (read, *out) = file.read.read_exact_at(std::mem::take(out), len, offset).await;
+        if read.is_err() {
+            out.truncate(before);
         }
-        out.len() > before
+        read.is_ok()
     }
 
     /// Stores pieces. The writes go on if the caller stops waiting.
@@ -177,7 +178,7 @@ impl Cache {
             file::remove(&self.path).await?;
         }
         let written = File::create_new(&self.path).await?;
-        let read = File::open_read(&self.path).await?;
+        let read = KeptFile::open(self.path.clone()).await?;
         Ok(self.file.get_or_init(|| CacheFile { written, read }))
     }
 

@@ -17,6 +17,7 @@ pub mod claimant;
 pub mod collect;
 pub mod directory;
 mod error;
+mod in_flight;
 pub mod inventory;
 pub mod job;
 mod options;

@@ -1,10 +1,13 @@
 //! The objects of a bucket, as one core reads and writes them.
 //!
 //! A query reads whole pieces through the cache: those that it lacks are joined into spans, which
-//! are all requested at once. Background work bypasses the cache, and keeps to a rate.
+//! are all requested at once. It waits for those that another read is requesting, since the
+//! selectors of a query and the panels of a dashboard often need the same. Background work
+//! bypasses the cache, and keeps to a rate.
 
 use crate::cache::{CACHE_DIR, Cache, PIECE_BYTES};
 use crate::error::BucketError;
+use crate::in_flight::InFlight;
 use crate::options::BucketSetup;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, try_join_all};
@@ -61,6 +64,7 @@ pub struct ObjectStore {
     pub setup: Arc<BucketSetup>,
     pub(crate) client: Client,
     cache: Rc<Cache>,
+    in_flight: InFlight,
     /// The core's share of the rate of background work; 0 is no limit.
     bytes_per_second: u64,
     /// Until when the bytes so far use up that rate.
@@ -81,6 +85,7 @@ impl ObjectStore {
         Rc::new(Self {
             client: client.expect("the setup has made a client before"),
             cache: Cache::new(path, options.cache_bytes / u64::from(cores)),
+            in_flight: InFlight::default(),
             bytes_per_second: options.bytes_per_second.div_ceil(cores.into()),
             paced_until: Cell::new(time::now()),
             hits: Cell::new(0),
@@ -203,6 +208,32 @@ impl ObjectStore {
         Ok(fetched.into_iter().flatten().collect())
     }
 
+    /// Like [`Self::fetch_pieces`], but lets other reads bring the pieces that they are requesting
+    /// into the cache.
+    async fn fetch_uncached(
+        &self,
+        object: ObjectRef,
+        mut pieces: Vec<u64>,
+        usage: &BucketUsage,
+        keeps: bool,
+    ) -> Result<BTreeMap<u64, Vec<u8>>, BlockError> {
+        let is_uncached = |piece: &u64| !self.cache.has((object.id, *piece));
+        pieces.retain(is_uncached);
+        if pieces.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+
+        let (own, mut others) = self.in_flight.divide(object.id, pieces);
+        let mut fetched = self.fetch_pieces(object, &own.pieces, usage, keeps).await?;
+        drop(own);
+
+        // Another read may have failed or timed out, or the cache may be too small.
+        others.wait().await;
+        others.pieces.retain(is_uncached);
+        fetched.append(&mut self.fetch_pieces(object, &others.pieces, usage, keeps).await?);
+        Ok(fetched)
+    }
+
     async fn read_cached(
         &self,
         object: ObjectRef,
@@ -212,14 +243,15 @@ impl ObjectStore {
     ) -> Result<Vec<Vec<u8>>, BlockError> {
         let pieces_of =
             |range: &Range<u64>| range.start / PIECE_BYTES..range.end.div_ceil(PIECE_BYTES);
-        let mut missing: Vec<u64> = ranges.iter().flat_map(pieces_of).collect();
-        missing.dedup();
-        if !matches!(access, Access::Refresh(_)) {
-            missing.retain(|piece| !self.cache.has((object.id, *piece)));
-        }
+        let mut pieces: Vec<u64> = ranges.iter().flat_map(pieces_of).collect();
+        pieces.dedup();
 
         let is_prefetch = matches!(access, Access::Prefetch(_));
-        let fetched = self.fetch_pieces(object, &missing, usage, !is_prefetch).await?;
+        let fetched = if matches!(access, Access::Refresh(_)) || self.cache.capacity_bytes() == 0 {
+            self.fetch_pieces(object, &pieces, usage, !is_prefetch).await?
+        } else {
+            self.fetch_uncached(object, pieces, usage, !is_prefetch).await?
+        };
         if is_prefetch {
             return Ok(Vec::new());
         }

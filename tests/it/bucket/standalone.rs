@@ -30,6 +30,12 @@ fn wait_until_active(node: &Node) {
     });
 }
 
+/// The sum over the lines of a trace.
+fn bytes_from_the_bucket(trace: &str) -> u64 {
+    let number_before = |(at, _)| trace[..at].rsplit(' ').next().unwrap().parse::<u64>().unwrap();
+    trace.match_indices(" bytes from the bucket").map(number_before).sum()
+}
+
 /// Upload, cold and warm reads, late writes, a deletion, garbage collection and the download.
 fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
     let (mut node, mut samples) = uploaded(storage, &["--cores", "0,1"], &mut random);
@@ -53,8 +59,12 @@ fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
     assert_eq!(found["data"].as_array().unwrap().len(), SERIES);
     assert_eq!(reads(&node), at_start, "a search of labels needs no request");
 
-    let traced = client.get(&format!("{}&trace=1", query_path("sum(count_over_time(old[30d]))")));
-    assert_contains(&traced.expect(200).text(), &["bytes from the bucket"]);
+    // The selectors of a query run at once, and share the requests for the same pieces.
+    let selectors: Vec<_> =
+        (0..8).map(|n| format!("sum_over_time(old{{n=\"{n}\"}}[30d])")).collect();
+    let traced = client.get(&format!("{}&trace=1", query_path(&selectors.join(" or "))));
+    let requested = bytes_from_the_bucket(&traced.expect(200).text());
+    assert!((1..=first_objects.values().sum()).contains(&requested), "{requested} bytes");
     samples.assert_served(&mut client);
     let cold = reads(&node) - at_start;
     assert!((1.0..=4.0 * first_objects.len() as f64).contains(&cold), "{cold} requests");
