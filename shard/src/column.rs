@@ -13,6 +13,7 @@
 pub(crate) mod bits;
 mod decimal;
 pub mod details;
+pub(crate) mod excerpt;
 pub mod histograms;
 mod sequence;
 #[cfg(test)]

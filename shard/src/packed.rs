@@ -172,7 +172,7 @@ impl<'a> PackedEntry<'a> {
             return Err(CorruptPack);
         }
 
-        if let Some(all) = of_details.decode(count, out.wants_details())? {
+        if let Some(all) = of_details.decode(count, 0..count, out.wants_details())? {
             let times_ns = out.times().to_vec();
             out.push_each_details(&times_ns, &all);
         }

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests put files into any state")]
 
 mod corruption;
+mod excerpts;
 mod format;
 
 use super::layout::{Content, FOOTER_BYTES, Footer, HEADER_BYTES, Header};

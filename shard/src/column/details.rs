@@ -7,6 +7,7 @@
 use super::bits::{Source, write_varint};
 use super::{CorruptColumn, times};
 use m3_metric::Details;
+use std::ops::Range;
 
 /// The first byte of a value column that is preceded by start times.
 const KIND: u8 = 6 << 5;
@@ -58,28 +59,31 @@ fn read_part<'a>(kind: u8, source: &mut Source<'a>) -> Result<&'a [u8], CorruptC
 }
 
 impl DetailColumns<'_> {
-    /// Decodes the details of `count` samples; start times only if requested. `None` if there are
-    /// none.
+    /// Decodes the details at the positions `range` of `count` samples; start times only if
+    /// requested. `None` if there are none.
     #[inline]
     pub fn decode(
         self,
         count: usize,
+        range: Range<usize>,
         wants_starts: bool,
     ) -> Result<Option<Vec<Details>>, CorruptColumn> {
         let starts = if wants_starts { self.starts } else { &[] };
         if self.stamps.is_empty() && starts.is_empty() {
             return Ok(None);
         }
-        let both = decode_part(starts, count)?.into_iter().zip(decode_part(self.stamps, count)?);
+
+        let starts = decode_part(starts, count, range.clone())?;
+        let both = starts.into_iter().zip(decode_part(self.stamps, count, range)?);
         Ok(Some(both.map(|(start_ms, stamp_ms)| Details { start_ms, stamp_ms }).collect()))
     }
 }
 
-fn decode_part(part: &[u8], count: usize) -> Result<Vec<i64>, CorruptColumn> {
+fn decode_part(part: &[u8], count: usize, range: Range<usize>) -> Result<Vec<i64>, CorruptColumn> {
     if part.is_empty() {
-        return Ok(vec![0; count]);
+        return Ok(vec![0; range.len()]);
     }
-    let mut each_ms = Vec::with_capacity(count);
-    times::decode(part, count, &mut each_ms)?;
+    let mut each_ms = Vec::with_capacity(range.len());
+    times::decode_range(part, count, range, &mut each_ms)?;
     Ok(each_ms)
 }

@@ -3,6 +3,8 @@
 //! Times become multiples of the coarsest unit that holds them all, from the first one on. Then a
 //! fixed schedule leaves nothing to store, and one with some jitter only the jitter.
 
+use std::ops::Range;
+
 use super::bits::{Source, write_varint, zigzag};
 use super::{CorruptColumn, PAGE_LEN, page_from, sequence, write_pages};
 
@@ -43,6 +45,36 @@ pub fn decode(bytes: &[u8], count: usize, out: &mut Vec<i64>) -> Result<(), Corr
     decode_within(bytes, count, (i64::MIN, i64::MAX), out).map(drop)
 }
 
+/// Like [`decode`], for the times at the positions `range`.
+pub(super) fn decode_range(
+    bytes: &[u8],
+    count: usize,
+    range: Range<usize>,
+    out: &mut Vec<i64>,
+) -> Result<(), CorruptColumn> {
+    assert!(range.end <= count, "the range is in the column");
+    let mut source = Source(bytes);
+    let time_of = read_head(&mut source)?;
+    let mut numbers = [0; PAGE_LEN];
+
+    let first_page = range.start / PAGE_LEN;
+    let mut pages = Source(page_from(source.0, count.max(1), first_page)?);
+    for start in (first_page * PAGE_LEN..range.end).step_by(PAGE_LEN) {
+        let numbers = &mut numbers[..PAGE_LEN.min(count - start)];
+        sequence::decode(&mut pages, numbers)?;
+        let wanted = range.start.saturating_sub(start)..numbers.len().min(range.end - start);
+        out.extend(numbers[wanted].iter().map(time_of));
+    }
+    Ok(())
+}
+
+/// Reads what precedes the pages, and returns what turns one of their numbers into a time.
+fn read_head(source: &mut Source) -> Result<impl Fn(&i64) -> i64 + Copy + use<>, CorruptColumn> {
+    let unit = *UNITS_NS.get(usize::from(source.byte()?)).ok_or(CorruptColumn)?;
+    let first = source.signed()?;
+    Ok(move |number: &i64| number.wrapping_add(first).wrapping_mul(unit))
+}
+
 /// Like [`decode`], but may leave out pages without a time in `range_ns`. Returns the number of
 /// times before the first that it appends.
 pub fn decode_within(
@@ -52,9 +84,7 @@ pub fn decode_within(
     out: &mut Vec<i64>,
 ) -> Result<usize, CorruptColumn> {
     let mut source = Source(bytes);
-    let unit = *UNITS_NS.get(usize::from(source.byte()?)).ok_or(CorruptColumn)?;
-    let first = source.signed()?;
-    let time_of = |number: &i64| number.wrapping_add(first).wrapping_mul(unit);
+    let time_of = read_head(&mut source)?;
     let mut numbers = [0; PAGE_LEN];
 
     // The last page that begins at or before the range, by bisection.

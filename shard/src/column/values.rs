@@ -291,6 +291,16 @@ pub fn decode(
     Ok(())
 }
 
+/// The rest of a column from the lengths of its pages on; `None` if it has no pages of values.
+pub(super) fn skip_head(bytes: &[u8]) -> Option<&[u8]> {
+    let mut source = Source(bytes);
+    match source.byte().ok()? & KIND {
+        DECIMALS | NEAR_DECIMALS => Grid::read(&mut source, 1.0).ok().map(|_| source.0),
+        POSITIONS => Some(source.0),
+        _ => None,
+    }
+}
+
 /// Which decimals a column may have.
 struct Grid {
     power: f64,

@@ -1,38 +1,41 @@
 //! Reads the samples of selected series. Nearby ranges are joined, and all are read at once.
+//!
+//! A column in an object has up to 14 days. If a query needs a small part of it, the head of the
+//! column is read first, and then only the pages with those samples.
 
 use super::BlockFile;
 use crate::block::DeletedSamples;
 use crate::block::error::BlockError;
-use crate::block::pages;
+use crate::block::layout::Content;
+use crate::block::pages::{self, PAGE_BYTES};
 use crate::block::rows::{Row, Timeline};
 use crate::block::source::{Access, BucketUsage};
-use crate::column;
+use crate::column::{self, excerpt};
 use crate::runs::Runs;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// Largest gap between two ranges that is read too, because a separate read would cost more.
 const GAP_BYTES: u64 = 32 << 10;
+/// The same for an object, whose reader joins the requests to the bucket itself.
+const OBJECT_GAP_BYTES: u64 = PAGE_BYTES as u64;
 /// Bytes of a file that are read at once, gaps included.
 const SPANS_BYTES_MAX: u64 = 16 << 20;
+/// An excerpt takes a second read, so it has to save so many bytes.
+const EXCERPT_GAIN_BYTES_MIN: u64 = 12 << 10;
 
 /// Where the samples of some series are.
 struct Wanted {
     places: Vec<(u32, Row)>,
     timelines: Vec<u32>,
-    /// The ranges of the stream with their values and times, ascending.
+    /// The ranges of the stream with their values and times, ascending. The first are those of
+    /// `places`.
     ranges: Vec<Range<u64>>,
 }
 
-impl Wanted {
-    /// The ranges in groups that are read as one.
-    fn joined(&self) -> impl Iterator<Item = &[Range<u64>]> {
-        self.ranges.chunk_by(|a, b| b.start <= a.end + GAP_BYTES)
-    }
-
-    fn spans(&self) -> Vec<Range<u64>> {
-        self.joined().map(|near| near[0].start..near[near.len() - 1].end).collect()
-    }
+/// The range of the stream that covers a group of ranges.
+const fn span_of(near: &[Range<u64>]) -> Range<u64> {
+    near[0].start..near[near.len() - 1].end
 }
 
 impl BlockFile {
@@ -59,8 +62,9 @@ impl BlockFile {
         range_ns: (i64, i64),
     ) -> Result<(), BlockError> {
         debug_assert!(self.stub.is_some(), "only objects are cached");
+        let ranges = self.locate(rows, range_ns)?.ranges;
         let pages: Vec<_> =
-            self.locate(rows, range_ns)?.spans().iter().map(pages::covering).collect();
+            self.joined(&ranges).map(|near| pages::covering(&span_of(near))).collect();
         let read = self.source.read(&pages, Access::Prefetch(usage)).await;
         read.map(drop).map_err(|error| self.failed(error))
     }
@@ -91,48 +95,115 @@ impl BlockFile {
         rows: &[u32],
         range_ns: (i64, i64),
     ) -> Result<LoadedRows, BlockError> {
-        let wanted = self.locate(rows, range_ns)?;
-        let pieces = self.read_pieces(access, &wanted).await?;
+        let mut wanted = self.locate(rows, range_ns)?;
+        let takes_excerpts = self.stub.is_some() && matches!(access, Access::Query(_));
+        let heads = if takes_excerpts { self.keep_heads(&mut wanted, range_ns) } else { vec![] };
+        let pieces = self.read_pieces(access, &wanted.ranges).await?;
 
         let mut timelines = Vec::with_capacity(wanted.timelines.len());
-        for number in wanted.timelines {
-            let Timeline { bytes, count, .. } = &self.timelines[number as usize];
-            let count = *count as usize;
+        for (at, number) in (wanted.places.len()..).zip(wanted.timelines) {
+            let count = self.timelines[number as usize].count as usize;
             let mut times = Vec::new();
-            let skipped =
-                column::times::decode_within(pieces.slice(bytes), count, range_ns, &mut times)
-                    .map_err(|_| BlockError::Unknown("times that cannot be decoded"))?;
+            let skipped = column::times::decode_within(pieces.get(at), count, range_ns, &mut times)
+                .map_err(|_| BlockError::Unknown("times that cannot be decoded"))?;
             if !times.is_sorted_by(|a, b| a < b) {
                 return Err(BlockError::Unknown("times that do not ascend"));
             }
             timelines.push(LoadedTimeline { number, count, skipped, times });
         }
 
-        Ok(LoadedRows {
-            places: wanted.places,
-            bytes: pieces.bytes.len() as u64,
-            values: pieces,
-            timelines,
-            range_ns,
-            deleted: Arc::default(),
-        })
+        let deleted = Arc::default();
+        let mut loaded = LoadedRows { places: wanted.places, pieces, timelines, range_ns, deleted };
+        if !heads.is_empty() {
+            Box::pin(self.complete_heads(access, &mut loaded, &heads)).await?;
+        }
+        Ok(loaded)
     }
 
-    async fn read_pieces(&self, access: Access<'_>, wanted: &Wanted) -> Result<Pieces, BlockError> {
-        let len: u64 = wanted.ranges.iter().map(|range| range.end - range.start).sum();
-        let places = Vec::with_capacity(wanted.ranges.len());
+    /// Shortens the ranges of the columns that are mostly outside `range_ns` to their heads. Returns
+    /// their positions.
+    fn keep_heads(&self, wanted: &mut Wanted, (from_ns, to_ns): (i64, i64)) -> Vec<usize> {
+        let mut heads = Vec::new();
+        for (at, (_, place)) in wanted.places.iter().enumerate() {
+            let Timeline { count, first_ns, last_ns, .. } = self.timelines[place.timeline as usize];
+            let head = excerpt::head_bytes(count as usize, self.content >= Content::Details) as u64;
+            let rest = (place.bytes.end - place.bytes.start).saturating_sub(head);
+            let within = to_ns.min(last_ns).abs_diff(from_ns.max(first_ns)) as f64;
+            let outside = 1.0 - within / last_ns.abs_diff(first_ns).max(1) as f64;
+
+            if outside > 0.5 && rest as f64 * outside >= EXCERPT_GAIN_BYTES_MIN as f64 {
+                wanted.ranges[at].end = place.bytes.start + head;
+                heads.push(at);
+            }
+        }
+        heads
+    }
+
+    /// Replaces the `heads` of columns by excerpts with the samples in the range of the read.
+    async fn complete_heads(
+        &self,
+        access: Access<'_>,
+        loaded: &mut LoadedRows,
+        heads: &[usize],
+    ) -> Result<(), BlockError> {
+        let mut excerpts = Vec::with_capacity(heads.len());
+        let mut ranges = Vec::with_capacity(heads.len());
+        for &at in heads {
+            let Row { bytes, timeline } = &loaded.places[at].1;
+            let timeline = loaded.timeline(*timeline);
+            let wanted = timeline.positions(&timeline.within(loaded.range_ns));
+            if wanted.is_empty() {
+                continue;
+            }
+
+            let len = (bytes.end - bytes.start) as usize;
+            let located = excerpt::locate(loaded.pieces.get(at), len, timeline.count, &wanted);
+            let (head, rest) = located.unwrap_or((Vec::new(), 0..len));
+            excerpts.push((at, head));
+            ranges.push(bytes.start + rest.start as u64..bytes.start + rest.end as u64);
+        }
+
+        let rests = self.read_pieces(access, &ranges).await?;
+        let pieces = &mut loaded.pieces;
+        let heads_len: usize = excerpts.iter().map(|(_, head)| head.len()).sum();
+        pieces.bytes.reserve_exact(heads_len + rests.bytes.len());
+        for (number, (at, head)) in excerpts.into_iter().enumerate() {
+            let begin = pieces.bytes.len();
+            pieces.bytes.extend_from_slice(&head);
+            pieces.bytes.extend_from_slice(rests.get(number));
+            pieces.places[at] = begin..pieces.bytes.len();
+        }
+        Ok(())
+    }
+
+    /// The ranges in groups that are read as one.
+    fn joined<'a>(
+        &self,
+        ranges: &'a [Range<u64>],
+    ) -> impl Iterator<Item = &'a [Range<u64>]> + use<'a> {
+        let gap = if self.stub.is_some() { OBJECT_GAP_BYTES } else { GAP_BYTES };
+        ranges.chunk_by(move |a, b| b.start <= a.end + gap)
+    }
+
+    async fn read_pieces(
+        &self,
+        access: Access<'_>,
+        ranges: &[Range<u64>],
+    ) -> Result<Pieces, BlockError> {
+        let len: u64 = ranges.iter().map(|range| range.end - range.start).sum();
+        let places = Vec::with_capacity(ranges.len());
         let mut pieces = Pieces { places, bytes: Vec::with_capacity(len as usize) };
 
-        let spans = wanted.spans();
-        let mut joined = wanted.joined();
+        let spans: Vec<_> = self.joined(ranges).map(span_of).collect();
+        let mut joined = self.joined(ranges);
         for some in bounded(&spans) {
             let read = pages::read_many(&*self.source, self.identity, some, access).await?;
             for (bytes, near) in read.into_iter().zip(joined.by_ref()) {
                 let begin = near[0].start;
                 for Range { start, end } in near {
-                    pieces.places.push((*start, pieces.bytes.len()));
-                    let within = (start - begin) as usize..(end - begin) as usize;
-                    pieces.bytes.extend_from_slice(&bytes[within]);
+                    let piece = &bytes[(start - begin) as usize..(end - begin) as usize];
+                    pieces.places.push(pieces.bytes.len()..pieces.bytes.len() + piece.len());
+                    pieces.bytes.extend_from_slice(piece);
                 }
             }
         }
@@ -160,17 +231,15 @@ fn bounded(spans: &[Range<u64>]) -> impl Iterator<Item = &[Range<u64>]> {
 /// Ranges of the stream, without what lies between them.
 #[derive(Debug)]
 struct Pieces {
-    /// Where each range begins in the stream and in `bytes`.
-    places: Vec<(u64, usize)>,
+    /// Where each range is in `bytes`.
+    places: Vec<Range<usize>>,
     bytes: Vec<u8>,
 }
 
 impl Pieces {
-    /// The bytes of `range`, which was read.
-    fn slice(&self, range: &Range<u64>) -> &[u8] {
-        let at = self.places.partition_point(|(start, _)| *start < range.start);
-        let begin = self.places[at].1;
-        &self.bytes[begin..begin + (range.end - range.start) as usize]
+    /// The bytes of the range at the position `at` among those that were read.
+    fn get(&self, at: usize) -> &[u8] {
+        &self.bytes[self.places[at].clone()]
     }
 }
 
@@ -185,22 +254,40 @@ struct LoadedTimeline {
     times: Vec<i64>,
 }
 
+impl LoadedTimeline {
+    /// The part of `times` that is in a range.
+    fn within(&self, (from_ns, to_ns): (i64, i64)) -> Range<usize> {
+        let begin = self.times.partition_point(|ts| *ts < from_ns);
+        begin..begin + self.times[begin..].partition_point(|ts| *ts <= to_ns)
+    }
+
+    /// The positions of a part of `times` in the whole timeline.
+    const fn positions(&self, within: &Range<usize>) -> Range<usize> {
+        self.skipped + within.start..self.skipped + within.end
+    }
+}
+
 /// Samples of some series of a block file, still encoded.
 #[derive(Debug)]
 pub struct LoadedRows {
     places: Vec<(u32, Row)>,
-    values: Pieces,
+    /// The columns of `places` or their excerpts, and then those of the timelines.
+    pieces: Pieces,
     timelines: Vec<LoadedTimeline>,
-    /// Bytes that were read: values and times.
-    bytes: u64,
     range_ns: (i64, i64),
     deleted: Arc<DeletedSamples>,
 }
 
 impl LoadedRows {
+    /// Bytes that were read: values and times.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
-        self.bytes
+        self.pieces.bytes.len() as u64
+    }
+
+    fn timeline(&self, number: u32) -> &LoadedTimeline {
+        let find = self.timelines.binary_search_by_key(&number, |one| one.number);
+        &self.timelines[find.expect("loaded with its series")]
     }
 
     /// Hides the samples that are `deleted`.
@@ -219,32 +306,28 @@ impl LoadedRows {
     /// has no samples in the range, adds none. On a replica, `out` must be empty.
     pub fn read(&self, row: u32, out: &mut Runs) -> Result<(), BlockError> {
         let Ok(at) = self.places.binary_search_by_key(&row, |(row, _)| *row) else { return Ok(()) };
-        let place = &self.places[at].1;
-        let find = self.timelines.binary_search_by_key(&place.timeline, |one| one.number);
-        let LoadedTimeline { count, skipped, times, .. } =
-            &self.timelines[find.expect("loaded with its series")];
-        let (from_ns, to_ns) = self.range_ns;
-        let begin = times.partition_point(|ts| *ts < from_ns);
-        let end = begin + times[begin..].partition_point(|ts| *ts <= to_ns);
-        if begin == end {
+        let timeline = self.timeline(self.places[at].1.timeline);
+        let within = timeline.within(self.range_ns);
+        if within.is_empty() {
             return Ok(());
         }
 
+        let wanted = timeline.positions(&within);
+        let times = &timeline.times[within];
         let unknown = |_| BlockError::Unknown("histograms that cannot be decoded");
         let unknown_details = |_| BlockError::Unknown("details that cannot be decoded");
-        let column = self.values.slice(&place.bytes);
+        let column = self.pieces.get(at);
         let (column, details) = column::details::split(column).map_err(unknown_details)?;
         let (bytes, histograms) = column::histograms::split(column).map_err(unknown)?;
-        let wanted = skipped + begin..skipped + end;
         let (out_times, out_values) = out.run_mut();
         let before = out_values.len();
-        let decoded = column::values::decode(bytes, *count, wanted.clone(), out_values);
-        if decoded.is_err() || out_values.len() - before != end - begin {
+        let decoded = column::values::decode(bytes, timeline.count, wanted.clone(), out_values);
+        if decoded.is_err() || out_values.len() - before != times.len() {
             out_values.truncate(before);
             return Err(BlockError::Unknown("values that cannot be decoded"));
         }
 
-        out_times.extend_from_slice(&times[begin..end]);
+        out_times.extend_from_slice(times);
         self.deleted.strip(row, out);
         out.end();
         column::histograms::read(histograms, self.range_ns, |ts_ns, histogram| {
@@ -252,9 +335,9 @@ impl LoadedRows {
         })
         .map_err(unknown)?;
 
-        let details = details.decode(*count, out.wants_details());
-        if let Some(all) = details.map_err(unknown_details)? {
-            out.push_each_details(&times[begin..end], &all[wanted]);
+        let details = details.decode(timeline.count, wanted, out.wants_details());
+        if let Some(each) = details.map_err(unknown_details)? {
+            out.push_each_details(times, &each);
         }
         self.deleted.strip_by_stamps(row, out);
         Ok(())
