@@ -109,28 +109,6 @@ record!(
     not sent: bucket_requests, bucket_bytes
 );
 
-/// Writes a trace as earlier releases do, unless it has requests to a bucket.
-fn write_trace(trace: Option<&FragmentSteps>, out: &mut Vec<u8>) {
-    let Some(steps) = trace else { return out.push(0) };
-    out.push(if steps.bucket_requests == 0 { 1 } else { 2 });
-    steps.write(out);
-    if steps.bucket_requests > 0 {
-        (steps.bucket_requests, steps.bucket_bytes).write(out);
-    }
-}
-
-fn read_trace(from: &mut Reader<'_>) -> Result<Option<Box<FragmentSteps>>, WireError> {
-    match u8::read(from)? {
-        0 => Ok(None),
-        1 => Ok(Some(Wire::read(from)?)),
-        2 => {
-            let (steps, (bucket_requests, bucket_bytes)) = Wire::read(from)?;
-            Ok(Some(Box::new(FragmentSteps { bucket_requests, bucket_bytes, ..steps })))
-        }
-        _ => Err(WireError::Malformed("trace")),
-    }
-}
-
 impl DataRequest for EvaluateFragment {
     fn write_result(result: &FragmentResponse, out: &mut Vec<u8>) {
         let FragmentResponse {
@@ -155,17 +133,21 @@ impl DataRequest for EvaluateFragment {
         resolutions_ms.write(out);
         metrics.write(out);
         warnings.write(out);
-        write_trace(trace.as_deref(), out);
+        trace.write(out);
         partial.is_ok().write(out);
         match partial {
             Ok(partial) => write_inner(out, |out| partial.encode(out)),
             Err(error) => error.write(out),
         }
+
+        if let Some(steps) = trace.as_ref().filter(|steps| steps.bucket_requests > 0) {
+            (steps.bucket_requests, steps.bucket_bytes).write(out);
+        }
     }
 
     fn read_result(&self, from: &mut Reader<'_>) -> Result<FragmentResponse, WireError> {
         // In the order in which they were written.
-        Ok(FragmentResponse {
+        let mut result = FragmentResponse {
             matched: Wire::read(from)?,
             docs: Wire::read(from)?,
             with_samples: Wire::read(from)?,
@@ -176,13 +158,18 @@ impl DataRequest for EvaluateFragment {
             resolutions_ms: Wire::read(from)?,
             metrics: Wire::read(from)?,
             warnings: Wire::read(from)?,
-            trace: read_trace(from)?,
+            trace: Wire::read(from)?,
             partial: if bool::read(from)? {
                 Ok(from.inner(|from| Partial::read(&self.fragment, from))?)
             } else {
                 Err(Wire::read(from)?)
             },
-        })
+        };
+
+        if let Some(steps) = &mut result.trace {
+            (steps.bucket_requests, steps.bucket_bytes) = read_appended(from)?;
+        }
+        Ok(result)
     }
 }
 
