@@ -4,9 +4,10 @@
 //!
 //! Suggested reading order: `server` (the faults, and what must hold at each request), `database`
 //! (the clients), this file (the steps), `copies`, `settle` (what must hold in the end), `races`
-//! (schedules that chance would not find), `storage`, `request` and `disks`.
+//! (schedules that chance would not find), `damage`, `storage`, `request` and `disks`.
 
 mod copies;
+mod damage;
 mod database;
 mod disks;
 mod races;

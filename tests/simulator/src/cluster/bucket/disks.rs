@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 pub(super) const BLOCKS: &str = "/data/blocks";
 pub(super) const SNAPSHOTS: &str = "/data/snapshots";
 /// The pages of a block file, and their bytes before the checksum (BLOCKS.md).
-const PAGE_BYTES: usize = 4096;
+pub(super) const PAGE_BYTES: usize = 4096;
 const PAYLOAD_BYTES: usize = PAGE_BYTES - 4;
 /// The record of a stub follows the header and its own length.
 const RECORD_AT: usize = 80 + 8;

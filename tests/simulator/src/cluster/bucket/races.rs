@@ -8,7 +8,7 @@ use super::request::Request;
 use super::server::Gate;
 use super::settle::shards_of;
 use super::storage::objects_of_claim;
-use super::{CLEAN, TIMING, disks, soon};
+use super::{CLEAN, TIMING, damage, disks, soon};
 use crate::cluster::machine::Machine;
 use crate::cluster::moves::Operation;
 use crate::cluster::network::Cuts;
@@ -41,10 +41,14 @@ pub(in crate::cluster) enum Race {
     CleaningBeforeObject,
     /// The shards of an object get different replicas, and some of them a new object.
     RewriteAfterMove,
+    /// Samples are deleted and cleaned while their stub is quarantined.
+    DeletionOverCorruptStub,
+    /// A shard moves while its object is missing.
+    MoveOfMissingObject,
 }
 
 impl Race {
-    pub(in crate::cluster) const ALL: [Self; 7] = [
+    pub(in crate::cluster) const ALL: [Self; 9] = [
         Self::ClaimAfterDeletion,
         Self::DeletionAfterCheck,
         Self::DeletionBeforeCheck,
@@ -52,6 +56,8 @@ impl Race {
         Self::ObjectBeforeDeletion,
         Self::CleaningBeforeObject,
         Self::RewriteAfterMove,
+        Self::DeletionOverCorruptStub,
+        Self::MoveOfMissingObject,
     ];
 
     /// The number of nodes, of those in the first placement, and of replicas.
@@ -59,6 +65,8 @@ impl Race {
         match self {
             Self::ObjectBeforeDeletion => (3, 3, 3),
             Self::RewriteAfterMove => (3, 2, 2),
+            Self::DeletionOverCorruptStub => (2, 0, 1),
+            Self::MoveOfMissingObject => (2, 1, 1),
             _ => (2, 2, 2),
         }
     }
@@ -69,6 +77,8 @@ impl Race {
             Self::ObjectBeforeDeletion => miss_deletion(sim, database).await,
             Self::CleaningBeforeObject => clean_early(sim, database).await,
             Self::RewriteAfterMove => rewrite_after_move(sim, database).await,
+            Self::DeletionOverCorruptStub => damage::delete_over_corrupt_stub(sim, database).await,
+            Self::MoveOfMissingObject => damage::move_missing_object(sim, database).await,
             _ => self.adopt_garbage(sim, database).await,
         }
     }
@@ -132,7 +142,7 @@ fn hold_one(sim: &Simulation, method: &'static str, key: &str) -> Rc<Gate> {
     sim.bucket.hold(move |request| request.is(method, &key))
 }
 
-async fn wait(what: &str, has_happened: impl Fn() -> bool) {
+pub(super) async fn wait(what: &str, has_happened: impl Fn() -> bool) {
     soon(what, async || has_happened().then_some(()).ok_or_else(String::new)).await;
 }
 
@@ -170,7 +180,7 @@ async fn hold_adopters_claim(
 }
 
 /// Writes samples, and waits until all replicas have a stub of them.
-async fn upload(sim: &Simulation, database: &mut Database<'_>) {
+pub(super) async fn upload(sim: &Simulation, database: &mut Database<'_>) {
     let nodes = database.members();
     let has_stub = |node: &Rc<Machine>| !disks::objects(sim, node).is_empty();
     database.write(1000).await;

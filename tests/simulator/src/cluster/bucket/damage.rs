@@ -1,0 +1,83 @@
+//! Schedules in which a stub is corrupt or an object is missing for a while.
+
+use super::database::Database;
+use super::disks::{self, PAGE_BYTES};
+use super::races::{upload, wait};
+use super::{CLEAN, TIMING, soon, status};
+use crate::cluster::machine::Machine;
+use crate::cluster::moves::Operation;
+use crate::cluster::{EPOCH_MS, Event, Simulation, seconds};
+use m3_io::time;
+
+/// Writes samples, and waits until only the bucket has them.
+async fn upload_and_trim(sim: &Simulation, database: &mut Database<'_>) {
+    upload(sim, database).await;
+    let node = database.any_member();
+    wait("old samples stay on the disk", || {
+        let files = disks::files(sim, &node, disks::BLOCKS);
+        files.iter().all(|(_, name)| name.is_stub() || name.last_ns >= EPOCH_MS * 1_000_000)
+    })
+    .await;
+}
+
+/// Fails the run if a read succeeds without a warning.
+async fn assert_not_silent(node: &Machine) {
+    let path = format!("/api/v1/query?query=kept[80h]&time={}", seconds(EPOCH_MS + 1));
+    if let Ok(response) = node.get(&path).await {
+        assert!(response["warnings"].is_array(), "{node:?} lacks samples silently: {response}");
+    }
+}
+
+/// The restored stub has all samples again, so the tombstone must stay until then.
+pub(super) async fn delete_over_corrupt_stub(sim: &Simulation, database: &mut Database<'_>) {
+    upload_and_trim(sim, database).await;
+    let node = database.any_member();
+    sim.end_somehow(&node).await;
+    for (path, _) in disks::stubs(sim, &node) {
+        // A checksum, so that `disks` can still read the stub.
+        assert!(node.host().corrupt(&path, PAGE_BYTES - 1), "a stub has a page");
+        sim.log_fault(Event::CorruptedFile, (&node, path));
+    }
+
+    let restoring = sim.bucket.hold(|request| request.key.contains("/objects/"));
+    sim.start(&node);
+    soon("a node is not ready", async || node.ready().await).await;
+    assert_not_silent(&node).await;
+    database.delete_through(&database.members()).await;
+
+    // The cleaning may have to wait for the attempt to restore the stub.
+    let _ = time::timeout(TIMING.retry_after * 10, node.send("POST", CLEAN, &[], b"")).await;
+    sim.pause(1, 1500).await;
+    drop(restoring);
+    soon("the stub is not restored", async || database.check_each_replica().await).await;
+}
+
+/// The new owner would know nothing of the missing samples, so the move must wait for them.
+pub(super) async fn move_missing_object(sim: &Simulation, database: &mut Database<'_>) {
+    upload_and_trim(sim, database).await;
+    let node = database.any_member();
+    let mut missing = Vec::new();
+    for object in disks::objects(sim, &node) {
+        missing.extend(sim.bucket.storage.borrow_mut().stored.remove_entry(&object.to_string()));
+    }
+
+    // Otherwise the move may begin before the node has noticed.
+    if sim.chance(500) {
+        soon("a missing object is not reported", async || {
+            let status = status(&node).await?;
+            (!status.missing_objects.is_empty()).then_some(()).ok_or(format!("{status:?}"))
+        })
+        .await;
+        assert_not_silent(&node).await;
+    }
+
+    let operation = Operation::Add(sim.spares().pop().expect("one node is left"));
+    soon("no move begins", async || operation.send(&node, false).await).await;
+    sim.pause(3000, 5000).await;
+    assert!(sim.is_moving(), "a move has ended without a missing object");
+    assert_not_silent(&node).await;
+
+    sim.bucket.storage.borrow_mut().stored.extend(missing);
+    wait("a move does not end", || !sim.is_moving()).await;
+    soon("the object is not read again", async || database.check_each_replica().await).await;
+}
