@@ -32,6 +32,9 @@ const RAW: (&str, &str) = ("M3-Metrics-Type", "unaggregated");
 const FIRST_WINDOW_AFTER: Duration = Duration::from_secs(120);
 /// By then every node has freed what was hidden before.
 const FREED_WITHIN: Duration = Duration::from_secs(2 * FREE_AFTER_S + 15);
+/// If only one replica has freed a series before its rule was lengthened, the others merge its
+/// object with theirs after about 50 takeover times.
+const OBJECTS_MERGED_WITHIN: Duration = Duration::from_secs(600);
 
 /// A backup that a later step restores.
 enum Saved {
@@ -381,14 +384,22 @@ impl Run<'_> {
             let run = self.any_member().post(DRY_RUN, &json!({})).await?;
             let hidden = run["data"]["total"]["hiddenBytes"].as_u64().expect("a size");
             let postponed = self.sum("m3ring_retention_postponed_bytes").await;
-            (hidden <= postponed).then_some(()).ok_or(format!("{postponed} may stay: {run}"))
+            if hidden <= postponed {
+                return Ok(());
+            }
+            let waiting = self.sum("m3ring_retention_waiting_bytes").await;
+            Err(format!("{postponed} may stay, {waiting} wait for windows: {run}"))
         })
         .await;
         sim.count(Event::ExpiredBytesFreed, self.sum("m3ring_expired_bytes_total").await);
 
         if !sim.plan.is_standalone() {
-            until("the replicas differ", async || settle::compare_digests(sim, NAMESPACE).await)
-                .await;
+            let compare = async || settle::compare_digests(sim, NAMESPACE).await;
+            if sim.plan.has_bucket {
+                within(OBJECTS_MERGED_WITHIN, "the replicas differ", compare).await;
+            } else {
+                until("the replicas differ", compare).await;
+            }
         }
         self.check().await;
         for node in &sim.machines {

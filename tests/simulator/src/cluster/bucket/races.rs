@@ -103,9 +103,10 @@ impl Race {
             _ => Some(hold_one(sim, "DELETE", &key)),
         };
         database.write(500).await;
-        wait("the object is not collected", || match &collecting {
-            Some(gate) => gate.caught.get().is_some(),
-            None => is_gone(&key) && is_gone(&mark),
+        // If both replicas have uploaded the period, the collector may be ahead of its gate.
+        wait("the object is not collected", || {
+            let is_held = collecting.as_ref().is_some_and(|gate| gate.caught.get().is_some());
+            is_held || is_gone(&key) && is_gone(&mark)
         })
         .await;
 
@@ -243,7 +244,13 @@ async fn miss_deletion(sim: &Simulation, database: &mut Database<'_>) {
         if disks::has_tombstones(sim, behind) {
             break;
         }
-        let is_kept = disks::objects(sim, behind).is_superset(&before);
+
+        // It may merge its objects itself, without the deletion.
+        let stubs = disks::stubs(sim, behind).into_iter().map(|(_, stub)| stub.object);
+        let merged = stubs.filter(|object| object.deletions.is_empty()).flat_map(|of| of.inputs);
+        let mut kept = disks::objects(sim, behind);
+        kept.extend(merged.map(|input| input.object));
+        let is_kept = kept.is_superset(&before);
         assert!(is_kept, "{behind:?} has dropped samples for a deletion that it does not have");
         time::sleep(Duration::from_millis(5)).await;
     }

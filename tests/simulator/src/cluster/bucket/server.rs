@@ -11,7 +11,7 @@ use crate::cluster::{Event, Simulation};
 use m3_io::net::{Options, TcpListener, TcpStream};
 use m3_io::sim::HostId;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Notify, spawn};
+use m3_io::{Notify, race, spawn};
 use m3_shard::block::ObjectId;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +70,8 @@ pub(in crate::cluster) struct Server {
     pub(super) delayed: Cell<u32>,
     /// Notified by a request about an object or a mark: a bad moment for a crash.
     pub(super) busy: Notify,
+    /// Closes the connections on which a node waits in vain.
+    pub(super) ends_silence: Notify,
     gates: RefCell<Vec<std::rc::Weak<Gate>>>,
     page_len: Cell<usize>,
 }
@@ -136,7 +138,8 @@ async fn serve(sim: Rc<Simulation>, stream: TcpStream, sender: Sender) {
         let Some(Reply { status, body }) = handle(&sim, request).await else {
             // Now and then the node has to wait for its timeout.
             if sim.chance(15) {
-                let _ = time::timeout(SILENCE_MAX, read_message(&stream)).await;
+                let end = race(read_message(&stream), sim.bucket.ends_silence.notified());
+                let _ = time::timeout(SILENCE_MAX, end).await;
             }
             return;
         };

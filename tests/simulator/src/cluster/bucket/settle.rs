@@ -5,7 +5,7 @@
 
 use super::database::Database;
 use super::server::Faults;
-use super::{CLEAN, DOWNLOAD, HOUR, Run, SNAPSHOT, TIMING, copies, disks, set_day, soon, status};
+use super::{CLEAN, DOWNLOAD, HOUR, Run, SNAPSHOT, copies, disks, set_day, soon, status};
 use crate::cluster::machine::{Machine, name_of};
 use crate::cluster::{EPOCH_MS, Event, Simulation};
 use m3_bucket::attach::attach;
@@ -23,6 +23,8 @@ use std::rc::Rc;
 
 /// Blocks that end before this are old enough to be uploaded.
 const OLD_BEFORE_NS: i64 = EPOCH_MS * 1_000_000 - 2 * HOUR.as_nanos() as i64;
+/// By then an idle node has asked for a flush of old samples, and its cores have noticed that.
+const FLUSHED_WITHIN_MS: u64 = 3200;
 
 pub(super) async fn check(mut run: Run<'_>) {
     let sim = run.sim;
@@ -54,14 +56,7 @@ pub(super) async fn check(mut run: Run<'_>) {
         soon("deleted samples stay", clean).await;
     }
 
-    soon("the bucket has not come to rest", async || {
-        disks::check(sim);
-        sim.machines.iter().for_each(|node| copies::forget_claims(sim, node));
-        is_uploaded_once(sim, database)?;
-        is_collected(sim)?;
-        database.check_each_replica().await
-    })
-    .await;
+    come_to_rest(sim, database).await;
     let node = database.any_member();
     soon("a node does not serve", async || database.check(&node).await).await;
 
@@ -75,6 +70,17 @@ pub(super) async fn check(mut run: Run<'_>) {
         node.ended().await;
     }
     disks::check(sim);
+}
+
+async fn come_to_rest(sim: &Simulation, database: &Database<'_>) {
+    soon("the bucket has not come to rest", async || {
+        disks::check(sim);
+        sim.machines.iter().for_each(|node| copies::forget_claims(sim, node));
+        is_uploaded_once(sim, database)?;
+        is_collected(sim)?;
+        database.check_each_replica().await
+    })
+    .await;
 }
 
 async fn remove_snapshots(sim: &Simulation, node: &Machine) {
@@ -178,8 +184,12 @@ async fn recover(sim: &Simulation, database: &Database<'_>) {
         return;
     }
 
+    // Late samples that are only in memory do not show on a disk yet.
+    sim.bucket.ends_silence.notify_waiters();
+    sim.pause(FLUSHED_WITHIN_MS, FLUSHED_WITHIN_MS + 100).await;
+    come_to_rest(sim, database).await;
+
     let store = soon("there is no status", async || status(&database.any_member()).await).await;
-    sim.pause(TIMING.renew_every.as_millis() as u64, 1500).await;
     for node in &sim.machines {
         sim.end_somehow(node).await;
     }
