@@ -388,6 +388,10 @@ impl Run<'_> {
                 return Ok(());
             }
             let waiting = self.sum("m3ring_retention_waiting_bytes").await;
+            // Freed samples can return in the object of a restored replica, without their windows.
+            if waiting > 0 && sim.plan.has_bucket {
+                self.backfill().await;
+            }
             Err(format!("{postponed} may stay, {waiting} wait for windows: {run}"))
         })
         .await;
