@@ -9,7 +9,8 @@
 use super::frame::SegmentId;
 use super::prepare::RETRY_EVERY;
 use super::segment::{self, Listing, Name};
-use m3_io::{file, time};
+use m3_io::file::{self, File};
+use m3_io::time;
 use std::io;
 use std::path::Path;
 
@@ -93,6 +94,9 @@ async fn finish(dir: &Path, last: SegmentId, disposal: Disposal) -> io::Result<(
     let mut free = Listing::from_names(entries.iter().map(|entry| entry.name.as_str())).free;
     let last_name = segment::released_name(last, disposal);
     let last_links = entries.iter().find(|entry| entry.name == last_name).map_or(1, |e| e.links);
+    let free_before = free;
+    let mut names = entries.iter().filter_map(|entry| segment::parse_name(&entry.name));
+    let has_successor = names.any(|name| shows_epoch_after(name, last));
 
     for entry in entries {
         let Some(Name::Segment(id) | Name::Released(id, Disposal::Free)) =
@@ -113,12 +117,35 @@ async fn finish(dir: &Path, last: SegmentId, disposal: Disposal) -> io::Result<(
         }
     }
 
+    // A replica takes a directory without any file of its last run for one whose logs were removed.
+    let is_last_removed = disposal == Disposal::Free && !may_reuse(last_links, free);
+    if is_last_removed
+        && !has_successor
+        && free == free_before
+        && let Err(error) = File::create_new(dir.join(segment::free_name(last))).await
+    {
+        tracing::debug!(%error, "no spare segment replaces the last one of a log");
+    }
+
     file::sync_dir(dir).await?;
     if disposal == Disposal::Free {
         let from = dir.join(segment::released_name(last, disposal));
         reuse(dir, &from, last, last_links, &mut free).await?;
     }
     Ok(())
+}
+
+/// Whether a file outlasts the release of `last`, and is of its log or of a later run.
+fn shows_epoch_after(name: Name, last: SegmentId) -> bool {
+    let (id, stays) = match name {
+        Name::Free(id) | Name::Next(id) => (id, true),
+        Name::Segment(id) | Name::Released(id, _) => (id, id.seq > last.seq),
+    };
+    id.epoch > last.epoch || stays && (id.epoch, id.core) == (last.epoch, last.core)
+}
+
+const fn may_reuse(links: u64, free: usize) -> bool {
+    links <= 1 && free < FREE_FILES_MAX
 }
 
 /// Keeps the file `from`, formerly segment `id` and with `links` hard links, for reuse. Removes it
@@ -130,7 +157,7 @@ async fn reuse(
     links: u64,
     free: &mut usize,
 ) -> io::Result<()> {
-    if links > 1 || *free >= FREE_FILES_MAX {
+    if !may_reuse(links, *free) {
         return file::remove(from).await;
     }
     *free += 1;

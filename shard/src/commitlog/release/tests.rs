@@ -70,6 +70,30 @@ fn files_of_a_release_may_reach_the_disk_in_any_order() {
     });
 }
 
+#[test]
+fn the_epoch_is_still_known_if_no_released_file_can_be_reused() {
+    on_each(|| async {
+        for is_in_snapshot in [true, false] {
+            let dir = TempDir::in_memory("log");
+            let last = SegmentId { epoch: 2, core: 0, seq: 0 };
+            let path = segment::path(dir.path(), last);
+            std::fs::write(&path, b"samples").unwrap();
+            if is_in_snapshot {
+                std::fs::hard_link(&path, dir.path().join("snapshot")).unwrap();
+            } else {
+                for seq in 0..FREE_FILES_MAX as u32 {
+                    let name = segment::free_name(SegmentId { epoch: 1, core: 0, seq });
+                    std::fs::write(dir.path().join(name), b"").unwrap();
+                }
+            }
+
+            release_through(dir.path(), last, Disposal::Free).await.unwrap();
+            let found = listing(dir.path());
+            assert_eq!((found.segments.len(), found.last_epoch), (0, 2), "{is_in_snapshot}");
+        }
+    });
+}
+
 /// Runs with one and two cores, which overwrite the same samples. One log is corrupt, and one has
 /// samples of a namespace that nobody created.
 async fn old_runs(dir: &Path) -> BTreeSet<(u32, u16)> {
