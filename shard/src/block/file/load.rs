@@ -120,8 +120,8 @@ impl BlockFile {
         Ok(loaded)
     }
 
-    /// Shortens the ranges of the columns that are mostly outside `range_ns` to their heads. Returns
-    /// their positions.
+    /// Shortens the ranges of the columns that are mostly outside `range_ns` to their heads.
+    /// Returns their positions.
     fn keep_heads(&self, wanted: &mut Wanted, (from_ns, to_ns): (i64, i64)) -> Vec<usize> {
         let mut heads = Vec::new();
         for (at, (_, place)) in wanted.places.iter().enumerate() {
