@@ -1,59 +1,24 @@
 //! The objects of a bucket below a prefix: listed, read, written and removed.
 //!
-//! Each attempt of a request is signed on its own, with the credentials that are valid then. Every
-//! upload carries its MD5, so that the storage rejects what was corrupted on the way; a bucket with
-//! Object Lock takes no upload without.
+//! Each attempt of a request is signed on its own, with the credentials that are valid then.
 
 use crate::Env;
 use crate::agent::{SILENCE_MAX, agent};
 use crate::aws::{Provider, Settings};
+use crate::client::Operation;
 use crate::error::{AwsConfigError, FailureCause, RequestError};
-use crate::request::{Failure, PAUSE_MIN, RETRIES, exchange, header, text_of, with_retries};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
+use crate::request::{Failure, PAUSE_MIN, RETRIES, exchange, header, with_retries};
+use crate::s3::{CONTENT_MD5, Listed, Listing, Request, Response, content_md5, was_found};
 use m3_io::net::tls::client::Client as TlsClient;
 use m3_io::{helper, time};
-use md5::{Digest, Md5};
-use rusty_s3::actions::list_objects_v2::{ListObjectsContent, ListObjectsV2};
-use rusty_s3::{Credentials, S3Action, UrlStyle};
-use std::collections::BTreeSet;
+use rusty_s3::{Credentials, UrlStyle};
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
-use ureq::http::Response;
-use ureq::{Agent, Body, BodyReader, Proxy};
+use ureq::{Agent, Body, BodyReader, Proxy, http};
 
 pub const S3_SCHEME: &str = "s3://";
 /// The most bytes that a download hands on at once.
 const PIECE_BYTES: usize = 1 << 20;
-/// How long a request's signature is valid.
-pub(crate) const SIGNED_FOR: Duration = Duration::from_secs(15 * 60);
-
-/// A request that is ready to be sent.
-pub(super) struct Signed<'a> {
-    method: &'static str,
-    url: String,
-    header: Option<(&'static str, String)>,
-    body: Option<&'a [u8]>,
-}
-
-impl<'a> Signed<'a> {
-    pub(super) fn new<'b, A: S3Action<'b>>(action: &A) -> Self {
-        let url = action.sign(SIGNED_FOR).into();
-        Self { method: A::METHOD.to_str(), url, header: None, body: None }
-    }
-
-    pub(super) fn with_body<'b, A: S3Action<'b>>(mut action: A, body: &'a [u8]) -> Self {
-        let md5 = content_md5(body);
-        action.headers_mut().insert("content-md5", md5.clone());
-        Self { header: Some(("content-md5", md5)), body: Some(body), ..Self::new(&action) }
-    }
-}
-
-/// The value of the header `Content-MD5`.
-pub(crate) fn content_md5(body: &[u8]) -> String {
-    BASE64_STANDARD.encode(Md5::digest(body))
-}
 
 #[derive(Debug)]
 pub struct Bucket {
@@ -123,24 +88,46 @@ impl Bucket {
         time::wall_ns().saturating_add(self.ahead_ns.load(Ordering::Relaxed))
     }
 
-    /// Sends a request and reads its response, with retries.
-    pub(super) fn send<'a, T>(
+    /// Sends a request and has `read` interpret its whole response, with retries.
+    pub(super) fn send<T>(
         &self,
-        wanted: &str,
-        sign: impl Fn(Option<&Credentials>) -> Signed<'a>,
-        read: impl Fn(Response<Body>) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        with_retries(wanted, RETRIES, || {
-            let (credentials, _) = self.credentials.current()?;
-            let Signed { method, url, header: own, body } = sign(Some(&credentials));
-            let headers: Vec<_> = own.iter().map(|(name, value)| (*name, &**value)).collect();
-            let response = exchange(&self.agent, method, &url, &headers, body);
-            let dated = |response: &Response<Body>| {
-                self.note_clock(header(response.headers(), "date"));
-            };
-            let done = response.inspect(dated).and_then(&read);
-            done.map_err(|failure| self.explain(failure, &credentials))
+        request: &Request<'_>,
+        mut read: impl FnMut(Response) -> Result<T, Failure>,
+    ) -> Result<T, RequestError> {
+        self.stream(request, None, |response| {
+            let (head, mut body) = response.into_parts();
+            let body = body.with_config().limit(request.bytes_max).read_to_vec();
+            let body = body.map_err(|error| match error {
+                ureq::Error::BodyExceedsLimit(_) => Failure::permanent(&error),
+                _ => Failure::transient(&error),
+            })?;
+            read(Response { headers: head.headers, body })
         })
+    }
+
+    /// Like [`Self::send`], with a header `Range`, and for a body that is still to be read.
+    fn stream<T>(
+        &self,
+        request: &Request<'_>,
+        range: Option<&str>,
+        mut read: impl FnMut(http::Response<Body>) -> Result<T, Failure>,
+    ) -> Result<T, RequestError> {
+        assert!(request.range.is_none(), "only cores read ranges with an end");
+        let body = request.body.as_deref();
+        let md5 = body.map(content_md5);
+        let mut headers = Vec::from_iter(md5.as_deref().map(|md5| (CONTENT_MD5, md5)));
+        headers.extend(range.map(|range| ("range", range)));
+
+        let done = with_retries(&request.wanted, RETRIES, || {
+            let (credentials, _) = self.credentials.current()?;
+            let (origin, path) = request.sign(self, md5.as_deref(), &credentials, time::wall_ns());
+            let method = request.method.to_str();
+            let done = exchange(&self.agent, method, &(origin + &path), &headers, body)
+                .inspect(|response| self.note_clock(header(response.headers(), "date")))
+                .and_then(&mut read);
+            done.map_err(|failure| self.explain(failure, &credentials))
+        });
+        done.map_err(|failure| failure.into_error(&request.wanted))
     }
 
     /// Takes the storage's time from the `Date` of a response.
@@ -171,77 +158,26 @@ impl Bucket {
         failure
     }
 
-    /// The objects in `folder`, with their names in it as their keys.
-    pub fn list(&self, folder: &str) -> Result<Vec<ListObjectsContent>, RequestError> {
-        let folder = if folder.is_empty() { String::new() } else { format!("{folder}/") };
-        let prefix = self.key(&folder);
-        let wanted = format!("list {}", self.address(&folder));
-        let mut found = Vec::new();
-        let mut next = None::<String>;
-        let mut tokens = BTreeSet::new();
-
-        loop {
-            let sign = |credentials: Option<&Credentials>| {
-                let mut action = self.actions.list_objects_v2(credentials);
-                action.with_prefix(prefix.as_str());
-                action.with_delimiter("/");
-                next.iter().for_each(|token| action.with_continuation_token(token.as_str()));
-                Signed::new(&action)
-            };
-
-            let read = |response| {
-                ListObjectsV2::parse_response(&text_of(response)?).map_err(|error| {
-                    Failure::permanent(&format!(
-                        "the response is not an S3 listing ({error}): check AWS_ENDPOINT_URL"
-                    ))
-                })
-            };
-            let page = self.send(&wanted, sign, read).map_err(|f| f.into_error(&wanted))?;
-            found.extend(page.contents.into_iter().filter_map(|object| {
-                let key = object.key.strip_prefix(&prefix)?.to_owned();
-                Some(ListObjectsContent { key, ..object })
-            }));
-            next = page.next_continuation_token;
-
-            let Some(token) = &next else { return Ok(found) };
-            if !tokens.insert(token.clone()) {
-                let why = "the storage repeats a page of the listing";
-                return Err(Failure::permanent(&why).into_error(&wanted));
-            }
+    /// The objects directly in `folder`.
+    pub fn list(&self, folder: &str) -> Result<Vec<Listed>, RequestError> {
+        let mut listing = Listing::shallow(self, folder);
+        while let Some(request) = listing.next_request() {
+            self.send(&request, |response| listing.add_page(&response))?;
         }
+        Ok(listing.objects)
     }
 
     pub fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RequestError> {
-        let key = self.key(name);
-        let wanted = format!("read {}", self.address(name));
-
-        let read = |mut response: Response<Body>| {
-            let bytes = response.body_mut().with_config().limit(bytes_max).read_to_vec();
-            bytes.map_err(|error| match error {
-                ureq::Error::BodyExceedsLimit(_) => Failure::permanent(&error),
-                _ => Failure::transient(&error),
-            })
-        };
-        let got = self.send(&wanted, |by| Signed::new(&self.actions.get_object(by, &key)), read);
-        got.map_err(|failure| failure.into_error(&wanted))
+        self.send(&Request::get(self, name, bytes_max), |response| Ok(response.body))
     }
 
     pub fn put(&self, name: &str, bytes: &[u8]) -> Result<(), RequestError> {
-        let key = self.key(name);
-        let wanted = format!("write {}", self.address(name));
-        let sign =
-            |by: Option<&Credentials>| Signed::with_body(self.actions.put_object(by, &key), bytes);
-        self.send(&wanted, sign, |_| Ok(())).map_err(|failure| failure.into_error(&wanted))
+        self.send(&Request::put(self, name, bytes), |_| Ok(()))
     }
 
+    /// Removes an object, if it is there.
     pub fn remove(&self, name: &str) -> Result<(), RequestError> {
-        let key = self.key(name);
-        let wanted = format!("remove {}", self.address(name));
-        let sign = |by: Option<&Credentials>| Signed::new(&self.actions.delete_object(by, &key));
-        match self.send(&wanted, sign, |_| Ok(())) {
-            Err(failure) if failure.cause == FailureCause::Missing => Ok(()),
-            done => done.map_err(|failure| failure.into_error(&wanted)),
-        }
+        was_found(self.send(&Request::new(self, Operation::Delete, name), |_| Ok(()))).map(drop)
     }
 
     /// Gives the `bytes` of an object to `take`. After a broken connection it resumes where
@@ -252,15 +188,13 @@ impl Bucket {
         bytes: u64,
         take: &mut dyn FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let key = self.key(name);
-        let wanted = format!("read {}", self.address(name));
+        let request = Request::get(self, name, bytes);
         let mut at = 0;
         let mut broken = 0;
         let mut piece = vec![0; PIECE_BYTES];
 
         while at < bytes {
-            let body = self.open(&wanted, &key, at).map_err(|f| f.into_error(&wanted))?;
-            let mut body = body.take(bytes - at);
+            let mut body = self.open(&request, at)?.take(bytes - at);
             let why = loop {
                 match body.read(&mut piece) {
                     Ok(0) => break "the connection was closed early".to_owned(),
@@ -276,7 +210,7 @@ impl Bucket {
             if at < bytes {
                 broken += 1;
                 if broken > RETRIES {
-                    return Err(Failure::transient(&why).into_error(&wanted).into());
+                    return Err(Failure::transient(&why).into_error(&request.wanted).into());
                 }
                 helper::sleep(PAUSE_MIN);
             }
@@ -286,14 +220,10 @@ impl Bucket {
     }
 
     /// The bytes of an object from `at` on.
-    fn open(&self, wanted: &str, key: &str, at: u64) -> Result<BodyReader<'static>, Failure> {
+    fn open(&self, request: &Request<'_>, at: u64) -> Result<BodyReader<'static>, RequestError> {
         // Some servers respond with another status if the range is the whole object.
-        let range = (at > 0).then(|| ("range", format!("bytes={at}-")));
-        let sign = |by: Option<&Credentials>| Signed {
-            header: range.clone(),
-            ..Signed::new(&self.actions.get_object(by, key))
-        };
-        self.send(wanted, sign, |response| {
+        let range = (at > 0).then(|| format!("bytes={at}-"));
+        self.stream(request, range.as_deref(), |response| {
             // A server may ignore the range, and send everything.
             let skipped = if response.status().as_u16() == 206 { 0 } else { at };
             let mut body = response.into_body().into_with_config().limit(u64::MAX).reader();

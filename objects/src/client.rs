@@ -8,22 +8,21 @@ mod exchange;
 mod multipart;
 mod stats;
 
+pub use crate::s3::Listed;
 pub use multipart::{Multipart, UnfinishedUpload};
 pub use stats::{Operation, OperationStats, RequestStats};
 
 use crate::bucket::Bucket;
-use crate::error::{AwsConfigError, FailureCause, RequestError};
-use crate::request::{Failure, TEXT_BYTES_MAX};
+use crate::error::{AwsConfigError, RequestError};
+use crate::s3::{Listing, Request, was_found};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use exchange::{Patience, Request, Response};
+use exchange::Patience;
 use m3_http::client::{Client as HttpClient, Proxy, Url};
 use m3_io::net::tls::Connector;
 use m3_io::{Either, Semaphore, race, time};
-use rusty_s3::actions::list_objects_v2::ListObjectsV2;
-use rusty_s3::{Credentials, Method};
+use rusty_s3::Credentials;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
@@ -41,18 +40,6 @@ const LATENCY_SMOOTHING: u32 = 8;
 const HEDGE_NANOS_PER_BYTE: u64 = 100;
 /// Hedges in flight on a core. More would add load to a storage that is slow as a whole.
 const HEDGES_MAX: usize = 4;
-/// The most objects of a listing.
-const LISTED_MAX: usize = 10_000_000;
-
-/// An object in a listing.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
-    /// Its name below the listed folder.
-    pub name: String,
-    pub bytes: u64,
-    /// When it was written, by the storage's clock.
-    pub written_ns: Option<i64>,
-}
 
 /// The connections of one core to a bucket.
 #[derive(Debug)]
@@ -104,30 +91,9 @@ impl Client {
         *self.stats.borrow()
     }
 
-    fn request<'a>(&self, operation: Operation, method: Method, name: &str) -> Request<'a> {
-        let verb = match operation {
-            Operation::Get | Operation::Head => "read",
-            Operation::Put => "write",
-            Operation::List => "list",
-            Operation::Delete => "remove",
-        };
-        Request {
-            wanted: format!("{verb} {}", self.bucket.address(name)),
-            operation,
-            method,
-            key: Some(self.bucket.key(name)),
-            query: Vec::new(),
-            range: None,
-            body: None,
-            bytes_max: TEXT_BYTES_MAX,
-            patience: Patience::BACKGROUND,
-        }
-    }
-
     /// Reads a whole object.
     pub async fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RequestError> {
-        let request = Request { bytes_max, ..self.request(Operation::Get, Method::Get, name) };
-        self.send(&request, |response| Ok(response.body)).await
+        self.send(&Request::get(&self.bucket, name, bytes_max), |response| Ok(response.body)).await
     }
 
     /// Reads a range of an object. The result is shorter if the object is. A read that `is_urgent`
@@ -139,13 +105,9 @@ impl Client {
         is_urgent: bool,
     ) -> Result<Vec<u8>, RequestError> {
         let len = range.end - range.start;
-        let request = Request {
-            range: Some(range),
-            bytes_max: len,
-            patience: if is_urgent { Patience::QUERY } else { Patience::BACKGROUND },
-            ..self.request(Operation::Get, Method::Get, name)
-        };
-        let read = async || self.send(&request, |response| Ok(response.body)).await;
+        let request = Request { range: Some(range), ..Request::get(&self.bucket, name, len) };
+        let patience = if is_urgent { Patience::QUERY } else { Patience::BACKGROUND };
+        let read = async || self.send_with(patience, &request, |response| Ok(response.body)).await;
         if !is_urgent {
             return read().await;
         }
@@ -174,107 +136,36 @@ impl Client {
 
     /// Whether there is an object of that name.
     pub async fn exists(&self, name: &str) -> Result<bool, RequestError> {
-        match self.send(&self.request(Operation::Head, Method::Head, name), |_| Ok(())).await {
-            Err(error) if error.is(FailureCause::Missing) => Ok(false),
-            found => found.map(|()| true),
-        }
+        let request = Request::new(&self.bucket, Operation::Head, name);
+        was_found(self.send(&request, |_| Ok(())).await)
     }
 
     pub async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), RequestError> {
-        let request =
-            Request { body: Some(bytes), ..self.request(Operation::Put, Method::Put, name) };
-        self.send(&request, |_| Ok(())).await
+        self.send(&Request::put(&self.bucket, name, bytes), |_| Ok(())).await
     }
 
     /// Removes an object, if it is there.
     pub async fn remove(&self, name: &str) -> Result<(), RequestError> {
-        match self.send(&self.request(Operation::Delete, Method::Delete, name), |_| Ok(())).await {
-            Err(error) if error.is(FailureCause::Missing) => Ok(()),
-            removed => removed,
-        }
+        let request = Request::new(&self.bucket, Operation::Delete, name);
+        was_found(self.send(&request, |_| Ok(())).await).map(drop)
     }
 
     /// All objects below `folder`, at any depth, in the order of their names.
     pub async fn list(&self, folder: &str) -> Result<Vec<Listed>, RequestError> {
-        let prefix = self.bucket.key(&format!("{folder}/"));
-        let mut found = Vec::new();
-        self.list_pages(&format!("{folder}/"), false, |page| {
-            let below = page.contents.into_iter().filter_map(|object| {
-                Some(Listed {
-                    name: object.key.strip_prefix(&prefix)?.to_owned(),
-                    bytes: object.size.unwrap_or_default(),
-                    written_ns: object.last_modified.as_deref().and_then(parse_time),
-                })
-            });
-            found.extend(below);
-            found.len()
-        })
-        .await?;
-        Ok(found)
+        Ok(self.read_pages(Listing::deep(&self.bucket, folder)).await?.objects)
     }
 
     /// The folders directly below the prefix.
     pub async fn list_folders(&self) -> Result<Vec<String>, RequestError> {
-        let prefix = self.bucket.key("");
-        let mut found = Vec::new();
-        self.list_pages("", true, |page| {
-            let folders = page.common_prefixes.iter().filter_map(|folder| {
-                Some(folder.prefix.strip_prefix(&prefix)?.strip_suffix('/')?.to_owned())
-            });
-            found.extend(folders);
-            found.len()
-        })
-        .await?;
-        Ok(found)
+        Ok(self.read_pages(Listing::shallow(&self.bucket, "")).await?.folders)
     }
 
-    /// Passes each page of a listing to `take`, which returns the entries so far.
-    async fn list_pages(
-        &self,
-        folder: &str,
-        is_shallow: bool,
-        mut take: impl FnMut(rusty_s3::actions::ListObjectsV2Response) -> usize,
-    ) -> Result<(), RequestError> {
-        let mut tokens = BTreeSet::new();
-        let mut next = None;
-        loop {
-            let mut request =
-                Request { key: None, ..self.request(Operation::List, Method::Get, folder) };
-            request.query.extend(next.map(|token| ("continuation-token", token)));
-            request.query.extend(is_shallow.then(|| ("delimiter", "/".to_owned())));
-            request.query.push(("list-type", "2".to_owned()));
-            request.query.push(("prefix", self.bucket.key(folder)));
-
-            let page = self.send(&request, parse_listing).await?;
-            next = page.next_continuation_token.clone().filter(|token| !token.is_empty());
-            let count = take(page);
-
-            let Some(token) = &next else { return Ok(()) };
-            if !tokens.insert(token.clone()) || count > LISTED_MAX {
-                let why = format!("the listing repeats a page, or has over {LISTED_MAX} objects");
-                return Err(Failure::permanent(&why).into_error(&request.wanted));
-            }
+    async fn read_pages<'a>(&self, mut listing: Listing<'a>) -> Result<Listing<'a>, RequestError> {
+        while let Some(request) = listing.next_request() {
+            self.send(&request, |response| listing.add_page(&response)).await?;
         }
+        Ok(listing)
     }
-}
-
-/// A page that is cut short must not pass for the end of a listing: claims would be overlooked.
-fn parse_listing(response: Response) -> Result<rusty_s3::actions::ListObjectsV2Response, Failure> {
-    let text = String::from_utf8_lossy(&response.body);
-    let page = ListObjectsV2::parse_response(&text).map_err(|error| {
-        let why = format!("the response is not an S3 listing ({error}): check AWS_ENDPOINT_URL");
-        Failure::permanent(&why)
-    })?;
-
-    let has_token = page.next_continuation_token.as_ref().is_some_and(|token| !token.is_empty());
-    if text.contains("<IsTruncated>true") && !has_token {
-        return Err(Failure::permanent(&"the listing is truncated, and names no next page"));
-    }
-    Ok(page)
-}
-
-fn parse_time(text: &str) -> Option<i64> {
-    i64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_nanosecond()).ok()
 }
 
 fn proxy_of(proxy: &ureq::Proxy) -> Result<Proxy, AwsConfigError> {

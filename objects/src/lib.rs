@@ -1,11 +1,11 @@
 //! A client of S3-compatible object storage, and the HTTP client below it, which the commands use
 //! for other servers too.
 //!
-//! Suggested reading order: `bucket` and `upload` (objects, for helper threads), `client` (objects,
-//! for cores), `request` (retries and failures), `aws` (settings and credentials), `agent`, `proxy`
-//! and `tls` (connections).
+//! Suggested reading order: `s3` (the API's requests), `bucket` and `upload` (sent by helper
+//! threads), `client` (sent by cores), `request` (retries and failures), `aws` (settings and
+//! credentials), `agent`, `proxy` and `tls` (connections).
 //!
-//! Invariants: all but `client` blocks and belongs on helper threads. No message has a secret.
+//! Invariants: only `client` and `s3` never block. No message has a secret.
 
 mod agent;
 mod aws;
@@ -14,6 +14,7 @@ pub mod client;
 mod error;
 mod proxy;
 mod request;
+mod s3;
 mod tls;
 mod upload;
 

@@ -118,7 +118,7 @@ impl ObjectBucket {
     /// The names and lengths of what is in `folder`.
     fn list(&self, folder: &str) -> Result<BTreeMap<String, u64>, BackupError> {
         let listed = self.bucket.list(folder).map_err(BackupError::Bucket)?;
-        Ok(listed.into_iter().map(|one| (one.key, one.size.unwrap_or(0))).collect())
+        Ok(listed.into_iter().map(|one| (one.name, one.bytes)).collect())
     }
 
     /// Lists the marks, and then the objects: a mark is deleted only after its object.

@@ -1,13 +1,12 @@
 //! One request of a core to the storage: signed, bounded in time and size, and retried.
 
-use super::{Client, Operation};
-use crate::bucket::{SIGNED_FOR, content_md5};
+use super::Client;
 use crate::error::{FailureCause, RequestError};
 use crate::request::{ERROR_BYTES_MAX, Failure, PAUSE_MIN};
+use crate::s3::{CONTENT_MD5, Request, Response, content_md5};
 use m3_http::client::{ClientRequest, ClientResponse};
 use m3_io::{run_blocking, time};
-use rusty_s3::{Credentials, Method, signing};
-use std::ops::Range;
+use rusty_s3::{Credentials, Method};
 use std::sync::Arc;
 use std::time::Duration;
 use ureq::http::{HeaderMap, HeaderValue};
@@ -38,36 +37,23 @@ impl Patience {
     pub(super) const COMPLETION: Self = Self { retries: 3, silence_max: Duration::from_secs(300) };
 }
 
-pub(super) struct Request<'a> {
-    /// What it is for, in errors.
-    pub(super) wanted: String,
-    pub(super) operation: Operation,
-    pub(super) method: Method,
-    /// The object; `None` for the bucket itself.
-    pub(super) key: Option<String>,
-    /// In the order of the names, which the signature needs.
-    pub(super) query: Vec<(&'static str, String)>,
-    pub(super) range: Option<Range<u64>>,
-    pub(super) body: Option<&'a [u8]>,
-    /// The most bytes of the response.
-    pub(super) bytes_max: u64,
-    pub(super) patience: Patience,
-}
-
-/// A response with a status of 2xx.
-pub(super) struct Response {
-    pub(super) headers: HeaderMap,
-    pub(super) body: Vec<u8>,
-}
-
 impl Client {
-    /// Sends a request and has `read` interpret its response, with retries.
+    /// Sends a request of background work and has `read` interpret its response, with retries.
     pub(super) async fn send<T>(
         &self,
         request: &Request<'_>,
-        read: impl Fn(Response) -> Result<T, Failure>,
+        read: impl FnMut(Response) -> Result<T, Failure>,
     ) -> Result<T, RequestError> {
-        let md5 = match request.body {
+        self.send_with(Patience::BACKGROUND, request, read).await
+    }
+
+    pub(super) async fn send_with<T>(
+        &self,
+        patience: Patience,
+        request: &Request<'_>,
+        mut read: impl FnMut(Response) -> Result<T, Failure>,
+    ) -> Result<T, RequestError> {
+        let md5 = match request.body.as_deref() {
             Some(body) if body.len() > HASHED_ON_CORE_MAX => {
                 let body = body.to_vec();
                 Some(run_blocking(move || content_md5(&body)).await)
@@ -79,8 +65,11 @@ impl Client {
         loop {
             let credentials = self.current_credentials().await?;
             let ahead_ns = self.bucket.now_ns().saturating_sub(time::wall_ns());
-            let response = Box::pin(self.attempt(request, md5.as_deref(), &credentials)).await;
-            let failure = match response.and_then(&read) {
+            let exchange = self.exchange(request, md5.as_deref(), &credentials, patience);
+            let begun = time::now();
+            let response = Box::pin(exchange).await;
+            self.count(request, &response, time::now().since(begun));
+            let failure = match response.and_then(&mut read) {
                 Ok(done) => return Ok(done),
                 Err(failure) => self.explain(failure, credentials).await,
             };
@@ -89,7 +78,7 @@ impl Client {
                 self.bucket.now_ns().saturating_sub(time::wall_ns()).abs_diff(ahead_ns)
                     > SKEW_MAX_NS;
             let is_transient = failure.cause == FailureCause::Transient || was_skewed;
-            if !is_transient || retries == request.patience.retries {
+            if !is_transient || retries == patience.retries {
                 return Err(failure.into_error(&request.wanted));
             }
             time::sleep(PAUSE_MIN * (1 << retries)).await;
@@ -129,20 +118,11 @@ impl Client {
         run_blocking(move || bucket.explain(failure, &used)).await
     }
 
-    /// Sends the request once, and counts it.
-    async fn attempt(
-        &self,
-        request: &Request<'_>,
-        md5: Option<&str>,
-        credentials: &Credentials,
-    ) -> Result<Response, Failure> {
-        let begun = time::now();
-        let response = self.exchange(request, md5, credentials).await;
-
+    fn count(&self, request: &Request<'_>, response: &Result<Response, Failure>, took: Duration) {
         let stats = &mut self.stats.borrow_mut().operations[request.operation as usize];
-        stats.latency.observe(time::now().since(begun));
-        stats.bytes += request.body.map_or(0, <[u8]>::len) as u64;
-        match &response {
+        stats.latency.observe(took);
+        stats.bytes += request.body.as_deref().map_or(0, <[u8]>::len) as u64;
+        match response {
             Ok(response) => {
                 stats.succeeded += 1;
                 stats.bytes += response.body.len() as u64;
@@ -150,23 +130,23 @@ impl Client {
             Err(failure) if failure.cause == FailureCause::Missing => stats.not_found += 1,
             Err(_) => stats.failed += 1,
         }
-        response
     }
 
+    /// Sends the request once.
     async fn exchange(
         &self,
         request: &Request<'_>,
         md5: Option<&str>,
         credentials: &Credentials,
+        Patience { silence_max, .. }: Patience,
     ) -> Result<Response, Failure> {
         let range = request.range.as_ref().map(|of| format!("bytes={}-{}", of.start, of.end - 1));
-        let mut headers = Vec::from_iter(md5.map(|md5| ("content-md5", md5)));
-        let path = self.sign(request, &headers, credentials);
+        let mut headers = Vec::from_iter(md5.map(|md5| (CONTENT_MD5, md5)));
+        let (_, path) = request.sign(&self.bucket, md5, credentials, self.bucket.now_ns());
         headers.extend(range.as_deref().map(|range| ("range", range)));
 
-        let body = request.body.unwrap_or_default();
+        let body = request.body.as_deref().unwrap_or_default();
         let method = request.method.to_str();
-        let silence_max = request.patience.silence_max;
         let within = silence_max + Duration::from_nanos(body.len() as u64 * SEND_NANOS_PER_BYTE);
         let begun = time::now();
         let sent = ClientRequest { method, path: &path, headers: &headers, body };
@@ -206,31 +186,6 @@ impl Client {
                 Err(Failure::of_response(status, &headers, &text))
             }
         }
-    }
-
-    /// The path and the query of a request, with its signature.
-    fn sign(&self, request: &Request<'_>, headers: &[(&str, &str)], by: &Credentials) -> String {
-        let actions = &self.bucket.actions;
-        let url = match &request.key {
-            Some(key) => actions.object_url(key),
-            None => actions.base_url().clone(),
-        };
-        let now = jiff::Timestamp::from_nanosecond(self.bucket.now_ns().into()).unwrap_or_default();
-        let query = request.query.iter().map(|(name, value)| (*name, value.as_str()));
-
-        let url = signing::sign(
-            &now,
-            request.method,
-            url,
-            by.key(),
-            by.secret(),
-            by.token(),
-            actions.region(),
-            SIGNED_FOR.as_secs(),
-            query,
-            headers.iter().copied(),
-        );
-        format!("{}?{}", url.path(), url.query().unwrap_or_default())
     }
 }
 

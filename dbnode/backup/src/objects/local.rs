@@ -2,7 +2,7 @@
 
 use super::{StubFile, run};
 use crate::error::BackupError;
-use crate::identity::{Check, each_piece, object_copy};
+use crate::identity::{each_piece, object_copy, write_checked};
 use crate::source::LOG_DIR;
 use crate::store::Feed;
 use crate::throttle::Throttle;
@@ -57,26 +57,14 @@ pub(super) fn replace(dir: &Path, stub: &StubFile, object: Feed<'_>) -> Result<(
     remove_temporary()?;
     // An earlier attempt gave the file its name only when it was complete.
     if helper::metadata(&path).is_err() {
-        let written = stage(dir, stub.object, object).and_then(|()| write(dir, stub, &path));
+        let staged = write_checked(&dir.join(STAGED), object, &object_copy(stub.object));
+        let written = staged.and_then(|()| write(dir, stub, &path));
         remove_temporary()?;
         written?;
     }
 
     helper::remove(&stub_path)?;
     Ok(helper::sync_dir(path.parent().unwrap_or(dir))?)
-}
-
-fn stage(dir: &Path, object: ObjectRef, feed: Feed<'_>) -> Result<(), BackupError> {
-    let entry = object_copy(object);
-    let mut check = Check::new(&entry);
-    let mut file = NewFile::create(&dir.join(STAGED))?;
-    feed(&mut |piece| {
-        check.push(piece)?;
-        Ok(file.write_all(piece)?)
-    })?;
-
-    check.finish()?;
-    Ok(file.finish()?)
 }
 
 /// Writes the samples that `stub` reads of the staged object to `path`.

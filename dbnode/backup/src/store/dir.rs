@@ -5,13 +5,13 @@
 
 use super::{Access, BACKUPS, FILES, Feed, Sink};
 use crate::error::{BackupError, DestinationError};
-use crate::identity::{Check, each_piece};
+use crate::identity::{each_piece, write_checked};
 use crate::manifest::{Entry, FileId};
 use crate::throttle::Throttle;
 use m3_io::blocking::{self, DirLock, LOCK_FILE};
-use m3_io::helper::{self, NewFile, Source};
+use m3_io::helper::{self, Source};
 use m3_io::{IoError, helper::sync_dir};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -130,14 +130,7 @@ impl Dir {
     }
 
     pub(super) fn add(&self, name: &str, from: Feed<'_>, entry: &Entry) -> Result<(), BackupError> {
-        let mut file = NewFile::create(&self.path.join(name))?;
-        let mut check = Check::new(entry);
-        from(&mut |piece| {
-            check.push(piece)?;
-            Ok(file.write_all(piece)?)
-        })?;
-        check.finish()?;
-        Ok(file.finish()?)
+        write_checked(&self.path.join(name), from, entry)
     }
 }
 

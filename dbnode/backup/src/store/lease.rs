@@ -80,11 +80,11 @@ impl Lease {
     fn look_for_others(&self, bucket: &Bucket) -> Result<bool, BackupError> {
         let mut is_listed = false;
         for object in bucket.list(FOLDER)? {
-            let name = format!("{FOLDER}/{}", object.key);
+            let name = format!("{FOLDER}/{}", object.name);
             is_listed |= name == self.name;
 
-            let is_note = object.key.len() == 2 * NAME_BYTES
-                && object.key.bytes().all(|byte| byte.is_ascii_hexdigit());
+            let is_note = object.name.len() == 2 * NAME_BYTES
+                && object.name.bytes().all(|byte| byte.is_ascii_hexdigit());
             if name == self.name || !is_note {
                 continue;
             }
@@ -93,9 +93,7 @@ impl Lease {
                 Err(error) if error.is(FailureCause::Missing) => continue,
                 read => String::from_utf8_lossy(&read?).into_owned(),
             };
-            let written = object.last_modified.and_then(|at| at.parse::<jiff::Timestamp>().ok());
-            let written_ns = written.and_then(|at| i64::try_from(at.as_nanosecond()).ok());
-            if let Some(holder) = holder(&text, written_ns, bucket.now_ns()) {
+            if let Some(holder) = holder(&text, object.written_ns, bucket.now_ns()) {
                 let holder = format!("{holder}, by {}", bucket.address(&name));
                 return Err(BackupError::Busy { place: bucket.address(""), holder });
             }

@@ -70,7 +70,7 @@ impl S3 {
 
     pub(super) fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, BackupError> {
         let objects = self.bucket.list(folder)?.into_iter();
-        Ok(objects.map(|object| (object.key, object.size.unwrap_or(0))).collect())
+        Ok(objects.map(|object| (object.name, object.bytes)).collect())
     }
 
     pub(super) fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, BackupError> {

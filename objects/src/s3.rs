@@ -1,0 +1,130 @@
+//! The requests of the S3 API and their responses. The [`Bucket`] sends them from helper threads,
+//! and the [`crate::client::Client`] from cores.
+//!
+//! Every upload carries its MD5, so that the storage rejects what was corrupted on the way; a
+//! bucket with Object Lock takes no upload without.
+
+mod listing;
+mod parts;
+
+pub use listing::Listed;
+pub(crate) use listing::{Listing, parse_time};
+pub(crate) use parts::Parts;
+
+use crate::bucket::Bucket;
+use crate::client::Operation;
+use crate::error::{FailureCause, RequestError};
+use crate::request::TEXT_BYTES_MAX;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use md5::{Digest, Md5};
+use rusty_s3::{Credentials, Method, signing};
+use std::borrow::Cow;
+use std::ops::Range;
+use std::time::Duration;
+use ureq::http::HeaderMap;
+
+/// How long a request's signature is valid.
+const SIGNED_FOR: Duration = Duration::from_secs(15 * 60);
+pub(crate) const CONTENT_MD5: &str = "content-md5";
+
+pub(crate) struct Request<'a> {
+    /// What it is for, in errors.
+    pub(crate) wanted: String,
+    pub(crate) operation: Operation,
+    pub(crate) method: Method,
+    /// The object; `None` for the bucket itself.
+    pub(crate) key: Option<String>,
+    /// In the order of the names, which the signature needs.
+    pub(crate) query: Vec<(&'static str, String)>,
+    pub(crate) range: Option<Range<u64>>,
+    pub(crate) body: Option<Cow<'a, [u8]>>,
+    /// The most bytes of the response.
+    pub(crate) bytes_max: u64,
+}
+
+/// A response with a status of 2xx.
+pub(crate) struct Response {
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Vec<u8>,
+}
+
+impl Response {
+    pub(crate) fn text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.body)
+    }
+}
+
+impl<'a> Request<'a> {
+    pub(crate) fn new(bucket: &Bucket, operation: Operation, name: &str) -> Self {
+        let (verb, method) = match operation {
+            Operation::Get => ("read", Method::Get),
+            Operation::Head => ("read", Method::Head),
+            Operation::Put => ("write", Method::Put),
+            Operation::List => ("list", Method::Get),
+            Operation::Delete => ("remove", Method::Delete),
+        };
+        Self {
+            wanted: format!("{verb} {}", bucket.address(name)),
+            operation,
+            method,
+            key: (operation != Operation::List).then(|| bucket.key(name)),
+            query: Vec::new(),
+            range: None,
+            body: None,
+            bytes_max: TEXT_BYTES_MAX,
+        }
+    }
+
+    pub(crate) fn get(bucket: &Bucket, name: &str, bytes_max: u64) -> Self {
+        Self { bytes_max, ..Self::new(bucket, Operation::Get, name) }
+    }
+
+    pub(crate) fn put(bucket: &Bucket, name: &str, body: impl Into<Cow<'a, [u8]>>) -> Self {
+        Self { body: Some(body.into()), ..Self::new(bucket, Operation::Put, name) }
+    }
+
+    /// The origin of its URL, and the rest with a signature of `now_ns`. `md5` is that of the body.
+    pub(crate) fn sign(
+        &self,
+        bucket: &Bucket,
+        md5: Option<&str>,
+        by: &Credentials,
+        now_ns: i64,
+    ) -> (String, String) {
+        let actions = &bucket.actions;
+        let url = match &self.key {
+            Some(key) => actions.object_url(key),
+            None => actions.base_url().clone(),
+        };
+        let now = jiff::Timestamp::from_nanosecond(now_ns.into()).unwrap_or_default();
+
+        let url = signing::sign(
+            &now,
+            self.method,
+            url,
+            by.key(),
+            by.secret(),
+            by.token(),
+            actions.region(),
+            SIGNED_FOR.as_secs(),
+            self.query.iter().map(|(name, value)| (*name, value.as_str())),
+            md5.map(|md5| (CONTENT_MD5, md5)).into_iter(),
+        );
+        let path = format!("{}?{}", url.path(), url.query().unwrap_or_default());
+        (url.origin().ascii_serialization(), path)
+    }
+}
+
+/// The value of the header [`CONTENT_MD5`].
+pub(crate) fn content_md5(body: &[u8]) -> String {
+    BASE64_STANDARD.encode(Md5::digest(body))
+}
+
+/// Whether the request has found its object.
+pub(crate) fn was_found(result: Result<(), RequestError>) -> Result<bool, RequestError> {
+    match result {
+        Err(error) if error.is(FailureCause::Missing) => Ok(false),
+        found => found.map(|()| true),
+    }
+}

@@ -1,0 +1,150 @@
+//! A listing of a folder, page by page.
+
+use super::{Request, Response};
+use crate::bucket::Bucket;
+use crate::client::Operation;
+use crate::request::Failure;
+use rusty_s3::actions::list_objects_v2::ListObjectsV2;
+use std::collections::BTreeSet;
+
+/// The most entries of a listing.
+const LISTED_MAX: usize = 10_000_000;
+
+/// An object in a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// Its name below the listed folder.
+    pub name: String,
+    pub bytes: u64,
+    /// When it was written, by the storage's clock.
+    pub written_ns: Option<i64>,
+}
+
+pub(crate) struct Listing<'a> {
+    bucket: &'a Bucket,
+    /// Empty, or a path that ends in a slash.
+    folder: String,
+    /// Whether folders stand for the objects in them.
+    is_shallow: bool,
+    /// The token of the next page, and those of all pages so far.
+    next: Option<String>,
+    tokens: BTreeSet<String>,
+    is_complete: bool,
+    pub(crate) objects: Vec<Listed>,
+    pub(crate) folders: Vec<String>,
+}
+
+impl<'a> Listing<'a> {
+    /// Of the objects below `folder`, at any depth.
+    pub(crate) fn deep(bucket: &'a Bucket, folder: &str) -> Self {
+        Self {
+            bucket,
+            folder: if folder.is_empty() { String::new() } else { format!("{folder}/") },
+            is_shallow: false,
+            next: None,
+            tokens: BTreeSet::new(),
+            is_complete: false,
+            objects: Vec::new(),
+            folders: Vec::new(),
+        }
+    }
+
+    /// Of the objects and folders directly in `folder`.
+    pub(crate) fn shallow(bucket: &'a Bucket, folder: &str) -> Self {
+        Self { is_shallow: true, ..Self::deep(bucket, folder) }
+    }
+
+    /// The request for the next page; `None` after the last.
+    pub(crate) fn next_request(&self) -> Option<Request<'static>> {
+        let mut request = Request::new(self.bucket, Operation::List, &self.folder);
+        request.query.extend(self.next.clone().map(|token| ("continuation-token", token)));
+        request.query.extend(self.is_shallow.then(|| ("delimiter", "/".to_owned())));
+        request.query.push(("encoding-type", "url".to_owned()));
+        request.query.push(("list-type", "2".to_owned()));
+        request.query.push(("prefix", self.bucket.key(&self.folder)));
+        (!self.is_complete).then_some(request)
+    }
+
+    /// Adds a page. One that is truncated and names no next page fails, since claims would be
+    /// overlooked if it passed for the last.
+    pub(crate) fn add_page(&mut self, response: &Response) -> Result<(), Failure> {
+        let page = ListObjectsV2::parse_response(&response.text()).map_err(|error| {
+            Failure::permanent(&format!(
+                "the response is not an S3 listing ({error}): check AWS_ENDPOINT_URL"
+            ))
+        })?;
+
+        let prefix = self.bucket.key(&self.folder);
+        self.objects.extend(page.contents.iter().filter_map(|object| {
+            Some(Listed {
+                name: object.key.strip_prefix(&prefix)?.to_owned(),
+                bytes: object.size.unwrap_or_default(),
+                written_ns: object.last_modified.as_deref().and_then(parse_time),
+            })
+        }));
+        self.folders.extend(page.common_prefixes.iter().filter_map(|folder| {
+            Some(folder.prefix.strip_prefix(&prefix)?.strip_suffix('/')?.to_owned())
+        }));
+
+        self.next = page.next_continuation_token;
+        self.is_complete = self.next.is_none();
+        if self.next.clone().is_some_and(|token| !self.tokens.insert(token)) {
+            return Err(Failure::permanent(&"the storage repeats a page of the listing"));
+        }
+        if self.objects.len() + self.folders.len() > LISTED_MAX {
+            return Err(Failure::permanent(&format!("the listing has over {LISTED_MAX} objects")));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn parse_time(text: &str) -> Option<i64> {
+    i64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_nanosecond()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Bucket, Listing, Response};
+
+    fn bucket() -> Bucket {
+        let env = |name: &str| match name {
+            "AWS_ENDPOINT_URL" => Some("http://127.0.0.1:1".to_owned()),
+            "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("key".to_owned()),
+            _ => None,
+        };
+        Bucket::configure("bucket", "a b", &env).unwrap()
+    }
+
+    fn page(key: &str, is_truncated: bool, token: &str) -> Response {
+        let text = format!(
+            "<ListBucketResult xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
+             <EncodingType>url</EncodingType><IsTruncated>{is_truncated}</IsTruncated>\
+             <NextContinuationToken>{token}</NextContinuationToken>\
+             <Contents><Key>a+b/claims/{key}</Key><Size>1</Size></Contents></ListBucketResult>"
+        );
+        Response { headers: ureq::http::HeaderMap::new(), body: text.into() }
+    }
+
+    #[test]
+    fn a_listing_follows_its_tokens_and_decodes_keys() {
+        let bucket = bucket();
+        let mut listing = Listing::deep(&bucket, "claims");
+
+        listing.add_page(&page("one", true, "next")).unwrap();
+        assert_eq!(listing.next_request().unwrap().query[0].1, "next");
+
+        listing.add_page(&page("1%2B1", false, "")).unwrap();
+        assert!(listing.next_request().is_none());
+        assert!(listing.objects.iter().map(|one| one.name.as_str()).eq(["one", "1+1"]));
+    }
+
+    #[test]
+    fn a_listing_that_cannot_be_followed_to_its_end_fails() {
+        let bucket = bucket();
+        assert!(Listing::deep(&bucket, "claims").add_page(&page("one", true, "")).is_err());
+
+        let mut listing = Listing::deep(&bucket, "claims");
+        listing.add_page(&page("one", true, "same")).unwrap();
+        assert!(listing.add_page(&page("two", true, "same")).is_err());
+    }
+}

@@ -1,0 +1,90 @@
+//! The steps of a multipart upload. The object becomes visible only when all parts are sent.
+
+use super::{Request, Response};
+use crate::bucket::Bucket;
+use crate::client::Operation;
+use crate::error::RequestError;
+use crate::request::{Failure, header, xml_text};
+use rusty_s3::Method;
+
+/// The most parts of an upload, by the S3 API.
+const PARTS_MAX: usize = 10_000;
+
+/// An upload in progress. Each step has a request, and a method that reads its response.
+#[derive(Debug)]
+pub(crate) struct Parts<'a> {
+    pub(crate) bucket: &'a Bucket,
+    name: String,
+    id: String,
+    /// The entity tags of the parts so far.
+    tags: Vec<String>,
+}
+
+impl<'a> Parts<'a> {
+    pub(crate) fn new(bucket: &'a Bucket, name: &str, id: &str) -> Self {
+        Self { bucket, name: name.to_owned(), id: id.to_owned(), tags: Vec::new() }
+    }
+
+    pub(crate) fn begin(bucket: &Bucket, name: &str) -> Request<'static> {
+        let query = vec![("uploads", String::new())];
+        Request { method: Method::Post, query, ..Request::put(bucket, name, Vec::new()) }
+    }
+
+    pub(crate) fn begun(
+        bucket: &'a Bucket,
+        name: &str,
+        response: &Response,
+    ) -> Result<Self, Failure> {
+        let id = xml_text(&response.text(), "UploadId");
+        let id = id.ok_or_else(|| Failure::permanent(&"the storage gives the upload no id"))?;
+        Ok(Self::new(bucket, name, &id))
+    }
+
+    /// All parts but the last must have at least 5 MiB.
+    pub(crate) fn send<'b>(&self, part: &'b [u8]) -> Result<Request<'b>, RequestError> {
+        let number = self.tags.len() + 1;
+        let query = vec![("partNumber", number.to_string()), ("uploadId", self.id.clone())];
+        let request = Request { query, ..Request::put(self.bucket, &self.name, part) };
+        if number > PARTS_MAX {
+            let why = format!("it has more than {PARTS_MAX} parts");
+            return Err(Failure::permanent(&why).into_error(&request.wanted));
+        }
+        Ok(request)
+    }
+
+    pub(crate) fn sent(&mut self, response: &Response) -> Result<(), Failure> {
+        let tag = header(&response.headers, "etag").map(str::to_owned);
+        self.tags.push(tag.ok_or_else(|| Failure::permanent(&"the storage gives a part no ETag"))?);
+        Ok(())
+    }
+
+    pub(crate) fn complete(&self) -> Request<'static> {
+        let key = self.bucket.key(&self.name);
+        let tags = self.tags.iter().map(String::as_str);
+        let body = self.bucket.actions.complete_multipart_upload(None, &key, &self.id, tags).body();
+        Request {
+            method: Method::Post,
+            query: vec![("uploadId", self.id.clone())],
+            ..Request::put(self.bucket, &self.name, body.into_bytes())
+        }
+    }
+
+    /// The storage sends the status 200 before it begins, so only the body says whether the
+    /// completion has succeeded.
+    pub(crate) fn completed(response: &Response) -> Result<(), Failure> {
+        let text = response.text();
+        if text.contains("<Error") {
+            return Err(Failure::of_response(200, &response.headers, &text));
+        }
+        if !text.contains("<CompleteMultipartUploadResult") || !text.trim_end().ends_with('>') {
+            return Err(Failure::transient(&"the response ends without a result"));
+        }
+        Ok(())
+    }
+
+    /// Frees the parts that were sent.
+    pub(crate) fn abort(&self) -> Request<'static> {
+        let query = vec![("uploadId", self.id.clone())];
+        Request { query, ..Request::new(self.bucket, Operation::Delete, &self.name) }
+    }
+}
