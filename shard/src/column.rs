@@ -49,7 +49,11 @@ fn write_pages(count: usize, out: &mut Vec<u8>, mut page: impl FnMut(usize, &mut
 fn page_from(bytes: &[u8], count: usize, number: usize) -> Result<&[u8], CorruptColumn> {
     let lengths_len = 2 * (count.div_ceil(PAGE_LEN) - 1);
     let (lengths, pages) = bytes.split_at_checked(lengths_len).ok_or(CorruptColumn)?;
+    pages.get(bytes_before_page(lengths, number)..).ok_or(CorruptColumn)
+}
+
+/// The bytes of the pages before page `number`, by the `lengths` of a column's pages.
+fn bytes_before_page(lengths: &[u8], number: usize) -> usize {
     let before = lengths.chunks_exact(2).take(number);
-    let start = before.map(|length| usize::from(u16::from_le_bytes([length[0], length[1]]))).sum();
-    pages.get(start..).ok_or(CorruptColumn)
+    before.map(|length| usize::from(u16::from_le_bytes([length[0], length[1]]))).sum()
 }

@@ -3,7 +3,7 @@
 //! The lengths of the pages before those are set to zero. So an excerpt is decoded like the whole
 //! column, as long as only these samples are asked for.
 
-use super::{PAGE_LEN, details, values};
+use super::{PAGE_LEN, bytes_before_page, details, values};
 use std::ops::Range;
 
 /// The most bytes in front of the lengths of the pages: the kind, and two varints.
@@ -34,9 +34,7 @@ pub(crate) fn locate(
     let mut head = begin.get(..lengths_at + size_of::<u16>() * (pages - 1))?.to_vec();
 
     let start_of = |page: usize| {
-        let before = head[lengths_at..].chunks_exact(2).take(page);
-        let each = before.map(|length| usize::from(u16::from_le_bytes([length[0], length[1]])));
-        if page == pages { len } else { head.len() + each.sum::<usize>() }
+        if page == pages { len } else { head.len() + bytes_before_page(&head[lengths_at..], page) }
     };
     let first_page = wanted.start / PAGE_LEN;
     let bytes = start_of(first_page)..start_of(wanted.end.div_ceil(PAGE_LEN));

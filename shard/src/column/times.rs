@@ -42,7 +42,7 @@ pub fn encode(times_ns: &[i64], out: &mut Vec<u8>) {
 ///
 /// If the bytes are not a column of `count` times; `out` may then have some times more.
 pub fn decode(bytes: &[u8], count: usize, out: &mut Vec<i64>) -> Result<(), CorruptColumn> {
-    decode_within(bytes, count, (i64::MIN, i64::MAX), out).map(drop)
+    decode_range(bytes, count, 0..count, out)
 }
 
 /// Like [`decode`], for the times at the positions `range`.
