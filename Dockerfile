@@ -6,9 +6,8 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-# glibc can be linked statically where the target is named: build scripts then stay dynamic.
 RUN target="$(rustc -vV | sed -n 's/^host: //p')" \
- && RUSTFLAGS="-C target-feature=+crt-static" cargo build --locked --release --target "$target" -p m3ring \
+ && cargo build --locked --release --config .cargo/static.toml --target "$target" -p m3ring \
  && mkdir -p /image/m3db \
  && cp "target/$target/release/m3ring" /image/m3ring \
  && cp deploy/docker/m3ring.yml /image/m3dbnode.yml

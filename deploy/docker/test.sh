@@ -37,7 +37,7 @@ echo "docker $(docker version --format '{{.Server.Version}}'), kernel $(uname -r
 binary=${BINARY:-}
 if [ -z "$binary" ]; then
   target=$(rustc -vV | sed -n 's/^host: //p')
-  RUSTFLAGS="-C target-feature=+crt-static" cargo build --locked --release --target "$target" -p m3ring
+  env -u RUSTFLAGS cargo build --locked --release --config .cargo/static.toml --target "$target" -p m3ring
   binary=${CARGO_TARGET_DIR:-target}/$target/release/m3ring
 fi
 file "$binary" 2>/dev/null | grep -q "statically linked\|static-pie" || ldd "$binary" 2>&1 |
