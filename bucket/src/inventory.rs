@@ -123,6 +123,23 @@ impl Inventory {
         self.cores.places(part)
     }
 
+    /// The shards in which `stubs` cover all of a part. They may be of other numbers of cores.
+    pub(crate) fn covered(&self, stubs: &[&StubFile], part: ShardRange) -> ShardSet {
+        let covers = stubs.iter().map(|one| (self.places(one.name().part), one.shards.clone()));
+        self.covered_by(&covers.collect::<Vec<_>>(), self.places(part))
+    }
+
+    /// The shards that `covers` have at each of the `places`.
+    fn covered_by(&self, covers: &[(Range<u32>, ShardSet)], places: Range<u32>) -> ShardSet {
+        // What is covered can only shrink where a range ends.
+        let ends = covers.iter().map(|(range, _)| range.end).filter(|end| places.contains(end));
+        let covered_at = |place: u32| {
+            let here = covers.iter().filter(|(range, _)| range.contains(&place));
+            here.fold(ShardSet::new(self.shard_count), |all, (_, shards)| all.or(shards))
+        };
+        ends.fold(covered_at(places.start), |all, end| all.and(&covered_at(end)))
+    }
+
     /// What this node offers its peers.
     pub fn offers(&self) -> impl Iterator<Item = Offer> {
         self.stubs.iter().filter(|one| !one.shards.is_empty()).map(|one| Offer {
@@ -166,16 +183,11 @@ impl Inventory {
             let names_it = newer.stub.object.inputs.iter().any(|input| input.object == object);
             let inputs = if names_it { self.inputs_of(newer) } else { &[] };
             let inputs = inputs.iter().filter(|input| input.object == object && accepts(input));
-            covers.extend(inputs.map(|input| (input.places, newer.shards.and(&input.shards))));
+            covers.extend(inputs.map(|Input { places: (begin, end), shards, .. }| {
+                (*begin..*end, newer.shards.and(shards))
+            }));
         }
-
-        // What is covered can only shrink where a range ends.
-        let ends = covers.iter().map(|((_, end), _)| *end).filter(|end| places.contains(end));
-        let covered_at = |place: u32| {
-            let here = covers.iter().filter(|((begin, end), _)| (*begin..*end).contains(&place));
-            here.fold(ShardSet::new(self.shard_count), |all, (_, shards)| all.or(shards))
-        };
-        ends.fold(covered_at(places.start), |all, end| all.and(&covered_at(end)))
+        self.covered_by(&covers, places)
     }
 
     /// The shards among `wanted` that a peer's object has, and that this node lacks of it.

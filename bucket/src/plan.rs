@@ -355,18 +355,8 @@ impl Planner {
 
 /// Whether all shards that the node serves have objects for the files of a trim.
 fn covers_all(period: &PeriodFiles<'_>, trim: &Job, now: &Situation) -> bool {
-    let inventory = period.inventory;
-    let places = inventory.places(trim.part());
-    let ends = period.stubs.iter().map(|one| inventory.places(one.name().part).end);
-    let mut checked = ends.filter(|end| places.contains(end)).chain([places.start]);
-
-    checked.all(|place| {
-        let here =
-            period.stubs.iter().filter(|one| inventory.places(one.name().part).contains(&place));
-        let covered =
-            here.fold(ShardSet::new(inventory.shard_count), |all, one| all.or(&one.shards));
-        now.groups.iter().all(|group| covered.includes(&group.shards))
-    })
+    let covered = period.inventory.covered(&period.stubs, trim.part());
+    now.groups.iter().all(|group| covered.includes(&group.shards))
 }
 
 /// Removes what a crash has left beside its rewrite, or else narrows the stubs that are replaced.

@@ -172,6 +172,19 @@ fn late_samples_are_merged_when_they_are_an_eighth_of_the_object() {
     }
 }
 
+/// As after `cluster found` has downloaded one object, and the node starts with fewer cores.
+#[test]
+fn series_without_an_object_are_due_however_few_they_are() {
+    let mut inventory = replica(&[3], 1);
+    inventory.local[0].file.name.part = ShardRange { number: 1, of: 2 };
+    add_stub(&mut inventory, 1, &[0, 1, 2, 3], &[]);
+    inventory.stubs[0].file.name.part = ShardRange { number: 0, of: 2 };
+
+    assert_eq!(planner().plan(&inventory, &situation(0, 0)).oldest_due_ns, Some(PERIOD.1));
+    let [Job::Upload(upload)] = &jobs(&inventory, &situation(5, 0))[..] else { panic!() };
+    assert_eq!((upload.part, upload.local.len(), upload.stubs.len()), (WHOLE, 1, 1));
+}
+
 #[test]
 fn a_stub_loses_only_the_shards_that_a_newer_object_names() {
     let mut inventory = replica(&[], 0);

@@ -103,8 +103,7 @@ impl Planner {
         let range_ns = cell.period.range_ns;
         let is_served = range_ns.1 >= cell.period.inventory.kept_from_ns;
         let is_old = is_served && range_ns.1 < now.uploads_before_ns;
-        let uncovered =
-            cell.stubs.iter().fold(cell.shards.clone(), |left, one| left.and_not(&one.shards));
+        let uncovered = cell.shards.and_not(&cell.period.inventory.covered(&cell.stubs, cell.part));
         let is_aged = |one: &&StubFile| {
             one.stub.object.uploaded_ns < now.now_ns.saturating_sub(REWRITTEN_AFTER.0)
         };
