@@ -21,16 +21,21 @@ impl CallHandler {
             }
             BucketCall::Download => BucketCommand::Download,
             BucketCall::CancelDownload => BucketCommand::CancelDownload,
-            BucketCall::Forget(key) => BucketCommand::Forget(key.parse().map_err(|_| {
+            BucketCall::Forget { key, is_forced } => {
                 let expected = "expected STORE/objects/ID, as /api/v1/status/bucket lists it";
-                ApiError::bad_parameter("object", expected)
-            })?),
+                let object =
+                    key.parse().map_err(|_| ApiError::bad_parameter("object", expected))?;
+                BucketCommand::Forget { object, is_forced }
+            }
         };
 
         match self.coordinator.command_bucket(command).await {
             Ok(()) => Ok(Reply::Done),
             Err(
-                why @ (BucketError::NoBucket | BucketError::NotMissing(_) | BucketError::Intact(_)),
+                why @ (BucketError::NoBucket
+                | BucketError::NotMissing(_)
+                | BucketError::NoneFound(_)
+                | BucketError::Intact(_)),
             ) => Err(ApiError::conflict(why.to_string())),
             Err(why) => Err(not_ready(why)),
         }

@@ -74,6 +74,11 @@ pub enum BucketError {
          object can be forgotten"
     )]
     NotMissing(ObjectId),
+    #[error(
+        "none of this node's objects is in {0}, so nothing was given up. Check --bucket and \
+         AWS_ENDPOINT_URL. If all objects are lost for good, add --force"
+    )]
+    NoneFound(String),
     #[error("the object {0} is intact again, so nothing was given up")]
     Intact(ObjectId),
     #[error("the bucket has no claim of {0}: m3ring bucket status --bucket URL lists what it has")]

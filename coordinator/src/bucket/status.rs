@@ -29,10 +29,12 @@ impl BucketManager {
         let obstacle = self.obstacle().filter(|_| !self.is_downloading());
         problems.extend(obstacle.map(|why| BucketError::Blocked(why).to_string()));
         problems.extend((!missing_objects.is_empty()).then(|| {
-            format!(
-                "{} objects are missing or corrupt: put them back, or give them up with m3ring bucket forget KEY",
-                missing_objects.len()
-            )
+            let advice = if self.are_all_lost() {
+                "That is all of them, so check --bucket and AWS_ENDPOINT_URL"
+            } else {
+                "Put them back, or give them up with m3ring bucket forget KEY"
+            };
+            format!("missing or corrupt objects: {}. {advice}", missing_objects.len())
         }));
         problems.dedup();
 
@@ -80,6 +82,14 @@ impl BucketManager {
         }
     }
 
+    /// Whether no object of the node is usable. More likely, it looks for them in the wrong place.
+    fn are_all_lost(&self) -> bool {
+        let states = self.states.borrow();
+        let summaries = self.summaries.borrow();
+        let mut offers = summaries.values().flat_map(|summary| summary.offers.iter().flatten());
+        offers.all(|offer| states.get(&offer.object.id) == Some(&ObjectState::Lost))
+    }
+
     fn missing_objects(&self) -> Vec<MissingObject> {
         let states = self.states.borrow();
         let is_lost = |offer: &&Offer| states.get(&offer.object.id) == Some(&ObjectState::Lost);
@@ -109,12 +119,12 @@ impl BucketManager {
                 };
                 self.claimant.update(resume).await
             }
-            BucketCommand::Forget(object) => self.forget(object).await,
+            BucketCommand::Forget { object, is_forced } => self.forget(object, is_forced).await,
         }
     }
 
     /// Removes the stubs of an object that is missing or corrupt.
-    async fn forget(&self, object: ObjectId) -> Result<(), BucketError> {
+    async fn forget(&self, object: ObjectId, is_forced: bool) -> Result<(), BucketError> {
         let removals = |inventory: &Inventory| {
             let stubs = inventory
                 .stubs
@@ -130,6 +140,10 @@ impl BucketManager {
         });
         let is_lost = self.states.borrow().get(&object) == Some(&ObjectState::Lost);
         let offered = offered.filter(|_| is_lost).ok_or(BucketError::NotMissing(object))?;
+        if !is_forced && self.are_all_lost() {
+            return Err(BucketError::NoneFound(self.store.setup.url.to_string()));
+        }
+
         match stub::verify(&self.store.reader(), offered).await {
             Ok(()) => {
                 self.is_verified.set(false);

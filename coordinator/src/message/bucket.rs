@@ -48,7 +48,11 @@ pub enum BucketCommand {
     Download,
     CancelDownload,
     /// Remove the stubs of an object that is missing or corrupt.
-    Forget(ObjectId),
+    Forget {
+        object: ObjectId,
+        /// Whether to do so although all objects are missing.
+        is_forced: bool,
+    },
 }
 
 /// A request to core 0.

@@ -134,7 +134,10 @@ pub enum BucketCall {
     Download,
     CancelDownload,
     /// Give up the missing object with this key.
-    Forget(String),
+    Forget {
+        key: String,
+        is_forced: bool,
+    },
 }
 
 /// A request about retention rules.

@@ -15,7 +15,8 @@ pub(in crate::cli) fn forget(invocation: &Invocation) -> Outcome {
     let config = invocation.config()?;
     let wanted = invocation.optional(0).unwrap_or_default();
     if let Ok(object) = wanted.parse::<ObjectId>() {
-        let route = format!("/api/v1/admin/bucket/forget?object={object}");
+        let force = invocation.has("force");
+        let route = format!("/api/v1/admin/bucket/forget?object={object}&force={force}");
         administer(&client::node(&config)?, "POST", &route, "give up the object")?;
         return show("this node has given up the object's samples\n");
     }

@@ -159,7 +159,7 @@ pub(in crate::cli) static FLAGS: &[Flag] = &[
     Flag {
         name: "force",
         value: "",
-        about: "Remove the claim although it is recent, a backup's, or the last to name an object.",
+        about: "Remove a claim that may be needed, or give up an object although all are missing.",
         commands: &["bucket forget"],
     },
     Flag {

@@ -187,6 +187,9 @@ fn a_wrong_prefix_gets_no_object_and_a_copied_directory_restores_its_stub() {
     restart(&storage, &mut node, &["--bucket", "s3://backups/typo"]);
     wait_until_active(&node);
     assert_contains(&storage.run_at(&node, &["bucket", "status"]).bad(), &["nothing is upl", URL]);
+    let key = storage.list("objects").into_keys().next().unwrap();
+    let rejected = storage.run_at(&node, &["bucket", "forget", &key]).bad();
+    assert_contains(&rejected, &["none of this node's objects", "--force"]);
     node.kill();
 
     let copy = Arc::new(TempDir::new("copied"));

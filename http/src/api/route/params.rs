@@ -148,7 +148,9 @@ pub(super) const RULE_FILTER: Params = &[
 ];
 pub(super) const TENANT: Params =
     &[param("tenant", "string", "For a user without labels: a label of a tenant, as in team=a.")];
-pub(super) const OBJECT: Params =
-    &[param("object", "string", "The key of an object, as the status of the bucket shows it.")];
+pub(super) const OBJECT: Params = &[
+    param("object", "string", "The key of an object, as the status of the bucket shows it."),
+    param("force", "boolean", "Gives it up although all objects of the node are missing."),
+];
 pub(super) const TENANT_NAME: Params =
     &[param("tenant", "string", "Only the tenant of this name.")];

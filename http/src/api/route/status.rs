@@ -3,7 +3,7 @@
 
 use super::table::StatusEndpoint;
 use super::{ADMIN_BODY_BYTES_MAX, Api, calls};
-use crate::api::options::{LimitParam, TIMEOUT_MAX};
+use crate::api::options::{LimitParam, TIMEOUT_MAX, is_set};
 use crate::api::{
     ApiError, BucketCall, Call, QueriesCall, RelabelCall, Reply, RetentionCall, StatusCall,
     UsageCall, duration,
@@ -66,9 +66,10 @@ impl Api {
         let call = match (endpoint, request.method) {
             (StatusEndpoint::BucketDownload, Method::Delete) => BucketCall::CancelDownload,
             (StatusEndpoint::BucketDownload, _) => BucketCall::Download,
-            (StatusEndpoint::BucketForget, _) => {
-                BucketCall::Forget(request.query.get("object").unwrap_or_default().to_owned())
-            }
+            (StatusEndpoint::BucketForget, _) => BucketCall::Forget {
+                key: request.query.get("object").unwrap_or_default().to_owned(),
+                is_forced: is_set(request, "force")?,
+            },
             _ => BucketCall::Status,
         };
         Ok(Call::Bucket(call, caller))
