@@ -36,20 +36,19 @@ pub struct Attached {
     pub lost: Vec<BlockError>,
 }
 
-/// The last claim of each data directory that `id` stands for: a store, or one directory.
+/// The last claim of each data directory that `id` stands for: a store, a directory or a claim.
 async fn find_claims(store: &ObjectStore, id: &str) -> Result<Vec<StoredClaim>, BucketError> {
     let mut latest: BTreeMap<String, StoredClaim> = BTreeMap::new();
     for folder in claim::list_stores(&store.client).await? {
-        let is_named = folder.to_string() == id;
-        let has_holder =
-            |(key, _): &(String, _)| ClaimKey::parse(key).is_some_and(|of| of.holder == id);
-        if !is_named && !claim::list(&store.client, folder).await?.iter().any(has_holder) {
+        let is_store = folder.to_string() == id;
+        let is_named = |(key, _): &(String, _)| claim::is_named(key, id);
+        if !is_store && !claim::list(&store.client, folder).await?.iter().any(is_named) {
             continue;
         }
 
         let mut claims = claim::read_all(&store.client, folder).await?;
-        claims
-            .retain(|one| one.claim.kind != HolderKind::Backup && (is_named || one.holder() == id));
+        claims.retain(|one| one.claim.kind != HolderKind::Backup);
+        claims.retain(|one| is_store || claim::is_named(&one.key, id));
         claims.sort_by_key(|one| (one.written_ns, one.key.clone()));
         latest.extend(claims.into_iter().map(|one| (one.holder().to_owned(), one)));
     }
@@ -71,7 +70,7 @@ async fn find_claims(store: &ObjectStore, id: &str) -> Result<Vec<StoredClaim>, 
     if claims.is_empty() { Err(BucketError::NoSuchClaim(id.to_owned())) } else { Ok(claims) }
 }
 
-/// Gives the empty `data_dir` what the store or the directory `id` has in the bucket.
+/// Gives the empty `data_dir` what the store, directory or claim `id` has in the bucket.
 pub async fn attach(
     store: &Rc<ObjectStore>,
     id: &str,

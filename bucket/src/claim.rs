@@ -149,6 +149,12 @@ impl StoredClaim {
     }
 }
 
+/// Whether an operator's `id` stands for the claim `key`: the key, its holder, or its last part.
+#[must_use]
+pub fn is_named(key: &str, id: &str) -> bool {
+    key == id || key.splitn(4, '/').skip(2).any(|part| part == id)
+}
+
 /// The keys of the claims of a store, each with the time when it was written.
 pub async fn list(
     client: &Client,

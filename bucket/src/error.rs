@@ -16,11 +16,14 @@ pub enum BucketError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Replace(#[from] ReplaceError),
-    #[error("{0:?} is not the address of a bucket: write it as s3://BUCKET or s3://BUCKET/PREFIX")]
+    #[error(
+        "{0:?} is not the address of a bucket: write it as s3://BUCKET or s3://BUCKET/PREFIX. No \
+         folder of the prefix may be empty, \".\" or \"..\", or begin or end with a space"
+    )]
     BadUrl(String),
     #[error(
         "the claim {key} cannot be read: {why}. No object is deleted until it is readable, or \
-         removed with m3ring bucket forget"
+         removed with m3ring bucket forget KEY --force"
     )]
     BadClaim { key: String, why: String },
     #[error(

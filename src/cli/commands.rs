@@ -278,7 +278,7 @@ pub(super) static COMMANDS: &[Command] = &[
         args: "KEY",
         summary: "Remove the claim of a lost data directory or backup, or give up a missing object.",
         details: &[
-            "KEY is the key of a claim, the ID of its holder, or the key of a missing object, as \
+            "KEY is a claim, the ID of its holder, or the key of a missing object, as \
              bucket status shows them. Objects that no other claim names are deleted after \
              blocks.bucket.deleteAfter. A missing object is given up by the running node.",
             BUCKET_ACCESS,
@@ -292,7 +292,7 @@ pub(super) static COMMANDS: &[Command] = &[
         args: "ID",
         summary: "Rebuild an empty data directory from the bucket, after all disks are lost.",
         details: &[
-            "ID is a store or a data directory, as bucket status --bucket URL lists them. The \
+            "ID is a store, a holder or a claim, as bucket status --bucket URL lists them. The \
              result is the directory of a standalone node with all uploaded samples. Exits with 1 \
              if an object is missing or corrupt; the others are attached.",
         ],

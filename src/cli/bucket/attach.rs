@@ -53,7 +53,7 @@ pub(in crate::cli) fn attach(invocation: &Invocation) -> Outcome {
         print(&format!("left out: {error}\n"));
     }
     print(&format!(
-        "attached {objects} objects of {}. Start a node with --data-dir {} --bucket {}\n",
+        "attached {objects} objects of {}. Start a node with --data-dir {} --bucket '{}'\n",
         size(bytes),
         dir.display(),
         config.bucket.url

@@ -43,7 +43,7 @@ async fn find_keys(store: &ObjectStore, wanted: &str) -> Result<Vec<String>, Buc
     let mut keys = Vec::new();
     for folder in claim::list_stores(store.client()).await? {
         let listed = claim::list(store.client(), folder).await?.into_iter().map(|(key, _)| key);
-        keys.extend(listed.filter(|key| key == wanted || key.split('/').nth(2) == Some(wanted)));
+        keys.extend(listed.filter(|key| claim::is_named(key, wanted)));
     }
     if keys.is_empty() { Err(BucketError::NoSuchClaim(wanted.to_owned())) } else { Ok(keys) }
 }

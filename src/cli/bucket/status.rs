@@ -95,11 +95,12 @@ fn claims(claims: &[ClaimStatus]) -> String {
         vec![
             claim.key.split('/').next().unwrap_or_default().to_owned(),
             claim.holder.escape_debug().to_string(),
+            claim.key.splitn(4, '/').last().unwrap_or_default().escape_debug().to_string(),
             name_of(claim.kind),
             claim.objects.to_string(),
             age(claim.age_seconds) + stale,
             claim.name.escape_debug().to_string(),
         ]
     });
-    table(&["STORE", "HOLDER", "KIND", "OBJECTS", "AGE", "NAME"], rows)
+    table(&["STORE", "HOLDER", "CLAIM", "KIND", "OBJECTS", "AGE", "NAME"], rows)
 }

@@ -120,5 +120,8 @@ async fn verify_store(store: &Rc<ObjectStore>, folder: RandomId) -> Result<bool,
         wanted.len(),
         size(bytes)
     ));
+    if claims.is_empty() && unclaimed > 0 {
+        print("  it has no claim, so bucket attach cannot recover it\n");
+    }
     Ok(lost == 0)
 }

@@ -211,6 +211,30 @@ fn a_wrong_prefix_gets_no_object_and_a_copied_directory_restores_its_stub() {
 }
 
 #[test]
+fn an_object_given_up_under_a_wrong_prefix_is_recovered_from_the_earlier_claim() {
+    let Some(storage) = Storage::minio() else { return };
+    let (mut node, samples) = uploaded(&storage, &[], &mut Random::new("an_object_given_up"));
+    node.kill();
+    let earlier = storage.list("claims").into_keys().next_back().unwrap();
+    let earlier = earlier.rsplit('/').next().unwrap();
+
+    restart(&storage, &mut node, &["--bucket", "s3://backups/typo"]);
+    wait_until("the objects are missing", || node.metric("m3ring_bucket_missing_objects") > 0.0);
+    let key = storage.list("objects").into_keys().next().unwrap();
+    storage.run_at(&node, &["bucket", "forget", &key, "--force"]).good();
+    restart(&storage, &mut node, &[]);
+    wait_until_active(&node);
+    assert!(Samples::read(&mut node.client()).0.0.len() < samples.0.len());
+    let listed = storage.run_at(&node, &["bucket", "status", "--bucket", URL]).good();
+    assert_contains(&listed, &[earlier]);
+
+    let dir = Arc::new(TempDir::new("attached"));
+    let data = dir.path().join("data");
+    storage.run(&["bucket", "attach", earlier, "--bucket", URL, "--data-dir", text(&data)]).good();
+    samples.assert_served(&mut storage.start(&dir, &[]).client());
+}
+
+#[test]
 fn a_query_with_too_many_requests_is_rejected() {
     let Some(storage) = Storage::minio() else { return };
     let mut random = Random::new("too_many_requests");
