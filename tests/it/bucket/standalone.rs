@@ -219,6 +219,7 @@ fn an_object_given_up_under_a_wrong_prefix_is_recovered_from_the_earlier_claim()
     let earlier = earlier.rsplit('/').next().unwrap();
 
     restart(&storage, &mut node, &["--bucket", "s3://backups/typo"]);
+    wait_until_active(&node);
     wait_until("the objects are missing", || node.metric("m3ring_bucket_missing_objects") > 0.0);
     let key = storage.list("objects").into_keys().next().unwrap();
     storage.run_at(&node, &["bucket", "forget", &key, "--force"]).good();
