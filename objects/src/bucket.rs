@@ -5,10 +5,11 @@
 use crate::Env;
 use crate::agent::{SILENCE_MAX, agent};
 use crate::aws::{Provider, Settings};
-use crate::client::Operation;
 use crate::error::{AwsConfigError, FailureCause, RequestError};
 use crate::request::{Failure, PAUSE_MIN, RETRIES, exchange, header, with_retries};
-use crate::s3::{CONTENT_MD5, Listed, Listing, Request, Response, content_md5, was_found};
+use crate::s3::{
+    CONTENT_MD5, Listed, Listing, Location, Operation, Request, Response, content_md5, was_found,
+};
 use m3_io::net::tls::client::Client as TlsClient;
 use m3_io::{helper, time};
 use rusty_s3::{Credentials, UrlStyle};
@@ -16,18 +17,15 @@ use std::io::{self, Read};
 use std::sync::atomic::{AtomicI64, Ordering};
 use ureq::{Agent, Body, BodyReader, Proxy, http};
 
-pub const S3_SCHEME: &str = "s3://";
 /// The most bytes that a download hands on at once.
 const PIECE_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
 pub struct Bucket {
-    pub(super) actions: rusty_s3::Bucket,
+    pub(super) location: Location,
     pub(super) credentials: Provider,
     pub(super) tls: Option<TlsClient>,
     pub(super) proxy: Option<Proxy>,
-    /// The prefix of all keys: empty, or a path that ends in a slash.
-    prefix: String,
     agent: Agent,
     /// How far the storage's clock was ahead of this one in its last response.
     ahead_ns: AtomicI64,
@@ -68,19 +66,14 @@ impl Bucket {
             tls,
             proxy,
             credentials: Provider::new(&settings)?,
-            prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
             ahead_ns: AtomicI64::new(0),
-            actions,
+            location: Location::new(actions, prefix),
         })
-    }
-
-    pub(super) fn key(&self, name: &str) -> String {
-        format!("{}{name}", self.prefix)
     }
 
     /// The address of an object, for people.
     pub fn address(&self, name: &str) -> String {
-        format!("{S3_SCHEME}{}/{}", self.actions.name(), self.key(name))
+        self.location.address(name)
     }
 
     /// The time by the storage's clock, on which all of its clients agree.
@@ -120,7 +113,8 @@ impl Bucket {
 
         let done = with_retries(&request.wanted, RETRIES, || {
             let (credentials, _) = self.credentials.current()?;
-            let (origin, path) = request.sign(self, md5.as_deref(), &credentials, time::wall_ns());
+            let (origin, path) =
+                request.sign(&self.location, md5.as_deref(), &credentials, time::wall_ns());
             let method = request.method.to_str();
             let done = exchange(&self.agent, method, &(origin + &path), &headers, body)
                 .inspect(|response| self.note_clock(header(response.headers(), "date")))
@@ -160,7 +154,7 @@ impl Bucket {
 
     /// The objects directly in `folder`.
     pub fn list(&self, folder: &str) -> Result<Vec<Listed>, RequestError> {
-        let mut listing = Listing::shallow(self, folder);
+        let mut listing = Listing::shallow(&self.location, folder);
         while let Some(request) = listing.next_request() {
             self.send(&request, |response| listing.add_page(&response))?;
         }
@@ -168,16 +162,17 @@ impl Bucket {
     }
 
     pub fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RequestError> {
-        self.send(&Request::get(self, name, bytes_max), |response| Ok(response.body))
+        self.send(&Request::get(&self.location, name, bytes_max), |response| Ok(response.body))
     }
 
     pub fn put(&self, name: &str, bytes: &[u8]) -> Result<(), RequestError> {
-        self.send(&Request::put(self, name, bytes), |_| Ok(()))
+        self.send(&Request::put(&self.location, name, bytes), |_| Ok(()))
     }
 
     /// Removes an object, if it is there.
     pub fn remove(&self, name: &str) -> Result<(), RequestError> {
-        was_found(self.send(&Request::new(self, Operation::Delete, name), |_| Ok(()))).map(drop)
+        was_found(self.send(&Request::new(&self.location, Operation::Delete, name), |_| Ok(())))
+            .map(drop)
     }
 
     /// Gives the `bytes` of an object to `take`. After a broken connection it resumes where
@@ -188,7 +183,7 @@ impl Bucket {
         bytes: u64,
         take: &mut dyn FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let request = Request::get(self, name, bytes);
+        let request = Request::get(&self.location, name, bytes);
         let mut at = 0;
         let mut broken = 0;
         let mut piece = vec![0; PIECE_BYTES];

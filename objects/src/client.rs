@@ -8,9 +8,9 @@ mod exchange;
 mod multipart;
 mod stats;
 
-pub use crate::s3::Listed;
+pub use crate::s3::{Listed, Operation};
 pub use multipart::{Multipart, UnfinishedUpload};
-pub use stats::{Operation, OperationStats, RequestStats};
+pub use stats::{OperationStats, RequestStats};
 
 use crate::bucket::Bucket;
 use crate::error::{AwsConfigError, RequestError};
@@ -60,7 +60,7 @@ pub struct Client {
 impl Client {
     /// A client that has at most `reads_max` reads of ranges in flight.
     pub fn new(bucket: Arc<Bucket>, reads_max: usize) -> Result<Self, AwsConfigError> {
-        let origin = bucket.actions.base_url().origin().ascii_serialization();
+        let origin = bucket.location.actions.base_url().origin().ascii_serialization();
         let url: Url = origin.parse().map_err(|_| AwsConfigError::BadEndpoint(origin.clone()))?;
         if url.is_tls && bucket.tls.is_none() {
             return Err(AwsConfigError::NoAuthorities(origin));
@@ -93,7 +93,10 @@ impl Client {
 
     /// Reads a whole object.
     pub async fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RequestError> {
-        self.send(&Request::get(&self.bucket, name, bytes_max), |response| Ok(response.body)).await
+        self.send(&Request::get(&self.bucket.location, name, bytes_max), |response| {
+            Ok(response.body)
+        })
+        .await
     }
 
     /// Reads a range of an object. The result is shorter if the object is. A read that `is_urgent`
@@ -105,7 +108,8 @@ impl Client {
         is_urgent: bool,
     ) -> Result<Vec<u8>, RequestError> {
         let len = range.end - range.start;
-        let request = Request { range: Some(range), ..Request::get(&self.bucket, name, len) };
+        let request =
+            Request { range: Some(range), ..Request::get(&self.bucket.location, name, len) };
         let patience = if is_urgent { Patience::QUERY } else { Patience::BACKGROUND };
         let read = async || self.send_with(patience, &request, |response| Ok(response.body)).await;
         if !is_urgent {
@@ -136,28 +140,28 @@ impl Client {
 
     /// Whether there is an object of that name.
     pub async fn exists(&self, name: &str) -> Result<bool, RequestError> {
-        let request = Request::new(&self.bucket, Operation::Head, name);
+        let request = Request::new(&self.bucket.location, Operation::Head, name);
         was_found(self.send(&request, |_| Ok(())).await)
     }
 
     pub async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), RequestError> {
-        self.send(&Request::put(&self.bucket, name, bytes), |_| Ok(())).await
+        self.send(&Request::put(&self.bucket.location, name, bytes), |_| Ok(())).await
     }
 
     /// Removes an object, if it is there.
     pub async fn remove(&self, name: &str) -> Result<(), RequestError> {
-        let request = Request::new(&self.bucket, Operation::Delete, name);
+        let request = Request::new(&self.bucket.location, Operation::Delete, name);
         was_found(self.send(&request, |_| Ok(())).await).map(drop)
     }
 
     /// All objects below `folder`, at any depth, in the order of their names.
     pub async fn list(&self, folder: &str) -> Result<Vec<Listed>, RequestError> {
-        Ok(self.read_pages(Listing::deep(&self.bucket, folder)).await?.objects)
+        Ok(self.read_pages(Listing::deep(&self.bucket.location, folder)).await?.objects)
     }
 
     /// The folders directly below the prefix.
     pub async fn list_folders(&self) -> Result<Vec<String>, RequestError> {
-        Ok(self.read_pages(Listing::shallow(&self.bucket, "")).await?.folders)
+        Ok(self.read_pages(Listing::shallow(&self.bucket.location, "")).await?.folders)
     }
 
     async fn read_pages<'a>(&self, mut listing: Listing<'a>) -> Result<Listing<'a>, RequestError> {

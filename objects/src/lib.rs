@@ -19,10 +19,11 @@ mod tls;
 mod upload;
 
 pub use agent::{SILENCE_MAX, agent, agent_for};
-pub use bucket::{Bucket, S3_SCHEME};
+pub use bucket::Bucket;
 pub use error::{AwsConfigError, FailureCause, RequestError};
 pub use proxy::proxy_variable;
 pub use request::tls_error;
+pub use s3::S3_SCHEME;
 pub use upload::Upload;
 
 /// Looks up variables of the environment.

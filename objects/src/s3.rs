@@ -1,5 +1,5 @@
-//! The requests of the S3 API and their responses. The [`Bucket`] sends them from helper threads,
-//! and the [`crate::client::Client`] from cores.
+//! The requests of the S3 API and their responses. Helper threads and cores each have a client
+//! that sends them.
 //!
 //! Every upload carries its MD5, so that the storage rejects what was corrupted on the way; a
 //! bucket with Object Lock takes no upload without.
@@ -11,8 +11,6 @@ pub use listing::Listed;
 pub(crate) use listing::{Listing, parse_time};
 pub(crate) use parts::Parts;
 
-use crate::bucket::Bucket;
-use crate::client::Operation;
 use crate::error::{FailureCause, RequestError};
 use crate::request::TEXT_BYTES_MAX;
 use base64::Engine;
@@ -24,9 +22,64 @@ use std::ops::Range;
 use std::time::Duration;
 use ureq::http::HeaderMap;
 
+pub const S3_SCHEME: &str = "s3://";
 /// How long a request's signature is valid.
 const SIGNED_FOR: Duration = Duration::from_secs(15 * 60);
 pub(crate) const CONTENT_MD5: &str = "content-md5";
+
+/// A bucket, and a prefix in it.
+#[derive(Debug)]
+pub(crate) struct Location {
+    pub(crate) actions: rusty_s3::Bucket,
+    /// The prefix of all keys: empty, or a path that ends in a slash.
+    prefix: String,
+}
+
+impl Location {
+    pub(crate) fn new(actions: rusty_s3::Bucket, prefix: &str) -> Self {
+        Self { actions, prefix: with_slash(prefix) }
+    }
+
+    pub(crate) fn key(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    /// The address of an object, for people.
+    pub(crate) fn address(&self, name: &str) -> String {
+        format!("{S3_SCHEME}{}/{}", self.actions.name(), self.key(name))
+    }
+}
+
+/// What the keys in `folder` begin with.
+fn with_slash(folder: &str) -> String {
+    if folder.is_empty() { String::new() } else { format!("{folder}/") }
+}
+
+/// A kind of request, as storages bill them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Get,
+    Head,
+    /// Also the steps of a multipart upload.
+    Put,
+    List,
+    Delete,
+}
+
+impl Operation {
+    pub const ALL: [Self; 5] = [Self::Get, Self::Head, Self::Put, Self::List, Self::Delete];
+
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Get => "get",
+            Self::Head => "head",
+            Self::Put => "put",
+            Self::List => "list",
+            Self::Delete => "delete",
+        }
+    }
+}
 
 pub(crate) struct Request<'a> {
     /// What it is for, in errors.
@@ -56,7 +109,7 @@ impl Response {
 }
 
 impl<'a> Request<'a> {
-    pub(crate) fn new(bucket: &Bucket, operation: Operation, name: &str) -> Self {
+    pub(crate) fn new(location: &Location, operation: Operation, name: &str) -> Self {
         let (verb, method) = match operation {
             Operation::Get => ("read", Method::Get),
             Operation::Head => ("read", Method::Head),
@@ -65,10 +118,10 @@ impl<'a> Request<'a> {
             Operation::Delete => ("remove", Method::Delete),
         };
         Self {
-            wanted: format!("{verb} {}", bucket.address(name)),
+            wanted: format!("{verb} {}", location.address(name)),
             operation,
             method,
-            key: (operation != Operation::List).then(|| bucket.key(name)),
+            key: (operation != Operation::List).then(|| location.key(name)),
             query: Vec::new(),
             range: None,
             body: None,
@@ -76,23 +129,23 @@ impl<'a> Request<'a> {
         }
     }
 
-    pub(crate) fn get(bucket: &Bucket, name: &str, bytes_max: u64) -> Self {
-        Self { bytes_max, ..Self::new(bucket, Operation::Get, name) }
+    pub(crate) fn get(location: &Location, name: &str, bytes_max: u64) -> Self {
+        Self { bytes_max, ..Self::new(location, Operation::Get, name) }
     }
 
-    pub(crate) fn put(bucket: &Bucket, name: &str, body: impl Into<Cow<'a, [u8]>>) -> Self {
-        Self { body: Some(body.into()), ..Self::new(bucket, Operation::Put, name) }
+    pub(crate) fn put(location: &Location, name: &str, body: impl Into<Cow<'a, [u8]>>) -> Self {
+        Self { body: Some(body.into()), ..Self::new(location, Operation::Put, name) }
     }
 
     /// The origin of its URL, and the rest with a signature of `now_ns`. `md5` is that of the body.
     pub(crate) fn sign(
         &self,
-        bucket: &Bucket,
+        location: &Location,
         md5: Option<&str>,
         by: &Credentials,
         now_ns: i64,
     ) -> (String, String) {
-        let actions = &bucket.actions;
+        let actions = &location.actions;
         let url = match &self.key {
             Some(key) => actions.object_url(key),
             None => actions.base_url().clone(),

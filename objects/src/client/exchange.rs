@@ -142,7 +142,7 @@ impl Client {
     ) -> Result<Response, Failure> {
         let range = request.range.as_ref().map(|of| format!("bytes={}-{}", of.start, of.end - 1));
         let mut headers = Vec::from_iter(md5.map(|md5| (CONTENT_MD5, md5)));
-        let (_, path) = request.sign(&self.bucket, md5, credentials, self.bucket.now_ns());
+        let (_, path) = request.sign(&self.bucket.location, md5, credentials, self.bucket.now_ns());
         headers.extend(range.as_deref().map(|range| ("range", range)));
 
         let body = request.body.as_deref().unwrap_or_default();

@@ -25,8 +25,8 @@ pub struct UnfinishedUpload {
 
 impl Client {
     pub async fn begin_upload(&self, name: &str) -> Result<Multipart<'_>, RequestError> {
-        let request = Parts::begin(&self.bucket, name);
-        let read = |response: Response| Parts::begun(&self.bucket, name, &response);
+        let request = Parts::begin(&self.bucket.location, name);
+        let read = |response: Response| Parts::begun(&self.bucket.location, name, &response);
         Ok(Multipart { client: self, parts: self.send(&request, read).await? })
     }
 
@@ -34,10 +34,10 @@ impl Client {
     pub async fn list_uploads(&self, folder: &str) -> Result<Vec<UnfinishedUpload>, RequestError> {
         let folder = format!("{folder}/");
         let request = Request {
-            query: vec![("prefix", self.bucket.key(&folder)), ("uploads", String::new())],
-            ..Request::new(&self.bucket, Operation::List, &folder)
+            query: vec![("prefix", self.bucket.location.key(&folder)), ("uploads", String::new())],
+            ..Request::new(&self.bucket.location, Operation::List, &folder)
         };
-        let prefix = self.bucket.key("");
+        let prefix = self.bucket.location.key("");
         let parse = |element: &str| {
             Some(UnfinishedUpload {
                 name: xml_text(element, "Key")?.strip_prefix(&prefix)?.to_owned(),
@@ -53,7 +53,7 @@ impl Client {
 
     /// Frees the parts of an upload.
     pub async fn abort_upload(&self, name: &str, id: &str) -> Result<(), RequestError> {
-        self.send(&Parts::new(&self.bucket, name, id).abort(), |_| Ok(())).await
+        self.send(&Parts::new(&self.bucket.location, name, id).abort(), |_| Ok(())).await
     }
 }
 

@@ -3,32 +3,6 @@
 use m3_io::latency::Latency;
 use std::ops::AddAssign;
 
-/// A kind of request, as storages bill them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    Get,
-    Head,
-    /// Also the steps of a multipart upload.
-    Put,
-    List,
-    Delete,
-}
-
-impl Operation {
-    pub const ALL: [Self; 5] = [Self::Get, Self::Head, Self::Put, Self::List, Self::Delete];
-
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Get => "get",
-            Self::Head => "head",
-            Self::Put => "put",
-            Self::List => "list",
-            Self::Delete => "delete",
-        }
-    }
-}
-
 /// The requests of one kind. Each attempt counts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OperationStats {

@@ -1,8 +1,6 @@
 //! A listing of a folder, page by page.
 
-use super::{Request, Response};
-use crate::bucket::Bucket;
-use crate::client::Operation;
+use super::{Location, Operation, Request, Response, with_slash};
 use crate::request::Failure;
 use rusty_s3::actions::list_objects_v2::ListObjectsV2;
 use std::collections::BTreeSet;
@@ -21,7 +19,7 @@ pub struct Listed {
 }
 
 pub(crate) struct Listing<'a> {
-    bucket: &'a Bucket,
+    location: &'a Location,
     /// Empty, or a path that ends in a slash.
     folder: String,
     /// Whether folders stand for the objects in them.
@@ -36,10 +34,10 @@ pub(crate) struct Listing<'a> {
 
 impl<'a> Listing<'a> {
     /// Of the objects below `folder`, at any depth.
-    pub(crate) fn deep(bucket: &'a Bucket, folder: &str) -> Self {
+    pub(crate) fn deep(location: &'a Location, folder: &str) -> Self {
         Self {
-            bucket,
-            folder: if folder.is_empty() { String::new() } else { format!("{folder}/") },
+            location,
+            folder: with_slash(folder),
             is_shallow: false,
             next: None,
             tokens: BTreeSet::new(),
@@ -50,18 +48,18 @@ impl<'a> Listing<'a> {
     }
 
     /// Of the objects and folders directly in `folder`.
-    pub(crate) fn shallow(bucket: &'a Bucket, folder: &str) -> Self {
-        Self { is_shallow: true, ..Self::deep(bucket, folder) }
+    pub(crate) fn shallow(location: &'a Location, folder: &str) -> Self {
+        Self { is_shallow: true, ..Self::deep(location, folder) }
     }
 
     /// The request for the next page; `None` after the last.
     pub(crate) fn next_request(&self) -> Option<Request<'static>> {
-        let mut request = Request::new(self.bucket, Operation::List, &self.folder);
+        let mut request = Request::new(self.location, Operation::List, &self.folder);
         request.query.extend(self.next.clone().map(|token| ("continuation-token", token)));
         request.query.extend(self.is_shallow.then(|| ("delimiter", "/".to_owned())));
         request.query.push(("encoding-type", "url".to_owned()));
         request.query.push(("list-type", "2".to_owned()));
-        request.query.push(("prefix", self.bucket.key(&self.folder)));
+        request.query.push(("prefix", self.location.key(&self.folder)));
         (!self.is_complete).then_some(request)
     }
 
@@ -74,7 +72,7 @@ impl<'a> Listing<'a> {
             ))
         })?;
 
-        let prefix = self.bucket.key(&self.folder);
+        let prefix = self.location.key(&self.folder);
         self.objects.extend(page.contents.iter().filter_map(|object| {
             Some(Listed {
                 name: object.key.strip_prefix(&prefix)?.to_owned(),
@@ -104,15 +102,12 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Bucket, Listing, Response};
+    use super::{Listing, Location, Response};
+    use rusty_s3::UrlStyle;
 
-    fn bucket() -> Bucket {
-        let env = |name: &str| match name {
-            "AWS_ENDPOINT_URL" => Some("http://127.0.0.1:1".to_owned()),
-            "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("key".to_owned()),
-            _ => None,
-        };
-        Bucket::configure("bucket", "a b", &env).unwrap()
+    fn location() -> Location {
+        let endpoint = "http://127.0.0.1:1".parse().unwrap();
+        Location::new(rusty_s3::Bucket::new(endpoint, UrlStyle::Path, "b", "r").unwrap(), "a b")
     }
 
     fn page(key: &str, is_truncated: bool, token: &str) -> Response {
@@ -127,8 +122,8 @@ mod tests {
 
     #[test]
     fn a_listing_follows_its_tokens_and_decodes_keys() {
-        let bucket = bucket();
-        let mut listing = Listing::deep(&bucket, "claims");
+        let location = location();
+        let mut listing = Listing::deep(&location, "claims");
 
         listing.add_page(&page("one", true, "next")).unwrap();
         assert_eq!(listing.next_request().unwrap().query[0].1, "next");
@@ -140,10 +135,10 @@ mod tests {
 
     #[test]
     fn a_listing_that_cannot_be_followed_to_its_end_fails() {
-        let bucket = bucket();
-        assert!(Listing::deep(&bucket, "claims").add_page(&page("one", true, "")).is_err());
+        let location = location();
+        assert!(Listing::deep(&location, "claims").add_page(&page("one", true, "")).is_err());
 
-        let mut listing = Listing::deep(&bucket, "claims");
+        let mut listing = Listing::deep(&location, "claims");
         listing.add_page(&page("one", true, "same")).unwrap();
         assert!(listing.add_page(&page("two", true, "same")).is_err());
     }

@@ -1,8 +1,6 @@
 //! The steps of a multipart upload. The object becomes visible only when all parts are sent.
 
-use super::{Request, Response};
-use crate::bucket::Bucket;
-use crate::client::Operation;
+use super::{Location, Operation, Request, Response};
 use crate::error::RequestError;
 use crate::request::{Failure, header, xml_text};
 use rusty_s3::Method;
@@ -13,7 +11,7 @@ const PARTS_MAX: usize = 10_000;
 /// An upload in progress. Each step has a request, and a method that reads its response.
 #[derive(Debug)]
 pub(crate) struct Parts<'a> {
-    pub(crate) bucket: &'a Bucket,
+    location: &'a Location,
     name: String,
     id: String,
     /// The entity tags of the parts so far.
@@ -21,30 +19,30 @@ pub(crate) struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    pub(crate) fn new(bucket: &'a Bucket, name: &str, id: &str) -> Self {
-        Self { bucket, name: name.to_owned(), id: id.to_owned(), tags: Vec::new() }
+    pub(crate) fn new(location: &'a Location, name: &str, id: &str) -> Self {
+        Self { location, name: name.to_owned(), id: id.to_owned(), tags: Vec::new() }
     }
 
-    pub(crate) fn begin(bucket: &Bucket, name: &str) -> Request<'static> {
+    pub(crate) fn begin(location: &Location, name: &str) -> Request<'static> {
         let query = vec![("uploads", String::new())];
-        Request { method: Method::Post, query, ..Request::put(bucket, name, Vec::new()) }
+        Request { method: Method::Post, query, ..Request::put(location, name, Vec::new()) }
     }
 
     pub(crate) fn begun(
-        bucket: &'a Bucket,
+        location: &'a Location,
         name: &str,
         response: &Response,
     ) -> Result<Self, Failure> {
         let id = xml_text(&response.text(), "UploadId");
         let id = id.ok_or_else(|| Failure::permanent(&"the storage gives the upload no id"))?;
-        Ok(Self::new(bucket, name, &id))
+        Ok(Self::new(location, name, &id))
     }
 
     /// All parts but the last must have at least 5 MiB.
     pub(crate) fn send<'b>(&self, part: &'b [u8]) -> Result<Request<'b>, RequestError> {
         let number = self.tags.len() + 1;
         let query = vec![("partNumber", number.to_string()), ("uploadId", self.id.clone())];
-        let request = Request { query, ..Request::put(self.bucket, &self.name, part) };
+        let request = Request { query, ..Request::put(self.location, &self.name, part) };
         if number > PARTS_MAX {
             let why = format!("it has more than {PARTS_MAX} parts");
             return Err(Failure::permanent(&why).into_error(&request.wanted));
@@ -59,13 +57,14 @@ impl<'a> Parts<'a> {
     }
 
     pub(crate) fn complete(&self) -> Request<'static> {
-        let key = self.bucket.key(&self.name);
+        let key = self.location.key(&self.name);
         let tags = self.tags.iter().map(String::as_str);
-        let body = self.bucket.actions.complete_multipart_upload(None, &key, &self.id, tags).body();
+        let body =
+            self.location.actions.complete_multipart_upload(None, &key, &self.id, tags).body();
         Request {
             method: Method::Post,
             query: vec![("uploadId", self.id.clone())],
-            ..Request::put(self.bucket, &self.name, body.into_bytes())
+            ..Request::put(self.location, &self.name, body.into_bytes())
         }
     }
 
@@ -85,6 +84,6 @@ impl<'a> Parts<'a> {
     /// Frees the parts that were sent.
     pub(crate) fn abort(&self) -> Request<'static> {
         let query = vec![("uploadId", self.id.clone())];
-        Request { query, ..Request::new(self.bucket, Operation::Delete, &self.name) }
+        Request { query, ..Request::new(self.location, Operation::Delete, &self.name) }
     }
 }
