@@ -9,14 +9,13 @@
 
 use crate::error::BackupError;
 use crate::manifest::{Entry, FileId, Kind};
-use crate::store::Feed;
 use crate::throttle::{PIECE_BYTES, Throttle};
-use m3_io::helper::{NewFile, Source};
+use m3_io::helper::Source;
 use m3_metric::NamespaceId;
 use m3_shard::block::{BlockName, ObjectId, ObjectRef, PageCheck};
 use m3_shard::volumes::BLOCKS_DIR;
 use sha2::{Digest, Sha256};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::Path;
 
 /// The suffix that a node appends to the name of a corrupt block file.
@@ -185,17 +184,4 @@ impl<'a> Check<'a> {
             Err(self.corrupt("its checksum is wrong".to_owned()))
         }
     }
-}
-
-/// Writes a new file at `path`, if `from` has the content of `entry`.
-pub(crate) fn write_checked(path: &Path, from: Feed<'_>, entry: &Entry) -> Result<(), BackupError> {
-    let mut file = NewFile::create(path)?;
-    let mut check = Check::new(entry);
-    from(&mut |piece| {
-        check.push(piece)?;
-        Ok(file.write_all(piece)?)
-    })?;
-
-    check.finish()?;
-    Ok(file.finish()?)
 }

@@ -11,15 +11,16 @@ mod s3;
 
 use crate::destination::Destination;
 use crate::error::BackupError;
-use crate::identity::each_piece;
+use crate::identity::{Check, each_piece};
 use crate::manifest::{self, Entry, FileId, Manifest};
 use crate::throttle::Throttle;
 use dir::Dir;
-use m3_io::helper::Source;
+use m3_io::helper::{NewFile, Source};
 use m3_objects::Env;
 use m3_objects::FailureCause;
 use s3::S3;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 use std::path::Path;
 
 /// The folder of stored files.
@@ -364,4 +365,17 @@ fn parse_name(name: &str) -> Option<(&str, u32)> {
     let digits = rest.strip_prefix('-').filter(|digits| !digits.starts_with('+'));
     let number = if rest.is_empty() { 1 } else { digits?.parse().ok()? };
     time.bytes().zip(SHAPE.bytes()).all(fits).then_some((time, number))
+}
+
+/// Writes a new file at `path`, if `from` has the content of `entry`.
+pub(crate) fn write_checked(path: &Path, from: Feed<'_>, entry: &Entry) -> Result<(), BackupError> {
+    let mut file = NewFile::create(path)?;
+    let mut check = Check::new(entry);
+    from(&mut |piece| {
+        check.push(piece)?;
+        Ok(file.write_all(piece)?)
+    })?;
+
+    check.finish()?;
+    Ok(file.finish()?)
 }

@@ -2,9 +2,9 @@
 
 use super::{StubFile, run};
 use crate::error::BackupError;
-use crate::identity::{each_piece, object_copy, write_checked};
+use crate::identity::{each_piece, object_copy};
 use crate::source::LOG_DIR;
-use crate::store::Feed;
+use crate::store::{Feed, write_checked};
 use crate::throttle::Throttle;
 use m3_io::helper::{self, NewFile, Source};
 use m3_io::idle::{Helper, Priority};

@@ -3,9 +3,9 @@
 //! Every file is copied. A hard link or a reflink would share its blocks with the node's file, and
 //! one flipped bit would then be in the node and in all of its backups.
 
-use super::{Access, BACKUPS, FILES, Feed, Sink};
+use super::{Access, BACKUPS, FILES, Feed, Sink, write_checked};
 use crate::error::{BackupError, DestinationError};
-use crate::identity::{each_piece, write_checked};
+use crate::identity::each_piece;
 use crate::manifest::{Entry, FileId};
 use crate::throttle::Throttle;
 use m3_io::blocking::{self, DirLock, LOCK_FILE};
