@@ -145,14 +145,24 @@ impl StoredClaim {
     /// The id of its data directory or backup.
     #[must_use]
     pub fn holder(&self) -> &str {
-        self.key.split('/').nth(2).unwrap_or_default()
+        holder_of(&self.key)
     }
+}
+
+/// The last part of a claim's key, which follows its store and its holder.
+#[must_use]
+pub fn name_of(key: &str) -> &str {
+    key.splitn(4, '/').last().unwrap_or_default()
+}
+
+fn holder_of(key: &str) -> &str {
+    key.split('/').nth(2).unwrap_or_default()
 }
 
 /// Whether an operator's `id` stands for the claim `key`: the key, its holder, or its last part.
 #[must_use]
 pub fn is_named(key: &str, id: &str) -> bool {
-    key == id || key.splitn(4, '/').skip(2).any(|part| part == id)
+    [key, holder_of(key), name_of(key)].contains(&id)
 }
 
 /// The keys of the claims of a store, each with the time when it was written.

@@ -78,8 +78,8 @@ pub enum BucketError {
     )]
     NotMissing(ObjectId),
     #[error(
-        "none of this node's objects is in {0}, so nothing was given up. Check --bucket and \
-         AWS_ENDPOINT_URL. If all objects are lost for good, add --force"
+        "none of this node's objects is intact in {0}, so nothing was given up. Check --bucket \
+         and AWS_ENDPOINT_URL. If all objects are lost for good, add --force"
     )]
     NoneFound(String),
     #[error("the object {0} is intact again, so nothing was given up")]

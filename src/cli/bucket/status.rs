@@ -4,6 +4,7 @@ use super::{all_claims, node_status, with_store};
 use crate::cli::args::Invocation;
 use crate::cli::format::{age, problems, size, table};
 use crate::cli::{Outcome, client, print};
+use m3_bucket::claim;
 use m3_bucket::status::{BucketStatus, ClaimStatus, Phase};
 use m3_io::time;
 use serde::Serialize;
@@ -95,7 +96,7 @@ fn claims(claims: &[ClaimStatus]) -> String {
         vec![
             claim.key.split('/').next().unwrap_or_default().to_owned(),
             claim.holder.escape_debug().to_string(),
-            claim.key.splitn(4, '/').last().unwrap_or_default().escape_debug().to_string(),
+            claim::name_of(&claim.key).escape_debug().to_string(),
             name_of(claim.kind),
             claim.objects.to_string(),
             age(claim.age_seconds) + stale,
