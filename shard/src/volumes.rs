@@ -326,6 +326,17 @@ impl Volumes {
         self.corrupt.retain(|corrupt| corrupt != name);
     }
 
+    /// Unlists a file that another core has quarantined. Returns whether it was listed.
+    pub fn exclude_corrupt(&mut self, name: &BlockName) -> bool {
+        let listed = self.replace_named(name, None, 0);
+        if let Some(file) = &listed {
+            // Running queries still list it, and must not take it for expired once it is removed.
+            file.health.note(&BlockError::Quarantined);
+        }
+        self.found_corrupt(listed.iter().map(|file| file.name));
+        listed.is_some()
+    }
+
     /// Unlists the files that were found corrupt since the last call.
     pub fn unlist_corrupt(&mut self) -> Vec<Rc<VolumeFile>> {
         let is_corrupt = |file: &Rc<VolumeFile>| file.health.is_corrupt();
@@ -599,6 +610,8 @@ pub async fn remove_deleted(
 mod tests {
     use super::*;
     use crate::block::Volume;
+    use crate::commitlog::testing::on_each;
+    use m3_testing::TempDir;
 
     /// The file of flush `number`, whose block lasts 10 ns.
     fn file(number: u32) -> FinishedFile {
@@ -622,6 +635,24 @@ mod tests {
         assert_eq!(gone.iter().map(|file| file.name.volume.number).collect::<Vec<_>>(), [1, 3]);
         assert_eq!(volumes.list().len(), 3);
         assert!(volumes.take_oldest(45, 0, |_| true).is_empty());
+    }
+
+    /// A query skips a file that is just gone, since the core that keeps it has let it expire.
+    #[test]
+    fn a_corrupt_file_that_was_repaired_and_removed_is_still_corrupt_for_a_running_query() {
+        on_each(|| async {
+            let dir = TempDir::new("volumes");
+            let mut volumes = Volumes::new(dir.path(), NamespaceId(0));
+            volumes.found(vec![file(1), file(2)]);
+            let query = volumes.list();
+
+            assert!(volumes.exclude_corrupt(&file(1).name));
+            assert!(!volumes.exclude_corrupt(&file(1).name));
+            volumes.forget_corrupt(&file(1).name);
+
+            assert!(query[0].open().await.unwrap_err().is_corruption());
+            assert!(query[1].open().await.unwrap_err().is_gone());
+        });
     }
 
     /// The list may have been replaced since a query began, by one without expired files.

@@ -102,6 +102,15 @@ fn files(node: &Node) -> Vec<PathBuf> {
     files
 }
 
+/// Flips a bit in the first page of a stopped node's oldest block file, and returns its path.
+pub fn corrupt_oldest_file(node: &Node) -> PathBuf {
+    let path = files(node).remove(0);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[100] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    path
+}
+
 #[test]
 fn samples_are_served_from_memory_and_files_whatever_the_cores() {
     let mut node = Node::start(&flushing("0,1"));
@@ -149,10 +158,7 @@ fn a_corrupt_block_is_reported_and_the_rest_is_served() {
     let sent = write_until_flushed(&node, &[0], 2.0);
     node.kill();
 
-    let corrupt = files(&node).remove(0);
-    let mut bytes = fs::read(&corrupt).unwrap();
-    bytes[100] ^= 1;
-    fs::write(&corrupt, bytes).unwrap();
+    let corrupt = corrupt_oldest_file(&node);
     node.restart(&args);
     write_noise(&mut node.client(), old_ms, 1);
 
@@ -172,6 +178,24 @@ fn a_corrupt_block_is_reported_and_the_rest_is_served() {
         assert!(!corrupt.exists() && files(&node)[0].extension().unwrap() == "damaged");
         node.restart(&args);
     }
+}
+
+#[test]
+fn all_reads_that_meet_a_corrupt_block_at_once_return_a_warning() {
+    let mut node = Node::start(&flushing("0"));
+    write_noise(&mut node.client(), now_ms() - 3 * DAY_MS, 0);
+    let sent = write_until_flushed(&node, &[0], 2.0);
+    node.kill();
+    corrupt_oldest_file(&node);
+    node.restart(&["--cores", "0,1"]);
+
+    // The selectors of a query run at once, and only one of them quarantines the file.
+    let counts: Vec<_> =
+        (0..20).map(|n| format!("sum(count_over_time(noise{{n=\"{n}\"}}[4d]))")).collect();
+    let response = node.client().query(&counts.join(" + "), now_ms() as f64 / 1e3);
+    let response = response.expect(200).json();
+    assert_eq!(response["data"]["result"][0]["value"][1], sent.to_string());
+    assert_contains(&response["warnings"].to_string(), &["is corrupt"]);
 }
 
 #[test]

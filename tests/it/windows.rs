@@ -6,7 +6,7 @@
 //! `M3RING_WINDOW_KILLS` sets the number of rounds (default 4). The simulator does the same with
 //! minutes of samples and power cuts (`tests/simulator/src/windows.rs`).
 
-use crate::blocks::{FLUSH, flushing};
+use crate::blocks::{FLUSH, corrupt_oldest_file, fill_one_series, flushing};
 use crate::cluster::windows::read_windows;
 use crate::harness::{
     Node, PATIENCE, Random, assert_contains, escape, now_ms, setting, wait_until, write_body,
@@ -50,6 +50,10 @@ const HEADERS: [(&str, &str); 2] =
 type Windows = BTreeMap<i64, f64>;
 
 fn create(node: &Node) {
+    create_with(node, false);
+}
+
+fn create_with(node: &Node, has_cold_writes: bool) {
     for (name, aggregation) in [
         ("default", r#"{"aggregated":false}"#),
         (
@@ -61,6 +65,7 @@ fn create(node: &Node) {
         let body = format!(
             r#"{{"name":"{name}","options":{{"retentionOptions":{{"retentionPeriodDuration":"1h",
             "blockSizeDuration":"30m","bufferFutureDuration":"2m","bufferPastDuration":"10m"}},
+            "coldWritesEnabled":{has_cold_writes},
             "aggregationOptions":{{"aggregations":[{aggregation}]}}}}}}"#
         );
         node.client().post_json("/api/v1/services/m3db/namespace", &body).expect(200);
@@ -256,6 +261,27 @@ fn deleted_samples_leave_the_windows() {
     node.restart(&["-f", "m3ring.yml", "--cores", "0,1"]);
     await_windows(&node, "calm", &[(end(1), 2.0), (end(2), 1.0), (end(4), 2.0)].into());
     await_windows(&node, "plain", &[(end(1), 1.0), (end(4), 1.0)].into());
+}
+
+#[test]
+fn a_deletion_that_finds_a_corrupt_block_recomputes_the_windows_of_other_blocks() {
+    let mut node = start_with(RULES, &flushing("0"));
+    create_with(&node, true);
+    let second = now_ms() / 1000 - 200;
+    node.client().write("older", &[((second - 2400) * 1000, 1.0)]).expect(200);
+    node.client().write("plain", &[(second * 1000, 1e9), (second * 1000 + 1000, 1.0)]).expect(200);
+    fill_one_series(&node, "filler", (second - 600) * 1000, 200, 2.0);
+    await_windows(&node, "plain", &[(second + 1, 1e9), (second + 2, 1.0)].into());
+    wait_until("no window waits", || node.metric("m3ring_downsample_waiting_windows") == 0.0);
+
+    assert!(node.terminate().0.success());
+    corrupt_oldest_file(&node);
+    node.restart(&["-f", "m3ring.yml", "--cores", "0"]);
+
+    let path = format!("/api/v1/admin/tsdb/delete_series?match[]=plain&end={second}");
+    node.client().send("POST", &path, &[], b"").expect(204);
+    await_windows(&node, "plain", &[(second + 2, 1.0)].into());
+    assert_contains(&node.stderr(), &["aggregated values may include deleted samples"]);
 }
 
 #[test]

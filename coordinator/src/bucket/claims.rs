@@ -238,6 +238,8 @@ impl BucketManager {
                 self.is_verified.set(false);
             }
 
+            // A core that found the file gone without knowing why would take it for expired.
+            self.port.call_all(|back| CoreTask::Exclude(*file, back).into()).await?;
             self.port.call_all(|back| CoreTask::Restored(*file, back).into()).await?;
             tracing::info!(
                 name = file.name.corrupt_name(),

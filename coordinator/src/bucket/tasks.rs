@@ -25,8 +25,11 @@ pub(crate) async fn run_task(node: &DbNode, task: CoreTask) {
             node.replace_files(namespace, &files).await;
             back.send(());
         }
-        CoreTask::Restored(file, back) => {
+        CoreTask::Exclude(file, back) => {
             node.files.exclude_corrupt(file);
+            back.send(());
+        }
+        CoreTask::Restored(file, back) => {
             node.files.remove_repaired(file).await;
             node.files.publish_corrupt();
             back.send(());

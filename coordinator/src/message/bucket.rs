@@ -25,6 +25,8 @@ pub enum CoreTask {
     Run(Arc<Assignment>, ReplyTo<Result<Outcome, BucketError>>),
     AddStub(Arc<Assignment>, FinishedFile, ReplyTo<()>),
     Replace(NamespaceId, Arc<Vec<RewrittenFile>>, ReplyTo<()>),
+    /// Stop reading a corrupt stub.
+    Exclude(CorruptFile, ReplyTo<()>),
     /// Remove a corrupt stub that was written again.
     Restored(CorruptFile, ReplyTo<()>),
     /// Find the corrupt file in this period.

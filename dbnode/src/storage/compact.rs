@@ -71,6 +71,7 @@ impl Compactor {
             (files, Rc::clone(volumes.dir()))
         };
 
+        let excluded = self.files.excluded();
         if !self.has_space(&dir, &files).await {
             time::sleep(RETRY_AFTER).await;
             return false;
@@ -80,7 +81,8 @@ impl Compactor {
             Ok(()) => true,
             Err(error) => {
                 tracing::error!(namespace = namespace.0, %error, "compaction failed");
-                if self.files.quarantine(namespace).await {
+                self.files.quarantine(namespace).await;
+                if self.files.excluded() > excluded {
                     return true;
                 }
                 // Retrying at once does not help with a full or failing disk.
@@ -202,7 +204,8 @@ impl Compactor {
             stub.shards = shards;
             stub.omitted = expired.iter().map(|SeriesOrdinal(row)| row).collect();
         };
-        stub::rewrite(dir, namespace, (&name, name.rewritten()), change).await.map(Some)
+        let written = stub::rewrite(dir, namespace, (&name, name.rewritten()), change).await;
+        written.map(Some).inspect_err(|error| volume.health().note(error))
     }
 
     /// Rewrites a file without its deleted samples and `expired` rows. The caller replaces the old

@@ -283,16 +283,12 @@ impl Deleter {
         may_rewrite: bool,
         purged: &mut PurgeResult,
     ) -> Result<bool, BlockError> {
-        let (namespace, _) = volume.of_namespace();
+        let (namespace, name) = volume.of_namespace();
         let open = match volume.open().await {
             Ok(open) => open,
             // It has expired since.
             Err(BlockError::Io(error)) if error.kind() == ErrorKind::NotFound => return Ok(true),
-            // Nothing in it is served any more.
-            Err(error) if error.is_corruption() && self.files.quarantine(namespace).await => {
-                return Ok(true);
-            }
-            Err(error) => return Err(error),
+            Err(error) => return self.skip_if_corrupt(namespace, name, error).await.map(|()| true),
         };
 
         if volume.name.is_stub() {
@@ -365,9 +361,25 @@ impl Deleter {
         };
 
         match written {
-            Err(error) if error.is_corruption() && self.files.quarantine(namespace).await => Ok(()),
-            written => written,
+            Ok(()) => Ok(()),
+            Err(error) => self.skip_if_corrupt(namespace, name, error).await,
         }
+    }
+
+    /// Returns the `error` of a file, unless this task or another one quarantines it. Nothing in
+    /// it is served then, so nothing has to be removed from it.
+    async fn skip_if_corrupt(
+        &self,
+        namespace: NamespaceId,
+        name: BlockName,
+        error: BlockError,
+    ) -> Result<(), BlockError> {
+        if error.is_corruption() {
+            self.files.quarantine(namespace).await;
+        }
+
+        let is_served = self.state.with(namespace, |of| of.volumes().all().any(|one| *one == name));
+        if is_served == Some(true) { Err(error) } else { Ok(()) }
     }
 
     /// Switches to the new files of `rewritten`, and returns once no query reads the old ones.

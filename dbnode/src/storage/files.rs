@@ -37,14 +37,21 @@ pub struct BlockFiles {
     pub(super) register: RegisterFile,
     /// Held while a file that startup would read is renamed or removed, and during a snapshot.
     removing: Semaphore,
+    /// Corrupt files that this core has stopped reading, whichever core found them.
+    excluded: Cell<u64>,
     /// Block files in which corruption was found.
     pub corrupt_files: Cell<u64>,
 }
 
 impl BlockFiles {
     pub(super) fn new(state: Rc<CoreState>, register: RegisterFile) -> Self {
-        let removing = Semaphore::new(1);
-        let files = Self { state, register, removing, corrupt_files: Cell::new(0) };
+        let files = Self {
+            state,
+            register,
+            removing: Semaphore::new(1),
+            excluded: Cell::new(0),
+            corrupt_files: Cell::new(0),
+        };
         files.publish_corrupt();
         files
     }
@@ -94,16 +101,22 @@ impl BlockFiles {
     /// Stops reading a file that some core has quarantined. Files from a run with a different core
     /// count are read by several cores.
     pub fn exclude_corrupt(&self, file: CorruptFile) {
-        if let Some(store) = self.state.store.borrow_mut().namespace_mut(file.namespace) {
-            let volumes = store.volumes_mut();
-            let listed = volumes.replace_named(&file.name, None, 0);
-            volumes.found_corrupt(listed.map(|listed| listed.name));
+        if let Some(store) = self.state.store.borrow_mut().namespace_mut(file.namespace)
+            && store.volumes_mut().exclude_corrupt(&file.name)
+        {
+            self.excluded.update(|count| count + 1);
         }
         self.publish_corrupt();
         self.state.digests.borrow_mut().forget(|block| block.touches(&[file.block()]));
     }
 
-    /// Removes a corrupt file after its samples were restored from peers.
+    /// How many corrupt files this core has stopped reading. Several tasks may fail on one file,
+    /// and only the first quarantines it. Each of them can retry if this has grown since it began.
+    pub(super) const fn excluded(&self) -> u64 {
+        self.excluded.get()
+    }
+
+    /// Removes a corrupt file after its samples were restored from peers or the bucket.
     pub async fn remove_repaired(&self, CorruptFile { namespace, name }: CorruptFile) {
         if self.state.store.borrow().keeps(&name) {
             let _no_snapshot = self.hold_snapshots().await;
@@ -122,15 +135,16 @@ impl BlockFiles {
         self.state.note_change();
     }
 
-    /// Quarantines the files in which corruption was found, so that the rest can be served. Returns
-    /// false if there are none. The files are renamed and kept for inspection.
-    pub(super) async fn quarantine(&self, namespace: NamespaceId) -> bool {
+    /// Quarantines the files in which corruption was found, so that the rest can be served. The
+    /// files are renamed and kept for inspection.
+    pub(super) async fn quarantine(&self, namespace: NamespaceId) {
         let _no_snapshot = self.hold_snapshots().await;
         let corrupt = {
             let mut store = self.state.store.borrow_mut();
             let store = store.namespace_mut(namespace);
             store.map_or_else(Vec::new, |store| store.volumes_mut().unlist_corrupt())
         };
+        self.excluded.update(|count| count + corrupt.len() as u64);
         self.publish_corrupt();
 
         let blocks: Vec<_> = corrupt.iter().map(|file| block_of(namespace, &file.name)).collect();
@@ -155,8 +169,6 @@ impl BlockFiles {
             );
             self.corrupt_files.set(self.corrupt_files.get() + 1);
         }
-
-        !corrupt.is_empty()
     }
 
     /// Removes files that nobody reads any more; `by` is the file that they were compacted into. A

@@ -83,7 +83,8 @@ impl WindowManager {
         self.downsampler.borrow_mut().hold();
         let range_ns = (from_ns.max(self.state.kept_from(namespace)), to_ns);
         let selectors: Vec<&[Matcher]> = selectors.iter().map(Vec::as_slice).collect();
-        if let Err(error) = self.note_losses_of(namespace, &selectors, range_ns).await {
+        let noted = self.note_losses_of(namespace, &selectors, range_ns).await;
+        for error in noted.unwrap_or_else(|error| vec![error.to_string()]) {
             tracing::warn!(%error, "cannot mark windows for recomputation; aggregated values may include deleted \
                  samples");
         }
@@ -92,23 +93,27 @@ impl WindowManager {
         true
     }
 
+    /// Returns the warnings about corrupt files, whose series are unknown.
     async fn note_losses_of(
         &self,
         namespace: NamespaceId,
         selectors: &[&[Matcher]],
         (from_ns, to_ns): (i64, i64),
-    ) -> Result<(), FetchError> {
+    ) -> Result<Vec<String>, FetchError> {
         // A value is stored at its window's end, so it can be deleted while all its samples stay.
         // That window is recomputed too, since running sums continue from stored values.
         let longest = self.state.catalog.borrow().downsampling.resolutions().into_iter().max();
         let range_ns = (from_ns.saturating_sub(longest.map_or(0, |longest| longest.0)), to_ns);
-        let mut budget = self.scanner.read_budget(time::now().plus(READ_MAX)).await;
-        budget.ignore_memory_limit();
+        let scanner = &*self.scanner;
+        let find = async || {
+            let mut budget = scanner.read_budget(time::now().plus(READ_MAX)).await;
+            budget.ignore_memory_limit();
+            let found =
+                scanner.find(namespace, selectors, range_ns, None, Purpose::Labels, &mut budget);
+            Ok((found.await?, budget))
+        };
+        let (found, mut budget) = scanner.retrying([namespace], find).await?;
 
-        let found = self
-            .scanner
-            .find(namespace, selectors, range_ns, None, Purpose::Labels, &mut budget)
-            .await?;
         let note = |labels: &[u8], (first_ns, last_ns): (i64, i64)| {
             let span = (first_ns.max(from_ns), last_ns.max(from_ns).min(to_ns));
             if span.0 <= span.1 {
@@ -141,7 +146,7 @@ impl WindowManager {
             }
         }
 
-        Ok(())
+        Ok(found.warnings)
     }
 
     fn late_file(&self, core: u16) -> PathBuf {

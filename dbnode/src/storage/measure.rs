@@ -70,17 +70,21 @@ impl Reads {
         label: &str,
         deadline: Monotonic,
     ) -> Result<BTreeMap<String, u64>, FetchError> {
-        let mut budget = self.scanner.read_budget(deadline).await;
-        let mut sums = BTreeMap::new();
-        let mut add = |one: Stored<'_>| {
-            *sums.entry(label_value(one.labels, label).to_owned()).or_default() += one.bytes;
-        };
+        let measure = async || {
+            let mut budget = self.scanner.read_budget(deadline).await;
+            let mut sums = BTreeMap::new();
+            let mut add = |one: Stored<'_>| {
+                *sums.entry(label_value(one.labels, label).to_owned()).or_default() += one.bytes;
+            };
 
-        for namespace in self.state.namespaces() {
-            let files = self.state.with(namespace, |of| of.volumes().files().cloned().collect());
-            self.each_in_files(files.unwrap_or_default(), false, &mut budget, &mut add).await?;
-        }
-        Ok(sums)
+            for namespace in self.state.namespaces() {
+                let files =
+                    self.state.with(namespace, |of| of.volumes().files().cloned().collect());
+                self.each_in_files(files.unwrap_or_default(), false, &mut budget, &mut add).await?;
+            }
+            Ok(sums)
+        };
+        self.scanner.retrying(self.state.namespaces(), measure).await
     }
 
     /// What `policy` would do to this core's samples. An estimate is faster, and counts no series.

@@ -246,8 +246,9 @@ impl Scanner {
         mut read: impl AsyncFnMut() -> Result<T, FetchError>,
     ) -> Result<T, FetchError> {
         loop {
+            let excluded = self.files.excluded();
             let result = panics::catch_future(pin!(read())).await.map_err(FetchError::Panicked)?;
-            if !self.should_retry(namespaces.clone(), &result).await {
+            if !self.should_retry(namespaces.clone(), excluded, &result).await {
                 return result;
             }
         }
@@ -255,20 +256,23 @@ impl Scanner {
 
     /// Whether a read should be retried, because it hit a corrupt file (now quarantined) or a
     /// removed one. The retry reopens a removed file, and reports it if it should exist.
+    /// `excluded` is [`super::BlockFiles::excluded`] from before the read.
     pub(super) async fn should_retry<T>(
         &self,
         namespaces: impl IntoIterator<Item = NamespaceId>,
+        excluded: u64,
         result: &Result<T, FetchError>,
     ) -> bool {
-        let mut is_retry = false;
-        for namespace in namespaces {
-            is_retry |= match result {
-                Err(FetchError::FileGone(_)) => true,
-                Err(FetchError::Block(_)) => self.files.quarantine(namespace).await,
-                _ => false,
-            };
+        match result {
+            Err(FetchError::FileGone(_)) => true,
+            Err(FetchError::Block(_)) => {
+                for namespace in namespaces {
+                    self.files.quarantine(namespace).await;
+                }
+                self.files.excluded() > excluded
+            }
+            _ => false,
         }
-        is_retry
     }
 
     /// The tombstones that apply when the core's samples are merged with those of other replicas,

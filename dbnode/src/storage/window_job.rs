@@ -34,12 +34,13 @@ impl WindowManager {
     ) {
         let namespaces = pending.request.read.sources.iter().map(|source| source.namespace);
         loop {
+            let excluded = self.scanner.files.excluded();
             let Some(summed) =
                 self.sum_once(&pending, &read_other_side, &mut deliver).await.transpose()
             else {
                 continue;
             };
-            if !self.scanner.should_retry(namespaces.clone(), &summed).await {
+            if !self.scanner.should_retry(namespaces.clone(), excluded, &summed).await {
                 return pending.reply.send(summed);
             }
         }

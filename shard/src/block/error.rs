@@ -19,8 +19,8 @@ pub enum BlockError {
     Unknown(&'static str),
     #[error("a later version of this program wrote it")]
     LaterVersion,
-    /// Another core found the file corrupt and renamed it.
-    #[error("another core has found it corrupt")]
+    /// Another read found the file corrupt and renamed it.
+    #[error("another read has found it corrupt")]
     Quarantined,
     /// The bucket does not respond, or rejects the request.
     #[error("{0}")]

@@ -255,12 +255,6 @@ impl BlockFile {
         self.is_gone.get()
     }
 
-    /// Whether corruption was found since the file was opened.
-    #[must_use]
-    pub fn is_corrupt(&self) -> bool {
-        self.health.is_corrupt()
-    }
-
     /// Takes note of a failed read of samples, and returns its error.
     fn failed(&self, error: BlockError) -> BlockError {
         let error = match &self.stub {

@@ -62,10 +62,12 @@ impl VolumeFile {
         Ok(open)
     }
 
-    /// Whether another core has quarantined the file. Several cores read the files of a run with a
-    /// different core count.
+    /// Whether this core or another one has quarantined the file. Several cores read the files of a
+    /// run with a different core count. The health is checked last: it is set before a repair
+    /// removes the renamed file.
     async fn is_quarantined(&self) -> bool {
         file::exists(self.dir.join(self.name.corrupt_name())).await.unwrap_or(false)
+            || self.health.is_corrupt()
     }
 
     /// Closes the file. Current readers are unaffected.

@@ -5,8 +5,9 @@ use super::{
     write_overrides,
 };
 use crate::access::{section, user, write_file};
+use crate::blocks::corrupt_oldest_file;
 use crate::harness::{
-    Client, Node, assert_contains, in_parallel, now_ms, peer, wait_until, write_body,
+    Client, DAY_MS, Node, assert_contains, in_parallel, now_ms, peer, wait_until, write_body,
 };
 use crate::prometheus::{Prometheus, free_addr};
 use m3_formats::remote_write::WriteRequestWriter;
@@ -262,4 +263,24 @@ fn series_that_are_only_in_block_files_stay_active_and_show_their_size() {
     assert!(row(&mut b)["storedBytes"].as_u64() > row(&mut a)["storedBytes"].as_u64());
     push(&mut a, "new", 0..1).expect(400);
     push(&mut a, "known", 0..100).expect(200);
+}
+
+#[test]
+fn stored_bytes_are_measured_beside_a_corrupt_block() {
+    let args = [&ARGS[..], &["--commitlog.flushBytes", "64KiB"]].concat();
+    let mut node = Node::start_in(&prepare(&of_a("max_global_series_per_user: 100"), ""), &args);
+    let mut b = node.client().of_tenant("b");
+    b.write("old", &[(now_ms() - 3 * DAY_MS, 1.0)]).expect(200);
+    wait_until("all cores have flushed twice", || {
+        push(&mut b, "m", 0..20_000).expect(200);
+        node.metric("m3ring_flushes_total") >= 9.0
+    });
+
+    node.terminate();
+    corrupt_oldest_file(&node);
+    node.restart(&ARGS);
+
+    let mut b = node.client().of_tenant("b");
+    wait_until("the intact files are measured", || row(&mut b)["storedBytes"] != 0);
+    assert_eq!(node.metric("m3ring_block_damage_total"), 1.0);
 }

@@ -98,8 +98,16 @@ fn number_of(labels: &Value) -> u32 {
 }
 
 pub(super) async fn read(node: &Machine, headers: &[(&str, &str)]) -> Result<Found, String> {
-    let path = format!("/api/v1/query?query=kept[80h]&time={}", seconds(EPOCH_MS + 1));
-    let response = node.send("GET", &path, headers, b"").await?.json();
+    Ok(samples_of(&node.send("GET", &query_path(), headers, b"").await?.json()))
+}
+
+/// The query for all samples of `kept`.
+pub(super) fn query_path() -> String {
+    format!("/api/v1/query?query=kept[80h]&time={}", seconds(EPOCH_MS + 1))
+}
+
+/// The samples in a response to [`query_path`].
+pub(super) fn samples_of(response: &Value) -> Found {
     let mut found = Found::new();
     for series in list(&response["data"]["result"]) {
         for point in list(&series["values"]) {
@@ -108,7 +116,7 @@ pub(super) async fn read(node: &Machine, headers: &[(&str, &str)]) -> Result<Fou
             found.insert((number_of(&series["metric"]), ms), value);
         }
     }
-    Ok(found)
+    found
 }
 
 impl Run<'_> {

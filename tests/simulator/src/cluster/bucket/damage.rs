@@ -6,8 +6,14 @@ use super::races::{upload, wait};
 use super::{CLEAN, TIMING, soon, status};
 use crate::cluster::machine::Machine;
 use crate::cluster::moves::Operation;
-use crate::cluster::{EPOCH_MS, Event, Simulation, seconds};
-use m3_io::time;
+use crate::cluster::retention::{query_path, samples_of};
+use crate::cluster::{EPOCH_MS, Event, Simulation};
+use m3_io::{time, try_join_all};
+use std::time::Duration;
+
+/// Clients that query a corrupt stub at once.
+const READERS: usize = 6;
+const RESTORED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Writes samples, and waits until only the bucket has them.
 async fn upload_and_trim(sim: &Simulation, database: &mut Database<'_>) {
@@ -22,9 +28,45 @@ async fn upload_and_trim(sim: &Simulation, database: &mut Database<'_>) {
 
 /// Fails the run if a read succeeds without a warning.
 async fn assert_not_silent(node: &Machine) {
-    let path = format!("/api/v1/query?query=kept[80h]&time={}", seconds(EPOCH_MS + 1));
-    if let Ok(response) = node.get(&path).await {
+    if let Ok(response) = node.get(&query_path()).await {
         assert!(response["warnings"].is_array(), "{node:?} lacks samples silently: {response}");
+    }
+}
+
+async fn stop_and_corrupt_stubs(sim: &Simulation, node: &Machine) {
+    sim.end_somehow(node).await;
+    for (path, _) in disks::stubs(sim, node) {
+        // A checksum, so that `disks` can still read the stub.
+        assert!(node.host().corrupt(&path, PAGE_BYTES - 1), "a stub has a page");
+        sim.log_fault(Event::CorruptedFile, (node, path));
+    }
+}
+
+/// Queries race with each other and with the node to quarantine a stub, and go on while it is
+/// restored. Each result must be complete or have a warning.
+pub(super) async fn read_corrupt_stub(sim: &Simulation, database: &mut Database<'_>) {
+    upload_and_trim(sim, database).await;
+    let node = database.any_member();
+    stop_and_corrupt_stubs(sim, &node).await;
+    sim.start(&node);
+
+    let deadline = time::now().plus(RESTORED_WITHIN);
+    let read_until_complete = async |_| {
+        while node.ready().await.is_err() && time::now() < deadline {
+            sim.pause(1, 2).await;
+        }
+
+        while time::now() < deadline {
+            let response = node.get(&query_path()).await?;
+            if response["warnings"].is_null() {
+                return database.contents.validate(&samples_of(&response));
+            }
+            sim.pause(1, 10).await;
+        }
+        Err("the stub is not restored".to_owned())
+    };
+    if let Err(why) = try_join_all(READERS, (0..READERS).map(&read_until_complete)).await {
+        panic!("a read of a corrupt stub fails: {why}");
     }
 }
 
@@ -32,12 +74,7 @@ async fn assert_not_silent(node: &Machine) {
 pub(super) async fn delete_over_corrupt_stub(sim: &Simulation, database: &mut Database<'_>) {
     upload_and_trim(sim, database).await;
     let node = database.any_member();
-    sim.end_somehow(&node).await;
-    for (path, _) in disks::stubs(sim, &node) {
-        // A checksum, so that `disks` can still read the stub.
-        assert!(node.host().corrupt(&path, PAGE_BYTES - 1), "a stub has a page");
-        sim.log_fault(Event::CorruptedFile, (&node, path));
-    }
+    stop_and_corrupt_stubs(sim, &node).await;
 
     let restoring = sim.bucket.hold(|request| request.key.contains("/objects/"));
     sim.start(&node);

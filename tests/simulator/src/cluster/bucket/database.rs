@@ -57,7 +57,7 @@ impl Contents {
         ledger.keys().filter(is_stored).collect()
     }
 
-    fn validate(&self, found: &Found) -> Result<(), String> {
+    pub(super) fn validate(&self, found: &Found) -> Result<(), String> {
         let ledger = self.ledger.borrow();
         for key in ledger.keys().chain(found.keys().copied()) {
             let mut allowed = ledger.allowed(key, ledger.now());

@@ -45,10 +45,12 @@ pub(in crate::cluster) enum Race {
     DeletionOverCorruptStub,
     /// A shard moves while its object is missing.
     MoveOfMissingObject,
+    /// Several queries meet a corrupt stub while it is quarantined and restored.
+    ReadsOfCorruptStub,
 }
 
 impl Race {
-    pub(in crate::cluster) const ALL: [Self; 9] = [
+    pub(in crate::cluster) const ALL: [Self; 10] = [
         Self::ClaimAfterDeletion,
         Self::DeletionAfterCheck,
         Self::DeletionBeforeCheck,
@@ -58,6 +60,7 @@ impl Race {
         Self::RewriteAfterMove,
         Self::DeletionOverCorruptStub,
         Self::MoveOfMissingObject,
+        Self::ReadsOfCorruptStub,
     ];
 
     /// The number of nodes, of those in the first placement, and of replicas.
@@ -65,7 +68,7 @@ impl Race {
         match self {
             Self::ObjectBeforeDeletion => (3, 3, 3),
             Self::RewriteAfterMove => (3, 2, 2),
-            Self::DeletionOverCorruptStub => (2, 0, 1),
+            Self::DeletionOverCorruptStub | Self::ReadsOfCorruptStub => (2, 0, 1),
             Self::MoveOfMissingObject => (2, 1, 1),
             _ => (2, 2, 2),
         }
@@ -79,6 +82,7 @@ impl Race {
             Self::RewriteAfterMove => rewrite_after_move(sim, database).await,
             Self::DeletionOverCorruptStub => damage::delete_over_corrupt_stub(sim, database).await,
             Self::MoveOfMissingObject => damage::move_missing_object(sim, database).await,
+            Self::ReadsOfCorruptStub => damage::read_corrupt_stub(sim, database).await,
             _ => self.adopt_garbage(sim, database).await,
         }
     }
