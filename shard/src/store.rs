@@ -188,7 +188,10 @@ impl CoreStore {
 
             let tombstones = Tombstones::new(Arc::new(each)).map_err(io::Error::other)?;
             store.volumes_mut().set_tombstones(Rc::new(tombstones));
-            found.iter().for_each(|file| store.extent().add(file.name.start_ns, file.name.last_ns));
+            // Reads go only where the extent is, and must come upon the corrupt files too.
+            for name in found.iter().map(|file| &file.name).chain(&corrupt) {
+                store.extent().add(name.start_ns, name.last_ns);
+            }
             store.volumes_mut().found(found);
             store.volumes_mut().found_corrupt(corrupt);
         }
