@@ -10,7 +10,7 @@ use m3_shard::block::{self, BlockName};
 use m3_shard::register::missing::{self, MissingData};
 use m3_shard::volumes::BLOCKS_DIR;
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 /// Lists the missing files of the data directory `dir`.
@@ -62,18 +62,13 @@ pub fn describe(missing: &[MissingData], catalog: &Catalog) -> Vec<String> {
     files.chain(texts).collect()
 }
 
-/// Creates an empty file, named like a corrupt one, for each missing block file. Responses that
-/// lack its samples then carry a warning, also after later restarts.
+/// Has each missing block file count as a corrupt one.
 pub async fn mark(dir: &Path, missing: &[MissingData]) -> io::Result<()> {
     for one in missing {
         let MissingData::File(id, name) = one else { continue };
         let dir = block::directory(&dir.join(BLOCKS_DIR), *id);
         file::create_dir_all(&dir).await?;
-        match file::File::create_new(dir.join(name.corrupt_name())).await {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-            made => made?.close().await?,
-        }
-        file::sync_dir(dir).await?;
+        missing::mark(&dir, name).await?;
     }
     Ok(())
 }

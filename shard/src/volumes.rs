@@ -331,7 +331,7 @@ impl Volumes {
         let listed = self.replace_named(name, None, 0);
         if let Some(file) = &listed {
             // Running queries still list it, and must not take it for expired once it is removed.
-            file.health.note(&BlockError::Quarantined);
+            file.health.set_corrupt();
         }
         self.found_corrupt(listed.iter().map(|file| file.name));
         listed.is_some()

@@ -7,7 +7,7 @@ mod namespace;
 mod report;
 
 use super::args::Invocation;
-use super::{Outcome, client, env, show};
+use super::{Outcome, client, env, inspect, show};
 use m3_backup::origin::DirectoryId;
 use m3_backup::{Access, BackupReport, Catalog, Pruned, RestoreRequest, Store, Throttle};
 use m3_client::Node;
@@ -40,9 +40,9 @@ fn prepare(invocation: &Invocation) -> Result<(Config, &str), ConfigError> {
 pub(super) fn create(invocation: &Invocation) -> Outcome {
     let (mut config, to) = prepare(invocation)?;
     config.backup.with_objects |= invocation.has("with-objects");
-    let taken = take(&config, to)?;
-    show(&report::taken(&taken, to))?;
-    Ok(taken.corrupt.is_empty() && taken.lost_objects.is_empty())
+    let (taken, missing) = take(&config, to)?;
+    show(&report::taken(&taken, &missing, to))?;
+    Ok(taken.corrupt.is_empty() && taken.lost_objects.is_empty() && missing.is_empty())
 }
 
 pub(super) fn list(invocation: &Invocation) -> Outcome {
@@ -96,8 +96,9 @@ pub(super) fn restore(invocation: &Invocation) -> Outcome {
     show(&report::restored(&m3_backup::restore(&store, wanted, dir, choose, &env)?, dir, only))
 }
 
-/// Backs up the configured data directory, whether or not a node runs on it.
-fn take(config: &Config, to: &str) -> Result<BackupReport, Box<dyn Error>> {
+/// Backs up the configured data directory, whether or not a node runs on it. Also returns what
+/// the directory of a stopped node lacks; a running node marks such files in its snapshot.
+fn take(config: &Config, to: &str) -> Result<(BackupReport, Vec<String>), Box<dyn Error>> {
     let dir = &config.data_dir;
     crate::data_dir::check(dir)?;
     if !m3_backup::has_data(dir)? {
@@ -109,7 +110,10 @@ fn take(config: &Config, to: &str) -> Result<BackupReport, Box<dyn Error>> {
     // A node would have created the file, so a read-only directory without it has none.
     let _ = helper::ensure_file(&lock_file);
     let _lock = match ReadLock::take(&lock_file) {
-        Ok(None) => return take_running(config, &Store::open(to, Access::Change, &env)?),
+        Ok(None) => {
+            let store = Store::open(to, Access::Change, &env)?;
+            return Ok((take_running(config, &store)?, Vec::new()));
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         taken => taken?,
     };
@@ -123,7 +127,13 @@ fn take(config: &Config, to: &str) -> Result<BackupReport, Box<dyn Error>> {
     let above = path.parent().filter(|parent| parent.ends_with(SNAPSHOTS_DIR));
     let above = above.and_then(Path::parent).filter(|_| path.join(MANIFEST_FILE).is_file());
     let info = backup_info(config, above.unwrap_or(dir), time::wall_ns());
-    Ok(m3_backup::take(&store, dir, info, &Throttle::default(), &env)?)
+    let taken = m3_backup::take(&store, dir, info, &Throttle::default(), &env)?;
+
+    let missing = inspect::missing_files(dir).unwrap_or_else(|error| {
+        tracing::warn!(%error, "it is not known whether files are missing");
+        Vec::new()
+    });
+    Ok((taken, missing))
 }
 
 /// Requests a snapshot from the running node, and backs it up.

@@ -9,6 +9,7 @@ mod verify;
 
 use super::Outcome;
 use super::args::Invocation;
+use crate::missing;
 use m3_cluster::Registry;
 use m3_cluster::kv::Kv;
 use m3_cluster::kv::file::FileKv;
@@ -21,6 +22,7 @@ use m3_shard::commitlog::SegmentId;
 use m3_shard::commitlog::segment::{self, Name};
 use m3_shard::replay::SEGMENT_BYTES_READ_MAX;
 use m3_shard::volumes::BLOCKS_DIR;
+use std::error::Error;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
@@ -59,6 +61,15 @@ pub(super) fn verify(invocation: &Invocation) -> Outcome {
 pub(super) fn dump(invocation: &Invocation) -> Outcome {
     let path = Path::new(&invocation.args[0]);
     run(invocation, async |_, out| dump::dump(&DataFile::at(path)?, out).await.map(|()| true))
+}
+
+/// Describes the files that the data directory `dir` lacks.
+pub(super) fn missing_files(dir: &Path) -> Result<Vec<String>, Box<dyn Error>> {
+    let find = async {
+        let catalog = catalog(dir).await?;
+        Ok::<_, InspectError>(missing::describe(&missing::find(dir, &catalog).await?, &catalog))
+    };
+    Ok(runtime::run_here(Driver::Epoll, find)??)
 }
 
 /// Runs `work` on the data directory, which must exist, with buffered standard output.

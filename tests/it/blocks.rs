@@ -102,9 +102,13 @@ fn files(node: &Node) -> Vec<PathBuf> {
     files
 }
 
+pub fn oldest_file(node: &Node) -> PathBuf {
+    files(node).remove(0)
+}
+
 /// Flips a bit in the first page of a stopped node's oldest block file, and returns its path.
 pub fn corrupt_oldest_file(node: &Node) -> PathBuf {
-    let path = files(node).remove(0);
+    let path = oldest_file(node);
     let mut bytes = fs::read(&path).unwrap();
     bytes[100] ^= 1;
     fs::write(&path, bytes).unwrap();
@@ -196,6 +200,22 @@ fn all_reads_that_meet_a_corrupt_block_at_once_return_a_warning() {
     let response = response.expect(200).json();
     assert_eq!(response["data"]["result"][0]["value"][1], sent.to_string());
     assert_contains(&response["warnings"].to_string(), &["is corrupt"]);
+}
+
+#[test]
+fn a_file_that_is_removed_under_a_node_is_reported_and_the_rest_is_served() {
+    let mut node = Node::start(&flushing("0"));
+    write_noise(&mut node.client(), now_ms() - 3 * DAY_MS, 0);
+    let sent = write_until_flushed(&node, &[0], 2.0);
+    node.restart(&["--cores", "0,1"]);
+    fs::remove_file(oldest_file(&node)).unwrap();
+
+    for _ in 0..2 {
+        let (found, warnings) = count(&mut node.client(), 3);
+        assert_eq!((found, warnings.len()), (0, 1), "{warnings:?}");
+        assert_eq!(count(&mut node.client(), 0), (sent, Vec::new()));
+        node.restart(&["--cores", "0"]);
+    }
 }
 
 #[test]

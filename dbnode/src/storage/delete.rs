@@ -286,8 +286,14 @@ impl Deleter {
         let (namespace, name) = volume.of_namespace();
         let open = match volume.open().await {
             Ok(open) => open,
-            // It has expired since.
-            Err(BlockError::Io(error)) if error.kind() == ErrorKind::NotFound => return Ok(true),
+            // It has expired since. A stub that is missing for another reason will be restored.
+            Err(error) if error.is_gone() => {
+                if name.is_stub() {
+                    self.files.note_missing(&volume);
+                    self.files.quarantine(namespace).await;
+                }
+                return Ok(true);
+            }
             Err(error) => return self.skip_if_corrupt(namespace, name, error).await.map(|()| true),
         };
 

@@ -5,11 +5,11 @@ use crate::replica::{BlockList, Period};
 use m3_io::{Permit, Semaphore, file};
 use m3_metric::NamespaceId;
 use m3_shard::block::{self, BlockName, FinishedFile};
-use m3_shard::register::{RegisterChange, RegisterFile};
+use m3_shard::register::{RegisterChange, RegisterFile, missing};
 use m3_shard::volumes::VolumeFile;
 use std::cell::Cell;
 use std::cmp::Reverse;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
 /// A block file that was quarantined.
@@ -151,23 +151,44 @@ impl BlockFiles {
         self.state.digests.borrow_mut().forget(|block| block.touches(&blocks));
 
         for volume in &corrupt {
-            let path = volume.path();
-            let to = path.with_file_name(volume.name.corrupt_name());
-            match file::rename(&path, &to).await {
-                // Another core renamed the file first, and has counted it.
-                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            match self.quarantine_on_disk(volume).await {
+                // Another core was first, and has counted it.
+                Ok(false) => continue,
                 Err(error) => {
                     tracing::warn!(%error, "cannot quarantine a corrupt block file; the next startup detects it again")
                 }
-                Ok(()) => {}
+                Ok(true) => {}
             }
 
             tracing::error!(
-                file = %to.display(),
+                file = %volume.path().with_file_name(volume.name.corrupt_name()).display(),
                 "quarantined a corrupt block file; query results lack its samples and carry a \
                  warning"
             );
             self.corrupt_files.set(self.corrupt_files.get() + 1);
+        }
+    }
+
+    /// Renames a corrupt file, or marks a missing one. Returns false if another core does that.
+    async fn quarantine_on_disk(&self, volume: &VolumeFile) -> io::Result<bool> {
+        let (namespace, name) = volume.of_namespace();
+        let dir = block::directory(self.state.store.borrow().blocks_dir(), namespace);
+        let is_kept = self.state.store.borrow().keeps(&name);
+
+        match file::rename(volume.path(), dir.join(name.corrupt_name())).await {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            Err(_) if is_kept => missing::mark(&dir, &name).await,
+            Err(_) => Ok(false),
+        }
+    }
+
+    /// Takes note that a file which this core keeps does not exist. The core unlists its files
+    /// before it removes them, so if the file is still listed, the next quarantine includes it.
+    pub(super) fn note_missing(&self, volume: &VolumeFile) {
+        // Core 0 removes the files of a deleted namespace.
+        if !self.state.catalog().is_deleted(volume.of_namespace().0) {
+            volume.health().set_corrupt();
         }
     }
 

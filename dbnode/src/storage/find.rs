@@ -363,7 +363,12 @@ impl Scanner {
             {
                 Ok(None)
             }
-            Err(error) => Err(unreadable(volume, &error)),
+            Err(error) => {
+                if error.is_gone() {
+                    self.files.note_missing(volume);
+                }
+                Err(unreadable(volume, &error))
+            }
         }
     }
 

@@ -103,7 +103,10 @@ impl Scrubber {
 
             next = match read.await {
                 Ok(next) => next,
-                Err(error) if error.is_corruption() => {
+                Err(error) if error.is_corruption() || error.is_gone() => {
+                    if error.is_gone() && name.last_ns >= self.state.kept_from(namespace) {
+                        self.files.note_missing(&file);
+                    }
                     self.files.quarantine(namespace).await;
                     return;
                 }

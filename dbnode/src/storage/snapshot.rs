@@ -18,7 +18,7 @@ use m3_metric::NamespaceId;
 use m3_shard::block::{self, BlockName};
 use m3_shard::commitlog::segment::{self, Listing};
 use m3_shard::commitlog::{SegmentId, Split};
-use m3_shard::register::{self, Register};
+use m3_shard::register::{self, Register, missing};
 use m3_shard::volumes::BLOCKS_DIR;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -96,13 +96,32 @@ impl Snapshotter {
         }
 
         for namespace in self.state.namespaces() {
-            let linked = self.link_blocks(dir, namespace).await?;
-            files.extend(linked.into_iter().map(|name| (namespace, name)));
+            let needed = self.needed_files(namespace);
+            let linked = BTreeSet::from_iter(self.link_blocks(dir, namespace).await?);
+            for name in needed.difference(&linked) {
+                tracing::error!(
+                    file = name.file_name(),
+                    "a block file is missing; the snapshot lacks its samples"
+                );
+                missing::mark(&block::directory(&dir.join(BLOCKS_DIR), namespace), name).await?;
+            }
+            files.extend(linked.union(&needed).map(|name| (namespace, *name)));
         }
 
         let owner = self.files.register.owner();
         let register = Register { owner, files, logs: register::all_of(&segments) };
         Ok(register::write_to(&dir.join("commitlog"), &register).await?)
+    }
+
+    /// The files of a namespace that this core keeps and has to find on the disk.
+    fn needed_files(&self, namespace: NamespaceId) -> BTreeSet<BlockName> {
+        let stores = self.state.store.borrow();
+        // Core 0 may be removing the files of a deleted namespace.
+        let store =
+            stores.namespace(namespace).filter(|_| !self.state.catalog().is_deleted(namespace));
+        let names =
+            store.into_iter().flat_map(|of| of.volumes().all().chain(of.volumes().corrupt()));
+        names.filter(|name| stores.keeps(name)).copied().collect()
     }
 
     /// Links this core's commit log up to segment `last`. Core 0 also links the logs of earlier

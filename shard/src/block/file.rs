@@ -52,6 +52,11 @@ impl Health {
         }
     }
 
+    /// Has the file count as corrupt, although no read of this core has found a wrong byte.
+    pub fn set_corrupt(&self) {
+        self.is_corrupt.set(true);
+    }
+
     /// Whether the local file is corrupt.
     #[must_use]
     pub const fn is_corrupt(&self) -> bool {

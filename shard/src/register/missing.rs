@@ -98,6 +98,18 @@ pub async fn find(
     Ok(missing(registers, &found, is_kept))
 }
 
+/// Durably creates an empty file in `dir`, named like the block file `name` in quarantine, unless
+/// there is such a file. Responses that lack its samples then carry a warning, also after restarts.
+/// Returns whether it is new.
+pub async fn mark(dir: &Path, name: &BlockName) -> io::Result<bool> {
+    let is_new = match file::File::create_new(dir.join(name.corrupt_name())).await {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
+        made => made?.close().await.map(|()| true)?,
+    };
+    file::sync_dir(dir).await?;
+    Ok(is_new)
+}
+
 fn missing(
     mut registers: Vec<RegisterHistory>,
     found: &DirContents,

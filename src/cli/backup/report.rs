@@ -9,7 +9,7 @@ fn text(lines: impl IntoIterator<Item = String>, summary: &str) -> String {
     lines.into_iter().map(|line| line + "\n").collect::<String>() + summary + "\n"
 }
 
-pub(super) fn taken(taken: &BackupReport, to: &str) -> String {
+pub(super) fn taken(taken: &BackupReport, missing: &[String], to: &str) -> String {
     let BackupReport { name, files, bytes, new_files, new_bytes, unchecked_bytes, .. } = taken;
     let unchecked = (*unchecked_bytes > 0).then(|| {
         format!("{unchecked_bytes} bytes of earlier backups were not read back this time")
@@ -25,7 +25,10 @@ pub(super) fn taken(taken: &BackupReport, to: &str) -> String {
     let bucket = taken.bucket.as_ref().map(|url| {
         format!("old blocks stay in {url}, which a restore needs; --with-objects copies them")
     });
-    text(warnings(taken).into_iter().chain(unchecked).chain(bucket), &summary)
+    let missing = missing
+        .iter()
+        .map(|what| format!("{what}. Do not prune: an older backup may have the samples"));
+    text(warnings(taken).into_iter().chain(missing).chain(unchecked).chain(bucket), &summary)
 }
 
 pub(super) fn list(catalog: &Catalog) -> String {
@@ -81,7 +84,7 @@ mod tests {
     fn a_relative_destination_is_shown_in_full() {
         let relative = std::env::current_dir().unwrap().join("lst").display().to_string();
         for (to, shown) in [("lst", &*relative), ("/b", "/b"), ("s3://a/b", "s3://a/b")] {
-            let text = super::taken(&Default::default(), to);
+            let text = super::taken(&Default::default(), &[], to);
             assert!(text.contains(&format!(" in {shown}: ")), "{text}");
         }
     }

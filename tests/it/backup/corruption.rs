@@ -1,7 +1,8 @@
 //! Bits that flip on the node's disk or at the destination.
 
 use super::{FLUSHING, back_up, files, m3ring, names, restore, restored_content, stopped, text};
-use crate::harness::{Node, TempDir, assert_contains, now_ms};
+use crate::blocks::{oldest_file, write_until_flushed};
+use crate::harness::{DAY_MS, Node, TempDir, assert_contains, now_ms};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -77,6 +78,34 @@ fn corruption_on_the_node_does_not_reach_or_push_out_the_stored_copy() {
     assert!(backup().good().contains("quarantined"));
     let outcome = m3ring(&["backup", "prune", to, "--backup.keep", "1"]).good();
     assert_contains(&outcome, &["last intact copy", "2 backups are left"]);
+}
+
+#[test]
+fn a_backup_reports_a_file_that_was_removed_from_the_node() {
+    let mut node = Node::start(&FLUSHING);
+    node.client().write("old", &[(now_ms() - 3 * DAY_MS, 1.0)]).expect(200);
+    write_until_flushed(&node, &[0], 2.0);
+    let place = TempDir::new("backups");
+    let to = text(place.path());
+    let data = node.dir().path().join("data");
+    let api = node.api.to_string();
+    let backup = || m3ring(&["backup", to, "--data-dir", text(&data), "--http.listen", &api]);
+    backup().good();
+
+    let removed = oldest_file(&node);
+    let name = removed.file_name().unwrap().to_str().unwrap();
+    fs::remove_file(&removed).unwrap();
+    assert_contains(&backup().good(), &[name, "an older backup"]);
+    let pruned = m3ring(&["backup", "prune", to, "--backup.keep", "1"]).good();
+    assert_contains(&pruned, &["last intact copy", "2 backups are left"]);
+
+    let (dir, restored) = restore(&[to]);
+    assert_contains(&restored.good(), &["The restore is partial"]);
+    let response = Node::start_in(&dir, &FLUSHING).client().query("old[4d]", now_ms() as f64 / 1e3);
+    assert_contains(&response.expect(200).json()["warnings"].to_string(), &[name]);
+
+    node.kill();
+    assert_contains(&backup().bad(), &[name, "Do not prune"]);
 }
 
 #[test]

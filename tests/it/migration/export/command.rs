@@ -3,7 +3,7 @@
 use super::{
     ALL, EXPORT, FIRST_MS, STALE, Samples, body_of, generate, only, parse, write_histogram,
 };
-use crate::blocks::{flushing, write_until_flushed};
+use crate::blocks::{flushing, oldest_file, write_until_flushed};
 use crate::harness::{
     Client, DAY_MS, Node, Random, TempDir, assert_contains, gunzip, now_ms, numbered_body, peer,
     write_body,
@@ -104,6 +104,18 @@ fn a_corrupt_block_file_fails_the_export() {
 
     let line = format!("export tsdb blocks --end {}", first_ms / 1000 + 60);
     expect(&node, &line, 0, &["50000 samples of 50 series"]);
+}
+
+#[test]
+fn a_missing_oldest_block_file_fails_the_export() {
+    let mut node = Node::start(&flushing("0"));
+    node.client().write("first", &[(now_ms() - 4 * DAY_MS, 1.0)]).expect(200);
+    write_until_flushed(&node, &[0], 2.0);
+    node.kill();
+
+    fs::remove_file(oldest_file(&node)).unwrap();
+    node.restart(&flushing("0"));
+    expect(&node, "export tsdb blocks", 1, &["corrupt"]);
 }
 
 /// The results of range queries around midnight.
