@@ -102,8 +102,10 @@ pub struct Contents {
     /// The objects of all stubs, also of those in snapshots.
     pub objects: BTreeSet<ObjectId>,
     pub namespaces: Vec<ClaimedNamespace>,
-    /// Whether a stub that the node serves is corrupt, so that its object is not known.
+    /// Whether a stub that the node serves is corrupt or missing, so that its object is not known.
     pub has_unreadable_stub: bool,
+    /// The stubs that the cores list and the disk lacks.
+    pub missing: Vec<NamespaceFile>,
 }
 
 /// Reads the records of stubs, each once.
@@ -140,9 +142,20 @@ impl Stubs {
 
     /// Finds the stubs of the data directory and of the `snapshots` in it. A stub that it does not
     /// find is durably gone. The caller keeps stubs from being replaced meanwhile.
-    pub async fn scan(&self, snapshots: &str) -> Result<Contents, BucketError> {
+    ///
+    /// The stubs that the cores have `listed` count even if someone has removed their files.
+    pub async fn scan(
+        &self,
+        snapshots: &str,
+        listed: &BTreeSet<NamespaceFile>,
+    ) -> Result<Contents, BucketError> {
         let mut seen = BTreeSet::new();
         let mut contents = self.scan_one(&self.data_dir, &mut seen).await?;
+        for file in listed {
+            if seen.insert(*file) {
+                self.add_missing(*file, &mut contents);
+            }
+        }
 
         // After the node's own: a snapshot links a stub before the node may remove it.
         let snapshots = self.data_dir.join(snapshots);
@@ -158,6 +171,28 @@ impl Stubs {
 
         self.known.borrow_mut().retain(|file, _| seen.contains(file));
         Ok(contents)
+    }
+
+    /// Adds a stub without a file, so that its object stays and it can be restored from the claim.
+    fn add_missing(&self, (namespace, name): NamespaceFile, contents: &mut Contents) {
+        contents.missing.push((namespace, name));
+        let known = self.known.borrow();
+        let Some(stub) = known.get(&(namespace, name)) else {
+            contents.has_unreadable_stub = true;
+            return;
+        };
+
+        contents.objects.insert(stub.object.id);
+        let stub = claimed(&name, stub);
+        match contents.namespaces.iter_mut().find(|of| of.number == namespace.0) {
+            Some(of) => of.stubs.push(stub),
+            None => contents.namespaces.push(ClaimedNamespace {
+                number: namespace.0,
+                document: None,
+                tombstones: None,
+                stubs: vec![stub],
+            }),
+        }
     }
 
     async fn scan_one(
@@ -209,11 +244,7 @@ impl Stubs {
             seen.insert((namespace, name));
 
             match self.get_in(dir, (namespace, name)).await {
-                Ok(stub) => stubs.push(ClaimedStub {
-                    file: name.file_name(),
-                    object: Text(stub.object.id),
-                    bytes: stub.object_bytes,
-                }),
+                Ok(stub) => stubs.push(claimed(&name, &stub)),
                 // A quarantined stub is known only if it was read before.
                 Err(error) if error.is_gone() && served.is_none() => {}
                 Err(error) if error.is_corruption() => contents.has_unreadable_stub = true,
@@ -222,4 +253,8 @@ impl Stubs {
         }
         Ok(stubs)
     }
+}
+
+fn claimed(name: &BlockName, stub: &Stub) -> ClaimedStub {
+    ClaimedStub { file: name.file_name(), object: Text(stub.object.id), bytes: stub.object_bytes }
 }

@@ -8,6 +8,7 @@
 //! directory may be an old copy, whose objects are about to be deleted.
 
 mod claims;
+mod corrupt_stubs;
 mod peers;
 mod rounds;
 mod status;

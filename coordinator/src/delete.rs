@@ -344,11 +344,13 @@ impl Deleter {
         }
 
         // The tombstones hide what is left.
-        Err(CoordinatorError::Deletion(
-            "deleted samples are still in block files, since others were written meanwhile; they \
-             are hidden. Call it again to have them removed"
-                .to_owned(),
-        ))
+        let mut text = "deleted samples are still in block files, since others were written \
+                        meanwhile; they are hidden. Call it again to have them removed"
+            .to_owned();
+        if self.bucket.get().is_some() {
+            text += ". A missing or corrupt object or stub also prevents that: see m3ring bucket status";
+        }
+        Err(CoordinatorError::Deletion(text))
     }
 
     /// Has all cores rewrite their files without deleted samples. Returns whether none is left.

@@ -11,8 +11,8 @@ use m3_bucket::directory::Record;
 use m3_bucket::store::ObjectStore;
 use m3_bucket::{BucketError, CACHE_DIR};
 use m3_io::{file, time};
-use m3_shard::CoreStore;
 use m3_shard::block::{BlockName, RandomId};
+use m3_shard::{CoreStore, register};
 use m3_state::settings::Settings;
 use std::io;
 use std::path::Path;
@@ -35,6 +35,27 @@ pub(super) async fn remove_cache(data_dir: &Path) {
     {
         tracing::warn!(%error, "cannot remove the last run's cache of the bucket");
     }
+}
+
+/// For a directory whose commit log shows no earlier run. If its registers are gone too, a missing
+/// stub goes unnoticed, and only the claims of earlier runs may name its object. So they are left
+/// to the operator. Must run before the cores write new registers.
+pub(super) async fn keep_claims_if_unchecked(data_dir: &Path) -> Result<(), BucketError> {
+    let Some(mut record) = Record::read(data_dir).await?.filter(|record| !record.runs.is_empty())
+    else {
+        return Ok(());
+    };
+    let log_dir = data_dir.join("commitlog");
+    if file::exists(&log_dir).await? && !register::read_all(&log_dir).await?.is_empty() {
+        return Ok(());
+    }
+
+    tracing::warn!(
+        "the commit log is gone, so it is not known whether stubs are missing. The claims of \
+         earlier runs stay until m3ring bucket forget removes them"
+    );
+    record.runs.clear();
+    record.write(data_dir).await
 }
 
 /// On a node that has started without a bucket: lets it upload again if it gets one later.

@@ -80,6 +80,11 @@ async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> 
     }
 
     bucket::remove_cache(&settings.config.data_dir).await;
+    if plan.listing.last_epoch == 0
+        && let Err(error) = bucket::keep_claims_if_unchecked(&settings.config.data_dir).await
+    {
+        tracing::warn!(%error, "cannot update the record of the bucket");
+    }
 
     let catalog = Arc::new(control_plane.catalog());
     control_plane.remove_deleted(&catalog);

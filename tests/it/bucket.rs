@@ -4,6 +4,7 @@ mod backups;
 mod clusters;
 mod standalone;
 mod storage;
+mod stubs;
 
 use crate::harness::{
     Client, DAY_MS, HOUR_MS, Node, Random, encode_form, now_ms, parse_exposition, wait_until,

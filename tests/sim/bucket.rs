@@ -31,12 +31,12 @@ fn objects_stay_among_late_requests_crashes_clones_restores_and_moves() {
 
 #[test]
 fn objects_are_safe_in_races_with_collection_deletions_moves_and_damage() {
-    // One seed in 45 is a race, and they take the ten kinds in turn.
-    let Summary { report, failure, .. } = run_seeds(0..10, 2, |turn| run_bucket(2 + 45 * turn));
+    // One seed in 45 is a race, and they take the eleven kinds in turn.
+    let Summary { report, failure, .. } = run_seeds(0..11, 2, |turn| run_bucket(2 + 45 * turn));
     if let Some(failure) = failure {
         panic!("{failure}");
     }
-    assert_eq!(report.count(Event::Scenario), 10, "{report:?}");
+    assert_eq!(report.count(Event::Scenario), 11, "{report:?}");
     assert_eq!(report.count(Event::AdoptionRaced), 4, "{report:?}");
 }
 

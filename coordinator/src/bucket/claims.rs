@@ -1,17 +1,17 @@
 //! Renews the node's claim, checks its objects, and collects garbage.
 
+use super::rounds::period_of;
 use super::{Backoff, BucketManager};
 use crate::message::bucket::CoreTask;
-use m3_bucket::claim::{self, StoredClaim};
+use m3_bucket::claim;
 use m3_bucket::collect::{self, Survey};
 use m3_bucket::inventory::{Inventory, ObjectState, fingerprint};
-use m3_bucket::job::Job;
 use m3_bucket::status::ClaimStatus;
 use m3_bucket::{BucketError, Timing};
 use m3_dbnode::snapshots::SNAPSHOTS_DIR;
-use m3_dbnode::storage::CorruptFile;
 use m3_io::time::{self, Monotonic};
 use m3_shard::block::{BlockName, ObjectId, ObjectRef, RandomId, stub};
+use m3_shard::register::NamespaceFile;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -43,20 +43,41 @@ impl ClaimsState {
 }
 
 impl BucketManager {
-    /// Writes a claim for the stubs on the disk.
+    /// Writes a claim for the node's stubs, and has those without a file quarantined.
     pub(super) async fn renew(&self) -> Result<(), BucketError> {
         let mut objects = BTreeSet::new();
+        let mut missing = Vec::new();
         let scan = async || {
             // A stub that is being replaced might be missed under both its names.
             let _no_removal = self.node.files.hold_snapshots().await;
-            let contents = self.stubs.scan(SNAPSHOTS_DIR).await?;
+            let contents = self.stubs.scan(SNAPSHOTS_DIR, &self.listed_stubs().await?).await?;
             let stubs = contents.namespaces.iter().flat_map(|namespace| &namespace.stubs);
             objects.extend(stubs.map(|one| ObjectRef { id: one.object.0, bytes: one.bytes }));
+            missing.clone_from(&contents.missing);
             Ok(contents)
         };
         Box::pin(self.claimant.renew(scan)).await?;
         self.claims.borrow_mut().objects = objects;
+
+        for (namespace, name) in missing {
+            let period = period_of(namespace, &name);
+            self.port.call_all(|back| CoreTask::Scrub(period, back).into()).await?;
+        }
         Ok(())
+    }
+
+    /// The stubs that the cores serve or have quarantined.
+    async fn listed_stubs(&self) -> Result<BTreeSet<NamespaceFile>, BucketError> {
+        let mut listed = BTreeSet::new();
+        for namespace in self.namespaces() {
+            let list = |back| CoreTask::ListFiles(namespace, back).into();
+            for core in self.port.call_all(list).await? {
+                let served = core.kept.iter().map(|one| one.file.name).filter(BlockName::is_stub);
+                let corrupt = core.corrupt_stubs.iter().map(|file| file.name);
+                listed.extend(served.chain(corrupt).map(|name| (namespace, name)));
+            }
+        }
+        Ok(listed)
     }
 
     /// A hash of what the claim should say of a namespace.
@@ -205,56 +226,4 @@ impl BucketManager {
         claims.all = all;
         Ok(())
     }
-
-    /// Writes corrupt stubs again, from the objects that this directory's claims name for them.
-    pub(super) async fn restore_stubs(
-        &self,
-        inventory: &Inventory,
-        corrupt: &BTreeSet<CorruptFile>,
-    ) -> Result<(), BucketError> {
-        let mut claims = Vec::new();
-        for store in self.claimant.stores() {
-            claims.extend(claim::read_all(self.store.client(), store).await?);
-        }
-        let holder = &self.claimant.holder;
-        let (own, others): (Vec<_>, Vec<_>) =
-            claims.into_iter().partition(|one| one.holder() == holder.directory);
-        // A copied directory has a new id. In a cluster, other nodes use the same file names.
-        let inherited = |file| {
-            let objects = others.chunks(1).filter_map(|claim| object_of(claim, file));
-            let mut objects: BTreeSet<_> = objects.collect();
-            objects.pop_first().filter(|_| objects.is_empty() && holder.cluster.is_none())
-        };
-
-        for file in corrupt {
-            let is_restored = inventory.stubs.iter().any(|one| one.name().is_made_of(&file.name));
-            if !is_restored {
-                let unknown = || BucketError::UnknownStub(file.name.corrupt_name());
-                let object =
-                    object_of(&own, file).or_else(|| inherited(file)).ok_or_else(unknown)?;
-                let job = Job::Restore { name: file.name, object, shards: self.held_shards() };
-                self.run_round(file.namespace, None, |_| vec![job]).await?;
-                // It was not among the objects that were checked.
-                self.is_verified.set(false);
-            }
-
-            // A core that found the file gone without knowing why would take it for expired.
-            self.port.call_all(|back| CoreTask::Exclude(*file, back).into()).await?;
-            self.port.call_all(|back| CoreTask::Restored(*file, back).into()).await?;
-            tracing::info!(
-                name = file.name.corrupt_name(),
-                "restored a corrupt stub from the bucket"
-            );
-        }
-        Ok(())
-    }
-}
-
-/// The object that claims name for a stub, or for one that it was rewritten from.
-fn object_of(claims: &[StoredClaim], file: &CorruptFile) -> Option<ObjectRef> {
-    let namespaces = claims.iter().rev().flat_map(|one| &one.claim.namespaces);
-    let mut stubs = namespaces.filter(|of| of.number == file.namespace.0).flat_map(|of| &of.stubs);
-    let is_it = |name: BlockName| name == file.name || file.name.is_made_of(&name);
-    let found = stubs.find(|one| BlockName::parse(&one.file).is_some_and(is_it))?;
-    Some(ObjectRef { id: found.object.0, bytes: found.bytes })
 }

@@ -126,7 +126,7 @@ impl BucketManager {
     async fn inspect(&self, period: Period, error: BlockError) -> BucketError {
         if let Some(object) = error.lost_object() {
             self.note_lost(object);
-        } else if error.is_corruption() {
+        } else if error.is_corruption() || error.is_gone() {
             let _ = self.port.call_all(|back| CoreTask::Scrub(period, back).into()).await;
         }
         error.into()

@@ -8,7 +8,7 @@ use m3_bucket::job::Job;
 use m3_bucket::status::{BucketStatus, MissingObject, Phase};
 use m3_io::time;
 use m3_metric::Timestamp;
-use m3_shard::block::{ObjectId, stub};
+use m3_shard::block::{ObjectId, ObjectRef, stub};
 
 impl BucketManager {
     /// All but the size of the cache, which the other cores know.
@@ -133,25 +133,18 @@ impl BucketManager {
             stubs.map(|one| Job::Remove(*one.name())).collect()
         };
 
-        // It may have been put back since the last check.
         let offered = self.summaries.borrow().values().find_map(|summary| {
             let mut offers = summary.offers.iter().flatten();
             offers.find(|offer| offer.object.id == object).map(|offer| offer.object)
         });
         let is_lost = self.states.borrow().get(&object) == Some(&ObjectState::Lost);
-        let offered = offered.filter(|_| is_lost).ok_or(BucketError::NotMissing(object))?;
+        let Some(offered) = offered.filter(|_| is_lost) else {
+            return self.forget_corrupt_stubs(object).await;
+        };
         if !is_forced && self.are_all_lost() {
             return Err(BucketError::NoneFound(self.store.setup.url.to_string()));
         }
-
-        match stub::verify(&self.store.reader(), offered).await {
-            Ok(()) => {
-                self.is_verified.set(false);
-                return Err(BucketError::Intact(object));
-            }
-            Err(error) if error.lost_object().is_none() => return Err(error.into()),
-            Err(_) => {}
-        }
+        self.check_lost(offered).await?;
 
         let _purging = self.purging.acquire(1).await;
         for namespace in self.namespaces() {
@@ -162,5 +155,17 @@ impl BucketManager {
             }
         }
         Err(BucketError::NotMissing(object))
+    }
+
+    /// Fails unless an object is still missing or corrupt: it may have been put back.
+    pub(super) async fn check_lost(&self, object: ObjectRef) -> Result<(), BucketError> {
+        match stub::verify(&self.store.reader(), object).await {
+            Ok(()) => {
+                self.is_verified.set(false);
+                Err(BucketError::Intact(object.id))
+            }
+            Err(error) if error.lost_object().is_none() => Err(error.into()),
+            Err(_) => Ok(()),
+        }
     }
 }

@@ -29,7 +29,7 @@ pub(crate) async fn run_task(node: &DbNode, task: CoreTask) {
             node.files.exclude_corrupt(file);
             back.send(());
         }
-        CoreTask::Restored(file, back) => {
+        CoreTask::RemoveCorrupt(file, back) => {
             node.files.remove_repaired(file).await;
             node.files.publish_corrupt();
             back.send(());

@@ -27,9 +27,9 @@ pub enum CoreTask {
     Replace(NamespaceId, Arc<Vec<RewrittenFile>>, ReplyTo<()>),
     /// Stop reading a corrupt stub.
     Exclude(CorruptFile, ReplyTo<()>),
-    /// Remove a corrupt stub that was written again.
-    Restored(CorruptFile, ReplyTo<()>),
-    /// Find the corrupt file in this period.
+    /// Remove a corrupt stub that was written again or given up.
+    RemoveCorrupt(CorruptFile, ReplyTo<()>),
+    /// Find the corrupt or missing file in this period.
     Scrub(Period, ReplyTo<()>),
     Flush(ReplyTo<()>),
     CacheBytes(ReplyTo<u64>),

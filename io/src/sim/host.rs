@@ -211,6 +211,11 @@ impl Host {
         self.disk.borrow_mut().corrupt(path, at)
     }
 
+    /// Removes a file, as another process would. False if there is no such file.
+    pub fn remove_file(&self, path: &Path) -> bool {
+        self.disk.borrow_mut().remove(path).is_ok()
+    }
+
     /// Sets whether the file system supports direct writes.
     pub fn set_direct(&self, direct: Direct) {
         self.direct.set(direct);

@@ -17,7 +17,7 @@ pub fn uploaded(storage: &Storage, args: &[&str], random: &mut Random) -> (Node,
     (node, samples)
 }
 
-fn restart(storage: &Storage, node: &mut Node, args: &[&str]) {
+pub fn restart(storage: &Storage, node: &mut Node, args: &[&str]) {
     node.kill();
     *node = storage.start(&Arc::clone(node.dir()), args);
 }

@@ -1,4 +1,4 @@
-//! Schedules in which a stub is corrupt or an object is missing for a while.
+//! Schedules in which a stub is corrupt or removed, or an object is missing for a while.
 
 use super::database::Database;
 use super::disks::{self, PAGE_BYTES};
@@ -6,9 +6,12 @@ use super::races::{upload, wait};
 use super::{CLEAN, TIMING, soon, status};
 use crate::cluster::machine::Machine;
 use crate::cluster::moves::Operation;
+use crate::cluster::outages::files_below;
 use crate::cluster::retention::{query_path, samples_of};
 use crate::cluster::{EPOCH_MS, Event, Simulation};
 use m3_io::{time, try_join_all};
+use m3_shard::block::BlockName;
+use std::path::Path;
 use std::time::Duration;
 
 /// Clients that query a corrupt stub at once.
@@ -87,6 +90,57 @@ pub(super) async fn delete_over_corrupt_stub(sim: &Simulation, database: &mut Da
     sim.pause(1, 1500).await;
     drop(restoring);
     soon("the stub is not restored", async || database.check_each_replica().await).await;
+}
+
+/// Someone removes stubs. Their objects must outlast renewed claims and garbage collection.
+pub(super) async fn remove_stubs(sim: &Simulation, database: &mut Database<'_>) {
+    upload_and_trim(sim, database).await;
+    let node = database.any_member();
+    let objects = disks::objects(sim, &node);
+    let assert_objects_stay = async || {
+        sim.pause(6000, 7000).await;
+        for object in &objects {
+            assert!(sim.bucket.storage.borrow().has(*object), "{object} was collected");
+        }
+    };
+
+    // Without the commit log and its registers, the next start cannot tell what is missing.
+    sim.end_somehow(&node).await;
+    let disk = node.host().snapshot_disk();
+    if sim.chance(500) {
+        remove_files(sim, &node, |path| is_stub(path) || path.starts_with("/data/commitlog"));
+        sim.start(&node);
+        assert_objects_stay().await;
+        sim.end_somehow(&node).await;
+        node.host().restore_disk(disk);
+        node.disks_lost.update(|count| count + 1);
+    }
+
+    sim.start(&node);
+    soon("a node is not ready", async || node.ready().await).await;
+    sim.pause(1, 2000).await;
+    remove_files(sim, &node, is_stub);
+    if sim.chance(500) {
+        assert_objects_stay().await;
+    } else {
+        database.delete_through(&database.members()).await;
+        let _ = node.send("POST", CLEAN, &[], b"").await;
+    }
+    soon("the stub is not restored", async || database.check_each_replica().await).await;
+}
+
+fn is_stub(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| BlockName::parse(name.to_str()?));
+    name.is_some_and(|name| name.is_stub())
+}
+
+fn remove_files(sim: &Simulation, node: &Machine, is_removed: fn(&Path) -> bool) {
+    for path in sim.world.on(node.id, || files_below(Path::new("/data"))) {
+        if is_removed(&path) {
+            assert!(node.host().remove_file(&path), "it was listed");
+            sim.log_fault(Event::CorruptedFile, (node, "removed", path));
+        }
+    }
 }
 
 /// The new owner would know nothing of the missing samples, so the move must wait for them.

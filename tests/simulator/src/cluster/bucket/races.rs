@@ -47,10 +47,12 @@ pub(in crate::cluster) enum Race {
     MoveOfMissingObject,
     /// Several queries meet a corrupt stub while it is quarantined and restored.
     ReadsOfCorruptStub,
+    /// Stubs are removed under a running node, or together with its commit log.
+    RemovalOfStubs,
 }
 
 impl Race {
-    pub(in crate::cluster) const ALL: [Self; 10] = [
+    pub(in crate::cluster) const ALL: [Self; 11] = [
         Self::ClaimAfterDeletion,
         Self::DeletionAfterCheck,
         Self::DeletionBeforeCheck,
@@ -61,6 +63,7 @@ impl Race {
         Self::DeletionOverCorruptStub,
         Self::MoveOfMissingObject,
         Self::ReadsOfCorruptStub,
+        Self::RemovalOfStubs,
     ];
 
     /// The number of nodes, of those in the first placement, and of replicas.
@@ -68,7 +71,9 @@ impl Race {
         match self {
             Self::ObjectBeforeDeletion => (3, 3, 3),
             Self::RewriteAfterMove => (3, 2, 2),
-            Self::DeletionOverCorruptStub | Self::ReadsOfCorruptStub => (2, 0, 1),
+            Self::DeletionOverCorruptStub | Self::ReadsOfCorruptStub | Self::RemovalOfStubs => {
+                (2, 0, 1)
+            }
             Self::MoveOfMissingObject => (2, 1, 1),
             _ => (2, 2, 2),
         }
@@ -83,6 +88,7 @@ impl Race {
             Self::DeletionOverCorruptStub => damage::delete_over_corrupt_stub(sim, database).await,
             Self::MoveOfMissingObject => damage::move_missing_object(sim, database).await,
             Self::ReadsOfCorruptStub => damage::read_corrupt_stub(sim, database).await,
+            Self::RemovalOfStubs => damage::remove_stubs(sim, database).await,
             _ => self.adopt_garbage(sim, database).await,
         }
     }
