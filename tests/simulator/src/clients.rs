@@ -510,11 +510,13 @@ async fn send(actor: &mut Actor, namespace: Namespace, keys: &[(SampleKey, u64)]
     let headers: &[_] = if namespace == Namespace::Agg { &POLICY } else { &[] };
     let (path, body, success) = body.finish();
     let begun = time::now();
+    // The last response of an incarnation may arrive after the next one has begun.
+    let were_writes_quick = actor.state.borrow().are_writes_quick;
     let response = actor.client.send("POST", path, headers, &body).await;
     if let Ok(response) = &response {
         let took = time::now().since(begun);
-        let is_quick = took < WRITE_TAKES || !actor.state.borrow().are_writes_quick;
-        assert!(is_quick, "a write took {took:?}: {response}");
+        let must_be_quick = were_writes_quick && actor.state.borrow().are_writes_quick;
+        assert!(took < WRITE_TAKES || !must_be_quick, "a write took {took:?}: {response}");
     }
 
     let response = response.ok().filter(|response| response.status < 500);
