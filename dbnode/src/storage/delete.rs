@@ -403,6 +403,7 @@ impl Deleter {
             let replace = |file: &RewrittenFile| volumes.replace_named(&file.name, file.by, purged);
             rewritten.iter().filter_map(replace).collect()
         };
+        self.list_expired_outputs(namespace, rewritten);
         while replaced.iter().any(|file| Rc::strong_count(file) > 1) {
             time::sleep(QUERIES_EVERY).await;
         }
@@ -413,6 +414,24 @@ impl Deleter {
         let gone = kept.iter().map(|file| (namespace, file.name)).collect();
         let new = kept.iter().filter_map(|file| Some((namespace, file.by?.name))).collect();
         self.files.register.note(RegisterChange { gone, new, logs: Vec::new() }).await;
+    }
+
+    /// Lists the new files whose old ones expired during the rewrite, so that retention removes
+    /// them too. They would otherwise stay on the disk until the next start.
+    fn list_expired_outputs(&self, namespace: NamespaceId, rewritten: &[RewrittenFile]) {
+        let kept_from = self.state.kept_from(namespace);
+        for by in rewritten.iter().filter_map(|file| file.by) {
+            let is_ours = by.name.part.concerns(self.state.core, self.state.shared.shards);
+            if !is_ours || by.name.last_ns >= kept_from {
+                continue;
+            }
+
+            self.state.with(namespace, |store| {
+                if store.volumes().all().all(|listed| *listed != by.name) {
+                    store.volumes_mut().found(vec![by]);
+                }
+            });
+        }
     }
 
     /// Removes the files from the disk that [`Self::replace_rewritten`] replaced on all cores.

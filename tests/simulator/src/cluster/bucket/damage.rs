@@ -107,14 +107,12 @@ pub(super) async fn remove_stubs(sim: &Simulation, database: &mut Database<'_>) 
     // Without the commit log and its registers, the next start cannot tell what is missing.
     sim.end_somehow(&node).await;
     let disk = node.host().snapshot_disk();
-    if sim.chance(500) {
-        remove_files(sim, &node, |path| is_stub(path) || path.starts_with("/data/commitlog"));
-        sim.start(&node);
-        assert_objects_stay().await;
-        sim.end_somehow(&node).await;
-        node.host().restore_disk(disk);
-        node.disks_lost.update(|count| count + 1);
-    }
+    remove_files(sim, &node, |path| is_stub(path) || path.starts_with("/data/commitlog"));
+    sim.start(&node);
+    assert_objects_stay().await;
+    sim.end_somehow(&node).await;
+    node.host().restore_disk(disk);
+    node.disks_lost.update(|count| count + 1);
 
     sim.start(&node);
     soon("a node is not ready", async || node.ready().await).await;
