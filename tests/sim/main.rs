@@ -21,6 +21,9 @@ mod windows;
 
 use m3_sim::client::Client;
 
+#[global_allocator]
+static ALLOCATOR: m3_testing::heap::Counting = m3_testing::heap::Counting;
+
 /// A new client of the node's listener at `port`.
 fn client(port: u16) -> Client {
     Client::new(([127, 0, 0, 1], port).into())

@@ -16,6 +16,7 @@
 
 pub mod etcd;
 pub mod generated;
+pub mod heap;
 pub mod outside;
 mod ports;
 mod random;
