@@ -76,7 +76,7 @@ async fn run_boxed(work: Box<dyn FnOnce() -> AnyValue + Send>) -> AnyValue {
     #[cfg(debug_assertions)]
     if let Some(world) = crate::sim::current() {
         world.take(2_000, 200_000).await;
-        return work();
+        return world.charge(crate::sim::Activity::Pool, work);
     }
 
     let _permit = blocking_permit().await;

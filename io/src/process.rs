@@ -29,8 +29,8 @@ const TICKS: f64 = 100.0;
 /// Resident bytes of this process. One short read, cheap enough for many calls a second.
 pub fn resident_bytes() -> u64 {
     #[cfg(debug_assertions)]
-    if crate::sim::current().is_some() {
-        return 0;
+    if let Some(world) = crate::sim::current() {
+        return world.resident_bytes();
     }
     // Pages: all, then those that are resident. `/proc/self/status` takes the kernel longer.
     let pages = blocking::read_text("/proc/self/statm").unwrap_or_default();

@@ -18,6 +18,7 @@ mod file;
 mod fs;
 mod host;
 pub mod links;
+mod meter;
 mod net;
 mod pipe;
 mod program;
@@ -26,7 +27,7 @@ mod rng;
 mod tests;
 mod udp;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::{Future, poll_fn};
 use std::ops::Deref;
 use std::pin::Pin;
@@ -42,6 +43,7 @@ use disk::Disk;
 pub(crate) use file::SimFile;
 pub(crate) use fs::SimLock;
 pub use host::{DiskSnapshot, Host, HostId};
+pub use meter::{Activity, Meter};
 use net::Net;
 pub(crate) use net::{SimDetached, SimListener, SimReservation, SimStream};
 pub(crate) use program::Program;
@@ -113,6 +115,7 @@ pub struct World {
     net: RefCell<Net>,
     next: Cell<u64>,
     hosts: Vec<Host>,
+    meter: OnceCell<Rc<dyn Meter>>,
 }
 
 /// A world with one machine is used like that machine.
@@ -175,6 +178,7 @@ impl World {
             net: RefCell::new(Net::default()),
             next: Cell::new(0),
             hosts: (0..hosts).map(|id| Host::new(HostId(id))).collect(),
+            meter: OnceCell::new(),
         })
     }
 
@@ -277,6 +281,7 @@ impl World {
 
     /// What the monotonic clock shows here.
     pub(crate) fn monotonic(&self) -> u64 {
+        self.pass_work();
         self.here().monotonic(self.now())
     }
 
@@ -414,7 +419,7 @@ impl World {
         self.polls.set(self.polls.get() + 1);
         assert!(self.polls.get() < POLLS_MAX, "the run does not end: {POLLS_MAX} polls");
         self.note(id);
-        self.executor.poll(id);
+        self.poll_metered(id);
 
         let took = self.with_rng(|r| r.between(200, 20_000));
         self.now.set(self.now.get() + took);

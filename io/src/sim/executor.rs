@@ -116,6 +116,10 @@ impl Executor {
         ready.remove(rng.index(among))
     }
 
+    pub(super) fn is_on_core(&self, id: u64) -> bool {
+        self.tasks.borrow().get(&id).is_some_and(|task| task.place.core.is_some())
+    }
+
     /// Polls a task. Returns where it belongs, if it still exists. A panic passes through.
     pub(super) fn poll(&self, id: u64) -> Option<TaskLocation> {
         let (place, mut work, ticket) = {

@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use super::World;
-use super::disk::{Entry, SECTOR};
+use super::disk::{Disk, Entry, SECTOR};
+use super::{Activity, World};
 use crate::file::{BLOCK_BYTES, OpenMode};
 
 /// An open file or directory.
@@ -58,6 +58,11 @@ impl SimFile {
         Ok(SimFile { world, path: path.to_owned(), entry, is_direct })
     }
 
+    /// The contents of files are not memory of the node.
+    fn change(&self, change: impl FnOnce(&mut Disk)) {
+        self.world.charge(Activity::Outside, || change(&mut self.world.disk().borrow_mut()));
+    }
+
     fn inode(&self) -> io::Result<u64> {
         match self.entry {
             Entry::File(inode) => Ok(inode),
@@ -107,9 +112,9 @@ impl SimFile {
         let first = (parting - parting % SECTOR).saturating_sub(at) as usize;
         self.world.may_write()?;
         self.world.disk().borrow().may_grow(inode, at + count as u64)?;
-        self.world.disk().borrow_mut().write(inode, at, &bytes[..first]);
+        self.change(|disk| disk.write(inode, at, &bytes[..first]));
         self.world.take(2_000, 100_000).await;
-        self.world.disk().borrow_mut().write(inode, at + first as u64, &bytes[first..count]);
+        self.change(|disk| disk.write(inode, at + first as u64, &bytes[first..count]));
         self.world.note(at ^ (count as u64) << 32);
         Ok(count)
     }
@@ -124,7 +129,7 @@ impl SimFile {
                     self.world.take(5_000_000, 20_000_000).await;
                 }
                 let synced = self.world.may_sync();
-                self.world.disk().borrow_mut().settle(inode, mark, synced.is_ok());
+                self.change(|disk| disk.settle(inode, mark, synced.is_ok()));
                 synced
             }
             Entry::Dir => {
@@ -140,7 +145,7 @@ impl SimFile {
         self.world.may_write()?;
         let inode = self.inode()?;
         self.world.disk().borrow().may_grow(inode, len)?;
-        self.world.disk().borrow_mut().set_len(inode, len);
+        self.change(|disk| disk.set_len(inode, len));
         Ok(())
     }
 

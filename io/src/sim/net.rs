@@ -444,7 +444,7 @@ impl SimStream {
         let most = most.min(piece.len());
         let is_part = self.world.with_rng(|rng| rng.chance(200));
         let count = if is_part { self.world.with_rng(|rng| 1 + rng.index(most)) } else { most };
-        let rest = piece.split_off(count);
+        let rest = self.world.charge(super::Activity::Outside, || piece.split_off(count));
 
         buf.extend_from_slice(&piece);
         if !rest.is_empty() {
@@ -479,7 +479,8 @@ impl SimStream {
 
         let latency = self.world.with_rng(|rng| rng.between(5_000, 300_000));
         let arrives = self.world.now() + latency;
-        self.outgoing.borrow_mut().push(arrives, Piece::Bytes(bytes[..count].to_vec()));
+        let piece = self.world.charge(super::Activity::Outside, || bytes[..count].to_vec());
+        self.outgoing.borrow_mut().push(arrives, Piece::Bytes(piece));
         Ok(count)
     }
 }
