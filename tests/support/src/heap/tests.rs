@@ -51,6 +51,7 @@ fn a_block_is_subtracted_only_if_it_was_added() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test is about threads")]
 fn other_threads_are_not_counted() {
     let (_, usage) = measure(|| std::thread::spawn(|| drop(block(1 << 20))).join());
     assert!(usage.peak_bytes < 1 << 16, "{usage:?}");
