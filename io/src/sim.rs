@@ -12,6 +12,7 @@
 //! (clients, and the code that crashes them) runs in tasks of [`World::spawn`] and survives them.
 //! Not simulated: name resolution.
 
+mod cpus;
 mod disk;
 mod executor;
 mod file;
@@ -115,6 +116,7 @@ pub struct World {
     net: RefCell<Net>,
     next: Cell<u64>,
     hosts: Vec<Host>,
+    cpus: cpus::Cpus,
     meter: OnceCell<Rc<dyn Meter>>,
 }
 
@@ -178,6 +180,7 @@ impl World {
             net: RefCell::new(Net::default()),
             next: Cell::new(0),
             hosts: (0..hosts).map(|id| Host::new(HostId(id))).collect(),
+            cpus: cpus::Cpus::default(),
             meter: OnceCell::new(),
         })
     }
@@ -246,6 +249,7 @@ impl World {
 
     /// A program is at failpoint `name`.
     pub(crate) fn reach(self: &Rc<Self>, name: &str) {
+        self.charge_cpu(name);
         let host = self.here();
         if let Some((how, after)) = host.reach(name) {
             let world = Rc::clone(self);
@@ -282,12 +286,12 @@ impl World {
     /// What the monotonic clock shows here.
     pub(crate) fn monotonic(&self) -> u64 {
         self.pass_work();
-        self.here().monotonic(self.now())
+        self.here().monotonic(self.now_at(self.executor.here()))
     }
 
     /// What the wall clock shows here.
     pub(crate) fn wall_ns(&self) -> i64 {
-        self.here().wall_ns(self.now())
+        self.here().wall_ns(self.now_at(self.executor.here()))
     }
 
     /// Simulated random bytes.
@@ -415,6 +419,9 @@ impl World {
             self.now.set(self.now.get().max(next));
             return self.executor.fire(self.now.get());
         };
+        if self.defer_if_busy(id) {
+            return;
+        }
 
         self.polls.set(self.polls.get() + 1);
         assert!(self.polls.get() < POLLS_MAX, "the run does not end: {POLLS_MAX} polls");

@@ -120,6 +120,17 @@ impl Executor {
         self.tasks.borrow().get(&id).is_some_and(|task| task.place.core.is_some())
     }
 
+    /// Makes a chosen task ready again at the time that `until` gives, if it gives one.
+    pub(super) fn defer(&self, id: u64, until: impl Fn(TaskLocation) -> Option<u64>) -> bool {
+        let tasks = self.tasks.borrow();
+        let Some(task) = tasks.get(&id) else { return false };
+        let Some(when) = until(task.place) else { return false };
+
+        task.ticket.is_queued.store(false, Ordering::Relaxed);
+        self.set_timer(when, Waker::from(Arc::clone(&task.ticket)));
+        true
+    }
+
     /// Polls a task. Returns where it belongs, if it still exists. A panic passes through.
     pub(super) fn poll(&self, id: u64) -> Option<TaskLocation> {
         let (place, mut work, ticket) = {

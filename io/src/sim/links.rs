@@ -38,6 +38,7 @@ pub struct NetworkFaults {
 pub(super) struct Links {
     pipes: Vec<[Weak<RefCell<Pipe>>; 2]>,
     cut: BTreeSet<Link>,
+    refused: BTreeSet<Link>,
     latency: BTreeMap<Link, (u64, u64)>,
     trouble: NetworkFaults,
 }
@@ -53,6 +54,10 @@ impl Links {
 
     pub(super) fn is_cut(&self, from: HostId, to: HostId) -> bool {
         self.cut.contains(&(from, to))
+    }
+
+    pub(super) fn is_refused(&self, from: HostId, to: HostId) -> bool {
+        self.refused.contains(&(from, to))
     }
 
     /// The connections' directions on a link; `None` is every link.
@@ -98,8 +103,20 @@ impl World {
         }
     }
 
-    /// Ends all cuts.
+    /// Breaks the connections that `from` has opened to `to`, and refuses new ones, as a firewall
+    /// does. Those that `to` opens still work in both directions.
+    pub fn refuse(&self, from: HostId, to: HostId) {
+        self.net().borrow_mut().links.refused.insert((from, to));
+        for [pipe, back] in self.pipes_on(Some((from, to))) {
+            if pipe.borrow().is_of_client {
+                self.break_off(&pipe, &back);
+            }
+        }
+    }
+
+    /// Ends all cuts and refusals.
     pub fn heal_all(&self) {
+        self.net().borrow_mut().links.refused.clear();
         let cut = std::mem::take(&mut self.net().borrow_mut().links.cut);
         cut.into_iter().for_each(|way| self.release(Some(way)));
     }

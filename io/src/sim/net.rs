@@ -286,7 +286,8 @@ impl SimStream {
         }
 
         let mut net = world.net().borrow_mut();
-        let listening = net.listeners_at((there, addr));
+        let is_refused = net.links.is_refused(here, there);
+        let listening = net.listeners_at((there, addr)).filter(|_| !is_refused);
         let listening =
             listening.ok_or_else(|| io::Error::from_raw_os_error(libc::ECONNREFUSED))?;
         let chosen = world.with_rng(|rng| rng.index(listening.len()));
@@ -296,6 +297,7 @@ impl SimStream {
         let pipe = |from, to| Rc::new(RefCell::new(Pipe { from, to, ..Pipe::default() }));
         let to = pipe(here, there);
         let from = pipe(there, here);
+        to.borrow_mut().is_of_client = true;
 
         let end = |incoming: &Rc<_>, outgoing: &Rc<_>, local, peer| SimStream {
             world: Rc::clone(&world),

@@ -50,6 +50,8 @@ pub(super) enum Piece {
 pub(super) struct Pipe {
     pub(super) from: HostId,
     pub(super) to: HostId,
+    /// Whether `from` has opened the connection.
+    pub(super) is_of_client: bool,
     /// Pieces with their times of arrival, which never decrease.
     pub(super) pieces: VecDeque<(u64, Piece)>,
     pub(super) bytes: usize,
