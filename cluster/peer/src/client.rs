@@ -1,8 +1,8 @@
 //! The client's end of a link.
 //!
-//! A request takes one of the slots for requests in progress, and a part of the byte window that
-//! the server has granted. Both are released by its response or rejection. If the caller cancels a
-//! request, the server is notified, and the request keeps both until the server confirms.
+//! A request takes one of the slots of its lane, and a part of the lane's byte window. Both are
+//! released by its response or rejection. If the caller cancels a request, the server is notified,
+//! and the request keeps both until the server confirms.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use std::rc::Rc;
 use m3_io::net::TcpStream;
 use m3_io::net::tls::Connector;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Either, Permit, ReplyTo, Semaphore, oneshot, race};
+use m3_io::{Either, ReplyTo, oneshot, race};
 
 use crate::connection::{Connection, EndReason, reason_of};
 use crate::counts::update;
@@ -19,6 +19,7 @@ use crate::error::HandshakeError;
 use crate::frame::{FrameError, Kind, Message};
 use crate::greeting::{Hello, NodeIdentity, TargetCore, Ticket, Welcome};
 use crate::incoming::Incoming;
+use crate::lanes::{LanePermit, Lanes};
 use crate::outgoing::Withdrawn;
 use crate::{LinkCounts, Options};
 
@@ -26,8 +27,7 @@ use crate::{LinkCounts, Options};
 pub(crate) struct ClientLink {
     connection: Rc<Connection>,
     welcome: Welcome,
-    slots: Semaphore,
-    window: Semaphore,
+    lanes: Lanes,
     waiting: RefCell<BTreeMap<u64, PendingRequest>>,
     next: Cell<u64>,
     /// When the last request began.
@@ -38,8 +38,7 @@ pub(crate) struct ClientLink {
 /// A request in progress.
 struct PendingRequest {
     reply_to: ReplyTo<Result<Vec<u8>, CallError>>,
-    _slot: Permit,
-    _window: Permit,
+    _permit: LanePermit,
 }
 
 /// Why there is no response, before the node's name is added.
@@ -120,8 +119,7 @@ impl Handshake<'_> {
 
         let client = ClientLink {
             connection: Rc::clone(&connection),
-            slots: Semaphore::new(welcome.requests_max as usize),
-            window: Semaphore::new(usize::try_from(welcome.window_bytes).unwrap_or(usize::MAX)),
+            lanes: Lanes::new(&welcome, self.wanted),
             welcome,
             waiting: RefCell::default(),
             next: Cell::new(1),
@@ -244,6 +242,7 @@ impl ClientLink {
     /// Sends a request and waits for the response. Dropping the future cancels the request.
     pub(crate) async fn call(
         self: &Rc<Self>,
+        lane: usize,
         kind: Kind,
         body: Vec<u8>,
         until: Monotonic,
@@ -254,16 +253,14 @@ impl ClientLink {
             return Err(CallError::TooLong { bytes, max: max as usize });
         }
 
-        let slots = async { (self.slots.acquire(1).await, self.window.acquire(bytes).await) };
-        let Either::Right((slot, window)) = race(self.connection.ended(), slots).await else {
+        let room = self.lanes.acquire(lane, bytes);
+        let Either::Right(permit) = race(self.connection.ended(), room).await else {
             return Err(CallError::NotSent(self.reason()));
         };
 
         let (reply_to, reply) = oneshot();
         let number = self.next.replace(self.next.get() + 1);
-        self.waiting
-            .borrow_mut()
-            .insert(number, PendingRequest { reply_to, _slot: slot, _window: window });
+        self.waiting.borrow_mut().insert(number, PendingRequest { reply_to, _permit: permit });
 
         // Rounded up, so that this end is the first to notice that the time is over.
         let left = until.since(time::now()).as_micros().div_ceil(1000).max(1);

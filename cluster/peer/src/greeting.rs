@@ -134,6 +134,8 @@ pub struct Welcome {
     pub window_bytes: u64,
     /// Most bytes of one body.
     pub request_bytes_max: u64,
+    /// Whether `requests_max` and `window_bytes` hold for each of the [`crate::LANES`] by itself.
+    pub has_lanes: bool,
 }
 
 /// The highest version that both speak.
@@ -177,6 +179,7 @@ impl Welcome {
         out.extend(self.requests_max.to_le_bytes());
         out.extend(self.window_bytes.to_le_bytes());
         out.extend(self.request_bytes_max.to_le_bytes());
+        out.extend(self.has_lanes.then_some(1));
         out
     }
 
@@ -195,7 +198,8 @@ impl Welcome {
             return Err(FrameError::Malformed("no request is allowed"));
         }
 
-        Ok(Self { me, version, requests_max, window_bytes, request_bytes_max })
+        let has_lanes = fields.byte() == Ok(1);
+        Ok(Self { me, version, requests_max, window_bytes, request_bytes_max, has_lanes })
     }
 }
 

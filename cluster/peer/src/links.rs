@@ -35,19 +35,21 @@ pub struct To<'a> {
     /// If set, the request fails unless the node runs in this incarnation. For requests that mean
     /// something else after a restart, such as those with ordinals.
     pub incarnation: Option<u64>,
+    /// Which of the [`crate::LANES`] the request takes.
+    pub lane: usize,
 }
 
 impl<'a> To<'a> {
     /// The node as a whole.
     #[must_use]
     pub fn node(node: &'a str) -> Self {
-        Self { node, core: None, incarnation: None }
+        Self { node, core: None, incarnation: None, lane: 0 }
     }
 
     /// A core of the node, as long as the node runs in this incarnation.
     #[must_use]
     pub fn core(node: &'a str, core: u16, incarnation: u64) -> Self {
-        Self { node, core: Some(core), incarnation: Some(incarnation) }
+        Self { node, core: Some(core), incarnation: Some(incarnation), lane: 0 }
     }
 }
 
@@ -230,7 +232,7 @@ impl Links {
             if to.incarnation.is_some_and(|wanted| wanted != incarnation) {
                 return Err(LinkError::Restarted { node: Arc::clone(&node.name), incarnation });
             }
-            let response = client.call(Kind(kind), encode(client.version()), until).await;
+            let response = client.call(to.lane, Kind(kind), encode(client.version()), until).await;
             response.map_err(|failure| node.error(failure, time_left))
         };
 

@@ -215,6 +215,7 @@ impl PeerListener {
             requests_max: options.requests_max,
             window_bytes: options.window_bytes as u64,
             request_bytes_max: options.request_bytes_max as u64,
+            has_lanes: matches!(hello.wanted, TargetCore::Any(_)),
         };
         connection.send(Message::about(0, Kind::WELCOME, welcome.encode()));
         connection.agree(version);
@@ -223,7 +224,7 @@ impl PeerListener {
         let counts = Rc::clone(&self.counts);
         let max = hello.response_bytes_max;
         let link =
-            ServerLink::new(connection, hello.me.node, version, Rc::clone(options), max, counts);
+            ServerLink::new(connection, hello.me.node, &welcome, Rc::clone(options), max, counts);
         self.serve_link(&link, incoming).await;
     }
 

@@ -12,9 +12,9 @@ pub struct Options {
     pub links_max: usize,
     /// Most links that a core accepts.
     pub accepted_max: usize,
-    /// Most requests in progress that a core takes on one link. Further ones wait at the client.
+    /// Most requests in progress that a core takes in one lane. Further ones wait at the client.
     pub requests_max: u32,
-    /// Most bytes of the requests in progress on one link. Further ones wait at the client; a
+    /// Most bytes of the requests in progress in one lane. Further ones wait at the client; a
     /// longer one is sent alone.
     pub window_bytes: usize,
     pub request_bytes_max: usize,

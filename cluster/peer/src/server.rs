@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use m3_io::time::{self, Monotonic};
-use m3_io::{Notify, race};
+use m3_io::{Gate, Notify, race};
 
 use crate::connection::{Connection, EndReason};
 use crate::counts::update;
 use crate::frame::{FrameError, Kind, Message, REJECTED};
+use crate::greeting::Welcome;
 use crate::incoming::Incoming;
 use crate::outgoing::Withdrawn;
-use crate::{ListenerCounts, Options};
+use crate::{LANES, ListenerCounts, Options};
 
 /// How often a stopping link checks whether its responses have been sent.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -101,16 +102,9 @@ impl ReplyHandle {
     }
 
     async fn canceled(&self) {
-        let cancelled = async {
-            loop {
-                let changed = self.link.changed.notified();
-                if self.link.is_canceled(self.number) {
-                    return;
-                }
-                changed.await;
-            }
-        };
-        race(cancelled, time::sleep_until(self.until)).await;
+        let Some(canceled) = self.link.cancellation(self.number) else { return };
+        let is_gone = race(canceled.closed(), self.link.connection.ended());
+        race(is_gone, time::sleep_until(self.until)).await;
     }
 
     fn end(&mut self, how: Outcome) {
@@ -134,6 +128,7 @@ pub(crate) struct ServerLink {
     pub(crate) connection: Rc<Connection>,
     pub(crate) from: Arc<str>,
     version: u8,
+    has_lanes: bool,
     pub(crate) options: Rc<Options>,
     /// Most bytes of a response that the client takes.
     pub(crate) response_bytes_max: u64,
@@ -143,21 +138,22 @@ pub(crate) struct ServerLink {
     bytes: Cell<usize>,
     /// Why new requests are rejected, if they are.
     stops: RefCell<Option<String>>,
-    /// A request has ended or was canceled, or the link has ended.
+    /// A request has ended while the link stops.
     changed: Notify,
 }
 
 /// A request in progress.
 struct OpenRequest {
     bytes: usize,
-    is_canceled: bool,
+    /// Closed when the client cancels it; made when it is first needed.
+    canceled: Option<Gate>,
 }
 
 impl ServerLink {
     pub(crate) fn new(
         connection: Rc<Connection>,
         from: Arc<str>,
-        version: u8,
+        welcome: &Welcome,
         options: Rc<Options>,
         response_bytes_max: u64,
         counts: Rc<Cell<ListenerCounts>>,
@@ -165,7 +161,8 @@ impl ServerLink {
         Rc::new(Self {
             connection,
             from,
-            version,
+            version: welcome.version,
+            has_lanes: welcome.has_lanes,
             options,
             response_bytes_max,
             counts,
@@ -213,10 +210,7 @@ impl ServerLink {
             }
             Ok(())
         };
-        let end = self.connection.run(incoming, take).await;
-
-        self.changed.notify_waiters();
-        end
+        self.connection.run(incoming, take).await
     }
 
     /// Requests in progress.
@@ -237,14 +231,10 @@ impl ServerLink {
         let bytes = body.len();
         let mut open = self.open.borrow_mut();
 
-        // A body that is longer than the window comes alone.
-        let is_only = bytes == 0 || self.bytes.get() == 0;
-        if open.len() >= self.options.requests_max as usize
-            || !is_only && self.bytes.get() + bytes > self.options.window_bytes
-        {
+        if !self.is_granted(open.len() + 1, bytes) {
             return Err(FrameError::Malformed("more requests at once than were granted"));
         }
-        if open.insert(number, OpenRequest { bytes, is_canceled: false }).is_some() {
+        if open.insert(number, OpenRequest { bytes, canceled: None }).is_some() {
             return Err(FrameError::Malformed("two requests with one number"));
         }
 
@@ -259,16 +249,38 @@ impl ServerLink {
         Ok(IncomingRequest { kind: kind.0, body, time_left, from, version, reply })
     }
 
+    /// Whether the client may have `count` requests in progress, of which the last has `bytes`.
+    fn is_granted(&self, count: usize, bytes: usize) -> bool {
+        let Options { requests_max, window_bytes, request_bytes_max, .. } = *self.options;
+        let total = self.bytes.get() + bytes;
+
+        // A body that is longer than the window is alone in its lane.
+        if self.has_lanes {
+            count <= LANES * requests_max as usize
+                && total <= LANES * window_bytes.max(request_bytes_max)
+        } else {
+            let is_alone = bytes == 0 || bytes == total;
+            count <= requests_max as usize && (is_alone || total <= window_bytes)
+        }
+    }
+
     fn is_canceled(&self, number: u64) -> bool {
-        let open = self.open.borrow();
-        open.get(&number).is_none_or(|open| open.is_canceled) || self.connection.reason().is_some()
+        let is_canceled = |open: &OpenRequest| open.canceled.as_ref().is_some_and(Gate::is_closed);
+        self.open.borrow().get(&number).is_none_or(is_canceled)
+            || self.connection.reason().is_some()
+    }
+
+    /// The gate that closes when a request is canceled; `None` if it has ended. Each request has
+    /// its own, so that a cancellation wakes no other.
+    fn cancellation(&self, number: u64) -> Option<Gate> {
+        let mut open = self.open.borrow_mut();
+        Some(open.get_mut(&number)?.canceled.get_or_insert_default().clone())
     }
 
     fn cancel(&self, number: u64) {
-        let found = self.open.borrow_mut().get_mut(&number).map(|open| open.is_canceled = true);
-        if found.is_some() {
+        if let Some(canceled) = self.cancellation(number) {
             update(&self.counts, |counts| counts.canceled += 1);
-            self.changed.notify_waiters();
+            canceled.close();
         } else if self.connection.withdraw(Kind::RESPONSE, number) != Withdrawn::Nothing {
             self.reject(number, "");
         }

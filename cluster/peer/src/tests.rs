@@ -34,7 +34,7 @@ fn concurrent_requests_get_their_own_responses() {
                 let links = Rc::clone(&links);
                 spawn_join(async move {
                     let body = vec![number as u8; length];
-                    let to = To { node: "b", core, incarnation: None };
+                    let to = To { core, ..To::node("b") };
                     let response = links.call(to, ECHO, |_| body.clone(), LONG).await.unwrap();
                     assert!(response == body, "request {number} has another response");
                 })
@@ -87,10 +87,7 @@ fn a_large_response_does_not_delay_acknowledgments() {
     everywhere(|_| async {
         let peer = TestNode::start("b", Options::default());
         let links = links_to(&[&peer]);
-        links
-            .call(To { node: "b", core: Some(0), incarnation: None }, ECHO, |_| vec![], LONG)
-            .await
-            .unwrap();
+        links.call(To { core: Some(0), ..To::node("b") }, ECHO, |_| vec![], LONG).await.unwrap();
 
         let large = Rc::clone(&links);
         let size = (128_u64 << 20).to_le_bytes().to_vec();
@@ -101,7 +98,7 @@ fn a_large_response_does_not_delay_acknowledgments() {
         peer.until(|counts| counts.held_bytes > 64 << 20).await;
 
         for _ in 0..3 {
-            let to = To { node: "b", core: Some(0), incarnation: None };
+            let to = To { core: Some(0), ..To::node("b") };
             links.call(to, ECHO, |_| vec![1; 1000], LONG).await.unwrap();
         }
 
@@ -239,12 +236,12 @@ fn a_connection_is_handed_to_the_core_that_is_wanted() {
         let links = Links::new(me("a", 1), Options::default());
         links.set_nodes([("b".into(), cores.addr.to_string())].into());
         for core in [1, 0, 2, 1] {
-            let to = To { node: "b", core: Some(core), incarnation: None };
+            let to = To { core: Some(core), ..To::node("b") };
             let response = links.call(to, ECHO, |_| vec![], LONG).await.unwrap();
             assert_eq!(response, [core as u8]);
         }
 
-        let to = To { node: "b", core: Some(3), incarnation: None };
+        let to = To { core: Some(3), ..To::node("b") };
         let error = links.call(to, ECHO, |_| vec![], LONG).await.unwrap_err();
         assert!(error.to_string().contains("node b has 3 cores and no core 3"), "{error}");
         assert_eq!(cores.handed(), 2);

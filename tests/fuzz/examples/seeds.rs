@@ -57,6 +57,7 @@ fn greetings() {
         version: 1,
         requests_max: 10,
         window_bytes: 1 << 20,
+        has_lanes: false,
         request_bytes_max: 1 << 20,
     };
     put("peer_frames", "welcome", &welcome.encode());

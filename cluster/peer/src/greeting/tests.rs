@@ -16,8 +16,17 @@ fn greetings_are_read_as_they_were_written_and_later_fields_are_skipped() {
         assert_eq!(Hello::decode(&bytes), Ok(hello));
     }
 
-    let welcome =
-        Welcome { me: me(), version: 3, requests_max: 5, window_bytes: 6, request_bytes_max: 7 };
+    let welcome = Welcome {
+        me: me(),
+        version: 3,
+        requests_max: 5,
+        window_bytes: 6,
+        request_bytes_max: 7,
+        has_lanes: false,
+    };
+    let with_lanes = Welcome { has_lanes: true, ..welcome.clone() };
+    assert_eq!(Welcome::decode(&with_lanes.encode()), Ok(with_lanes));
+
     let mut bytes = welcome.encode();
     bytes.extend(b"a later release");
     assert_eq!(Welcome::decode(&bytes), Ok(welcome.clone()));

@@ -7,7 +7,7 @@ use m3_io::{spawn_join, time};
 
 use super::LONG;
 use super::harness::{ECHO, SIZED, SLOW, STUCK, TestNode, everywhere, links_to, until};
-use crate::{LinkError, Options, To};
+use crate::{LANES, LinkError, Options, To};
 
 #[test]
 fn requests_above_the_limits_wait() {
@@ -39,6 +39,29 @@ fn requests_above_the_limits_wait() {
         }
 
         assert_eq!(peer.server.counts().ended, Default::default());
+    });
+}
+
+#[test]
+fn full_lanes_delay_no_other_lane() {
+    everywhere(|_| async {
+        let few = Options { requests_max: 2, window_bytes: 1000, ..Options::default() };
+
+        // Full by number, and by a request that is longer than the window.
+        for (bytes, at_once) in [(10, 2), (5000, 1)] {
+            let peer = TestNode::start("b", few);
+            let links = links_to(&[&peer]);
+            for lane in (1..LANES).flat_map(|lane| [lane; 3]) {
+                let links = Rc::clone(&links);
+                let to = To { lane, ..To::node("b") };
+                spawn_join(async move { links.call(to, STUCK, |_| vec![1; bytes], LONG).await });
+            }
+            peer.until(|counts| counts.in_progress == at_once * (LANES - 1)).await;
+
+            let echo = links.call(To::node("b"), ECHO, |_| vec![7; bytes], LONG).await;
+            assert_eq!(echo, Ok(vec![7; bytes]));
+            links.set_nodes([].into());
+        }
     });
 }
 

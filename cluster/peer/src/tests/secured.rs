@@ -38,7 +38,7 @@ fn links_with_tls_carry_the_same_requests() {
             let links = links_to(&[&peer]);
             both(&peer, &links, &theirs, &ours);
             for length in [0, 1000, 3 << 20] {
-                let to = To { node: "b", core: Some(0), incarnation: None };
+                let to = To { core: Some(0), ..To::node("b") };
                 let response = links.call(to, ECHO, |_| vec![9; length], LONG).await.unwrap();
                 assert!(response == vec![9; length]);
             }
