@@ -152,7 +152,11 @@ impl StatsdHandler {
                 reply.send(member.owner.aggregate(&request));
             }
             (StatsdRequest::Status(request, reply), Some(member)) => {
-                reply.send(Ok(member.owner.status(&request)));
+                // The other owners do without one that cannot store, instead of waiting for it.
+                let cluster = self.store.coordinator.cluster();
+                let quorum = cluster.map_or(Ok(()), |cluster| cluster.check_write_quorum());
+                let status = quorum.map(|()| member.owner.status(&request));
+                reply.send(status.map_err(RpcError::handler));
             }
             // The sender repeats it, and this core joins in a moment.
             (StatsdRequest::Aggregate(_, reply), None) => reply.send(Err(RpcError::Canceled)),
