@@ -297,6 +297,7 @@ fn shared(
             ),
             journal_ends: CoreCounters::new(core_count),
             journal_activity: Default::default(),
+            health: Default::default(),
         }),
         storage,
         quarantine: Quarantine::load(&settings.config.data_dir),

@@ -108,6 +108,7 @@ impl CallHandler {
 
         let mut status = Status::new(view, me, nodes, time::wall_ns());
         status.etcd.reachable = reaches_etcd;
+        status.name_avoided(own.as_ref());
         status.compare_settings(own.as_ref());
         Ok(status)
     }
@@ -201,6 +202,7 @@ impl CallHandler {
                 .any(|core| core.cluster.is_some_and(|of| of.is_rolled_back)),
             other_settings: self.nodes_that(Cluster::has_other_settings),
             unreached: self.unreached(),
+            avoided: self.shared.queries.health.problems(time::now()),
             behind_seconds,
             repair: Repair {
                 sweeps: repairs().map(|core| core.sweeps).min().unwrap_or_default(),

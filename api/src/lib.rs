@@ -5,6 +5,7 @@
 //! knows nothing of HTTP, endpoints or status codes.
 
 mod admin;
+mod admission;
 mod audit;
 mod bucket;
 mod cluster;
@@ -40,6 +41,7 @@ use audit::Audit;
 use error::reject;
 use m3_config::LogLevel;
 use m3_coordinator::Coordinator;
+use m3_coordinator::admission::{Admission, AdmissionLimits, Fingerprint};
 use m3_coordinator::queries::{Canceled, QueryDetails, QueryGuard};
 use m3_ha::{PairLabels, Pairs};
 use m3_http::api::ruler::RulerCall;
@@ -84,6 +86,7 @@ pub struct CallHandler {
     shared: Arc<Shared>,
     reader: BodyReader,
     decode_queue: DecodeQueue,
+    admission: Admission,
     /// `None` unless HA pairs are enabled.
     pairs: Option<Pairs>,
     audit: Rc<Audit>,
@@ -149,7 +152,13 @@ impl CallHandler {
         let problems = Rc::new(Problems::default());
         let site = Rc::new(Cell::new(shared.standalone_site));
         let relay = Relay::new(&config.sites.forwarding, &site, Rc::clone(&problems));
+        let admission = coordinator.new_admission(AdmissionLimits {
+            running_max: config.query.concurrency,
+            delay: config.query.queue_delay,
+            has_shards: config.role.has_shards() || !discovery.is_cluster(),
+        });
         Self {
+            admission,
             audit: Rc::new(Audit::new(config, Rc::clone(&coordinator), Rc::clone(&problems))),
             problems,
             site,
@@ -204,11 +213,12 @@ impl CallHandler {
         self.admit_call(&call).await?;
 
         let tenants = self.limits_of_read(request, &details)?;
+        let fingerprint = Fingerprint::of(&details);
         let listed = &*listed.insert(Rc::new(self.coordinator.queries().begin(details)));
         let work = pin!(async {
             let slots = tenants.wait_for_slots(self.shared.settings.config.query.timeout).await;
             listed.hold(slots.map_err(|full| ApiError::exhausted(full.to_string()))?);
-            self.dispatch(call, &request.body, Some(listed)).await
+            self.dispatch_admitted(call, request, fingerprint, listed).await
         });
         listed.run(work).await.map_err(|Canceled| listing::canceled())?
     }

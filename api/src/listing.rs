@@ -54,6 +54,7 @@ pub(crate) fn details_of(call: &Call) -> Option<QueryDetails> {
         // A request to `render` describes itself as a query when its targets are parsed.
         Call::Graphite(call) if call.endpoint.reads_series() => {
             let texts = call.params.all("query").chain(call.params.all("expr"));
+            let texts = texts.chain(call.params.all("target"));
             without_range(QueryKind::Search, texts.collect::<Vec<_>>().join("\n"))
         }
         Call::Status(StatusCall::Series { selectors, .. }) => {

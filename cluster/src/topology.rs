@@ -30,7 +30,9 @@ mod read;
 
 pub use acks::{Acks, Verdict};
 pub use level::{BadLevel, ReadLevel, WriteLevel};
-pub use read::{ConsistencyError, ReadPart, ReadPlan, read_plan, read_plan_for};
+pub use read::{
+    ConsistencyError, Penalty, PlanOptions, ReadPart, ReadPlan, read_plan, read_plan_with,
+};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

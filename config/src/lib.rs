@@ -223,6 +223,10 @@ pub struct QueryConfig {
     pub memory_max: u64,
     /// Maximum size of the results of all running queries; 0 means no limit.
     pub memory_of_all_max: u64,
+    /// The reads of clients that a core runs at a time.
+    pub concurrency: usize,
+    /// About how long further ones wait under lasting overload.
+    pub queue_delay: Duration,
     /// Size of the cache for range query results.
     pub results_bytes_max: u64,
     /// Limits on what all queries together read per period.
@@ -352,6 +356,8 @@ impl Default for QueryConfig {
             require_exhaustive: true,
             memory_max: 0,
             memory_of_all_max: 0,
+            concurrency: 16,
+            queue_delay: Duration::from_secs(1),
             results_bytes_max: 32 << 20,
             recent: RecentConfig::default(),
             slow_after: SLOW_AFTER,

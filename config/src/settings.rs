@@ -436,6 +436,12 @@ pub static SETTINGS: &[Setting] = settings! {
         => Duration(sites.forwarding.backoff_max, Duration::ZERO, DAY);
     /// Timeout of a query that does not set its own.
     "coordinator.query.timeout" => Duration(query.timeout, MILLISECOND, DAY);
+    /// Number of queries that run at a time for the connections of one worker thread. It is divided
+    /// among the clients or tenants that have any. Further queries wait.
+    "coordinator.query.concurrency" => Count(query.concurrency, 1, 100_000);
+    /// Once a client's queries have been queuing for this long, those that would wait longer are
+    /// rejected with 429.
+    "coordinator.query.queueDelay" => Duration(query.queue_delay, MILLISECOND, DAY);
     /// Queries that take longer than this are logged as slow; 0s means 1s.
     "coordinator.middleware.logging.threshold" => Duration(query.slow_after, Duration::ZERO, DAY);
     /// Turns off the logging of slow queries.

@@ -13,6 +13,7 @@ pub(crate) mod layout;
 pub(crate) mod peers;
 mod quorum;
 pub(crate) mod read;
+mod retry_budget;
 mod rounds;
 mod sides;
 
@@ -103,6 +104,7 @@ pub struct Cluster {
     /// When this core got its placement.
     placed_at: Cell<Monotonic>,
     pub(crate) hedges: Hedges,
+    retry_budget: quorum::Budget,
     pub(crate) node: Rc<DbNode>,
     pub(crate) port: Rc<Port<Message>>,
     pub(crate) shared: Arc<Shared>,
@@ -144,6 +146,7 @@ impl Cluster {
             last_start: Cell::new(time::now()),
             placed_at: Cell::new(time::now()),
             hedges: Hedges::default(),
+            retry_budget: quorum::Budget::default(),
             node,
             port,
             shared,

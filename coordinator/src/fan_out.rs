@@ -5,6 +5,7 @@
 
 use crate::message::Message;
 use crate::result_cache::Change;
+use m3_dbnode::error::FetchError;
 use m3_dbnode::query_memory::QueryMemory;
 use m3_dbnode::replica::Period;
 use m3_dbnode::replica_merge::SecondReplica;
@@ -24,6 +25,11 @@ pub(crate) trait ToOwner: Request {
     /// Wraps the request in its message.
     fn into_message(core_request: CoreRequest<Self>) -> Message;
 
+    /// The error in a response of a core, if the request reads block files for a client.
+    fn error_of(_response: &Self::Response) -> Option<&FetchError> {
+        None
+    }
+
     /// The periods whose block files a replica needs to respond without another replica.
     fn periods(&self) -> Vec<Period> {
         Vec::new()
@@ -34,17 +40,29 @@ impl ToOwner for EvaluateFragment {
     fn into_message(core_request: CoreRequest<Self>) -> Message {
         Message::Fragment(Box::new(core_request))
     }
+
+    fn error_of(response: &Self::Response) -> Option<&FetchError> {
+        response.partial.as_ref().err()
+    }
 }
 
 impl ToOwner for ReadSeries {
     fn into_message(core_request: CoreRequest<Self>) -> Message {
         Message::Read(core_request)
     }
+
+    fn error_of(response: &Self::Response) -> Option<&FetchError> {
+        response.as_ref().err()
+    }
 }
 
 impl ToOwner for ReadRaw {
     fn into_message(core_request: CoreRequest<Self>) -> Message {
         Message::Raw(core_request)
+    }
+
+    fn error_of(response: &Self::Response) -> Option<&FetchError> {
+        response.as_ref().err()
     }
 
     fn periods(&self) -> Vec<Period> {
@@ -59,6 +77,10 @@ impl ToOwner for ReadRaw {
 impl ToOwner for SearchLabels {
     fn into_message(core_request: CoreRequest<Self>) -> Message {
         Message::Metadata(core_request)
+    }
+
+    fn error_of(response: &Self::Response) -> Option<&FetchError> {
+        response.as_ref().err()
     }
 
     fn periods(&self) -> Vec<Period> {

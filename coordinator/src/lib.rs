@@ -7,6 +7,7 @@
 //! Suggested reading order: [`request`], `write`, `query`, `read`, [`search`], [`cluster`],
 //! [`rpc`], [`replica`].
 
+pub mod admission;
 pub mod bucket;
 pub mod cluster;
 mod delete;
@@ -17,6 +18,7 @@ mod fan_out;
 mod fetch;
 pub mod forward;
 mod graphite;
+pub mod health;
 pub mod inventory;
 pub mod jobs;
 pub mod journal_activity;
@@ -234,6 +236,12 @@ impl Coordinator {
     #[must_use]
     pub const fn queries(&self) -> &Rc<Queries> {
         &self.queries
+    }
+
+    /// An admission for the reads of this core's clients.
+    #[must_use]
+    pub fn new_admission(&self, limits: admission::AdmissionLimits) -> admission::Admission {
+        admission::Admission::new(limits, self.node.turns().clone())
     }
 
     /// The memory budget.

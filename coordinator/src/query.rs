@@ -33,13 +33,16 @@ use m3_metric::{Histogram, Span};
 use m3_query::promql;
 use m3_query::{Evaluation, Fragment, Partial, Plan, QueryError, QueryParams, Step};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use trace::{TraceBuilder, traces_of};
 
 /// The approximate size of a sample in a JSON response: a time, a value, brackets.
 const RESPONSE_SAMPLE_BYTES: u64 = 32;
+
+/// The fragments of one query that are in progress. Each takes turns and slots of links.
+const FRAGMENTS_AT_ONCE: usize = 16;
 
 /// Prometheus' warning if its `limit` left results out.
 const WARNING_TRUNCATED: &str = "results truncated due to limit";
@@ -320,18 +323,20 @@ impl QueryEngine {
         }
 
         let context = running.context;
-        let mut pending = Vec::new();
-        for at in 0..fragments.len() {
-            let read = running.read_fragment(fragments, at, owners, None);
-            pending.push(if at == 0 { read } else { read.spawn() });
-        }
+        let mut pending = VecDeque::new();
 
         let mut fetched_series = 0;
         let mut metrics = BTreeMap::new();
         let namespaces = self.fetcher.names(running.sources.iter().flatten().copied());
         let mut stats = FetchStats { namespaces, ..FetchStats::default() };
 
-        for (at, of_fragment) in pending.into_iter().enumerate() {
+        for at in 0..fragments.len() {
+            for next in at + pending.len()..fragments.len().min(at + FRAGMENTS_AT_ONCE) {
+                let read = running.read_fragment(fragments, next, owners, None);
+                pending.push_back(if next == 0 { read } else { read.spawn() });
+            }
+
+            let of_fragment = pending.pop_front().expect("the fragment was begun");
             let (nodes, owners) = of_fragment.by_node(owners).await?;
             let mut nodes = running.take(nodes)?;
             let matched = nodes.iter().flat_map(|node| &node.responses).map(|of| of.matched);

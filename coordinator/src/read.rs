@@ -15,7 +15,7 @@ use crate::fan_out::{NodeResults, RequestLimits, ToOwner, send_each};
 use crate::message::Message;
 use crate::request::FetchOptions;
 use crate::result_cache::Change;
-use crate::rpc::{GetChanges, ReadError, ReadRpc};
+use crate::rpc::{Cause, GetChanges, ReadError, ReadRpc};
 use crate::shared::Shared;
 use m3_cluster::topology::ReadPart;
 use m3_dbnode::DbNode;
@@ -180,12 +180,13 @@ impl Reader {
         limits: &RequestLimits,
     ) -> Result<NodeResults<R::Response>, ReadError> {
         request.set_shards(shards);
-        match self.remote(&primary) {
+        let results = match self.remote(&primary) {
             Some((peers, layout)) => {
                 peers.read_remote((layout, &primary), request, &second, series_max, limits).await
             }
             None => self.read_as_primary(request, second, series_max, limits).await,
-        }
+        };
+        self.check_storage::<R>(&primary, results?)
     }
 
     /// Has a node serve a request from all of its own data, as [`Self::read_after_deletions`] does.
@@ -195,11 +196,31 @@ impl Reader {
         request: &R,
         limits: &RequestLimits,
     ) -> Result<NodeResults<R::Response>, ReadError> {
-        match self.remote(node) {
+        let results = match self.remote(node) {
             Some((peers, layout)) => {
                 peers.read_remote((layout, node), request.clone(), second, Vec::new(), limits).await
             }
             None => self.read_after_deletions(second, request, limits).await,
+        };
+        self.check_storage::<R>(node, results?)
+    }
+
+    /// Fails a node that cannot read its disk or the bucket, if other replicas may be able to.
+    fn check_storage<R: ToOwner>(
+        &self,
+        node: &Arc<str>,
+        results: NodeResults<R::Response>,
+    ) -> Result<NodeResults<R::Response>, ReadError> {
+        let failure = results.responses.iter().find_map(|response| match R::error_of(response)? {
+            FetchError::Bucket(why) => Some((Cause::Bucket, why)),
+            FetchError::Block(why) => Some((Cause::Disk, why)),
+            _ => None,
+        });
+        match failure {
+            Some((cause, why)) if self.layout.iter().any(|of| of.topology.is_replicated()) => {
+                Err(ReadError::Node { node: Arc::clone(node), why: why.clone(), cause })
+            }
+            _ => Ok(results),
         }
     }
 

@@ -6,6 +6,7 @@
 //! Invariant: a kind never changes and is never reused.
 
 mod cause;
+mod class;
 mod job;
 mod legacy;
 mod messages;
@@ -13,6 +14,7 @@ mod statsd;
 mod tenants;
 
 pub use cause::Cause;
+pub use class::Class;
 pub use job::Job;
 pub use messages::*;
 pub use statsd::*;
@@ -32,6 +34,7 @@ use m3_metric::wire::{Reader, Wire, WireError};
 use m3_peer::{IncomingRequest, LinkError, Links, To};
 use m3_shard::PackedSeries;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +46,7 @@ const DECODED_BYTES_MAX: usize = 1 << 30;
 pub trait Rpc: Body<()> + 'static {
     /// Identifies the request in its frame.
     const KIND: u8;
+    const CLASS: Class;
     type Response: Body<Self>;
 
     /// Frees what is not needed to decode the response, once the request is encoded.
@@ -57,22 +61,26 @@ pub trait Visitor {
 /// A data request that reads. It is sent behind a [`ReadHeader`], and served by all cores.
 pub trait ReadRpc: DataRequest + V1 {
     const KIND: u8;
+    const CLASS: Class;
 }
 
 impl<R: ReadRpc> Rpc for (ReadHeader, R) {
     const KIND: u8 = R::KIND;
+    const CLASS: Class = R::CLASS;
     type Response = ReadResponse<R>;
 }
 
 macro_rules! table {
-    (reads { $($read_kind:literal: $read:ty;)+ }
-     $($kind:literal: $request:ty => $response:ty $({ $($method:item)+ })?;)+) => {
+    (reads { $($read_kind:literal $read_class:ident: $read:ty;)+ }
+     $($kind:literal $class:ident: $request:ty => $response:ty $({ $($method:item)+ })?;)+) => {
         $(impl ReadRpc for $read {
             const KIND: u8 = $read_kind;
+            const CLASS: Class = Class::$read_class;
         })+
 
         $(impl Rpc for $request {
             const KIND: u8 = $kind;
+            const CLASS: Class = Class::$class;
             type Response = $response;
             $($($method)+)?
         })+
@@ -87,67 +95,67 @@ macro_rules! table {
 
 table! {
     reads {
-        16: EvaluateFragment;
-        17: ReadSeries;
-        18: SearchLabels;
-        19: FindExemplars;
-        22: ReadRaw;
-        90: SumWindows;
-        94: ForwardSamples;
+        16 Read: EvaluateFragment;
+        17 Read: ReadSeries;
+        18 Read: SearchLabels;
+        19 Read: FindExemplars;
+        22 SecondRead: ReadRaw;
+        90 Window: SumWindows;
+        94 Window: ForwardSamples;
     }
     // Writes and deletions.
-    20: StoreExemplars => ExemplarsStored;
-    21: (WriteHeader, StoreSamples) => WriteAck {
+    20 Write: StoreExemplars => ExemplarsStored;
+    21 Write: (WriteHeader, StoreSamples) => WriteAck {
         fn release(&mut self) {
             (self.1.samples, self.1.buffer) = Default::default();
         }
     };
-    23: AdmitSeries => SeriesAdmitted;
-    24: NodeWrite => NodeWriteAcks {
+    23 Write: AdmitSeries => SeriesAdmitted;
+    24 Write: NodeWrite => NodeWriteAcks {
         fn release(&mut self) {
             self.shares = Vec::new();
         }
     };
-    64: ForgetOrdinals => Empty;
-    65: GetChanges => LastChanges;
-    66: DeleteSeries => Empty;
-    67: CleanTombstones => Empty;
+    64 Repair: ForgetOrdinals => Empty;
+    65 Status: GetChanges => LastChanges;
+    66 Admin: DeleteSeries => Empty;
+    67 Admin: CleanTombstones => Empty;
     // Anti-entropy.
-    70: (CoreHeader, ReadJournal) => JournalPage;
-    71: (CoreHeader, ListBlocks) => BlockList;
-    72: (CoreHeader, GetChecksums) => Checksums;
-    73: (CoreHeader, PullSeries) => PackedSeries;
-    74: ReadDigest => Option<JournalDigest>;
-    75: (CoreHeader, ListFiles) => FileList;
-    76: (CoreHeader, OfferFiles) => Option<FileOffer>;
-    77: (CoreHeader, ReadPiece) => FilePiece;
-    78: GetJournalState => JournalState;
-    80: ListDeletions => DeletionList;
+    70 Repair: (CoreHeader, ReadJournal) => JournalPage;
+    71 Repair: (CoreHeader, ListBlocks) => BlockList;
+    72 Repair: (CoreHeader, GetChecksums) => Checksums;
+    73 Repair: (CoreHeader, PullSeries) => PackedSeries;
+    74 SecondRead: ReadDigest => Option<JournalDigest>;
+    75 Repair: (CoreHeader, ListFiles) => FileList;
+    76 Repair: (CoreHeader, OfferFiles) => Option<FileOffer>;
+    77 Repair: (CoreHeader, ReadPiece) => FilePiece;
+    78 Control: GetJournalState => JournalState;
+    80 SecondRead: ListDeletions => DeletionList;
     // Downsampling.
-    91: GetWindowStatus => Option<WindowStatus>;
-    92: Recompute => Recomputed;
-    93: GetLateWindows => LateWindows;
+    91 Control: GetWindowStatus => Option<WindowStatus>;
+    92 Admin: Recompute => Recomputed;
+    93 Repair: GetLateWindows => LateWindows;
     // Write forwarding.
-    95: GetTargetStatus => Option<WindowStatus>;
-    96: LateSamplesRequest => LateSampleSets;
+    95 Control: GetTargetStatus => Option<WindowStatus>;
+    96 Repair: LateSamplesRequest => LateSampleSets;
     // StatsD.
-    102: AggregateStatsd => StatsdRejections;
-    103: GetStatsdStatus => StatsdStatus;
+    102 Write: AggregateStatsd => StatsdRejections;
+    103 Control: GetStatsdStatus => StatsdStatus;
     // Tenants.
-    104: ReportTenants => TenantsReported;
-    105: GetTenantUsage => TenantUsageList;
+    104 Write: ReportTenants => TenantsReported;
+    105 Status: GetTenantUsage => TenantUsageList;
     // Retention rules.
-    110: MeasureRetention => Document;
+    110 Admin: MeasureRetention => Document;
     // The node itself.
-    200: AwaitRevision => Empty;
-    201: GetReport => Document;
-    202: ListQueries => QueryList;
-    203: CancelQuery => QueryCanceled;
-    204: HeartbeatRequest => HeartbeatResponse;
-    205: GetEtcdCopy => Document;
-    218: PutEtcdCopy => Empty;
-    219: ClaimHaTerm => Document;
-    220: CallRuler => Document;
+    200 Admin: AwaitRevision => Empty;
+    201 Status: GetReport => Document;
+    202 Status: ListQueries => QueryList;
+    203 Status: CancelQuery => QueryCanceled;
+    204 Control: HeartbeatRequest => HeartbeatResponse;
+    205 Control: GetEtcdCopy => Document;
+    218 Control: PutEtcdCopy => Empty;
+    219 Control: ClaimHaTerm => Document;
+    220 Status: CallRuler => Document;
 }
 
 /// Why an RPC failed. A server sends the text and the [`Cause`] of its error, which reach the
@@ -278,6 +286,7 @@ pub async fn call<R: Rpc>(
         request.release();
         body
     };
+    let to = To { lane: R::CLASS.lane(), ..to };
     let body = links.call(to, R::KIND, encode, timeout).await?;
     Body::decode(&request, version, &mut Reader::new(&body, DECODED_BYTES_MAX))
 }
@@ -308,7 +317,9 @@ impl Dispatcher {
                 drop(body);
 
                 let response = match (server, request) {
-                    (Some(server), Ok(request)) => handle(server, request, &incoming).await,
+                    (Some(server), Ok(request)) => {
+                        R::CLASS.serve(pin!(handle(server, request, &incoming))).await
+                    }
                     (Some(_), Err(error)) => Err(error),
                     (None, _) => Err(RpcError::Stopping),
                 };

@@ -1,5 +1,6 @@
 //! What the coordinators of a node's cores have in common.
 
+use crate::health::Health;
 use crate::journal_activity::JournalActivity;
 use crate::result_cache::ResultCache;
 use crate::routes::Routes;
@@ -26,6 +27,7 @@ pub struct Shared {
     /// The number after the last entry of each core's journal; 0 while it has none.
     pub journal_ends: CoreCounters,
     pub journal_activity: JournalActivity,
+    pub health: Health,
 }
 
 /// Whose PromQL semantics queries have (decision 0009).

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 #[derive(Debug, Default)]
 pub struct TenantAccount {
     pub name: String,
-    /// Identifies the tenant within the process; never zero.
+    /// Identifies the tenant within the process; zero only for [`QueryOwner::internal`].
     pub number: u32,
     /// The memory of the results of its queries.
     pub memory_bytes: AtomicU64,
@@ -53,6 +53,27 @@ pub struct QueryOwner {
     pub is_for_rule: bool,
     /// Whether the read sees no series of other tenants.
     pub is_exclusive: bool,
+}
+
+impl QueryOwner {
+    /// The owner of what the node reads for no tenant and no client: rules, windows and repair.
+    /// They keep their share of each core however many queries there are.
+    #[must_use]
+    pub fn internal() -> Self {
+        Self {
+            account: Arc::default(),
+            weight: 1.0,
+            memory_bytes_max: None,
+            is_enforced: false,
+            is_for_rule: true,
+            is_exclusive: false,
+        }
+    }
+
+    #[must_use]
+    pub fn is_internal(&self) -> bool {
+        self.account.number == 0
+    }
 }
 
 /// A hash of a tenant's name. Tenants with the same one invalidate each other's cached results.

@@ -30,9 +30,16 @@ pub struct QueryTurns {
     others_ran: Rc<Cell<Monotonic>>,
     /// When the last turn ended.
     ended: Rc<Cell<Monotonic>>,
+    busy: Rc<Cell<Duration>>,
 }
 
 impl QueryTurns {
+    /// How long all turns so far have taken.
+    #[must_use]
+    pub fn busy(&self) -> Duration {
+        self.busy.get()
+    }
+
     /// Waits for a turn in the queue of the node itself and of its operators.
     pub async fn begin(&self) -> QueryTurn {
         self.begin_for(None).await
@@ -97,6 +104,7 @@ impl QueryTurn {
         let now = time::now();
         let used = now.since(begun);
         self.turns.ended.set(now);
+        self.turns.busy.update(|busy| busy + used);
 
         if let Some(owner) = &self.owner {
             owner.account.busy_ns.fetch_add(used.as_nanos() as u64, Ordering::Relaxed);

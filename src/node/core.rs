@@ -693,6 +693,7 @@ impl Core {
         stats.ruler = self.ruler().stats();
         stats.relabeling = self.calls.relabel_stats();
         stats.rejections = self.calls.rejections();
+        stats.admission = self.calls.admission_counts();
         stats.queries = self.coordinator.queries().counts();
         stats.hedges = self.coordinator.cluster().map(|of| of.hedge_counts()).unwrap_or_default();
         stats.snapshots = self.snapshots.get();
@@ -701,8 +702,9 @@ impl Core {
         stats.bucket_status = self.coordinator.known_bucket_status();
         stats.anti_entropy = self.coordinator.replica().map(|replica| replica.stats());
         stats.backlog = self.port.backlog() as u64;
+        let health = &self.shared.queries.health;
         stats.heartbeats =
-            self.member.get().map(|member| member.heartbeats.stats()).unwrap_or_default();
+            self.member.get().map(|member| member.heartbeats.stats(health)).unwrap_or_default();
         stats.peers = self.member.get().map(Member::counts);
 
         let is_full_member = || self.calls.membership_problem().is_none();

@@ -5,6 +5,7 @@
 //! ([`super::checkpoints`]), and compares namespaces and rules. A node with older documents takes
 //! the newer ones, so nodes agree also without etcd. A node outside the placement gets no
 //! heartbeats, so it sends its documents if they are the newer ones.
+//! The response also says how healthy the node is, so that reads can avoid it.
 //!
 //! Metric metadata travel in a second request, whole, but only after a change. A
 //! coordinator gets no requests, so it sends its own metadata along.
@@ -12,6 +13,7 @@
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use m3_coordinator::cluster::Heartbeat;
+use m3_coordinator::health::Health;
 use m3_coordinator::rpc::{
     GetEtcdCopy, HeartbeatRequest, HeartbeatResponse, MetadataVersion, PutEtcdCopy, RpcError,
 };
@@ -74,10 +76,13 @@ impl PeerHeartbeats {
 pub(super) struct Heartbeats(RefCell<BTreeMap<Arc<str>, PeerHeartbeats>>);
 
 impl Heartbeats {
-    pub(super) fn stats(&self) -> Vec<HeartbeatStats> {
+    pub(super) fn stats(&self, health: &Health) -> Vec<HeartbeatStats> {
+        let avoided = health.problems(time::now());
         let of = |(node, peer): (&Arc<str>, &PeerHeartbeats)| {
             let clock_offset_s = peer.responded.map(|(_, offset_s)| offset_s);
-            peer.finished_at.map(|_| HeartbeatStats { node: Arc::clone(node), clock_offset_s })
+            let is_avoided = avoided.contains_key(&**node);
+            let node = Arc::clone(node);
+            peer.finished_at.map(|_| HeartbeatStats { node, clock_offset_s, is_avoided })
         };
         self.0.borrow().iter().filter_map(of).collect()
     }
@@ -116,6 +121,7 @@ impl Core {
                 time::sleep(UNVERIFIED_EVERY).await;
                 continue;
             };
+            self.coordinator.cluster().inspect(|cluster| cluster.refresh_health());
             let is_urgent = self.start_due_heartbeats(&others, &member.heartbeats);
             let pause = time::tick(if is_urgent { UNVERIFIED_EVERY } else { CHECK_EVERY });
             race(self.stop.closed(), race(others.links.connected(), pause)).await;
@@ -209,6 +215,10 @@ impl Core {
             peer.differs_since = differs_since;
         });
 
+        if let Some(cluster) = self.coordinator.cluster() {
+            cluster.set_health(node, incarnation, &response.health);
+        }
+
         let has_other_settings =
             differs_since.is_some_and(|since| time::now().since(since) > DIFFERS_FOR_MAX);
         let heartbeat = Heartbeat {
@@ -284,6 +294,7 @@ impl Core {
             settings: Some(self.node.catalog().settings_digest),
             change_count: control_plane.change_count(),
             takes_node_writes: true,
+            health: self.coordinator.cluster()?.health_report(),
         })
     }
 

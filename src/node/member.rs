@@ -21,8 +21,7 @@ use m3_io::net::tls::CurrentTls;
 use m3_io::net::{Options as SocketOptions, TcpListener};
 use m3_io::{CoreId, spawn, time};
 use m3_peer::{
-    ClusterId, LinkCounts, LinkError, Links, ListenerCounts, NodeIdentity, Options, PeerListener,
-    To,
+    ClusterId, LinkCounts, LinkError, Links, ListenerCounts, NodeIdentity, PeerListener, To,
 };
 use m3_state::message::NodeMessage;
 use m3_status::ClusterView;
@@ -144,7 +143,7 @@ impl Core {
             cores: self.shared.storage.shards.core_count,
         };
 
-        let options = Options::default();
+        let options = self.shared.settings.links;
         let links = Links::new(me.clone(), options);
         if let Some(control_plane) = &self.control_plane {
             let me = Arc::clone(&node);

@@ -65,6 +65,8 @@ pub struct Settings {
     pub flush: FlushOptions,
     /// How often a core drops what is older than its retention.
     pub tick_every: Duration,
+    /// The limits of the links between nodes.
+    pub links: m3_peer::Options,
     /// `hashing.seed`.
     pub hash_seed: u32,
 }
@@ -127,6 +129,7 @@ impl Settings {
                 unused_series_min: 10_000,
             },
             tick_every: Duration::from_secs(10),
+            links: m3_peer::Options::default(),
             hash_seed: 0,
             config: config.clone(),
         })

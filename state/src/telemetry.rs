@@ -27,6 +27,7 @@ use m3_access::AccessStats;
 use m3_bucket::status::BucketStatus;
 use m3_bucket::store::StoreStats;
 use m3_cluster::topology::Topology;
+use m3_coordinator::admission::AdmissionCounts;
 use m3_coordinator::cluster::HedgeCounts;
 use m3_coordinator::jobs::WindowStats;
 use m3_coordinator::queries::QueryCounts;
@@ -125,6 +126,7 @@ pub struct CoreStats {
     pub calls: CallStats,
     /// Queries that run, and slow ones.
     pub queries: QueryCounts,
+    pub admission: AdmissionCounts,
     /// Reads that were hedged to other replicas because one was slow.
     pub hedges: HedgeCounts,
     /// The API's server.
@@ -226,6 +228,8 @@ pub struct HeartbeatStats {
     pub node: Arc<str>,
     /// How many seconds the peer's clock is ahead; `None` if it did not respond.
     pub clock_offset_s: Option<f64>,
+    /// Whether reads avoid it although it is up.
+    pub is_avoided: bool,
 }
 
 /// A node's membership state, and how current its view of etcd is.

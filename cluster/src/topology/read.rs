@@ -5,7 +5,8 @@
 //! all nodes, and every coordinator picks the same ones, whose caches are warm. A shard stays on
 //! the coordinator's node only if that node can serve it by itself.
 //!
-//! When a node fails, [`read_plan_for`] replans its shards without it.
+//! [`read_plan_with`] replans some shards when a node fails, and avoids replicas that are up but
+//! impaired wherever the level leaves a choice.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,34 +68,37 @@ pub fn read_plan(
     local: &str,
     is_up: &dyn Fn(&str) -> bool,
 ) -> Result<ReadPlan, ConsistencyError> {
-    plan(topology, level, local, is_up, None)
+    read_plan_with(topology, level, local, is_up, PlanOptions::default())
 }
 
-/// Replans the `shards` of a part whose replica failed or is slow, and which `is_up` now excludes.
-/// The new parts replace that part.
-pub fn read_plan_for(
-    topology: &Topology,
-    level: ReadLevel,
-    local: &str,
-    is_up: &dyn Fn(&str) -> bool,
-    shards: &ShardSet,
-) -> Result<ReadPlan, ConsistencyError> {
-    plan(topology, level, local, is_up, Some(shards))
+/// How much a plan should avoid that a primary reads a replica: itself, or a second one.
+pub type Penalty<'a> = &'a dyn Fn(&str, &str) -> u32;
+
+#[derive(Clone, Copy, Default)]
+pub struct PlanOptions<'a> {
+    /// Only these shards, such as those of a part whose replica failed or is slow.
+    pub only: Option<&'a ShardSet>,
+    /// Each shard gets the replicas with the lowest sum. `None` is zero for all.
+    pub penalty: Option<Penalty<'a>>,
 }
 
 /// The primary's number first, then those of the seconds.
 type ReplicaList = Vec<usize>;
 
-fn plan(
+/// As [`read_plan`], with options.
+pub fn read_plan_with(
     topology: &Topology,
     level: ReadLevel,
     local: &str,
     is_up: &dyn Fn(&str) -> bool,
-    only: Option<&ShardSet>,
+    PlanOptions { only, penalty }: PlanOptions<'_>,
 ) -> Result<ReadPlan, ConsistencyError> {
     let nodes = topology.nodes();
     let up: Vec<bool> = nodes.iter().map(|node| is_up(&node.id)).collect();
     let local = topology.node(local);
+    let penalty = |primary: usize, replica: usize| {
+        penalty.map_or(0, |of| of(&nodes[primary].id, &nodes[replica].id))
+    };
     let mut parts = BTreeMap::<ReplicaList, ShardSet>::new();
     let mut not_met = 0;
     let mut failure: Option<ConsistencyError> = None;
@@ -117,7 +121,7 @@ fn plan(
             continue;
         }
 
-        let choices = choices(&reached, level.wanted(group.owners), local);
+        let choices = choices(&reached, level.wanted(group.owners), local, penalty);
         let is_met = count >= level.wanted(group.owners);
         for shard in wanted {
             not_met += u32::from(!is_met);
@@ -154,22 +158,33 @@ fn plan(
     Ok(ReadPlan { parts: parts.collect(), not_met })
 }
 
-/// The possible replica lists for shards with the replicas `reached`, one per primary. The shard
-/// number picks among them.
-fn choices(reached: &[usize], wanted: u32, local: Option<usize>) -> Vec<ReplicaList> {
-    let count = reached.len().min(wanted as usize);
-    if let Some(local) = local.filter(|local| count == 1 && reached.contains(local)) {
-        return vec![vec![local]];
-    }
-
+/// The best replica lists for shards with the replicas `reached`, at most one per primary. The
+/// shard number picks among them.
+fn choices(
+    reached: &[usize],
+    wanted: u32,
+    local: Option<usize>,
+    penalty: impl Fn(usize, usize) -> u32,
+) -> Vec<ReplicaList> {
     let from = |first: usize| {
-        let mut asked: ReplicaList =
-            (first..first + count).map(|at| reached[at % reached.len()]).collect();
+        let mut asked = reached.to_vec();
+        asked.rotate_left(first);
+        asked[1..].sort_by_key(|second| penalty(reached[first], *second));
+        asked.truncate(wanted as usize);
         asked[1..].sort_unstable();
         debug_assert!(!asked[1..].contains(&asked[0]), "a primary is not its own second replica");
         asked
     };
-    (0..reached.len()).map(from).collect()
+    let mut lists: Vec<_> = (0..reached.len()).map(from).collect();
+
+    let rank = |asked: &ReplicaList| {
+        let sum: u32 = asked.iter().map(|replica| penalty(asked[0], *replica)).sum();
+        let needs_network = asked != local.as_slice();
+        (sum, needs_network)
+    };
+    let best = lists.iter().map(rank).min();
+    lists.retain(|asked| Some(rank(asked)) == best);
+    lists
 }
 
 fn consistency_error(

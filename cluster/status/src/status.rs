@@ -161,6 +161,9 @@ pub struct Report {
     pub other_settings: Vec<String>,
     /// The nodes that this one does not reach.
     pub unreached: Vec<String>,
+    /// The nodes that this one's reads avoid although they are up, each with the reason.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub avoided: BTreeMap<String, String>,
     /// For how long the node may have lacked samples, by the peer that has them.
     pub behind_seconds: BTreeMap<String, f64>,
     pub repair: Repair,
@@ -375,6 +378,16 @@ impl Status {
         let reports = self.nodes.iter().filter_map(|node| node.report.as_ref());
         let all = problems::merged(reports.flat_map(|report| &report.problems));
         all.into_iter().filter(|one| one.topic != Topic::Sites).map(|one| one.text)
+    }
+
+    /// Adds a problem for each node that is up and that reads avoid. `own` is the report of the
+    /// node that serves the request, if that has no shards.
+    pub fn name_avoided(&mut self, own: Option<&Report>) {
+        let reports = self.nodes.iter().filter_map(|node| node.report.as_ref()).chain(own);
+        let avoided = reports.flat_map(|report| &report.avoided).filter(|(id, _)| self.is_up(id));
+        for (id, why) in BTreeMap::from_iter(avoided) {
+            self.problems.push(format!("reads avoid node {id}: {why}"));
+        }
     }
 
     /// Adds a problem for each setting in which the nodes differ. `own` is the report of the node

@@ -263,7 +263,12 @@ impl Cluster {
         let late_tenants = |store: &_| self.node.late_tenants(store, samples, period.first_ns);
         let tenants = self.node.store().namespace(job.to.namespace).and_then(late_tenants);
         let _storing = self.journal.storing.borrow().clone();
+        let latency = &self.shared.health.own_writes;
+        let is_timed = latency.begin(time::now());
         let mut result = self.node.run_write_job(job).await;
+        if is_timed {
+            latency.end(time::now());
+        }
 
         // Rules that changed meanwhile may have dropped what other replicas stored. And after a
         // freeze, a joining replica may have read the journal for the last time.

@@ -6,8 +6,9 @@
 
 use super::Cluster;
 use super::layout::{Layout, Member, Side};
+use super::retry_budget::RetryBudget;
 use crate::CoordinatorError;
-use crate::rpc::Cause;
+use crate::rpc::{Cause, HealthReport};
 use m3_cluster::topology::{Acks, Verdict, WriteLevel};
 use m3_dbnode::cluster_time::ClockReading;
 use m3_io::time::{self, Monotonic};
@@ -23,6 +24,9 @@ use std::time::Duration;
 const SETTLES_WITHIN: Duration = Duration::from_secs(2);
 /// The pauses before the retries of a request, in milliseconds. They add up to [`SETTLES_WITHIN`].
 const PAUSES_MS: [u64; 6] = [0, 20, 80, 300, 600, 1000];
+
+/// The retries of a core that no restart and no change of the placement explains.
+pub(super) type Budget = RetryBudget<256, 10>;
 
 const OTHER_SETTINGS: &str = "it has other namespaces or rules; see that all nodes reach etcd and \
     have free disk space";
@@ -73,6 +77,7 @@ impl<'a> Retries<'a> {
     /// For a request that may take `timeout`. No retry begins after a quarter of it, or after three
     /// quarters if it waits for another epoch.
     pub(crate) fn new(cluster: &'a Cluster, timeout: Duration) -> Self {
+        cluster.retry_budget.note_request();
         let now = time::now();
         let epoch = cluster.epochs();
         let until = now.plus(timeout / 4);
@@ -90,6 +95,21 @@ impl<'a> Retries<'a> {
         self.epoch != self.cluster.epochs()
     }
 
+    /// Whether the budget allows a retry. The first one is free, since every write in progress
+    /// needs it when a replica evicts series.
+    fn take_budget(&self) -> bool {
+        let budget = &self.cluster.retry_budget;
+        if self.done == 0 || self.cluster.is_settling() {
+            return true;
+        }
+        if budget.is_spent() {
+            return false;
+        }
+
+        budget.spend();
+        true
+    }
+
     /// Waits for the next retry. Returns whether there is one.
     pub(crate) async fn next(&mut self) -> bool {
         if !self.is_outdated() {
@@ -97,6 +117,9 @@ impl<'a> Retries<'a> {
             let left = if is_patient { self.last } else { self.until }.since(time::now());
             let pause_ms = PAUSES_MS.get(self.done).or(PAUSES_MS.last().filter(|_| is_patient));
             let Some(pause_ms) = pause_ms.filter(|_| !left.is_zero()) else { return false };
+            if !is_patient && !self.take_budget() {
+                return false;
+            }
             self.done += 1;
 
             let pause = time::sleep(left.min(Duration::from_millis(*pause_ms)));
@@ -122,6 +145,33 @@ impl Cluster {
         if before.is_none_or(|before| before.incarnation != heartbeat.incarnation) {
             self.last_start.set(time::now());
         }
+    }
+
+    /// What this node reports of itself in a heartbeat.
+    #[must_use]
+    pub fn health_report(&self) -> HealthReport {
+        let mut unreached = Vec::new();
+        for layout in self.layouts() {
+            let down = layout.topology.instances().filter(|node| !self.is_up(node));
+            unreached.extend(down.map(ToString::to_string));
+        }
+
+        HealthReport {
+            unreached,
+            write_latency: self.shared.health.own_writes.recent(time::now()),
+            is_at_memory_limit: self.shared.storage.memory.is_full(),
+        }
+    }
+
+    /// Takes in the report of another node's heartbeat, for all cores.
+    pub fn set_health(&self, node: &Arc<str>, incarnation: u64, report: &HealthReport) {
+        self.shared.health.set_report(node, incarnation, report);
+    }
+
+    /// Takes in this node's own report, and forgets those of nodes that are down.
+    pub fn refresh_health(&self) {
+        self.shared.health.retain(|node| self.is_up(node));
+        self.set_health(&self.me.id, self.me.incarnation, &self.health_report());
     }
 
     /// Whether the address that the placement has for this node leads to this process.

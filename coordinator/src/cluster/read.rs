@@ -1,6 +1,6 @@
 //! What a read needs from the cluster: which replica serves each shard, and requests to peers.
 //!
-//! [`read_plan`] gives every shard to exactly one replica, the *primary* of its part. At stronger
+//! The plan gives every shard to exactly one replica, the *primary* of its part. At stronger
 //! levels the primary first checks with *second* replicas whether it lacks anything (`checks`). If
 //! a node stalls, [`hedge`] tries other replicas.
 
@@ -11,9 +11,11 @@ use super::Cluster;
 use super::layout::Layout;
 use crate::CoordinatorError;
 use crate::fan_out::{NodeResults, RequestLimits};
-use crate::rpc::{self, ReadError, ReadHeader, ReadResponse, ReadRpc, ReadTenant, Rpc};
+use crate::rpc::{
+    self, Cause, Class, ReadError, ReadHeader, ReadResponse, ReadRpc, ReadTenant, Rpc,
+};
 use hedge::HedgeCounts;
-use m3_cluster::topology::{ReadLevel, ReadPlan, read_plan, read_plan_for};
+use m3_cluster::topology::{ConsistencyError, PlanOptions, ReadLevel, ReadPlan, read_plan_with};
 use m3_dbnode::error::FetchError;
 use m3_io::time::Monotonic;
 use m3_io::{Gone, time};
@@ -61,10 +63,7 @@ impl Cluster {
     ) -> Result<ReadPlan, CoordinatorError> {
         let is_up =
             |node: &str| !failed.contains(node) && self.is_complete(node) && self.is_usable(node);
-        let plan = |is_read: &dyn Fn(&str) -> bool| match only {
-            None => read_plan(&layout.topology, level, &self.me.id, is_read),
-            Some(shards) => read_plan_for(&layout.topology, level, &self.me.id, is_read, shards),
-        };
+        let plan = |is_read: &dyn Fn(&str) -> bool| self.plan_among(layout, level, is_read, only);
 
         // A read of one replica avoids those that are catching up, if there is a choice.
         if matches!(level, ReadLevel::One | ReadLevel::None)
@@ -75,6 +74,20 @@ impl Cluster {
         }
 
         plan(&is_up).map_err(|not_met| CoordinatorError::Consistency(not_met.to_string()))
+    }
+
+    /// Plans a read from the nodes that `is_read` accepts, and prefers the healthy ones.
+    pub(crate) fn plan_among(
+        &self,
+        layout: &Layout,
+        level: ReadLevel,
+        is_read: &dyn Fn(&str) -> bool,
+        only: Option<&ShardSet>,
+    ) -> Result<ReadPlan, ConsistencyError> {
+        self.shared.health.with_penalty(time::now(), |penalty| {
+            let options = PlanOptions { only, penalty };
+            read_plan_with(&layout.topology, level, &self.me.id, is_read, options)
+        })
     }
 
     /// Sends a read that was planned with `layout` to another node, which merges the samples of the
@@ -90,17 +103,31 @@ impl Cluster {
         let owners = layout.owners;
         let epoch = layout.topology.epoch();
         let second = second.iter().map(ToString::to_string).collect();
-        let tenant = limits.owner().map(|owner| ReadTenant {
+        let is_internal = limits.owner().map_or(R::CLASS == Class::Window, |of| of.is_internal());
+        let tenant = limits.owner().filter(|_| !is_internal).map(|owner| ReadTenant {
             name: owner.account.name.clone(),
             is_for_rule: owner.is_for_rule,
             is_exclusive: owner.is_exclusive,
         });
         let settings = self.settings();
-        let header = ReadHeader { second, series_max, owners, settings, epoch, tenant };
+        let header =
+            ReadHeader { second, series_max, owners, settings, epoch, tenant, is_internal };
         let response = self.call(node, (header, request), limits.deadline).await?;
         let ReadResponse { status, results: responses } = response;
-        let node = Some(Arc::clone(node));
-        Ok(NodeResults { node, responses, changes: status.into_result()? })
+        let changes = status.into_result().map_err(|error| self.attribute(error, node))?;
+        Ok(NodeResults { node: Some(Arc::clone(node)), responses, changes })
+    }
+
+    /// Decides whose fault an error is that `primary` has reported. If that has no link to a
+    /// replica which this node reaches, the read does without the primary, not the replica.
+    fn attribute(&self, error: ReadError, primary: &Arc<str>) -> ReadError {
+        match error {
+            ReadError::Node { node, why, cause: Cause::Unreachable } if self.is_up(&node) => {
+                self.shared.health.note_unreached(primary, &node);
+                ReadError::node(primary, format!("node {primary} does not reach a replica: {why}"))
+            }
+            error => error,
+        }
     }
 
     /// Sends a request on behalf of a read, which can continue without a node that fails.

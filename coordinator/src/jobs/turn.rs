@@ -9,7 +9,7 @@ use crate::message::windows::WindowsError;
 use crate::read::{Reader, Sharded};
 use crate::request::FetchOptions;
 use crate::rpc::ReadError;
-use m3_cluster::topology::{ReadPart, read_plan_for};
+use m3_cluster::topology::ReadPart;
 use m3_dbnode::error::FetchError;
 use m3_dbnode::request::Request;
 use m3_io::{Either, Permit, race, spawn_join, time};
@@ -167,7 +167,7 @@ impl<'a> Turn<'a> {
             is_well && self.poll.may_read(node, until_ns)
         };
         let level = layout.window_level();
-        let plan = read_plan_for(&layout.topology, level, &self.poll.me, &is_fit, shards);
+        let plan = cluster.plan_among(&layout, level, &is_fit, Some(shards));
         let plan = plan.map_err(|not_met| WindowsError::NoMajority {
             shards: not_met.shards,
             unusable: not_met.unreachable.join(", "),

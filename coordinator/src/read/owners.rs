@@ -6,9 +6,10 @@ use crate::cluster::Retries;
 use crate::cluster::layout::Side;
 use crate::cluster::read::hedge::{Hedged, Nodes, PartResults, nodes_of, part_per_node, read_all};
 use crate::fan_out::{NodeResults, RequestLimits, ToOwner};
+use crate::health::ReadFault;
 use crate::request::{FetchOptions, Limited, Notes};
 use crate::result_cache::Change;
-use crate::rpc::{ReadError, ReadRpc};
+use crate::rpc::{Cause, ReadError, ReadRpc};
 use m3_cluster::topology::{ReadLevel, ReadPart};
 use m3_io::{Either, Gate, oneshot, race, spawn, time};
 use m3_metric::ShardSet;
@@ -66,6 +67,8 @@ impl Reader {
 
         let level = fetch.read_level.unwrap_or(cluster.levels().read);
         let mut retries = Retries::new(cluster, fetch.timeout);
+        let deadline = fetch.deadline();
+        let mut unreadable: Option<(Arc<str>, CoordinatorError)> = None;
 
         loop {
             let layout = cluster.placed_layout_of(side)?;
@@ -80,6 +83,12 @@ impl Reader {
             }
 
             let plan = plan?;
+            if let Some((node, error)) = &unreadable
+                && plan.parts.iter().any(|part| part.primary == *node)
+            {
+                return Err(error.clone());
+            }
+
             let unmet = (plan.not_met > 0).then_some(UnmetLevel { level, shards: plan.not_met });
             let epoch = layout.topology.epoch();
             let reader = Self { layout: Some(layout), ..self.clone() };
@@ -87,6 +96,26 @@ impl Reader {
             let namespaces = cluster.node.catalog().namespaces_digest;
 
             match work(&Owners { reader, parts, level, failed: failed.clone() }).await {
+                // Other replicas get one attempt. If that fails too, the fault is not one node's.
+                Err(CoordinatorError::NodeFailed { node, why, cause })
+                    if matches!(cause, Cause::Bucket | Cause::Disk) =>
+                {
+                    let error = match cause {
+                        Cause::Bucket => CoordinatorError::Unavailable(why),
+                        _ => CoordinatorError::Block(why),
+                    };
+                    let fault = ReadFault::Failed(error.to_string());
+                    self.shared.health.avoid(&node, &fault, time::now());
+                    if unreadable.is_some() {
+                        return Err(error);
+                    }
+                    unreadable = Some((node, error));
+                }
+                Err(CoordinatorError::NodeFailed { .. })
+                    if !fetch.timeout.is_zero() && time::now() >= deadline =>
+                {
+                    return Err(CoordinatorError::Timeout);
+                }
                 // The nodes are not at fault, and the next plan may need all of them.
                 Err(CoordinatorError::NodeFailed { why, .. })
                     if epoch != cluster.epoch_of(side) =>
@@ -179,6 +208,12 @@ impl Owners {
             let deadline = time::now().plus(cluster.levels().fetch_timeout);
             let _ = self.reader.changes_of(node, &deadline.into()).await;
         }
+    }
+
+    /// Has the next reads prefer other replicas than these.
+    fn avoid(&self, slow: &Nodes) {
+        let health = &self.reader.shared.health;
+        slow.iter().for_each(|node| health.avoid(node, &ReadFault::Late, time::now()));
     }
 
     /// Plans the read without the `slow` nodes; `None` if that would not meet its level.
@@ -281,6 +316,10 @@ impl<R: Sharded> Hedged for ByShards<R> {
         self.owners.probe(node).await;
     }
 
+    fn note_slow(&self, slow: &Nodes) {
+        self.owners.avoid(slow);
+    }
+
     fn substitutes(&self, late: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>> {
         if self.series_max.is_some() {
             // The quotas are for the cores that have counted their series a moment ago.
@@ -334,6 +373,10 @@ impl<T, F: AsyncFn(ReadPart) -> Result<T, ReadError>> Hedged for ByNodes<F> {
 
     async fn probe(&self, node: &Arc<str>) {
         self.owners.probe(node).await;
+    }
+
+    fn note_slow(&self, slow: &Nodes) {
+        self.owners.avoid(slow);
     }
 
     /// Mostly none, because the nodes that have responded are enough for the level.

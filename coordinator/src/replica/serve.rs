@@ -23,6 +23,7 @@ use m3_dbnode::request::{
     EvaluateFragment, FindExemplars, ForwardSamples, LateSamplesRequest, ReadRaw, ReadSeries,
     Request, SearchLabels, SumWindows,
 };
+use m3_dbnode::tenant::QueryOwner;
 use m3_dbnode::wire::StoreSamples;
 use m3_io::{CoreId, Either, race, time};
 use m3_metric::wire::WireError;
@@ -172,6 +173,7 @@ impl Replica {
             owner.is_exclusive &= tenant.is_exclusive;
             Some(owner)
         });
+        let owner = owner.or_else(|| header.is_internal.then(QueryOwner::internal));
         let budget = Some(shared.storage.queries_memory.begin_for(owner));
         Ok((reader, RequestLimits { deadline: time::now().plus(incoming.time_left), budget }))
     }
@@ -218,15 +220,16 @@ fn core_id(number: u32) -> Result<CoreId, WireError> {
     u16::try_from(number).map(CoreId).map_err(|_| WireError::Malformed("core"))
 }
 
-/// Runs a read until it is done or the client cancels it.
+/// Runs a read until it is done or the client cancels it. One that is canceled already, as in the
+/// backlog after a stall, does not begin.
 async fn respond<R: Request>(
     read: impl Future<Output = Result<NodeResults<R::Response>, ReadError>>,
     incoming: &IncomingRequest,
 ) -> Result<ReadResponse<R>, RpcError> {
-    let (results, changes, error) = match race(read, incoming.canceled()).await {
-        Either::Left(Ok(NodeResults { responses, changes, .. })) => (responses, changes, None),
-        Either::Left(Err(error)) => (Vec::new(), Vec::new(), Some(error)),
-        Either::Right(()) => return Err(RpcError::Canceled),
+    let (results, changes, error) = match race(incoming.canceled(), read).await {
+        Either::Left(()) => return Err(RpcError::Canceled),
+        Either::Right(Ok(NodeResults { responses, changes, .. })) => (responses, changes, None),
+        Either::Right(Err(error)) => (Vec::new(), Vec::new(), Some(error)),
     };
     Ok(ReadResponse { status: ReadStatus::new(changes, error), results })
 }

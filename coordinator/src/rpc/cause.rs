@@ -20,6 +20,12 @@ pub enum Cause {
     /// The replica has another placement than the request. One of the two nodes is about to adopt
     /// the other's, so a retry is worth waiting for.
     StalePlacement = 2,
+    /// The node that reports the failure has no link to the replica. Either may be at fault.
+    Unreachable = 3,
+    /// The replica cannot read the bucket.
+    Bucket = 4,
+    /// The replica cannot read a block file.
+    Disk = 5,
 }
 
 impl Cause {
@@ -28,6 +34,9 @@ impl Cause {
         match code {
             0 => Self::Unstated,
             2 => Self::StalePlacement,
+            3 => Self::Unreachable,
+            4 => Self::Bucket,
+            5 => Self::Disk,
             _ => Self::Other,
         }
     }
@@ -82,7 +91,8 @@ mod tests {
 
     #[test]
     fn every_cause_survives_a_message() {
-        for cause in [Cause::Unstated, Cause::Other, Cause::StalePlacement] {
+        use Cause::{Bucket, Disk, Other, StalePlacement, Unreachable, Unstated};
+        for cause in [Unstated, Other, StalePlacement, Unreachable, Bucket, Disk] {
             let mut bytes = Vec::new();
             WriteAck { round: 7, result: None, cause }.write(&mut bytes);
 

@@ -124,7 +124,7 @@ fields! { write_plain, read_plain:
 }
 
 fields! { write_sized, read_sized:
-    ReadHeader { second, series_max, owners; settings, epoch, tenant }
+    ReadHeader { second, series_max, owners; settings, epoch, tenant, is_internal }
     WriteHeader { round, batch, owners; settings, epoch, is_forwarded, is_only_copy }
     CoreHeader { core; settings, epoch, is_move, has_bucket }
     LastChanges { changes }

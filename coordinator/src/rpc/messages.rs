@@ -20,6 +20,7 @@ use m3_dbnode::request::{Request, WriteResponse};
 use m3_dbnode::wire::StoreSamples;
 use m3_metric::wire::{Reader, Wire, WireError, record};
 use m3_metric::{Labels, Matcher, NamespaceId, ShardSet, Span};
+use m3_peer::LinkError;
 use m3_shard::tombstones::Deletion;
 use m3_shard::{Admission, ShardRange};
 use serde::{Deserialize, Serialize};
@@ -59,6 +60,8 @@ messages! {
         settings: Option<u32> = 4,
         epoch: i64 = 5,
         tenant: Option<ReadTenant> = 6,
+        /// Whether a read without a tenant is for a rule or a window, and not for a client.
+        is_internal: bool = 7,
     }
 
     /// The tenant that a read is charged to, as in `QueryOwner`.
@@ -410,6 +413,17 @@ messages! {
         /// Whether the node knows [`NodeWrite`], and the `core` of [`AdmitSeries`] and of StatsD
         /// requests.
         takes_node_writes: bool = 8,
+        health: HealthReport = 9,
+    }
+
+    /// What a node knows of its own faults.
+    #[derive(Clone, Default, PartialEq, Eq)]
+    HealthReport {
+        /// The nodes to which it has no link.
+        unreached: Vec<String> = 1,
+        /// How long its recent writes took at least; `None` if there were none.
+        write_latency: Option<Duration> = 2,
+        is_at_memory_limit: bool = 3,
     }
 }
 
@@ -438,7 +452,11 @@ impl ReadError {
 
     /// The failure of a node that has rejected a request, or has not responded.
     pub(crate) fn rejected(node: &Arc<str>, error: &RpcError) -> Self {
-        Self::Node { node: Arc::clone(node), why: error.to_string(), cause: error.cause() }
+        let cause = match error {
+            RpcError::Link(LinkError::Down { .. } | LinkError::Lost { .. }) => Cause::Unreachable,
+            _ => error.cause(),
+        };
+        Self::Node { node: Arc::clone(node), why: error.to_string(), cause }
     }
 }
 

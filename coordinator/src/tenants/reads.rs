@@ -56,6 +56,10 @@ impl RequestTenants {
 
     /// The tenant that a read is charged to: of several, the one with the least memory and weight.
     pub(crate) fn owner(&self, is_for_rule: bool) -> Option<QueryOwner> {
+        if self.all.is_empty() {
+            return is_for_rule.then(QueryOwner::internal);
+        }
+
         let owners = self.all.iter().map(|(tenant, limits)| QueryOwner {
             account: Arc::clone(&tenant.account),
             weight: limits.value(Limit::QueryWeight).unwrap_or(1.0),

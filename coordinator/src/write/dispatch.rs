@@ -14,14 +14,19 @@ use crate::rpc::{self, Cause, CoreShare, NodeWrite, RpcError, WriteAck, WriteHea
 use m3_cluster::topology::{Acks, Verdict, WriteLevel};
 use m3_dbnode::request::{Destination, Origin, WriteJob, WriteResponse};
 use m3_dbnode::wire::StoreSamples;
-use m3_io::{CoreId, all_settled, oneshot, spawn, spawn_join, time};
+use m3_io::{CoreId, Either, Gate, all_settled, oneshot, race, spawn, spawn_join, time};
 use m3_metric::Sample;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Larger writes take a request for each core, so that they stay below the limit of a link.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
+
+/// How long a write waits for a replica with a slow disk after the others have decided it. Its
+/// shares would otherwise pile up in this node's memory. It gets the rest when it catches up.
+const SLOW_REPLICA_WAIT: Duration = Duration::from_millis(500);
 
 /// The shares of one replica.
 struct ReplicaWrite {
@@ -157,16 +162,21 @@ impl Writer {
             quorum.borrow_mut().await_all(count);
         }
 
+        let mut has_ended = None::<Gate>;
         let writes = layout.members.iter().zip(writes);
         for (member, write) in writes.filter(|(_, write)| !write.shares.is_empty()) {
             let writer = Rc::clone(self);
             let cluster = Rc::clone(cluster);
             let member = member.clone();
             let quorum = Rc::clone(&quorum);
+            let is_slow = cluster.shared.health.has_slow_writes(&member.id);
+            let has_ended = is_slow.then(|| has_ended.get_or_insert_default().clone());
 
             spawn(async move {
                 let mut response = if member.is_local {
                     writer.write_local(write).await
+                } else if let Some(has_ended) = has_ended {
+                    Box::pin(writer.write_to_slow(&cluster, write, has_ended)).await
                 } else {
                     writer.write_remote(&cluster, write).await
                 };
@@ -179,7 +189,9 @@ impl Writer {
             });
         }
 
-        match time::timeout(levels.write_timeout, decided).await {
+        let decided = time::timeout(levels.write_timeout, decided).await;
+        has_ended.inspect(Gate::close);
+        match decided {
             Ok(response) => response.unwrap_or_else(|_| failure(STOPPING)),
             Err(_) => quorum.borrow_mut().time_out(),
         }
@@ -264,6 +276,23 @@ impl Writer {
             add(&mut total, response.await);
         }
         total
+    }
+
+    /// As [`Self::write_remote`], but gives up soon after the client's write `has_ended`.
+    async fn write_to_slow(
+        self: &Rc<Self>,
+        cluster: &Rc<Cluster>,
+        write: ReplicaWrite,
+        has_ended: Gate,
+    ) -> WriteResponse {
+        let is_needless = async {
+            has_ended.closed().await;
+            time::sleep(SLOW_REPLICA_WAIT).await;
+        };
+        match race(self.write_remote(cluster, write), is_needless).await {
+            Either::Left(response) => response,
+            Either::Right(()) => failure(TOO_LATE),
+        }
     }
 
     /// Sends shares in one request, and learns the ordinals in the response.

@@ -38,7 +38,7 @@ pub(super) enum ObjectUse<'a> {
 impl Scanner {
     /// The budget of a read in the background.
     pub(super) async fn read_budget(&self, deadline: Monotonic) -> ReadBudget<'_> {
-        self.begin_read(None, deadline).await
+        self.begin_read(Some(&QueryOwner::internal()), deadline).await
     }
 
     /// The budget of a client's request, which takes the turns of its tenant.

@@ -108,6 +108,11 @@ pub(super) fn links(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Whether a peer in the placement responds to heartbeats.";
     text.family(GAUGE, "m3ring_peer_up", ["peer"], help, up);
 
+    let avoided = all.clone().map(|one| ([&*one.node], f64::from(one.is_avoided)));
+    let help = "Whether reads avoid a peer that is up, since it is slow or fails. m3ring cluster \
+                status gives the reason.";
+    text.family(GAUGE, "m3ring_peer_avoided", ["peer"], help, avoided);
+
     let offsets = all.filter_map(|one| Some(([&*one.node], one.clock_offset_s?)));
     let help = "A lower bound on how far a peer's clock is ahead of this node's.";
     text.family(GAUGE, "m3ring_peer_clock_offset_seconds", ["peer"], help, offsets);

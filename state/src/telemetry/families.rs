@@ -200,6 +200,10 @@ fn queries(text: &mut Exposition, s: &Scrape<'_>) {
     text.counter("coordinator_fetch_success", "Successful queries.", s.sum(|c| c.calls.queries));
     text.counter("coordinator_fetch_errors", "Failed queries.", s.sum(|c| c.calls.query_errors));
     text.gauge("m3ring_queries_running", "Running queries.", s.sum(|c| c.queries.running) as f64);
+    let help = "Reads that wait because of coordinator.query.concurrency.";
+    text.gauge("m3ring_queries_queued", help, s.sum(|c| c.admission.queued) as f64);
+    let help = "Reads that were rejected with 429 because the node was overloaded.";
+    text.counter("m3ring_queries_shed_total", help, s.sum(|c| c.admission.rejected));
     let help = "Queries that took longer than coordinator.middleware.logging.threshold.";
     text.counter("m3ring_slow_queries_total", help, s.sum(|c| c.queries.slow));
 

@@ -50,14 +50,35 @@ fn an_unreachable_node_is_planned_around() {
     let plan = read_plan(&topology, ReadLevel::UnstrictMajority, "a", &|_| true).unwrap();
     let lost = &plan.parts[1];
     assert_eq!(&*lost.primary, "b");
-    let again = read_plan_for(
+    let again = read_plan_with(
         &topology,
         ReadLevel::UnstrictMajority,
         "a",
         &|node| node != "b",
-        &lost.shards,
+        PlanOptions { only: Some(&lost.shards), penalty: None },
     );
     assert_eq!(shown(&again.unwrap()), ["a+c: [4, 10]", "c+a: [1, 7]"]);
+}
+
+#[test]
+fn a_replica_with_a_penalty_is_read_only_if_the_level_needs_it() {
+    let plan = |level, down: &str, penalty: Penalty<'_>| {
+        let options = PlanOptions { only: None, penalty: Some(penalty) };
+        let plan = read_plan_with(&three_nodes(), level, "c", &|id| id != down, options).unwrap();
+        assert_eq!(plan.not_met, 0);
+        Vec::from_iter(
+            plan.parts.iter().map(|part| format!("{}{}", part.primary, part.second.concat())),
+        )
+    };
+
+    let c_is_slow = |_: &str, replica: &str| u32::from(replica == "c");
+    assert_eq!(plan(ReadLevel::Majority, "", &c_is_slow), ["ab", "ba"]);
+    assert_eq!(plan(ReadLevel::One, "", &c_is_slow), ["a", "b"]);
+    assert_eq!(plan(ReadLevel::Majority, "b", &c_is_slow), ["ac", "ca"]);
+
+    let c_cannot_call = |primary: &str, replica: &str| u32::from(primary == "c" && replica != "c");
+    assert_eq!(plan(ReadLevel::Majority, "b", &c_cannot_call), ["ac"]);
+    assert_eq!(plan(ReadLevel::All, "", &c_cannot_call), ["abc", "bac"]);
 }
 
 #[test]

@@ -5,14 +5,16 @@
 //! that take far longer than the others are *late*. Their shards are planned again, at the same
 //! level, without the nodes that have finished nothing, and whichever side is complete first
 //! counts. A node may also stall after it has finished a part. So while a read lasts, its nodes are
-//! probed periodically.
+//! probed periodically. A primary that responds to probes may still wait for its disk or the
+//! bucket: it is replaced when its part is *very* late.
 //!
 //! Invariant: the result has all late parts or all their substitutes, never some of both. So no
 //! series is counted twice.
 
+use crate::cluster::retry_budget::RetryBudget;
 use crate::rpc::ReadError;
 use m3_cluster::topology::ReadPart;
-use m3_io::{Either, race, time};
+use m3_io::{Either, Semaphore, race, time};
 use m3_metric::ShardSet;
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -26,12 +28,12 @@ use std::time::Duration;
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
 /// A part is late when it has taken so many times as long as the last one that finished.
 const LATE_FACTOR: u32 = 3;
+/// A part is very late when it has taken so many times as long as makes it late.
+const VERY_LATE_FACTOR: u32 = 10;
 /// The time between two probes of a node, and the time that it has to respond.
 const PROBE_EVERY: Duration = Duration::from_millis(150);
-/// Reads that make up for a hedge that lost.
-const READS_PER_LOSS: u32 = 20;
-/// While so many reads are owed, only the longest patience ends a wait.
-const DEBT_MAX: u32 = 10 * READS_PER_LOSS;
+/// The hedges that a core has in progress. Further reads wait for their own parts meanwhile.
+const HEDGES_MAX: usize = 32;
 
 /// Nodes by their ids.
 pub(crate) type Nodes = BTreeSet<Arc<str>>;
@@ -61,6 +63,9 @@ pub(crate) trait Hedged {
 
     /// The parts that take the place of the `late` ones; `None` if the read needs a `slow` node.
     fn substitutes(&self, late: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>>;
+
+    /// Notes that a hedge has won against these nodes.
+    fn note_slow(&self, slow: &Nodes);
 }
 
 /// Results, each at the index of its part.
@@ -70,11 +75,25 @@ pub(crate) struct PartResults<T> {
 }
 
 /// What one core knows of its hedges.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Hedges {
     counts: Cell<HedgeCounts>,
-    /// Reads that have yet to make up for lost hedges.
-    debt: Cell<u32>,
+    /// For hedges that lose. While it is spent, only the longest patience ends a wait.
+    budget: RetryBudget<10, 20>,
+    in_progress: Semaphore,
+}
+
+impl Default for Hedges {
+    fn default() -> Self {
+        let in_progress = Semaphore::new(HEDGES_MAX);
+        Self { counts: Cell::default(), budget: RetryBudget::default(), in_progress }
+    }
+}
+
+/// The nodes that a hedge does without, and the parts that it reads.
+struct Hedge {
+    slow: Nodes,
+    substitutes: Vec<ReadPart>,
 }
 
 impl Hedges {
@@ -90,9 +109,10 @@ impl Hedges {
         parts: Vec<ReadPart>,
         patience_max: Duration,
     ) -> Result<PartResults<H::Response>, ReadError> {
-        self.debt.set(self.debt.get().saturating_sub(1));
+        self.budget.note_request();
         let mut first = Flight::new(parts, |part| read.read_part(part, false));
-        let Some(substitutes) = self.watch(read, &mut first, patience_max).await? else {
+        let Some(Hedge { slow, substitutes }) = self.watch(read, &mut first, patience_max).await?
+        else {
             first.finish().await?;
             return Ok(first.finished());
         };
@@ -100,12 +120,20 @@ impl Hedges {
         let mut late = first.take_open();
         debug_assert!(late.is_open(), "substitutes take the place of at least one late part");
         let mut second = Flight::new(substitutes, |part| read.read_part(part, true));
-        let is_won = match race(late.finish(), second.finish()).await {
+        let hedge = async {
+            let _permit = self.in_progress.acquire(1).await;
+            second.finish().await
+        };
+        let is_won = match race(late.finish(), hedge).await {
             Either::Left(Ok(())) => false,
             Either::Right(Ok(())) => true,
             Either::Left(Err(why)) => second.finish().await.map(|()| true).map_err(|_| why)?,
             Either::Right(Err(_)) => late.finish().await.map(|()| false)?,
         };
+
+        if is_won {
+            read.note_slow(&slow);
+        }
         self.note(is_won);
         first.0.extend(if is_won { second.0 } else { late.0 });
         Ok(first.finished())
@@ -117,9 +145,10 @@ impl Hedges {
         read: &H,
         flight: &mut Flight<'_, H::Response>,
         patience_max: Duration,
-    ) -> Result<Option<Vec<ReadPart>>, ReadError> {
+    ) -> Result<Option<Hedge>, ReadError> {
         let begun = time::now();
         let mut patience = patience_max;
+        let mut was_late = false;
 
         while flight.is_open() {
             let late = flight.open_parts();
@@ -129,22 +158,31 @@ impl Hedges {
                 Either::Left(finished) => {
                     finished?;
                     patience = self.patience(time::now().since(begun)).min(patience_max);
+                    was_late = false;
                     continue;
                 }
                 Either::Right(Either::Right(stalled)) => stalled,
-                Either::Right(Either::Left(())) if patience < patience_max => {
+                Either::Right(Either::Left(())) if patience == patience_max => {
+                    let slow = flight.suspects();
+                    let substitutes = read.substitutes(&late, &slow);
+                    return Ok(substitutes.map(|substitutes| Hedge { slow, substitutes }));
+                }
+                Either::Right(Either::Left(())) if was_late => {
                     patience = patience_max;
-                    flight.silent_nodes()
+                    flight.suspects()
                 }
                 Either::Right(Either::Left(())) => {
-                    return Ok(read.substitutes(&late, &flight.suspects()));
+                    patience = patience.saturating_mul(VERY_LATE_FACTOR).min(patience_max);
+                    was_late = true;
+                    flight.silent_nodes()
                 }
             };
 
             if !slow.is_empty()
+                && !self.budget.is_spent()
                 && let Some(substitutes) = read.substitutes(&late, &slow)
             {
-                return Ok(Some(substitutes));
+                return Ok(Some(Hedge { slow, substitutes }));
             }
         }
 
@@ -155,7 +193,7 @@ impl Hedges {
     async fn stalled(&self, read: &impl Hedged, parts: &[ReadPart]) -> Nodes {
         loop {
             time::sleep(PROBE_EVERY).await;
-            if self.debt.get() >= DEBT_MAX {
+            if self.budget.is_spent() {
                 continue;
             }
 
@@ -171,7 +209,7 @@ impl Hedges {
 
     /// How long the other parts may take if one has finished after `took`.
     fn patience(&self, took: Duration) -> Duration {
-        if self.debt.get() >= DEBT_MAX {
+        if self.budget.is_spent() {
             return Duration::MAX;
         }
         took.saturating_mul(LATE_FACTOR).max(PATIENCE_MIN)
@@ -183,7 +221,7 @@ impl Hedges {
             counts.won += 1;
         } else {
             counts.lost += 1;
-            self.debt.set(self.debt.get().min(DEBT_MAX) + READS_PER_LOSS);
+            self.budget.spend();
         }
         self.counts.set(counts);
     }

@@ -69,6 +69,10 @@ impl Hedged for Script {
         self.slow.replace(slow.iter().map(|node| &**node).collect());
         Some(vec![pair("xy")])
     }
+
+    fn note_slow(&self, slow: &Nodes) {
+        assert_eq!(*self.slow.borrow(), String::from_iter(slow.iter().map(|node| &**node)));
+    }
 }
 
 /// The primaries whose results count, and the nodes that were taken for slow.
@@ -113,6 +117,7 @@ fn a_probe_finds_a_stalled_node_that_the_results_do_not_single_out() {
 fn a_read_is_hedged_even_if_all_nodes_have_finished_a_part() {
     use Does::{Stall, Succeed};
     assert_eq!(read([Succeed, Stall, Succeed, Succeed], 2 * PATIENCE_MIN), ["acx", "b"]);
+    assert_eq!(read([Succeed, Stall, Succeed, Succeed], NEVER), ["acx", "b"]);
 }
 
 #[test]

@@ -1,0 +1,209 @@
+//! What a node knows of replicas that are up but impaired, itself included (decision 0064).
+//!
+//! Nodes report in their heartbeats which peers they do not reach, how long their writes take, and
+//! whether memory is full. A coordinator adds what its reads show: a replica that lost a hedge, or
+//! cannot read its disk or the bucket. All cores share the result, and read it without a lock.
+//!
+//! Invariant: this only changes which replicas a read prefers. It never costs a quorum.
+
+#[cfg(test)]
+mod tests;
+mod write_latency;
+
+use crate::rpc::HealthReport;
+use arc_swap::ArcSwap;
+use m3_cluster::topology::Penalty;
+use m3_io::time::Monotonic;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+pub(crate) use write_latency::WriteLatency;
+
+/// A node's writes are slow if they take so many times as long as those of the others, and
+/// [`SLOW_WRITE_MIN`].
+const SLOW_WRITE_FACTOR: u32 = 5;
+const SLOW_WRITE_MIN: Duration = Duration::from_millis(50);
+
+/// How long a replica is avoided after it has lost a hedge.
+const AVOIDED_MIN: Duration = Duration::from_secs(2);
+/// If it fails again when it is tried, it is avoided so many times as long.
+const AVOIDED_FACTOR: u32 = 4;
+/// The longest time, which an error gets at once. Only then does the status name the replica.
+const AVOIDED_MAX: Duration = Duration::from_secs(30);
+
+// A second replica mostly just lists its journal, so an impaired one does less harm there.
+const IMPAIRED_SECOND: u32 = 1;
+const IMPAIRED_PRIMARY: u32 = 2;
+/// In a search, a second replica also calls its primary.
+const NO_LINK_BACK: u32 = 4;
+const NO_LINK: u32 = 1000;
+
+/// What a read has shown of a replica.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ReadFault {
+    #[error("it responds much later than other replicas")]
+    Late,
+    /// The text of the replica's error.
+    #[error("{0}")]
+    Failed(String),
+}
+
+#[derive(Clone, Debug)]
+struct Avoidance {
+    fault: ReadFault,
+    since: Monotonic,
+    span: Duration,
+}
+
+impl Avoidance {
+    fn is_in_force(&self, now: Monotonic) -> bool {
+        now.since(self.since) < self.span
+    }
+
+    /// Whether the replica has yet to serve reads for as long as it was avoided.
+    fn is_recent(&self, now: Monotonic) -> bool {
+        now.since(self.since) < 2 * self.span
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct NodeHealth {
+    incarnation: Option<u64>,
+    report: HealthReport,
+    has_slow_writes: bool,
+    avoidance: Option<Avoidance>,
+}
+
+impl NodeHealth {
+    fn is_impaired(&self, now: Monotonic) -> bool {
+        self.has_slow_writes
+            || self.report.is_at_memory_limit
+            || self.avoidance.as_ref().is_some_and(|avoidance| avoidance.is_in_force(now))
+    }
+
+    fn problem(&self, now: Monotonic) -> Option<String> {
+        if let Some(latency) = self.report.write_latency.filter(|_| self.has_slow_writes) {
+            return Some(format!(
+                "its writes take {} ms, far longer than on other nodes; check for a slow disk",
+                latency.as_millis()
+            ));
+        }
+        if self.report.is_at_memory_limit {
+            return Some("it is at its memory.limit".to_owned());
+        }
+
+        let avoidance = self.avoidance.as_ref().filter(|avoidance| avoidance.is_in_force(now))?;
+        (avoidance.span == AVOIDED_MAX).then(|| avoidance.fault.to_string())
+    }
+}
+
+type Nodes = BTreeMap<Arc<str>, NodeHealth>;
+
+/// The health of all nodes, as this one sees it.
+#[derive(Debug, Default)]
+pub struct Health {
+    nodes: ArcSwap<Nodes>,
+    pub(crate) own_writes: WriteLatency,
+}
+
+impl Health {
+    /// Takes in what a node has reported. One that has restarted is no longer avoided.
+    pub(crate) fn set_report(&self, node: &Arc<str>, incarnation: u64, report: &HealthReport) {
+        self.change(|nodes| {
+            let health = nodes.entry(Arc::clone(node)).or_default();
+            if health.incarnation.replace(incarnation).is_some_and(|was| was != incarnation) {
+                health.avoidance = None;
+            }
+            health.report.clone_from(report);
+            compare_writes(nodes);
+        });
+    }
+
+    /// Forgets the nodes that are down or have left the cluster.
+    pub(crate) fn retain(&self, is_up: impl Fn(&str) -> bool) {
+        if !self.nodes.load().keys().all(|node| is_up(node)) {
+            self.change(|nodes| nodes.retain(|node, _| is_up(node)));
+        }
+    }
+
+    /// Notes that `node` has no link to `peer`, until its next report.
+    pub(crate) fn note_unreached(&self, node: &Arc<str>, peer: &str) {
+        if !lacks_link(&self.nodes.load(), node, peer) {
+            self.change(|nodes| {
+                nodes.entry(Arc::clone(node)).or_default().report.unreached.push(peer.to_owned());
+            });
+        }
+    }
+
+    /// Has reads avoid a replica for a while.
+    pub(crate) fn avoid(&self, node: &Arc<str>, fault: &ReadFault, now: Monotonic) {
+        self.change(|nodes| {
+            let avoidance = &mut nodes.entry(Arc::clone(node)).or_default().avoidance;
+            let span = match (fault, &*avoidance) {
+                (ReadFault::Failed(_), _) => AVOIDED_MAX,
+                // The reads that were in progress at the first fault count as one.
+                (_, Some(last)) if last.is_in_force(now) => return,
+                (_, Some(last)) if last.is_recent(now) => {
+                    AVOIDED_MAX.min(last.span * AVOIDED_FACTOR)
+                }
+                _ => AVOIDED_MIN,
+            };
+            *avoidance = Some(Avoidance { fault: fault.clone(), since: now, span });
+        });
+    }
+
+    pub(crate) fn has_slow_writes(&self, node: &str) -> bool {
+        self.nodes.load().get(node).is_some_and(|health| health.has_slow_writes)
+    }
+
+    /// Calls `plan` with the penalties of the replicas; with `None` if all are healthy.
+    pub(crate) fn with_penalty<T>(
+        &self,
+        now: Monotonic,
+        plan: impl FnOnce(Option<Penalty<'_>>) -> T,
+    ) -> T {
+        let nodes = self.nodes.load();
+        let penalty = |primary: &str, replica: &str| {
+            let is_impaired = nodes.get(replica).is_some_and(|health| health.is_impaired(now));
+            let impaired = if primary == replica { IMPAIRED_PRIMARY } else { IMPAIRED_SECOND };
+            impaired * u32::from(is_impaired)
+                + NO_LINK * u32::from(lacks_link(&nodes, primary, replica))
+                + NO_LINK_BACK * u32::from(lacks_link(&nodes, replica, primary))
+        };
+
+        let is_healthy = |of: &NodeHealth| !of.is_impaired(now) && of.report.unreached.is_empty();
+        plan(if nodes.values().all(is_healthy) { None } else { Some(&penalty) })
+    }
+
+    /// The nodes that reads avoid for more than a moment, each with the reason.
+    #[must_use]
+    pub fn problems(&self, now: Monotonic) -> BTreeMap<String, String> {
+        let nodes = self.nodes.load();
+        nodes.iter().filter_map(|(node, of)| Some((node.to_string(), of.problem(now)?))).collect()
+    }
+
+    fn change(&self, change: impl Fn(&mut Nodes)) {
+        self.nodes.rcu(|nodes| {
+            let mut nodes = Nodes::clone(nodes);
+            change(&mut nodes);
+            nodes
+        });
+    }
+}
+
+fn lacks_link(nodes: &Nodes, from: &str, to: &str) -> bool {
+    nodes.get(from).is_some_and(|health| health.report.unreached.iter().any(|peer| peer == to))
+}
+
+/// Marks the nodes whose writes take far longer than the median. Under a load that slows all of
+/// them, none is marked.
+fn compare_writes(nodes: &mut Nodes) {
+    let mut all = Vec::from_iter(nodes.values().filter_map(|health| health.report.write_latency));
+    all.sort_unstable();
+    let median = all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default();
+    let usual_max = median.saturating_mul(SLOW_WRITE_FACTOR).max(SLOW_WRITE_MIN);
+
+    for health in nodes.values_mut() {
+        health.has_slow_writes = health.report.write_latency.is_some_and(|of| of > usual_max);
+    }
+}

@@ -1,0 +1,52 @@
+//! Measures how long a replica takes to store and sync a write.
+//!
+//! Only one write of the node is timed at a time, and the shortest of the last few counts. So a
+//! single pause, which delays all writes in progress, does not look like a slow disk.
+
+use m3_io::time::Monotonic;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+const WRITES_KEPT: usize = 4;
+/// A write that has not ended after this time counts by itself: the disk hangs.
+const HUNG_AFTER: Duration = Duration::from_secs(2);
+/// After this time without writes, the last ones say nothing about the disk.
+const VALID_FOR: Duration = Duration::from_secs(20);
+
+/// Times are those of [`Monotonic`], and 0 is none.
+#[derive(Debug, Default)]
+pub(crate) struct WriteLatency {
+    /// When the write began that is being timed.
+    begun: AtomicU64,
+    last_ended: AtomicU64,
+    count: AtomicUsize,
+    took_ns: [AtomicU64; WRITES_KEPT],
+}
+
+impl WriteLatency {
+    /// Whether the write that begins is timed. If so, it must call [`Self::end`].
+    pub(crate) fn begin(&self, now: Monotonic) -> bool {
+        self.begun.load(Relaxed) == 0
+            && self.begun.compare_exchange(0, now.0.max(1), Relaxed, Relaxed).is_ok()
+    }
+
+    pub(crate) fn end(&self, now: Monotonic) {
+        let took_ns = now.0.saturating_sub(self.begun.swap(0, Relaxed));
+        self.took_ns[self.count.fetch_add(1, Relaxed) % WRITES_KEPT].store(took_ns, Relaxed);
+        self.last_ended.store(now.0, Relaxed);
+    }
+
+    /// How long recent writes took at least; `None` if there were none.
+    pub(crate) fn recent(&self, now: Monotonic) -> Option<Duration> {
+        let age = |at: &AtomicU64| match at.load(Relaxed) {
+            0 => None,
+            at => Some(now.since(Monotonic(at))),
+        };
+        if let Some(hung) = age(&self.begun).filter(|age| *age >= HUNG_AFTER) {
+            return Some(hung);
+        }
+
+        age(&self.last_ended).filter(|age| *age < VALID_FOR)?;
+        self.took_ns.iter().map(|took_ns| Duration::from_nanos(took_ns.load(Relaxed))).min()
+    }
+}
