@@ -13,6 +13,7 @@ mod full;
 mod lines;
 mod mutants;
 mod panics;
+mod progress;
 mod retention;
 mod ruler;
 mod seeds;

@@ -13,7 +13,7 @@
 //! rules and restores of etcd), `moves` and `steps` (shard moves), `scenarios`, `operations` and
 //! `stage` (the scripts), `windows`, `tier` and `statsd` (downsampling), `site` and `roaming` (a
 //! second data center), `ruler`, `settle` (the second phase), `machine`, `admin`, `etcd`,
-//! `retention`, `bucket`, `counts` (costs).
+//! `retention`, `bucket`, `progress` (overload), `counts` (costs).
 //!
 //! Always holds: a seed gives the same run each time. No address here is reached by a real socket.
 
@@ -31,6 +31,7 @@ mod network;
 mod operations;
 mod outages;
 mod plan;
+mod progress;
 mod readers;
 mod retention;
 mod roaming;
@@ -54,6 +55,7 @@ use m3_io::sim::{Crash, Rng, World};
 use m3_io::{Notify, Semaphore, spawn, spawn_join, time};
 use machine::{Machine, name_of};
 use plan::{Moves, Plan};
+pub use progress::ProgressScenario;
 pub use ruler::scenarios::RulerScenario;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -86,6 +88,14 @@ pub fn run_with_site(seed: u64) -> Result<Report, Failure> {
 /// As [`run`], and if an alert or a recorded series is interrupted, or a failover is late.
 pub fn run_rules(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--rules ", |rng| Plan::for_ruler(seed, rng))
+}
+
+/// Runs `seed` with a [`ProgressScenario`]. Seeds take them in turn.
+///
+/// # Errors
+/// As [`run`], and if a request fails or is late although the cluster could serve it.
+pub fn run_progress(seed: u64) -> Result<Report, Failure> {
+    run_seed(seed, "--progress ", |rng| Plan::for_progress(seed, rng))
 }
 
 /// Runs `seed` with retention rules that change, among deletions, moves, restores and wrong clocks.

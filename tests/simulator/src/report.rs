@@ -99,6 +99,8 @@ pub enum Event {
     MajorityLost,
     LossAccepted,
     CorruptedFile,
+    Pause,
+    HalfBrokenNode,
     SlowDisk,
     StalledDisk,
     ClockJump,

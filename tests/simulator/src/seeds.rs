@@ -4,7 +4,7 @@
 //! T]` runs many. With `--cluster` they are seeds with several nodes, and with `--sites` these also
 //! have a second data center. `--rules` plays scripts of faults against recording and alerting
 //! rules, `--retention` random schedules against retention rules, and `--bucket` against old blocks
-//! in object storage.
+//! in object storage. `--progress` plays overload and half-broken nodes.
 //! `--log` shows what the nodes log, and what is done to a cluster.
 
 use m3_sim::{RunSeed, Summary, cluster, run_seeds};
@@ -14,8 +14,8 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
 
-const USAGE: &str = "usage: m3-sim [--cluster | --sites | --rules | --retention | --bucket] \
-                     [--log] (--seed N | --seeds COUNT [--from N] [--threads T])";
+const USAGE: &str = "usage: m3-sim [--cluster | --sites | --rules | --retention | --bucket \
+                     | --progress] [--log] (--seed N | --seeds COUNT [--from N] [--threads T])";
 
 #[derive(Debug, Default)]
 struct Plan {
@@ -82,6 +82,7 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
             "--rules" => plan.run = Some(cluster::run_rules),
             "--retention" => plan.run = Some(cluster::run_retention),
             "--bucket" => plan.run = Some(cluster::run_bucket),
+            "--progress" => plan.run = Some(cluster::run_progress),
             "--log" => plan.is_logged = true,
             "--seed" => plan.seed = Some(number()?),
             "--seeds" => plan.seeds = number()?,

@@ -4,11 +4,12 @@
 //! recovery from one fault would hide that another is never repaired.
 
 use super::machine::{API_PORT, NODE_PORT, name_of};
-use super::{RulerScenario, bucket, etcd, ruler, site, statsd, tenants, windows};
+use super::{ProgressScenario, RulerScenario, bucket, etcd, ruler, site, statsd, tenants, windows};
 use m3_io::descriptors::DescriptorShares;
 use m3_io::sim::{HostId, Rng};
 use m3_state::settings::Settings;
 use serde_json::json;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The shortest `blocks.freeAfter` in runs with retention rules.
@@ -61,6 +62,7 @@ pub(super) enum Scenario {
     LateSamplesAndLostDisks,
     Tier(windows::Schedule),
     Ruler(RulerScenario),
+    Progress(ProgressScenario),
     RetentionRules,
     /// A random schedule against a bucket, or a directed one.
     Bucket(Option<bucket::Race>),
@@ -193,6 +195,32 @@ impl Plan {
             nodes,
             has_ruler: true,
             ..Self::scripted((Scenario::Ruler(scenario), &[nodes]), rng)
+        }
+    }
+
+    /// Three replicas on three or five nodes. Beside a half-broken node, some also downsample.
+    pub(super) fn for_progress(seed: u64, rng: &mut Rng) -> Self {
+        use ProgressScenario as Script;
+        let script = Script::ALL[seed as usize % Script::ALL.len()];
+        let has_five =
+            script == Script::Burst || script != Script::FailingWrites && rng.chance(300);
+        let nodes = if has_five { 5 } else { 3 };
+        let has_bucket = script == Script::CannotReachBucket;
+        let has_windows =
+            matches!(script, Script::CannotCallOut | Script::CannotReachOnePeer | Script::SlowDisk);
+
+        // The bucket is on the machine of Alertmanager, and two scripts count all work.
+        let has_ruler =
+            !has_bucket && !matches!(script, Script::ClientsLeave | Script::FailingWrites);
+        Self {
+            nodes,
+            members: nodes,
+            write_timeout_ms: 4000,
+            has_ruler,
+            has_bucket,
+            has_windows,
+            has_statsd: has_windows,
+            ..Self::scripted((Scenario::Progress(script), &[3]), rng)
         }
     }
 
@@ -520,7 +548,28 @@ impl Plan {
             settings.bucket = Some(bucket::setup(rng, collects));
             settings.flush.look_every /= if collects { 3 } else { 1 };
         }
+
+        self.shrink_pools(&mut settings);
         settings
+    }
+
+    /// Makes links and admission so small that a few clients fill them.
+    fn shrink_pools(&self, settings: &mut Settings) {
+        let (requests_max, concurrency) = match self.moves {
+            Moves::Scripted(Scenario::Progress(ProgressScenario::Burst)) => (2, 4),
+            // Enough for many fragments to wait on the cores.
+            Moves::Scripted(Scenario::Progress(_)) => (32, 3),
+            // These rely on the order of their requests.
+            Moves::Scripted(_) => return,
+            Moves::None | Moves::Random => (2 + self.shards as u32 % 3, 1),
+        };
+        settings.links.requests_max = requests_max;
+        settings.config.query.concurrency = concurrency;
+
+        // Every query then needs the bucket.
+        if let Some(setup) = &mut settings.bucket {
+            Arc::get_mut(setup).expect("it was just made").options.cache_bytes = 0;
+        }
     }
 
     /// The settings of a node that is no longer one of the cluster.

@@ -123,7 +123,7 @@ async fn groups(sim: &Simulation, node: &Machine) -> Result<Vec<Value>, String> 
 }
 
 /// The last turn of each group, if all were later than `after_ms` and had no error.
-async fn turns_after(
+pub(super) async fn turns_after(
     sim: &Simulation,
     node: &Machine,
     after_ms: i64,

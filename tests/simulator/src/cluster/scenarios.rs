@@ -65,6 +65,7 @@ pub(super) async fn play(sim: &Rc<Simulation>, scenario: Scenario) {
         Scenario::FilesOfOpenWindows => windows::scenarios::files_of_open_windows(stage).await,
         Scenario::StatsdTakeovers => statsd::takeovers(stage).await,
         Scenario::Ruler(scenario) => Box::pin(scenario.play(sim)).await,
+        Scenario::Progress(scenario) => Box::pin(scenario.play(sim)).await,
         Scenario::RetentionRules | Scenario::Bucket(_) => {
             unreachable!("it has its own set-up and checks")
         }

@@ -28,7 +28,7 @@ pub(super) fn settings(host: HostId) -> Value {
 }
 
 /// Increments some counters through `node`, if that is ready.
-async fn increment(sim: &Simulation, node: &Machine) {
+pub(super) async fn increment(sim: &Simulation, node: &Machine) {
     if node.ready().await.is_err() {
         return;
     }
@@ -73,6 +73,13 @@ pub(super) async fn totals(sim: &Simulation) -> Result<Totals, String> {
     Ok(last)
 }
 
+/// Succeeds if all increments are stored.
+pub(super) async fn check_exact(sim: &Simulation) -> Result<(), String> {
+    let stored = totals(sim).await?;
+    let sent = *sim.statsd_sent.borrow();
+    if stored == sent { Ok(()) } else { Err(format!("{stored:?} of {sent:?}")) }
+}
+
 /// Each owner ends in turn while increments go to all nodes. Then all end between two increments,
 /// and only storage has the totals. At last two owners store the same intervals.
 pub(super) async fn takeovers(stage: &Stage) {
@@ -85,14 +92,8 @@ pub(super) async fn takeovers(stage: &Stage) {
             stage.wait(300).await;
         }
     };
-    let wait_until_exact = async || {
-        until("the StatsD totals are wrong", async || {
-            let stored = totals(sim).await?;
-            let sent = *sim.statsd_sent.borrow();
-            if stored == sent { Ok(()) } else { Err(format!("{stored:?} of {sent:?}")) }
-        })
-        .await;
-    };
+    let wait_until_exact =
+        async || until("the StatsD totals are wrong", async || check_exact(sim).await).await;
     send_for(3000).await;
     for owner in [a, b, l] {
         sim.end_somehow(owner).await;

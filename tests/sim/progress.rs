@@ -1,0 +1,65 @@
+//! One seed of each script of overload and half-broken nodes, which asserts its own bounds. More
+//! are run by `m3-sim --progress --seeds COUNT`.
+
+use m3_sim::Event;
+use m3_sim::cluster::{ProgressScenario, run_progress};
+
+fn play(scenario: ProgressScenario) {
+    let report = run_progress(scenario as u64).unwrap_or_else(|failure| panic!("{failure}"));
+    assert_eq!(report.count(Event::Scenario), 1);
+}
+
+#[test]
+fn a_backlog_on_all_nodes_does_not_deadlock_their_links() {
+    play(ProgressScenario::Burst);
+}
+
+#[test]
+fn three_times_the_capacity_is_shed_and_the_capacity_is_served() {
+    play(ProgressScenario::AboveCapacity);
+}
+
+#[test]
+fn a_cluster_recovers_within_ten_seconds_of_a_stall() {
+    play(ProgressScenario::Stall);
+}
+
+#[test]
+fn work_stops_on_all_nodes_when_its_clients_leave() {
+    play(ProgressScenario::ClientsLeave);
+}
+
+#[test]
+fn rules_keep_their_share_of_the_cores_beside_a_flood_of_queries() {
+    play(ProgressScenario::RulesBesideFlood);
+}
+
+#[test]
+fn retries_do_not_multiply_failing_writes() {
+    play(ProgressScenario::FailingWrites);
+}
+
+#[test]
+fn a_node_that_cannot_call_out_harms_no_other() {
+    play(ProgressScenario::CannotCallOut);
+}
+
+#[test]
+fn a_node_that_cannot_reach_one_peer_harms_no_other() {
+    play(ProgressScenario::CannotReachOnePeer);
+}
+
+#[test]
+fn reads_avoid_a_node_with_a_slow_disk() {
+    play(ProgressScenario::SlowDisk);
+}
+
+#[test]
+fn reads_avoid_a_node_with_a_slow_network() {
+    play(ProgressScenario::SlowNetwork);
+}
+
+#[test]
+fn reads_avoid_a_node_that_cannot_reach_the_bucket() {
+    play(ProgressScenario::CannotReachBucket);
+}

@@ -1,0 +1,59 @@
+//! Scripts that check progress: under [`overload`] and beside a [`half_broken`] node, requests must
+//! succeed, and within a bound. Rules are evaluated meanwhile, and the usual checks follow.
+
+mod half_broken;
+mod load;
+mod overload;
+
+use super::Simulation;
+use std::rc::Rc;
+
+/// The scripts of [`crate::cluster::run_progress`]. The number of each is its first seed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProgressScenario {
+    Burst,
+    AboveCapacity,
+    Stall,
+    ClientsLeave,
+    RulesBesideFlood,
+    FailingWrites,
+    CannotCallOut,
+    CannotReachOnePeer,
+    SlowDisk,
+    SlowNetwork,
+    CannotReachBucket,
+}
+
+impl ProgressScenario {
+    pub(super) const ALL: [Self; 11] = [
+        Self::Burst,
+        Self::AboveCapacity,
+        Self::Stall,
+        Self::ClientsLeave,
+        Self::RulesBesideFlood,
+        Self::FailingWrites,
+        Self::CannotCallOut,
+        Self::CannotReachOnePeer,
+        Self::SlowDisk,
+        Self::SlowNetwork,
+        Self::CannotReachBucket,
+    ];
+
+    pub(super) async fn play(self, sim: &Rc<Simulation>) {
+        let load = &load::Load::prepare(sim).await;
+        match self {
+            Self::Burst => overload::burst(load).await,
+            Self::AboveCapacity => overload::above_capacity(load).await,
+            Self::Stall => overload::stall(load).await,
+            Self::ClientsLeave => overload::clients_leave(load).await,
+            Self::RulesBesideFlood => overload::rules_beside_flood(load).await,
+            Self::FailingWrites => overload::failing_writes(load).await,
+            Self::CannotCallOut => half_broken::cannot_call_out(load).await,
+            Self::CannotReachOnePeer => half_broken::cannot_reach_one_peer(load).await,
+            Self::SlowDisk => half_broken::slow_disk(load).await,
+            Self::SlowNetwork => half_broken::slow_network(load).await,
+            Self::CannotReachBucket => half_broken::cannot_reach_bucket(load).await,
+        }
+        load.set_cost_ms(0);
+    }
+}
