@@ -226,10 +226,15 @@ impl Catalog {
         ranges.map(|(_, last_ns)| last_ns).max().map_or(now_ns, |last_ns| last_ns.min(now_ns))
     }
 
-    /// Applies this catalog's namespaces to a store.
+    /// Applies this catalog's namespaces and tenant label to a store.
     pub fn apply(&self, store: &mut CoreStore) {
         store.set_namespaces(&self.storage());
         store.share_extents(&self.extents);
+        store.exemplars_mut().set_tenant_label(self.tenant_label());
+    }
+
+    fn tenant_label(&self) -> Option<&str> {
+        self.tenants.as_ref().map(|tenancy| tenancy.label.as_str())
     }
 }
 

@@ -1,14 +1,17 @@
 //! The exemplars of one core: the newest ones, of all namespaces together.
 //!
-//! Exemplars are kept in a ring in arrival order, and the oldest is evicted when it is full. Each
-//! has a sequence number, by which its series refers to it. The commit log has every exemplar.
+//! When the storage is full, the tenant that uses most of it loses the exemplar that arrived first.
+//! Each has a sequence number, by which its series refers to it. The commit log has every exemplar.
 //! Replay collects them first and inserts them at the end ([`Exemplars::settle`]), because the log
 //! may have duplicates, and older ones after newer ones.
 //!
-//! An out-of-order exemplar is accepted if its write allows that. It never evicts a newer one.
+//! An out-of-order exemplar is accepted if its write allows that. It never evicts a newer one of
+//! its tenant.
 //!
 //! Always holds: the exemplars of a series ascend. There are at most as many as allowed, and they
 //! take at most [`BYTES_EACH`] bytes times that.
+
+mod tenants;
 
 use crate::commitlog::Payload;
 use m3_metric::exemplar::SeriesExemplars;
@@ -18,6 +21,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, Range};
 use std::rc::Rc;
+use tenants::TenantUsage;
 
 /// Bytes that an exemplar may take on average, with the labels of its series. Most take a third.
 const BYTES_EACH: usize = 1024;
@@ -70,9 +74,10 @@ pub enum ExemplarOutcome {
 #[derive(Debug, Default)]
 pub struct Exemplars {
     count_max: usize,
-    ring: VecDeque<StoredExemplar>,
-    /// The sequence number of the first exemplar in the ring.
-    first: u64,
+    by_number: BTreeMap<u64, StoredExemplar>,
+    /// No number is used twice, so that a scan over them sees no exemplar twice.
+    next_number: u64,
+    tenants: TenantUsage,
     /// The sequence numbers of each series' exemplars, in exemplar order.
     by_series: BTreeMap<Rc<Series>, VecDeque<u64>>,
     bytes: usize,
@@ -87,14 +92,27 @@ impl Exemplars {
         self.shrink();
     }
 
+    /// Divides the storage among the values of this label from now on.
+    pub fn set_tenant_label(&mut self, label: Option<&str>) {
+        if self.tenants.label.as_deref() == label {
+            return;
+        }
+
+        self.tenants.clear();
+        self.tenants.label = label.map(str::to_owned);
+        for (number, held) in &self.by_number {
+            self.tenants.add(*number, held);
+        }
+    }
+
     #[must_use]
     pub fn len(&self) -> usize {
-        self.ring.len()
+        self.by_number.len()
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.ring.is_empty()
+        self.by_number.is_empty()
     }
 
     /// Estimated bytes of memory.
@@ -144,10 +162,12 @@ impl Exemplars {
             return ExemplarOutcome::Rejected;
         }
 
-        let next = self.first + self.ring.len() as u64;
+        let next = self.next_number;
+        self.next_number += 1;
         self.by_series.entry(Rc::clone(&held.series)).or_default().insert(at, next);
         self.bytes += held.bytes();
-        self.ring.push_back(held);
+        self.tenants.add(next, &held);
+        self.by_number.insert(next, held);
         self.shrink();
         ExemplarOutcome::New
     }
@@ -161,35 +181,47 @@ impl Exemplars {
         numbers.partition_point(is_before)
     }
 
-    /// Whether adding `held` would evict a newer exemplar.
+    /// Whether adding `held` would evict a newer exemplar of its tenant.
     fn is_full_of_newer(&self, held: &StoredExemplar) -> bool {
-        let is_full = self.ring.len() >= self.count_max
+        let is_full = self.by_number.len() >= self.count_max
             || self.bytes.saturating_add(held.bytes()) > self.bytes_max();
         let is_newer = |first: &StoredExemplar| first.exemplar.timestamp > held.exemplar.timestamp;
-        is_full && self.ring.front().is_some_and(is_newer)
+        let evicted = || match self.tenants.label {
+            Some(_) => self.get(self.tenants.evicted_by(held)?),
+            None => self.by_number.values().next(),
+        };
+        is_full && evicted().is_some_and(is_newer)
     }
 
     fn shrink(&mut self) {
-        while self.ring.len() > self.count_max || self.bytes > self.bytes_max() {
-            let Some(oldest) = self.ring.front() else { return };
-            let numbers = self.by_series.get(&oldest.series);
-            let at = numbers.map_or(0, |numbers| self.place(numbers, &oldest.exemplar));
-            let Some(oldest) = self.ring.pop_front() else { return };
-            self.first += 1;
-            self.bytes -= oldest.bytes();
+        while self.by_number.len() > self.count_max || self.bytes > self.bytes_max() {
+            let evicted = match self.tenants.next_evicted() {
+                Some(number) => self.by_number.remove_entry(&number),
+                None => self.by_number.pop_first(),
+            };
+            let (number, evicted) = evicted.expect("a full storage has exemplars");
+            self.tenants.remove(number, &evicted);
+            self.bytes -= evicted.bytes();
 
-            if let Some(numbers) = self.by_series.get_mut(&oldest.series) {
-                debug_assert_eq!(
-                    numbers.get(at),
-                    Some(&(self.first - 1)),
-                    "a series' exemplars ascend"
-                );
-                numbers.remove(at);
-                if numbers.is_empty() {
-                    self.by_series.remove(&oldest.series);
-                }
+            let numbers = self.by_series.get_mut(&evicted.series).expect("its series is listed");
+            let is_before = |other: &u64| {
+                self.by_number.get(other).is_some_and(|other| other.exemplar < evicted.exemplar)
+            };
+            let at = if numbers[0] == number { 0 } else { numbers.partition_point(is_before) };
+            debug_assert_eq!(numbers[at], number, "a series' exemplars ascend");
+            numbers.remove(at);
+            if numbers.is_empty() {
+                self.by_series.remove(&evicted.series);
             }
         }
+    }
+
+    /// Removes all exemplars, and returns them in order of arrival.
+    fn take_all(&mut self) -> impl Iterator<Item = StoredExemplar> + use<> {
+        self.by_series.clear();
+        self.tenants.clear();
+        self.bytes = 0;
+        std::mem::take(&mut self.by_number).into_values()
     }
 
     /// Drops the exemplars of deleted namespaces.
@@ -204,12 +236,7 @@ impl Exemplars {
             return;
         }
 
-        let ring = std::mem::take(&mut self.ring);
-        // A scan over sequence numbers must not see an exemplar twice.
-        self.first += ring.len() as u64;
-        self.by_series.clear();
-        self.bytes = 0;
-        for held in ring.into_iter().filter(|held| is_kept(&held.series)) {
+        for held in self.take_all().filter(|held| is_kept(&held.series)) {
             self.insert(LateExemplarPolicy::Accept, held);
         }
     }
@@ -250,31 +277,29 @@ impl Exemplars {
     }
 
     fn get(&self, number: u64) -> Option<&StoredExemplar> {
-        self.ring.get(usize::try_from(number.checked_sub(self.first)?).ok()?)
+        self.by_number.get(&number)
     }
 
-    /// The sequence numbers of all stored exemplars.
+    /// A range with the sequence numbers of all stored exemplars.
     #[must_use]
     pub fn numbers(&self) -> Range<u64> {
-        self.first..self.first + self.ring.len() as u64
+        *self.by_number.keys().next().unwrap_or(&self.next_number)..self.next_number
     }
 
     /// The longest prefix of `numbers` that takes at most `bytes_max` bytes in the commit log, but
     /// at least one exemplar; and an upper bound on its size.
     #[must_use]
     pub fn log_piece(&self, numbers: &Range<u64>, bytes_max: u64) -> (Range<u64>, u64) {
-        let begin = numbers.start.max(self.first);
+        let begin = numbers.start;
         let mut end = begin;
         let mut bytes = 0;
-        while end < numbers.end
-            && let Some(held) = self.get(end)
-        {
+        for (number, held) in self.by_number.range(numbers.clone()) {
             let more = log_bytes_max(&held.series.labels, &held.exemplar);
             if bytes > 0 && bytes + more > bytes_max {
                 break;
             }
             bytes += more;
-            end += 1;
+            end = number + 1;
         }
 
         (begin..end, bytes)
@@ -282,7 +307,7 @@ impl Exemplars {
 
     /// Appends the exemplars of `numbers` that are still stored to `payload`.
     pub fn log(&self, numbers: Range<u64>, payload: &mut Payload) {
-        for StoredExemplar { exemplar, series } in numbers.filter_map(|number| self.get(number)) {
+        for (_, StoredExemplar { exemplar, series }) in self.by_number.range(numbers) {
             payload.exemplar(series.namespace, series.labels.as_bytes(), exemplar);
         }
     }
@@ -297,23 +322,20 @@ impl Exemplars {
         }
     }
 
-    /// Sorts and deduplicates the collected exemplars, and drops the oldest beyond the limit.
+    /// Sorts and deduplicates the collected exemplars, and drops those beyond the limit.
     fn sort_collected(&mut self) {
         let by_time = |a: &StoredExemplar, b: &StoredExemplar| {
             a.exemplar.cmp(&b.exemplar).then_with(|| a.series.cmp(&b.series))
         };
         self.collected.sort_by(by_time);
         self.collected.dedup();
-        let surplus = self.collected.len().saturating_sub(self.count_max);
-        self.collected.drain(..surplus);
+        self.tenants.truncate(&mut self.collected, self.count_max);
     }
 
     /// Inserts the exemplars that replay collected, in order with those written meanwhile.
     pub fn settle(&mut self) {
-        self.first += self.ring.len() as u64;
-        self.collected.extend(self.ring.drain(..));
-        self.by_series.clear();
-        self.bytes = 0;
+        let written = self.take_all();
+        self.collected.extend(written);
         self.sort_collected();
         for held in std::mem::take(&mut self.collected) {
             self.insert(LateExemplarPolicy::Accept, held);

@@ -189,3 +189,32 @@ fn out_of_order_exemplars_are_inserted_in_order() {
     assert_eq!(add(&mut exemplars, "b", 64), ExemplarOutcome::New);
     assert_eq!((exemplars.by_series.len(), exemplars.len()), (1, 4));
 }
+
+#[test]
+fn the_tenant_that_uses_most_gives_way_also_in_a_replay() {
+    for busy in ["busy".to_owned(), "b".repeat(2500)] {
+        let [mut live, mut replayed] = [(); 2].map(|()| keeping(10));
+        live.add(HERE, LateExemplarPolicy::Accept, one("quiet", 5, 1.0));
+        live.set_tenant_label(Some("__name__"));
+        replayed.set_tenant_label(Some("__name__"));
+        replayed.collect(HERE, one("quiet", 5, 1.0));
+
+        let flood = (10..3000).map(|ns| one(&busy, ns, 1.0));
+        for sent in flood.chain([one("quiet", 1, 1.0)]) {
+            replayed.collect(HERE, sent.clone());
+            assert_eq!(live.add(HERE, LateExemplarPolicy::Accept, sent), ExemplarOutcome::New);
+        }
+        let late = live.add(HERE, LateExemplarPolicy::Accept, one(&busy, 9, 1.0));
+        assert_eq!(late, ExemplarOutcome::Rejected);
+        replayed.settle();
+
+        let first_ns = if busy == "busy" { 2992 } else { 2997 };
+        let wanted = [named(&busy, &Vec::from_iter(first_ns..3000)), named("quiet", &[1, 5])];
+        for exemplars in [live, replayed] {
+            let mut found = all(&exemplars, (0, 3000));
+            found.sort();
+            assert_eq!(found, wanted);
+            assert_eq!(exemplars.log_piece(&exemplars.numbers(), 1 << 20).0, exemplars.numbers());
+        }
+    }
+}
