@@ -128,6 +128,29 @@ struct Entries {
     turn: u64,
 }
 
+impl Entries {
+    /// The turns of the least recently used results, ascending. Tenants that have less than an
+    /// equal part of what is used up, be it bytes or entries, keep theirs.
+    fn turns_to_evict(&self, bytes_max: u64) -> Vec<u64> {
+        let mut by_tenant = hashbrown::HashMap::<_, (u64, Vec<u64>)>::new();
+        for (key, entry) in &self.by_key {
+            let (used, turns) = by_tenant.entry(&key.caller.tenants).or_default();
+            *used += if self.bytes > bytes_max { entry.bytes } else { 1 };
+            turns.push(entry.turn);
+        }
+
+        let part = by_tenant.values().map(|(used, _)| used).sum::<u64>() / by_tenant.len() as u64;
+        let large = by_tenant.into_values().filter(|(used, _)| *used >= part);
+        let mut turns = Vec::from_iter(large.flat_map(|(_, turns)| turns));
+
+        let last = turns.len() / EVICTED_PART;
+        turns.select_nth_unstable(last);
+        turns.truncate(last + 1);
+        turns.sort_unstable();
+        turns
+    }
+}
+
 /// The node's cache of range query results.
 #[derive(Default)]
 pub struct ResultCache {
@@ -212,7 +235,7 @@ impl ResultCache {
         Some(Arc::unwrap_or_clone(entry.kept))
     }
 
-    /// Caches a result, and evicts the least recently used ones.
+    /// Caches a result, and evicts others if the cache is full.
     pub fn keep(&self, key: Key, kept: CachedResult) {
         debug_assert!(kept.start_ms <= kept.end_ms, "a cached result has at least one step");
         if !self.has_room(&kept.series) {
@@ -234,11 +257,11 @@ impl ResultCache {
 
         let mut gone = Vec::from_iter(before);
         while entries.bytes > self.bytes_max || entries.by_key.len() > ENTRIES_MAX {
-            let mut turns: Vec<u64> = entries.by_key.values().map(|entry| entry.turn).collect();
-            let count = turns.len() / EVICTED_PART;
-            let newest = *turns.select_nth_unstable(count).1;
+            let evicted = entries.turns_to_evict(self.bytes_max);
             let Entries { by_key, bytes, .. } = &mut *entries;
-            for (_, entry) in by_key.extract_if(|_, entry| entry.turn <= newest) {
+            for (_, entry) in
+                by_key.extract_if(|_, entry| evicted.binary_search(&entry.turn).is_ok())
+            {
                 *bytes -= entry.bytes;
                 gone.push(entry);
             }

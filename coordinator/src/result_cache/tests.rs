@@ -2,6 +2,7 @@
 
 use super::*;
 use m3_metric::Labels;
+use m3_metric::caller::TenantScope;
 use m3_testing::Random;
 
 fn series(name: usize, times: impl Iterator<Item = i64>) -> Series {
@@ -142,4 +143,22 @@ fn the_memory_is_limited() {
         assert!(cache.take(&key, &Changes::default()).is_some());
     }
     assert_eq!(cache.stats().bytes, 0);
+}
+
+#[test]
+fn a_tenant_that_fills_the_cache_evicts_only_its_own_results() {
+    let of = |tenant, number: usize| {
+        let mut key = key(&number.to_string());
+        key.caller.tenants = Some(TenantScope::of_one("team", tenant));
+        key
+    };
+
+    for bytes_max in [4 << 10, 1 << 30] {
+        let cache = ResultCache::new(bytes_max);
+        cache.keep(of("quiet", 0), CachedResult::default());
+        (0..=ENTRIES_MAX).for_each(|at| cache.keep(of("busy", at), CachedResult::default()));
+
+        let keys = [of("quiet", 0), of("busy", 0), of("busy", ENTRIES_MAX)];
+        assert_eq!(keys.map(|key| cache.find(&key, 0).is_some()), [true, false, true]);
+    }
 }
