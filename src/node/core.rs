@@ -537,6 +537,7 @@ impl Core {
     /// is new.
     pub(super) fn add_families(&self, add: impl FnOnce(&mut Families) -> bool) {
         let Some(control_plane) = self.control_plane.clone() else { return };
+        self.set_time_of(&mut control_plane.families.borrow_mut());
         if !control_plane.add_families(add) {
             return;
         }

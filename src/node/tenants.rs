@@ -2,12 +2,18 @@
 
 use super::core::Core;
 use m3_cluster::tenants::Limit;
+use m3_io::time;
 use m3_metric::family::FamilyMetadata;
 use m3_state::families::{BYTES_MAX, Families, tenant_of};
 use m3_state::telemetry::TenantStats;
 use m3_status::problems::Topic;
 
 impl Core {
+    pub(super) fn set_time_of(&self, families: &mut Families) {
+        let now_s = u64::try_from(time::wall_ns() / 1_000_000_000).unwrap_or(0);
+        families.set_time(now_s, self.shared.settings.config.tenants.active_window);
+    }
+
     /// Adds the metric metadata of one request.
     pub(super) fn add_sent_families(&self, mut new: Vec<FamilyMetadata>) {
         self.add_families(|known| {
@@ -51,7 +57,8 @@ impl Core {
     pub(super) fn tenant_stats(&self) -> TenantStats {
         let mut stats = TenantStats::default();
         let Some(control_plane) = &self.control_plane else { return stats };
-        let families = control_plane.families.borrow();
+        let mut families = control_plane.families.borrow_mut();
+        self.set_time_of(&mut families);
         stats.is_file_bad = control_plane.are_overrides_bad();
         stats.dropped_metadata = families.dropped();
 

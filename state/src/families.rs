@@ -1,9 +1,11 @@
 //! Metric metadata: the type, help and unit of each family, for `/api/v1/metadata`.
 //!
 //! Senders repeat metadata every minute or with every sample. So each core forwards only entries
-//! that are new to it, and core 0 stores them ([`Families`]). The nodes of a cluster merge their
-//! entries.
+//! that it has not forwarded lately, and core 0 stores them ([`Families`]). The nodes of a cluster
+//! merge their entries.
 //!
+//! A family expires when its sender has not repeated it for `tenants.activeWindow`. It then counts
+//! for no limit, and is served until its space is needed, since its samples may still be queried.
 //! When the space is used up, the sender that has most of it gives way to the others.
 
 use foldhash::quality::FixedState;
@@ -11,9 +13,10 @@ use m3_io::time::Monotonic;
 use m3_metric::caller::ANONYMOUS;
 use m3_metric::family::{FamilyFilter, FamilyMetadata};
 use serde::{Deserialize, Serialize};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::BuildHasher;
+use std::time::Duration;
 
 /// Maximum size of all entries. The encoded document must fit into the KV store.
 pub const BYTES_MAX: usize = 2 << 20;
@@ -24,12 +27,38 @@ const PER_FAMILY_MAX: usize = 4;
 const FORWARDED_MAX: usize = 100_000;
 /// The size of an entry without its strings.
 const ENTRY_BYTES: usize = 32;
+/// How often an entry that is still sent is renewed within the active window.
+const RENEWALS_PER_WINDOW: u32 = 4;
+/// A family that was last sent so long before another one gives way to it, whoever has sent them.
+const ABANDONED_AFTER_S: u64 = 36 * 3600;
+/// One in so many requests of remote write 2.0 is decoded in full, to renew its metadata. A prime,
+/// so that it does not meet the same request of each scrape.
+const REQUESTS_PER_RENEWAL: u32 = 251;
 
-/// The hashes of the entries that a core has forwarded.
+/// What a core has forwarded to core 0.
 #[derive(Default)]
-pub struct ForwardedMetadata(RefCell<HashSet<u64>>);
+pub struct ForwardedMetadata {
+    hashes: RefCell<HashSet<u64>>,
+    cleared_ns: Cell<u64>,
+    requests: Cell<u32>,
+}
 
 impl ForwardedMetadata {
+    /// Counts a request whose metadata is skipped if its series are known, and returns whether it
+    /// is to be read all the same.
+    pub fn wants_renewal(&self) -> bool {
+        self.requests.set((self.requests.get() + 1) % REQUESTS_PER_RENEWAL);
+        self.requests.get() == 0
+    }
+
+    /// Forgets what was forwarded if that is due to be renewed.
+    pub fn expire(&self, now: Monotonic, active_window: Duration) {
+        if now.since(Monotonic(self.cleared_ns.get())) >= active_window / RENEWALS_PER_WINDOW {
+            self.cleared_ns.set(now.0);
+            self.hashes.borrow_mut().clear();
+        }
+    }
+
     /// The entries that this core has not forwarded since `limits_changed`. `labels` is the
     /// sender's tenant restriction.
     pub fn filter(
@@ -38,7 +67,7 @@ impl ForwardedMetadata {
         labels: &[(String, String)],
         limits_changed: Monotonic,
     ) -> Vec<FamilyMetadata> {
-        let mut forwarded = self.0.borrow_mut();
+        let mut forwarded = self.hashes.borrow_mut();
         let is_new = |family: &&FamilyMetadata| {
             let FamilyMetadata { family, metric_type, help, unit, .. } = family;
             let key = (family, metric_type.name(), help, unit, labels, limits_changed.0);
@@ -66,6 +95,9 @@ struct Entry {
     /// nodes agree on which entries stay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     turn: Option<u32>,
+    /// When it was last sent, in seconds since the epoch; zero from a release that did not say.
+    #[serde(default, rename = "sent")]
+    sent_s: u64,
 }
 
 /// A metadata entry as the API returns it.
@@ -100,9 +132,31 @@ impl Entry {
 /// The entries of the senders with one tenant restriction.
 #[derive(Debug, Default)]
 struct Sender {
-    families: BTreeSet<String>,
+    /// When each family was last sent.
+    families: BTreeMap<String, u64>,
+    /// The same, the oldest first.
+    by_age: BTreeSet<(u64, String)>,
     /// Of the entries and of those names.
     bytes: usize,
+}
+
+impl Sender {
+    /// Notes that a family was sent. An earlier note that is ahead of `now_s` does not count.
+    fn renew(&mut self, family: &str, mut sent_s: u64, now_s: u64) {
+        match self.families.remove_entry(family) {
+            Some((family, before_s)) => {
+                self.by_age.remove(&(before_s, family));
+                sent_s = sent_s.max(before_s.min(now_s));
+            }
+            None => self.bytes += family.len(),
+        }
+        self.families.insert(family.to_owned(), sent_s);
+        self.by_age.insert((sent_s, family.to_owned()));
+    }
+
+    fn oldest(&self) -> &(u64, String) {
+        self.by_age.first().expect("a sender without families is removed")
+    }
 }
 
 /// The tenant of a sender with these labels.
@@ -120,26 +174,60 @@ pub struct Families {
     changes: u64,
     /// The entries of clients that were dropped or evicted for lack of space.
     dropped: u64,
+    now_s: u64,
+    active_window_s: u64,
+    /// When a renewal last counted as a change.
+    renewed_s: u64,
 }
 
 impl Families {
-    /// Adds entries and returns whether any is new. Those without space are dropped.
-    pub fn add(&mut self, families: Vec<FamilyMetadata>) -> bool {
-        let mut is_changed = false;
-        for FamilyMetadata { family, metric_type, help, unit, labels } in families {
-            let entry =
-                Entry { r#type: metric_type.name().to_owned(), help, unit, labels, turn: None };
-            let is_added = self.add_one(family, entry);
-            self.dropped += u64::from(is_added.is_none());
-            is_changed |= is_added == Some(true);
-        }
-        is_changed
+    /// Sets the time for the calls that follow.
+    pub const fn set_time(&mut self, now_s: u64, active_window: Duration) {
+        self.now_s = now_s;
+        self.active_window_s = active_window.as_secs();
     }
 
-    /// Returns whether the entry is new; `None` if there is no space for it.
-    fn add_one(&mut self, family: String, mut entry: Entry) -> Option<bool> {
-        if self.by_name.get(&family).into_iter().flatten().any(|one| one.is_same(&entry)) {
-            return Some(false);
+    const fn is_active(&self, sent_s: u64) -> bool {
+        self.now_s.abs_diff(sent_s) <= self.active_window_s
+    }
+
+    /// Adds or renews entries, and returns whether to save them. Those without space are dropped.
+    pub fn add(&mut self, families: Vec<FamilyMetadata>) -> bool {
+        let before = self.changes;
+        for FamilyMetadata { family, metric_type, help, unit, labels } in families {
+            let r#type = metric_type.name().to_owned();
+            let entry = Entry { r#type, help, unit, labels, turn: None, sent_s: self.now_s };
+            let is_dropped = self.add_one(family, entry).is_none();
+            self.dropped += u64::from(is_dropped);
+        }
+        self.changes != before
+    }
+
+    /// Renews the stored entry that is the same as `entry`, and returns whether there is one.
+    fn renew(&mut self, family: &str, entry: &Entry) -> bool {
+        let mut all = self.by_name.get_mut(family).into_iter().flatten();
+        let Some(known) = all.find(|one| one.is_same(entry)) else { return false };
+        if (entry.sent_s..=self.now_s).contains(&known.sent_s) {
+            return true;
+        }
+
+        known.sent_s = entry.sent_s;
+        let sender = self.senders.get_mut(&entry.labels).expect("an entry has a sender");
+        sender.renew(family, entry.sent_s, self.now_s);
+
+        // A change makes the node save all entries and send them to all others.
+        let period_s = self.active_window_s / u64::from(RENEWALS_PER_WINDOW);
+        if self.now_s.abs_diff(self.renewed_s) >= period_s {
+            self.renewed_s = self.now_s;
+            self.changes += 1;
+        }
+        true
+    }
+
+    /// `None` if there is no space for the entry.
+    fn add_one(&mut self, family: String, mut entry: Entry) -> Option<()> {
+        if self.renew(&family, &entry) {
+            return Some(());
         }
 
         let added = |all: &Self| {
@@ -147,15 +235,14 @@ impl Families {
         };
         let own_bytes = self.senders.get(&entry.labels).map_or(0, |sender| sender.bytes);
         while self.bytes + added(self) > BYTES_MAX {
-            self.evict(own_bytes + family.len() + entry.bytes())?;
+            let sender = self.giving_way_to(&entry, own_bytes + family.len() + entry.bytes())?;
+            self.evict_oldest(&sender);
         }
 
         self.bytes += added(self);
         let sender = self.senders.entry(entry.labels.clone()).or_default();
         sender.bytes += entry.bytes();
-        if sender.families.insert(family.clone()) {
-            sender.bytes += family.len();
-        }
+        sender.renew(&family, entry.sent_s, self.now_s);
         let known = self.by_name.entry(family).or_default();
 
         // An entry never replaces one of another tenant.
@@ -172,31 +259,58 @@ impl Families {
 
         known.push(entry);
         self.changes += 1;
-        Some(true)
+        Some(())
     }
 
-    /// Evicts a family of the largest sender, if that keeps more than `bytes_min`. So nodes that
-    /// merge their entries never evict in turns.
-    fn evict(&mut self, bytes_min: usize) -> Option<()> {
-        let (labels, largest) = self.senders.iter_mut().max_by_key(|(_, sender)| sender.bytes)?;
-        let family = largest.families.last()?.clone();
-        let entries = self.by_name.get_mut(&family).expect("a sender's families have entries");
-        let freed: usize =
-            entries.iter().filter(|one| one.labels == *labels).map(Entry::bytes).sum();
-        if largest.bytes - freed - family.len() < bytes_min {
-            return None;
+    /// The sender whose oldest family makes room for `new`. That family is abandoned; or else its
+    /// sender is the largest and keeps `bytes_min`; or else it is an expired one of the same
+    /// sender. None of these holds both ways, so nodes that merge never evict in turns.
+    fn giving_way_to(&self, new: &Entry, bytes_min: usize) -> Option<Vec<(String, String)>> {
+        let older_by_s = |sender: &Sender| new.sent_s.saturating_sub(sender.oldest().0);
+        let mut senders = self.senders.iter();
+        if let Some((labels, _)) = senders.find(|(_, of)| older_by_s(of) > ABANDONED_AFTER_S) {
+            return Some(labels.clone());
         }
 
-        self.dropped += entries.extract_if(.., |one| one.labels == *labels).count() as u64;
-        largest.families.pop_last();
-        largest.bytes -= freed + family.len();
+        let (labels, largest) = self.senders.iter().max_by_key(|(_, sender)| sender.bytes)?;
+        let (_, family) = largest.oldest();
+        let entries = self.by_name[family].iter().filter(|one| one.labels == *labels);
+        let left = largest.bytes - family.len() - entries.map(Entry::bytes).sum::<usize>();
+        if left >= bytes_min && self.is_active(new.sent_s) {
+            return Some(labels.clone());
+        }
+
+        let own = self.senders.get(&new.labels)?;
+        (older_by_s(own) > self.active_window_s).then(|| new.labels.clone())
+    }
+
+    fn evict_oldest(&mut self, labels: &[(String, String)]) {
+        let sender = self.senders.get_mut(labels).expect("the sender was just chosen");
+        let (sent_s, family) = sender.by_age.pop_first().expect("a sender has families");
+        let entries = self.by_name.get_mut(&family).expect("a sender's families have entries");
+        let evicted = Vec::from_iter(entries.extract_if(.., |one| one.labels == labels));
+        let freed: usize = evicted.iter().map(Entry::bytes).sum();
+
+        sender.families.remove(&family);
+        sender.bytes -= freed + family.len();
+        if sender.families.is_empty() {
+            self.senders.remove(labels);
+        }
+
         self.bytes -= freed;
         if entries.is_empty() {
             self.by_name.remove(&family);
             self.bytes -= family.len();
         }
+
+        if self.is_active(sent_s) {
+            self.dropped += evicted.len() as u64;
+        }
         self.changes += 1;
-        Some(())
+    }
+
+    fn count_active(&self, sender: &Sender) -> u64 {
+        sender.families.values().filter(|sent_s| self.is_active(**sent_s)).count() as u64
     }
 
     /// How many entries were dropped for lack of space.
@@ -205,11 +319,12 @@ impl Families {
         self.dropped
     }
 
-    /// For each sender: its tenant by `label`, and the number of its families.
+    /// For each sender: its tenant by `label`, and the number of its families that have not
+    /// expired.
     pub fn counts(&self, label: &str) -> impl Iterator<Item = (&str, u64)> {
         self.senders
             .iter()
-            .map(move |(of, sender)| (tenant_of(of, label), sender.families.len() as u64))
+            .map(move |(of, sender)| (tenant_of(of, label), self.count_active(sender)))
     }
 
     /// Removes and returns those `new` entries of one sender with which its tenant would have more
@@ -221,13 +336,14 @@ impl Families {
         most: u64,
     ) -> Vec<FamilyMetadata> {
         let Some(labels) = new.first().map(|first| &first.labels) else { return Vec::new() };
-        let own = self.counts(label).filter(|(tenant, _)| *tenant == tenant_of(labels, label));
-        let room = most.saturating_sub(own.map(|(_, count)| count).sum());
+        let tenant = tenant_of(labels, label);
+        let own = self.senders.iter().filter(|(of, _)| tenant_of(of, label) == tenant);
+        let room = most.saturating_sub(own.map(|(_, sender)| self.count_active(sender)).sum());
         let sender = self.senders.get(labels);
 
         let mut added = BTreeSet::new();
         let mut fits = |family: &String| {
-            sender.is_some_and(|sender| sender.families.contains(family))
+            sender.and_then(|of| of.families.get(family)).is_some_and(|at| self.is_active(*at))
                 || added.contains(family)
                 || (added.len() as u64) < room && added.insert(family.clone())
         };
@@ -250,7 +366,10 @@ impl Families {
         self.changes != before
     }
 
-    fn merge_one(&mut self, family: &str, entry: Entry) {
+    fn merge_one(&mut self, family: &str, mut entry: Entry) {
+        entry.sent_s = entry.sent_s.min(self.now_s);
+        self.renew(family, &entry);
+
         let known = self.by_name.get_mut(family).into_iter().flatten();
         let of_tenant: Vec<_> = known.filter(|one| one.labels == entry.labels).collect();
         let rival = if of_tenant.iter().any(|one| one.is_same(&entry)) {
@@ -270,6 +389,8 @@ impl Families {
         if rival.rank() < entry.rank() && bytes <= BYTES_MAX {
             let sender = self.senders.get_mut(&entry.labels).expect("the rival has this sender");
             sender.bytes = sender.bytes - rival.bytes() + entry.bytes();
+            entry.sent_s = entry.sent_s.max(rival.sent_s);
+            sender.renew(family, entry.sent_s, self.now_s);
             *rival = entry;
             self.bytes = bytes;
             self.changes += 1;
@@ -309,7 +430,8 @@ impl Families {
     #[must_use]
     pub fn decode(document: &[u8]) -> Option<Self> {
         let by_name: BTreeMap<String, Vec<Entry>> = serde_json::from_slice(document).ok()?;
-        let mut families = Self::default();
+        let sent = by_name.values().flatten().map(|entry| entry.sent_s);
+        let mut families = Self { now_s: sent.max().unwrap_or(0), ..Self::default() };
         for (name, entries) in by_name {
             for entry in entries {
                 families.add_one(name.clone(), entry);
@@ -406,6 +528,36 @@ mod tests {
             assert!(counts["a"] > 900 && counts["b"] > 900 && counts["c"] == 10, "{counts:?}");
             assert_eq!(node.bytes, copy(&node).bytes);
         }
+    }
+
+    fn of_team(team: &str, prefix: &str, count: usize) -> Vec<FamilyMetadata> {
+        let one = |at| FamilyMetadata {
+            labels: vec![("team".to_owned(), team.to_owned())],
+            ..metadata(&format!("{prefix}{at}"), &"h".repeat(4000))
+        };
+        (0..count).map(one).collect()
+    }
+
+    #[test]
+    fn families_that_are_no_longer_sent_make_room_on_all_nodes() {
+        let copy = |of: &Families| Families::decode(&of.encode()).unwrap();
+        let [mut one, mut other] = [(); 2].map(|()| Families::default());
+        let mut send = |now_s, new| {
+            one.set_time(now_s, Duration::from_secs(100));
+            other.set_time(now_s, Duration::from_secs(100));
+            assert!(one.add(new));
+            assert!((0..5).any(|_| !(one.merge(copy(&other)) | other.merge(copy(&one)))));
+            assert_eq!((&one.by_name, one.bytes), (&other.by_name, copy(&other).bytes));
+
+            let excess = other.take_excess(&mut of_team("a", "next", 500), "team", 500).len();
+            (excess, other.by_name.contains_key("daily0"), other.dropped())
+        };
+
+        assert_eq!(send(1000, of_team("b", "daily", 1)), (0, true, 0));
+        assert_eq!(send(1000, of_team("a", "old", 500)), (500, true, 0));
+        assert_eq!(send(1080, of_team("a", "old", 10)), (500, true, 0));
+        assert_eq!(send(1160, of_team("a", "new", 300)), (310, true, 0));
+        assert_eq!(send(1_000_000, of_team("c", "other", 500)), (0, true, 0));
     }
 
     #[test]
