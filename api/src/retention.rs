@@ -4,10 +4,12 @@ use super::{CallHandler, check_sees_all, not_ready, reject};
 use m3_config::read_retention_rules;
 use m3_coordinator::Measurement;
 use m3_coordinator::message::Message;
+use m3_dbnode::catalog::Catalog;
 use m3_dbnode::read_range::range_ns;
 use m3_dbnode::request::LateRequest;
 use m3_dbnode::retention::{Usage, duration_text};
 use m3_http::api::{ApiError, Reply, RetentionCall};
+use m3_io::time;
 use m3_metric::Caller;
 use m3_state::message::{NodeMessage, NotInForce};
 use serde_json::{Value, json};
@@ -94,8 +96,27 @@ impl CallHandler {
         let cores = cores.map_err(reject)?;
         // Not all dirty windows, since late samples may never cease.
         let windows = cores.iter().map(|core| core.waiting.of_all_series).max();
-        Ok(Reply::Data(json!({ "windows": windows }).to_string()))
+        let mut data = json!({ "windows": windows });
+        if let LateRequest::Backfill(from_ns, _) = request
+            && let Some(warning) = backfill_warning(&catalog, from_ns)
+        {
+            data["warnings"] = json!([warning]);
+        }
+        Ok(Reply::Data(data.to_string()))
     }
+}
+
+/// Says so if a short retention may keep a backfill from `from_ns` on from computing rollups.
+fn backfill_warning(catalog: &Catalog, from_ns: i64) -> Option<String> {
+    let retentions = catalog.cutoffs(catalog.unaggregated().id, from_ns, time::wall_ns)?.retentions;
+    let differ = retentions.shortest() < retentions.longest();
+    (differ && !catalog.downsampling.rules.is_empty()).then(|| {
+        format!(
+            "rollups are computed only for the last {}, the shortest retention of a rule or \
+             tenant. Those that group by tenants.label go back as far as their tenant's retention",
+            duration_text(retentions.shortest())
+        )
+    })
 }
 
 fn with_usage(mut object: Value, usage: Usage) -> Value {

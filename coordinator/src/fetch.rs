@@ -180,7 +180,17 @@ impl Fetcher {
         fetch: &FetchOptions,
         range: (i64, i64),
     ) -> Result<Vec<Source>, CoordinatorError> {
-        let mut sources = self.choose_sources(fetch, range)?;
+        self.sources_of(fetch, &[], range)
+    }
+
+    /// As [`Self::sources`], for a selector that may name a tenant.
+    pub(crate) fn sources_of(
+        &self,
+        fetch: &FetchOptions,
+        matchers: &[Matcher],
+        range: (i64, i64),
+    ) -> Result<Vec<Source>, CoordinatorError> {
+        let mut sources = self.choose_sources(fetch, matchers, range)?;
         if fetch.is_for_graphite {
             // A sample stays valid for twice its resolution, which would fill the gaps of a series.
             sources.iter_mut().for_each(|one| one.resolution_ms = one.resolution_ms.min(1));
@@ -192,12 +202,19 @@ impl Fetcher {
     pub(crate) fn choose_sources(
         &self,
         fetch: &FetchOptions,
+        matchers: &[Matcher],
         (start_ms, end_ms): (i64, i64),
     ) -> Result<Vec<Source>, CoordinatorError> {
         if fetch.storage.is_empty() {
             let start_ms = fetch.related_from_ms.map_or(start_ms, |related| related.min(start_ms));
             let catalog = self.node.catalog();
-            return Ok(catalog.sources_with_samples(start_ms, end_ms, self.node.now_ns()));
+            let tenants = catalog.tenants_read(&fetch.caller, matchers);
+            return Ok(catalog.sources_with_samples(
+                &tenants,
+                start_ms,
+                end_ms,
+                self.node.now_ns(),
+            ));
         }
 
         let named = fetch.storage.iter().map(|storage| namespace(&self.node, Some(storage)));

@@ -296,8 +296,8 @@ impl QueryEngine {
             memory.free_left(memory.left_bytes().saturating_sub(earlier_bytes));
 
             let selections = fragments.iter().map(|fragment| &fragment.selection);
-            let sources =
-                selections.map(|of| self.fetcher.sources(fetch, (of.start_ms, of.end_ms)));
+            let sources = selections
+                .map(|of| self.fetcher.sources_of(fetch, &of.matchers, (of.start_ms, of.end_ms)));
             let sources = sources.collect::<Result<_, _>>()?;
             let mut running = Running { context, sources, changes: Changes::default() };
             let response = self.fetch(fragments, &mut running, owners).await?;

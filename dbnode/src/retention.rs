@@ -161,6 +161,39 @@ impl Retentions {
         self.spans.first().copied().unwrap_or(self.base)
     }
 
+    /// The classes that the series of a tenant may have, which is a value of `label`.
+    pub fn classes_of<'a>(
+        &'a self,
+        label: &'a str,
+        tenant: &'a str,
+    ) -> impl Iterator<Item = Class<'a>> {
+        let Policy { rules, tenants } = &*self.policy;
+        let may_match = move |rule: &Rule| {
+            let with = |value| rule.may_match(|name| (name == label).then_some(value));
+            with(tenant) || tenant == ANONYMOUS && with("")
+        };
+        let rules = rules.iter().enumerate().filter(move |(_, rule)| may_match(rule));
+
+        // The policy in force has another label until a change of `tenants.label` is checked.
+        let is_other = !tenants.label.is_empty() && tenants.label != label;
+        let own = if is_other {
+            Class::Tenant(tenant, self.shortest())
+        } else {
+            tenants.class_of(tenant)
+        };
+        rules.map(|(index, _)| Class::Rule(index)).chain([own])
+    }
+
+    /// The shortest retention of these classes.
+    pub fn shortest_of<'a>(&self, classes: impl Iterator<Item = Class<'a>>) -> Span {
+        let keep = |class| match class {
+            Class::Rule(index) => self.policy.rules[index].keep,
+            Class::Tenant(_, keep) => keep,
+            Class::Namespace => self.base,
+        };
+        classes.map(keep).min().unwrap_or(self.base)
+    }
+
     #[must_use]
     pub fn longest(&self) -> Span {
         self.spans.last().copied().unwrap_or(self.base)

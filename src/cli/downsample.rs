@@ -15,6 +15,8 @@ const POLL_EVERY: Duration = Duration::from_secs(1);
 #[derive(Deserialize)]
 struct Backlog {
     windows: u64,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 pub(super) fn backfill(invocation: &Invocation) -> Outcome {
@@ -41,5 +43,10 @@ pub(super) fn backfill(invocation: &Invocation) -> Outcome {
 fn windows_left(node: &Node, method: &str, route: &str) -> Result<u64, ClientError> {
     let wanted = "backfill the windows";
     let response = node.exchange(NodeRequest::admin(method, route, "", wanted))?;
-    Ok(client::status_data::<Backlog>(&node.accept(wanted, response)?, "a backlog")?.windows)
+    let backlog = client::status_data::<Backlog>(&node.accept(wanted, response)?, "a backlog")?;
+
+    for warning in backlog.warnings {
+        print(&format!("warning: {warning}\n"));
+    }
+    Ok(backlog.windows)
 }

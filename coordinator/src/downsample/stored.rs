@@ -43,7 +43,7 @@ impl WindowEvaluator {
     /// Puts rollups together from the shares of all shards, and stores their values.
     pub(super) async fn store_rollups(
         &self,
-        mut shares: Vec<RollupShare>,
+        shares: Vec<RollupShare>,
         job: &WindowJob,
         stamp_ms: i64,
     ) -> Result<(), WindowsError> {
@@ -53,17 +53,21 @@ impl WindowEvaluator {
         let last = self.last_sums.borrow_mut().remove(&job.resolution);
         let last = last.filter(|(of, _)| is_kept && *of == before);
         let mut sums = last.map(|(_, sums)| sums).unwrap_or_default();
-        shares.sort_by(|a, b| stored_as(a).cmp(stored_as(b)));
 
-        let mut rest = shares.as_slice();
-        while !rest.is_empty() {
-            let (some, later) = rest.split_at(at_once(rest));
-            let combiner = RollupCombiner::new(&what, job, some);
-            let mut values = Default::default();
-            self.read_sums(combiner.wanted(&sums), job, &mut sums).await?;
-            combiner.finish(&mut sums, &mut values);
-            self.store_values(values, job, stamp_ms).await?;
-            rest = later;
+        for (rollups_first_ns, mut shares) in self.by_first_window(shares, job) {
+            let job = &WindowJob { rollups_first_ns, changed: Vec::new(), ..*job };
+            shares.sort_by(|a, b| stored_as(a).cmp(stored_as(b)));
+
+            let mut rest = shares.as_slice();
+            while !rest.is_empty() {
+                let (some, later) = rest.split_at(at_once(rest));
+                let combiner = RollupCombiner::new(&what, job, some);
+                let mut values = Default::default();
+                self.read_sums(combiner.wanted(&sums), job, &mut sums).await?;
+                combiner.finish(&mut sums, &mut values);
+                self.store_values(values, job, stamp_ms).await?;
+                rest = later;
+            }
         }
 
         if is_kept {
@@ -71,6 +75,29 @@ impl WindowEvaluator {
             self.last_sums.borrow_mut().insert(job.resolution, ((what.digest, job.reach_ns), sums));
         }
         Ok(())
+    }
+
+    /// Groups shares by the first window that is stored of their rollups. Earlier windows keep
+    /// their values, since some of their inputs have expired.
+    fn by_first_window(
+        &self,
+        shares: Vec<RollupShare>,
+        job: &WindowJob,
+    ) -> BTreeMap<i64, Vec<RollupShare>> {
+        if !job.is_recompute {
+            return BTreeMap::from([(job.rollups_first_ns, shares)]);
+        }
+
+        let config = &self.node.catalog().downsampling;
+        let now_ns = self.node.now_ns();
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for share in shares {
+            let own_ns = config.first_window_of(&share.rollup, job.resolution, now_ns);
+            if own_ns <= job.reach_ns {
+                groups.entry(own_ns.max(job.rollups_first_ns)).or_default().push(share);
+            }
+        }
+        groups
     }
 
     /// Adds the last values before a job of the `wanted` series to `sums`.

@@ -56,7 +56,7 @@ pub(super) fn of_paths(session: &Session<'_>, range: Range) -> Result<Vec<Tier>>
 
 fn tier(session: &Session<'_>, storage: Vec<StorageRestriction>, range: Range) -> Result<Tier> {
     let range = (range.start_ms, range.end_ms);
-    let sources = session.fetcher.choose_sources(&session.options(&storage), range);
+    let sources = session.fetcher.choose_sources(&session.options(&storage), &[], range);
     let sources = sources.map_err(|cause| session.fail(cause))?;
     let coarsest_ms = sources.iter().map(|source| source.resolution_ms).max();
     let step_ms = coarsest_ms.filter(|ms| *ms > 0).unwrap_or(session.request.step_ms);

@@ -10,11 +10,14 @@
 //!
 //! With retention rules, the shortest one decides whether aggregated namespaces are needed. The
 //! unaggregated one then serves the whole range, since other series may be kept for longer.
+//! A read of some tenants considers only the rules and retentions that can apply to them.
 //!
 //! `storage/merge.rs` combines the samples of a series from several namespaces.
 
 use super::{Catalog, Namespace};
-use m3_metric::{NamespaceId, Span, Timestamp};
+use crate::retention::Class;
+use m3_metric::caller::ANONYMOUS;
+use m3_metric::{Caller, MatchOp, Matcher, NamespaceId, Span, Timestamp};
 
 /// How long after a window's end its value may still be missing: M3 accepts late samples of long
 /// windows for 2 minutes, and then they are aggregated, stored and indexed.
@@ -51,23 +54,55 @@ fn resolution(namespace: &Namespace) -> Span {
 }
 
 impl Catalog {
-    /// The namespaces that serve a read from `start_ms` to `end_ms`, finest resolution first. All
-    /// times are in milliseconds since the epoch.
+    /// The tenants whose series a caller reads with these matchers; empty if that may be any.
     #[must_use]
-    pub fn sources(&self, start_ms: i64, end_ms: i64, now_ms: i64) -> Vec<Source> {
+    pub fn tenants_read<'a>(&self, caller: &'a Caller, matchers: &'a [Matcher]) -> Vec<&'a str> {
+        let Some(label) = self.tenant_label() else { return Vec::new() };
+        let restricted = caller.restriction.iter().flat_map(|restriction| &restriction.matchers);
+        match restricted.chain(matchers).find(|one| one.op == MatchOp::Equal && one.name == label) {
+            Some(one) if one.value.is_empty() => vec![ANONYMOUS],
+            Some(one) => vec![&one.value],
+            None => caller.tenants.iter().flat_map(|of| &of.names).map(String::as_str).collect(),
+        }
+    }
+
+    /// The namespaces that serve a read of [`Self::tenants_read`] from `start_ms` to `end_ms`,
+    /// finest resolution first. All times are in milliseconds since the epoch.
+    #[must_use]
+    pub fn sources(
+        &self,
+        tenants: &[&str],
+        start_ms: i64,
+        end_ms: i64,
+        now_ms: i64,
+    ) -> Vec<Source> {
         let raw = self.unaggregated();
-        let Some(retentions) = &self.retentions else {
+        let label = self.tenant_label().unwrap_or_default();
+        let classes = Vec::from_iter(self.retentions.iter().flat_map(|retentions| {
+            tenants.iter().flat_map(|tenant| retentions.classes_of(label, tenant))
+        }));
+        let applies = tenants.is_empty() || classes.iter().any(|of| *of != Class::Namespace);
+        let Some(retentions) = self.retentions.as_ref().filter(|_| applies) else {
             return self.with_others(self.choose(raw, start_ms, end_ms, now_ms), start_ms, end_ms);
         };
 
+        let (keep, targets) = if tenants.is_empty() {
+            (retentions.shortest(), Vec::from_iter(retentions.targets()))
+        } else {
+            let targets = classes.iter().flat_map(|class| retentions.targets_of(*class));
+            // A longer retention may be new, and then only aggregates have the older samples.
+            let keep = retentions.shortest_of(classes.iter().copied()).min(retentions.base);
+            (keep, targets.collect())
+        };
+
         let mut sources = vec![Source::whole(raw)];
-        if start_ms < now_ms.saturating_sub(retentions.shortest().to_ms()) {
+        if start_ms < now_ms.saturating_sub(keep.to_ms()) {
             let mut shortest = raw.clone();
-            shortest.options.retention = retentions.shortest();
+            shortest.options.retention = keep;
             let chosen = self.choose(&shortest, start_ms, end_ms, now_ms);
             let serves = |n: &&Namespace| {
                 chosen.iter().any(|source| source.namespace == n.id && n.id != raw.id)
-                    || retentions.targets().any(|target| target.namespace == n.id)
+                    || targets.iter().any(|target| target.namespace == n.id)
             };
             sources.extend(self.namespaces.iter().filter(serves).map(Source::whole));
             sources.sort_by_key(|source| source.resolution_ms);
@@ -123,14 +158,20 @@ impl Catalog {
     /// chosen that way have nothing in the range, as after an import of old aggregated data, they
     /// count from `clock_ns`.
     #[must_use]
-    pub fn sources_with_samples(&self, start_ms: i64, end_ms: i64, clock_ns: i64) -> Vec<Source> {
+    pub fn sources_with_samples(
+        &self,
+        tenants: &[&str],
+        start_ms: i64,
+        end_ms: i64,
+        clock_ns: i64,
+    ) -> Vec<Source> {
         let newest_ms = Timestamp(self.newest_ns(clock_ns)).to_ms();
-        let sources = self.sources(start_ms, end_ms, newest_ms);
+        let sources = self.sources(tenants, start_ms, end_ms, newest_ms);
         if sources.iter().any(|source| self.has_samples(source.namespace, start_ms, end_ms)) {
             return sources;
         }
 
-        self.sources(start_ms, end_ms, Timestamp(clock_ns).to_ms())
+        self.sources(tenants, start_ms, end_ms, Timestamp(clock_ns).to_ms())
     }
 
     fn has_samples(&self, namespace: NamespaceId, start_ms: i64, end_ms: i64) -> bool {

@@ -5,7 +5,8 @@
 
 use super::{Catalog, Namespace};
 use crate::retention::{Cutoffs, Policy, Retentions};
-use m3_metric::{NamespaceId, Span};
+use m3_metric::caller::ANONYMOUS;
+use m3_metric::{Labels, NamespaceId, Span};
 use m3_shard::StoreOptions;
 use std::sync::Arc;
 
@@ -19,7 +20,14 @@ impl Catalog {
 
         self.wanted_retention = (wanted != *in_force).then(|| Arc::new(wanted));
         let retentions = self.retentions_of(in_force);
+        let is_inherited = |label: &&str| {
+            let labels = Labels::from_pairs([(*label, ANONYMOUS)]).unwrap_or_default();
+            !self.downsampling.rules.common_labels(&labels).is_empty()
+        };
+        let tenant_label = self.tenant_label().filter(is_inherited).map(str::to_owned);
+
         let config = Arc::get_mut(&mut self.downsampling).expect("nobody else has it yet");
+        config.tenant_label = tenant_label;
         config.raw_retention = retentions.longest();
         config.retentions = Some(Arc::clone(&retentions));
         self.retentions = Some(retentions);

@@ -97,7 +97,7 @@ fn a_namespace_that_is_created_again_has_its_number_as_long_as_its_data_are_ther
     assert_eq!((implicit.id, implicit.options), (NamespaceId(3), options));
 
     let of_both = |catalog: &Catalog, (start_ms, end_ms)| {
-        let sources = catalog.sources(start_ms, end_ms, 10_000);
+        let sources = catalog.sources(&[], start_ms, end_ms, 10_000);
         sources.iter().map(|source| source.namespace.0).collect::<Vec<_>>()
     };
     assert_eq!(of_both(&catalog, (0, 10_000)), [0]);

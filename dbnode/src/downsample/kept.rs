@@ -7,7 +7,7 @@
 use super::aggregated::Destination;
 use super::job::remembered_ns;
 use super::{Downsampler, Downsampling};
-use m3_aggregator::Reach;
+use m3_aggregator::{Reach, Rollup};
 use m3_metric::{Span, Timestamp};
 use m3_shard::{StoreOptions, StoreOutcome};
 
@@ -34,7 +34,8 @@ pub(super) struct KeptWindows {
     pub(super) raw_ns: i64,
     /// For series that rules drop.
     pub(super) dropped_ns: i64,
-    /// For rollups, which may also need the windows before.
+    /// For rollups, which may also need the windows before. Each is also limited by
+    /// [`Downsampling::first_window_of`].
     pub(super) rollups_ns: i64,
 }
 
@@ -81,11 +82,7 @@ impl Downsampling {
 
     /// The first windows that can be computed at `now_ns`, if inputs are used for `inputs`.
     pub(super) fn kept_windows(&self, resolution: Span, inputs: Span, now_ns: i64) -> KeptWindows {
-        let first_within = |retention_ns: i64| {
-            let from_ns = now_ns.saturating_sub(retention_ns);
-            let into_ns = from_ns.rem_euclid(resolution.0);
-            from_ns.saturating_sub(into_ns).saturating_add(resolution.0 * 2)
-        };
+        let first_within = |retention_ns| first_window(resolution, retention_ns, now_ns);
 
         let policies = self.namespaces.iter().map(|(policy, ..)| policy);
         let policies = policies.filter(|policy| policy.resolution_ns == resolution.0);
@@ -97,13 +94,12 @@ impl Downsampling {
         let dropped_ns = retained_ns.min(inputs.0);
         let raw_ns = if is_aggregator { dropped_ns } else { retained_ns };
 
-        // Any input of a rollup may be under the shortest retention rule.
+        // Without tenants, all rollups have the same limit, so jobs need not read beyond it.
         let rules = self.retentions.as_ref().filter(|_| !is_aggregator);
+        let rules = rules.filter(|_| self.tenant_label.is_none());
         let retained_ns = rules.map_or(retained_ns, |all| retained_ns.min(all.shortest().0));
 
-        // A counter whose earlier samples have expired would look new, and a running sum would
-        // start over. Only inputs are kept longer for this.
-        let continued_ns = retained_ns - self.lookback_ns(resolution).min(retained_ns / 2);
+        let continued_ns = self.continued_ns(resolution, retained_ns);
         let rollups_ns = if self.rules.needs_inputs() { dropped_ns } else { raw_ns };
         KeptWindows {
             raw_ns: first_within(raw_ns),
@@ -111,6 +107,35 @@ impl Downsampling {
             rollups_ns: first_within(rollups_ns.min(continued_ns)),
         }
     }
+
+    /// How far back rollups are computed whose inputs are retained for `retained_ns`. A counter
+    /// whose earlier samples have expired would look new, and a running sum would start over.
+    fn continued_ns(&self, resolution: Span, retained_ns: i64) -> i64 {
+        retained_ns - self.lookback_ns(resolution).min(retained_ns / 2)
+    }
+
+    /// The end of the first window of a rollup that retention rules and the retentions of tenants
+    /// allow to be recomputed. A rollup without the tenant label may have inputs of any tenant.
+    #[must_use]
+    pub fn first_window_of(&self, rollup: &Rollup, resolution: Span, now_ns: i64) -> i64 {
+        let retentions = self.retentions.as_ref().filter(|_| self.aggregator_retention.is_none());
+        let Some((all, label)) = retentions.zip(self.tenant_label.as_ref()) else {
+            return i64::MIN;
+        };
+
+        let keep = match rollup.last().labels.get(label) {
+            Some(tenant) => all.shortest_of(all.classes_of(label, tenant)),
+            None => all.shortest(),
+        };
+        first_window(resolution, self.continued_ns(resolution, keep.0), now_ns)
+    }
+}
+
+/// The end of the first window that is wholly within a retention.
+const fn first_window(resolution: Span, retention_ns: i64, now_ns: i64) -> i64 {
+    let from_ns = now_ns.saturating_sub(retention_ns);
+    let into_ns = from_ns.rem_euclid(resolution.0);
+    from_ns.saturating_sub(into_ns).saturating_add(resolution.0 * 2)
 }
 
 impl Downsampler {
@@ -137,7 +162,12 @@ impl Downsampler {
             let end_ns = windows.end_of(ts_ns);
             let start_ns = end_ns.saturating_sub(windows.resolution().0);
             let first_ns = match output.to {
-                Destination::Rollup(_) => accepted[level].rollups_ns,
+                Destination::Rollup(number) => {
+                    let own_ns = self.targets.get(number).map_or(i64::MIN, |target| {
+                        config.first_window_of(&target.key.rollup, windows.resolution(), now_ns)
+                    });
+                    accepted[level].rollups_ns.max(own_ns)
+                }
                 _ if is_dropped => accepted[level].dropped_ns,
                 _ => accepted[level].raw_ns,
             };

@@ -40,6 +40,8 @@ pub struct Downsampling {
     pub raw_retention: Span,
     /// The retention rules, whose `then` acts as a mapping rule.
     pub retentions: Option<Arc<Retentions>>,
+    /// The tenant label, if there are `retentions` and a rollup can have it only from its inputs.
+    pub tenant_label: Option<String>,
     /// The hidden namespace for samples that rules drop from the unaggregated one.
     pub inputs: Option<NamespaceId>,
     /// How far values had been written at `now_ns`.
@@ -98,6 +100,7 @@ impl Downsampling {
             source: Some(source),
             raw_retention,
             retentions: None,
+            tenant_label: None,
             inputs,
             written,
             now_ns: time::wall_ns(),

@@ -122,8 +122,13 @@ impl PartialEq for Rule {
 impl Rule {
     /// Whether the series with these canonical labels matches.
     pub(super) fn matches(&self, labels: &[u8]) -> bool {
+        self.may_match(|name| Some(label_value(labels, name)))
+    }
+
+    /// Whether a series may match of which only some labels are known.
+    pub(super) fn may_match<'a>(&self, value_of: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.matchers.iter().zip(&self.patterns).all(|(matcher, pattern)| {
-            let value = label_value(labels, &matcher.name);
+            let Some(value) = value_of(&matcher.name) else { return true };
             let fits = match pattern {
                 Some(pattern) => pattern.is_match_unlimited(value),
                 None => value == matcher.value,

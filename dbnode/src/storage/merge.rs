@@ -14,7 +14,7 @@ use super::state::CoreState;
 use crate::catalog::Source;
 use crate::error::FetchError;
 use crate::read_range::ReadRange;
-use crate::retention::Cutoffs;
+use crate::retention::{Class, Cutoffs};
 use m3_metric::{Histogram, Matcher, Span};
 use m3_query::{Fragment, Samples};
 use m3_shard::select::{Selection, Union};
@@ -130,7 +130,10 @@ impl Scanner {
         }
 
         let store = self.state.store.borrow();
-        let kept_from = self.state.kept_from(source.namespace);
+        // Storage keeps older blocks if another tenant has a longer retention.
+        let cutoffs = self.state.cutoffs(source.namespace, i64::MIN);
+        let own_ns = cutoffs.map_or(i64::MIN, |cutoffs| cutoffs.of_class(Class::Namespace));
+        let kept_from = self.state.kept_from(source.namespace).max(own_ns);
         let mut complete = sources.iter().filter(|o| o.resolution_ms > 0 && o.holds_all);
         let has_the_rest = complete.any(|other| {
             store.namespace(other.namespace).is_some_and(|other| {

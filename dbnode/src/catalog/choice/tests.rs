@@ -48,7 +48,7 @@ fn chosen(namespaces: &[&str], start: i64, end: i64) -> String {
         format!("{kind}@{}", (NOW_MS - source.from_ms) / 60_000)
     };
 
-    let sources = catalog.sources(at(start), at(end), NOW_MS);
+    let sources = catalog.sources(&[], at(start), at(end), NOW_MS);
     sources.iter().map(shown).collect::<Vec<_>>().join(" ")
 }
 
@@ -91,7 +91,7 @@ fn recent_samples_come_from_the_unaggregated_namespace() {
     assert_eq!(chosen(&["raw 48h", "60m 720h"], 49, 0), "raw@30 60m");
     // Windows of 20 minutes: the one that ended 10 minutes ago is there.
     assert_eq!(chosen(&["raw 48h", "20m 720h"], 49, 0), "raw@10 20m");
-    let extremes = catalog(&["raw 48h", "60m 720h"]).sources(i64::MIN, i64::MAX, NOW_MS);
+    let extremes = catalog(&["raw 48h", "60m 720h"]).sources(&[], i64::MIN, i64::MAX, NOW_MS);
     assert_eq!(extremes.len(), 2);
 }
 
