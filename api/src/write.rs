@@ -6,7 +6,7 @@ use super::exemplars::StoredExemplars;
 use super::ha::retain;
 use super::{CallHandler, HalfStored, not_ready};
 use m3_coordinator::rewrite::{Removed, Rewrite, Source};
-use m3_coordinator::{Ingest, IngestRequest, Routed};
+use m3_coordinator::{Ingest, IngestRequest, Routed, Traffic};
 use m3_dbnode::request::WriteResponse;
 use m3_formats::Format;
 use m3_formats::metadata::Families;
@@ -15,7 +15,7 @@ use m3_http::ingest::Body;
 use m3_io::budget::WAIT_MAX;
 use m3_io::{CoreId, Gate, Pass, Permit, Semaphore, time};
 use m3_metric::{BadTimestamp, User, WriteBatch};
-use m3_remotes::SiteId;
+use m3_remotes::{SiteId, throttled_header};
 use m3_state::message::NodeMessage;
 use m3_status::problems::Topic;
 use std::cell::Cell;
@@ -39,6 +39,7 @@ impl CallHandler {
 
         let ingest = self.admit_write(call).await?;
         let (response, removed) = self.read_and_write(&ingest, call, body).await?;
+        let throttled = (traffic_of(call) == Traffic::Forwarded).then(|| ingest.throttled());
         let counts = ingest.finish(response, &removed).map_err(|panicked| {
             // The HTTP layer exits the node after this.
             let error = ApiError::internal(panicked.to_string());
@@ -46,6 +47,9 @@ impl CallHandler {
             error
         })?;
         self.pairs.as_ref().inspect(|pairs| pairs.note(&removed));
+        if let Some(header) = throttled.and_then(|tenants| throttled_header(tenants, &counts)) {
+            return Ok(Reply::Throttled(counts, header));
+        }
 
         let dropped = DroppedSamples {
             deduplicated: removed.not_elected,
@@ -73,7 +77,7 @@ impl CallHandler {
             is_forwarded,
             source: Source { tenant, has_pairs: true, skips_rules },
             memory_wait: Duration::ZERO,
-            is_backlog: options.is_import || options.is_forwarded,
+            traffic: traffic_of(call),
         };
         let ingest = self.coordinator.writer.admit(request).await.map_err(reject_write)?;
 
@@ -105,8 +109,10 @@ impl CallHandler {
         // Matching the rules takes the labels.
         let needs_labels =
             call.options.is_import && self.coordinator.catalog().downsampling.is_used();
+        let needs_metadata = call.format == Format::RemoteWrite2 && self.forwarded.wants_renewal();
 
         if !needs_labels
+            && !needs_metadata
             && deleted.is_empty()
             && let Some(known) = self.read_known(ingest, call, body, rewrite, &turn).await?
         {
@@ -263,6 +269,7 @@ impl CallHandler {
         }
         let labels = user.map_or(&[][..], |user| &user.labels);
         let limits_changed = self.shared.queries.tenants.limits_changed();
+        self.forwarded.expire(time::now(), self.shared.settings.config.tenants.active_window);
         let new = self.forwarded.filter(families.as_slice(), labels, limits_changed);
         if !new.is_empty() {
             // This fails only while the node stops; the client will send the metadata again.
@@ -298,6 +305,16 @@ impl CallHandler {
         response.counts.add_histogram_markers(histogram_markers);
         counts += response.counts;
         WriteResponse { counts, ..response }
+    }
+}
+
+fn traffic_of(call: &WriteCall) -> Traffic {
+    let is_restricted = || call.user.as_deref().is_some_and(User::is_tenant_restricted);
+    match call.options.is_forwarded {
+        _ if call.options.is_import => Traffic::Import,
+        true if call.map.is_some() || is_restricted() => Traffic::ForwardedRelabeled,
+        true => Traffic::Forwarded,
+        false => Traffic::Live,
     }
 }
 

@@ -3,17 +3,22 @@
 //! A target has windows as a resolution of [`crate::downsample`] has, with a leader, a turn and a
 //! progress of its own. The [`leader`] has the late samples sent that replicas have noted, and then
 //! the next windows. The cores that read them encode them as a [`batch`] of requests, and [`send`]
-//! these to the [`target`].
+//! these to the [`target`]. The samples of tenants that it throttles are [`deferred`] to their
+//! [`backlog`], which is sent beside the windows.
 //!
 //! Invariant: progress moves, and notes are dropped, only when the target has responded to every
-//! request for their samples.
+//! request for their samples, and the deferred ones are in a backlog on disk.
 
+mod backlog;
 mod batch;
+mod deferred;
 mod leader;
 mod send;
 mod shadow;
 mod target;
 
+pub use backlog::BACKLOGS_AT_ONCE;
+pub(crate) use backlog::change_backlogs;
 pub use batch::Encoding;
 pub use send::NAMELESS;
 pub use target::{
@@ -26,16 +31,18 @@ use crate::fetch::Fetcher;
 use crate::jobs::{Job, Schedule, WindowStatuses};
 use crate::message::forward::ForwardMessage;
 use crate::rpc::WindowStatus;
+use backlog::BacklogQueue;
 use batch::Batch;
+use deferred::Deferred;
 use m3_dbnode::downsample::Progress;
 use m3_dbnode::error::FetchError;
 use m3_dbnode::forward::{TargetId, target_id};
-use m3_dbnode::request::{CoreRequest, ForwardSamples};
+use m3_dbnode::request::{CoreRequest, ForwardSamples, NotForwarded};
 use m3_io::Gone;
 use m3_io::time::{self, Monotonic};
 use m3_metric::{Span, Timestamp};
 use send::Sender;
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -65,7 +72,9 @@ pub struct Target {
     /// On core 0: the progress that the disk had at the start.
     recorded: Cell<Option<Progress>>,
     /// On core 0: nodes that could not send while others could, and since when they are left out.
-    avoided: Cell<Option<(BTreeSet<Arc<str>>, Monotonic)>>,
+    avoided: RefCell<Option<(BTreeSet<Arc<str>>, Monotonic)>>,
+    /// On core 0: the backlogs, as this node knows them while it leads.
+    backlogs: BacklogQueue,
 }
 
 impl Target {
@@ -112,7 +121,8 @@ impl Forwarder {
                 statuses: self.windows.statuses.with_same_standing(),
                 windows_at_once: Cell::new(1),
                 recorded: Cell::new(None),
-                avoided: Cell::new(None),
+                avoided: RefCell::new(None),
+                backlogs: BacklogQueue::new(),
             })
         };
 
@@ -140,6 +150,7 @@ impl Forwarder {
     pub fn stats(&self) -> Vec<TargetStats> {
         let stats = |target: &Rc<Target>| TargetStats {
             forwarded_until_ns: self.progress(target).map(|progress| progress.until_ns),
+            backlogs: self.fetcher.node.windows.backlogs(target.id),
             ..target.sender.stats()
         };
         self.targets().iter().map(stats).collect()
@@ -205,6 +216,9 @@ impl Forwarder {
                 self.wait_for_journal().await;
                 back.send(sets);
             }
+            ForwardMessage::Backlogs(request, back) => {
+                back.send(windows.change_backlogs(request).await);
+            }
         }
     }
 
@@ -217,7 +231,10 @@ impl Forwarder {
     }
 
     /// Sends this core's samples of a request, the earliest first.
-    async fn send_samples(&self, pending: &CoreRequest<ForwardSamples>) -> Result<u64, FetchError> {
+    async fn send_samples(
+        &self,
+        pending: &CoreRequest<ForwardSamples>,
+    ) -> Result<NotForwarded, FetchError> {
         let request = &pending.request;
         let node = &self.fetcher.node;
         let interval_ns = self.interval().0;
@@ -225,12 +242,16 @@ impl Forwarder {
         let sender = &self.target(request.target).ok_or_else(unknown)?.sender;
         let (mut from_ns, last_ns) = request.read.reach.range_ns;
         let mut span_ns = last_ns.saturating_sub(from_ns).saturating_add(1);
-        let mut count = 0;
+        let mut left = NotForwarded::default();
 
         while from_ns <= last_ns && from_ns < i64::MAX {
             let range_ns = (from_ns, last_ns.min(from_ns.saturating_add(span_ns - 1)));
-            let window_ms = request.omits_late.then(|| Timestamp(from_ns).to_ms());
-            let new = || Batch::new(sender.encoding, sender.settings.shadow, window_ms);
+            // A backlog has all samples of its span, and must not undo a deletion at the target.
+            let has_windows = request.omits_late || request.is_backlog;
+            let window_ms = has_windows.then(|| Timestamp(from_ns).to_ms());
+            let deferred = request.deferred.as_ref().map(|of| Rc::new(Deferred::new(of, range_ns)));
+            let shadow = sender.settings.shadow;
+            let new = || Batch::new(sender.encoding, shadow, window_ms, deferred.clone());
             let read =
                 node.windows.read_for_target(pending, (range_ns, span_ns > interval_ns), new);
             let Some((batch, omissions)) = read.await? else {
@@ -238,17 +259,23 @@ impl Forwarder {
                 continue;
             };
 
-            let chains = batch.finish();
-            count += omissions;
+            let mut chains = batch.finish();
+            if request.is_backlog {
+                // Concurrent requests would only compete for the tenant's rate.
+                chains = vec![chains.into_iter().flatten().collect()];
+            }
+
             let early_ns = request.not_before_ns.saturating_sub(node.now_ns()).min(interval_ns);
             if early_ns > 0 && !chains.is_empty() {
                 time::sleep(Duration::from_nanos(early_ns.unsigned_abs())).await;
             }
 
-            sender.send_all(chains, || pending.reply.is_abandoned()).await?;
+            sender.send_all(chains, deferred.clone(), || pending.reply.is_abandoned()).await?;
+            left.omissions += omissions;
+            left.deferred.extend(deferred.iter().flat_map(|of| of.spans(self.interval())));
             from_ns = range_ns.1.saturating_add(1);
         }
 
-        Ok(count)
+        Ok(left)
     }
 }

@@ -50,7 +50,7 @@ pub use error::CoordinatorError;
 pub use export::Export;
 pub use graphite::GraphiteEngine;
 pub use query::QueryEngine;
-pub use write::{Ingest, IngestRequest, Routed, ShareJob, Writer, rewrite};
+pub use write::{Ingest, IngestRequest, Routed, ShareJob, Traffic, Writer, rewrite};
 
 use cluster::{Cluster, ClusterCell, Membership};
 use fetch::Fetcher;

@@ -22,6 +22,7 @@ pub use tenants::*;
 
 use cause::STALE_PLACEMENT;
 use legacy::V1;
+use m3_dbnode::forward::BacklogRequest;
 use m3_dbnode::replica::BlockList;
 use m3_dbnode::replica::files::FileOffer;
 use m3_dbnode::request::{
@@ -138,6 +139,7 @@ table! {
     // Write forwarding.
     95 Control: GetTargetStatus => Option<WindowStatus>;
     96 Repair: LateSamplesRequest => LateSampleSets;
+    97 Repair: BacklogRequest => TenantBacklogs;
     // StatsD.
     102 Write: AggregateStatsd => StatsdRejections;
     103 Control: GetStatsdStatus => StatsdStatus;

@@ -22,7 +22,7 @@ mod router;
 mod tier;
 
 pub use inbox::ShareJob;
-pub use ingest::{Ingest, IngestRequest};
+pub use ingest::{Ingest, IngestRequest, Traffic};
 
 use crate::cluster::layout::{Layout, Side};
 use crate::cluster::{CLOCKS_DISAGREE, ClusterCell, NO_PLACEMENT, NO_TIER};

@@ -7,7 +7,12 @@
 //!
 //! Invariant: memory is bounded. Where detail is dropped, more is sent than was late, never less.
 
+mod backlog;
+
+pub use backlog::{BacklogRequest, TenantSpan, ThrottledTenant};
+
 use crate::downsample::Spans;
+use backlog::Backlogs;
 use hashbrown::HashMap;
 use m3_metric::wire::record;
 use std::collections::BTreeMap;
@@ -157,6 +162,7 @@ struct Unsent {
     job: i64,
     /// The spans that are on disk, or will be after the next write.
     recorded: Spans,
+    backlogs: Backlogs,
 }
 
 /// One core's late samples, for all targets.
@@ -201,8 +207,12 @@ impl LateSamples {
     pub(crate) fn pass_on(&mut self, ids: &[TargetId], heirs: &[TargetId]) {
         let gone = self.targets.iter().filter(|(id, _)| !ids.contains(id));
         let spans: Vec<_> = gone.flat_map(|(_, target)| target.recorded.iter()).collect();
+        let mut backlogs = self.backlogs_to_save();
+        backlogs.retain(|(id, _)| !ids.contains(id));
+
         for heir in heirs {
             self.targets.entry(*heir).or_default();
+            backlogs.iter().for_each(|(_, span)| self.restore_backlog(*heir, span));
             let inherited: Vec<_> = spans.iter().map(|span| (*heir, *span)).collect();
             self.restore(&inherited, (i64::MIN, i64::MAX));
         }
@@ -299,6 +309,33 @@ impl LateSamples {
                 target.new.add(None, (range.0.max(start_ns), range.1.min(last_ns)));
             }
         }
+    }
+
+    pub(crate) fn restore_backlog(&mut self, id: TargetId, span: &TenantSpan) {
+        if self.interval_ns.is_none() {
+            self.targets.entry(id).or_default();
+        }
+        let added = vec![span.clone()];
+        self.change_backlogs(BacklogRequest { target: id, added, ..BacklogRequest::default() });
+    }
+
+    /// Returns whether the target is known.
+    pub(crate) fn change_backlogs(&mut self, request: BacklogRequest) -> bool {
+        let Some(target) = self.targets.get_mut(&request.target) else { return false };
+        let removes = request.is_sent && target.backlogs.spans(1).next().is_some();
+        self.changes += u64::from(removes || !request.added.is_empty());
+        target.backlogs.apply(request);
+        true
+    }
+
+    /// The first span of each tenant that has a backlog.
+    pub(crate) fn backlogs(&self, id: TargetId) -> Vec<TenantSpan> {
+        self.targets.get(&id).iter().flat_map(|target| target.backlogs.spans(1)).collect()
+    }
+
+    pub(crate) fn backlogs_to_save(&self) -> Vec<(TargetId, TenantSpan)> {
+        let all = self.targets.iter();
+        all.flat_map(|(id, of)| of.backlogs.spans(usize::MAX).map(|span| (*id, span))).collect()
     }
 
     /// Whether something has to be written to disk before a write is acknowledged.

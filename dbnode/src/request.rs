@@ -7,7 +7,7 @@
 use crate::catalog::Source;
 use crate::downsample::{DirtyChanges, Lookback, RecomputeBacklog, WindowJob, WindowShares};
 use crate::error::{DeleteError, FetchError};
-use crate::forward::{SampleSet, TargetId};
+use crate::forward::{SampleSet, TargetId, TenantSpan, ThrottledTenant};
 use crate::query_memory::QueryMemory;
 use crate::read_range::{ReadRange, range_ns};
 use crate::replica_merge::{RawSeries, SecondReplica};
@@ -144,7 +144,7 @@ impl Request for SumWindows {
     type Response = Result<WindowShares, FetchError>;
 }
 
-/// Send samples to a forwarding target. The response is of how many series some were left out.
+/// Send samples to a forwarding target.
 #[derive(Clone, Debug)]
 pub struct ForwardSamples {
     pub target: TargetId,
@@ -157,10 +157,24 @@ pub struct ForwardSamples {
     /// Whether samples are left out that have come late since the job took the notes. Earlier ones
     /// of their series may have come too, and have to be sent first.
     pub omits_late: bool,
+    /// The tenants whose samples are deferred, besides those that the target throttles. With
+    /// `None`, nothing is deferred and throttled requests are retried.
+    pub deferred: Option<Vec<ThrottledTenant>>,
+    /// Whether the samples are from a tenant's backlog.
+    pub is_backlog: bool,
 }
 
 impl Request for ForwardSamples {
-    type Response = Result<u64, FetchError>;
+    type Response = Result<NotForwarded, FetchError>;
+}
+
+/// What a core has left out of a [`ForwardSamples`].
+#[derive(Debug, Default)]
+pub struct NotForwarded {
+    /// Of how many series it has omitted late samples.
+    pub omissions: u64,
+    /// What the leader has to add to the backlogs of tenants.
+    pub deferred: Vec<TenantSpan>,
 }
 
 /// Give a job the notes of a target's late samples and return those before `end_ns`, or drop them.

@@ -8,13 +8,14 @@
 
 use crate::catalog::Source;
 use crate::error::FetchError;
+use crate::forward::BacklogRequest;
 use crate::memory::NoMemory;
 use crate::read_range::ReadRange;
 use crate::replica_merge::{RawSeries, RawSource};
 use crate::request::{
     EvaluateFragment, FindExemplars, ForwardSamples, FragmentResponse, LateSamplesRequest,
-    MetadataQuery, MetadataResponse, QueryRead, ReadDetails, ReadRaw, ReadSeries, Request,
-    SearchLabels, SeriesDetails, SeriesRead, StoreExemplars, SumWindows,
+    MetadataQuery, MetadataResponse, NotForwarded, QueryRead, ReadDetails, ReadRaw, ReadSeries,
+    Request, SearchLabels, SeriesDetails, SeriesRead, StoreExemplars, SumWindows,
 };
 use crate::trace::FragmentSteps;
 use m3_io::panics::Panicked;
@@ -94,8 +95,25 @@ message!(SearchLabels { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4, 
 message!(FindExemplars { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4 });
 message!(StoreExemplars { namespace = 1, late = 2, exemplars = 3, epoch = 4 });
 message!(SumWindows { window_job = 1, look = 2, read = 3, rules = 4, stamp_ms = 5 });
-message!(ForwardSamples { target = 1, read = 2, samples = 3, not_before_ns = 4, omits_late = 5 });
+message!(ForwardSamples {
+    target = 1, read = 2, samples = 3, not_before_ns = 4, omits_late = 5, deferred = 6,
+    is_backlog = 7,
+});
 message!(LateSamplesRequest { target = 1, job = 2, end_ns = 3, are_sent = 4 });
+message!(BacklogRequest { target = 1, added = 2, sending = 3, is_sent = 4, job = 5 });
+
+impl Wire for NotForwarded {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.omissions.write(out);
+        if !self.deferred.is_empty() {
+            self.deferred.write(out);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
+        Ok(Self { omissions: Wire::read(from)?, deferred: read_appended(from)? })
+    }
+}
 
 record!(ReadRange { range_ns, resolutions_before, resolutions_after });
 record!(QueryRead { reach, uses_starts });

@@ -208,6 +208,11 @@ impl ReplyFormat {
         match reply {
             Reply::Write(outcome) => write::response(self.family, &outcome),
             Reply::Filtered(outcome, dropped) => write::filtered(self.family, &outcome, dropped),
+            Reply::Throttled(outcome, (name, value)) => {
+                let mut response = write::response(self.family, &outcome);
+                response.push_header(name, value);
+                response
+            }
             Reply::Done => Response::new(204),
             Reply::Value { value, notes } => {
                 self.value(ValueWriter::new(&value, &notes, &self.limits, self.step_size_ms))

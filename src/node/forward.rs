@@ -1,10 +1,11 @@
 //! Core 0's tasks of write forwarding: one closes windows by the clock, and one for each target has
 //! them sent if this node leads, and records the progress. So no target waits for another.
+//! Further tasks send the backlogs of the tenants that a target has throttled.
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use super::windows::{CHECK_EVERY, CLOSED_WITHIN, FailureLog, last_end};
-use m3_coordinator::forward::{Encoding, Target};
+use m3_coordinator::forward::{BACKLOGS_AT_ONCE, Encoding, Target};
 use m3_formats::remote_write::forward::{
     append_begun, append_floats, append_histograms, compress, split, without_histograms,
 };
@@ -49,6 +50,14 @@ impl Core {
             .await;
         for (target, recorded) in forwarder.targets().iter().zip(all) {
             target.start_from(recorded);
+            for _ in 0..BACKLOGS_AT_ONCE {
+                let core = Rc::clone(self);
+                let target = Rc::clone(target);
+                spawn(async move {
+                    race(core.stop.closed(), core.forward_backlogs(&target)).await;
+                });
+            }
+
             let core = Rc::clone(self);
             let plane = Rc::clone(control_plane);
             let target = Rc::clone(target);
@@ -102,6 +111,20 @@ impl Core {
                 has_closed.notify_waiters();
             }
             time::sleep(pause).await;
+        }
+    }
+
+    async fn forward_backlogs(&self, target: &Target) {
+        let mut failures = FailureLog::default();
+        let failed =
+            format!("forwarding a backlog to {} failed and will be retried", target.name());
+
+        loop {
+            target.has_backlog().await;
+            let forwarded = Box::pin(self.coordinator.forwarder.forward_backlog(target)).await;
+            if !failures.note(forwarded, &failed) {
+                time::sleep(2 * CHECK_EVERY).await;
+            }
         }
     }
 

@@ -1,6 +1,8 @@
 //! Tenants on real nodes: the header, the overrides file, and what a client sees at each limit.
 
 mod cluster;
+mod forwarding;
+mod isolation;
 mod reads;
 mod writes;
 

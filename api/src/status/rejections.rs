@@ -25,7 +25,9 @@ impl WriteFailure {
     pub(crate) fn of(result: &Result<Reply, ApiError>) -> Option<Self> {
         let (cause, text) = match result {
             Err(error) => (cause_of(error.kind), error.message.as_str()),
-            Ok(Reply::Write(outcome) | Reply::Filtered(outcome, _)) if !outcome.is_whole() => {
+            Ok(
+                Reply::Write(outcome) | Reply::Filtered(outcome, _) | Reply::Throttled(outcome, _),
+            ) if !outcome.is_whole() => {
                 let invalid = match outcome.bad_timestamp {
                     Some(BadTimestamp::TooNew) => "timestamp too far in the future",
                     Some(BadTimestamp::TooOld) => "timestamp too old",

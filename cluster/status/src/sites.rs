@@ -52,9 +52,12 @@ pub struct TargetStatus {
     pub url: String,
     /// `None` for all series.
     pub selector: Option<String>,
-    /// All samples before this time have been sent, except for late ones.
+    /// All samples before this time have been sent, except for late ones and backlogs.
     pub forwarded_until: Option<f64>,
     pub lag_seconds: Option<f64>,
+    /// The tenants that the target has throttled, each with the start of its backlog.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub backlogs: BTreeMap<String, f64>,
     pub samples: u64,
     pub rejected_samples: u64,
     pub last_rejection_at: Option<f64>,
@@ -152,12 +155,14 @@ impl From<&RemoteStats> for RemoteStatus {
 
 impl From<&TargetStats> for TargetStatus {
     fn from(stats: &TargetStats) -> Self {
+        let backlogs = stats.backlogs.iter().map(|(of, span)| (of.name.clone(), seconds(span.0)));
         Self {
             name: stats.name.clone(),
             url: stats.url.clone(),
             selector: Some(stats.selector.clone()).filter(|text| !text.is_empty()),
             forwarded_until: stats.forwarded_until_ns.map(seconds),
             lag_seconds: None,
+            backlogs: backlogs.collect(),
             samples: stats.samples,
             rejected_samples: stats.rejected_samples,
             last_rejection_at: stats.last_rejection_ns.map(seconds),
@@ -172,10 +177,11 @@ impl From<&TargetStats> for TargetStatus {
 }
 
 impl TargetStatus {
-    /// The age at `now_ns` of the samples that are sent next; `None` if it is unknown.
+    /// The age at `now_ns` of the oldest samples that wait; `None` if it is unknown.
     #[must_use]
     pub fn lag_s(&self, now_ns: i64) -> Option<f64> {
-        let lag_s = (seconds(now_ns) - self.forwarded_until?).max(0.0);
+        let oldest_s = self.backlogs.values().copied().fold(self.forwarded_until?, f64::min);
+        let lag_s = (seconds(now_ns) - oldest_s).max(0.0);
         Some((lag_s * 1e3).round() / 1e3)
     }
 }
@@ -235,6 +241,11 @@ impl Sites {
 
         // Nodes hear of progress at different times.
         target.forwarded_until = later(target.forwarded_until, other.forwarded_until);
+        for (tenant, from_s) in other.backlogs {
+            let known_s = target.backlogs.entry(tenant).or_insert(from_s);
+            *known_s = known_s.min(from_s);
+        }
+
         target.samples += other.samples;
         target.rejected_samples += other.rejected_samples;
         target.last_rejection_at = later(target.last_rejection_at, other.last_rejection_at);
@@ -264,7 +275,11 @@ impl Sites {
                 self.problems.push(format!("samples for the target {name} were skipped: {error}"));
             }
             if let Some(lag_s) = target.lag_seconds.filter(|lag_s| *lag_s > lag_s_max) {
-                self.problems.push(format!("forwarding to {name} is {lag_s:.0} s behind"));
+                let oldest = target.backlogs.iter().min_by(|a, b| a.1.total_cmp(b.1));
+                let whose = oldest.map_or_else(String::new, |(tenant, _)| {
+                    format!(" for tenant {tenant:?}: raise its ingestion_rate at the target")
+                });
+                self.problems.push(format!("forwarding to {name} is {lag_s:.0} s behind{whose}"));
             }
         }
     }

@@ -16,12 +16,14 @@ mod response;
 mod search;
 mod site;
 mod target;
+mod throttled;
 
 pub use credentials::CredentialsError;
 pub use profile::Profile;
 pub use relay::Relay;
 pub use search::selector_text;
 pub use site::RemoteCheck;
+pub use throttled::throttled_header;
 
 use m3_config::{
     Config, ForwardingConfig, HaConfig, RemoteConfig, ShadowConfig, SitesConfig, TargetConfig,

@@ -1,7 +1,7 @@
 //! Sends requests of remote write 1.0 to a forwarding target.
 
 use super::endpoint::{Endpoint, error_message, short_body};
-use super::{FORWARDS_TO, SAMPLES_REJECTED, SiteId};
+use super::{FORWARDS_TO, SAMPLES_REJECTED, SiteId, throttled};
 use jiff::fmt::rfc2822::DateTimeParser;
 use m3_config::TargetConfig;
 use m3_coordinator::forward::{ForwardTarget, Receiver, SendError, Sending};
@@ -81,7 +81,12 @@ impl HttpTarget {
 
         let retry_after = header("Retry-After").and_then(|text| retry_after(text, time::wall_ns()));
         let rejected = header(SAMPLES_REJECTED).and_then(|count| count.parse().ok());
+        let throttled = header(throttled::HEADER).filter(|_| status == 503).map(str::to_owned);
         let text = error_message(&mut response).await;
+        if let Some(error) = throttled.and_then(|value| throttled::error_of(&value, &text)) {
+            return Err(error);
+        }
+
         Err(match (status, rejected) {
             (400, Some(rejected)) => SendError::Partial { rejected, text },
             (404 | 405, _) => SendError::NoRemoteWrite(

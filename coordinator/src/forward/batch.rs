@@ -2,11 +2,13 @@
 //!
 //! Invariant: a series' samples are in order of time, in one request or in one chain of requests.
 
+use super::deferred::Deferred;
 use super::target::Shadow;
 use m3_dbnode::storage::SeriesSink;
 use m3_metric::Histogram;
 use m3_metric::labels::{METRIC_NAME, fields};
 use m3_query::Samples;
+use std::rc::Rc;
 
 /// A request ends once it has so many samples, or so many bytes before compression.
 const REQUEST_SAMPLES: u64 = 10_000;
@@ -58,6 +60,7 @@ pub(super) struct Batch {
     chain: Chain,
     chains: Vec<Chain>,
     body_bytes: usize,
+    deferred: Option<Rc<Deferred>>,
 }
 
 impl Batch {
@@ -65,6 +68,7 @@ impl Batch {
         encoding: Encoding,
         shadow: Option<Shadow>,
         window_ms: Option<i64>,
+        deferred: Option<Rc<Deferred>>,
     ) -> Self {
         Self {
             encoding,
@@ -77,6 +81,7 @@ impl Batch {
             chain: Vec::new(),
             chains: Vec::new(),
             body_bytes: 0,
+            deferred,
         }
     }
 
@@ -117,6 +122,9 @@ impl SeriesSink for Batch {
     fn push(&mut self, labels: &[u8], samples: &Samples<'_>) {
         debug_assert!(self.chain.is_empty(), "a chain ends with the series that needed it");
         if self.shadow.is_some_and(|shadow| !shadow.includes(labels, &mut self.id)) {
+            return;
+        }
+        if self.deferred.as_ref().is_some_and(|deferred| deferred.takes(labels, samples)) {
             return;
         }
 

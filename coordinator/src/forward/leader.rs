@@ -9,10 +9,10 @@ use crate::message::Message;
 use crate::message::forward::ForwardMessage;
 use crate::message::windows::WindowsError;
 use crate::read::Sharded;
-use crate::rpc::{self, RpcError};
+use crate::rpc::{self, Rpc, RpcError};
 use m3_dbnode::catalog::Source;
-use m3_dbnode::forward::{LateNotes, SampleSet};
-use m3_dbnode::request::{CoreRequest, ForwardSamples, LateSamplesRequest, ReadRaw};
+use m3_dbnode::forward::{BacklogRequest, LateNotes, SampleSet};
+use m3_dbnode::request::{CoreRequest, ForwardSamples, LateSamplesRequest, NotForwarded, ReadRaw};
 use m3_io::{spawn_join, time};
 use m3_metric::{ShardSet, Span};
 use m3_peer::To;
@@ -27,12 +27,14 @@ const LATE_WITHIN: Duration = Duration::from_secs(10);
 /// During a long backlog of late samples, the notes of those that are sent are dropped this often.
 const DROP_EVERY: Duration = Duration::from_secs(5);
 /// The longest time span of the windows of one job.
-const SPAN_AT_ONCE: Span = Span::from_s(3600);
+pub(super) const SPAN_AT_ONCE: Span = Span::from_s(3600);
 /// A faster job doubles the windows of the next one, and one that takes thrice as long halves them.
 /// After a crash, a job is sent again.
-const JOB_TIME: Duration = Duration::from_secs(5);
+pub(super) const JOB_TIME: Duration = Duration::from_secs(5);
 /// How long a node is left out that could not send while others could, unless a job fails.
 const AVOID_FOR: Duration = Duration::from_secs(3600);
+
+type NodeError = (Arc<str>, RpcError);
 
 impl ToOwner for ForwardSamples {
     fn into_message(request: CoreRequest<Self>) -> Message {
@@ -85,8 +87,8 @@ impl Forwarder {
             return Ok(false);
         }
 
-        let avoided = target.avoided.take().filter(|(_, at)| time::now().since(*at) < AVOID_FOR);
-        turn.failed.extend(avoided.iter().flat_map(|(nodes, _)| nodes).cloned());
+        target.avoided.borrow_mut().take_if(|(_, at)| time::now().since(*at) >= AVOID_FOR);
+        turn.failed.extend(target.avoided.borrow().iter().flat_map(|(nodes, _)| nodes).cloned());
 
         let begun = time::now();
         let mut job = Job { forwarder: self, target, turn, number: self.fetcher.node.now_ns() };
@@ -94,25 +96,29 @@ impl Forwarder {
         target.statuses.note_job(self.interval(), sent.as_ref().ok().copied());
 
         match sent {
-            Err(_) => target.windows_at_once.set(1),
+            Err(_) => {
+                target.windows_at_once.set(1);
+                target.avoided.take();
+            }
             // Otherwise every job would wait as long for a node that cannot reach the target.
             Ok(_) if time::now().since(begun) >= RETRY_FOR => {
-                target.avoided.set(Some((job.turn.failed.clone(), time::now())));
+                target.avoided.replace(Some((job.turn.failed.clone(), time::now())));
             }
-            Ok(_) => target.avoided.set(avoided),
+            Ok(_) => {}
         }
 
         job.call_nodes(sent?, true).await?;
+        job.call_backlogs(BacklogRequest::default()).await?;
         Ok(true)
     }
 }
 
-struct Job<'a> {
-    forwarder: &'a Forwarder,
-    target: &'a Target,
-    turn: Turn<'a>,
+pub(super) struct Job<'a> {
+    pub forwarder: &'a Forwarder,
+    pub target: &'a Target,
+    pub turn: Turn<'a>,
     /// Tells this job's requests about late samples from those of another leader.
-    number: i64,
+    pub number: i64,
 }
 
 impl Job<'_> {
@@ -186,24 +192,11 @@ impl Job<'_> {
         &self,
         end_ns: i64,
         are_sent: bool,
-    ) -> Result<(Vec<SampleSet>, Vec<(Arc<str>, RpcError)>), WindowsError> {
+    ) -> Result<(Vec<SampleSet>, Vec<NodeError>), WindowsError> {
         let request =
             LateSamplesRequest { target: self.target.id, job: self.number, end_ns, are_sent };
         let fetcher = &self.forwarder.fetcher;
-        let poll = &self.turn.poll;
-        let mut pending = Vec::new();
-
-        if let Some(cluster) = fetcher.cluster.get() {
-            for (node, _) in poll.nodes.iter().filter(|(id, one)| **id != poll.me && !one.is_hung())
-            {
-                let links = Rc::clone(&cluster.links);
-                let node = Arc::clone(node);
-                pending.push(spawn_join(async move {
-                    let response = rpc::call(&links, To::node(&node), request, LATE_WITHIN).await;
-                    response.map_err(|error| (node, error))
-                }));
-            }
-        }
+        let pending = self.call_others(&request);
 
         let own = fetcher.port.call_all(|back| ForwardMessage::Late(request, back).into()).await?;
         let mut sets = Vec::from_iter(own.into_iter().flatten());
@@ -218,41 +211,88 @@ impl Job<'_> {
         Ok((sets, failed))
     }
 
-    /// Has one replica of each shard send its part of some samples. Windows have a time before
-    /// which they are not sent, and may lack samples: returns of how many series.
+    /// Starts a request to each other node that was polled.
+    pub(super) fn call_others<R: Rpc + Clone>(
+        &self,
+        request: &R,
+    ) -> Vec<impl Future<Output = Result<R::Response, NodeError>> + use<R>> {
+        let poll = &self.turn.poll;
+        let others = poll.nodes.iter().filter(|(id, one)| **id != poll.me && !one.is_hung());
+        let call = |(node, _)| {
+            let links = Rc::clone(&self.forwarder.fetcher.cluster.get()?.links);
+            let node: Arc<str> = Arc::clone(node);
+            let request = request.clone();
+            Some(spawn_join(async move {
+                let response = rpc::call(&links, To::node(&node), request, LATE_WITHIN).await;
+                response.map_err(|error| (node, error))
+            }))
+        };
+        others.filter_map(call).collect()
+    }
+
+    /// Sends some samples, or adds them to backlogs. Windows have a time before which they are not
+    /// sent, and may lack late samples: returns of how many series.
     async fn send(
         &mut self,
         samples: SampleSet,
         windows_at_ns: Option<i64>,
     ) -> Result<u64, WindowsError> {
-        let Some(range_ns) = samples.range_ns() else { return Ok(0) };
-        let mut shards = self.turn.all_shards()?;
-        if samples.every.is_none() {
-            shards = ShardSet::new(shards.of());
-            samples.series.iter().for_each(|(hash, _)| shards.insert(hash % shards.of()));
-        }
+        let Some(mut request) = self.request_for(samples) else { return Ok(0) };
+        request.not_before_ns = windows_at_ns.unwrap_or(i64::MIN);
+        request.omits_late = windows_at_ns.is_some();
+        request.deferred = Some(self.target.backlogs.tenants());
 
+        let NotForwarded { omissions, deferred } = self.send_shards(&request).await?;
+        self.defer(deferred).await?;
+        Ok(omissions)
+    }
+
+    /// A request that sends all of `samples` at once; `None` if there are none.
+    pub(super) fn request_for(&self, samples: SampleSet) -> Option<ForwardSamples> {
         let namespace = self.forwarder.fetcher.node.catalog().unaggregated().id;
         let source = Source { namespace, resolution_ms: 0, holds_all: false, from_ms: i64::MIN };
         let read = ReadRaw {
             sources: vec![source],
             matchers: self.target.sender.settings.matchers.clone(),
-            reach: range_ns.into(),
+            reach: samples.range_ns()?.into(),
             has_details: false,
             shards: None,
         };
 
-        let target = self.target.id;
-        let samples = Arc::new(samples);
-        let not_before_ns = windows_at_ns.unwrap_or(i64::MIN);
-        let omits_late = windows_at_ns.is_some();
-        let request = ForwardSamples { target, read, samples, not_before_ns, omits_late };
-        let mut omissions = 0;
-        for slice in self.turn.slices(&shards, range_ns, 0) {
-            let parts = self.turn.read(&request, &slice, (range_ns.1 + 1, SEND_WITHIN)).await?;
-            omissions += parts.iter().flat_map(|(_, cores)| cores).sum::<u64>();
+        Some(ForwardSamples {
+            target: self.target.id,
+            read,
+            samples: Arc::new(samples),
+            not_before_ns: i64::MIN,
+            omits_late: false,
+            deferred: None,
+            is_backlog: false,
+        })
+    }
+
+    /// Has one replica of each shard send its part of a request.
+    pub(super) async fn send_shards(
+        &mut self,
+        request: &ForwardSamples,
+    ) -> Result<NotForwarded, WindowsError> {
+        let range_ns = request.read.reach.range_ns;
+        let mut shards = self.turn.all_shards()?;
+        if request.samples.every.is_none() {
+            shards = ShardSet::new(shards.of());
+            request.samples.series.iter().for_each(|(hash, _)| shards.insert(hash % shards.of()));
         }
 
-        Ok(omissions)
+        let mut left = NotForwarded::default();
+        for slice in self.turn.slices(&shards, range_ns, 0) {
+            let parts = self.turn.read(request, &slice, (range_ns.1 + 1, SEND_WITHIN)).await?;
+            for of_core in parts.into_iter().flat_map(|(_, cores)| cores) {
+                left.omissions += of_core.omissions;
+                left.deferred.extend(of_core.deferred);
+            }
+            left.deferred.sort_unstable();
+            left.deferred.dedup();
+        }
+
+        Ok(left)
     }
 }

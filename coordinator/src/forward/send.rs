@@ -5,6 +5,7 @@
 //! bad sample. That does not apply to a target that is known to store the other samples.
 
 use super::batch::{Chain, Encoding, Request};
+use super::deferred::Deferred;
 use super::target::{Backoff, ForwardTarget, Receiver, SendError, TargetSettings, TargetStats};
 use m3_dbnode::error::FetchError;
 use m3_io::time::{self, Monotonic};
@@ -20,6 +21,9 @@ use std::time::Duration;
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(300);
 /// The longest `Retry-After` that is honored.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+/// The first and the longest pause of a throttled request. Tokens beyond the target's burst would
+/// go unused during a long one.
+const THROTTLED_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(2)];
 /// Sending halves may take half of the time, and this long at a stretch. Beyond that a rejected
 /// request is skipped as a whole, or a target that rejects much would never be caught up with.
 const SPLIT_FOR: Duration = Duration::from_secs(120);
@@ -56,13 +60,21 @@ impl SendError {
     }
 }
 
+/// What the requests of one read share.
+#[derive(Clone)]
+struct Round {
+    stop: Gate,
+    /// `None` if throttled requests are retried.
+    deferred: Option<Rc<Deferred>>,
+}
+
 /// Sends one core's requests to one target.
 pub(super) struct Sender {
     pub settings: TargetSettings,
     pub encoding: Encoding,
     client: Rc<dyn ForwardTarget>,
     backoff: Backoff,
-    /// Admits the requests in progress, also while they wait for their next attempt.
+    /// Admits the requests in progress, also between their attempts unless they are throttled.
     slots: Semaphore,
     concurrency: u32,
     /// The time that sending halves has used up, as of an instant.
@@ -114,10 +126,12 @@ impl Sender {
     pub(super) async fn send_all(
         self: &Rc<Self>,
         chains: Vec<Chain>,
+        deferred: Option<Rc<Deferred>>,
         is_canceled: impl Fn() -> bool,
     ) -> Result<(), FetchError> {
         let stop = Gate::new();
-        let start = |chain| spawn_join(Rc::clone(self).send_chain(chain, 0, stop.clone()));
+        let round = Round { stop: stop.clone(), deferred };
+        let start = |chain| spawn_join(Rc::clone(self).send_chain(chain, 0, round.clone()));
         let pending: Vec<_> = chains.into_iter().map(start).collect();
         let all = async {
             let mut failure = None;
@@ -142,16 +156,17 @@ impl Sender {
         }
     }
 
-    /// Sends requests in order until `stop` is closed. A failure closes it, and is returned.
+    /// Sends requests in order until the round is stopped. A failure stops it, and is returned.
     fn send_chain(
         self: Rc<Self>,
         chain: Chain,
         halvings: u32,
-        stop: Gate,
+        round: Round,
     ) -> Pin<Box<dyn Future<Output = Option<SendError>>>> {
         Box::pin(async move {
+            let Round { stop, deferred } = &round;
             for request in chain {
-                let sent = self.send(&request, halvings > 0);
+                let sent = self.send_or_defer(&request, halvings > 0, deferred.as_deref());
                 let Either::Right(result) = race(stop.closed(), sent).await else { return None };
                 let Err(error) = result else { continue };
                 if !self.settings.no_retry && !error.is_rejection() {
@@ -167,7 +182,7 @@ impl Sender {
                     let nameless = request.nameless.min(samples);
                     let rest =
                         (samples > 0).then_some(Request { body, samples, nameless, ..request });
-                    let rest = Rc::clone(&self).send_chain(Vec::from_iter(rest), 1, stop.clone());
+                    let rest = Rc::clone(&self).send_chain(Vec::from_iter(rest), 1, round.clone());
                     match rest.await {
                         None => continue,
                         failure => return failure,
@@ -187,7 +202,7 @@ impl Sender {
                     // Where the series without a name are is not known, so this is an estimate.
                     let nameless = request.nameless * samples / request.samples;
                     let half = vec![Request { body, samples, nameless, ..request }];
-                    Rc::clone(&self).send_chain(half, halvings + 1, stop.clone())
+                    Rc::clone(&self).send_chain(half, halvings + 1, round.clone())
                 });
                 let (of_first, of_second) = if share_a_series || halvings >= CONCURRENT_HALVINGS {
                     (first.await, second.await)
@@ -270,13 +285,43 @@ impl Sender {
         let mut message = Vec::new();
         (self.encoding.append_floats)(&mut message, labels.as_bytes(), &[], &[]);
         match self.client.send(&(self.encoding.compress)(&message), None).await {
-            Ok(_) => error,
+            Ok(_) | Err(SendError::Throttled { .. }) => error,
             Err(also) if also.is_rejection() => SendError::NoRemoteWrite(also.to_string()),
             Err(other) => other,
         }
     }
 
-    /// Sends a request until it is accepted or rejected, or has failed for too long.
+    /// As [`Self::send`]. The tenants that the target throttles are deferred, or else retried.
+    async fn send_or_defer(
+        &self,
+        request: &Request,
+        is_half: bool,
+        deferred: Option<&Deferred>,
+    ) -> Result<(), SendError> {
+        let [mut pause, pause_max] = THROTTLED_PAUSES;
+        loop {
+            let result = self.send(request, is_half).await;
+            let Err(error @ SendError::Throttled { tenants, stored, rejected, .. }) = &result
+            else {
+                return result;
+            };
+            self.warn(error, "a forwarding target throttles tenants: they are sent at their rate");
+
+            if deferred.is_some_and(|deferred| deferred.add(tenants)) {
+                self.stats.borrow_mut().samples += request.samples.min(*stored);
+                if *rejected > 0 {
+                    self.skip(request.samples.min(*rejected), error);
+                }
+                return Ok(());
+            }
+
+            self.stats.borrow_mut().retries += 1;
+            time::sleep(pause_after(error, pause)).await;
+            pause = pause_max.min(pause * 2);
+        }
+    }
+
+    /// Sends a request until it is accepted, rejected or throttled, or has failed for too long.
     async fn send(&self, request: &Request, is_half: bool) -> Result<(), SendError> {
         let _slot = self.slots.acquire(1).await;
         let first_at = time::now();
@@ -297,6 +342,7 @@ impl Sender {
                     self.count_accepted(request, receiver);
                     return Ok(());
                 }
+                Err(error @ SendError::Throttled { .. }) => return Err(error),
                 Err(error) => error,
             };
             let error = if is_half { error } else { self.check_endpoint(error).await };

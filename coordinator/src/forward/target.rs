@@ -1,5 +1,6 @@
 //! A target of write forwarding: its settings, how a request reaches it, and its counters.
 
+use m3_dbnode::forward::{TenantSpan, ThrottledTenant};
 use m3_metric::Matcher;
 use std::pin::Pin;
 use std::time::Duration;
@@ -32,6 +33,9 @@ pub enum SendError {
     /// It has stored all but so many samples.
     #[error("the target rejected {rejected} samples: {text}")]
     Partial { rejected: u64, text: String },
+    /// These tenants are beyond their rate. The samples of all others are `stored` or `rejected`.
+    #[error("the target throttles tenants: {text}")]
+    Throttled { tenants: Vec<ThrottledTenant>, stored: u64, rejected: u64, text: String },
     /// The URL is not that of remote write, as this response shows.
     #[error("{0}; check that its url is that of remote write, as in http://HOST:7201/api/v1/write")]
     NoRemoteWrite(String),
@@ -111,6 +115,8 @@ pub struct TargetStats {
     pub selector: String,
     /// The target has been sent all punctual samples before this time. Only on core 0.
     pub forwarded_until_ns: Option<i64>,
+    /// The exceptions to that: the first unsent span of each tenant that the target has throttled.
+    pub backlogs: Vec<TenantSpan>,
     /// Samples that the target has accepted.
     pub samples: u64,
     /// Samples that were skipped, because the target rejected them.

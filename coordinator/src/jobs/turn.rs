@@ -41,21 +41,32 @@ pub(crate) struct Turn<'a> {
 /// Marks this node as busy for the others, until it is dropped.
 struct Busy<'a> {
     schedule: Schedule<'a>,
-    _permit: Permit,
+    /// `None` for work beside the job, which does not make the node busy.
+    permit: Option<Permit>,
 }
 
 impl Drop for Busy<'_> {
     fn drop(&mut self) {
-        self.schedule.statuses.change(self.schedule.resolution, |own| own.is_busy = false);
+        if self.permit.is_some() {
+            self.schedule.statuses.change(self.schedule.resolution, |own| own.is_busy = false);
+        }
     }
 }
 
 impl<'a> Turn<'a> {
     /// `None` if it is another node's turn.
     pub(crate) async fn claim(schedule: Schedule<'a>) -> Result<Option<Self>, WindowsError> {
-        let busy = Busy { schedule, _permit: schedule.statuses.turn.acquire(1).await };
+        let busy = Busy { schedule, permit: Some(schedule.statuses.turn.acquire(1).await) };
         // Before the poll: of two that claim at once, at least one sees the other.
         schedule.statuses.change(schedule.resolution, |own| own.is_busy = true);
+        let turn = Self { poll: schedule.poll().await?, failed: BTreeSet::new(), busy };
+        Ok(turn.poll.may_lead().then_some(turn))
+    }
+
+    /// A turn for work that runs beside the job and does not move its progress. `None` if another
+    /// node leads.
+    pub(crate) async fn beside(schedule: Schedule<'a>) -> Result<Option<Self>, WindowsError> {
+        let busy = Busy { schedule, permit: None };
         let turn = Self { poll: schedule.poll().await?, failed: BTreeSet::new(), busy };
         Ok(turn.poll.may_lead().then_some(turn))
     }

@@ -1,7 +1,7 @@
 //! What cores send each other for write forwarding.
 
 use super::Message;
-use m3_dbnode::forward::SampleSet;
+use m3_dbnode::forward::{BacklogRequest, SampleSet, TenantSpan};
 use m3_dbnode::request::{CoreRequest, ForwardSamples, LateSamplesRequest};
 use m3_io::ReplyTo;
 
@@ -11,6 +11,7 @@ pub enum ForwardMessage {
     Close(i64, ReplyTo<()>),
     Send(CoreRequest<ForwardSamples>),
     Late(LateSamplesRequest, ReplyTo<Vec<SampleSet>>),
+    Backlogs(BacklogRequest, ReplyTo<Option<Vec<TenantSpan>>>),
 }
 
 impl From<ForwardMessage> for Message {

@@ -48,6 +48,11 @@ pub enum WindowsError {
     NoMajority { shards: u32, unusable: String },
     #[error("no storage node that is up has this target; add it to their configuration")]
     NoForwarder,
+    #[error(
+        "only {stored} of {nodes} nodes have stored the backlog of a throttled tenant: see that \
+         all have this release, this target and free disk space"
+    )]
+    BacklogNotStored { stored: usize, nodes: usize },
     #[error("replicas have values with a later stamp; see that the clocks are synchronized")]
     Superseded,
     /// Too few replicas stored the values; the text has their reasons.

@@ -5,6 +5,7 @@
 use super::Replica;
 use crate::cluster::delete::Sender;
 use crate::fan_out::{NodeResults, RequestLimits, ToOwner};
+use crate::forward::change_backlogs;
 use crate::jobs::Job;
 use crate::message::forward::ForwardMessage;
 use crate::message::replica::{FileRequest, ReplicaMessage};
@@ -19,6 +20,7 @@ use crate::rpc::{
     WriteHeader,
 };
 use crate::tenants::reads::RequestTenants;
+use m3_dbnode::forward::BacklogRequest;
 use m3_dbnode::request::{
     EvaluateFragment, FindExemplars, ForwardSamples, LateSamplesRequest, ReadRaw, ReadSeries,
     Request, SearchLabels, SumWindows,
@@ -103,6 +105,9 @@ impl Replica {
             let message = |reply| ForwardMessage::Late(request, reply).into();
             let of_cores = cluster.port.call_all(message).await?;
             Ok(LateSampleSets { sets: of_cores.into_iter().flatten().collect() })
+        });
+        rpcs.on(cluster, async |cluster, request: BacklogRequest, _| {
+            Ok(change_backlogs(&cluster.port, &request).await?)
         });
     }
 

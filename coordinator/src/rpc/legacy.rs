@@ -10,6 +10,7 @@ use super::RpcError;
 use super::messages::*;
 use super::statsd::*;
 use super::tenants::*;
+use m3_dbnode::forward::BacklogRequest;
 use m3_dbnode::replica::BlockList;
 use m3_dbnode::replica::files::FileOffer;
 use m3_dbnode::request::{
@@ -153,10 +154,12 @@ fields! { write_plain, read_plain:
     StatsdRejections { by_chunk }
     GetStatsdStatus { stream, end_ns, partitions; down, core }
     StatsdStatus { is_behind, partitions; reached }
-    ForwardSamples { target, read, samples, not_before_ns, omits_late }
+    ForwardSamples { target, read, samples, not_before_ns, omits_late; deferred, is_backlog }
     GetTargetStatus { target }
     LateSamplesRequest { target, job, end_ns, are_sent }
     LateSampleSets { sets }
+    BacklogRequest { target, added, sending, is_sent, job }
+    TenantBacklogs { cores }
     ReportTenants { reports }
     TenantsReported { responses }
     GetTenantUsage { names, metrics_max }

@@ -12,7 +12,7 @@ use m3_bucket::inventory::Offer;
 use m3_cluster::topology::journal::JournalPosition;
 use m3_dbnode::downsample::{Progress, WindowJob};
 use m3_dbnode::error::FetchError;
-use m3_dbnode::forward::{SampleSet, TargetId};
+use m3_dbnode::forward::{SampleSet, TargetId, TenantSpan};
 use m3_dbnode::message;
 use m3_dbnode::replica::files::FileGroup;
 use m3_dbnode::replica::{DigestRange, Period, ShardDigests};
@@ -346,6 +346,9 @@ messages! {
 
     /// The response to a `LateSamplesRequest`: the sets of all cores.
     LateSampleSets { sets: Vec<SampleSet> = 1 }
+
+    /// The response to a `BacklogRequest`; `None` from a core that has not stored the change.
+    TenantBacklogs { cores: Vec<Option<Vec<TenantSpan>>> = 1 }
 }
 
 // The node itself.

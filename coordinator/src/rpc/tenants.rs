@@ -33,6 +33,8 @@ messages! {
         rate: Option<f64> = 3,
         /// By the key of the limit.
         exceeded: Vec<(String, u64)> = 4,
+        /// Those of `charged` that were in bulk writes.
+        bulk: u64 = 5,
     }
 
     /// In the order of the reports.
@@ -47,6 +49,8 @@ messages! {
         full_metric: Option<(String, u64)> = 3,
         /// What is missing from the cluster's token bucket.
         deficit_ns: u64 = 4,
+        /// The same for live samples alone; `None` from a leader that does not tell them apart.
+        live_deficit_ns: Option<u64> = 5,
     }
 
     /// Return what the node knows of the usage of these tenants, or else of all.

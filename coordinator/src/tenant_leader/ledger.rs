@@ -57,6 +57,7 @@ pub(super) struct Ledger {
     pub(super) is_counting: bool,
     pub(super) reported: Monotonic,
     bucket: RateBucket,
+    live_bucket: RateBucket,
     /// The samples of the reports within the [`RATE_WINDOW`], each with its time.
     traffic: VecDeque<(Range<Monotonic>, u64)>,
     exceeded: BTreeMap<Limit, u64>,
@@ -128,7 +129,9 @@ impl Ledger {
             }
         }
 
-        response.deficit_ns = report.traffic.as_ref().map_or(0, |of| self.add_traffic(of, now));
+        if let Some(traffic) = &report.traffic {
+            self.add_traffic(traffic, now, &mut response);
+        }
         response.active_series = self.count;
         response
     }
@@ -157,8 +160,13 @@ impl Ledger {
         }
     }
 
-    /// Returns what is missing from the token bucket afterwards.
-    fn add_traffic(&mut self, traffic: &TenantTraffic, now: Monotonic) -> u64 {
+    /// Adds to `response` what is missing from the token buckets afterwards.
+    fn add_traffic(
+        &mut self,
+        traffic: &TenantTraffic,
+        now: Monotonic,
+        response: &mut TenantResponse,
+    ) {
         let begun = Monotonic(now.0.saturating_sub(traffic.age.as_nanos() as u64));
         while self.traffic.pop_front_if(|(time, _)| now.since(time.end) > RATE_WINDOW).is_some() {}
         self.traffic.push_back((begun..now, traffic.charged));
@@ -170,11 +178,15 @@ impl Ledger {
             }
         }
 
-        let Some(rate) = traffic.rate else { return 0 };
-        let bucket = self.bucket.at(rate);
-        // The samples are stored already, so the bucket may go into debt.
-        let _ = bucket.take(begun, cost_ns(traffic.charged, rate), u64::MAX);
-        bucket.deficit_ns(now)
+        let Some(rate) = traffic.rate else { return };
+        let charge = |bucket: &RateBucket, samples| {
+            // The samples are stored already, so the bucket may go into debt.
+            let _ = bucket.at(rate).take(begun, cost_ns(samples, rate), u64::MAX);
+            bucket.at(rate).deficit_ns(now)
+        };
+        let live = traffic.charged.saturating_sub(traffic.bulk);
+        response.deficit_ns = charge(&self.bucket, traffic.charged);
+        response.live_deficit_ns = Some(charge(&self.live_bucket, live));
     }
 
     /// Removes the series of one part that are no longer active.

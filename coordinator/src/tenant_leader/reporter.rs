@@ -34,7 +34,8 @@ const REPORT_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The counters of a tenant as they were reported last.
 #[derive(Clone, Copy, Default, PartialEq)]
 struct Counters {
-    charged: u64,
+    live: u64,
+    bulk: u64,
     exceeded: [u64; Limit::ALL.len()],
 }
 
@@ -180,6 +181,8 @@ impl Reporter {
             for ((tenant, report), response) in reports.iter().zip(responses) {
                 if let Some(rate) = report.traffic.as_ref().and_then(|traffic| traffic.rate) {
                     tenant.bucket.drain_to(rate, now, response.deficit_ns);
+                    let live_ns = response.live_deficit_ns.unwrap_or(response.deficit_ns);
+                    tenant.live_bucket.drain_to(rate, now, live_ns);
                 }
             }
             done.send(());
@@ -257,14 +260,19 @@ impl Reported {
         is_all: bool,
     ) -> Option<TenantTraffic> {
         let exceeded = std::array::from_fn(|at| tenant.account.exceeded(Limit::ALL[at]));
-        let counters = Counters { charged: tenant.charged.load(Relaxed), exceeded };
+        let counters = Counters {
+            live: tenant.charged_live.load(Relaxed),
+            bulk: tenant.charged_bulk.load(Relaxed),
+            exceeded,
+        };
         if counters == self.counters {
             self.at = now;
             return None;
         }
 
         let limits = tenancy.limits_of(tenant.name());
-        let charged = counters.charged.saturating_sub(self.counters.charged);
+        let bulk = counters.bulk.saturating_sub(self.counters.bulk);
+        let charged = counters.live.saturating_sub(self.counters.live) + bulk;
         let is_due = limits.count(Limit::Burst).is_some_and(|burst| charged > burst / BURST_PART);
         if !is_due && !is_all {
             return None;
@@ -276,6 +284,7 @@ impl Reported {
         Some(TenantTraffic {
             age: now.since(before.at),
             charged,
+            bulk,
             rate: limits.value(Limit::Rate),
             exceeded: exceeded.map(|((of, now), before)| (of.key().into(), now - before)).collect(),
         })

@@ -1,4 +1,8 @@
-//! The token bucket of a tenant's samples.
+//! The token buckets of a tenant's samples.
+//!
+//! One bucket counts only live samples, and decides on them. The other counts all samples, and
+//! decides on bulk writes, such as imports. So those get what live samples leave of the rate, and
+//! never cause a live sample to be rejected.
 //!
 //! Every node refills its own at the full rate, and reports what it takes to the leader's. It then
 //! drains its own to that level. So the traffic may be spread over the nodes in any way, and what

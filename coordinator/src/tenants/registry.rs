@@ -30,9 +30,11 @@ pub struct Tenant {
     pub slots: QuerySlots,
     /// The samples that this node has admitted.
     pub samples: AtomicU64,
-    /// The samples that it has counted for the rate.
-    pub(crate) charged: AtomicU64,
+    /// The samples that it has counted for the rate: live ones, and those of bulk writes.
+    pub(crate) charged_live: AtomicU64,
+    pub(crate) charged_bulk: AtomicU64,
     pub(crate) bucket: RateBucket,
+    pub(crate) live_bucket: RateBucket,
     /// The bytes in this node's block files.
     pub stored_bytes: AtomicU64,
     /// In the cluster, by the leader's last response.

@@ -11,6 +11,7 @@ use super::rewrite::{Removed, Rewrite, Source};
 use super::{Routed, Writer};
 use crate::CoordinatorError;
 use crate::fetch::namespace;
+use m3_dbnode::forward::ThrottledTenant;
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
 use m3_io::panics::Panicked;
 use m3_io::time::{self, Monotonic};
@@ -34,9 +35,28 @@ pub struct IngestRequest<'a> {
     pub source: Source<'a>,
     /// How long the write waits at the memory limit, for protocols that cannot ask for a retry.
     pub memory_wait: Duration,
-    /// Whether the sender works off a backlog. Its tenant's rate then delays samples, and does not
-    /// reject them for good.
-    pub is_backlog: bool,
+    pub traffic: Traffic,
+}
+
+/// What kind of sender a write has, which decides what happens beyond a tenant's rate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Traffic {
+    /// The samples are rejected.
+    #[default]
+    Live,
+    /// The write waits, and is then to be retried.
+    Import,
+    /// From another site, with labels that are set here. It waits as an import does.
+    ForwardedRelabeled,
+    /// From another site, which can tell the tenants of its series. It is to retry only the
+    /// [`Ingest::throttled`] ones, so that the others need not wait.
+    Forwarded,
+}
+
+impl Traffic {
+    pub(super) const fn waits(self) -> bool {
+        matches!(self, Self::Import | Self::ForwardedRelabeled)
+    }
 }
 
 /// A write that is admitted.
@@ -89,7 +109,7 @@ impl Writer {
             is_forwarded,
             source,
             memory_wait,
-            is_backlog,
+            traffic,
         } = request;
         let begun = time::now();
 
@@ -110,7 +130,7 @@ impl Writer {
         };
         let namespace = namespace(&self.node, storage)?.id;
         let to = Destination { is_forwarded, ..Destination::new(namespace, origin) };
-        let tenants = TenantWrite::begin(self, to, is_backlog);
+        let tenants = TenantWrite::begin(self, to, traffic);
         Ok(Ingest { writer: self, to, source, begun, tenants })
     }
 }
@@ -152,6 +172,12 @@ impl<'a> Ingest<'a> {
     #[must_use]
     pub fn limit_known(&self, batch: &mut WriteBatch) -> bool {
         self.tenants.as_ref().is_none_or(|tenants| tenants.limit_known(batch).is_some())
+    }
+
+    /// The tenants whose samples were removed for their rate, each with the number of those.
+    #[must_use]
+    pub fn throttled(&self) -> Vec<(ThrottledTenant, u64)> {
+        self.tenants.as_ref().map(|tenants| tenants.throttled()).unwrap_or_default()
     }
 
     /// Routes a batch with fingerprints for [`Self::write_routed`], if all its series are known.

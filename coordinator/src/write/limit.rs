@@ -10,18 +10,19 @@ mod decision;
 mod runs;
 mod share;
 
-use super::Writer;
 use super::rewrite::retain_samples;
+use super::{Traffic, Writer};
 use crate::cluster::layout::Side;
 use crate::routes::{REJECTED_MAX, RouteTable};
 use crate::rpc::{SeriesLimits, SeriesVerdict, TenantReport};
 use crate::tenant_leader::leaders::{Leaders, series_id};
 use crate::tenants::registry::Tenant;
 use m3_cluster::tenants::{Limit, Tenancy};
+use m3_dbnode::forward::ThrottledTenant;
 use m3_dbnode::request::Destination;
 use m3_io::spawn;
 use m3_io::time::{self, Monotonic};
-use m3_metric::{Labels, Sample, SeriesExemplar, WriteBatch, WriteOutcome};
+use m3_metric::{Labels, Sample, SeriesExemplar, Span, WriteBatch, WriteOutcome};
 use runs::{Kind, Runs};
 use share::Share;
 use std::cell::RefCell;
@@ -31,8 +32,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// How long a write waits for its leaders and, if it is a backlog, for its rate.
+/// How long a write waits for its leaders and, if it is an import, for its rate.
 const WAIT_MAX: Duration = Duration::from_secs(25);
+/// Older samples are history, also if their sender does not say that it imports.
+const LIVE_AGE_MAX: Span = Span::from_s(3600);
 /// The routes may have one rejected series for so many bytes of the memory limit. That is 3% of it.
 const MEMORY_BYTES_PER_REJECTED: u64 = 2048;
 /// The error of series that have no verdict.
@@ -54,7 +57,7 @@ pub(super) struct TenantWrite {
     /// When the limits were read, which is the time of all decisions by them.
     begun: Monotonic,
     to: Destination,
-    is_backlog: bool,
+    traffic: Traffic,
     tally: RefCell<Tally>,
 }
 
@@ -63,12 +66,12 @@ impl TenantWrite {
     pub(super) fn begin(
         writer: &Rc<Writer>,
         to: Destination,
-        is_backlog: bool,
+        traffic: Traffic,
     ) -> Option<Box<Self>> {
         let tenancy = writer.node.catalog().tenants.clone()?;
         let writer = Rc::clone(writer);
         let begun = time::now();
-        Some(Box::new(Self { writer, tenancy, begun, to, is_backlog, tally: RefCell::default() }))
+        Some(Box::new(Self { writer, tenancy, begun, to, traffic, tally: RefCell::default() }))
     }
 
     fn leaders(&self) -> Leaders {
@@ -83,12 +86,12 @@ impl TenantWrite {
         self.renew(&mut runs);
         is_known?;
 
-        let mut shares = self.shares_of(&runs);
+        let mut shares = self.shares_of(&runs, batch);
         for share in &mut shares {
-            let _ = share.charge(self.begun);
+            let _ = share.charge(self.traffic, self.begun);
         }
 
-        let must_wait = self.is_backlog && shares.iter().any(Share::is_rate_limited);
+        let must_wait = self.traffic.waits() && shares.iter().any(Share::is_rate_limited);
         let kept = self.count(&runs, shares);
         if must_wait || kept.is_some() && !batch.exemplars.as_slice().is_empty() {
             return None;
@@ -131,7 +134,7 @@ impl TenantWrite {
             runs.all.iter().map(|run| run.start).filter(|at| table.decision(entries[*at]) == 0),
         );
 
-        let mut shares = self.shares_of(&runs);
+        let mut shares = self.shares_of(&runs, batch);
         for share in &mut shares {
             self.charge(share).await;
         }
@@ -145,13 +148,15 @@ impl TenantWrite {
     }
 
     /// The shares of a batch. Those that an earlier batch of the write has charged stay so.
-    fn shares_of(&self, runs: &Runs<'_>) -> Vec<Share> {
+    fn shares_of(&self, runs: &Runs<'_>, batch: &WriteBatch) -> Vec<Share> {
+        let is_history = self.is_history(batch.samples.as_slice());
         let earlier = self.tally.take().shares;
-        let earlier = BTreeMap::from_iter(earlier.iter().map(|of| (of.tenant.name(), of.charged)));
+        let earlier = BTreeMap::from_iter(earlier.iter().map(|of| (of.tenant.name(), of)));
         let shares = runs.tenants.iter().map(|sender| Share {
             tenant: Arc::clone(&sender.tenant),
             limits: self.tenancy.limits_of(sender.tenant.name()).clone(),
-            charged: earlier.get(sender.tenant.name()).copied().flatten(),
+            charged: earlier.get(sender.tenant.name()).and_then(|of| of.charged),
+            is_bulk: earlier.get(sender.tenant.name()).map_or(is_history, |of| of.is_bulk),
             samples: 0,
             beyond_total: 0,
             beyond_metric: 0,
@@ -167,10 +172,18 @@ impl TenantWrite {
         shares
     }
 
+    /// Whether most samples are old. Looking at both ends first spares live writes the scan.
+    fn is_history(&self, samples: &[Sample]) -> bool {
+        let live_ns = self.writer.node.now_ns().saturating_sub(LIVE_AGE_MAX.0);
+        let is_old = |sample: &Sample| sample.timestamp.0 < live_ns;
+        samples.first().into_iter().chain(samples.last()).any(is_old)
+            && samples.iter().filter(|sample| is_old(sample)).count() > samples.len() / 2
+    }
+
     async fn charge(&self, share: &mut Share) {
-        while let Err(wait) = share.charge(time::now()) {
+        while let Err(wait) = share.charge(self.traffic, time::now()) {
             let has_time = time::now().since(self.begun).saturating_add(wait) < WAIT_MAX;
-            if !(self.is_backlog && share.limits.is_enforced && has_time) {
+            if !(self.traffic.waits() && share.limits.is_enforced && has_time) {
                 return;
             }
             time::sleep(wait).await;
@@ -276,6 +289,15 @@ impl TenantWrite {
         }
     }
 
+    /// The tenants beyond their rate, each with the number of its samples.
+    pub(super) fn throttled(&self) -> Vec<(ThrottledTenant, u64)> {
+        let of = |share: &Share| {
+            let name = share.tenant.name().to_owned();
+            (ThrottledTenant { label: self.tenancy.label.clone(), name }, share.samples)
+        };
+        self.tally.borrow().shares.iter().filter(|share| share.is_rate_limited()).map(of).collect()
+    }
+
     /// Counts the write for its tenants, and adds the removed samples to its `outcome`.
     pub(super) fn finish(self, outcome: &mut WriteOutcome) {
         let Tally { shares, others } = self.tally.into_inner();
@@ -289,7 +311,7 @@ impl TenantWrite {
         for share in shares.iter().filter(|share| share.limits.is_enforced) {
             for (limit, count) in share.exceeded() {
                 let class = match limit {
-                    Limit::Rate if self.is_backlog => &mut outcome.unavailable,
+                    Limit::Rate if self.traffic != Traffic::Live => &mut outcome.unavailable,
                     Limit::Rate if is_all_beyond_rate => &mut outcome.exhausted,
                     _ => &mut outcome.bad,
                 };

@@ -11,14 +11,17 @@
 //! ```
 //!
 //! Version 2 also has a line for each span that a forwarding target has yet to be sent, with the
-//! target's id. A file without such lines is written as version 1.
+//! target's id. A file without such lines is written as version 1. The backlog of a throttled
+//! tenant also has its label and name, in hex. A release that ignores those sends all series.
 //!
 //! ```text
 //! late windows 2
 //! forward 8c3f5a0e6d1b2477 1700000000000000000 1700000010000000000
+//! forward 8c3f5a0e6d1b2477 1700000000000000000 1700000090000000000 7465616d 73686f70
 //! ```
 
 use super::{Downsampler, late::WindowRun};
+use crate::forward::{TenantSpan, ThrottledTenant};
 use m3_aggregator::{Observed, Slot};
 use m3_metric::{Hex, Labels, Sample};
 use m3_shard::CoreStore;
@@ -36,15 +39,22 @@ pub struct DirtyRecord {
     pub losses: Vec<((i64, i64), Vec<u8>)>,
     /// Spans with late samples that are to be forwarded, each with the id of its target.
     pub unsent: Vec<(u64, (i64, i64))>,
+    /// The backlogs of throttled tenants, each with the id of its target.
+    pub backlogs: Vec<(u64, TenantSpan)>,
 }
 
 impl DirtyRecord {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut text =
-            format!("{}\n", if self.unsent.is_empty() { HEAD } else { HEAD_WITH_TARGETS });
+        let has_targets = !self.unsent.is_empty() || !self.backlogs.is_empty();
+        let mut text = format!("{}\n", if has_targets { HEAD_WITH_TARGETS } else { HEAD });
         for (id, (from_ns, to_ns)) in &self.unsent {
             let _ = writeln!(text, "forward {id:016x} {from_ns} {to_ns}");
+        }
+
+        for (id, (tenant, (from_ns, to_ns))) in &self.backlogs {
+            let [label, name] = [&tenant.label, &tenant.name].map(|text| Hex(text.as_bytes()));
+            let _ = writeln!(text, "forward {id:016x} {from_ns} {to_ns} {label} {name}");
         }
 
         for (from_ns, to_ns) in &self.spans {
@@ -74,7 +84,13 @@ impl DirtyRecord {
             let mut number = || words.next()?.parse().ok();
             let span = (number()?, number()?);
             match (target, words.next()) {
-                (Some(id), _) => record.unsent.push((id, span)),
+                (Some(id), None) => record.unsent.push((id, span)),
+                (Some(id), Some(label)) => {
+                    let text = |hex| String::from_utf8(decode_hex(hex)?).ok();
+                    let tenant =
+                        ThrottledTenant { label: text(label)?, name: text(words.next()?)? };
+                    record.backlogs.push((id, (tenant, span)));
+                }
                 (None, Some(labels)) => record.losses.push((span, decode_hex(labels)?)),
                 (None, None) => record.spans.push(span),
             }
@@ -113,7 +129,7 @@ impl Downsampler {
             losses.filter_map(|(slot, span)| Some((span, self.series_labels(slot, store)?)));
         let spans = spans.iter().collect();
         let losses = losses.collect();
-        (DirtyRecord { spans, losses, unsent: Vec::new() }, number)
+        (DirtyRecord { spans, losses, ..DirtyRecord::default() }, number)
     }
 
     /// Records that this version from [`Self::to_save`] is on disk.
@@ -229,8 +245,11 @@ mod tests {
     #[test]
     fn the_record_round_trips() {
         let losses = vec![((-5, i64::MAX), vec![0, 1, 127, 128, 255]), ((1, 2), Vec::new())];
-        let mut record =
-            DirtyRecord { spans: vec![(-600, 1200), (1800, 2400)], losses, unsent: vec![] };
+        let mut record = DirtyRecord {
+            spans: vec![(-600, 1200), (1800, 2400)],
+            losses,
+            ..DirtyRecord::default()
+        };
         assert!(record.encode().starts_with(b"late windows 1\n-600 1200\n"));
         assert_eq!(DirtyRecord::decode(&record.encode()).as_ref(), Some(&record));
 

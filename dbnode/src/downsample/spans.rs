@@ -48,6 +48,16 @@ impl Spans {
         }
     }
 
+    /// Covers nothing from `from_ns` to `to_ns` (not included).
+    pub(crate) fn remove(&mut self, (from_ns, to_ns): (i64, i64)) {
+        let around = |(begin_ns, end_ns): (i64, i64)| {
+            [(begin_ns, end_ns.min(from_ns)), (begin_ns.max(to_ns), end_ns)]
+        };
+        if from_ns < to_ns {
+            self.0 = self.iter().flat_map(around).filter(|span| span.0 < span.1).collect();
+        }
+    }
+
     fn join_nearest(&mut self) {
         let pairs = self.0.iter().zip(self.0.iter().skip(1));
         let gap = |((_, end_ns), (begin_ns, _)): &((&i64, &i64), (&i64, &i64))| *begin_ns - *end_ns;

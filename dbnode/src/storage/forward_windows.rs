@@ -3,9 +3,12 @@
 use super::peer_series::Scope;
 use super::windows::WindowManager;
 use crate::error::FetchError;
-use crate::forward::{Instants, LateSamples, SampleSet, TargetId, hull};
+use crate::forward::{
+    BacklogRequest, Instants, LateSamples, SampleSet, TargetId, TenantSpan, hull,
+};
 use crate::request::{CoreRequest, Destination, ForwardSamples, LateSamplesRequest, Origin};
 use hashbrown::HashMap;
+use m3_io::CoreId;
 use m3_metric::{Histogram, Sample, SeriesOrdinal, ShardSet, Span, Timestamp};
 use m3_query::Samples;
 use m3_shard::{LabelPicker, LearnedSeries, NamespaceStore, ReadBuffer};
@@ -146,6 +149,31 @@ impl WindowManager {
         self.late_samples.borrow_mut().drop_sent(target, job, end_ns, self.state.now_ns());
         self.save_late().await;
         Vec::new()
+    }
+
+    /// The first span of each tenant's backlog for a target.
+    #[must_use]
+    pub fn backlogs(&self, target: TargetId) -> Vec<TenantSpan> {
+        self.late_samples.borrow().backlogs(target)
+    }
+
+    /// Changes the backlogs of a target, and returns [`Self::backlogs`]. `None` if the target is
+    /// unknown, or if what was added is not on disk.
+    pub async fn change_backlogs(&self, mut request: BacklogRequest) -> Option<Vec<TenantSpan>> {
+        // Other cores have only the backlogs that they have copied in a shard move or a bootstrap.
+        if self.state.core != CoreId::FIRST {
+            request.added.clear();
+        }
+        let target = request.target;
+        let adds = !request.added.is_empty();
+        let changes = adds || request.is_sent;
+
+        let is_known = self.late_samples.borrow_mut().change_backlogs(request);
+        if changes {
+            self.save_late().await;
+        }
+        let is_lost = adds && self.late_samples.borrow().needs_saving();
+        (is_known && !is_lost).then(|| self.backlogs(target))
     }
 
     /// Reads the samples of a request that are in `range_ns` into a new sink, and counts the series

@@ -194,7 +194,8 @@ impl WindowManager {
     fn to_save(&self) -> (DirtyRecord, u64, u64) {
         let (record, of_windows) = self.downsampler.borrow().to_save(&self.state.store.borrow());
         let (unsent, of_targets) = self.late_samples.borrow().to_save();
-        (DirtyRecord { unsent, ..record }, of_windows, of_targets)
+        let backlogs = self.late_samples.borrow().backlogs_to_save();
+        (DirtyRecord { unsent, backlogs, ..record }, of_windows, of_targets)
     }
 
     fn needs_saving(&self) -> bool {
@@ -208,6 +209,9 @@ impl WindowManager {
         self.downsampler.borrow_mut().restore_late(record, now_ns);
         let within = (self.state.kept_from(source), now_ns.saturating_add(CLOCK_BEHIND_MAX.0));
         self.late_samples.borrow_mut().restore(&record.unsent, within);
+        for (target, span) in &record.backlogs {
+            self.late_samples.borrow_mut().restore_backlog(*target, span);
+        }
     }
 
     /// Takes over the dirty windows of another node. Returns whether they are on disk.

@@ -39,6 +39,9 @@ pub enum Reply {
     Write(WriteOutcome),
     /// A write of which some samples are dropped on purpose. They count as written in the outcome.
     Filtered(WriteOutcome, DroppedSamples),
+    /// A forwarded write of which only some tenants are to be retried, with the header that names
+    /// them.
+    Throttled(WriteOutcome, (&'static str, String)),
     /// The result of a query.
     Value {
         /// The complete result: the reply writer applies the `returned_*` limits.

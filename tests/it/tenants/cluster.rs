@@ -74,8 +74,19 @@ fn the_first_file_of_a_node_replaces_that_of_its_cluster_only_when_it_is_edited(
 fn all_nodes_share_the_rate_and_keep_the_cached_results_of_other_tenants() {
     let Some(cluster) = start("ingestion_rate: 0.01, ingestion_burst_size: 100") else { return };
     let [mut first, mut second] = [0, 1].map(|at| cluster.client(at).of_tenant("a"));
-    push(&mut first, "m", 0..100).expect(200);
+
+    // A request above the burst leaves the whole burst to live samples, on all nodes.
+    push(&mut first, "m", 0..500).expect(200);
     wait_until("the leader has the samples", || row(&mut first)["samplesPerSecond"] != 0.0);
+    for client in [&mut first, &mut second] {
+        for _ in 0..3 {
+            push(client, "m", 0..1).expect(200);
+            row(client);
+        }
+    }
+    push(&mut first, "m", 0..90).expect(200);
+    push(&mut first, "m", 0..90).expect(429);
+    wait_until("the leader has all", || row(&mut first)["exceeded"]["ingestion_rate"] == 90);
 
     // The status makes the node report, by which it learns the level of the bucket.
     let mut statuses = (0..50).map(|_| (row(&mut second), push(&mut second, "m", 0..1).status).1);

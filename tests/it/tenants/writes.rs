@@ -129,6 +129,7 @@ fn beyond_the_rate_nothing_of_the_tenant_is_stored() {
     let rejected = push(&mut a, "m", 10..30);
     assert!(rejected.header("retry-after").is_some());
     assert_error(rejected, 429, &["tenant \"a\"", "ingestion_rate of 0.01", "has 20 more"]);
+    push(&mut a, "m", 0..10).expect(200);
 
     let sample = [(now_ms(), 1.0)];
     let [of_a, of_b] = ["a", "b"].map(|team| [("__name__", "mixed"), ("team", team)]);

@@ -1,8 +1,9 @@
 //! The samples that one tenant has in a write: its rate, its counters and its errors.
 
 use crate::rpc::SeriesVerdict;
-use crate::tenants::rate::cost_ns;
+use crate::tenants::rate::{RateBucket, cost_ns};
 use crate::tenants::registry::Tenant;
+use crate::write::Traffic;
 use m3_cluster::tenants::{Limit, TenantLimits};
 use m3_io::time::{self, Monotonic};
 use m3_metric::quote::quote;
@@ -16,6 +17,8 @@ pub(super) struct Share {
     pub limits: TenantLimits,
     /// The samples that count for the rate; `None` if they are beyond it.
     pub charged: Option<u64>,
+    /// Whether they get only what live samples leave of the rate.
+    pub is_bulk: bool,
     pub samples: u64,
     pub beyond_total: u64,
     pub beyond_metric: u64,
@@ -23,16 +26,29 @@ pub(super) struct Share {
 }
 
 impl Share {
-    /// Takes the samples from the token bucket, or returns how long they would have to wait.
-    pub(super) fn charge(&mut self, now: Monotonic) -> Result<(), Duration> {
+    /// Takes the samples from the token buckets, or returns how long they would have to wait.
+    pub(super) fn charge(&mut self, traffic: Traffic, now: Monotonic) -> Result<(), Duration> {
         if let (None, Some(rate)) = (self.charged, self.limits.value(Limit::Rate)) {
+            let burst = self.limits.count(Limit::Burst).unwrap_or(0).max(1);
+            self.is_bulk |= traffic != Traffic::Live || self.samples > burst;
+            // An import takes each token as soon as it can, which would leave none to other sites.
+            let burst = if traffic == Traffic::Import { burst / 2 } else { burst };
+
             // A request above the burst passes when the bucket is full, since it never would else.
-            let burst = self.limits.count(Limit::Burst).unwrap_or(0).max(self.samples);
-            let bucket = self.tenant.bucket.at(rate);
-            bucket.take(now, cost_ns(self.samples, rate), cost_ns(burst, rate))?;
+            let size_ns = cost_ns(burst.max(self.samples), rate);
+            let cost_ns = cost_ns(self.samples, rate);
+            self.bucket().at(rate).take(now, cost_ns, size_ns)?;
+            if !self.is_bulk {
+                let _ = self.tenant.bucket.at(rate).take(now, cost_ns, u64::MAX);
+            }
         }
         self.charged.get_or_insert(self.samples);
         Ok(())
+    }
+
+    /// The bucket that decides on these samples.
+    fn bucket(&self) -> &RateBucket {
+        if self.is_bulk { &self.tenant.bucket } else { &self.tenant.live_bucket }
     }
 
     pub(super) const fn is_rate_limited(&self) -> bool {
@@ -67,7 +83,9 @@ impl Share {
         let charged = self.charged.unwrap_or(0);
         let rejected = charged.min(self.beyond_total + self.beyond_metric);
         self.give_back(rejected);
-        self.tenant.charged.fetch_add(charged - rejected, Relaxed);
+        let total =
+            if self.is_bulk { &self.tenant.charged_bulk } else { &self.tenant.charged_live };
+        total.fetch_add(charged - rejected, Relaxed);
     }
 
     /// Returns the tokens of a write that the sender will repeat.
@@ -78,6 +96,9 @@ impl Share {
     fn give_back(&self, samples: u64) {
         if let (1.., Some(rate)) = (samples, self.limits.value(Limit::Rate)) {
             self.tenant.bucket.at(rate).give_back(cost_ns(samples, rate));
+            if !self.is_bulk {
+                self.tenant.live_bucket.at(rate).give_back(cost_ns(samples, rate));
+            }
         }
     }
 
@@ -97,7 +118,7 @@ impl Share {
             _ => format!(
                 "it has used {:.0} samples of its {} of {}, and the request has {} more; send fewer \
                  samples per second",
-                tenant.bucket.at(value).deficit_ns(time::now()) as f64 / 1e9 * value,
+                self.bucket().at(value).deficit_ns(time::now()) as f64 / 1e9 * value,
                 Limit::Burst.key(),
                 self.limits.count(Limit::Burst).unwrap_or(0),
                 self.samples,
