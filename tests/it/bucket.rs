@@ -2,8 +2,8 @@
 
 mod backups;
 mod clusters;
-mod standalone;
-mod storage;
+pub mod standalone;
+pub mod storage;
 mod stubs;
 
 use crate::harness::{

@@ -9,6 +9,7 @@
 //! Responses are equal if their JSON is, but for the order of series, labels and names.
 
 mod cluster;
+mod features;
 
 use crate::blocks::flushing;
 use crate::harness::{Node, Random, TempDir, now_ms, peer, program, wait_until};
@@ -303,6 +304,13 @@ fn what_earlier_versions_offered_is_still_there() {
                 output.status.success() || stderr.contains("needs a value"),
                 "{name}: {stderr}"
             );
+        }
+
+        for flag in offered["commandFlags"].as_array().into_iter().flatten() {
+            let output = run(&["config", flag.as_str().unwrap()]);
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let is_known = stderr.contains("needs a value") || stderr.contains("is for m3ring");
+            assert!(is_known, "{name}: {flag}: {stderr}");
         }
 
         let dir = TempDir::new("offered");

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Starts a node, and waits until it has uploaded some samples.
-pub fn uploaded(storage: &Storage, args: &[&str], random: &mut Random) -> (Node, Samples) {
+pub(super) fn uploaded(storage: &Storage, args: &[&str], random: &mut Random) -> (Node, Samples) {
     let node = storage.start(&Arc::new(TempDir::new("bucket")), args);
     let samples = Samples::write_old(&mut node.client(), random);
     wait_until_uploaded(&node);
@@ -281,7 +281,7 @@ fn a_lost_node_is_recovered_from_the_bucket() {
 }
 
 /// The files below `dir`, by their paths in it.
-fn files_in(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+pub fn files_in(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap().map(Result::unwrap) {
         let name = PathBuf::from(entry.file_name());
