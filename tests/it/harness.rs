@@ -285,7 +285,10 @@ pub fn spawn(through: &[&str], dir: &TempDir, args: &[impl AsRef<OsStr>]) -> (Ch
     let line = [through, &[program.as_str()]].concat();
     let mut command = Command::new(line[0]);
     command.args(&line[1..]).arg("--data-dir").arg(dir.path().join("data"));
-    command.args(["--http.listen", "127.0.0.1:0", "--metrics.listen", "127.0.0.1:0"]).args(args);
+
+    // Clients go on writing to a node that was killed, so no other test's node may get its port.
+    let api = format!("127.0.0.1:{}", m3_testing::own_port());
+    command.args(["--http.listen", &api, "--metrics.listen", "127.0.0.1:0"]).args(args);
     spawn_in(dir.path(), &mut command)
 }
 

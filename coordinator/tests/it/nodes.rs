@@ -54,7 +54,7 @@ pub(crate) struct Process {
 pub(crate) struct Node {
     name: &'static str,
     core: Core,
-    addr: Cell<SocketAddr>,
+    addr: SocketAddr,
     options: Cell<Options>,
     process: RefCell<Option<Process>>,
 }
@@ -144,7 +144,7 @@ impl Nodes {
         let catalog = catalog(&[namespace(0, None, true)]);
         for name in NAMES {
             let core = Core::start(SHARDS, 0, &catalog).await;
-            let addr = Cell::new("127.0.0.1:0".parse().unwrap());
+            let addr = SocketAddr::from(([127, 0, 0, 1], m3_testing::own_port()));
             nodes.push(Node {
                 name,
                 core,
@@ -155,7 +155,6 @@ impl Nodes {
         }
 
         let nodes = Self { nodes, topology, incarnations: Cell::new(1) };
-        // Addresses are known when all listen.
         NAMES.iter().for_each(|name| nodes.begin(name));
         nodes.introduce();
         nodes.settle().await;
@@ -224,8 +223,7 @@ impl Nodes {
             move |request| rpcs.dispatch(request),
             |_, _| panic!("it has one core"),
         );
-        let listener = TcpListener::bind(node.addr.get(), net::Options::default()).unwrap();
-        node.addr.set(listener.local_addr());
+        let listener = TcpListener::bind(node.addr, net::Options::default()).unwrap();
 
         let stop = Gate::new();
         let ended = Gate::new();
@@ -243,7 +241,7 @@ impl Nodes {
         for node in &self.nodes {
             let others = self.nodes.iter().filter(|other| other.name != node.name);
             let others: BTreeMap<Arc<str>, String> =
-                others.map(|other| (other.name.into(), other.addr.get().to_string())).collect();
+                others.map(|other| (other.name.into(), other.addr.to_string())).collect();
             if let Some(process) = &*node.process.borrow() {
                 process.links.set_nodes(others);
             }

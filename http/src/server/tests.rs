@@ -89,8 +89,9 @@ fn with_server_within(
     let (sender, receiver) = mpsc::channel();
     let server = std::thread::spawn(move || {
         m3_io::runtime::run_here(driver(), async move {
-            let any = "127.0.0.1:0".parse().unwrap();
-            let listener = TcpListener::bind(any, Options::default()).unwrap();
+            // The last `/stop` may come after the end, and must not reach another test's server.
+            let addr = ([127, 0, 0, 1], m3_testing::own_port()).into();
+            let listener = TcpListener::bind(addr, Options::default()).unwrap();
             sender.send(listener.local_addr()).unwrap();
 
             let stop = Gate::new();
@@ -107,10 +108,14 @@ fn with_server_within(
     let addr = receiver.recv().unwrap();
     client(addr);
 
-    // The client may have stopped it already.
-    if let Ok(mut last) = Client::connect(addr) {
+    // The client may have stopped it already, or its connections may still count against the limit.
+    while let Ok(mut last) = Client::connect(addr) {
         let _ = last.write_all(b"GET /stop HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-        let _ = last.read_to_end(&mut Vec::new());
+        let mut response = Vec::new();
+        let _ = last.read_to_end(&mut response);
+        if response.starts_with(b"HTTP/1.1 200") {
+            break;
+        }
     }
     server.join().unwrap()
 }
@@ -386,7 +391,6 @@ fn excess_connections_get_an_error() {
         );
 
         drop(open);
-        std::thread::sleep(Duration::from_millis(100));
     });
     assert!(stats.connections_rejected >= 1);
 }
@@ -443,9 +447,6 @@ fn shutdown_finishes_started_requests_and_closes_the_rest() {
         let mut rest = Vec::new();
         idle.read_to_end(&mut rest).unwrap();
         std::thread::spawn(move || drop(read_all(&mut stuck)));
-
-        // The next connection of the helper finds a closed port.
-        std::thread::sleep(Duration::from_millis(50));
     });
     assert!(begun.elapsed() < STUCK / 2, "a request that is stuck is not waited for");
 }

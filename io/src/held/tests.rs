@@ -11,7 +11,7 @@ const LONG: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_millis(50);
 
 fn listener() -> (TcpListener, SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind(("127.0.0.1", m3_testing::own_port())).unwrap();
     let addr = listener.local_addr().unwrap();
     (listener, addr)
 }

@@ -12,6 +12,11 @@ fn loopback() -> SocketAddr {
     "127.0.0.1:0".parse().unwrap()
 }
 
+/// An address that no other test takes after its socket is closed.
+fn own_addr() -> SocketAddr {
+    ([127, 0, 0, 1], m3_testing::own_port()).into()
+}
+
 /// Both ends of one connection.
 async fn pair() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind(loopback(), Options::default()).unwrap();
@@ -136,7 +141,7 @@ fn binding_a_used_address_fails_unless_the_port_is_shared() {
         assert!(text.contains("already in use") && text.contains("ss -ltnp"), "{text}");
 
         let share = Options { reuse_port: true, ..Options::default() };
-        let first = TcpListener::bind(loopback(), share).unwrap();
+        let first = TcpListener::bind(own_addr(), share).unwrap();
         let second = TcpListener::bind(first.local_addr(), share).unwrap();
         assert_eq!(first.local_addr(), second.local_addr());
 
@@ -190,7 +195,9 @@ fn a_reserved_address_is_rejected_to_others_before_anyone_listens() {
         let port = addr.port();
         assert!(std::net::TcpListener::bind(("127.0.0.1", port)).is_err(), "{addr}");
         assert!(std::net::TcpStream::connect(("127.0.0.1", port)).is_err(), "nobody listens");
-        drop(reserved);
+
+        let addr = SocketAddr::new(addr.ip(), m3_testing::own_port());
+        drop(Reservation::take(addr).unwrap());
         assert_eq!(Reservation::take(addr).unwrap().addr(), addr);
     }
 }
@@ -198,7 +205,7 @@ fn a_reserved_address_is_rejected_to_others_before_anyone_listens() {
 #[test]
 fn one_of_many_concurrent_reservations_succeeds() {
     for _ in 0..20 {
-        let addr = Reservation::take(loopback()).unwrap().addr();
+        let addr = own_addr();
         let begin = std::sync::Barrier::new(8);
         let taken: Vec<_> = std::thread::scope(|scope| {
             let take = || {
@@ -218,7 +225,7 @@ fn connections_of_the_last_run_do_not_hold_an_address() {
     for reuse_port in [false, true] {
         on_each(|_| async move {
             let options = Options { reuse_port, ..Options::default() };
-            let listener = TcpListener::bind(loopback(), options).unwrap();
+            let listener = TcpListener::bind(own_addr(), options).unwrap();
             let addr = listener.local_addr();
             let client = TcpStream::connect(addr).await.unwrap();
             let (server, _) = listener.accept().await.unwrap();
@@ -237,7 +244,7 @@ fn connections_of_the_last_run_do_not_hold_an_address() {
 #[test]
 fn a_reserved_address_for_datagrams_is_rejected_to_others_until_the_cores_have_it() {
     on_each(|_| async {
-        let addr = UdpSocket::bind(loopback(), Options::default()).unwrap().local_addr();
+        let addr = own_addr();
         let reserved = UdpReservation::take(addr).unwrap();
         assert!(UdpReservation::take(addr).is_err() && std::net::UdpSocket::bind(addr).is_err());
         let shared = Options { reuse_port: true, ..Options::default() };

@@ -17,8 +17,12 @@ fn a_task_ends_although_its_handle_was_dropped() {
             sleep(Duration::from_millis(5)).await;
             theirs.set(true);
         }));
-        sleep(Duration::from_millis(200)).await;
-        assert!(done.get());
+        let ended = async {
+            while !done.get() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        time::timeout(Duration::from_secs(180), ended).await.expect("the task ends");
         assert_eq!(spawn_join(async { 3 }).await, 3);
     });
 }

@@ -48,9 +48,7 @@ fn another_response_is_shown() {
 
 #[test]
 fn a_closed_port_is_named() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let addr = listener.local_addr().unwrap();
-    drop(listener);
+    let addr = ([127, 0, 0, 1], m3_testing::own_port()).into();
     let error = check(addr, "/health", None).unwrap_err();
     assert!(matches!(&error, HealthError::NoResponse { source, .. }
         if source.kind() == ErrorKind::ConnectionRefused));

@@ -4,8 +4,9 @@
 use super::mock::{Bucket, PLACE, Reply};
 use super::{CommandOutput, FLUSHING, command, content, output, stopped, text};
 use crate::harness::{Client, Node, PATIENCE, Program, Random, TempDir, peer, until};
+use m3_testing::own_port;
 use std::collections::BTreeMap;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -26,25 +27,22 @@ fn run(endpoint: &str, (key, secret): (&str, &str), words: &[&str]) -> CommandOu
     output(command.env("AWS_ACCESS_KEY_ID", key).env("AWS_SECRET_ACCESS_KEY", secret))
 }
 
-/// A free port whose number plus 10,000 is one, too, since SeaweedFS wants both.
-fn port() -> u16 {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    std::iter::repeat_with(m3_testing::own_port).find(|port| is_free(port + 10_000)).unwrap()
-}
-
 /// Runs SeaweedFS with a bucket `backups`. Returns its address.
 pub fn seaweed(dir: &TempDir) -> Option<(Program, String)> {
     let weed = peer("weed")?;
     std::fs::write(dir.path().join("users.json"), USERS).unwrap();
 
-    let [master, volume, filer, s3] = [(); 4].map(|()| port());
+    let [master, volume, filer, s3] = [(); 4].map(|()| own_port());
     let words = format!(
         "server -dir={} -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.port={master} \
          -volume.port={volume} -filer -filer.port={filer} -s3 -s3.port={s3} -s3.port.iceberg=0 \
          -s3.config=users.json -master.volumeSizeLimitMB=64 -volume.max=10",
         dir.path().display()
     );
-    let words: Vec<_> = words.split_whitespace().map(str::to_owned).collect();
+    // By default each also takes its port plus 10,000, which may belong to another test.
+    let grpc =
+        ["master", "volume", "filer", "s3"].map(|of| format!("-{of}.port.grpc={}", own_port()));
+    let words: Vec<_> = words.split_whitespace().map(str::to_owned).chain(grpc).collect();
     let server = Program::run(&weed, &words, dir.path());
 
     until("SeaweedFS", PATIENCE, || {

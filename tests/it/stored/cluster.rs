@@ -6,6 +6,7 @@
 use super::{SHOWN_MAX, commits_with, differences_from, flush, json, unpack};
 use crate::blocks::flushing;
 use crate::harness::{Node, Program, TempDir, peer, until, wait_until};
+use m3_testing::FIXED_PORTS;
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -55,6 +56,9 @@ fn same_results(nodes: &[Node], commit: &Path, when: &str) {
 
 #[test]
 fn clusters_of_earlier_versions_give_the_same_results() {
+    let mut ports = NODES.iter().map(|(_, port)| port).chain(&ETCD_PORTS).chain([&TURN_PORT]);
+    assert!(ports.all(|port| FIXED_PORTS.contains(port)), "other tests may get these ports");
+
     for commit in commits_with("cluster.tar.zst") {
         let Some(program) = peer("etcd") else { return };
         let all = TempDir::new("stored-cluster");

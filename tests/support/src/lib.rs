@@ -24,7 +24,7 @@ mod temp_dir;
 
 pub use etcd::Etcd;
 pub use outside::{peer, shared};
-pub use ports::own_port;
+pub use ports::{FIXED_PORTS, own_port};
 pub use random::Random;
 pub use temp_dir::TempDir;
 

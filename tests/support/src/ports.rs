@@ -10,8 +10,10 @@ use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-/// By default, Linux chooses ephemeral ports from 32768 on.
-const PORTS: Range<u16> = 20_000..32_000;
+/// For tests whose stored data names its ports. [`own_port`] returns none of them, and by default
+/// Linux chooses ephemeral ports from 32768 on.
+pub const FIXED_PORTS: Range<u16> = 27_300..27_500;
+const PORTS: Range<u16> = 10_000..FIXED_PORTS.start;
 const BLOCK_PORTS: u16 = 100;
 
 struct Blocks {
