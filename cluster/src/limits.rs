@@ -22,6 +22,8 @@ pub const RULE_STATES_MAX: usize = 32;
 /// Bytes of a namespace's rules with their history; several versions of the document fit into the
 /// history of its key.
 pub const RULES_BYTES_MAX: usize = 2 << 20;
+/// Bytes of a topic, which is enough for hundreds of consumers.
+pub const TOPIC_BYTES_MAX: usize = 64 << 10;
 /// Virtual shards of a placement.
 pub const SHARDS_MAX: u32 = 8_192;
 /// Instances of a placement.

@@ -8,6 +8,7 @@ use super::{Admin, AdminError, AdminReply, AdminResult, Call};
 use crate::documents::{NAMESPACES_SETTING, QUERY_LIMITS_SETTING};
 use crate::documents::{parse, unreadable};
 use crate::jsonpb::{self, Canonical};
+use crate::limits::TOPIC_BYTES_MAX;
 use crate::namespace::Registry;
 use crate::query_limits::QueryLimits;
 use crate::topic::{self, ADD_REQUEST, INIT_REQUEST, TOPIC, UPDATE_REQUEST, setting_message};
@@ -28,8 +29,15 @@ async fn load(call: Call<'_>) -> Result<(Map<String, Value>, u64), AdminError> {
 
 /// Validates a topic and stores it if the current version is `version` (0: if there is none).
 async fn store(call: Call<'_>, version: u64, topic: &Map<String, Value>) -> AdminResult {
-    topic::check(topic).map_err(AdminError::bad_request)?;
     let document = serde_json::to_vec(topic).expect("a JSON map has only string keys");
+    if document.len() > TOPIC_BYTES_MAX {
+        return Err(AdminError::bad_request(format!(
+            "the topic has {} bytes, and may have {TOPIC_BYTES_MAX}: use fewer consumers or filters",
+            document.len()
+        )));
+    }
+    topic::check(topic).map_err(AdminError::bad_request)?;
+
     let key = call.scope.topic_key(&call.request.topic);
     let version = call.kv.compare_and_set(&key, version, document).await?;
     Ok(reply(topic, version))
