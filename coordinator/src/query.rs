@@ -5,6 +5,7 @@
 
 mod cached;
 mod remote_read;
+pub(crate) mod restriction;
 mod sites;
 mod steps;
 mod trace;
@@ -32,6 +33,7 @@ use m3_metric::value::Value;
 use m3_metric::{Histogram, Span};
 use m3_query::promql;
 use m3_query::{Evaluation, Fragment, Partial, Plan, QueryError, QueryParams, Step};
+use restriction::restrict;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -132,7 +134,7 @@ impl QueryEngine {
 
         let mut plan = promql::plan(expr, self.params(request, is_for_m3))?.with_text(text);
         if let Some(restriction) = &fetch.caller.restriction {
-            plan.restrict(&restriction.matchers, &restriction.strip);
+            restrict(&mut plan, &restriction.matchers, &restriction.strip)?;
         }
         if request.counts_samples {
             plan.count_samples();

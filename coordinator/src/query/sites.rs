@@ -4,6 +4,7 @@
 //! are combined like those of cores. Otherwise raw series are merged and evaluated on this core.
 
 use super::remote_read::RawRead;
+use super::restriction::restrict;
 use super::{QueryEngine, warn_of_resolution};
 use crate::CoordinatorError;
 use crate::fetch::ReadContext;
@@ -60,7 +61,7 @@ impl QueryEngine {
         };
 
         if let Some(restriction) = &fetch.caller.restriction {
-            plan.restrict(&restriction.matchers, &restriction.strip);
+            restrict(&mut plan, &restriction.matchers, &restriction.strip)?;
         }
 
         let steps_ms = request.params.end_ms.saturating_sub(request.params.start_ms);

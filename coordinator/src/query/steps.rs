@@ -1,5 +1,6 @@
 //! Fetches series on a grid of steps, by the same path as the fragments of a PromQL query.
 
+use super::restriction::restrict;
 use super::{QueryEngine, for_other_sites};
 use crate::CoordinatorError;
 use crate::fetch::{ReadContext, ReadKind};
@@ -18,7 +19,7 @@ impl QueryEngine {
         let samples_max = self.shared.query.samples_max;
         let mut plan = query.plan(samples_max);
         if let Some(restriction) = &fetch.caller.restriction {
-            plan.restrict(&restriction.matchers, &restriction.strip);
+            restrict(&mut plan, &restriction.matchers, &restriction.strip)?;
         }
 
         // The range has been widened to whole steps.

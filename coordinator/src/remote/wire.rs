@@ -7,6 +7,7 @@
 //! Both messages begin with the version. A response with nothing else declines.
 
 use crate::CoordinatorError;
+use crate::query::restriction::restrict;
 use crate::request::{Limited, Notes};
 use m3_dbnode::trace::FragmentSteps;
 use m3_graphite::limits::POINTS;
@@ -15,7 +16,7 @@ use m3_metric::fetch::FetchStats;
 use m3_metric::limits::{QUERY_BYTES_MAX, QUERY_POINTS_PER_SERIES_MAX};
 use m3_metric::time::{TIME_MS_MAX, TIME_MS_MIN};
 use m3_metric::wire::{Reader, Wire, WireError, record, write_inner};
-use m3_query::{Fragment, Partial, Plan, QueryError, QueryParams, StepQuery, promql};
+use m3_query::{Fragment, Partial, Plan, QueryParams, StepQuery, promql};
 
 /// Raise it when the encoding changes, or the meaning of a fragment or partial.
 const VERSION: u8 = 1;
@@ -23,8 +24,6 @@ const VERSION: u8 = 1;
 const KEEPS_METRIC_NAMES: u8 = 1;
 /// The most memory that a decoded request may take.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// The most memory of a request's matchers and stripped labels, once each fragment has them.
-const RESTRICTIONS_BYTES_MAX: usize = 64 << 20;
 /// Statistics are cut to this, so that their sums do not overflow.
 const COUNT_MAX: u64 = 1 << 48;
 
@@ -125,15 +124,7 @@ impl FragmentsRequest {
             promql::plan(expr, QueryParams { samples_max, ..self.params.clone() })?
         };
 
-        let matchers = self.matchers.iter().map(|matcher| matcher.name.len() + matcher.value.len());
-        let lengths = matchers.chain(self.strip.iter().map(String::len));
-        let bytes: usize = lengths.map(|len| len + size_of::<Matcher>()).sum();
-        if bytes.saturating_mul(plan.fragments().len()) > RESTRICTIONS_BYTES_MAX {
-            let text = "the label restriction is too large for a query with so many selectors";
-            return Err(QueryError::Execution(text.to_owned()).into());
-        }
-
-        plan.restrict(&self.matchers, &self.strip);
+        restrict(&mut plan, &self.matchers, &self.strip)?;
         if self.counts_samples {
             plan.count_samples();
         }
