@@ -14,8 +14,8 @@ use m3_http::message::Method;
 use m3_state::message::NodeMessage;
 
 /// Memory that parsing takes for each value of a JSON document: the value itself, in a list that
-/// doubles, and the earlier lists.
-const VALUE_BYTES: usize = 256;
+/// doubles, and two converted copies.
+const VALUE_BYTES: usize = 400;
 
 /// An upper bound on the memory needed to parse `document`.
 fn parse_bytes_max(document: &[u8]) -> u64 {

@@ -21,6 +21,7 @@ mod graphite;
 mod ha;
 pub mod handler;
 mod listing;
+mod offload;
 mod queries;
 mod read;
 mod relabel;
@@ -50,7 +51,7 @@ use m3_http::ingest::BodyReader;
 use m3_http::message::Request;
 use m3_io::mesh::Port;
 use m3_io::panics::Panicked;
-use m3_io::{CoreId, Notify, ReplyTo, time};
+use m3_io::{CoreId, Notify, ReplyTo, Semaphore, time};
 use m3_metric::{Caller, Timestamp};
 use m3_remotes::{Relay, SiteId};
 use m3_state::families::ForwardedMetadata;
@@ -87,6 +88,8 @@ pub struct CallHandler {
     reader: BodyReader,
     decode_queue: DecodeQueue,
     admission: Admission,
+    /// The permit to parse on the thread pool.
+    offloads: Semaphore,
     /// `None` unless HA pairs are enabled.
     pairs: Option<Pairs>,
     audit: Rc<Audit>,
@@ -176,6 +179,7 @@ impl CallHandler {
             shared,
             reader,
             decode_queue,
+            offloads: Semaphore::new(1),
             pairs,
             forwarded: ForwardedMetadata::default(),
             rejections: Rejections::default(),

@@ -99,9 +99,15 @@ impl CallHandler {
     pub(super) async fn try_relabeling(&self, call: RelabelCall) -> Result<Reply, ApiError> {
         check_sees_all(&call.caller)?;
         let deadline = time::now().plus(self.shared.settings.config.query.timeout);
-        let given_rules = call.rules.map(|text| read_relabeling(Path::new("rules"), &text));
-        let given_rules = given_rules.transpose().map_err(|e| ApiError::bad_data(e.to_string()))?;
-        let given_rules = given_rules.map(Option::unwrap_or_default);
+        let parse = |text: String| {
+            read_relabeling(Path::new("rules"), &text)
+                .map_err(|e| ApiError::bad_data(e.to_string()))
+        };
+        let given_rules = match call.rules {
+            Some(text) => Some(self.parse_rules(text, parse).await?.unwrap_or_default()),
+            None => None,
+        };
+
         let loaded = Arc::clone(&self.relabeling.borrow().loaded);
         let mut series = given_series(&call.series)?;
         let given = series.len();

@@ -33,7 +33,7 @@ impl CallHandler {
         }
 
         match call {
-            RetentionCall::DryRun(text) => self.try_retention(&text).await,
+            RetentionCall::DryRun(text) => self.try_retention(text).await,
             RetentionCall::Force => {
                 match self.call_first_core(NodeMessage::ForceRetention).await? {
                     Ok(()) => Ok(Reply::Done),
@@ -45,9 +45,12 @@ impl CallHandler {
         }
     }
 
-    async fn try_retention(&self, text: &str) -> Result<Reply, ApiError> {
-        let given =
-            read_retention_rules(text).map_err(|why| ApiError::bad_data(why.to_string()))?;
+    async fn try_retention(&self, text: String) -> Result<Reply, ApiError> {
+        let parse = |text: String| {
+            read_retention_rules(&text).map_err(|why| ApiError::bad_data(why.to_string()))
+        };
+        let given = self.parse_rules(text, parse).await?;
+
         let catalog = self.coordinator.catalog();
         let in_force = catalog.retention_policy();
         let mut policy = Arc::clone(catalog.wanted_retention.as_ref().unwrap_or(&in_force));

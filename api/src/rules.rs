@@ -38,7 +38,10 @@ impl CallHandler {
     }
 
     pub(super) async fn try_rule(&self, call: &AdminCall) -> Result<Reply, ApiError> {
-        let mut run = read_rules(&call.body, &self.coordinator.catalog().downsampling.policies())?;
+        let policies = self.coordinator.catalog().downsampling.policies();
+        let parse = move |body: Vec<u8>| read_rules(&body, &policies);
+        let mut run = self.parse_rules(call.body.clone(), parse).await?;
+
         for (at, matchers) in run.matchers().into_iter().enumerate() {
             let selectors = Selectors::Matchers(matchers);
             let (found, is_whole) = self.live_series(selectors, call.caller.clone()).await?;

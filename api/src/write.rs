@@ -11,20 +11,27 @@ use m3_dbnode::request::WriteResponse;
 use m3_formats::Format;
 use m3_formats::metadata::Families;
 use m3_http::api::{ApiError, DroppedSamples, ErrorKind, Reply, WriteCall};
-use m3_http::ingest::Body;
+use m3_http::ingest::{Body, BodyReader};
 use m3_io::budget::WAIT_MAX;
+use m3_io::time::Monotonic;
 use m3_io::{CoreId, Gate, Pass, Permit, Semaphore, time};
 use m3_metric::{BadTimestamp, User, WriteBatch};
 use m3_remotes::{SiteId, throttled_header};
 use m3_state::message::NodeMessage;
 use m3_status::problems::Topic;
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Bodies of at least this size count as large.
 const LARGE_BODY_BYTES: usize = 16 << 10;
 /// With this many large bodies in progress, they are decoded one at a time.
 const LARGE_BODIES_MANY: usize = 8;
+/// Bytes of a body that are copied between two yields.
+const COPIED_AT_ONCE: usize = 1 << 20;
+
+/// One of the ways to decode a body with its labels.
+type Read = fn(&BodyReader, &WriteCall, &[u8]) -> Result<Body, ApiError>;
 
 impl CallHandler {
     /// Stores the samples of `body`.
@@ -129,16 +136,8 @@ impl CallHandler {
             }
         }
 
-        let mut read = self.decode(|| self.reader.read(call, body)).await?;
+        let mut read = self.decode(BodyReader::read, call, body, &turn).await?;
         turn.end();
-        if let Some(labels) = self.reader.take_merged() {
-            let text = format!(
-                "extra_label, M3-Map-Tags-JSON or a user's labels replace a label that tells series \
-                 apart, so their samples mix in {}: set a label of another name",
-                labels.quoted_id()
-            );
-            self.problems.note(Topic::Relabeling, "replaced label", text);
-        }
 
         let mut removed =
             self.rewrite_labeled(ingest, call, rewrite, &deleted, &mut read.batch).await?;
@@ -151,7 +150,7 @@ impl CallHandler {
         if labels_unchecked && response.counts.malformed > 0 && response.panicked.is_none() {
             // Samples that were stored already are stored again, which changes nothing. Exemplars
             // have checked labels.
-            let mut read = self.decode(|| self.reader.read_strictly(call, body)).await?;
+            let mut read = self.decode(BodyReader::read_strictly, call, body, &turn).await?;
             removed =
                 self.rewrite_labeled(ingest, call, rewrite, &deleted, &mut read.batch).await?;
             response = self.write_body(ingest, call.format, read, &removed).await;
@@ -248,17 +247,81 @@ impl CallHandler {
     }
 
     /// Decodes a body, as soon as there is memory for its content.
-    async fn decode(&self, read: impl Fn() -> Result<Body, ApiError>) -> Result<Body, ApiError> {
+    async fn decode(
+        &self,
+        read: Read,
+        call: &WriteCall,
+        body: &[u8],
+        turn: &Turn,
+    ) -> Result<Body, ApiError> {
         let until = time::now().plus(WAIT_MAX);
         loop {
-            match read() {
-                Err(error) if error.kind == ErrorKind::Unavailable => {
-                    if !self.coordinator.writer.wait_for_memory(until).await {
-                        return Err(error);
-                    }
+            match read(&self.reader, call, body) {
+                Err(error) if error.kind == ErrorKind::TooLarge => {
+                    turn.end();
+                    return Box::pin(self.decode_large(read, call, body, until)).await;
                 }
-                decoded => return decoded,
+                Err(error) => self.wait_unless_final(error, until).await?,
+                Ok(decoded) => {
+                    self.note_merged(&self.reader);
+                    return Ok(decoded);
+                }
             }
+        }
+    }
+
+    /// Decodes a copy of the body on the thread pool.
+    async fn decode_large(
+        &self,
+        read: Read,
+        call: &WriteCall,
+        body: &[u8],
+        until: Monotonic,
+    ) -> Result<Body, ApiError> {
+        let budget = self.shared.storage.memory.budget();
+        let mut reservation = budget.nothing();
+        while !reservation.extend(body.len() as u64) {
+            let error = ApiError::no_memory("a large body is rejected for now", budget);
+            self.wait_unless_final(error, until).await?;
+        }
+
+        let mut copy = Vec::with_capacity(body.len());
+        for part in body.chunks(COPIED_AT_ONCE) {
+            m3_io::yield_now().await;
+            copy.extend_from_slice(part);
+            reservation.settle(part.len() as u64);
+        }
+
+        let request = Arc::new((call.clone(), copy));
+        loop {
+            let reader = self.reader.for_large_body();
+            let request = Arc::clone(&request);
+            let work = move || read(&reader, &request.0, &request.1).map(|body| (body, reader));
+            match self.offload(work).await? {
+                Err(error) => self.wait_unless_final(error, until).await?,
+                Ok((decoded, reader)) => {
+                    self.note_merged(&reader);
+                    return Ok(decoded);
+                }
+            }
+        }
+    }
+
+    /// Pauses if `error` is a lack of memory that may end before `until`, and otherwise returns it.
+    async fn wait_unless_final(&self, error: ApiError, until: Monotonic) -> Result<(), ApiError> {
+        let has_waited = error.kind == ErrorKind::Unavailable
+            && self.coordinator.writer.wait_for_memory(until).await;
+        if has_waited { Ok(()) } else { Err(error) }
+    }
+
+    fn note_merged(&self, reader: &BodyReader) {
+        if let Some(labels) = reader.take_merged() {
+            let text = format!(
+                "extra_label, M3-Map-Tags-JSON or a user's labels replace a label that tells series \
+                 apart, so their samples mix in {}: set a label of another name",
+                labels.quoted_id()
+            );
+            self.problems.note(Topic::Relabeling, "replaced label", text);
         }
     }
 
@@ -290,7 +353,11 @@ impl CallHandler {
 
         // The next request reuses the batch's memory.
         let recycle = |batch| self.reader.recycle(batch);
-        let mut response = if format.has_fingerprints() {
+        let mut response = if Ingest::is_large(&batch) {
+            let response = Box::pin(ingest.write_in_pieces(&batch)).await;
+            recycle(batch);
+            response
+        } else if format.has_fingerprints() {
             ingest.write_and_learn(batch, recycle).await
         } else {
             ingest.write(batch, recycle).await

@@ -68,7 +68,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     };
     let port = Rc::new(plan.port);
     let settings = api_settings(&plan.shared);
-    let reader = BodyReader::new(&settings);
+    let reader = BodyReader::for_core(&settings);
     let api = Rc::new(Api::new(settings));
     let node = Rc::new(begun.node);
     let control_plane = begun.control_plane.map(|plane| Rc::new(plane.with_time_of(&node)));

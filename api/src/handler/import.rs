@@ -134,7 +134,16 @@ impl HttpHandler {
         loop {
             let wanted = reader.memory_wanted() as u64;
             let for_line = self.reserve(wanted.saturating_sub(BUFFER_BYTES)).await?;
-            let read = if ended.is_ok() { reader.read(&mut rows) } else { Ok(State::End) };
+            let read = if ended.is_err() {
+                Ok(State::End)
+            } else if reader.is_at_long_record() {
+                let read;
+                (read, reader, rows) =
+                    self.calls.offload(move || (reader.read(&mut rows), reader, rows)).await?;
+                read
+            } else {
+                reader.read(&mut rows)
+            };
 
             let state = match read {
                 Ok(state) => state,

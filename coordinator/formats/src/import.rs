@@ -31,9 +31,11 @@ use record::{Fault, Step};
 
 /// Bytes of records after which [`Reader::read`] returns.
 const STEP_BYTES: usize = 64 << 10;
-/// The memory that a byte of a record may take while it is parsed: itself in a buffer that doubles,
-/// and eight bytes for a number of two characters.
-const RECORD_GROWTH: usize = 6;
+/// The memory that a byte of a record may take while it is parsed: a number of two characters
+/// takes eight bytes in the parser, and again in the rows.
+const RECORD_GROWTH: usize = 8;
+/// Bytes of a record that takes milliseconds to parse.
+const LONG_RECORD_BYTES: usize = 256 << 10;
 
 /// The format of an import.
 #[derive(Clone, Debug)]
@@ -160,6 +162,14 @@ impl Reader {
     #[must_use]
     pub fn memory_wanted(&self) -> usize {
         (self.text.len() - self.start).saturating_mul(RECORD_GROWTH)
+    }
+
+    /// Whether the next [`Self::read`] parses a long record, which it does in one step.
+    #[must_use]
+    pub const fn is_at_long_record(&self) -> bool {
+        let waiting = self.text.len() - self.start;
+        let is_retried = self.wanted > 1 && (waiting >= self.wanted || self.is_complete);
+        is_retried && waiting > LONG_RECORD_BYTES
     }
 
     /// Whether there has been no text so far, after decompression.

@@ -6,6 +6,8 @@
 //!
 //! Invariant: no sample of a client is stored without an [`Ingest`], which knows its tenant.
 
+mod pieces;
+
 use super::limit::TenantWrite;
 use super::rewrite::{Removed, Rewrite, Source};
 use super::{Routed, Writer};

@@ -14,6 +14,9 @@
 //! For a user with a tenant restriction, a series is identified by the labels sent plus the tenant
 //! labels, so that the tenant labels have to be applied to new series only.
 //!
+//! A decoder cannot yield. So a reader [`BodyReader::for_core`] rejects large bodies, and its caller
+//! gives them to [`BodyReader::for_large_body`] on another thread.
+//!
 //! In every format, a sample without a timestamp gets the request's arrival time.
 
 use super::negotiate::TEXT_ENDPOINTS;
@@ -29,15 +32,18 @@ use m3_formats::{
     DecodeLimits, Encoding, Format, influx, json_write, otlp, overwritten, prometheus_text,
     remote_write2,
 };
-use m3_io::budget::{Budget, MemoryReservation};
+use m3_io::budget::MemoryReservation;
 use m3_metric::{FingerprintKey, Labels, Relabeled, Sample, SeriesRef, WriteBatch, WriteOutcome};
 use pool::SpareBatches;
 use std::cell::RefCell;
-use std::sync::Arc;
 
 mod backoff;
 mod pool;
 
+/// The most that is decoded on a core. Prometheus, vmagent and Telegraf send less.
+const CORE_LIMITS: DecodeLimits = DecodeLimits { decoded_bytes: 8 << 20, samples: 1 << 17 };
+/// Bytes of a sample without a value and a time in a remote write.
+const EMPTY_SAMPLE_BYTES: usize = 2;
 /// Bytes of the smallest series with one sample in a remote write.
 const SAMPLE_BYTES_MIN: usize = 16;
 /// Size of a remote write up to which no memory is reserved for its samples: an ordinary request.
@@ -101,9 +107,11 @@ impl From<ValidatedBody> for Body {
 /// Decodes write bodies, one at a time.
 #[derive(Debug)]
 pub struct BodyReader {
-    decoded_bytes_max: usize,
-    budget: Arc<Budget>,
-    fingerprints: Option<Arc<FingerprintKey>>,
+    settings: ApiSettings,
+    /// Of the body itself. Labels that it repeats may take as much as the settings allow.
+    limits: DecodeLimits,
+    /// The bytes of a body for which one sample is reserved.
+    sample_bytes: usize,
     remote_write: RefCell<Decoder>,
     remote_write2: RefCell<remote_write2::Decoder>,
     otlp: otlp::Options,
@@ -116,14 +124,30 @@ pub struct BodyReader {
 impl BodyReader {
     #[must_use]
     pub fn new(settings: &ApiSettings) -> Self {
-        let limits = DecodeLimits {
-            decoded_bytes: settings.body_decoded_bytes_max,
-            ..DecodeLimits::default()
-        };
+        Self::with_limits(
+            settings,
+            DecodeLimits { decoded_bytes: usize::MAX, samples: SAMPLES_PER_REQUEST_MAX },
+        )
+    }
+
+    /// A reader that fails with [`ErrorKind::TooLarge`] instead of working long.
+    #[must_use]
+    pub fn for_core(settings: &ApiSettings) -> Self {
+        Self::with_limits(settings, CORE_LIMITS)
+    }
+
+    /// A reader for a body that was too large for this one, and may well have the most samples.
+    #[must_use]
+    pub fn for_large_body(&self) -> Self {
+        Self { sample_bytes: EMPTY_SAMPLE_BYTES, ..Self::new(&self.settings) }
+    }
+
+    fn with_limits(settings: &ApiSettings, mut limits: DecodeLimits) -> Self {
+        limits.decoded_bytes = limits.decoded_bytes.min(settings.body_decoded_bytes_max);
         Self {
-            decoded_bytes_max: settings.body_decoded_bytes_max,
-            budget: Arc::clone(&settings.budget),
-            fingerprints: settings.fingerprints.clone(),
+            settings: settings.clone(),
+            limits,
+            sample_bytes: SAMPLE_BYTES_MIN,
             remote_write: RefCell::new(Decoder::new(limits)),
             remote_write2: RefCell::new(
                 remote_write2::Decoder::new(limits, settings.fingerprints.clone())
@@ -141,7 +165,7 @@ impl BodyReader {
     /// `None` if this node does not use fingerprints, if the body is unusual, or during the backoff
     /// after a failure. Afterwards call [`Self::note_known`].
     pub fn read_known(&self, call: &WriteCall, body: &[u8]) -> Option<WriteBatch> {
-        let key = self.fingerprints.as_ref()?;
+        let key = self.settings.fingerprints.as_ref()?;
         let prints = self.relabeled(call);
         if !call.format.has_fingerprints() || call.map.is_some() && prints.is_none() {
             return None;
@@ -153,7 +177,7 @@ impl BodyReader {
         let mut batch = self.spare.take();
         let is_read = if call.format == Format::RemoteWrite2 {
             // The whole message is decompressed, into a buffer outside the batch.
-            let declared = declared_len(body, self.decoded_bytes_max).ok();
+            let declared = declared_len(body, self.limits.decoded_bytes).ok();
             let reservation = declared.and_then(|bytes| self.reserve(bytes, &batch).ok());
             reservation.is_some() && self.remote_write2.borrow_mut().read_known(body, &mut batch)
         } else {
@@ -180,7 +204,7 @@ impl BodyReader {
         let map = call.map.as_ref().filter(|_| call.format.has_fingerprints())?;
         call.user.as_deref().filter(|user| map.is_of(user))?;
         let labels = map.labels().ok()?;
-        Relabeled::new(self.fingerprints.as_ref()?, labels.as_bytes())
+        Relabeled::new(self.settings.fingerprints.as_ref()?, labels.as_bytes())
     }
 
     /// Records whether the router knew all series of a body. If it often does not, the next bodies
@@ -214,7 +238,7 @@ impl BodyReader {
     /// `None` if the labels of a call are always needed.
     fn key_of_names(&self, call: &WriteCall) -> Option<&FingerprintKey> {
         let has_names = call.format.may_join() && call.map.is_none() && call.metric_type.is_none();
-        self.fingerprints.as_deref().filter(|_| has_names)
+        self.settings.fingerprints.as_deref().filter(|_| has_names)
     }
 
     /// Reads Influx, text or OTLP.
@@ -302,11 +326,20 @@ impl BodyReader {
         body: &[u8],
         decode: impl Fn(&[u8], DecodeLimits, &mut WriteBatch) -> DecodedPoints,
     ) -> Result<ValidatedBody, ApiError> {
+        let limit = self.limits.decoded_bytes;
+        if body.len() > limit && limit < self.settings.body_decoded_bytes_max {
+            return Err(ApiError::new(ErrorKind::TooLarge, "the body is too large for a core"));
+        }
+
         let (mut batch, decoded) = self.within(body.len(), |limits, batch| {
             let decoded = if call.encoding == Encoding::Identity {
                 decode(body, limits, batch)?
             } else {
-                decode(&call.encoding.unpack(body, limits.decoded_bytes)?, limits, batch)?
+                decode(
+                    &call.encoding.unpack(body, limits.decoded_bytes.min(limit))?,
+                    limits,
+                    batch,
+                )?
             };
             self.map_labels(call, batch)?;
             Ok(decoded)
@@ -326,12 +359,12 @@ impl BodyReader {
         let mut bytes = len.saturating_mul(USUAL_GROWTH).max(BATCH_BYTES_UNRESERVED);
 
         loop {
-            bytes = bytes.min(self.decoded_bytes_max);
-            let limits = DecodeLimits { decoded_bytes: bytes, ..DecodeLimits::default() };
+            bytes = bytes.min(self.settings.body_decoded_bytes_max);
+            let limits = DecodeLimits { decoded_bytes: bytes, ..self.limits };
             match self.reserve(bytes, &batch).and_then(|_reserved| read(limits, &mut batch)) {
                 Ok(value) => return Ok((batch, value)),
                 Err(error)
-                    if error.kind == ErrorKind::TooLarge && bytes < self.decoded_bytes_max =>
+                    if error.kind == ErrorKind::TooLarge && self.may_retry(bytes, &batch) =>
                 {
                     bytes = bytes.saturating_mul(USUAL_GROWTH);
                 }
@@ -341,6 +374,18 @@ impl BodyReader {
                 }
             }
         }
+    }
+
+    /// Whether a body that was too large for `bytes` may fit into more. On a core the cause may be
+    /// [`CORE_LIMITS`] instead, so a lack of memory for the retry must not reject the body.
+    fn may_retry(&self, bytes: usize, batch: &WriteBatch) -> bool {
+        let bytes_max = self.settings.body_decoded_bytes_max;
+        let is_on_core = self.limits.samples == CORE_LIMITS.samples;
+        let has_room =
+            || self.settings.budget.has_room(2 * bytes_max.min(bytes * USUAL_GROWTH) as u64);
+        bytes < bytes_max
+            && batch.samples.len() < self.limits.samples
+            && (!is_on_core || has_room())
     }
 
     fn remote_write(&self, call: &WriteCall, body: &[u8], mode: Mode) -> Result<Body, ApiError> {
@@ -356,7 +401,7 @@ impl BodyReader {
             return Ok(Self::dated(call, batch, (outcome, families), labels_unchecked));
         }
 
-        let declared = declared_len(body, self.decoded_bytes_max)?;
+        let declared = declared_len(body, self.limits.decoded_bytes)?;
         let mut batch = self.spare.take();
         let read = self.reserve(declared, &batch).and_then(|_reserved| {
             let mut decoder = self.remote_write.borrow_mut();
@@ -389,12 +434,12 @@ impl BodyReader {
     /// Applies the request's extra labels and the user's tenant labels.
     fn map_labels(&self, call: &WriteCall, batch: &mut WriteBatch) -> Result<(), ApiError> {
         let Some(map) = &call.map else { return Ok(()) };
-        let mut reservation = self.budget.nothing();
-        let bytes = map.bytes_for(batch).min(2 * self.decoded_bytes_max as u64);
+        let mut reservation = self.settings.budget.nothing();
+        let bytes = map.bytes_for(batch).min(2 * self.limits.decoded_bytes as u64);
         if !reservation.extend(bytes) {
             return Err(self.no_memory(batch.buffer.len()));
         }
-        let merged = map.apply(batch, self.decoded_bytes_max, self.relabeled(call))?;
+        let merged = map.apply(batch, self.limits.decoded_bytes, self.relabeled(call))?;
         self.merged.replace(merged);
         Ok(())
     }
@@ -408,9 +453,9 @@ impl BodyReader {
     /// already: for the bytes, and for the samples, which are larger than the smallest ones on the
     /// wire.
     fn reserve(&self, declared: usize, batch: &WriteBatch) -> Result<MemoryReservation, ApiError> {
-        let mut reservation = self.budget.nothing();
+        let mut reservation = self.settings.budget.nothing();
         let bytes = declared.saturating_sub(batch.buffer.capacity());
-        let count = (declared / SAMPLE_BYTES_MIN).min(SAMPLES_PER_REQUEST_MAX);
+        let count = (declared / self.sample_bytes).min(self.limits.samples);
         let samples =
             if declared < BATCH_BYTES_UNRESERVED { 0 } else { count * 2 * size_of::<Sample>() };
         let wanted = (bytes + samples) as u64;
@@ -424,7 +469,7 @@ impl BodyReader {
     fn no_memory(&self, unpacked: usize) -> ApiError {
         let what =
             format!("a body of {} KiB after decompression is rejected for now", unpacked >> 10);
-        ApiError::no_memory(&what, &self.budget)
+        ApiError::no_memory(&what, &self.settings.budget)
     }
 }
 

@@ -27,6 +27,9 @@ struct Field<'a> {
     value: f64,
 }
 
+/// A line with more fields is not plain, since each one is remembered.
+const FIELDS_MAX: usize = 4096;
+
 /// Reads plain lines, and remembers the parts of the last one.
 pub(super) struct PlainLines<'a> {
     key: &'a FingerprintKey,
@@ -92,7 +95,7 @@ impl<'a> PlainLines<'a> {
     #[inline(never)]
     fn learn_field(&mut self, at: usize, text: &'a [u8]) -> Option<()> {
         let (key, rest) = split_name(text);
-        if key.is_empty() || rest.first() != Some(&b'=') {
+        if key.is_empty() || rest.first() != Some(&b'=') || at >= FIELDS_MAX {
             return None;
         }
 

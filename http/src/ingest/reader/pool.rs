@@ -1,5 +1,6 @@
 //! A pool of batches: a core decodes each write into the memory of an earlier one.
 
+use super::CORE_LIMITS;
 use m3_metric::WriteBatch;
 use std::cell::RefCell;
 
@@ -21,7 +22,9 @@ impl SpareBatches {
     /// Gives a batch back so that a later write can use its memory.
     pub(super) fn give(&self, mut batch: WriteBatch) {
         let mut spare = self.0.borrow_mut();
-        if spare.len() < SPARE_BATCHES && batch.buffer.capacity() <= SPARE_BATCH_BYTES {
+        let is_small = batch.buffer.capacity() <= SPARE_BATCH_BYTES
+            && batch.samples.len() <= CORE_LIMITS.samples;
+        if spare.len() < SPARE_BATCHES && is_small {
             // The buffer keeps its bytes. The next body overwrites them; clearing would cost a pass
             // over the memory when the buffer grows again.
             batch.clear_samples();

@@ -4,7 +4,9 @@ use super::*;
 use crate::ingest::tag_map::TagMap;
 use m3_formats::metadata::MetricType;
 use m3_formats::remote_write::WriteRequestWriter;
+use m3_io::budget::Budget;
 use m3_metric::{Labels, Permissions, Timestamp, User};
+use std::sync::Arc;
 
 const NOW: Timestamp = Timestamp(1_700_000_000_987_654_321);
 

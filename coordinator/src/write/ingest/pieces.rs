@@ -1,0 +1,108 @@
+//! Stores a large batch as several writes, one after the other.
+//!
+//! A write is routed without yielding, and its routes and shares take several times the memory of
+//! its samples. Between two pieces other tasks run, and the memory limit is checked.
+
+use super::Ingest;
+use m3_dbnode::request::WriteResponse;
+use m3_io::budget::WAIT_MAX;
+use m3_io::time;
+use m3_metric::{SeriesRef, WriteBatch};
+use std::ops::Range;
+
+/// The requests of Prometheus and vmagent are smaller than these.
+const PIECE_SERIES_MAX: usize = 1 << 14;
+const PIECE_SAMPLES_MAX: usize = 1 << 17;
+const PIECE_LABEL_BYTES_MAX: usize = 8 << 20;
+
+impl Ingest<'_> {
+    /// Whether a batch with labels is for [`Self::write_in_pieces`].
+    #[must_use]
+    pub fn is_large(batch: &WriteBatch) -> bool {
+        let count = batch.samples.len();
+        let may_be = count > PIECE_SERIES_MAX || batch.buffer.len() > PIECE_LABEL_BYTES_MAX;
+        may_be && end_of_piece(batch, 0) < count
+    }
+
+    /// As [`Self::write_and_learn`]. It ends at the first piece that the sender has to retry.
+    pub async fn write_in_pieces(&self, batch: &WriteBatch) -> WriteResponse {
+        let memory = &self.writer.shared.storage.memory;
+        let until = time::now().plus(WAIT_MAX);
+        let mut response = WriteResponse::default();
+        let mut piece = WriteBatch::default();
+        let mut begin = 0;
+
+        while begin < batch.samples.len() && response.panicked.is_none() {
+            let left = (batch.samples.len() - begin) as u64;
+            let counts = &mut response.counts;
+            let failures = [&mut counts.unavailable, &mut counts.retryable];
+            if let Some(failed) = failures.into_iter().find(|failed| failed.count > 0) {
+                failed.count += left;
+                break;
+            }
+
+            m3_io::yield_now().await;
+            memory.budget().read_again();
+            self.writer.node.flusher.update_relief();
+            if let Err(full) = memory.continue_write(until).await {
+                counts.unavailable.add(left, full.text);
+                break;
+            }
+
+            let end = end_of_piece(batch, begin);
+            copy_piece(batch, begin..end, &mut piece);
+            let written =
+                self.write_and_learn(std::mem::take(&mut piece), |spare| piece = spare).await;
+            response.counts += written.counts;
+            response.panicked = written.panicked;
+            begin = end;
+        }
+        response
+    }
+}
+
+/// Where the piece ends that has at least the sample at `begin`.
+fn end_of_piece(batch: &WriteBatch, begin: usize) -> usize {
+    let rest = &batch.samples.as_slice()[begin..];
+    let runs = rest[..rest.len().min(PIECE_SAMPLES_MAX)].chunk_by(|a, b| a.series == b.series);
+    let mut label_bytes = 0;
+    let mut end = begin;
+
+    for run in runs.take(PIECE_SERIES_MAX) {
+        label_bytes += run[0].series.labels_len() as usize;
+        if label_bytes > PIECE_LABEL_BYTES_MAX && end > begin {
+            break;
+        }
+        end += run.len();
+    }
+    end
+}
+
+/// Replaces `piece` by some samples of `batch`, with their labels and native histograms.
+fn copy_piece(batch: &WriteBatch, range: Range<usize>, piece: &mut WriteBatch) {
+    piece.clear();
+    if batch.fingerprints.len() == batch.samples.len() {
+        piece.fingerprints.extend_from_slice(&batch.fingerprints[range.clone()]);
+    }
+
+    let mut append = |bytes: &[u8]| {
+        let offset = u32::try_from(piece.buffer.len()).expect("a request has less than 4 GiB");
+        piece.buffer.extend_from_slice(bytes);
+        offset
+    };
+    let mut last = None;
+    for (mut sample, extra) in batch.samples.part(range).iter() {
+        let sent = sample.series;
+        sample.series = match last {
+            Some((known, copied)) if known == sent => copied,
+            _ => SeriesRef::labels(append(sent.labels_in(&batch.buffer)), sent.labels_len()),
+        };
+        last = Some((sent, sample.series));
+
+        let mut extra = extra.copied();
+        if let Some(histogram) = extra.as_mut().and_then(|extra| extra.histogram.as_mut()) {
+            histogram.offset = append(histogram.bytes_in(&batch.buffer));
+        }
+        piece.samples.push_with(sample, extra.as_ref());
+    }
+}
