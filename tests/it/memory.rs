@@ -1,5 +1,5 @@
 //! Backpressure: little memory makes senders wait instead of rejecting them, and samples that are
-//! sent twice cost none.
+//! sent twice change nothing.
 
 use crate::harness::{Client, Node, PATIENCE, Random, now_ms, parse_exposition, until, wait_until};
 use crate::limits::start_with;
@@ -87,7 +87,7 @@ fn logged(node: &Node) -> f64 {
 }
 
 /// Two servers that send the same, or one that has not seen the responses: the second time costs
-/// neither log nor memory, and counts as stored.
+/// no log, and counts as stored. `tests/sim/memory.rs` shows that it costs no memory either.
 #[test]
 fn samples_sent_again_are_accepted_and_change_nothing() {
     for cores in ["0", "0,1"] {
@@ -99,13 +99,11 @@ fn samples_sent_again_are_accepted_and_change_nothing() {
         bodies.iter().for_each(|body| drop(client.remote_write(body).expect(200)));
 
         let before = logged(&node);
-        let held = node.resident_mib();
         for body in bodies.iter().chain(bodies.iter().rev()) {
             client.remote_write(body).expect(200);
         }
 
         assert_eq!(logged(&node), before, "nothing new was logged");
-        assert!(node.resident_mib() < held + 16, "{} after {held} MiB", node.resident_mib());
         assert_eq!(stored(&mut client, end_ms), 6 * SERIES as u64 * SAMPLES as u64);
 
         // Another value at a known time is news.
