@@ -10,8 +10,10 @@ mod queues;
 use crate::tenant::QueryOwner;
 use m3_io::give_way;
 use m3_io::time::{self, Monotonic};
+use m3_metric::slices;
 use queues::{Queues, Ticket};
 use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -55,6 +57,16 @@ impl QueryTurns {
         };
         turn.next().await;
         turn
+    }
+
+    /// Runs a computation of [`slices`] in the turns of `owner`. Its first slice needs no turn, so
+    /// small work never waits. The caller must not hold a turn.
+    pub async fn run<F: Future>(&self, owner: Option<&QueryOwner>, work: F) -> F::Output {
+        let mut work = pin!(work);
+        match slices::resume(work.as_mut()) {
+            Some(output) => output,
+            None => self.begin_for(owner).await.run(work).await,
+        }
     }
 
     /// Waits until a ticket may run, and returns that time. Consecutive short turns share a slice:
@@ -116,6 +128,17 @@ impl QueryTurn {
     pub async fn next_if_over(&mut self) {
         if self.is_over() {
             self.next().await;
+        }
+    }
+
+    /// Runs a computation of [`slices`], in this turn and as many more as it takes.
+    pub async fn run<F: Future>(&mut self, work: F) -> F::Output {
+        let mut work = pin!(work);
+        loop {
+            if let Some(output) = slices::resume(work.as_mut()) {
+                return output;
+            }
+            self.next_if_over().await;
         }
     }
 

@@ -57,7 +57,8 @@ pub use local::{Gate, Notify, Pass, Permit, Semaphore};
 pub use oneshot::{PendingReply, ReplyTo, all_settled, oneshot};
 pub use pool::run as run_blocking;
 pub use task::{
-    Either, JoinHandle, give_way, race, spawn, spawn_join, try_join_all, try_spawn, yield_now,
+    Either, JoinHandle, give_way, in_slices, race, spawn, spawn_join, try_join_all, try_spawn,
+    yield_now,
 };
 
 /// One pinned thread with its ring, counted from 0. Neither a CPU number nor a shard.

@@ -4,8 +4,11 @@
 //! ignored: on a core of the node it ends the process (see [`crate::runtime::run_cores`]); under
 //! [`crate::runtime::run_here`] it ends that call.
 
+mod stretch;
 #[cfg(test)]
 mod tests;
+
+pub use stretch::longest_stretch;
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -41,11 +44,11 @@ pub fn try_spawn(future: impl Future<Output = ()> + 'static) -> Result<(), TooMa
 }
 
 /// Takes a boxed future, so that the executor's code is compiled once, not for each kind of task.
-fn start(live: core::TaskGuard, future: Pin<Box<dyn Future<Output = ()>>>) {
+fn start(live: core::TaskGuard, mut future: Pin<Box<dyn Future<Output = ()>>>) {
     let task = async move {
         // Counted until the future is gone, whether it ended, was dropped or panicked.
         let _live = live;
-        future.await;
+        poll_fn(move |cx| stretch::measure(|| future.as_mut().poll(cx))).await;
     };
 
     #[cfg(debug_assertions)]
@@ -153,6 +156,28 @@ pub fn yield_now() -> impl Future<Output = ()> {
         cx.waker().wake_by_ref();
         Poll::Pending
     })
+}
+
+/// How long [`in_slices`] works before it yields.
+const SLICE: Duration = Duration::from_micros(500);
+
+/// Runs a computation of `m3_metric::slices`, and yields at a pause once it has used up a time
+/// slice. `work` must wait for nothing else.
+pub async fn in_slices<F: Future>(work: F) -> F::Output {
+    let mut work = pin!(work);
+    // Most work never pauses, and then needs no clock.
+    let mut begun = None;
+    loop {
+        if let Poll::Ready(output) = work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return output;
+        }
+
+        let now = time::now();
+        if now.since(*begun.get_or_insert(now)) >= SLICE {
+            yield_now().await;
+            begun = Some(time::now());
+        }
+    }
 }
 
 /// A turn of the event loop that took less time than this had nothing to do.

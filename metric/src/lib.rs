@@ -3,8 +3,7 @@
 //! Suggested reading order: [`time`], [`calendar`], [`labels`], [`sample`], [`histogram`],
 //! [`samples`], [`batch`], [`exemplar`], [`fingerprint`], [`outcome`], [`matcher`], [`policy`],
 //! [`family`], [`fetch`], [`memo`], [`go_regex`], [`quote`], [`go_duration`], [`promql_duration`],
-//! [`fuzzy`], [`trace`], [`limits`], [`shard_set`],
-//! [`wire`].
+//! [`fuzzy`], [`trace`], [`limits`], [`shard_set`], [`slices`], [`wire`].
 //!
 //! Always holds: no I/O, no clock, no other crate of ours. Values can be sent to another core or
 //! written to disk as they are.
@@ -34,6 +33,7 @@ pub mod quote;
 pub mod sample;
 pub mod samples;
 pub mod shard_set;
+pub mod slices;
 pub mod time;
 pub mod trace;
 pub mod value;

@@ -8,6 +8,7 @@
 //! Always holds: decoding never allocates more than its limit, whatever the input.
 
 use crate::labels::{read_varint, write_varint};
+use crate::slices::{self, Pace};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,13 +70,45 @@ impl<'a> Reader<'a> {
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, WireError>,
     ) -> Result<T, WireError> {
-        let len = self.take(8)?.try_into().expect("eight bytes were taken");
-        let len = usize::try_from(u64::from_le_bytes(len));
-        let inner = self.take(len.map_err(|_| WireError::Malformed("length"))?)?;
-        let outer = std::mem::replace(&mut self.rest, inner);
+        let outer = self.enter()?;
         let read = read(self);
         self.rest = outer;
         read
+    }
+
+    /// Like [`Self::inner`], for a message that is read in [`slices`].
+    pub async fn inner_in_slices<T>(
+        &mut self,
+        read: impl AsyncFnOnce(&mut Self) -> Result<T, WireError>,
+    ) -> Result<T, WireError> {
+        let outer = self.enter()?;
+        let read = read(self).await;
+        self.rest = outer;
+        read
+    }
+
+    /// Restricts the reader to a nested message, and returns what follows that.
+    fn enter(&mut self) -> Result<&'a [u8], WireError> {
+        let len = self.take(8)?.try_into().expect("eight bytes were taken");
+        let len = usize::try_from(u64::from_le_bytes(len));
+        let inner = self.take(len.map_err(|_| WireError::Malformed("length"))?)?;
+        Ok(std::mem::replace(&mut self.rest, inner))
+    }
+
+    /// Reads a list in [`slices`].
+    pub async fn list<T>(
+        &mut self,
+        mut read: impl FnMut(&mut Self) -> Result<T, WireError>,
+    ) -> Result<Vec<T>, WireError> {
+        let len = self.len(size_of::<T>())?;
+        let mut all = Vec::with_capacity(len);
+        let mut pace = Pace::default();
+        for _ in 0..len {
+            let memory = self.memory;
+            all.push(read(self)?);
+            pace.count_series((memory - self.memory) / size_of::<f64>()).await;
+        }
+        Ok(all)
     }
 
     /// Reads a value from `bytes` instead of the message, within the message's memory limit.
@@ -112,9 +145,20 @@ impl<'a> Reader<'a> {
 
 /// Writes a nested message with a length prefix, so that it can gain fields.
 pub fn write_inner(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    slices::complete(write_inner_in_slices(out, async |out| write(out)));
+}
+
+/// Writes a list in [`slices`], with the bytes of a `Vec`.
+pub async fn write_list<T>(items: &[T], out: &mut Vec<u8>, write: impl Fn(&T, &mut Vec<u8>)) {
+    items.len().write(out);
+    slices::write_each(out, items, |out, item| write(item, out)).await;
+}
+
+/// Like [`write_inner`], for a message that is written in [`slices`].
+pub async fn write_inner_in_slices(out: &mut Vec<u8>, write: impl AsyncFnOnce(&mut Vec<u8>)) {
     let begin = out.len() + 8;
     out.extend_from_slice(&[0; 8]);
-    write(out);
+    write(out).await;
     let len = (out.len() - begin) as u64;
     out[begin - 8..begin].copy_from_slice(&len.to_le_bytes());
 }
