@@ -141,6 +141,8 @@ pub struct CoreStats {
     pub tenants: TenantStats,
     /// Tasks alive.
     pub tasks: u64,
+    /// The longest time that a task has lately run without yielding.
+    pub longest_stretch: Duration,
     /// Messages waiting in the core's inbox.
     pub backlog: u64,
     /// Files that were missing at the start; core 0 has it.
@@ -278,6 +280,7 @@ impl CoreStats {
             log: node.log().stats(),
             calls,
             tasks: m3_io::task::live_tasks() as u64,
+            longest_stretch: m3_io::task::longest_stretch(),
             panics: m3_io::panics::caught(),
             expired_bytes: node.retention.expired_bytes.get(),
             postponed_bytes: node.retention.postponed_bytes.get(),

@@ -144,6 +144,11 @@ fn process(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Live async tasks per worker thread.";
     text.family(GAUGE, "m3ring_tasks", ["core"], help, per_core(|c| c.tasks));
 
+    let help = "Longest time that one task ran on a worker thread without yielding, in the last \
+                one to two minutes. It includes time in which the thread had no CPU.";
+    let longest = per_core(|c| c.longest_stretch.as_nanos() as u64).map(|(at, ns)| (at, ns / 1e9));
+    text.family(GAUGE, "m3ring_longest_task_poll_seconds", ["core"], help, longest);
+
     let help = "Messages waiting in a worker thread's inbox.";
     text.family(GAUGE, "m3ring_mesh_backlog", ["core"], help, per_core(|c| c.backlog));
 
