@@ -8,6 +8,7 @@ use m3_coordinator::request::{ReadRequest, Selection};
 use m3_http::api::{ApiError, MetadataCall, Reply};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::sample::is_stale;
+use m3_metric::slices;
 use m3_metric::value::{Element, Series};
 use m3_query::QueryError;
 
@@ -48,13 +49,20 @@ impl CallHandler {
             Some(Element { labels, time_ms, value, histogram: None })
         };
 
-        let series = outputs.into_iter().flat_map(|output| output.series);
-        let mut samples: Vec<Element> = series.filter_map(newest).collect();
-        let name = |sample: &Element| sample.labels.get(METRIC_NAME).map(str::to_owned);
-        samples.sort_by_cached_key(|sample| (name(sample), sample.labels.clone()));
+        let samples = m3_io::in_slices(async {
+            let series = slices::concat(outputs.into_iter().map(|output| output.series).collect());
+            let mut samples = slices::filter_map(series.await, newest).await;
+            slices::sort_by(&mut samples, |a, b| {
+                let by_name = a.labels.get(METRIC_NAME).cmp(&b.labels.get(METRIC_NAME));
+                by_name.then_with(|| a.labels.cmp(&b.labels))
+            })
+            .await;
 
-        // Several selectors may match one series.
-        samples.dedup_by(|one, other| one.labels == other.labels);
+            // Several selectors may match one series.
+            slices::dedup_by(&mut samples, |one, other| one.labels == other.labels).await;
+            samples
+        })
+        .await;
         Ok(Reply::Exposition { samples, notes: notes_of(notes) })
     }
 }

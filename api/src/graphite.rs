@@ -20,6 +20,7 @@ use m3_graphite::{Glob, Range, Storage, find, output};
 use m3_http::api::{ApiError, GraphiteCall, GraphiteEndpoint as Endpoint, Notes, Reply};
 use m3_http::reply::TEXT;
 use m3_metric::quote::quote;
+use m3_metric::slices;
 use params::Params;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -43,7 +44,7 @@ impl CallHandler {
             Endpoint::Expand => return self.expand(call).await,
             Endpoint::Index => {
                 let index = async |storage: &dyn Storage, range| {
-                    Ok(find::index(storage, range).await?.into())
+                    json_array(storage, find::index(storage, range).await?).await
                 };
                 return self.search_json(call, index).await;
             }
@@ -96,7 +97,9 @@ impl CallHandler {
             let series = m3_graphite::render(storage, &config.engine, &request).await?;
             let bytes = series.iter().map(|one| size_of_val(one.values.as_slice()) as u64);
             listed.note_memory(bytes.sum());
-            output::render(storage, &format, &series).await
+            let body = output::render(storage, &format, &series).await;
+            storage.in_slices(slices::drop_all(series)).await?;
+            body
         };
         self.on_storage(call, step_ms, format.content_type(), work).await.map_err(reject)
     }
@@ -113,10 +116,12 @@ impl CallHandler {
                 _ => find::paths(storage, &glob, range).await?,
             };
             if leaves_only {
-                nodes.retain(|node| node.is_leaf);
+                storage.in_slices(slices::retain(&mut nodes, |node| node.is_leaf)).await?;
                 nodes.iter_mut().for_each(|node| node.is_branch = false);
             }
-            output::find(storage, &format, &nodes, range).await
+            let body = output::find(storage, &format, &nodes, range).await;
+            storage.in_slices(slices::drop_all(nodes)).await?;
+            body
         };
         self.on_storage(call, None, format.content_type(), work).await.map_err(reject)
     }
@@ -135,14 +140,14 @@ impl CallHandler {
             for glob in &globs {
                 let paths = find::expand(storage, glob, leaves_only, range).await?;
                 if is_grouped {
-                    by_glob.insert(glob.text().to_owned(), paths.into());
+                    by_glob.insert(glob.text().to_owned(), json_array(storage, paths).await?);
                 } else {
-                    all.extend(paths);
+                    storage.in_slices(slices::for_each(paths, |path| _ = all.insert(path))).await?;
                 }
             }
 
             let results =
-                if is_grouped { Value::Object(by_glob) } else { all.into_iter().collect() };
+                if is_grouped { Value::Object(by_glob) } else { json_array(storage, all).await? };
             Ok(Value::from_iter([("results", results)]))
         };
         self.search_json(call, expand).await
@@ -186,7 +191,8 @@ impl CallHandler {
         let json = Params(call).json()?;
         let range = Params(call).search_range()?;
         let work = async |storage: &dyn Storage| {
-            let body = json.write(&search(storage, range).await?);
+            let found = search(storage, range).await?;
+            let body = storage.in_slices(json.write_in_slices(found)).await?;
             storage.reserve(body.len())?;
             Ok(body)
         };
@@ -241,4 +247,11 @@ fn reply(content_type: &'static str, body: Vec<u8>) -> Reply {
 fn canonical_name(path: &str) -> Result<Value, ApiError> {
     let invalid = |why| ApiError::bad_data(format!("invalid 'path': {}: {why}", quote(path)));
     canonical_path(path).map(Value::String).map_err(invalid)
+}
+
+async fn json_array(
+    storage: &dyn Storage,
+    texts: impl IntoIterator<Item = String>,
+) -> m3_graphite::Result<Value> {
+    storage.in_slices(slices::collect(texts.into_iter().map(Value::String))).await.map(Value::Array)
 }

@@ -22,7 +22,7 @@ use m3_http::server::{self, BodyStream, Handler, ServerLimits, ServerStats, gzip
 use m3_io::budget::Budget;
 use m3_io::net::{AcceptError, TcpListener};
 use m3_io::panics::{self, Panicked};
-use m3_io::{Either, Gate, failpoint, race};
+use m3_io::{Either, Gate, failpoint, in_slices, race};
 use m3_metric::{ErrorCode, Timestamp, User};
 use m3_remotes::{FORWARDS_TO, SAMPLES_REJECTED};
 use std::pin::{Pin, pin};
@@ -140,18 +140,24 @@ impl HttpHandler {
         })
     }
 
-    /// Writes and compresses the response to a read in the turns of its tenant. For a large result
-    /// that takes longer than the query, and other tenants must not wait for it.
+    /// Writes the response to a read in slices. With tenants that happens in their turns, and so
+    /// does compression: both may take longer than the query, and other tenants must not wait.
     async fn render_in_turns(
         &self,
         shape: &ReplyFormat,
         reply: Reply,
         request: &Request,
     ) -> Response {
+        failpoint("render", b"");
+        let render = shape.render_in_slices(reply);
+        if self.calls.coordinator.catalog().tenants.is_none() {
+            return in_slices(render).await;
+        }
+
         let scope = request.user.as_ref().and_then(|user| user.tenants.as_ref());
         let mut turn = self.calls.coordinator.turn_of(scope.map_or(&[], |of| &of.names)).await;
 
-        let mut response = shape.render_in_slices(reply, async || turn.next_if_over().await).await;
+        let mut response = turn.run(render).await;
         gzip::deflate_in_slices(request, &mut response, async || turn.next_if_over().await).await;
         response
     }
@@ -250,7 +256,6 @@ impl Handler for HttpHandler {
         };
         let failure = if is_write { WriteFailure::of(&result) } else { None };
         let rejected = rejected_for_good(&result).filter(|_| is_of_site || is_import);
-        let listed = listed.filter(|_| self.calls.coordinator.catalog().tenants.is_some());
         let rendered = match (result, &listed) {
             (Ok(reply), Some(_)) => {
                 let mut render = Box::pin(self.render_in_turns(&routed.shape, reply, request));

@@ -92,7 +92,7 @@ impl CallHandler {
 
     pub(super) async fn label_names(&self, call: MetadataCall) -> Result<Reply, ApiError> {
         let output =
-            self.coordinator.searcher.label_names(search_of(call)).await.map_err(reject)?;
+            self.coordinator.searcher.label_names(limited_search_of(call)).await.map_err(reject)?;
         Ok(Reply::Names { names: output.names, notes: notes_of(output.notes) })
     }
 
@@ -101,13 +101,18 @@ impl CallHandler {
         name: String,
         call: MetadataCall,
     ) -> Result<Reply, ApiError> {
-        let output =
-            self.coordinator.searcher.label_values(name, search_of(call)).await.map_err(reject)?;
+        let output = self
+            .coordinator
+            .searcher
+            .label_values(name, limited_search_of(call))
+            .await
+            .map_err(reject)?;
         Ok(Reply::Names { names: output.names, notes: notes_of(output.notes) })
     }
 
     pub(super) async fn series(&self, call: MetadataCall) -> Result<Reply, ApiError> {
-        let output = self.coordinator.searcher.series(search_of(call)).await.map_err(reject)?;
+        let output =
+            self.coordinator.searcher.series(limited_search_of(call)).await.map_err(reject)?;
         Ok(Reply::Series { series: output.series, notes: notes_of(output.notes) })
     }
 
@@ -183,6 +188,14 @@ fn stats_of(cost: &QueryCost) -> QueryStats {
     }
 }
 
+/// A search for one result more than `limit`, which tells the reply whether any are left out.
+fn limited_search_of(call: MetadataCall) -> SearchRequest {
+    let limit = call.options.truncate.filter(|limit| *limit > 0);
+    let mut search = search_of(call);
+    search.fetch.results_max = limit.map(|limit| limit.saturating_add(1));
+    search
+}
+
 pub(super) fn search_of(call: MetadataCall) -> SearchRequest {
     SearchRequest {
         selectors: Selectors::Texts(call.selectors),
@@ -204,6 +217,7 @@ pub(super) fn fetch_of(options: QueryOptions) -> FetchOptions {
         caller: options.caller,
         series_max: limits.series,
         docs_max: limits.docs,
+        results_max: None,
         range_max_ms: limits.range_ms,
         require_exhaustive: limits.require_exhaustive,
         require_no_wait: limits.require_no_wait,

@@ -8,9 +8,10 @@ use m3_coordinator::usage::{Usage, Use};
 use m3_http::api::{ApiError, QueryOptions, Reply, UsageCall};
 use m3_http::reply::admin_json;
 use m3_http::reply::json::{Object, push_list};
+use m3_io::in_slices;
 use m3_io::time;
 use m3_metric::labels::METRIC_NAME;
-use m3_metric::{MatchOp, Matcher, Timestamp};
+use m3_metric::{MatchOp, Matcher, Timestamp, slices};
 use m3_state::message::NodeMessage;
 
 /// Only metrics that were written within this time are listed.
@@ -44,17 +45,21 @@ impl CallHandler {
         let usage = self.call_first_core(NodeMessage::Usage).await?;
         let age = unused_for.map_or(0, |span| i64::try_from(span.as_secs()).unwrap_or(i64::MAX));
         let until_s = now_ms.div_euclid(1000).saturating_sub(age);
-        let used = |name: &String| usage.uses.of(name).unwrap_or_default();
-        let mut all: Vec<(&String, Use)> =
-            found.names.iter().map(|name| (name, used(name))).collect();
-        all.retain(|(_, used)| count_max.is_none_or(|most| used.count <= most));
-        all.retain(|(_, used)| unused_for.is_none() || used.last_s < until_s);
-        all.sort_by_key(|(_, used)| (used.count, used.last_s));
+        let listed = slices::filter_map(&found.names, |name| {
+            let used = usage.uses.of(name).unwrap_or_default();
+            let is_listed = count_max.is_none_or(|most| used.count <= most)
+                && (unused_for.is_none() || used.last_s < until_s);
+            is_listed.then_some((name, used))
+        });
+        let mut all = in_slices(listed).await;
+        let key = |used: &Use| (used.count, used.last_s);
+        in_slices(slices::sort_by(&mut all, |a, b| key(&a.1).cmp(&key(&b.1)))).await;
 
         let mut json = String::new();
         let mut object = Object::begin(&mut json);
         self.name_node(&mut object);
         push_usage(object, &usage, &all[..all.len().min(most)], found.names.len());
+        in_slices(slices::drop_all(found.names)).await;
         Ok(admin_json(200, json.into_bytes()))
     }
 }

@@ -6,7 +6,7 @@ use m3_dbnode::request::{Destination, Origin, ReadSeries, SeriesRead};
 use m3_dbnode::wire::{DataRequest, StoreSamples};
 use m3_metric::value::Series;
 use m3_metric::wire::{Reader, Wire};
-use m3_metric::{Details, NamespaceId, Sample, Samples, SeriesRef, Timestamp};
+use m3_metric::{Details, NamespaceId, Sample, Samples, SeriesRef, Timestamp, slices};
 use std::sync::Arc;
 
 /// Samples that a coordinator sends a core of a replica at once.
@@ -92,7 +92,7 @@ fn read(criterion: &mut Criterion) {
     let response =
         Ok(SeriesRead { series: (0..series).map(one).collect(), ..SeriesRead::default() });
     let mut bytes = Vec::new();
-    ReadSeries::write_result(&response, &mut bytes);
+    slices::complete(ReadSeries::write_result(&response, &mut bytes));
 
     let count = series * SAMPLES;
     println_size("whole series", bytes.len(), count);
@@ -100,13 +100,13 @@ fn read(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("read series");
     case(&mut group, "encode", count, || {
         let mut out = Vec::with_capacity(bytes.len());
-        ReadSeries::write_result(&response, &mut out);
+        slices::complete(ReadSeries::write_result(&response, &mut out));
         out.len()
     });
 
     case(&mut group, "decode", count, || {
-        let there =
-            request.read_result(&mut Reader::new(&bytes, MEMORY_MAX)).expect("it was written here");
+        let there = slices::complete(request.read_result(&mut Reader::new(&bytes, MEMORY_MAX)))
+            .expect("it was written here");
         let found = there.as_ref().map(|read| read.series.len());
         assert_eq!(found, Ok(series), "all series are there");
         there

@@ -27,7 +27,7 @@ use m3_io::time;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Series;
-use m3_metric::{Matcher, Timestamp};
+use m3_metric::{Matcher, Timestamp, slices};
 use m3_query::{QueryError, promql};
 use pieces::{Excess, Piece, PieceLimits, Pieces};
 use std::collections::BTreeSet;
@@ -121,12 +121,14 @@ impl Export {
             }
         }
 
-        join(&mut batch);
+        m3_io::in_slices(join(&mut batch)).await;
         if let Some(restriction) = &self.reader.fetch.caller.restriction
             && !restriction.strip.is_empty()
         {
             let is_kept = |name: &str| !restriction.strip.iter().any(|other| other == name);
-            batch.iter_mut().for_each(|one| one.labels = one.labels.filtered(is_kept));
+            let strip =
+                slices::for_each(&mut batch, |one| one.labels = one.labels.filtered(is_kept));
+            m3_io::in_slices(strip).await;
         }
         Ok(batch)
     }
@@ -263,14 +265,16 @@ impl PieceReader {
             for Source { namespace, .. } in self.fetcher.sources(&self.fetch, (start_ms, end_ms))? {
                 let selectors = self.selectors.clone();
                 let want = want.clone();
-                let request = SearchLabels { namespace, selectors, start_ms, end_ms, want };
+                let request =
+                    SearchLabels { namespace, selectors, start_ms, end_ms, want, limit: None };
                 cores = 0;
 
                 for of_core in owners.read_nodes(request, limits.clone()).all().await? {
                     let (response, warnings) = of_core?;
                     check_complete(&warnings)?;
                     if let MetadataResponse::Names(names) = response {
-                        all.extend(names);
+                        m3_io::in_slices(slices::for_each(names, |name| _ = all.insert(name)))
+                            .await;
                     }
                     cores += 1;
                 }
@@ -382,14 +386,15 @@ fn bytes_of(series: &Series) -> u64 {
 }
 
 /// Sorts series by their labels, and joins the parts of each, which are in order of time.
-fn join(series: &mut Vec<Series>) {
-    series.sort_by(|a, b| a.labels.cmp(&b.labels));
-    series.dedup_by(|later, earlier| {
+async fn join(series: &mut Vec<Series>) {
+    slices::sort_by(series, |a, b| a.labels.cmp(&b.labels)).await;
+    slices::dedup_by(series, |later, earlier| {
         let is_same = later.labels == earlier.labels;
         if is_same {
             earlier.points.append(&mut later.points);
             earlier.histograms.append(&mut later.histograms);
         }
         is_same
-    });
+    })
+    .await;
 }

@@ -14,12 +14,13 @@ use m3_dbnode::DbNode;
 use m3_dbnode::storage::inventory::{
     CountJob, CountScope, FileSummary, InventoryJob, LabelCounts, Pair, PairsJob,
 };
+use m3_io::in_slices;
 use m3_io::mesh::Port;
-use m3_metric::ShardSet;
 use m3_metric::fetch::StorageRestriction;
+use m3_metric::{ShardSet, slices};
 use m3_query::promql;
 use m3_shard::HeadStats;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,14 +116,14 @@ impl Inventory {
         let values = |pairs: Vec<(Pair, u64)>| {
             largest(pairs.into_iter().map(|((_, value), count)| (value, count)), most)
         };
-        all.metrics = values(metrics);
+        all.metrics = values(metrics).await;
 
         let focus = take(&mut parts, |part| &mut part.focus);
-        all.focus = values(self.count_everywhere(&series, focus).await?);
+        all.focus = values(self.count_everywhere(&series, focus).await?).await;
         let pairs = take(&mut parts, |part| &mut part.pairs);
         let pairs = self.count_everywhere(&series, pairs).await?;
         let shown = |((name, value), count)| (format!("{name}={value}"), count);
-        all.pairs = largest(pairs.into_iter().map(shown), most);
+        all.pairs = largest(pairs.into_iter().map(shown), most).await;
 
         let mut by_series: BTreeMap<String, u64> = BTreeMap::new();
         for name in parts.iter().flat_map(|part| &part.names).filter(|name| name.series > 0) {
@@ -130,15 +131,15 @@ impl Inventory {
         }
 
         all.label_count = by_series.values().sum();
-        all.names_by_series = largest(by_series.into_iter(), most);
+        all.names_by_series = largest(by_series.into_iter(), most).await;
         let names = self.merge_names(parts).await;
         all.pair_count = names.values().map(|(values, _)| values).sum();
 
         let by = |of: fn(&(u64, u64)) -> u64| {
-            largest(names.iter().map(|(name, counts)| (name.clone(), of(counts))), most)
+            largest(names.iter().map(move |(name, counts)| (name.clone(), of(counts))), most)
         };
-        all.names_by_values = by(|counts| counts.0);
-        all.names_by_bytes = by(|counts| counts.1);
+        all.names_by_values = by(|counts| counts.0).await;
+        all.names_by_bytes = by(|counts| counts.1).await;
         Ok(all)
     }
 
@@ -152,23 +153,25 @@ impl Inventory {
             return Ok(parts.remove(0));
         }
 
-        let named: BTreeSet<Pair> = parts.into_iter().flatten().map(|(pair, _)| pair).collect();
-        let named: Vec<Pair> = named.into_iter().collect();
+        let named = parts.into_iter().flatten().map(|(pair, _)| pair);
+        let mut named = in_slices(slices::collect(named)).await;
+        in_slices(slices::sort_distinct(&mut named)).await;
         let mut counts = vec![0; named.len()];
         if named.is_empty() {
             return Ok(Vec::new());
         }
 
+        let named = Arc::new(named);
         let message = |reply| {
             let series = series.clone();
-            let pairs = named.clone();
+            let pairs = Arc::clone(&named);
             Message::Inventory(InventoryJob::CountPairs(PairsJob { series, pairs, reply }))
         };
         for of_core in self.port.call_all(message).await? {
             counts.iter_mut().zip(of_core).for_each(|(sum, count)| *sum += count);
         }
 
-        Ok(named.into_iter().zip(counts).collect())
+        Ok(in_slices(slices::collect(Arc::unwrap_or_clone(named).into_iter().zip(counts))).await)
     }
 
     /// The different values and the bytes of each label name.
@@ -254,10 +257,14 @@ fn add_head(sum: &mut HeadStats, part: HeadStats) {
     };
 }
 
-/// The `most` largest, the largest first; equal ones by name.
-fn largest(list: impl Iterator<Item = (String, u64)>, most: usize) -> Vec<(String, u64)> {
-    let mut list: Vec<_> = list.collect();
-    list.sort_unstable_by(|one, other| other.1.cmp(&one.1).then_with(|| one.0.cmp(&other.0)));
-    list.truncate(most);
+async fn largest(list: impl Iterator<Item = (String, u64)>, most: usize) -> Vec<(String, u64)> {
+    let mut list = in_slices(slices::collect(list)).await;
+    in_slices(keep_largest(&mut list, most)).await;
     list
+}
+
+/// Keeps the `most` largest counts, the largest first and equal ones by name; in [`slices`].
+pub async fn keep_largest(list: &mut Vec<(String, u64)>, most: usize) {
+    slices::sort_by(list, |a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0))).await;
+    slices::truncate(list, most).await;
 }

@@ -30,7 +30,7 @@ use m3_io::failpoint;
 use m3_io::time;
 use m3_metric::fetch::{FetchStats, MetricStats};
 use m3_metric::value::Value;
-use m3_metric::{Histogram, Span};
+use m3_metric::{Histogram, Span, slices};
 use m3_query::promql;
 use m3_query::{Evaluation, Fragment, Partial, Plan, QueryError, QueryParams, Step};
 use restriction::restrict;
@@ -208,7 +208,7 @@ impl QueryEngine {
         if let Some(fetched) = notes.fetched.as_mut().filter(|_| waits) {
             fetched.series_waited = fetched.series_with_samples + fetched.series_no_samples;
         }
-        if shown_max.is_some_and(|most| cut(&mut output.value, most)) {
+        if self.in_turns(&context, cut(&mut output.value, shown_max.unwrap_or(u64::MAX))).await {
             notes.warnings.push(WARNING_TRUNCATED.to_owned());
         }
         if !is_for_m3 && !fetch.is_for_rule {
@@ -520,18 +520,18 @@ fn add_stats(
 
 /// Cuts a result to its first `most` series and returns whether there were more. A scalar or a
 /// string is not a list and stays, as in Prometheus.
-fn cut(value: &mut Value, most: u64) -> bool {
+async fn cut(value: &mut Value, most: u64) -> bool {
     let most = usize::try_from(most).unwrap_or(usize::MAX);
     let len = match value {
         Value::Scalar { .. } | Value::String { .. } => return false,
         Value::Vector(elements) => {
             let len = elements.len();
-            elements.truncate(most);
+            slices::truncate(elements, most).await;
             len
         }
         Value::Matrix(series) => {
             let len = series.len();
-            series.truncate(most);
+            slices::truncate(series, most).await;
             len
         }
     };

@@ -52,6 +52,8 @@ pub struct FetchOptions {
     pub series_max: Option<u64>,
     /// Index documents: series times blocks; 0 is no limit.
     pub docs_max: Option<u64>,
+    /// A search for names, values or series returns only the first so many.
+    pub results_max: Option<u64>,
     /// Length of time in milliseconds; 0 is no limit.
     pub range_max_ms: Option<i64>,
     /// Whether a fetch over its limits is rejected rather than truncated with a warning.

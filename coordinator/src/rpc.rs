@@ -30,7 +30,8 @@ use m3_dbnode::request::{
     SearchLabels, StoreExemplars, SumWindows,
 };
 use m3_dbnode::wire::{DataRequest, StoreSamples, read_results, write_results};
-use m3_io::{Gone, spawn};
+use m3_io::{Gone, in_slices, spawn};
+use m3_metric::slices;
 use m3_metric::wire::{Reader, Wire, WireError};
 use m3_peer::{IncomingRequest, LinkError, Links, To};
 use m3_shard::PackedSeries;
@@ -221,6 +222,7 @@ impl From<Gone> for RpcError {
 }
 
 /// The body of a request, or of the response to a request of type `R`.
+#[expect(async_fn_in_trait, reason = "the futures stay on their core")]
 pub trait Body<R>: Sized {
     /// Encodes the body for a connection that speaks protocol `version`.
     fn encode(&self, version: u8) -> Vec<u8>;
@@ -230,6 +232,20 @@ pub trait Body<R>: Sized {
     /// # Errors
     /// The bytes are no such body, or it would take too much memory.
     fn decode(request: &R, version: u8, from: &mut Reader<'_>) -> Result<Self, RpcError>;
+
+    /// Encodes and frees a response. One that may be large does so in [`slices`].
+    async fn encode_in_slices(self, version: u8) -> Vec<u8> {
+        self.encode(version)
+    }
+
+    /// Decodes a response. One that may be large does so in [`slices`].
+    async fn decode_in_slices(
+        request: &R,
+        version: u8,
+        from: &mut Reader<'_>,
+    ) -> Result<Self, RpcError> {
+        Self::decode(request, version, from)
+    }
 }
 
 impl<R, T: Wire + V1> Body<R> for T {
@@ -253,22 +269,43 @@ impl<R, T: Wire + V1> Body<R> for T {
 /// The results follow the status, since a partial can only be decoded with its fragment.
 impl<R: DataRequest> Body<(ReadHeader, R)> for ReadResponse<R> {
     fn encode(&self, version: u8) -> Vec<u8> {
-        let mut out = Body::<()>::encode(&self.status, version);
-        if self.status.error.is_none() {
-            write_results::<R>(&self.results, &mut out);
+        slices::complete(encode_read(self, version))
+    }
+
+    fn decode(
+        request: &(ReadHeader, R),
+        version: u8,
+        from: &mut Reader<'_>,
+    ) -> Result<Self, RpcError> {
+        slices::complete(Self::decode_in_slices(request, version, from))
+    }
+
+    async fn encode_in_slices(self, version: u8) -> Vec<u8> {
+        let out = encode_read(&self, version).await;
+        for result in self.results {
+            R::free_result(result).await;
         }
         out
     }
 
-    fn decode(
+    async fn decode_in_slices(
         (_, request): &(ReadHeader, R),
         version: u8,
         from: &mut Reader<'_>,
     ) -> Result<Self, RpcError> {
         let status = ReadStatus::decode(&(), version, from)?;
-        let results = if status.error.is_none() { read_results(request, from)? } else { vec![] };
+        let results =
+            if status.error.is_none() { read_results(request, from).await? } else { vec![] };
         Ok(Self { status, results })
     }
+}
+
+async fn encode_read<R: DataRequest>(response: &ReadResponse<R>, version: u8) -> Vec<u8> {
+    let mut out = Body::<()>::encode(&response.status, version);
+    if response.status.error.is_none() {
+        write_results::<R>(&response.results, &mut out).await;
+    }
+    out
 }
 
 /// Sends a request and waits for the response. Dropping the future cancels the request.
@@ -290,7 +327,8 @@ pub async fn call<R: Rpc>(
     };
     let to = To { lane: R::CLASS.lane(), ..to };
     let body = links.call(to, R::KIND, encode, timeout).await?;
-    Body::decode(&request, version, &mut Reader::new(&body, DECODED_BYTES_MAX))
+    let mut from = Reader::new(&body, DECODED_BYTES_MAX);
+    in_slices(Box::pin(R::Response::decode_in_slices(&request, version, &mut from))).await
 }
 
 /// Passes each request of another node to the handler of its kind.
@@ -326,7 +364,9 @@ impl Dispatcher {
                     (None, _) => Err(RpcError::Stopping),
                 };
                 match response {
-                    Ok(response) => incoming.respond(response.encode(version)),
+                    Ok(response) => {
+                        incoming.respond(in_slices(response.encode_in_slices(version)).await)
+                    }
                     Err(error) => incoming.reject_with(error.cause() as u8, error.to_string()),
                 }
             });

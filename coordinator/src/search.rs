@@ -1,8 +1,11 @@
 //! Label names, label values, series and tags: collected from every core and site, merged and
 //! sorted.
+//!
+//! Invariant: a search for the first results returns the beginning of what the whole search does.
 
 mod exemplars;
 pub mod fuzzy;
+mod merge;
 mod sites;
 
 use crate::CoordinatorError;
@@ -13,16 +16,18 @@ use crate::request::{
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Source;
 use m3_dbnode::error::FetchError;
-use m3_dbnode::request::{MetadataQuery, MetadataResponse, SearchLabels};
+use m3_dbnode::request::{MetadataQuery, MetadataResponse, SearchLabels, SearchLimit};
 use m3_index::Matchers;
 use m3_io::time::{self, Monotonic};
 use m3_metric::fetch::FetchStats;
 use m3_metric::go_regex::{Budget, compile_cost_of_all};
 use m3_metric::limits::PATTERNS_COST_MAX;
-use m3_metric::{Labels, Matcher, Timestamp};
+use m3_metric::{Labels, Matcher, Timestamp, slices};
 use m3_query::promql;
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+
+/// The series that are matched between two yields, if their patterns are cheap.
+const SERIES_PER_YIELD: usize = 2048;
 
 /// Searches labels, series and exemplars.
 pub struct Searcher {
@@ -40,17 +45,8 @@ impl Searcher {
         &self,
         request: SearchRequest,
     ) -> Result<NamesOutput, CoordinatorError> {
-        let (sites, mut notes) = self.search(&request, MetadataQuery::Names).await?;
-        let strip = self.strip(&request.fetch);
-        let mut names = BTreeSet::new();
-        for responses in sites {
-            let mut more: BTreeSet<_> =
-                names_of(responses).filter(|n| !strip.contains(n)).collect();
-            self.check_size(&request.fetch, more.len(), &mut notes)?;
-            names.append(&mut more);
-        }
-
-        Ok(names_output(names, notes))
+        let (sites, notes) = self.search(&request, MetadataQuery::Names).await?;
+        self.in_turns(&request.fetch, self.merge_names(&request.fetch, None, sites, notes)).await
     }
 
     /// The values of one label.
@@ -59,65 +55,17 @@ impl Searcher {
         name: String,
         request: SearchRequest,
     ) -> Result<NamesOutput, CoordinatorError> {
-        let stripped = self.strip(&request.fetch).contains(&name);
-        let (sites, mut notes) = self.search(&request, MetadataQuery::Values(name)).await?;
-        let mut values = BTreeSet::new();
-        for responses in sites {
-            let mut more: BTreeSet<_> = names_of(responses).filter(|_| !stripped).collect();
-            // M3 counts the label's name too, except in a find.
-            let size = more.len() + usize::from(!request.fetch.is_for_graphite);
-            self.check_size(&request.fetch, size, &mut notes)?;
-            values.append(&mut more);
-        }
-
-        Ok(names_output(values, notes))
+        let (sites, notes) = self.search(&request, MetadataQuery::Values(name.clone())).await?;
+        let merged = self.merge_names(&request.fetch, Some(&name), sites, notes);
+        self.in_turns(&request.fetch, merged).await
     }
 
     /// The series that match.
     pub async fn series(&self, request: SearchRequest) -> Result<SeriesOutput, CoordinatorError> {
         let most = request.fetch.series_max.filter(|limit| *limit > 0).unwrap_or(u64::MAX);
-        let tenants = self.fetcher.tenants(&request.fetch);
-        let most = most.min(tenants.series_read_max());
-        let (sites, mut notes) = self.search(&request, MetadataQuery::Series(most)).await?;
-        let strip = self.strip(&request.fetch);
-        let mut series: Vec<Labels> = Vec::new();
-
-        for responses in sites {
-            let mut more = Vec::new();
-            for response in responses {
-                if let MetadataResponse::Series(part) = response {
-                    more.extend(part);
-                }
-            }
-
-            if !strip.is_empty() {
-                for labels in &mut more {
-                    *labels = labels.filtered(|name| !strip.iter().any(|s| s == name));
-                }
-            }
-
-            if request.fetch.is_for_graphite {
-                // Graphite sorts by name, and bytes are much faster to compare than labels.
-                more.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
-            } else {
-                more.sort();
-            }
-
-            more.dedup();
-            self.check_size(&request.fetch, more.len(), &mut notes)?;
-            more.truncate(usize::try_from(most).unwrap_or(usize::MAX));
-            tenants.check_series(more.len() as u64)?;
-            if series.is_empty() {
-                series = more;
-            } else {
-                series.append(&mut more);
-                series.sort();
-                series.dedup();
-            }
-        }
-
-        count(&mut notes, series.iter().map(|l| l.iter().count() as u64).sum());
-        Ok(SeriesOutput { series, notes })
+        let most = most.min(self.fetcher.tenants(&request.fetch).series_read_max());
+        let (sites, notes) = self.search(&request, MetadataQuery::Series(most)).await?;
+        self.in_turns(&request.fetch, self.merge_series(&request.fetch, most, sites, notes)).await
     }
 
     /// Labels with their values: only those in `names`, unless that is empty.
@@ -127,32 +75,24 @@ impl Searcher {
         names_only: bool,
         request: SearchRequest,
     ) -> Result<TagsOutput, CoordinatorError> {
-        let want = MetadataQuery::Tags { names, names_only };
-        let (sites, mut notes) = self.search(&request, want).await?;
-        let strip = self.strip(&request.fetch);
-        let mut tags: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        let (sites, notes) =
+            self.search(&request, MetadataQuery::Tags { names, names_only }).await?;
+        self.in_turns(&request.fetch, self.merge_tags(&request.fetch, sites, notes)).await
+    }
 
-        for responses in sites {
-            let mut more: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-            for response in responses {
-                if let MetadataResponse::Tags(part) = response {
-                    for (name, values) in part {
-                        more.entry(name).or_default().extend(values);
-                    }
-                }
-            }
+    /// Runs a computation of [`slices`] in the turns of the caller's tenant.
+    async fn in_turns<F: Future>(&self, fetch: &FetchOptions, work: F) -> F::Output {
+        let owner = self.fetcher.tenants(fetch).owner(fetch.is_for_rule);
+        self.node.turns().run(owner.as_ref(), work).await
+    }
 
-            more.retain(|name, _| !strip.contains(name));
-            let size = more.values().map(|values| values.len() + 1).sum();
-            self.check_size(&request.fetch, size, &mut notes)?;
-            for (name, mut values) in more {
-                tags.entry(name).or_default().append(&mut values);
-            }
-        }
-
-        count(&mut notes, tags.values().map(|v| v.len().max(1) as u64).sum());
-        let tags = tags.into_iter().map(|(name, values)| (name, values.into_iter().collect()));
-        Ok(TagsOutput { tags: tags.collect(), notes })
+    /// The limit for the cores. They get none if another limit applies to the count of all results.
+    fn limit_of(&self, fetch: &FetchOptions, want: &MetadataQuery) -> Option<SearchLimit> {
+        let needs_all = size_max(fetch).is_some()
+            || matches!(want, MetadataQuery::Series(most) if *most < u64::MAX)
+            || matches!(want, MetadataQuery::Tags { .. });
+        let count = fetch.results_max.filter(|_| !needs_all)?;
+        Some(SearchLimit { count, strip: self.strip(fetch) })
     }
 
     /// As M3 does when a request names a limit and at least as many are found at one site: rejects
@@ -163,9 +103,9 @@ impl Searcher {
         size: usize,
         notes: &mut Notes,
     ) -> Result<(), CoordinatorError> {
-        let limits = [fetch.series_max, fetch.docs_max];
-        let limit = limits.into_iter().flatten().filter(|limit| *limit > 0).min();
-        let Some(limit) = limit.filter(|limit| size as u64 >= *limit) else { return Ok(()) };
+        let Some(limit) = size_max(fetch).filter(|limit| size as u64 >= *limit) else {
+            return Ok(());
+        };
         if self.fetcher.limits(fetch).exhaustive {
             return Err(CoordinatorError::Invalid(format!(
                 "query exceeded limit: require_exhaustive=true, limit={limit}, matched={size}: \
@@ -269,7 +209,8 @@ impl Searcher {
         }
 
         // Merged and sorted, then written as JSON.
-        self.fetcher.hold(&mut notes, 2 * found.iter().flatten().map(bytes_of).sum::<u64>())?;
+        let bytes = self.in_turns(fetch, bytes_of(&found)).await;
+        self.fetcher.hold(&mut notes, 2 * bytes)?;
         Ok((found, notes))
     }
 
@@ -295,7 +236,8 @@ impl Searcher {
                 let namespace = *namespace;
                 let selectors = selectors.to_vec();
                 let want = want.clone();
-                let request = SearchLabels { namespace, selectors, start_ms, end_ms, want };
+                let limit = self.limit_of(fetch, &want);
+                let request = SearchLabels { namespace, selectors, start_ms, end_ms, want, limit };
                 let read = owners.read_nodes(request, context.tenant_limits());
                 pending.push(if pending.is_empty() { read } else { read.spawn() });
             }
@@ -327,6 +269,11 @@ impl Searcher {
     }
 }
 
+/// The least of the limits that a request names in M3's headers.
+fn size_max(fetch: &FetchOptions) -> Option<u64> {
+    [fetch.series_max, fetch.docs_max].into_iter().flatten().filter(|limit| *limit > 0).min()
+}
+
 /// Rejects selectors whose patterns would take too long to compile.
 pub(crate) fn check_patterns(selectors: &[Vec<Matcher>]) -> Result<(), CoordinatorError> {
     if compile_cost_of_all(selectors.iter().flatten()) <= PATTERNS_COST_MAX {
@@ -345,12 +292,12 @@ pub(crate) async fn retain_by_match<T>(
     deadline: Monotonic,
 ) -> Result<(), FetchError> {
     let budget = Budget::default();
-    for one in std::mem::take(series) {
+    for (at, one) in std::mem::take(series).into_iter().enumerate() {
         let labels = labels_of(&one).as_bytes();
         let is_match = selectors.iter().any(|all| all.matches_within(labels, &budget) == Ok(true));
         budget.check()?;
         series.extend((is_match == keeps_matches).then_some(one));
-        if budget.end_slice() {
+        if budget.end_slice() || (at + 1).is_multiple_of(SERIES_PER_YIELD) {
             m3_io::yield_now().await;
             if time::now() > deadline {
                 return Err(FetchError::Timeout);
@@ -361,32 +308,21 @@ pub(crate) async fn retain_by_match<T>(
     Ok(())
 }
 
-/// The approximate size of a core's result in bytes.
-fn bytes_of(response: &MetadataResponse) -> u64 {
-    let texts = |texts: &[String]| texts.iter().map(|text| text.len() as u64 + 32).sum::<u64>();
-    match response {
-        MetadataResponse::Names(names) => texts(names),
-        MetadataResponse::Series(series) => {
-            series.iter().map(|labels| labels.as_bytes().len() as u64 + 64).sum()
-        }
-        MetadataResponse::Tags(tags) => tags.iter().map(|(_, values)| 64 + texts(values)).sum(),
+/// The approximate size of the sites' responses in bytes.
+async fn bytes_of(sites: &[Vec<MetadataResponse>]) -> u64 {
+    let of_text = |text: &String| text.len() as u64 + 32;
+    let mut bytes = 0;
+    for response in sites.iter().flatten() {
+        bytes += match response {
+            MetadataResponse::Names(names) => slices::sum(names.iter().map(of_text)).await,
+            MetadataResponse::Series(series) => {
+                slices::sum(series.iter().map(|labels| labels.as_bytes().len() as u64 + 64)).await
+            }
+            MetadataResponse::Tags(tags) => {
+                let values = tags.iter().flat_map(|(_, values)| values);
+                64 * tags.len() as u64 + slices::sum(values.map(of_text)).await
+            }
+        };
     }
-}
-
-fn names_of(responses: Vec<MetadataResponse>) -> impl Iterator<Item = String> {
-    responses.into_iter().flat_map(|response| match response {
-        MetadataResponse::Names(names) => names,
-        MetadataResponse::Series(_) | MetadataResponse::Tags(_) => Vec::new(),
-    })
-}
-
-fn names_output(names: BTreeSet<String>, mut notes: Notes) -> NamesOutput {
-    count(&mut notes, names.len() as u64);
-    NamesOutput { names: names.into_iter().collect(), notes }
-}
-
-fn count(notes: &mut Notes, metadata: u64) {
-    if let Some(fetched) = &mut notes.fetched {
-        fetched.metadata = metadata;
-    }
+    bytes
 }

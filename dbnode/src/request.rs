@@ -305,6 +305,16 @@ pub struct SearchLabels {
     /// End, inclusive.
     pub end_ms: i64,
     pub want: MetadataQuery,
+    /// The nodes of 4205cfd ignore it, and return all results.
+    pub limit: Option<SearchLimit>,
+}
+
+/// Restricts a search for names, values or series to its first results in sorted order.
+#[derive(Clone, Debug)]
+pub struct SearchLimit {
+    pub count: u64,
+    /// The labels that the caller does not see. Series are compared and returned without them.
+    pub strip: Vec<String>,
 }
 
 impl Request for SearchLabels {

@@ -41,6 +41,7 @@ mod release;
 mod replay;
 mod retention;
 mod scrub;
+mod search;
 mod snapshot;
 mod state;
 mod transfer;

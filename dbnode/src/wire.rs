@@ -15,11 +15,12 @@ use crate::replica_merge::{RawSeries, RawSource};
 use crate::request::{
     EvaluateFragment, FindExemplars, ForwardSamples, FragmentResponse, LateSamplesRequest,
     MetadataQuery, MetadataResponse, NotForwarded, QueryRead, ReadDetails, ReadRaw, ReadSeries,
-    Request, SearchLabels, SeriesDetails, SeriesRead, StoreExemplars, SumWindows,
+    Request, SearchLabels, SearchLimit, SeriesDetails, SeriesRead, StoreExemplars, SumWindows,
 };
 use crate::trace::FragmentSteps;
 use m3_io::panics::Panicked;
-use m3_metric::wire::{Reader, Wire, record, write_inner};
+use m3_metric::slices;
+use m3_metric::wire::{Reader, Wire, record, write_inner_in_slices, write_list};
 use m3_query::{Partial, QueryError};
 
 #[macro_use]
@@ -30,34 +31,48 @@ mod store;
 pub use m3_metric::wire::WireError;
 pub use store::StoreSamples;
 
-/// A data request that can be sent to another node.
+/// A data request that can be sent to another node. Its results may be large, so they are encoded,
+/// decoded and freed in [`slices`].
+#[expect(async_fn_in_trait, reason = "the futures stay on their core")]
 pub trait DataRequest: Request + Wire {
     /// Appends the encoding of one core's result.
-    fn write_result(result: &Self::Response, out: &mut Vec<u8>);
+    async fn write_result(result: &Self::Response, out: &mut Vec<u8>);
 
     /// Reads what [`Self::write_result`] wrote in response to this request.
     ///
     /// # Errors
     /// The bytes are no result of this request, or it would take too much memory.
-    fn read_result(&self, from: &mut Reader<'_>) -> Result<Self::Response, WireError>;
+    async fn read_result(&self, from: &mut Reader<'_>) -> Result<Self::Response, WireError>;
+
+    async fn free_result(result: Self::Response) {
+        drop(result);
+    }
 }
 
 /// Appends the results of all cores of a node.
-pub fn write_results<R: DataRequest>(results: &[R::Response], out: &mut Vec<u8>) {
+pub async fn write_results<R: DataRequest>(results: &[R::Response], out: &mut Vec<u8>) {
     results.len().write(out);
-    results.iter().for_each(|result| write_inner(out, |out| R::write_result(result, out)));
+    for result in results {
+        write_inner_in_slices(out, async |out| R::write_result(result, out).await).await;
+        slices::pause().await;
+    }
 }
 
 /// Reads what [`write_results`] wrote in response to `request`.
 ///
 /// # Errors
 /// As [`DataRequest::read_result`].
-pub fn read_results<R: DataRequest>(
+pub async fn read_results<R: DataRequest>(
     request: &R,
     from: &mut Reader<'_>,
 ) -> Result<Vec<R::Response>, WireError> {
     let len = from.len(size_of::<R::Response>())?;
-    (0..len).map(|_| from.inner(|from| request.read_result(from))).collect()
+    let mut results = Vec::with_capacity(len);
+    for _ in 0..len {
+        results.push(from.inner_in_slices(async |from| request.read_result(from).await).await?);
+        slices::pause().await;
+    }
+    Ok(results)
 }
 
 /// Reads a field at the end of a result, which older releases neither write nor read.
@@ -69,19 +84,22 @@ fn read_appended<T: Wire + Default>(from: &mut Reader<'_>) -> Result<T, WireErro
 macro_rules! self_contained {
     ($($request:ident),+) => {$(
         impl DataRequest for $request {
-            fn write_result(result: &Self::Response, out: &mut Vec<u8>) {
+            async fn write_result(result: &Self::Response, out: &mut Vec<u8>) {
                 result.write(out);
             }
 
-            fn read_result(&self, from: &mut Reader<'_>) -> Result<Self::Response, WireError> {
+            async fn read_result(
+                &self,
+                from: &mut Reader<'_>,
+            ) -> Result<Self::Response, WireError> {
                 Wire::read(from)
             }
         }
     )+};
 }
 
-self_contained!(SearchLabels, FindExemplars, StoreExemplars, StoreSamples);
-self_contained!(ReadSeries, ReadRaw, SumWindows, ForwardSamples);
+self_contained!(FindExemplars, StoreExemplars, StoreSamples);
+self_contained!(ReadRaw, SumWindows, ForwardSamples);
 
 message!(EvaluateFragment {
     sources = 1, fragment = 2, series_max = 3, cut = 4, is_traced = 5, shards = 6,
@@ -91,7 +109,9 @@ message!(ReadSeries {
     is_counted = 8, shards = 9, for_query = 10,
 });
 message!(ReadRaw { sources = 1, matchers = 2, reach = 3, has_details = 4, shards = 5 });
-message!(SearchLabels { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4, want = 5 });
+message!(SearchLabels {
+    namespace = 1, selectors = 2, start_ms = 3, end_ms = 4, want = 5, limit = 6,
+});
 message!(FindExemplars { namespace = 1, selectors = 2, start_ms = 3, end_ms = 4 });
 message!(StoreExemplars { namespace = 1, late = 2, exemplars = 3, epoch = 4 });
 message!(SumWindows { window_job = 1, look = 2, read = 3, rules = 4, stamp_ms = 5 });
@@ -117,7 +137,7 @@ impl Wire for NotForwarded {
 
 record!(ReadRange { range_ns, resolutions_before, resolutions_after });
 record!(QueryRead { reach, uses_starts });
-record!(ReadDetails { matched, docs, series });
+record!(SearchLimit { count, strip });
 record!(SeriesDetails { starts, resolutions });
 record!(RawSeries { sources, warnings, deletions });
 record!(RawSource { namespace, from_ms, series });
@@ -128,7 +148,7 @@ record!(
 );
 
 impl DataRequest for EvaluateFragment {
-    fn write_result(result: &FragmentResponse, out: &mut Vec<u8>) {
+    async fn write_result(result: &FragmentResponse, out: &mut Vec<u8>) {
         let FragmentResponse {
             matched,
             docs,
@@ -154,7 +174,7 @@ impl DataRequest for EvaluateFragment {
         trace.write(out);
         partial.is_ok().write(out);
         match partial {
-            Ok(partial) => write_inner(out, |out| partial.encode(out)),
+            Ok(partial) => write_inner_in_slices(out, async |out| partial.encode(out).await).await,
             Err(error) => error.write(out),
         }
 
@@ -163,7 +183,7 @@ impl DataRequest for EvaluateFragment {
         }
     }
 
-    fn read_result(&self, from: &mut Reader<'_>) -> Result<FragmentResponse, WireError> {
+    async fn read_result(&self, from: &mut Reader<'_>) -> Result<FragmentResponse, WireError> {
         // In the order in which they were written.
         let mut result = FragmentResponse {
             matched: Wire::read(from)?,
@@ -178,7 +198,9 @@ impl DataRequest for EvaluateFragment {
             warnings: Wire::read(from)?,
             trace: Wire::read(from)?,
             partial: if bool::read(from)? {
-                Ok(from.inner(|from| Partial::read(&self.fragment, from))?)
+                Ok(from
+                    .inner_in_slices(async |from| Partial::read(&self.fragment, from).await)
+                    .await?)
             } else {
                 Err(Wire::read(from)?)
             },
@@ -189,19 +211,54 @@ impl DataRequest for EvaluateFragment {
         }
         Ok(result)
     }
+
+    async fn free_result(result: FragmentResponse) {
+        if let Ok(partial) = result.partial {
+            partial.free().await;
+        }
+    }
 }
 
-impl Wire for SeriesRead {
-    fn write(&self, out: &mut Vec<u8>) {
-        series::write(&self.series, out);
-        self.warnings.write(out);
-        self.details.write(out);
+/// Writes whether a result is a value, and else its error. The caller writes the value.
+fn write_outcome<'a, T>(result: &'a Result<T, FetchError>, out: &mut Vec<u8>) -> Option<&'a T> {
+    result.is_ok().write(out);
+    result.as_ref().inspect_err(|error| error.write(out)).ok()
+}
+
+impl DataRequest for ReadSeries {
+    async fn write_result(result: &Self::Response, out: &mut Vec<u8>) {
+        let Some(SeriesRead { series, warnings, details }) = write_outcome(result, out) else {
+            return;
+        };
+        series::write(series, out).await;
+        warnings.write(out);
+
+        details.is_some().write(out);
+        if let Some(ReadDetails { matched, docs, series }) = details {
+            (*matched, *docs).write(out);
+            write_list(series, out, SeriesDetails::write).await;
+        }
     }
 
-    fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
-        let series = series::read(from)?;
+    async fn read_result(&self, from: &mut Reader<'_>) -> Result<Self::Response, WireError> {
+        if !bool::read(from)? {
+            return FetchError::read(from).map(Err);
+        }
+        let series = from.list(series::read_one).await?;
         let warnings = read_appended(from)?;
-        Ok(Self { series, warnings, details: read_appended(from)? })
+
+        let mut details = None;
+        if read_appended::<bool>(from)? {
+            let (matched, docs) = Wire::read(from)?;
+            details = Some(ReadDetails { matched, docs, series: from.list(Wire::read).await? });
+        }
+        Ok(Ok(SeriesRead { series, warnings, details }))
+    }
+
+    async fn free_result(result: Self::Response) {
+        if let Ok(read) = result {
+            slices::drop_all(read.series).await;
+        }
     }
 }
 
@@ -232,31 +289,61 @@ impl Wire for MetadataQuery {
     }
 }
 
-impl Wire for MetadataResponse {
-    fn write(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Names(names) => {
+impl DataRequest for SearchLabels {
+    async fn write_result(result: &Self::Response, out: &mut Vec<u8>) {
+        let Some((response, warnings)) = write_outcome(result, out) else { return };
+        match response {
+            MetadataResponse::Names(names) => {
                 0_u8.write(out);
-                names.write(out);
+                write_list(names, out, Wire::write).await;
             }
-            Self::Series(series) => {
+            MetadataResponse::Series(series) => {
                 1_u8.write(out);
-                series.write(out);
+                write_list(series, out, Wire::write).await;
             }
-            Self::Tags(tags) => {
-                2_u8.write(out);
-                tags.write(out);
+            MetadataResponse::Tags(tags) => {
+                (2_u8, tags.len()).write(out);
+                for (name, values) in tags {
+                    name.write(out);
+                    write_list(values, out, Wire::write).await;
+                    slices::pause().await;
+                }
             }
         }
+        warnings.write(out);
     }
 
-    fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
-        Ok(match u8::read(from)? {
-            0 => Self::Names(Wire::read(from)?),
-            1 => Self::Series(Wire::read(from)?),
-            2 => Self::Tags(Wire::read(from)?),
+    async fn read_result(&self, from: &mut Reader<'_>) -> Result<Self::Response, WireError> {
+        if !bool::read(from)? {
+            return FetchError::read(from).map(Err);
+        }
+
+        let response = match u8::read(from)? {
+            0 => MetadataResponse::Names(from.list(Wire::read).await?),
+            1 => MetadataResponse::Series(from.list(Wire::read).await?),
+            2 => {
+                let len = from.len(size_of::<(String, Vec<String>)>())?;
+                let mut tags = Vec::with_capacity(len);
+                for _ in 0..len {
+                    tags.push((String::read(from)?, from.list(Wire::read).await?));
+                    slices::pause().await;
+                }
+                MetadataResponse::Tags(tags)
+            }
             _ => return Err(WireError::Malformed("what was found")),
-        })
+        };
+        Ok(Ok((response, Wire::read(from)?)))
+    }
+
+    async fn free_result(result: Self::Response) {
+        let Ok((response, _)) = result else { return };
+        match response {
+            MetadataResponse::Names(names) => slices::drop_all(names).await,
+            MetadataResponse::Series(series) => slices::drop_all(series).await,
+            MetadataResponse::Tags(tags) => {
+                slices::drop_all(tags.into_iter().flat_map(|(_, values)| values)).await;
+            }
+        }
     }
 }
 

@@ -242,6 +242,11 @@ impl Call<'_> {
         self.evaluator.work(points.saturating_add(WORK_PER_SERIES / 10)).await
     }
 
+    /// Runs a computation of [`m3_metric::slices`].
+    pub async fn in_slices<F: Future>(&self, work: F) -> Result<F::Output> {
+        self.evaluator.storage.in_slices(work).await
+    }
+
     /// Reserves memory until the call ends.
     pub fn reserve(&self, bytes: usize) -> Result<()> {
         self.evaluator.resize(0, bytes)

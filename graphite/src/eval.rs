@@ -39,7 +39,7 @@ pub async fn render(
             }
         }
 
-        list.sort_by_name_unless_sorted();
+        storage.in_slices(list.sort_by_name_unless_sorted()).await?;
         all.append(&mut list.series);
     }
 

@@ -9,7 +9,7 @@ use crate::limits::{PATHS, SEARCHES};
 use crate::series::{Range, node_number};
 use crate::storage::{Selection, Storage};
 use m3_metric::go_regex::Budget;
-use m3_metric::{Labels, MatchOp, Matcher};
+use m3_metric::{Labels, MatchOp, Matcher, slices};
 use std::collections::BTreeMap;
 
 /// The memory of a result besides its text.
@@ -66,14 +66,15 @@ pub async fn find(storage: &dyn Storage, glob: &Glob, range: Range) -> Result<Ve
         }
     }
 
-    storage.reserve(found.all.keys().map(|text| prefix.len() + text.len()).sum())?;
+    let bytes = slices::sum(found.all.keys().map(|text| (prefix.len() + text.len()) as u64));
+    storage.reserve(storage.in_slices(bytes).await? as usize)?;
     let node = |(text, Kind { is_leaf, is_branch }): (String, _)| Node {
         id: [prefix, &text].concat(),
         text,
         is_leaf,
         is_branch,
     };
-    Ok(found.all.into_iter().map(node).collect())
+    storage.in_slices(slices::collect(found.all.into_iter().map(node))).await
 }
 
 /// The paths and, unless `leaves_only`, the branches that match; sorted.
@@ -83,7 +84,8 @@ pub async fn expand(
     leaves_only: bool,
     range: Range,
 ) -> Result<Vec<String>> {
-    Ok(search_paths(storage, glob, leaves_only, range).await?.into_keys().collect())
+    let paths = search_paths(storage, glob, leaves_only, range).await?;
+    storage.in_slices(slices::collect(paths.into_keys())).await
 }
 
 /// Like [`find`], but as graphite-web finds: one node for each path, which is its `id`.
@@ -92,7 +94,8 @@ pub async fn paths(storage: &dyn Storage, glob: &Glob, range: Range) -> Result<V
         let text = id.rsplit('.').next().unwrap_or_default().to_owned();
         Node { id, text, is_leaf, is_branch }
     };
-    Ok(search_paths(storage, glob, false, range).await?.into_iter().map(node).collect())
+    let paths = search_paths(storage, glob, false, range).await?;
+    storage.in_slices(slices::collect(paths.into_iter().map(node))).await
 }
 
 async fn search_paths(

@@ -12,6 +12,7 @@ use crate::limits::POINTS;
 use crate::syntax;
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
+use m3_metric::slices;
 use std::sync::Arc;
 
 /// The tag that holds a stored label called `name`.
@@ -248,9 +249,9 @@ pub struct SeriesList {
 }
 
 impl SeriesList {
-    pub fn sort_by_name_unless_sorted(&mut self) {
+    pub async fn sort_by_name_unless_sorted(&mut self) {
         if !self.is_sorted {
-            self.series.sort_by(|a, b| a.name.cmp(&b.name));
+            slices::sort_by(&mut self.series, |a, b| a.name.cmp(&b.name)).await;
         }
     }
 

@@ -3,8 +3,8 @@
 use crate::error::Result;
 use crate::glob::Glob;
 use crate::series::{Grid, Range};
-use m3_metric::{Labels, Matcher};
-use std::pin::Pin;
+use m3_metric::{Labels, Matcher, slices};
+use std::pin::{Pin, pin};
 
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -108,4 +108,17 @@ pub trait Storage {
 
     /// Lets other tasks run. Fails if the request has timed out or is canceled.
     fn yield_now(&self) -> LocalFuture<'_, Result<()>>;
+}
+
+impl dyn Storage + '_ {
+    /// Runs a computation of [`slices`], and lets other tasks run at its pauses.
+    pub async fn in_slices<F: Future>(&self, work: F) -> Result<F::Output> {
+        let mut work = pin!(work);
+        loop {
+            if let Some(output) = slices::resume(work.as_mut()) {
+                return Ok(output);
+            }
+            self.yield_now().await?;
+        }
+    }
 }

@@ -13,13 +13,13 @@ use crate::api::{
     ReadyNamespace, Reply, WARNING_TRUNCATED,
 };
 use crate::message::{Request, Response};
-use m3_formats::remote_read::{encode_response, streamed};
+use m3_formats::remote_read::{encode_response_in_slices, streamed};
 use m3_metric::fetch::{FetchStats, MetricStats};
+use m3_metric::slices::{self, Pace};
 use m3_metric::{ErrorCode, MatchOp, Span, Timestamp};
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::time::Duration;
-use value::ValueWriter;
 
 pub mod export;
 mod exposition;
@@ -33,7 +33,9 @@ pub use write::push_dropped;
 pub mod zip;
 
 use exposition::Exposition;
-use json::{push_key, push_labels, push_list, push_string, push_strings};
+use json::{
+    push_key, push_labels, push_list, push_long_list, push_many_strings, push_string, push_strings,
+};
 
 pub const JSON: &str = "application/json";
 /// The content type of M3's JSON on routes that set none.
@@ -141,27 +143,14 @@ impl ReplyFormat {
     #[must_use]
     pub fn render(&self, result: Result<Reply, ApiError>) -> Response {
         self.complete(match result {
-            Ok(reply) => self.reply(reply),
+            Ok(reply) => slices::complete(self.reply(reply)),
             Err(error) => self.error(&error),
         })
     }
 
-    /// As [`Self::render`], and calls `pause` between the slices of a query's result.
-    pub async fn render_in_slices(&self, reply: Reply, mut pause: impl AsyncFnMut()) -> Response {
-        let Reply::Value { value, notes } = &reply else { return self.render(Ok(reply)) };
-        let mut writer = ValueWriter::new(value, notes, &self.limits, self.step_size_ms);
-        while writer.write_slice() {
-            pause().await;
-        }
-        self.complete(self.value(writer))
-    }
-
-    fn value(&self, writer: ValueWriter<'_>) -> Response {
-        let notes = writer.notes;
-        let (body, returned) = writer.finish();
-        let mut response = self.ok(body, notes);
-        response.push_header("M3-Returned-Data-Limited", returned.header());
-        response
+    /// As [`Self::render`], in [`slices`]: for the reply to a read, which may be large.
+    pub async fn render_in_slices(&self, reply: Reply) -> Response {
+        self.complete(self.reply(reply).await)
     }
 
     /// Adds the headers of all responses.
@@ -204,7 +193,7 @@ impl ReplyFormat {
         response
     }
 
-    fn reply(&self, reply: Reply) -> Response {
+    async fn reply(&self, reply: Reply) -> Response {
         match reply {
             Reply::Write(outcome) => write::response(self.family, &outcome),
             Reply::Filtered(outcome, dropped) => write::filtered(self.family, &outcome, dropped),
@@ -215,16 +204,20 @@ impl ReplyFormat {
             }
             Reply::Done => Response::new(204),
             Reply::Value { value, notes } => {
-                self.value(ValueWriter::new(&value, &notes, &self.limits, self.step_size_ms))
+                let (body, returned) =
+                    value::result(value, &notes, &self.limits, self.step_size_ms).await;
+                let mut response = self.ok(body, &notes);
+                response.push_header("M3-Returned-Data-Limited", returned.header());
+                response
             }
-            Reply::Names { names, notes } => self.names(&names, notes),
-            Reply::Series { series, notes } => self.series(&series, notes),
-            Reply::Search { tags, notes } => self.search(&tags, &notes),
+            Reply::Names { names, notes } => self.names(names, notes).await,
+            Reply::Series { series, notes } => self.series(series, notes).await,
+            Reply::Search { tags, notes } => self.search(tags, &notes).await,
             Reply::Exemplars { series, notes } => {
-                self.ok(value::exemplars(&series, &notes), &notes)
+                self.ok(value::exemplars(series, &notes).await, &notes)
             }
             Reply::RemoteRead { results, notes } => {
-                let mut response = self.remote_read(results, &notes);
+                let mut response = self.remote_read(results, &notes).await;
                 if self.is_local {
                     // The request may come from another site, which passes them on.
                     push_warnings(&mut response, &notes);
@@ -237,7 +230,8 @@ impl ReplyFormat {
                 response
             }
             Reply::Exposition { samples, notes } => {
-                let page = self.exposition.page(&samples);
+                let page = self.exposition.page(&samples).await;
+                slices::drop_all(samples).await;
                 let mut response = Response::with_body(200, self.exposition.content_type(), page);
                 self.push_cost(&mut response, &notes);
                 response
@@ -307,69 +301,77 @@ impl ReplyFormat {
         limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX))
     }
 
-    fn names(&self, names: &[String], mut notes: Notes) -> Response {
-        let names = &names[..self.cut(names.len(), &mut notes)];
-        let shown = names.len().min(self.metadata_limit());
+    async fn names(&self, mut names: Vec<String>, mut notes: Notes) -> Response {
+        let total = self.cut(names.len(), &mut notes);
+        let shown = total.min(self.metadata_limit());
+        slices::truncate(&mut names, shown).await;
+
         let mut body = String::from("{\"status\":\"success\",\"data\":");
-        push_strings(&mut body, names[..shown].iter().map(String::as_str));
+        push_many_strings(&mut body, names).await;
         json::push_notes(&mut body, &notes);
         body.push_str("}\n");
-        self.metadata(body, &notes, shown, names.len(), shown < names.len())
+        self.metadata(body, &notes, shown, total, shown < total)
     }
 
-    fn series(&self, series: &[m3_metric::Labels], mut notes: Notes) -> Response {
-        let series = &series[..self.cut(series.len(), &mut notes)];
+    async fn series(&self, mut series: Vec<m3_metric::Labels>, mut notes: Notes) -> Response {
+        let len = self.cut(series.len(), &mut notes);
         // M3 counts labels, and omits the first series past the limit and all after it.
-        let counts: Vec<usize> = series.iter().map(|labels| labels.iter().count()).collect();
         let limit = self.metadata_limit();
         let mut shown = 0;
         let mut results = 0;
-        while shown < series.len() && results + counts[shown] <= limit {
-            results += counts[shown];
-            shown += 1;
-        }
+        let mut total = 0;
+        slices::for_each(&series[..len], |labels| {
+            total += labels.iter().count();
+            if total <= limit {
+                results = total;
+                shown += 1;
+            }
+        })
+        .await;
+        slices::truncate(&mut series, shown).await;
 
         let mut body = String::from("{\"status\":\"success\",\"data\":");
-        push_list(&mut body, &series[..shown], |body, labels| {
-            push_labels(body, labels);
-        });
+        push_long_list(&mut body, series, |body, labels| push_labels(body, &labels)).await;
         json::push_notes(&mut body, &notes);
         body.push_str("}\n");
-        self.metadata(body, &notes, results, counts.iter().sum(), shown < series.len())
+        self.metadata(body, &notes, results, total, shown < len)
     }
 
-    fn search(&self, tags: &[(String, Vec<String>)], notes: &Notes) -> Response {
+    async fn search(&self, mut tags: Vec<(String, Vec<String>)>, notes: &Notes) -> Response {
         let limit = self.metadata_limit();
-        let mut body = String::new();
         if self.names_only {
-            let shown = tags.len().min(limit);
-            push_strings(&mut body, tags[..shown].iter().map(|(name, _)| name.as_str()));
+            let total = tags.len();
+            let mut body = String::new();
+            push_many_strings(&mut body, tags.into_iter().take(limit).map(|(name, _)| name)).await;
             body.push('\n');
-            return self.metadata(body, notes, shown, tags.len(), shown < tags.len());
+            return self.metadata(body, notes, total.min(limit), total, limit < total);
         }
 
         let total: usize = tags.iter().map(|(_, values)| values.len()).sum();
         let mut results = 0;
         let mut hits = 0;
-        let mut list = String::new();
-
-        for (name, values) in tags {
-            let shown = values.len().min(limit - results);
-            if shown < values.len() && shown == 0 {
+        for (_, values) in &mut tags {
+            if results == limit && !values.is_empty() {
                 break;
             }
-
-            list.push_str(if hits == 0 { "{\"key\":" } else { ",{\"key\":" });
-            push_string(&mut list, name);
-            list.push_str(",\"values\":");
-            push_strings(&mut list, values[..shown].iter().map(String::as_str));
-            list.push('}');
-            results += shown;
+            slices::truncate(values, limit - results).await;
+            results += values.len();
             hits += 1;
         }
+        slices::drop_all(tags.drain(hits..).flat_map(|(_, values)| values)).await;
 
-        writeln!(body, "{{\"hits\":{hits},\"tags\":[{list}]}}")
-            .expect("writing to a String succeeds");
+        let mut body = format!("{{\"hits\":{hits},\"tags\":[");
+        let mut pace = Pace::default();
+        for (index, (name, values)) in tags.into_iter().enumerate() {
+            pace.count(1 + values.len()).await;
+            body.push_str(if index == 0 { "{\"key\":" } else { ",{\"key\":" });
+            push_string(&mut body, &name);
+            body.push_str(",\"values\":");
+            push_many_strings(&mut body, values).await;
+            body.push('}');
+        }
+
+        body.push_str("]}\n");
         self.metadata(body, notes, results, total, results < total)
     }
 
@@ -389,18 +391,21 @@ impl ReplyFormat {
         response
     }
 
-    fn remote_read(&self, results: Vec<ReadResult>, notes: &Notes) -> Response {
+    async fn remote_read(&self, results: Vec<ReadResult>, notes: &Notes) -> Response {
         if self.json {
-            return self.ok(read_json(&results), notes);
+            return self.ok(read_json(results).await, notes);
         }
         if self.is_streamed {
-            let body = streamed::encode(results.into_iter().map(|result| result.series));
+            let body =
+                streamed::encode_in_slices(results.into_iter().map(|result| result.series)).await;
             let mut response = Response::with_body(200, streamed::CONTENT_TYPE, body);
             self.push_cost(&mut response, notes);
             return response;
         }
 
-        let body = encode_response(results.iter().map(|result| result.series.as_slice()));
+        let body =
+            encode_response_in_slices(results.iter().map(|result| result.series.as_slice())).await;
+        slices::drop_all(results.into_iter().flat_map(|result| result.series)).await;
         let mut response = Response::with_body(200, "application/x-protobuf", body);
         response.push_header("Content-Encoding", "snappy");
         self.push_cost(&mut response, notes);
@@ -488,9 +493,14 @@ fn push_fetch_stats(response: &mut Response, fetched: &FetchStats, metrics_max: 
     }
 }
 
-fn read_json(results: &[ReadResult]) -> String {
-    let mut body = String::from("{\"queries\":");
-    push_list(&mut body, results, |body, result| {
+async fn read_json(results: Vec<ReadResult>) -> String {
+    let mut body = String::from("{\"queries\":[");
+    for (index, result) in results.into_iter().enumerate() {
+        let body = &mut body;
+        if index > 0 {
+            body.push(',');
+            slices::pause().await;
+        }
         body.push_str("{\"query\":{\"matchers\":");
         push_list(body, &result.matchers, |body, matcher| {
             let kind = match matcher.op {
@@ -513,7 +523,7 @@ fn read_json(results: &[ReadResult]) -> String {
         );
         write!(body, "}},{bounds},\"series\":").expect("a String takes all");
 
-        push_list(body, &result.series, |body, series| {
+        push_long_list(body, result.series, |body, series| {
             write!(body, "{{{bounds},\"tags\":[").expect("a String takes all");
             for (index, (name, value)) in series.labels.iter().enumerate() {
                 body.push_str(if index == 0 { "[" } else { ",[" });
@@ -534,11 +544,12 @@ fn read_json(results: &[ReadResult]) -> String {
             // M3 has no native histograms, so the format of query results is used.
             value::push_histograms(body, &series.histograms);
             body.push('}');
-        });
+        })
+        .await;
         body.push('}');
-    });
+    }
 
-    body.push_str("}\n");
+    body.push_str("]}\n");
     body
 }
 

@@ -31,6 +31,7 @@ mod table;
 
 pub use cardinality::PairCount;
 pub use error::IndexError;
+pub use listing::ValueCursor;
 pub use matchers::{MATCHERS_MAX, Matchers, required_values, search_work_max};
 pub use pattern::{LITERAL_SET_BYTES_MAX, LITERAL_SET_MAX, PATTERN_BYTES_MAX};
 pub use postings::Postings;

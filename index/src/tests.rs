@@ -2,7 +2,7 @@
 
 pub(crate) mod measure;
 
-use crate::{Index, Matchers, Postings};
+use crate::{Index, Matchers, Postings, ValueCursor};
 use m3_metric::{Labels, MatchOp, Matcher, SeriesOrdinal};
 use m3_testing::Random;
 use std::collections::BTreeSet;
@@ -262,4 +262,32 @@ fn an_index_moves_between_threads_and_matchers_copy() {
 #[should_panic(expected = "follows that of the series before it")]
 fn ordinals_must_be_dense() {
     Index::new().insert(SeriesOrdinal(1), labels(&[("a", "b")]).as_bytes());
+}
+
+#[test]
+fn values_are_listed_in_parts_while_indexes_come_and_go() {
+    let of = |numbers: std::ops::Range<u32>| {
+        Vec::from_iter(numbers.map(|n| labels(&[("n", &(n * 7919 % 10_000).to_string())])))
+    };
+    let old = index(&of(0..5000));
+    let new = index_from(1 << 16, &of(5000..10_000));
+    let list = |steps: &[&[&Index]], bound| {
+        let mut cursor = ValueCursor::default();
+        let mut all = Vec::new();
+        for indexes in steps.iter().chain(steps.last().into_iter().cycle()) {
+            let next = |index: &&Index| index.next_label_values("n", None, bound, &mut cursor);
+            let Some(part) = indexes.iter().find_map(next) else { break };
+            assert!(part.is_sorted() && part.len() < 2500);
+            all.extend(part);
+        }
+        all.sort();
+        all
+    };
+
+    let all = index(&of(0..10_000)).label_values("n", None);
+    assert_eq!(list(&[&[&old], &[&old, &new]], None), all);
+    assert_eq!(list(&[&[&old, &new]], Some("100")), ["0", "1", "10"]);
+
+    let listed = list(&[&[&old, &new], &[&new]], None);
+    assert!(new.label_values("n", None).iter().all(|value| listed.binary_search(value).is_ok()));
 }

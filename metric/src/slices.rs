@@ -9,7 +9,7 @@
 mod buffer;
 mod sort;
 
-pub use buffer::{Buffer, append, make_room, write_each};
+pub use buffer::{Buffer, append, grow, make_room, write_each};
 pub use sort::{sort_by, sort_distinct};
 
 use std::future::poll_fn;
@@ -82,7 +82,7 @@ impl Pace {
     }
 }
 
-/// Calls `each` with every item. Items that the iterator skips are not counted, so filter in `each`.
+/// Calls `each` with every item. What the iterator skips is not counted, so filter in `each`.
 pub async fn for_each<T>(items: impl IntoIterator<Item = T>, mut each: impl FnMut(T)) {
     let mut pace = Pace::default();
     for item in items {

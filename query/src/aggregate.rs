@@ -5,15 +5,21 @@ use crate::error::QueryError;
 use crate::fold::{Fold, Grouping, Groups};
 use crate::histogram::describe;
 use crate::matrix::{Data, Row, is_absent, is_histogram};
-use crate::number::{decimal, general, go_max, go_min, quantile, xxh64};
+use crate::number::{decimal, general, go_max, go_min, nan_first, quantile, xxh64};
 use crate::operator::AggregateOp;
 use crate::rank::prefer;
-use crate::work::{Context, Pieces, Start};
-use m3_metric::Labels;
+use crate::work::{Context, Pieces, ROW_CELLS};
+use m3_metric::{Labels, slices};
 
 /// Largest and smallest parameter that Prometheus accepts as a 64-bit integer.
 const INTEGER_MAX: f64 = 9_223_372_036_854_774_784.0;
 const INTEGER_MIN: f64 = -9_223_372_036_854_775_808.0;
+/// The rows whose samples at one step are read without a pause.
+const ROWS_AT_ONCE: usize = 1024;
+/// The most values that a quantile sorts without a pause, which is faster: a few milliseconds.
+const SORTED_AT_ONCE_MAX: usize = 1 << 18;
+/// Reading one sample of a row misses the cache, which costs as much as touching this many cells.
+const VISIT_CELLS: usize = 16;
 
 /// An aggregation in a plan.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,16 +56,15 @@ impl Param {
     }
 }
 
-/// Starts an aggregation of `rows`; `param` is the evaluated parameter, if any.
-pub(crate) fn start(
+/// Aggregates `rows`; `param` is the evaluated parameter, if any.
+pub(crate) async fn evaluate(
     call: &AggregateCall,
     mut rows: Vec<Row>,
     param: Option<Data>,
     cx: &mut Context,
-) -> Result<Start, QueryError> {
+) -> Result<Data, QueryError> {
     if Fold::can(call.op) {
-        let fold = Fold::new(call.op, call.grouping.clone());
-        return Ok(Start::task(FoldRows { rows, fold: Some(fold), settled: 0, pos: call.pos }));
+        return Ok(Data::Matrix(fold(call, rows, cx).await));
     }
     if call.op == AggregateOp::CountValues {
         let label = param.map(Data::into_text).unwrap_or_default();
@@ -68,19 +73,20 @@ pub(crate) fn start(
             return Err(QueryError::Execution(text));
         };
 
-        return Ok(Start::task(CountValues {
+        let task = CountValues {
             steps: call.steps,
             rows,
             grouping: call.grouping.clone().with_label(label),
             label: label.to_owned(),
             groups: Groups::default(),
             out: Vec::new(),
-        }));
+        };
+        return task.run(cx).await;
     }
 
     let param = Param::new(param.map(Data::into_scalar).unwrap_or_default());
     if !check(call, &param, cx)? {
-        return Ok(Start::empty());
+        return Ok(Data::Matrix(Vec::new()));
     }
 
     if !matches!(call.op, AggregateOp::Limitk | AggregateOp::LimitRatio)
@@ -89,33 +95,38 @@ pub(crate) fn start(
         let mut notes = Notes::default();
         notes.add(Note::IgnoredInGroup);
         cx.annotations.note(notes, call.op.name(), call.pos);
-        rows.iter_mut().for_each(Row::keep_floats);
+        slices::for_each(&mut rows, Row::keep_floats).await;
     }
 
     let mut groups = Groups::default();
     let mut group = Vec::new();
-    let number = |row: &Row| {
+    let mut group_of = Vec::with_capacity(rows.len());
+    for row in &rows {
+        groups.reserve(1).await;
         call.grouping.select(row.labels.as_bytes(), &mut group);
-        groups.number(&group)
-    };
-    let group_of: Vec<usize> = rows.iter().map(number).collect();
-    let count = groups.labels.len();
+        group_of.push(groups.number(&group));
+        cx.spend(ROW_CELLS).await;
+    }
+    let groups = groups.into_labels().await;
+    let count = groups.len();
 
     if call.op == AggregateOp::Quantile {
         let mut members = vec![Vec::new(); count];
-        group_of.iter().enumerate().for_each(|(row, group)| members[*group].push(row));
-        return Ok(Start::task(Quantile {
+        slices::for_each(0..rows.len(), |row| members[group_of[row]].push(row)).await;
+        let task = Quantile {
             steps: call.steps,
             rows,
             members,
             q: param.values,
-            out: groups.labels.into_iter().map(Row::new).collect(),
+            out: slices::collect(groups.into_iter().map(Row::new)).await,
             buffer: Vec::new(),
-        }));
+        };
+        return task.run(cx).await;
     }
 
-    let chosen = rows.iter().map(|r| Row::new(r.labels.clone())).collect();
-    Ok(Start::task(Choose {
+    slices::drop_all(groups).await;
+    let chosen = slices::collect(rows.iter().map(|r| Row::new(r.labels.clone()))).await;
+    let task = Choose {
         op: call.op,
         steps: call.steps,
         rows,
@@ -124,7 +135,8 @@ pub(crate) fn start(
         param: param.values,
         chosen,
         order: Vec::new(),
-    }))
+    };
+    task.run(cx).await
 }
 
 /// Checks the parameter; `false` means that the result is empty for any rows.
@@ -182,33 +194,14 @@ fn check(call: &AggregateCall, param: &Param, cx: &mut Context) -> Result<bool, 
     Ok(true)
 }
 
-struct FoldRows {
-    rows: Vec<Row>,
-    fold: Option<Fold>,
-    /// How many of the fold's histograms are merged or finished.
-    settled: usize,
-    pos: Pos,
-}
-
-impl Pieces for FoldRows {
-    fn count(&self) -> usize {
-        self.rows.len() + self.settled + self.fold.as_ref().map_or(0, Fold::unsettled)
-    }
-
-    fn piece(&mut self, index: usize, _: &mut Context) -> Result<usize, QueryError> {
-        let fold = self.fold.as_mut().expect("finish comes last");
-        let Some(row) = self.rows.get_mut(index).map(std::mem::take) else {
-            self.settled += 1;
-            return Ok(fold.settle_one());
-        };
+async fn fold(call: &AggregateCall, rows: Vec<Row>, cx: &mut Context) -> Vec<Row> {
+    let mut fold = Fold::new(call.op, call.grouping.clone());
+    for row in rows {
+        fold.reserve().await;
         fold.add(&row);
-        Ok(row.values.len() + row.histograms.weight())
+        cx.spend(row.values.len() + row.histograms.weight() + ROW_CELLS).await;
     }
-
-    fn finish(&mut self, cx: &mut Context) -> Result<Data, QueryError> {
-        let fold = self.fold.take().expect("finish comes once");
-        Ok(Data::Matrix(fold.finish(self.pos, &mut cx.annotations)))
-    }
+    fold.finish(call.pos, cx).await
 }
 
 struct Quantile {
@@ -225,23 +218,31 @@ impl Pieces for Quantile {
         self.steps
     }
 
-    fn piece(&mut self, step: usize, _: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, step: usize, cx: &mut Context) -> Result<usize, QueryError> {
         let q = self.q.get(step).copied().unwrap_or(f64::NAN);
         for (members, out) in self.members.iter().zip(&mut self.out) {
             self.buffer.clear();
-            let values = members.iter().map(|row| self.rows[*row].at(step));
-            self.buffer.extend(values.filter(|v| !is_absent(*v)));
+            for some in members.chunks(ROWS_AT_ONCE) {
+                let values = some.iter().map(|row| self.rows[*row].at(step));
+                self.buffer.extend(values.filter(|v| !is_absent(*v)));
+                cx.spend(some.len() * VISIT_CELLS).await;
+            }
+            if self.buffer.len() > SORTED_AT_ONCE_MAX {
+                slices::sort_by(&mut self.buffer, |a, b| nan_first(*a, *b)).await;
+            }
             if !self.buffer.is_empty() {
                 out.push(step, quantile(q, &mut self.buffer));
             }
         }
 
-        Ok(self.rows.len() * 4)
+        Ok(0)
     }
 
-    fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+    async fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
         let mut out = std::mem::take(&mut self.out);
-        out.retain(|row| !row.values.is_empty());
+        slices::retain(&mut out, |row| !row.values.is_empty()).await;
+        slices::drop_all(self.rows.drain(..)).await;
+        slices::drop_all(self.members.drain(..)).await;
         Ok(Data::Matrix(out))
     }
 }
@@ -260,13 +261,15 @@ impl Pieces for CountValues {
         self.steps
     }
 
-    fn piece(&mut self, step: usize, _: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, step: usize, cx: &mut Context) -> Result<usize, QueryError> {
         for row in &self.rows {
             let value = row.at(step);
             if is_absent(value) {
                 continue;
             }
 
+            cx.spend(4 * ROW_CELLS).await;
+            self.groups.reserve(1).await;
             let mut labels = row.labels.to_builder();
             let text = match row.histogram(step) {
                 Some(histogram) if is_histogram(value) => describe(histogram),
@@ -286,10 +289,12 @@ impl Pieces for CountValues {
                 out.push(step, 1.0);
             }
         }
-        Ok(self.rows.len() * 32)
+        Ok(self.rows.len() * VISIT_CELLS)
     }
 
-    fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+    async fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+        slices::drop_all(self.rows.drain(..)).await;
+        slices::drop_all(std::mem::take(&mut self.groups).into_labels().await).await;
         Ok(Data::Matrix(std::mem::take(&mut self.out)))
     }
 }
@@ -310,7 +315,7 @@ struct Choose {
 }
 
 impl Choose {
-    fn choose(&mut self, step: usize, k: usize) {
+    async fn choose(&mut self, step: usize, k: usize, cx: &mut Context) {
         let largest = self.op == AggregateOp::Topk;
         self.order.clear();
 
@@ -323,13 +328,14 @@ impl Choose {
                     group.select_nth_unstable_by(k, order);
                     group.truncate(k);
                 }
-                group.sort_unstable_by(order);
+                slices::sort_by(group, order).await;
             } else {
                 group.truncate(k);
             }
             for (value, row) in group.drain(..) {
                 self.chosen[row].push_from(&self.rows[row], step, value);
                 self.order.push(row);
+                cx.spend(VISIT_CELLS).await;
             }
         }
     }
@@ -340,7 +346,7 @@ impl Pieces for Choose {
         self.steps
     }
 
-    fn piece(&mut self, step: usize, _: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, step: usize, cx: &mut Context) -> Result<usize, QueryError> {
         let param = self.param.get(step).copied().unwrap_or(0.0);
         let ratio = self.op == AggregateOp::LimitRatio;
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "saturates")]
@@ -349,25 +355,33 @@ impl Pieces for Choose {
             return Ok(1);
         }
 
-        for (at, row) in self.rows.iter().enumerate() {
-            let value = row.at(step);
-            if !is_absent(value) && (!ratio || is_sampled(&row.labels, param)) {
-                self.groups[self.group_of[at]].push((value, at));
+        for (rows, first) in self.rows.chunks(ROWS_AT_ONCE).zip((0..).step_by(ROWS_AT_ONCE)) {
+            for (row, at) in rows.iter().zip(first..) {
+                let value = row.at(step);
+                if !is_absent(value) && (!ratio || is_sampled(&row.labels, param)) {
+                    self.groups[self.group_of[at]].push((value, at));
+                }
             }
+            cx.spend(rows.len() * if ratio { ROW_CELLS } else { VISIT_CELLS }).await;
         }
 
-        self.choose(step, k);
-        Ok(self.rows.len() * if ratio { 32 } else { 4 })
+        self.choose(step, k, cx).await;
+        Ok(0)
     }
 
-    fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+    async fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+        slices::drop_all(self.rows.drain(..)).await;
+        slices::drop_all(self.groups.drain(..)).await;
+
         let mut chosen = std::mem::take(&mut self.chosen);
         if self.steps == 1 {
             let order = std::mem::take(&mut self.order);
             let ranked = order.into_iter().map(|row| std::mem::take(&mut chosen[row]));
-            return Ok(Data::Matrix(ranked.collect()));
+            let ranked = slices::collect(ranked).await;
+            slices::drop_all(chosen).await;
+            return Ok(Data::Matrix(ranked));
         }
-        chosen.retain(|row| !row.values.is_empty());
+        slices::retain(&mut chosen, |row| !row.values.is_empty()).await;
         Ok(Data::Matrix(chosen))
     }
 }

@@ -10,9 +10,9 @@ use crate::fold::{Grouping, Groups};
 use crate::matrix::{ABSENT, Data, Row, Sample, is_absent, is_metadata, merge_equal, present};
 use crate::operator::{BinaryOp, Cardinality, Matching};
 use crate::text::label_set;
-use crate::work::{Context, Pieces, Start};
+use crate::work::{Context, Pieces, ROW_CELLS};
 use foldhash::quality::RandomState;
-use m3_metric::Labels;
+use m3_metric::{Labels, slices};
 use std::collections::HashMap;
 
 mod histogram;
@@ -70,14 +70,21 @@ pub(crate) const fn changes_meaning(op: BinaryOp) -> bool {
     !op.is_comparison() && !op.is_set() && !op.is_trim()
 }
 
-/// Starts an operation between two vectors.
-pub(crate) fn start(call: &BinaryCall, left: Vec<Row>, right: Vec<Row>) -> Start {
+/// Evaluates an operation between two vectors.
+pub(crate) async fn evaluate(
+    call: &BinaryCall,
+    left: Vec<Row>,
+    right: Vec<Row>,
+    cx: &mut Context,
+) -> Result<Data, QueryError> {
     let mut signatures = Groups::default();
     let mut signature = Vec::new();
     let matching = Grouping::new(&call.matching.labels, !call.matching.on);
     let mut members: Vec<[Vec<usize>; 2]> = Vec::new();
     for (side, rows) in [&left, &right].into_iter().enumerate() {
         for (i, row) in rows.iter().enumerate() {
+            cx.spend(2 * ROW_CELLS).await;
+            signatures.reserve(1).await;
             matching.select(row.labels.as_bytes(), &mut signature);
             let at = signatures.number(&signature);
             if at == members.len() {
@@ -87,11 +94,12 @@ pub(crate) fn start(call: &BinaryCall, left: Vec<Row>, right: Vec<Row>) -> Start
         }
     }
 
-    let job = Job { call: call.clone(), left, right, members, signatures: signatures.labels };
+    let signatures = signatures.into_labels().await;
+    let job = Job { call: call.clone(), left, right, members, signatures };
     if call.op.is_set() {
-        Start::task(SetTask { job, out: Vec::new(), out_right: Vec::new() })
+        SetTask { job }.run(cx).await
     } else {
-        Start::task(ArithmeticTask::new(job))
+        ArithmeticTask::new(job, cx).await.run(cx).await
     }
 }
 
@@ -104,19 +112,19 @@ struct Job {
     signatures: Vec<Labels>,
 }
 
+/// `and`, `or` and `unless`, which remove samples from the rows in place.
 struct SetTask {
     job: Job,
-    out: Vec<(usize, Row)>,
-    out_right: Vec<(usize, Row)>,
 }
 
 impl SetTask {
     /// For each step, whether any row of `side` has a sample.
-    fn presence(&self, index: usize, side: usize) -> Vec<bool> {
+    async fn presence(&self, index: usize, side: usize, cx: &mut Context) -> Vec<bool> {
         let rows = if side == 0 { &self.job.left } else { &self.job.right };
         let mut found = vec![false; self.job.call.steps];
         for &row in &self.job.members[index][side] {
             rows[row].samples().for_each(|(step, _)| found[step] = true);
+            cx.spend(rows[row].values.len() + ROW_CELLS).await;
         }
         found
     }
@@ -127,39 +135,32 @@ impl Pieces for SetTask {
         self.job.members.len()
     }
 
-    fn piece(&mut self, index: usize, _: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
         let op = self.job.call.op;
-        let other = self.presence(index, if op == BinaryOp::Or { 0 } else { 1 });
-        let [left, right] = self.job.members[index].clone();
-        let cost = (left.len() + right.len() + 1) * self.job.call.steps;
+        let other = self.presence(index, if op == BinaryOp::Or { 0 } else { 1 }, cx).await;
+        let [left, right] = std::mem::take(&mut self.job.members[index]);
+        let (rows, members) = match op {
+            BinaryOp::Or => (&mut self.job.right, right),
+            _ => (&mut self.job.left, left),
+        };
 
-        for at in left {
-            let mut row = std::mem::take(&mut self.job.left[at]);
-            match op {
-                BinaryOp::And => row.retain(|step| other[step]),
-                BinaryOp::Unless => row.retain(|step| !other[step]),
-                _ => {}
-            }
-            self.out.push((at, row));
+        for at in members {
+            cx.spend(rows[at].values.len() + ROW_CELLS).await;
+            rows[at].retain(|step| other[step] == (op == BinaryOp::And));
         }
-
-        if op == BinaryOp::Or {
-            for at in right {
-                let mut row = std::mem::take(&mut self.job.right[at]);
-                row.retain(|step| !other[step]);
-                self.out_right.push((at, row));
-            }
-        }
-        Ok(cost)
+        Ok(self.job.call.steps)
     }
 
-    fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
-        // Left rows before right ones, each side in its own order.
-        self.out.sort_by_key(|(at, _)| *at);
-        self.out_right.sort_by_key(|(at, _)| *at);
-        let left = std::mem::take(&mut self.out).into_iter();
-        let rows = left.chain(std::mem::take(&mut self.out_right)).map(|(_, row)| row);
-        merge_equal(rows.filter(|row| !row.is_empty()).collect()).map(Data::Matrix)
+    async fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+        let Job { call, left, right, signatures, .. } = &mut self.job;
+        slices::drop_all(signatures.drain(..)).await;
+        if call.op != BinaryOp::Or {
+            slices::drop_all(right.drain(..)).await;
+        }
+
+        let rows = left.drain(..).chain(right.drain(..));
+        let rows = slices::filter_map(rows, |row| (!row.is_empty()).then_some(row)).await;
+        merge_equal(rows).await.map(Data::Matrix)
     }
 }
 
@@ -192,13 +193,14 @@ struct MatchedRow {
 }
 
 impl ArithmeticTask {
-    fn new(job: Job) -> Self {
+    async fn new(job: Job, cx: &mut Context) -> Self {
         let swapped = job.call.matching.card == Cardinality::OneToMany;
         let steps = job.call.steps;
         let mut any = [vec![false; steps], vec![false; steps]];
         for (side, rows) in [&job.left, &job.right].into_iter().enumerate() {
             for row in rows {
                 row.samples().for_each(|(step, _)| any[side][step] = true);
+                cx.spend(row.values.len() + ROW_CELLS).await;
             }
         }
 
@@ -214,6 +216,9 @@ impl ArithmeticTask {
             members.iter_mut().for_each(|m| m.swap(0, 1));
         }
 
+        // Either would be copied at once if it grew.
+        let out = Vec::with_capacity(many.len());
+        let index = HashMap::with_capacity_and_hasher(many.len(), RandomState::default());
         Self {
             call: job.call,
             swapped,
@@ -223,8 +228,8 @@ impl ArithmeticTask {
             signatures: job.signatures,
             active,
             checked: false,
-            out: Vec::new(),
-            index: HashMap::default(),
+            out,
+            index,
             matched: Vec::new(),
             is_mixed,
             delays_names: false,
@@ -234,12 +239,13 @@ impl ArithmeticTask {
 
     /// Fails if two series of the `one` side have the same signature at some step. Reports the
     /// first such pair.
-    fn check_one_side(&self) -> Result<(), QueryError> {
+    async fn check_one_side(&self, cx: &mut Context) -> Result<(), QueryError> {
         let mut found: Option<(usize, usize, usize, usize)> = None;
         for (signature, [_, one]) in self.members.iter().enumerate() {
             if one.len() < 2 {
                 continue;
             }
+            cx.spend(one.len() * self.call.steps).await;
             for step in (0..self.call.steps).filter(|s| self.active[*s]) {
                 let mut rows = one.iter().filter(|r| !is_absent(self.one[**r].at(step)));
                 if let (Some(&a), Some(&b)) = (rows.next(), rows.next()) {
@@ -380,53 +386,52 @@ impl ArithmeticTask {
         Ok(())
     }
 
-    /// Combines the rows of the `many` side with the rows that they match.
+    /// Combines row `at` of the `many` side with the rows that it matches.
     fn combine_many(
         &mut self,
         index: usize,
+        at: usize,
         partner_at: &[Option<usize>],
         seen: &mut MatchedSteps,
     ) -> Result<(), QueryError> {
         let fill = self.call.matching.fill_right;
-        for at in self.members[index][0].clone() {
-            let row = std::mem::take(&mut self.many[at]);
-            let mut partner: Option<MatchedRow> = None;
+        let row = std::mem::take(&mut self.many[at]);
+        let mut partner: Option<MatchedRow> = None;
 
-            for (step, value) in row.samples() {
-                if !self.active[step] {
-                    continue;
+        for (step, value) in row.samples() {
+            if !self.active[step] {
+                continue;
+            }
+
+            let one = partner_at[step];
+            let other = match (one, fill) {
+                (Some(one), _) => self.one[one].at(step),
+                (None, Some(fill)) => fill,
+                (None, None) => continue,
+            };
+
+            let out = match partner {
+                Some(p) if p.one == one => p.out,
+                _ => {
+                    let other = one.map_or(&self.signatures[index], |o| &self.one[o].labels);
+                    let labels = self.result_labels(&row.labels, other);
+                    let out = self.output(labels, at, self.drops_name(row.drops_name));
+                    partner = Some(MatchedRow { one, out });
+                    out
                 }
+            };
 
-                let one = partner_at[step];
-                let other = match (one, fill) {
-                    (Some(one), _) => self.one[one].at(step),
-                    (None, Some(fill)) => fill,
-                    (None, None) => continue,
-                };
+            if self.is_mixed {
+                let many = row.sample(step, value);
+                let one = one.map(|one| self.one[one].sample(step, other));
+                let one = one.unwrap_or(Sample::Float(other));
+                self.combine_mixed(seen, out, step, &many, &one)?;
+                continue;
+            }
 
-                let out = match partner {
-                    Some(p) if p.one == one => p.out,
-                    _ => {
-                        let other = one.map_or(&self.signatures[index], |o| &self.one[o].labels);
-                        let labels = self.result_labels(&row.labels, other);
-                        let out = self.output(labels, at, self.drops_name(row.drops_name));
-                        partner = Some(MatchedRow { one, out });
-                        out
-                    }
-                };
-
-                if self.is_mixed {
-                    let many = row.sample(step, value);
-                    let one = one.map(|one| self.one[one].sample(step, other));
-                    let one = one.unwrap_or(Sample::Float(other));
-                    self.combine_mixed(seen, out, step, &many, &one)?;
-                    continue;
-                }
-
-                self.note(seen, step, out)?;
-                if let Some(result) = self.combine(value, other) {
-                    self.store(out, step, result)?;
-                }
+            self.note(seen, step, out)?;
+            if let Some(result) = self.combine(value, other) {
+                self.store(out, step, result)?;
             }
         }
 
@@ -487,10 +492,10 @@ impl Pieces for ArithmeticTask {
         self.members.len()
     }
 
-    fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
         self.delays_names = cx.delays_names;
         if !self.checked {
-            self.check_one_side()?;
+            self.check_one_side(cx).await?;
             self.checked = true;
         }
 
@@ -498,7 +503,7 @@ impl Pieces for ArithmeticTask {
         let matching = &self.call.matching;
         let fill_many = matching.fill_left;
         let [many, one] = &self.members[index];
-        let cost = (many.len() + one.len() + 1) * steps;
+        let cost = (one.len() + 1) * steps;
         if (many.is_empty() && fill_many.is_none())
             || (one.is_empty() && matching.fill_right.is_none())
         {
@@ -514,19 +519,27 @@ impl Pieces for ArithmeticTask {
         self.matched.resize(steps, 0);
 
         let mut seen = MatchedSteps { steps, rows: HashMap::new() };
-        self.combine_many(index, &partner_at, &mut seen)?;
+        for at in std::mem::take(&mut self.members[index][0]) {
+            self.combine_many(index, at, &partner_at, &mut seen)?;
+            cx.spend(steps + 4 * ROW_CELLS).await;
+        }
         if let Some(fill) = fill_many {
             self.fill_many(index, fill, &mut seen)?;
         }
+        slices::drop_all(seen.rows).await;
         Ok(cost)
     }
 
-    fn finish(&mut self, cx: &mut Context) -> Result<Data, QueryError> {
+    async fn finish(&mut self, cx: &mut Context) -> Result<Data, QueryError> {
         cx.annotations.note(self.notes, self.call.op.symbol(), self.call.pos);
-        let mut out = std::mem::take(&mut self.out);
-        out.sort_by_key(|(position, _)| *position);
-        let rows = out.into_iter().map(|(_, row)| row).filter(|row| !row.is_empty());
-        Ok(Data::Matrix(rows.collect()))
+        slices::drop_all(self.many.drain(..).chain(self.one.drain(..))).await;
+        slices::drop_all(self.members.drain(..).zip(self.signatures.drain(..))).await;
+        slices::drop_all(self.index.drain()).await;
+
+        slices::sort_by(&mut self.out, |a, b| a.0.cmp(&b.0)).await;
+        let rows =
+            slices::filter_map(self.out.drain(..), |(_, row)| (!row.is_empty()).then_some(row));
+        Ok(Data::Matrix(rows.await))
     }
 }
 

@@ -5,14 +5,16 @@
 //! of all cores, in core order. Sums use Neumaier's compensation, so the number of cores affects at
 //! most the last bit of a result.
 
-use crate::annotation::{Annotations, Pos};
+use crate::annotation::Pos;
 use crate::matrix::{Row, is_absent};
 use crate::number::add_compensated;
 use crate::operator::AggregateOp;
+use crate::work::{Context, ROW_CELLS};
 use foldhash::quality::RandomState;
 use m3_metric::Labels;
 use m3_metric::labels::{METRIC_NAME, compare_names, fields};
-use m3_metric::wire::{Reader, Wire, WireError, record};
+use m3_metric::slices::{self, Pace};
+use m3_metric::wire::{Reader, Wire, WireError, record, write_list};
 use std::collections::HashMap;
 
 mod histogram;
@@ -106,6 +108,16 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
+    /// Makes room for more groups, since an index that grows hashes all labels again at once.
+    pub(crate) async fn reserve(&mut self, more: usize) {
+        let len = self.index.len() + more;
+        if len > self.index.capacity() {
+            let larger = HashMap::with_capacity_and_hasher(len, RandomState::default());
+            let smaller = std::mem::replace(&mut self.index, larger);
+            slices::for_each(smaller, |(labels, at)| _ = self.index.insert(labels, at)).await;
+        }
+    }
+
     /// The number of the group whose labels are the block `canonical`.
     pub(crate) fn number(&mut self, canonical: &[u8]) -> usize {
         if self.labels.get(self.last).is_none_or(|last| last.as_bytes() != canonical) {
@@ -119,6 +131,12 @@ impl Groups {
         self.index.insert(canonical.into(), at);
         self.labels.push(Labels::from_canonical(canonical));
         at
+    }
+
+    /// Frees the index.
+    pub(crate) async fn into_labels(self) -> Vec<Labels> {
+        slices::drop_all(self.index).await;
+        self.labels
     }
 
     /// The number of an existing group.
@@ -263,17 +281,21 @@ impl Fold {
     }
 
     /// Merges the fold of another core.
-    pub(crate) fn merge(&mut self, other: Self) {
+    pub(crate) async fn merge(&mut self, other: Self) {
         let op = self.op;
         assert_eq!(other.op, op, "all cores fold the same");
 
+        let labels = other.groups.into_labels().await;
+        self.groups.reserve(labels.len()).await;
         if !other.histograms.is_empty() {
-            let labels = other.groups.labels.iter();
-            let groups: Vec<usize> = labels.map(|labels| self.number(labels.as_bytes())).collect();
+            let groups = labels.iter().map(|labels| self.number(labels.as_bytes()));
+            let groups = slices::collect(groups).await;
             self.histograms.take(*other.histograms, &groups);
         }
 
-        for (labels, column) in other.groups.labels.into_iter().zip(other.columns) {
+        let mut pace = Pace::default();
+        for (labels, column) in labels.into_iter().zip(other.columns) {
+            pace.count_series(column.cells.len()).await;
             let span = column.first..column.first + column.cells.len();
             let cells = self.column(labels.as_bytes()).cover(span);
             for (cell, from) in cells.iter_mut().zip(column.cells) {
@@ -288,44 +310,43 @@ impl Fold {
         self.columns.len()
     }
 
-    /// Removes the last `count` groups, if there are more, and returns them as a fold that can only
-    /// be finished or merged into another. A fold with histograms is not split.
-    pub(crate) fn split_off(&mut self, count: usize) -> Option<Self> {
-        let at = self.columns.len().checked_sub(count).filter(|at| *at > 0)?;
-        let mut last = self.has_only_floats().then(|| Self::new(self.op, Grouping::default()))?;
-        last.columns = self.columns.split_off(at);
-        last.groups.labels = self.groups.labels.split_off(at);
-        for labels in &last.groups.labels {
-            self.groups.index.remove(labels.as_bytes());
-        }
-        Some(last)
-    }
-
     /// Whether merging this into another fold leaves nothing to settle.
     pub(crate) fn has_only_floats(&self) -> bool {
         self.histograms.is_empty()
     }
 
+    /// Makes room for one more group.
+    pub(crate) async fn reserve(&mut self) {
+        self.groups.reserve(1).await;
+    }
+
+    pub(crate) async fn free(self) {
+        slices::drop_all(self.groups.into_labels().await.into_iter().zip(self.columns)).await;
+    }
+
     /// Encodes the groups; the fragment already has the operator and the grouping.
-    pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        self.groups.labels.write(out);
-        self.columns.iter().for_each(|column| column.write(out));
+    pub(crate) async fn write(&self, out: &mut Vec<u8>) {
+        write_list(&self.groups.labels, out, Labels::write).await;
+        slices::write_each(out, &self.columns, |out, column| column.write(out)).await;
         self.histograms.write(out);
     }
 
     /// Reads what [`Self::write`] wrote of a fold over `steps` steps.
-    pub(crate) fn read(
+    pub(crate) async fn read(
         op: AggregateOp,
         grouping: Grouping,
         steps: usize,
         from: &mut Reader<'_>,
     ) -> Result<Self, WireError> {
         let mut fold = Self::new(op, grouping);
-        let groups: Vec<Labels> = Wire::read(from)?;
-        for (at, labels) in groups.iter().enumerate() {
+        let mut pace = Pace::default();
+        for (at, labels) in from.list(Labels::read).await?.into_iter().enumerate() {
             // The group is kept twice more: in the index, and as a column.
             from.reserve(2 * labels.as_bytes().len() + size_of::<(Column, Labels, usize)>())?;
             let column = Column::read(from)?;
+            pace.count_series(column.cells.len()).await;
+            fold.reserve().await;
+
             let end = column.first.checked_add(column.cells.len());
             if fold.groups.number(labels.as_bytes()) != at || end.is_none_or(|end| end > steps) {
                 return Err(WireError::Malformed("group"));
@@ -333,7 +354,7 @@ impl Fold {
             fold.columns.push(column);
         }
 
-        *fold.histograms = HistogramCells::read(groups.len(), steps, from)?;
+        *fold.histograms = HistogramCells::read(fold.columns.len(), steps, from)?;
         Ok(fold)
     }
 
@@ -343,29 +364,28 @@ impl Fold {
     }
 
     /// One row per group, in order of first series. `pos` is that of what is aggregated.
-    pub(crate) fn finish(mut self, pos: Pos, annotations: &mut Annotations) -> Vec<Row> {
+    pub(crate) async fn finish(mut self, pos: Pos, cx: &mut Context) -> Vec<Row> {
         while self.unsettled() > 0 {
-            self.settle_one();
+            cx.spend(self.settle_one() + ROW_CELLS).await;
         }
 
         let op = self.op;
-        let rows = self.groups.labels.into_iter().zip(self.columns);
-        let rows = rows.map(|(labels, column)| {
+        let mut rows = Vec::with_capacity(self.columns.len());
+        for (labels, column) in self.groups.into_labels().await.into_iter().zip(self.columns) {
             let mut row = Row::new(labels);
             for (i, cell) in column.cells.iter().enumerate() {
                 if cell.count != 0.0 {
                     row.push(column.first + i, result(op, cell));
                 }
             }
-            row
-        });
+            rows.push(row);
+            cx.spend(column.cells.len() + ROW_CELLS).await;
+        }
 
-        let mut rows: Vec<Row> = if self.histograms.is_empty() {
-            rows.collect()
-        } else {
-            Self::finish_mixed(*self.histograms, op, rows.collect(), pos, annotations)
-        };
-        rows.retain(|row| !row.values.is_empty());
+        if !self.histograms.is_empty() {
+            rows = Self::finish_mixed(*self.histograms, op, rows, pos, &mut cx.annotations);
+        }
+        slices::retain(&mut rows, |row| !row.values.is_empty()).await;
         rows
     }
 }

@@ -212,15 +212,14 @@ impl Fragment {
 
 impl Partial {
     /// Combines the results of one fragment where that makes them smaller: the aggregates of
-    /// floats.
-    #[must_use]
-    pub fn combine(partials: Vec<Self>) -> Vec<Self> {
+    /// floats. It works in slices.
+    pub async fn combine(partials: Vec<Self>) -> Vec<Self> {
         let mut all: Vec<Self> = Vec::new();
         for partial in partials {
             let first = all.first_mut().map(|first| (&mut first.body, &mut first.counts));
             match (first, partial.body) {
                 (Some((Body::Fold(fold), counts)), Body::Fold(more)) if more.has_only_floats() => {
-                    fold.merge(more);
+                    fold.merge(more).await;
                     counts.merge(Counting::BySteps, &partial.counts, None);
                     all[0].annotations.merge(partial.annotations);
                     all[0].series_fetched += partial.series_fetched;

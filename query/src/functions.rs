@@ -10,6 +10,7 @@ use crate::operator::BinaryOp;
 use crate::work::{Context, Pieces};
 use m3_metric::Histogram;
 use m3_metric::calendar::{DateTime, days_in_month};
+use m3_metric::slices::{self, Pace};
 
 pub(crate) mod histogram;
 pub(crate) mod info;
@@ -128,7 +129,7 @@ impl Pieces for MapTask {
         self.rows.len()
     }
 
-    fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
         let mut row = std::mem::take(&mut self.rows[index]);
         let cost = row.values.len() + row.histograms.weight();
         self.apply(&mut row);
@@ -139,10 +140,10 @@ impl Pieces for MapTask {
         Ok(cost)
     }
 
-    fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+    async fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
         let mut rows = std::mem::take(&mut self.rows);
-        rows.retain(|row| !row.is_empty());
-        merge_equal(rows).map(Data::Matrix)
+        slices::retain(&mut rows, |row| !row.is_empty()).await;
+        merge_equal(rows).await.map(Data::Matrix)
     }
 }
 
@@ -190,7 +191,7 @@ impl Pieces for VectorScalarTask {
         self.rows.len()
     }
 
-    fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
         let VectorScalarCall { op, return_bool, scalar_left, .. } = self.call;
         if op.is_trim() || !self.rows[index].histograms.is_empty() {
             self.apply_mixed(index);
@@ -215,28 +216,32 @@ impl Pieces for VectorScalarTask {
         Ok(row.values.len() + row.histograms.weight())
     }
 
-    fn finish(&mut self, cx: &mut Context) -> Result<Data, QueryError> {
+    async fn finish(&mut self, cx: &mut Context) -> Result<Data, QueryError> {
         cx.annotations.note(self.notes, self.call.op.symbol(), self.call.pos);
         let mut rows = std::mem::take(&mut self.rows);
-        rows.retain(|row| !row.is_empty());
-        merge_equal(rows).map(Data::Matrix)
+        slices::retain(&mut rows, |row| !row.is_empty()).await;
+        merge_equal(rows).await.map(Data::Matrix)
     }
 }
 
 /// For each step, whether any row has a sample.
-pub(crate) fn any_present(rows: &[Row], steps: usize) -> Vec<bool> {
+pub(crate) async fn any_present(rows: Vec<Row>, steps: usize) -> Vec<bool> {
     let mut found = vec![false; steps];
+    let mut pace = Pace::default();
     for row in rows {
+        pace.count_series(row.values.len()).await;
         row.samples().for_each(|(step, _)| found[step] = true);
     }
     found
 }
 
 /// `scalar(v)`: the value of the only float at each step, otherwise NaN.
-pub(crate) fn only_sample(rows: &[Row], steps: usize) -> Vec<f64> {
+pub(crate) async fn only_sample(rows: Vec<Row>, steps: usize) -> Vec<f64> {
     let mut counts = vec![0u32; steps];
     let mut values = vec![f64::NAN; steps];
+    let mut pace = Pace::default();
     for row in rows {
+        pace.count_series(row.values.len()).await;
         for (step, value) in row.samples().filter(|(_, value)| !is_histogram(*value)) {
             counts[step] = counts[step].saturating_add(1);
             values[step] = if counts[step] == 1 { value } else { f64::NAN };

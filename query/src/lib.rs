@@ -1,4 +1,4 @@
-//! The PromQL engine: parser, planner and evaluation. No I/O, no clock, no async.
+//! The PromQL engine: parser, planner and evaluation. No I/O, no clock, no runtime.
 //!
 //! [`promql`] turns a query into a [`Plan`]. Its leaves, the fragments, run next to the data:
 //! [`fragment`] evaluates one on one core, over the series it is given. [`eval`] combines the

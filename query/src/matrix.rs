@@ -13,6 +13,7 @@ use crate::error::QueryError;
 use crate::literal::Literal;
 use foldhash::quality::RandomState;
 use m3_metric::sample::{STALE_NAN_BITS, is_stale};
+use m3_metric::slices::{self, Pace};
 use m3_metric::{Histogram, Labels};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -219,14 +220,13 @@ pub(crate) enum Data {
 
 impl Data {
     /// Samples held.
-    pub(crate) fn samples(&self) -> u64 {
-        let count: usize = match self {
-            Self::Scalar(values) => values.len(),
+    pub(crate) async fn samples(&self) -> u64 {
+        match self {
+            Self::Scalar(values) => values.len() as u64,
             Self::Text(_) => 0,
-            Self::Matrix(rows) => rows.iter().map(Row::len).sum(),
-            Self::Raw(rows) => rows.iter().map(RawRow::len).sum(),
-        };
-        count as u64
+            Self::Matrix(rows) => slices::sum(rows.iter().map(|row| row.len() as u64)).await,
+            Self::Raw(rows) => slices::sum(rows.iter().map(|row| row.len() as u64)).await,
+        }
     }
 
     pub(crate) fn into_scalar(self) -> Vec<f64> {
@@ -268,22 +268,24 @@ pub(crate) fn without_metadata(labels: &Labels) -> Labels {
 }
 
 /// Merges rows with equal labels; two samples at one step are an error, as in Prometheus.
-pub(crate) fn merge_equal(rows: Vec<Row>) -> Result<Vec<Row>, QueryError> {
+pub(crate) async fn merge_equal(rows: Vec<Row>) -> Result<Vec<Row>, QueryError> {
     let mut seen: HashMap<&Labels, usize, RandomState> =
         HashMap::with_capacity_and_hasher(rows.len(), RandomState::default());
-    let mut target = Vec::with_capacity(rows.len());
-    for row in &rows {
+    let target = slices::collect(rows.iter().map(|row| {
         let next = seen.len();
-        target.push(*seen.entry(&row.labels).or_insert(next));
-    }
+        *seen.entry(&row.labels).or_insert(next)
+    }))
+    .await;
 
     if seen.len() == rows.len() {
         return Ok(rows);
     }
 
+    let mut out: Vec<Row> = Vec::with_capacity(seen.len());
     drop(seen);
-    let mut out: Vec<Row> = Vec::new();
+    let mut pace = Pace::default();
     for (row, target) in rows.into_iter().zip(target) {
+        pace.count_series(row.values.len()).await;
         if target == out.len() {
             out.push(row);
         } else {

@@ -11,7 +11,7 @@ use crate::matrix::{Data, Row, merge_equal, without_metadata};
 use crate::operator::AggregateOp;
 use crate::window::RangeFunction;
 use crate::work::{Context, Pieces};
-use m3_metric::Labels;
+use m3_metric::{Labels, slices};
 use std::collections::HashSet;
 
 impl RangeFunction {
@@ -58,7 +58,7 @@ impl Pieces for DropNames {
         self.rows.len()
     }
 
-    fn piece(&mut self, index: usize, _: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, index: usize, _: &mut Context) -> Result<usize, QueryError> {
         let row = &mut self.rows[index];
         if std::mem::take(&mut row.drops_name) {
             row.drop_name(false);
@@ -66,28 +66,34 @@ impl Pieces for DropNames {
         Ok(8)
     }
 
-    fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
-        merge_equal(std::mem::take(&mut self.rows)).map(Data::Matrix)
+    async fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+        merge_equal(std::mem::take(&mut self.rows)).await.map(Data::Matrix)
     }
 }
 
 /// The results of an aggregation that must be marked, because a series in them is.
-pub(crate) fn marked(call: &AggregateCall, rows: &[Row]) -> HashSet<Labels> {
-    let labels = rows.iter().filter(|row| row.drops_name).map(|row| &row.labels);
-    match call.op {
+pub(crate) async fn marked(call: &AggregateCall, rows: &[Row]) -> HashSet<Labels> {
+    let mut marked = HashSet::new();
+    slices::for_each(rows, |row| match call.op {
+        _ if !row.drops_name => {}
         // A value that has become a label has no name.
-        AggregateOp::CountValues => HashSet::new(),
+        AggregateOp::CountValues => {}
         AggregateOp::Topk
         | AggregateOp::Bottomk
         | AggregateOp::Limitk
-        | AggregateOp::LimitRatio => labels.cloned().collect(),
-        _ => labels.map(|labels| call.grouping.group(labels)).collect(),
-    }
+        | AggregateOp::LimitRatio => _ = marked.insert(row.labels.clone()),
+        _ => _ = marked.insert(call.grouping.group(&row.labels)),
+    })
+    .await;
+    marked
 }
 
 /// Marks the rows with these labels.
-pub(crate) fn mark(data: &mut Data, labels: &HashSet<Labels>) {
-    if let Data::Matrix(rows) = data {
-        rows.iter_mut().for_each(|row| row.drops_name |= labels.contains(&row.labels));
+pub(crate) async fn mark(data: &mut Data, labels: HashSet<Labels>) {
+    if let Data::Matrix(rows) = data
+        && !labels.is_empty()
+    {
+        slices::for_each(rows, |row| row.drops_name |= labels.contains(&row.labels)).await;
     }
+    slices::drop_all(labels).await;
 }

@@ -3,12 +3,14 @@
 //! That is an instant selector whose lookback is one step, evaluated at the last millisecond of
 //! each. So cores and nodes of every release compute and aggregate it as a PromQL fragment.
 
-use crate::annotation::{Annotations, Pos};
+use crate::annotation::Pos;
 use crate::fold::Grouping;
 use crate::fragment::{Aggregation, Body, Partial, SeriesWork};
 use crate::matrix::{Grid, Row};
 use crate::operator::AggregateOp;
 use crate::plan::{Leaf, Plan, PlanBuilder, QueryParams, ValueType};
+use crate::work::Context;
+use m3_metric::slices::{self, Pace};
 use m3_metric::wire::{numbers, record};
 use m3_metric::{Labels, Matcher};
 
@@ -81,24 +83,27 @@ impl StepQuery {
 impl StepRow {
     /// Combines the results of queries that differ at most in their matchers. `None` if a NaN or a
     /// histogram has entered a group: Graphite skips them, and PromQL's aggregations do not.
-    #[must_use]
-    pub fn combine(partials: Vec<Partial>) -> Option<Vec<Self>> {
-        let mut rows = Vec::new();
-        for partial in Partial::combine(partials) {
+    pub async fn combine(partials: Vec<Partial>) -> Option<Vec<Self>> {
+        let mut lists = Vec::new();
+        let mut pace = Pace::default();
+        for partial in Partial::combine(partials).await {
             match partial.body {
-                Body::Rows(more) => rows.extend(more),
+                Body::Rows(more) => lists.push(more),
                 Body::Fold(fold) if fold.has_only_floats() => {
-                    let groups = fold.finish(Pos::default(), &mut Annotations::default());
-                    if groups.iter().flat_map(Row::samples).any(|(_, value)| value.is_nan()) {
-                        return None;
+                    let groups = fold.finish(Pos::default(), &mut Context::default()).await;
+                    for group in &groups {
+                        pace.count_series(group.values.len()).await;
+                        if group.samples().any(|(_, value)| value.is_nan()) {
+                            return None;
+                        }
                     }
-                    rows.extend(groups);
+                    lists.push(groups);
                 }
                 Body::Fold(_) | Body::Raw(_) => return None,
             }
         }
 
-        Some(rows.into_iter().map(Self).collect())
+        Some(slices::concat(lists).await.into_iter().map(Self).collect())
     }
 
     /// The labels, and a value for each of `count` steps. It is a NaN if the step has no float.

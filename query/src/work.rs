@@ -5,7 +5,12 @@ use crate::error::QueryError;
 use crate::fragment::StepCounts;
 use crate::matrix::Data;
 use m3_metric::go_regex::{Budget, TooExpensive};
+use m3_metric::slices;
 
+/// The cells that are touched between two pauses; well below a millisecond.
+const CELLS_PER_SLICE: usize = 100_000;
+/// Reading or making the labels of a row costs as much as touching this many cells.
+pub(crate) const ROW_CELLS: usize = 50;
 /// The work of matching that counts as one cell. Most of it is an upper bound.
 const MATCH_WORK_PER_CELL: usize = 8;
 
@@ -30,60 +35,40 @@ pub(crate) struct Context {
     pub(crate) keeps_metric_names: bool,
     /// The samples that were used, if they are counted.
     pub(crate) counts: StepCounts,
+    /// The cells that were touched since the last pause.
+    pub(crate) cells: usize,
+}
+
+impl Context {
+    /// Counts cells that were touched, and pauses after each slice of them.
+    pub(crate) async fn spend(&mut self, cells: usize) {
+        self.cells = self.cells.saturating_add(cells);
+        if self.cells >= CELLS_PER_SLICE {
+            self.cells = 0;
+            slices::pause().await;
+        }
+    }
 }
 
 /// Work on rows, groups or steps, one after the other.
-pub(crate) trait Pieces {
+pub(crate) trait Pieces: Sized {
     /// The number of pieces. It may change while there are pieces left.
     fn count(&self) -> usize;
 
-    /// Processes piece `index` and returns the approximate number of cells it touched.
-    fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError>;
+    /// Processes piece `index` and returns about how many cells it touched and has not spent.
+    async fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError>;
 
     /// The result, after all pieces.
-    fn finish(&mut self, cx: &mut Context) -> Result<Data, QueryError>;
-}
-pub(crate) struct Task {
-    pieces: Box<dyn Pieces>,
-    next: usize,
-}
+    async fn finish(&mut self, cx: &mut Context) -> Result<Data, QueryError>;
 
-impl Task {
-    pub(crate) fn new(pieces: impl Pieces + 'static) -> Self {
-        Self { pieces: Box::new(pieces), next: 0 }
-    }
-
-    /// Works until done or until about `cells` cells were touched; `None` means there is more.
-    pub(crate) fn run(
-        &mut self,
-        cx: &mut Context,
-        cells: &mut usize,
-    ) -> Result<Option<Data>, QueryError> {
-        while self.next < self.pieces.count() {
-            if *cells == 0 {
-                return Ok(None);
-            }
-            // A piece costs something even if it touches nothing.
-            let cost = self.pieces.piece(self.next, cx)?.saturating_add(8);
-            *cells = cells.saturating_sub(cost);
-            self.next += 1;
+    /// Processes all pieces.
+    async fn run(mut self, cx: &mut Context) -> Result<Data, QueryError> {
+        let mut index = 0;
+        while index < self.count() {
+            let cells = self.piece(index, cx).await?;
+            cx.spend(cells.saturating_add(ROW_CELLS)).await;
+            index += 1;
         }
-        self.pieces.finish(cx).map(Some)
-    }
-}
-
-/// How a node starts: with a result, or with a task.
-pub(crate) enum Start {
-    Done(Data),
-    Task(Task),
-}
-
-impl Start {
-    pub(crate) fn task(pieces: impl Pieces + 'static) -> Self {
-        Self::Task(Task::new(pieces))
-    }
-
-    pub(crate) const fn empty() -> Self {
-        Self::Done(Data::Matrix(Vec::new()))
+        self.finish(cx).await
     }
 }

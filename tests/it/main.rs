@@ -78,6 +78,7 @@ mod running_reads;
 #[path = "../../query/tests/it/script.rs"]
 mod script;
 mod scripts;
+mod searches;
 mod sites;
 mod snapshot;
 mod start;

@@ -5,16 +5,16 @@
 
 use crate::CallHandler;
 use crate::error::reject;
-use m3_coordinator::inventory::{Cardinality, CardinalityRequest};
+use m3_coordinator::inventory::{Cardinality, CardinalityRequest, keep_largest};
 use m3_coordinator::request::{FetchOptions, SearchRequest, Selectors};
 use m3_http::api::ApiError;
-use m3_io::yield_now;
+use m3_io::{in_slices, yield_now};
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::labels::METRIC_NAME;
+use m3_metric::slices::{self, Pace};
 use m3_metric::{MatchOp, Matcher, Span, Timestamp};
 use m3_query::promql;
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 const DAY: Span = Span::from_s(86_400);
 /// Series that are counted before other tasks get a turn.
@@ -22,8 +22,8 @@ const SERIES_PER_TURN: u64 = 256;
 /// Bytes that the count of a label value takes besides its text.
 const COUNT_BYTES: usize = 96;
 
-/// The number of series by label name and value.
-type Counts = BTreeMap<String, HashMap<String, u64>>;
+/// The number of series by label name and value. A hash table would grow in one step.
+type Counts = BTreeMap<String, BTreeMap<String, u64>>;
 
 impl CallHandler {
     /// Counts the series of the day that starts at `day`.
@@ -54,7 +54,8 @@ impl CallHandler {
         for matchers in &selectors {
             let request = search(matchers.clone());
             let found = self.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request);
-            names.extend(found.await.map_err(reject)?.names);
+            let found = found.await.map_err(reject)?.names;
+            in_slices(slices::for_each(found, |name| _ = names.insert(name))).await;
         }
 
         let budget = self.shared.storage.memory.budget();
@@ -64,15 +65,15 @@ impl CallHandler {
 
         for name in names {
             let name = Matcher::new(MatchOp::Equal, METRIC_NAME, name);
-            let mut series = Vec::new();
+            let mut lists = Vec::new();
             for matchers in &selectors {
                 let matchers = matchers.iter().chain([&name]).cloned().collect();
                 let found = self.coordinator.searcher.series(search(matchers)).await;
-                series.extend(found.map_err(reject)?.series);
+                lists.push(found.map_err(reject)?.series);
             }
 
-            series.sort();
-            series.dedup();
+            let mut series = in_slices(slices::concat(lists)).await;
+            in_slices(slices::sort_distinct(&mut series)).await;
 
             for labels in series {
                 let bytes: usize =
@@ -91,7 +92,7 @@ impl CallHandler {
         }
 
         all.head.range_ns = Some((day.0, (day + DAY).0 - 1));
-        rank(&mut all, &counts, request.focus.as_deref(), request.most);
+        in_slices(rank(&mut all, counts, request.focus.as_deref(), request.most)).await;
         Ok(all)
     }
 }
@@ -107,22 +108,24 @@ fn count(counts: &mut Counts, name: &str, value: &str) -> usize {
 }
 
 /// Fills in the totals, and lists of `most` entries each.
-fn rank(all: &mut Cardinality, counts: &Counts, focus: Option<&str>, most: usize) {
+async fn rank(all: &mut Cardinality, counts: Counts, focus: Option<&str>, most: usize) {
+    let mut pace = Pace::default();
     for (name, values) in counts {
-        let series = values.values().sum();
+        pace.count(values.len()).await;
+        let mut values = slices::collect(values).await;
+        let series = slices::sum(values.iter().map(|(_, series)| *series)).await;
         let bytes = values.iter().map(|(value, series)| (name.len() + value.len()) as u64 * series);
         all.pair_count += values.len() as u64;
         all.label_count += series;
         all.names_by_series.push((name.clone(), series));
         all.names_by_values.push((name.clone(), values.len() as u64));
-        all.names_by_bytes.push((name.clone(), bytes.sum()));
+        all.names_by_bytes.push((name.clone(), slices::sum(bytes).await));
 
-        let mut top: Vec<_> = values.iter().map(|(value, series)| (value, *series)).collect();
-        keep_largest(&mut top, most);
-        let owned = || top.iter().map(|(value, series)| ((*value).clone(), *series));
+        keep_largest(&mut values, most).await;
+        let owned = || values.iter().cloned();
         all.pairs.extend(owned().map(|(value, series)| (format!("{name}={value}"), series)));
         all.metrics.extend(owned().filter(|_| name == METRIC_NAME));
-        all.focus.extend(owned().filter(|_| focus == Some(name)));
+        all.focus.extend(owned().filter(|_| focus == Some(&name)));
     }
     for list in [
         &mut all.pairs,
@@ -130,16 +133,6 @@ fn rank(all: &mut Cardinality, counts: &Counts, focus: Option<&str>, most: usize
         &mut all.names_by_values,
         &mut all.names_by_bytes,
     ] {
-        keep_largest(list, most);
+        keep_largest(list, most).await;
     }
-}
-
-/// Keeps the `most` entries with the largest counts, largest first; ties are sorted by name.
-fn keep_largest<T: Ord>(list: &mut Vec<(T, u64)>, most: usize) {
-    let order = |a: &(T, u64), b: &(T, u64)| (Reverse(a.1), &a.0).cmp(&(Reverse(b.1), &b.0));
-    if list.len() > most {
-        list.select_nth_unstable_by(most, order);
-        list.truncate(most);
-    }
-    list.sort_unstable_by(order);
 }

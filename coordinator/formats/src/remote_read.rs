@@ -13,6 +13,7 @@ pub mod streamed;
 use crate::proto::{Reader, Value, put_bytes, put_fixed64, put_varint};
 use crate::{FormatError, histogram, snappy};
 use m3_metric::labels::{read_varint, varint_len, write_varint};
+use m3_metric::slices::{self, Pace};
 use m3_metric::time::{TIME_MS_MAX, TIME_MS_MIN};
 use m3_metric::value::Series;
 use m3_metric::{MatchOp, Matcher};
@@ -212,13 +213,28 @@ fn request_of(queries: &[Query]) -> Vec<u8> {
 /// Encodes a response, one list of series for each query, and compresses it.
 #[must_use]
 pub fn encode_response<'a>(results: impl IntoIterator<Item = &'a [Series]>) -> Vec<u8> {
+    slices::complete(encode_response_in_slices(results))
+}
+
+/// Like [`encode_response`], in [`slices`].
+pub async fn encode_response_in_slices<'a>(
+    results: impl IntoIterator<Item = &'a [Series]>,
+) -> Vec<u8> {
     let mut out = Vec::new();
+    let mut pace = Pace::default();
     for series in results {
         // A length precedes what it measures. So sizes are summed up first, and nothing is moved.
-        let histograms: Vec<Vec<u8>> = series.iter().map(histograms_of).collect();
-        let sizes = series.iter().zip(&histograms);
-        let sizes: Vec<usize> = sizes.map(|(one, more)| series_len(one) + more.len()).collect();
+        let mut histograms = Vec::with_capacity(series.len());
+        let mut sizes = Vec::with_capacity(series.len());
+        for one in series {
+            let more = histograms_of(one);
+            sizes.push(series_len(one) + more.len());
+            histograms.push(more);
+            pace.count_series(one.weight() as usize).await;
+        }
+
         let total: usize = sizes.iter().map(|size| 1 + varint_len(*size) + size).sum();
+        slices::make_room(&mut out, total + 12).await;
         out.reserve(total + 12);
         out.push(0x0a);
         write_varint(&mut out, total as u64);
@@ -235,10 +251,11 @@ pub fn encode_response<'a>(results: impl IntoIterator<Item = &'a [Series]>) -> V
             }
 
             out.extend_from_slice(&histograms);
+            pace.count_series(one.weight() as usize).await;
         }
     }
 
-    compress(&out)
+    snappy::compress_in_slices(&out).await
 }
 
 /// The fields with the histograms of a series.

@@ -12,9 +12,10 @@ use m3_dbnode::query_memory::Reservation;
 use m3_graphite::find::path_of;
 use m3_graphite::series::node_number;
 use m3_graphite::{Range, Result, Selection};
+use m3_io::in_slices;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::go_regex::{Budget, Regex};
-use m3_metric::{Labels, Matcher};
+use m3_metric::{Labels, Matcher, slices};
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
@@ -108,9 +109,10 @@ impl<'a> Lister<'a> {
         let series_max = self.session.fetcher.limits(&self.session.request.fetch).series;
         let wanted = Some(limit as u64).filter(|limit| *limit < series_max && is_exact(selection));
         let listing = self.list_first(selection, (range, range), wanted).await?;
-        let mut series: Vec<_> = listing.parts.into_iter().flat_map(|part| part.series).collect();
-        series.sort();
-        series.truncate(limit);
+        let lists = listing.parts.into_iter().map(|part| part.series).collect();
+        let mut series = in_slices(slices::concat(lists)).await;
+        in_slices(slices::sort_by(&mut series, Labels::cmp)).await;
+        in_slices(slices::truncate(&mut series, limit)).await;
         Ok(series)
     }
 
@@ -138,7 +140,7 @@ impl<'a> Lister<'a> {
             }
         }
 
-        Ok(texts.into_iter().map(str::to_owned).collect())
+        Ok(in_slices(slices::collect(texts.into_iter().map(str::to_owned))).await)
     }
 
     async fn search_texts(
@@ -148,7 +150,7 @@ impl<'a> Lister<'a> {
         range: Range,
     ) -> Result<Vec<String>> {
         let session = self.session;
-        let mut texts = Vec::new();
+        let mut lists = Vec::new();
         let mut is_limited = false;
 
         for Part { tier, selectors } in tiers::divide(session, selectors, range)? {
@@ -158,21 +160,20 @@ impl<'a> Lister<'a> {
                     Some(label) => self.searcher.label_values(label.to_owned(), request).await,
                     None => self.searcher.label_names(request).await,
                 };
-                let mut found = found.map_err(|cause| session.fail(cause))?;
+                let found = found.map_err(|cause| session.fail(cause))?;
                 is_limited |= is_cut(&found.notes);
                 session.note(found.notes);
-                texts.append(&mut found.names);
+                lists.push(found.names);
             }
         }
 
-        // The sort is stable, so it merges the sorted lists.
-        texts.sort();
-        texts.dedup();
+        let mut texts = in_slices(slices::concat(lists)).await;
+        in_slices(slices::sort_distinct(&mut texts)).await;
 
         let FetchOptions { series_max, docs_max, .. } = session.request.fetch;
         let most = [series_max, docs_max].into_iter().flatten().filter(|most| *most > 0).min();
         if let Some(most) = most.filter(|_| is_limited && label.is_some()) {
-            texts.truncate(usize::try_from(most).unwrap_or(usize::MAX));
+            in_slices(slices::truncate(&mut texts, most.try_into().unwrap_or(usize::MAX))).await;
         }
         Ok(texts)
     }
@@ -293,10 +294,11 @@ impl<'a> Lister<'a> {
             let before = series.len();
             // Namespaces that differ only in resolution have the same series.
             if series == part.series {
-                series.clear();
+                in_slices(slices::truncate(&mut series, 0)).await;
             } else if !series.is_empty() {
-                let known: HashSet<&Labels> = part.series.iter().collect();
-                series.retain(|labels| !known.contains(labels));
+                let mut known = HashSet::with_capacity(part.series.len());
+                in_slices(slices::for_each(&part.series, |labels| _ = known.insert(labels))).await;
+                in_slices(slices::retain(&mut series, |labels| !known.contains(&*labels))).await;
             }
 
             part.is_also_unaggregated |=

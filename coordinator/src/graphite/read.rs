@@ -214,7 +214,7 @@ impl Read<'_> {
 
         // The values move into rows, which are accounted for as they are made.
         session.memory.free_left(session.memory.left_bytes());
-        Ok((StepRow::combine(partials), is_limited))
+        Ok((m3_io::in_slices(StepRow::combine(partials)).await, is_limited))
     }
 }
 

@@ -13,10 +13,10 @@ use crate::request::{FetchOptions, Limited, Notes, ReadOutput, ReadRequest, Sele
 use crate::usage::names_of_series;
 use m3_dbnode::request::{METRIC_NAMES_MAX, QueryRead, ReadSeries};
 use m3_io::time;
-use m3_metric::Matcher;
 use m3_metric::fetch::{FetchStats, MetricStats};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Series;
+use m3_metric::{Matcher, slices};
 use m3_query::{QueryError, promql};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,6 +59,15 @@ impl QueryEngine {
         time::timeout(fetch.timeout, work).await.unwrap_or(Err(CoordinatorError::Timeout))
     }
 
+    /// Runs a computation of [`slices`] in the turns of a read.
+    pub(super) async fn in_turns<F: Future>(
+        &self,
+        context: &ReadContext<'_>,
+        work: F,
+    ) -> F::Output {
+        self.node.turns().run(context.memory.owner(), work).await
+    }
+
     async fn read_all(
         &self,
         requests: &[ReadRequest],
@@ -97,18 +106,8 @@ impl QueryEngine {
 
         let stats = notes.fetched.get_or_insert_default();
         for (output, series) in outputs.iter_mut().zip(found) {
-            let lists: Vec<_> = series.iter().flat_map(details::encode).collect();
-            output.series = series.into_iter().map(|one| one.series).collect();
-            if !lists.is_empty() {
-                output.series.extend(lists);
-                output.series.sort_by(|a, b| a.labels.cmp(&b.labels));
-            }
-            if let Some(strip) = restriction.map(|r| &r.strip).filter(|strip| !strip.is_empty()) {
-                for one in &mut output.series {
-                    one.labels = one.labels.filtered(|name| !strip.iter().any(|s| s == name));
-                }
-                output.series.sort_by(|a, b| a.labels.cmp(&b.labels));
-            }
+            let strip = restriction.map_or(&[][..], |restriction| &restriction.strip);
+            output.series = self.in_turns(context, for_client(series, strip)).await;
             stats.series_with_samples += output.series.len() as u64;
             stats.bytes += output.series.iter().map(bytes_of).sum::<u64>();
         }
@@ -151,7 +150,7 @@ impl QueryEngine {
         for (all, read) in found.iter_mut().zip(reads) {
             let mut turn = self.node.turns().begin_for(context.memory.owner()).await;
             // The sort is stable, so the sources of a series stay in their order.
-            all.sort_by(|a, b| a.series.labels.cmp(&b.series.labels));
+            turn.run(sort(all)).await;
             for one in std::mem::take(all) {
                 match all.last_mut().filter(|last| last.series.labels == one.series.labels) {
                     Some(first) => {
@@ -219,8 +218,10 @@ impl QueryEngine {
             }
 
             if !fetch.is_own && !fetch.is_check {
-                let names = names_of_series(series.iter().map(|one| &one.series));
-                self.uses.borrow_mut().record([matchers.as_slice()].into_iter(), names);
+                let mut names = BTreeSet::new();
+                let all = names_of_series(series.iter().map(|one| &one.series));
+                self.in_turns(context, slices::for_each(all, |name| _ = names.insert(name))).await;
+                self.uses.borrow_mut().record([matchers.as_slice()].into_iter(), names.into_iter());
             }
             found.push(series);
         }
@@ -244,18 +245,19 @@ impl QueryEngine {
         context: &ReadContext<'_>,
         owners: &Owners,
     ) -> Result<(Vec<DetailedSeries>, bool, Vec<String>), CoordinatorError> {
-        let limits = &context.limits;
         let is_for_query = request.for_query.is_some();
         let is_charged = is_for_query || context.memory.owner().is_some();
         let budget = is_charged.then(|| Arc::clone(&context.memory));
         let read =
             owners.read_shards(request, None, RequestLimits { deadline: context.deadline, budget });
-        let mut series = Vec::new();
+        let responses = Vec::from_iter(read.all().await?);
+        let mut series =
+            Vec::with_capacity(responses.iter().flatten().map(|of| of.series.len()).sum());
         let mut warnings = Vec::new();
         let mut matched = 0;
         let mut docs = 0;
 
-        for of_core in read.all().await? {
+        for of_core in responses {
             let mut of_core = of_core?;
             let details = of_core.details.unwrap_or_default();
             matched += details.matched.max(of_core.series.len() as u64);
@@ -263,23 +265,22 @@ impl QueryEngine {
             let details =
                 details.series.into_iter().chain(std::iter::repeat_with(Default::default));
             let each = of_core.series.into_iter().zip(details);
-            series.extend(each.map(|(series, details)| DetailedSeries { series, details }));
+            let each = each.map(|(series, details)| DetailedSeries { series, details });
+            self.in_turns(context, slices::for_each(each, |one| series.push(one))).await;
             warnings.append(&mut of_core.warnings);
         }
 
-        context.tenants.check_series(matched.min(limits.series))?;
-        series.sort_by(|a, b| a.series.labels.cmp(&b.series.labels));
-        if !is_for_query && limits.exhaustive && matched >= limits.series {
-            return Err(CoordinatorError::Invalid(format!(
-                "remote read matches {matched} series, the limit is {}: narrow the matchers, raise \
-                 M3-Limit-Max-Series, or accept a truncated result with \
-                 M3-Limit-Require-Exhaustive: false",
-                limits.series
-            )));
-        }
+        let most = match series_kept(context, matched, docs, is_for_query) {
+            Ok(most) => most,
+            Err(error) => {
+                self.in_turns(context, slices::drop_all(series)).await;
+                return Err(error);
+            }
+        };
+        let kept = most.and_then(|most| most.try_into().ok()).unwrap_or(usize::MAX);
+        self.in_turns(context, sort(&mut series)).await;
+        self.in_turns(context, slices::truncate(&mut series, kept)).await;
 
-        let most = check_limits(matched, docs, limits)?;
-        series.truncate(most.and_then(|most| most.try_into().ok()).unwrap_or(usize::MAX));
         if is_for_query {
             let samples: u64 = series.iter().map(|one| one.series.weight()).sum();
             if samples > self.shared.query.samples_max {
@@ -289,6 +290,52 @@ impl QueryEngine {
         }
         Ok((series, most.is_some(), warnings))
     }
+}
+
+/// Rejects a read that exceeds a limit, or returns to how many series it is truncated.
+fn series_kept(
+    context: &ReadContext<'_>,
+    matched: u64,
+    docs: u64,
+    is_for_query: bool,
+) -> Result<Option<u64>, CoordinatorError> {
+    let limits = &context.limits;
+    context.tenants.check_series(matched.min(limits.series))?;
+    if !is_for_query && limits.exhaustive && matched >= limits.series {
+        return Err(CoordinatorError::Invalid(format!(
+            "remote read matches {matched} series, the limit is {}: narrow the matchers, raise \
+             M3-Limit-Max-Series, or accept a truncated result with \
+             M3-Limit-Require-Exhaustive: false",
+            limits.series
+        )));
+    }
+
+    check_limits(matched, docs, limits)
+}
+
+async fn sort(series: &mut Vec<DetailedSeries>) {
+    slices::sort_by(series, |a, b| a.series.labels.cmp(&b.series.labels)).await;
+}
+
+/// Turns the details of sorted series into further series, and removes the labels in `strip`.
+async fn for_client(found: Vec<DetailedSeries>, strip: &[String]) -> Vec<Series> {
+    let mut lists = Vec::new();
+    let series = slices::collect(found.into_iter().map(|one| {
+        lists.extend(details::encode(&one));
+        one.series
+    }))
+    .await;
+    if lists.is_empty() && strip.is_empty() {
+        return series;
+    }
+
+    let mut series = slices::concat(vec![series, lists]).await;
+    if !strip.is_empty() {
+        let is_kept = |name: &str| !strip.iter().any(|other| other == name);
+        slices::for_each(&mut series, |one| one.labels = one.labels.filtered(is_kept)).await;
+    }
+    slices::sort_by(&mut series, |a, b| a.labels.cmp(&b.labels)).await;
+    series
 }
 
 impl Notes {

@@ -77,10 +77,11 @@ impl QueryEngine {
         let (mut response, _) = self.fetch_local(&wanted, &context).await?;
         response.notes.limited.extend(is_cut.then_some(Limited::Range));
         for result in &mut response.results {
-            result.partials = Partial::combine(std::mem::take(&mut result.partials));
+            let combined = Partial::combine(std::mem::take(&mut result.partials));
+            result.partials = self.in_turns(&context, combined).await;
         }
 
-        Ok(response.encode())
+        Ok(self.in_turns(&context, response.encode()).await)
     }
 
     /// The partial results of all sites. `query` is what a remote needs to plan the `fragments`.
@@ -207,7 +208,7 @@ async fn push_down(
 
     let evaluated = sites.call(asked, "evaluate fragments", async |site, call| {
         let body = site.evaluate(&request.encode(), call).await?.value;
-        let mut response = decode_within_memory(fragments, &body, call)?;
+        let mut response = m3_io::in_slices(decode_within_memory(fragments, &body, call)).await?;
         let mut warnings = Vec::new();
         let mut limited = Vec::new();
 
@@ -236,7 +237,7 @@ async fn push_down(
 
 /// Decodes a response. How much memory that takes is not known before, so it is tried with twice as
 /// much until that is enough.
-fn decode_within_memory(
+async fn decode_within_memory(
     fragments: &[Fragment],
     body: &[u8],
     call: &RemoteCall,
@@ -246,7 +247,7 @@ fn decode_within_memory(
         let allowed = (2 * reserved.max(body.len())).clamp(PARTIALS_BYTES_MIN, PARTIALS_BYTES_MAX);
         call.reserve((allowed - reserved) as u64)?;
         reserved = allowed;
-        match FragmentsResponse::decode(fragments, &mut Reader::new(body, allowed)) {
+        match FragmentsResponse::decode(fragments, &mut Reader::new(body, allowed)).await {
             Ok(response) => return Ok(response),
             Err(WireError::TooLarge) => {}
             Err(WireError::Malformed(what)) => {

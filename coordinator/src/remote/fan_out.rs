@@ -19,10 +19,10 @@ use m3_dbnode::query_memory::{QueryMemory, Reservation};
 use m3_index::Matchers;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, yield_now};
-use m3_metric::ErrorCode;
 use m3_metric::go_regex::{Budget, TooExpensive};
 use m3_metric::trace::TraceSpan;
 use m3_metric::value::Series;
+use m3_metric::{ErrorCode, slices};
 use m3_metric::{Labels, MatchOp, Matcher};
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -343,7 +343,7 @@ async fn checked(
     matchers: &Matchers,
 ) -> Result<Vec<DetailedSeries>, TooExpensive> {
     let mut details = details::decode(&mut pieces);
-    pieces.sort_by(|a, b| a.labels.cmp(&b.labels));
+    m3_io::in_slices(slices::sort_by(&mut pieces, |a, b| a.labels.cmp(&b.labels))).await;
     let mut all: Vec<Series> = Vec::with_capacity(pieces.len());
     let budget = Budget::default();
     for (number, mut piece) in pieces.into_iter().enumerate() {

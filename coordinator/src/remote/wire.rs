@@ -15,7 +15,7 @@ use m3_metric::Matcher;
 use m3_metric::fetch::FetchStats;
 use m3_metric::limits::{QUERY_BYTES_MAX, QUERY_POINTS_PER_SERIES_MAX};
 use m3_metric::time::{TIME_MS_MAX, TIME_MS_MIN};
-use m3_metric::wire::{Reader, Wire, WireError, record, write_inner};
+use m3_metric::wire::{Reader, Wire, WireError, record, write_inner_in_slices};
 use m3_query::{Fragment, Partial, Plan, QueryParams, StepQuery, promql};
 
 /// Raise it when the encoding changes, or the meaning of a fragment or partial.
@@ -168,13 +168,16 @@ impl FragmentsResponse {
         vec![VERSION]
     }
 
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
+    /// Encodes and frees the response, in slices.
+    pub async fn encode(self) -> Vec<u8> {
         let mut out = vec![VERSION];
         self.results.len().write(&mut out);
-        for FragmentResult { partials, traces } in &self.results {
+        for FragmentResult { partials, traces } in self.results {
             partials.len().write(&mut out);
-            partials.iter().for_each(|partial| write_inner(&mut out, |out| partial.encode(out)));
+            for partial in partials {
+                write_inner_in_slices(&mut out, async |out| partial.encode(out).await).await;
+                partial.free().await;
+            }
             traces.write(&mut out);
         }
 
@@ -192,7 +195,7 @@ impl FragmentsResponse {
     ///
     /// # Errors
     /// The bytes are no such response, or it takes more memory than `from` allows.
-    pub fn decode(
+    pub async fn decode(
         fragments: &[Fragment],
         from: &mut Reader<'_>,
     ) -> Result<Option<Self>, WireError> {
@@ -206,9 +209,12 @@ impl FragmentsResponse {
 
         let mut results = Vec::new();
         for fragment in fragments {
-            let partials = (0..from.len(size_of::<Partial>())?)
-                .map(|_| from.inner(|from| Partial::read(fragment, from)))
-                .collect::<Result<_, _>>()?;
+            let mut partials = Vec::new();
+            for _ in 0..from.len(size_of::<Partial>())? {
+                let partial =
+                    from.inner_in_slices(async |from| Partial::read(fragment, from).await);
+                partials.push(partial.await?);
+            }
             results.push(FragmentResult { partials, traces: Wire::read(from)? });
         }
 

@@ -105,7 +105,7 @@ fields! { write_plain, read_plain:
         for_query
     }
     ReadRaw { sources, matchers, reach, has_details, shards }
-    SearchLabels { namespace, selectors, start_ms, end_ms, want }
+    SearchLabels { namespace, selectors, start_ms, end_ms, want; limit }
     FindExemplars { namespace, selectors, start_ms, end_ms }
     StoreExemplars { namespace, late, exemplars; epoch }
     ExemplarsStored { count }

@@ -6,7 +6,7 @@ use crate::fetch::namespace;
 use crate::request::{ExemplarsOutput, ExemplarsRequest, Notes};
 use m3_dbnode::catalog::Source;
 use m3_dbnode::request::FindExemplars;
-use m3_metric::{Matcher, SeriesExemplars};
+use m3_metric::{Matcher, SeriesExemplars, slices};
 use m3_query::{QueryError, promql};
 
 impl Searcher {
@@ -58,15 +58,16 @@ impl Searcher {
         let (mut found, unmet) = read.await?;
         notes.add_unmet(unmet);
         if sources.len() > 1 || self.fetcher.cluster.get().is_some() {
-            unite(&mut found);
+            self.in_turns(fetch, unite(&mut found)).await;
         }
         if let Some(restriction) = restriction {
-            for SeriesExemplars { series, .. } in &mut found {
-                *series = series.filtered(|name| !restriction.strip.iter().any(|s| s == name));
-            }
+            let is_kept = |name: &str| !restriction.strip.iter().any(|other| other == name);
+            let strip =
+                slices::for_each(&mut found, |one| one.series = one.series.filtered(is_kept));
+            self.in_turns(fetch, strip).await;
         }
 
-        found.sort_by(|a, b| a.series.cmp(&b.series));
+        self.in_turns(fetch, slices::sort_by(&mut found, |a, b| a.series.cmp(&b.series))).await;
         let bytes = |of: &SeriesExemplars| {
             let exemplars = of.exemplars.iter().map(|one| one.memory_bytes() as u64);
             of.series.as_bytes().len() as u64 + exemplars.sum::<u64>()
@@ -79,9 +80,9 @@ impl Searcher {
 }
 
 /// Merges the exemplars of each series, which several namespaces and replicas may have.
-fn unite(found: &mut Vec<SeriesExemplars>) {
-    found.sort_by(|a, b| a.series.cmp(&b.series));
-    found.dedup_by(|more, first| {
+async fn unite(found: &mut Vec<SeriesExemplars>) {
+    slices::sort_by(found, |a, b| a.series.cmp(&b.series)).await;
+    slices::dedup_by(found, |more, first| {
         let is_same = more.series == first.series;
         if is_same {
             first.exemplars.append(&mut more.exemplars);
@@ -89,5 +90,6 @@ fn unite(found: &mut Vec<SeriesExemplars>) {
             first.exemplars.dedup();
         }
         is_same
-    });
+    })
+    .await;
 }

@@ -5,6 +5,7 @@ use crate::CoordinatorError;
 use crate::request::{NamesOutput, Notes, SearchRequest};
 use m3_io::time;
 use m3_metric::fuzzy::{FuzzyQuery, Order};
+use m3_metric::slices;
 
 /// A fuzzy search.
 #[derive(Clone, Debug)]
@@ -40,7 +41,7 @@ impl Searcher {
             Some(label) => self.label_values(label, search).await?,
             None => self.label_names(search).await?,
         };
-        let mut found = Vec::new();
+        let mut found = Vec::with_capacity(names.len());
         let mut turn = self.node.turns().begin_for(owner.as_ref()).await;
 
         for name in names {
@@ -55,16 +56,15 @@ impl Searcher {
             }
         }
 
-        drop(turn);
         match order {
             // They are sorted by name already.
             Order::Name => {}
             Order::NameDown => found.reverse(),
-            Order::Score => found.sort_by(|(_, one), (_, other)| other.total_cmp(one)),
+            Order::Score => turn.run(slices::sort_by(&mut found, |a, b| b.1.total_cmp(&a.1))).await,
         }
 
         let has_more = found.len() > most;
-        found.truncate(most);
+        turn.run(slices::truncate(&mut found, most)).await;
         Ok(FuzzyMatches { names: found, has_more, notes })
     }
 }

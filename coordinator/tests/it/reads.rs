@@ -262,3 +262,25 @@ fn a_cluster_remembers_a_limited_number_of_deletions() {
         coordinator.deleter.delete_series(search("m7", now_ms)).await.unwrap();
     });
 }
+
+#[test]
+fn a_search_with_a_limit_has_the_first_results_of_all_nodes() {
+    run(async {
+        let nodes = Nodes::start(1).await;
+        let now_ms = now_ms();
+        assert!(nodes.write("a", 0..900, (now_ms, 1.0)).await.is_whole());
+        let mut expected = Vec::from_iter((0..900).map(labels));
+        expected.sort();
+        let mut pods = Vec::from_iter(expected.iter().map(|labels| labels.get("pod").unwrap()));
+        pods.sort_unstable();
+
+        let searcher = &nodes.coordinator("b").searcher;
+        for most in [1, 7, 900] {
+            let mut request = search("up", now_ms);
+            request.fetch.results_max = Some(most as u64);
+            assert_eq!(searcher.series(request.clone()).await.unwrap().series, expected[..most]);
+            let values = searcher.label_values("pod".to_owned(), request).await.unwrap();
+            assert_eq!(values.names, pods[..most]);
+        }
+    });
+}

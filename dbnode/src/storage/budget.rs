@@ -8,8 +8,10 @@ use crate::tenant::QueryOwner;
 use crate::turn::QueryTurn;
 use m3_io::failpoint;
 use m3_io::time::{self, Monotonic};
+use m3_metric::slices;
 use m3_query::QueryError;
 use m3_shard::block::BucketUsage;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,6 +141,17 @@ impl<'a> ReadBudget<'a> {
             self.scanner.state.check_usable()?;
         }
         Ok(())
+    }
+
+    /// Runs a computation of [`slices`], with a [`Self::look`] at each pause.
+    pub(super) async fn run<F: Future>(&mut self, work: F) -> Result<F::Output, FetchError> {
+        let mut work = pin!(work);
+        loop {
+            if let Some(output) = slices::resume(work.as_mut()) {
+                return Ok(output);
+            }
+            self.look().await?;
+        }
     }
 
     /// Awaits `work` (such as disk I/O) without holding the query turn.

@@ -19,6 +19,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Pairs of label name and value that are counted before the clock is checked.
@@ -51,7 +52,7 @@ pub struct CountScope {
 /// Counts the series that have each of some pairs.
 pub struct PairsJob {
     pub series: CountScope,
-    pub pairs: Vec<Pair>,
+    pub pairs: Arc<Vec<Pair>>,
     /// The reply channel; the counts have the order of the pairs.
     pub reply: ReplyTo<Vec<u64>>,
 }
@@ -206,7 +207,7 @@ impl Reads {
         let mut turn = self.scanner.turns.begin().await;
         let mut among = None;
 
-        for (name, value) in &pairs {
+        for (name, value) in pairs.iter() {
             if turn.is_over() {
                 turn.next().await;
             }
@@ -224,6 +225,8 @@ impl Reads {
             counts.push(index.series_with(name, value, among.as_ref()));
         }
 
+        // The caller then has the only reference, and need not copy them.
+        drop(pairs);
         reply.send(counts);
     }
 

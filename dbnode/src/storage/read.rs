@@ -1,24 +1,21 @@
-//! Serves a core's read requests: query fragments, whole series, labels, and raw series for other
-//! replicas.
+//! Serves a core's read requests: query fragments, whole series, and raw series for other replicas.
 
-use super::budget::ReadBudget;
 use super::find::Scanner;
-use super::find::{FileRows, Matches, Purpose};
 use super::merge::SeriesReader;
-use super::peer_series::{PeerSeries, Scope, too_long};
+use super::peer_series::{Scope, too_long};
 use super::state::CoreState;
 use crate::catalog::Source;
 use crate::error::FetchError;
 use crate::query_memory::{QueryMemory, Reservation};
-use crate::read_range::{ReadRange, range_ns};
+use crate::read_range::ReadRange;
 use crate::recent::ReadKind;
 use crate::replica_merge::{RawSeries, RawSource, SecondReplica};
 use crate::request::{
-    CoreRequest, EvaluateFragment, FragmentResponse, METRIC_NAMES_MAX, MetadataQuery,
-    MetadataResponse, ReadDetails, ReadRaw, ReadSeries, SearchLabels, SeriesDetails, SeriesRead,
+    CoreRequest, EvaluateFragment, FragmentResponse, METRIC_NAMES_MAX, ReadDetails, ReadRaw,
+    ReadSeries, SeriesDetails, SeriesRead,
 };
 use crate::trace::Trace;
-use m3_io::{CoreId, time};
+use m3_io::CoreId;
 use m3_metric::fetch::MetricStats;
 use m3_metric::labels::{METRIC_NAME, fields};
 use m3_metric::sample::histogram_weight;
@@ -26,12 +23,9 @@ use m3_metric::value::Series;
 use m3_metric::{Labels, Matcher};
 use m3_query::{FragmentEval, Partial, QueryError, Samples};
 use m3_shard::filter::{FILTERED_FROM_CORES, RequiredKeys};
-use m3_shard::{LabelPicker, NamespaceStore, PackedSeries};
-use std::collections::{BTreeMap, BTreeSet};
+use m3_shard::{LabelPicker, PackedSeries};
+use std::collections::BTreeMap;
 use std::rc::Rc;
-
-/// Memory overhead of a label name or value in a response, besides its text.
-const NAME_BYTES: u64 = 96;
 
 /// Serves a core's read requests.
 pub struct Reads {
@@ -198,117 +192,6 @@ impl Reads {
         response.trace = trace.end(&bucket);
         response.held_bytes = held.map_or(0, Reservation::leave);
         Ok(evaluation.finish())
-    }
-
-    pub async fn metadata(&self, pending: CoreRequest<SearchLabels>) {
-        let find = async || self.find_metadata(&pending).await;
-        let found = self.scanner.retrying([pending.request.namespace], find).await;
-        pending.reply.send(found);
-    }
-
-    async fn find_metadata(
-        &self,
-        pending: &CoreRequest<SearchLabels>,
-    ) -> Result<(MetadataResponse, Vec<String>), FetchError> {
-        let job = &pending.request;
-        self.count_listed(0)?;
-
-        let range = range_ns(job.start_ms, job.end_ms);
-        let everything: [&[Matcher]; 1] = [&[]];
-        let selectors: Vec<&[Matcher]> = job.selectors.iter().map(Vec::as_slice).collect();
-        let selectors = if selectors.is_empty() { &everything[..] } else { &selectors };
-
-        // Other replicas may have acknowledged a deletion that is still in progress here.
-        let erased = time::timeout(pending.time_left, self.state.erasing.acquire(1));
-        drop(erased.await.map_err(|_| FetchError::Timeout)?);
-
-        let mut budget = self.scanner.budget_of(pending).await;
-        let mut found = self
-            .scanner
-            .find(job.namespace, selectors, range, None, Purpose::Labels, &mut budget)
-            .await?;
-        let warnings = std::mem::take(&mut found.warnings);
-        if let MetadataQuery::Series(most) = &job.want {
-            let most = usize::try_from(*most).unwrap_or(usize::MAX);
-            let series = self.find_series(job, found, most, budget).await?;
-            self.count_listed(series.len() as u64)?;
-            return Ok((MetadataResponse::Series(series), warnings));
-        }
-
-        let store = self.state.store.borrow();
-        let Some(store) = store.namespace(job.namespace) else {
-            let nothing = match &job.want {
-                MetadataQuery::Tags { .. } => MetadataResponse::Tags(Vec::new()),
-                _ => MetadataResponse::Names(Vec::new()),
-            };
-            return Ok((nothing, warnings));
-        };
-
-        let response = match &job.want {
-            MetadataQuery::Names => MetadataResponse::Names(names(store, &found)),
-            MetadataQuery::Values(name) => {
-                MetadataResponse::Names(self.values(store, name, &found)?)
-            }
-            MetadataQuery::Tags { names, names_only } => {
-                MetadataResponse::Tags(self.tags(store, &found, names, *names_only)?)
-            }
-            MetadataQuery::Series(_) => unreachable!("searched above"),
-        };
-        self.count_listed(response.len())?;
-        Ok((response, warnings))
-    }
-
-    async fn find_series(
-        &self,
-        job: &SearchLabels,
-        found: Matches,
-        most: usize,
-        mut budget: ReadBudget<'_>,
-    ) -> Result<Vec<Labels>, FetchError> {
-        let selection =
-            self.scanner.select(job.namespace, found, &PeerSeries::default(), &mut budget).await?;
-        let mut series = Vec::new();
-        for at in 0..selection.len().min(most) {
-            budget.pause(0).await?;
-            let store = self.state.store.borrow();
-            let Some(store) = store.namespace(job.namespace) else { break };
-            series.push(Labels::from_canonical(&selection.labels(store, at)));
-        }
-
-        Ok(series)
-    }
-
-    /// The values of a label. Listing them does not yield, so their memory is reserved first.
-    fn values(
-        &self,
-        store: &NamespaceStore,
-        name: &str,
-        found: &Matches,
-    ) -> Result<Vec<String>, FetchError> {
-        let in_file =
-            |file: &FileRows| file.rows.len().min(file.file.labels().label_values_max(name));
-        let in_files = found.files.iter().map(in_file).max().unwrap_or_default();
-        let most = store.label_values_max(name).min(found.memory.len()) + in_files;
-        let reservation = self.state.shared.memory.budget().reserve(most * NAME_BYTES);
-        let _reserved = reservation.ok_or_else(|| self.scanner.no_memory())?;
-        let in_memory = store.label_values(name, &found.memory);
-        let of_file = |file: &FileRows| file.file.labels().label_values(name, Some(&file.rows));
-        Ok(union(in_memory, found.files.iter().map(of_file)))
-    }
-
-    fn tags(
-        &self,
-        store: &NamespaceStore,
-        found: &Matches,
-        wanted: &[String],
-        names_only: bool,
-    ) -> Result<Vec<(String, Vec<String>)>, FetchError> {
-        let is_wanted = |name: &String| wanted.is_empty() || wanted.contains(name);
-        let tag = |name: String| {
-            let values = if names_only { Vec::new() } else { self.values(store, &name, found)? };
-            Ok((name, values))
-        };
-        names(store, found).into_iter().filter(is_wanted).map(tag).collect()
     }
 
     pub async fn series(&self, pending: CoreRequest<ReadSeries>) {
@@ -489,12 +372,7 @@ impl Reads {
         Ok(bytes)
     }
 
-    /// Charges the names and values that a metadata query lists.
-    fn count_listed(&self, count: u64) -> Result<(), FetchError> {
-        self.count_read(ReadKind::Metadata, count)
-    }
-
-    fn count_read(&self, kind: ReadKind, count: u64) -> Result<(), FetchError> {
+    pub(super) fn count_read(&self, kind: ReadKind, count: u64) -> Result<(), FetchError> {
         let limits = &self.state.catalog.borrow().query_limits;
         self.state
             .shared
@@ -540,23 +418,6 @@ fn note_series(
         }
     }
     weight
-}
-
-/// The label names of the series that were found, sorted.
-fn names(store: &NamespaceStore, found: &Matches) -> Vec<String> {
-    let of_file = |file: &FileRows| file.file.labels().label_names(Some(&file.rows));
-    union(store.label_names(&found.memory), found.files.iter().map(of_file))
-}
-
-/// The sorted union of sorted lists.
-fn union(first: Vec<String>, others: impl Iterator<Item = Vec<String>>) -> Vec<String> {
-    let mut others = others.peekable();
-    if others.peek().is_none() {
-        return first;
-    }
-    let mut all: BTreeSet<String> = first.into_iter().collect();
-    others.for_each(|texts| all.extend(texts));
-    all.into_iter().collect()
 }
 
 /// Counts series by metric name. Series of one metric mostly follow each other.

@@ -3,17 +3,21 @@
 //! Their samples are coded as in memory ([`m3_shard::codec`]), except that the unit is a
 //! millisecond, and native histograms as in block files. Labels precede them unchanged.
 
+use m3_metric::slices::{self, Pace};
 use m3_metric::value::Series;
 use m3_metric::wire::{Reader, Wire, WireError};
 use m3_metric::{Histogram, Labels};
 use m3_shard::codec::{self, Start, Unit};
 use m3_shard::column::histograms;
 
-pub(super) fn write(all: &[Series], out: &mut Vec<u8>) {
+pub(super) async fn write(all: &[Series], out: &mut Vec<u8>) {
     all.len().write(out);
     let mut stream = Vec::new();
+    let mut pace = Pace::default();
 
-    for Series { labels, points, histograms } in all {
+    for series @ Series { labels, points, histograms } in all {
+        pace.count_series(series.weight() as usize).await;
+        slices::make_room(out, 0).await;
         labels.write(out);
         points.len().write(out);
 
@@ -39,12 +43,7 @@ const fn start(time_ms: i64, bits: u64) -> Start {
     Start { ts_ns: time_ms, bits, unit: Unit::Nanosecond }
 }
 
-pub(super) fn read(from: &mut Reader<'_>) -> Result<Vec<Series>, WireError> {
-    let len = from.len(size_of::<Series>())?;
-    (0..len).map(|_| read_one(from)).collect()
-}
-
-fn read_one(from: &mut Reader<'_>) -> Result<Series, WireError> {
+pub(super) fn read_one(from: &mut Reader<'_>) -> Result<Series, WireError> {
     let labels = Labels::read(from)?;
     let count = usize::read(from)?;
     // A few bytes may stand for many equal samples.

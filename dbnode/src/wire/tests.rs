@@ -6,7 +6,7 @@ use m3_metric::fetch::MetricStats;
 use m3_metric::value::Series;
 use m3_metric::{
     Details, Exemplar, Histogram, Labels, MatchOp, Matcher, NamespaceId, Sample, SeriesExemplar,
-    SeriesExemplars, SeriesRef, ShardSet, Timestamp,
+    SeriesExemplars, SeriesRef, ShardSet, Timestamp, slices,
 };
 use m3_query::{FragmentEval, Plan, QueryParams, Samples, promql};
 use m3_shard::PackedSeries;
@@ -296,6 +296,8 @@ fn search_labels(random: &mut Random) -> SearchLabels {
         selectors: some(random, |random| some(random, matcher)),
         start_ms: time_ms(random),
         end_ms: time_ms(random),
+        limit: (random.below(2) == 0)
+            .then(|| SearchLimit { count: number(random), strip: some(random, text) }),
         want: match random.below(4) {
             0 => MetadataQuery::Names,
             1 => MetadataQuery::Values(text(random)),
@@ -353,15 +355,18 @@ struct Encoded {
 fn send<R: DataRequest + Debug>(request: &R, result: &R::Response) -> Encoded {
     let again = |request: &[u8], result: &[u8], memory_max| {
         let request = R::read(&mut Reader::new(request, memory_max))?;
-        let result = request.read_result(&mut Reader::new(result, memory_max))?;
-        Ok((bytes_of(|out| request.write(out)), bytes_of(|out| R::write_result(&result, out))))
+        let result = slices::complete(request.read_result(&mut Reader::new(result, memory_max)))?;
+        Ok((
+            bytes_of(|out| request.write(out)),
+            bytes_of(|out| slices::complete(R::write_result(&result, out))),
+        ))
     };
     let bytes = bytes_of(|out| request.write(out));
     let there = R::read(&mut Reader::new(&bytes, MEMORY_MAX)).unwrap();
     assert_eq!(format!("{there:?}"), format!("{request:?}"));
 
     let name = type_name::<R>();
-    let result = bytes_of(|out| R::write_result(result, out));
+    let result = bytes_of(|out| slices::complete(R::write_result(result, out)));
     Encoded { name, request: bytes, result, again }
 }
 
@@ -418,15 +423,21 @@ fn newer_messages_may_be_longer() {
 fn older_messages_may_be_shorter() {
     let mut random = Random::new("older_messages_may_be_shorter");
     let found = Ok(SeriesRead { series: vec![series(&mut random)], ..SeriesRead::default() });
-    let bytes = bytes_of(|out| ReadSeries::write_result(&found, out));
+    let bytes = bytes_of(|out| slices::complete(ReadSeries::write_result(&found, out)));
     for added in [1, 2] {
         let mut from = Reader::new(&bytes[..bytes.len() - added], MEMORY_MAX);
-        assert_eq!(read_series(&mut random).read_result(&mut from), Ok(found.clone()));
+        assert_eq!(
+            slices::complete(read_series(&mut random).read_result(&mut from)),
+            Ok(found.clone())
+        );
     }
 
-    let bytes = bytes_of(|out| StoreSamples::write_result(&Default::default(), out));
+    let bytes =
+        bytes_of(|out| slices::complete(StoreSamples::write_result(&Default::default(), out)));
     let request = store::tests::request(&mut random);
-    let read = request.read_result(&mut Reader::new(&bytes[..bytes.len() - 1], MEMORY_MAX));
+    let read = slices::complete(
+        request.read_result(&mut Reader::new(&bytes[..bytes.len() - 1], MEMORY_MAX)),
+    );
     assert_eq!(read.map(|result| result.superseded_by), Ok(None));
 }
 
@@ -539,20 +550,24 @@ fn a_message_takes_no_more_memory_than_allowed() {
         start_ms: 0,
         end_ms: 1,
         want: MetadataQuery::Names,
+        limit: None,
     };
 
     let result = || {
         let names = (0..1000).map(|n| n.to_string()).collect();
         Ok((MetadataResponse::Names(names), Vec::new()))
     };
-    let bytes = bytes_of(|out| SearchLabels::write_result(&result(), out));
-    let read = |memory_max| request.read_result(&mut Reader::new(&bytes, memory_max)).map(|_| ());
+    let bytes = bytes_of(|out| slices::complete(SearchLabels::write_result(&result(), out)));
+    let read = |memory_max| {
+        slices::complete(request.read_result(&mut Reader::new(&bytes, memory_max))).map(|_| ())
+    };
     assert_eq!((read(28_000), read(26_000)), (Ok(()), Err(WireError::TooLarge)));
 
     let mut all = Vec::new();
-    write_results::<SearchLabels>(&[result(), result()], &mut all);
+    slices::complete(write_results::<SearchLabels>(&[result(), result()], &mut all));
     let read = |memory_max| {
-        read_results(&request, &mut Reader::new(&all, memory_max)).map(|all| all.len())
+        slices::complete(read_results(&request, &mut Reader::new(&all, memory_max)))
+            .map(|all| all.len())
     };
     assert_eq!((read(60_000), read(50_000)), (Ok(2), Err(WireError::TooLarge)));
 }
@@ -595,11 +610,12 @@ fn messages_never_change() {
         start_ms: -1,
         end_ms: 300,
         want: MetadataQuery::Values("c".into()),
+        limit: None,
     };
 
     let messages = [
         bytes_of(|out| store.write(out)),
-        bytes_of(|out| ReadSeries::write_result(&found, out)),
+        bytes_of(|out| slices::complete(ReadSeries::write_result(&found, out))),
         bytes_of(|out| search.write(out)),
         bytes_of(|out| FetchError::Block("x".into()).write(out)),
     ];
@@ -609,7 +625,7 @@ fn messages_never_change() {
         [
             "0301160203031210f3ffffff1f2d020000d03f2d020000e03f0202090402009a01080a060a016112016200",
             "0101080a060a016112016203b0ea01000000000000f03f0602983a48f47f20a00019a08d0600040000000000000000000000000000000000000301020300000000",
-            "180a01031207010102016101621a01012202d8042a03010163",
+            "1b0a01031207010102016101621a01012202d8042a03010163320100",
             "0e0178",
         ]
     );

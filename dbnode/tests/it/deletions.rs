@@ -70,7 +70,14 @@ async fn delete(core: &Core, series: u32, (start_ms, end_ms): (i64, i64), stamp_
 async fn check_block(core: &Core, start_ms: i64, stored: &BTreeMap<Key, i64>) {
     let end_ms = start_ms + HOUR_MS - 1;
     let want = MetadataQuery::Values("n".to_owned());
-    let search = SearchLabels { namespace: NAMESPACE, selectors: vec![], start_ms, end_ms, want };
+    let search = SearchLabels {
+        namespace: NAMESPACE,
+        selectors: vec![],
+        start_ms,
+        end_ms,
+        want,
+        limit: None,
+    };
     let found = core.execute(search, None, async |node, job| node.reads.metadata(job).await).await;
     let Ok((MetadataResponse::Names(listed), _)) = found else { panic!("{found:?}") };
     let in_block = stored.keys().filter(|(_, ms)| (start_ms..=end_ms).contains(ms));

@@ -13,6 +13,7 @@ use crate::storage::{Fetch, Fetched, LocalFuture, Output, Row, Storage};
 use crate::syntax;
 use foldhash::HashMap;
 use m3_metric::go_regex::Budget;
+use m3_metric::slices;
 use std::cell::{Cell, RefCell, RefMut};
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ const WORK_PER_TARGET_BYTE: usize = 100;
 const BYTES_PER_TARGET_BYTE: usize = 32;
 
 pub(crate) struct Evaluator<'a> {
-    storage: &'a dyn Storage,
+    pub(super) storage: &'a dyn Storage,
     settings: &'a Settings,
     pub(super) request: &'a Request,
     pub(super) lookup: Lookup,
@@ -276,7 +277,9 @@ impl<'a> Evaluator<'a> {
             }
         }
 
-        list.series.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        self.storage
+            .in_slices(slices::sort_by(&mut list.series, |a, b| a.name.cmp(&b.name)))
+            .await?;
         Ok(list)
     }
 

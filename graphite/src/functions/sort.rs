@@ -7,6 +7,7 @@ use crate::call::{Call, Function, Group, Kind, Literal, Param, SERIES_LIST};
 use crate::error::Result;
 use crate::reduce::Reducer;
 use crate::series::SeriesList;
+use m3_metric::slices;
 use std::cmp::Ordering;
 
 /// A natural order compares numbers after padding them to this length.
@@ -175,26 +176,27 @@ pub(super) fn statistic(reducer: Reducer, values: &[f64]) -> f64 {
 }
 
 /// Stable. There is one key for each series.
-fn sort_by_keys<K>(
+async fn sort_by_keys<K>(
     list: SeriesList,
     keys: Vec<K>,
     compare: impl Fn(&K, &K) -> Ordering,
 ) -> SeriesList {
-    let mut keyed: Vec<_> = keys.into_iter().zip(list.series).collect();
-    keyed.sort_by(|(a, _), (b, _)| compare(a, b));
-    SeriesList { series: keyed.into_iter().map(|(_, series)| series).collect(), is_sorted: true }
+    let mut keyed = slices::collect(keys.into_iter().zip(list.series)).await;
+    slices::sort_by(&mut keyed, |(a, _), (b, _)| compare(a, b)).await;
+    let series = slices::collect(keyed.into_iter().map(|(_, series)| series)).await;
+    SeriesList { series, is_sorted: true }
 }
 
 async fn sorted(call: &Call<'_>, reducer: Reducer, order: Order) -> Result<SeriesList> {
     let mut list = call.input().await?;
-    list.sort_by_name_unless_sorted();
+    call.in_slices(list.sort_by_name_unless_sorted()).await?;
     let mut keys = Vec::with_capacity(list.series.len());
     for series in &list.series {
         call.work(series.values.len()).await?;
         keys.push(statistic(reducer, &series.values));
     }
     let ascending = |a: &f64, b: &f64| a.partial_cmp(b).unwrap_or(b.is_nan().cmp(&a.is_nan()));
-    Ok(sort_by_keys(list, keys, |a, b| order.apply(ascending(a, b))))
+    call.in_slices(sort_by_keys(list, keys, |a, b| order.apply(ascending(a, b)))).await
 }
 
 fn count(call: &Call<'_>) -> Result<usize> {
@@ -204,15 +206,15 @@ fn count(call: &Call<'_>) -> Result<usize> {
 async fn take(call: &Call<'_>, reducer: Reducer, order: Order) -> Result<SeriesList> {
     let count = count(call)?;
     let mut list = sorted(call, reducer, order).await?;
-    list.series.truncate(count);
+    call.in_slices(slices::truncate(&mut list.series, count)).await?;
     Ok(list)
 }
 
 async fn limit(call: &Call<'_>) -> Result<SeriesList> {
     let count = count(call)?;
     let mut list = call.input().await?;
-    list.sort_by_name_unless_sorted();
-    list.series.truncate(count);
+    call.in_slices(list.sort_by_name_unless_sorted()).await?;
+    call.in_slices(slices::truncate(&mut list.series, count)).await?;
     Ok(SeriesList { is_sorted: true, ..list })
 }
 
@@ -230,7 +232,8 @@ async fn sort_by_name(call: &Call<'_>) -> Result<SeriesList> {
     let order = if call.boolean("reverse") { Order::Descending } else { Order::Ascending };
     let mut list = call.input().await?;
     if !call.boolean("natural") {
-        list.series.sort_by(|a, b| order.apply(a.name.cmp(&b.name)));
+        call.in_slices(slices::sort_by(&mut list.series, |a, b| order.apply(a.name.cmp(&b.name))))
+            .await?;
         return Ok(SeriesList { is_sorted: true, ..list });
     }
 
@@ -242,7 +245,7 @@ async fn sort_by_name(call: &Call<'_>) -> Result<SeriesList> {
         keys.push(key);
     }
 
-    Ok(sort_by_keys(list, keys, |a, b| order.apply(a.cmp(b))))
+    call.in_slices(sort_by_keys(list, keys, |a, b| order.apply(a.cmp(b)))).await
 }
 
 fn natural_key(name: &str) -> Vec<u8> {

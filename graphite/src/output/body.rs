@@ -1,6 +1,7 @@
 //! A response body that accounts for its memory and yields while it is written.
 
 use crate::{Result, Storage};
+use m3_metric::slices;
 
 /// How much is written between two yields. That takes about 0.2 ms.
 const PIECE_BYTES: usize = 128 << 10;
@@ -43,7 +44,7 @@ impl<'a> Body<'a> {
             let capacity = (length + bytes).max(grown).min(most);
             self.storage.reserve(capacity - self.reserved)?;
             self.reserved = capacity;
-            self.bytes.reserve_exact(capacity - length);
+            self.storage.in_slices(slices::grow(&mut self.bytes, capacity)).await?;
         }
         Ok(&mut self.bytes)
     }

@@ -1,6 +1,7 @@
 //! What all JSON responses share: JSONP, indentation, and escapes that make them safe to run as a
 //! script or to embed in a page.
 
+use m3_metric::slices::{self, Pace};
 use serde_json::Value;
 use std::io::Write as _;
 
@@ -44,13 +45,42 @@ impl Json {
 
     #[must_use]
     pub fn write(&self, value: &Value) -> Vec<u8> {
-        let text = if self.pretty { format!("{value:#}") } else { value.to_string() };
-        let mut out = Vec::with_capacity(text.len());
+        slices::complete(self.write_in_slices(value.clone()))
+    }
+
+    /// Writes a value and frees it, in [`slices`].
+    pub async fn write_in_slices(&self, value: Value) -> Vec<u8> {
+        let mut out = Vec::new();
         self.begin(&mut out, "");
-        // In JSON, these characters occur only within strings.
-        push_escaped(&mut out, &text, is_unsafe_in_script);
+        self.push_value(&mut out, 0, value, &mut Pace::default()).await;
         self.end(&mut out, "");
         out
+    }
+
+    async fn push_value(&self, out: &mut Vec<u8>, depth: usize, value: Value, pace: &mut Pace) {
+        pace.count(1).await;
+        slices::make_room(out, 0).await;
+
+        match value {
+            Value::Array(items) if !items.is_empty() => {
+                out.push(b'[');
+                for item in items {
+                    self.element(out, depth + 1);
+                    Box::pin(self.push_value(out, depth + 1, item, pace)).await;
+                }
+                self.close(out, depth, b']');
+            }
+            Value::Object(fields) if !fields.is_empty() => {
+                out.push(b'{');
+                for (key, field) in fields {
+                    self.key(out, depth + 1, &key);
+                    Box::pin(self.push_value(out, depth + 1, field, pace)).await;
+                }
+                self.close(out, depth, b'}');
+            }
+            // In JSON, these characters occur only within strings.
+            other => push_escaped(out, &other.to_string(), is_unsafe_in_script),
+        }
     }
 
     pub(super) fn begin(&self, out: &mut Vec<u8>, opening: &str) {

@@ -10,6 +10,7 @@ use crate::series::{EXPORTED_NAME, Range, Series, node_number};
 use crate::storage::{Selection, Storage};
 use m3_metric::go_regex::{Anchor, Budget, Captures, Regex};
 use m3_metric::labels::METRIC_NAME;
+use m3_metric::slices;
 use m3_metric::{Labels, MatchOp};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,10 +82,13 @@ pub async fn details(
     };
     search.for_each_series(&query, count).await?;
 
-    let counts = counts.into_iter().take(unless_zero(limit));
+    let mut rest = counts.into_iter();
+    let counts = rest.by_ref().take(unless_zero(limit));
     storage.reserve(counts.len() * OBJECT_BYTES)?;
     let values = counts.map(|(value, count)| json!({ "value": value, "count": count }));
-    Ok(json!({ "tag": tag, "values": values.collect::<Value>() }))
+    let values = storage.in_slices(slices::collect(values)).await?;
+    storage.in_slices(slices::drop_all(rest)).await?;
+    Ok(Value::from_iter([("tag", Value::from(tag)), ("values", Value::Array(values))]))
 }
 
 /// `/tags/findSeries`: the names of the series, with their tags.
@@ -97,7 +101,7 @@ pub async fn find_series(
     let mut names = BTreeSet::new();
     let search = Search { storage, range };
     search.for_each_series(&query, |series| names.extend([series.name])).await?;
-    Ok(names.into_iter().collect())
+    storage.in_slices(slices::collect(names.into_iter().map(Value::String))).await.map(Value::Array)
 }
 
 /// `/tags/autoComplete/tags`: the tags of the selected series, except those in the expressions.
@@ -112,7 +116,7 @@ pub async fn complete_tags(
     for expression in expressions {
         tags.remove(split(expression)?.0);
     }
-    Ok(completions(tags, prefix, limit))
+    storage.in_slices(completions(tags, prefix, limit)).await
 }
 
 /// `/tags/autoComplete/values`: the values of `tag` among the selected series.
@@ -133,16 +137,18 @@ pub async fn complete_values(
     let mut values = BTreeSet::new();
     if tag == NAME {
         let metrics = Selection::Labels(vec![query.metric_selector()]);
-        values.extend(search.values(&metrics, METRIC_NAME).await?);
+        let found = search.values(&metrics, METRIC_NAME).await?;
+        storage.in_slices(slices::for_each(found, |value| _ = values.insert(value))).await?;
         values.append(&mut search.first_paths(&query, completions_max(limit)).await?);
     } else if query.is_exact() {
-        values.extend(search.values(&query.selection(), label_of(tag)).await?);
+        let found = search.values(&query.selection(), label_of(tag)).await?;
+        storage.in_slices(slices::for_each(found, |value| _ = values.insert(value))).await?;
     } else {
         query.add(tag, MatchOp::NotEqual, "")?;
         let add = |series: Series| values.extend(series.tags.get(tag).map(str::to_owned));
         search.for_each_series(&query, add).await?;
     }
-    Ok(completions(values, prefix, limit))
+    storage.in_slices(completions(values, prefix, limit)).await
 }
 
 fn unless_zero(limit: Option<usize>) -> usize {
@@ -153,8 +159,11 @@ fn completions_max(limit: Option<usize>) -> usize {
     unless_zero(limit.or(Some(COMPLETIONS_DEFAULT)))
 }
 
-fn completions(all: BTreeSet<String>, prefix: &str, limit: Option<usize>) -> Value {
-    all.into_iter().filter(|it| it.starts_with(prefix)).take(completions_max(limit)).collect()
+async fn completions(all: BTreeSet<String>, prefix: &str, limit: Option<usize>) -> Value {
+    let mut found =
+        slices::filter_map(all, |it| it.starts_with(prefix).then_some(Value::String(it))).await;
+    slices::truncate(&mut found, completions_max(limit)).await;
+    Value::Array(found)
 }
 
 struct Search<'a> {
@@ -201,7 +210,7 @@ impl Search<'_> {
             self.storage.yield_now().await?;
         }
 
-        Ok(())
+        self.storage.in_slices(slices::drop_all(all)).await
     }
 
     async fn tags(&self, query: &TagQuery) -> Result<BTreeSet<String>> {

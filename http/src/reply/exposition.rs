@@ -6,9 +6,9 @@
 use super::json::{push_number, push_seconds};
 use crate::message::Request;
 use m3_formats::export::{is_plain_name, push_quoted};
-use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Element;
+use m3_metric::{Labels, slices};
 use std::borrow::Cow;
 use std::fmt::Write;
 
@@ -100,27 +100,29 @@ impl Exposition {
     }
 
     /// Serializes `samples`, which are sorted by metric name. Series without a name are omitted.
-    pub(super) fn page(self, samples: &[Element]) -> Vec<u8> {
+    pub(super) async fn page(self, samples: &[Element]) -> Vec<u8> {
         match self.language {
-            Syntax::Delimited => delimited::page(self, samples),
-            _ => self.text(samples).into_bytes(),
+            Syntax::Delimited => delimited::page(self, samples).await,
+            _ => self.text(samples).await.into_bytes(),
         }
     }
 
-    fn text(self, samples: &[Element]) -> String {
+    async fn text(self, samples: &[Element]) -> String {
         let is_open_metrics = self.language == Syntax::OpenMetrics;
         let mut out = String::new();
         let mut family = None;
-        for sample in samples.iter().filter(|sample| sample.histogram.is_none()) {
-            let Some(metric) = sample.labels.get(METRIC_NAME) else { continue };
+        let floats = samples.iter().filter(|sample| sample.histogram.is_none());
+        slices::write_each(&mut out, floats, |out, sample| {
+            let Some(metric) = sample.labels.get(METRIC_NAME) else { return };
             if family != Some(metric) {
                 family = Some(metric);
                 out.push_str("# TYPE ");
-                self.push_name(&mut out, metric, true);
+                self.push_name(out, metric, true);
                 out.push_str(if is_open_metrics { " unknown\n" } else { " untyped\n" });
             }
-            self.push_sample(&mut out, metric, sample);
-        }
+            self.push_sample(out, metric, sample);
+        })
+        .await;
 
         if is_open_metrics {
             out.push_str("# EOF\n");
@@ -222,13 +224,13 @@ mod tests {
         let wanted = "# TYPE a untyped\na{instance=\"x\",job=\"\\\"\\\\\\n\"} 1 1500\n\
                       a{job=\"y\",instance=\"\"} +Inf 1500\n# TYPE b_c untyped\n\
                       b_c{d_e=\"z\",instance=\"\"} 2.5 1500\n";
-        assert_eq!(text.text(&samples), wanted);
+        assert_eq!(slices::complete(text.text(&samples)), wanted);
 
         let wanted = "# TYPE \"b.c\" untyped\n{\"b.c\",\"d.e\"=\"z\",instance=\"\"} 2.5 1500\n";
-        assert_eq!(any.text(&samples[2..]), wanted);
+        assert_eq!(slices::complete(any.text(&samples[2..])), wanted);
         let open = Exposition { language: Syntax::OpenMetrics, ..text };
         let wanted = "# TYPE a unknown\na{job=\"y\",instance=\"\"} +Inf 1.5\n# EOF\n";
-        assert_eq!(open.text(&samples[1..2]), wanted);
+        assert_eq!(slices::complete(open.text(&samples[1..2])), wanted);
     }
     #[test]
     fn texts_leave_native_histograms_out() {
@@ -240,7 +242,10 @@ mod tests {
         };
 
         let page = |language| {
-            Exposition { language, ..Exposition::default() }.page(std::slice::from_ref(&histogram))
+            slices::complete(
+                Exposition { language, ..Exposition::default() }
+                    .page(std::slice::from_ref(&histogram)),
+            )
         };
         assert_eq!(page(Syntax::Text), b"");
         assert_eq!(page(Syntax::OpenMetrics), b"# EOF\n");

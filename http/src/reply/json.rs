@@ -3,7 +3,7 @@
 use crate::api::Notes;
 pub use m3_formats::export::push_seconds;
 pub use m3_formats::number::push_number;
-use m3_metric::Labels;
+use m3_metric::{Labels, slices};
 use std::fmt::{Display, Write};
 
 /// Appends `text` as a JSON string.
@@ -112,6 +112,28 @@ pub fn push_list<T>(out: &mut String, items: &[T], mut push: impl FnMut(&mut Str
         push(out, item);
     }
     out.push(']');
+}
+
+/// Like [`push_list`], in [`slices`].
+pub async fn push_long_list<T>(
+    out: &mut String,
+    items: impl IntoIterator<Item = T>,
+    mut push: impl FnMut(&mut String, T),
+) {
+    out.push('[');
+    slices::write_each(out, items.into_iter().enumerate(), |out, (index, item)| {
+        if index > 0 {
+            out.push(',');
+        }
+        push(out, item);
+    })
+    .await;
+    out.push(']');
+}
+
+/// Like [`push_strings`], in [`slices`]. It frees the strings.
+pub async fn push_many_strings(out: &mut String, items: impl IntoIterator<Item = String>) {
+    push_long_list(out, items, |out, item| push_string(out, &item)).await;
 }
 
 /// Appends a list of strings.

@@ -1,26 +1,25 @@
 //! Query results as JSON, within the `returned_*` limits of the request.
 
 use super::json::{
-    Object, push_labels, push_list, push_notes, push_number, push_seconds, push_string,
+    Object, push_labels, push_list, push_long_list, push_notes, push_number, push_seconds,
+    push_string,
 };
 use crate::api::{FetchLimits, Notes, QueryStats, StepSamples};
 use m3_io::time;
 use m3_metric::trace::TraceSpan;
 use m3_metric::value::{Element, Series, Value};
-use m3_metric::{Exemplar, Histogram, SeriesExemplars};
+use m3_metric::{Exemplar, Histogram, SeriesExemplars, slices};
 use std::fmt::Write;
 use std::ops::Range;
 use std::time::Duration;
 
 /// Bytes of a sample like `[1700000000,"1"],`. A response that grows is copied each time.
 const SAMPLE_BYTES_MIN: usize = 17;
-/// The bytes of a result that are written at once: some tens of microseconds.
-const SLICE_BYTES: usize = 16 << 10;
 /// The most steps whose text is shared between series: those of the longest range query.
 const SHARED_STEPS_MAX: usize = 11_000;
 
 /// The body of a response with exemplars.
-pub(super) fn exemplars(series: &[SeriesExemplars], notes: &Notes) -> String {
+pub(super) async fn exemplars(series: Vec<SeriesExemplars>, notes: &Notes) -> String {
     let push = |body: &mut String, Exemplar { timestamp, value_bits, labels }: &Exemplar| {
         body.push_str("{\"labels\":");
         push_labels(body, labels);
@@ -32,13 +31,14 @@ pub(super) fn exemplars(series: &[SeriesExemplars], notes: &Notes) -> String {
     };
 
     let mut body = String::from("{\"status\":\"success\",\"data\":");
-    push_list(&mut body, series, |body, SeriesExemplars { series, exemplars }| {
+    push_long_list(&mut body, series, |body, SeriesExemplars { series, exemplars }| {
         body.push_str("{\"seriesLabels\":");
-        push_labels(body, series);
+        push_labels(body, &series);
         body.push_str(",\"exemplars\":");
-        push_list(body, exemplars, push);
+        push_list(body, &exemplars, push);
         body.push('}');
-    });
+    })
+    .await;
 
     push_notes(&mut body, notes);
     body.push_str("}\n");
@@ -65,102 +65,62 @@ impl ReturnedCounts {
     }
 }
 
-/// Writes the body of a result, a slice at a time.
-pub(super) struct ValueWriter<'a> {
-    value: &'a Value,
-    pub(super) notes: &'a Notes,
+/// Writes the body of a result and frees it, in [`slices`].
+pub(super) async fn result(
+    value: Value,
+    notes: &Notes,
+    limits: &FetchLimits,
     step_size_ms: Option<i64>,
-    /// Set if the query is traced.
-    begun: Option<time::Monotonic>,
-    body: String,
-    returned: ReturnedCounts,
-    steps: StepTexts,
-    /// The series that are in the body.
-    written: usize,
-}
+) -> (String, ReturnedCounts) {
+    let begun = notes.trace.as_ref().map(|_| time::now());
+    let mut body = String::with_capacity(256);
+    let mut returned = ReturnedCounts::default();
+    body.push_str("{\"status\":\"success\",\"data\":{\"resultType\":");
 
-impl<'a> ValueWriter<'a> {
-    pub(super) fn new(
-        value: &'a Value,
-        notes: &'a Notes,
-        limits: &FetchLimits,
-        step_size_ms: Option<i64>,
-    ) -> Self {
-        let begun = notes.trace.as_ref().map(|_| time::now());
-        let mut body = String::with_capacity(256);
-        let mut returned = ReturnedCounts::default();
-        let mut steps = StepTexts::default();
-        body.push_str("{\"status\":\"success\",\"data\":{\"resultType\":");
-
-        match value {
-            Value::Scalar { time_ms, value } => {
-                body.push_str("\"scalar\",\"result\":");
-                push_sample(&mut body, *time_ms, *value);
-            }
-            Value::String { time_ms, text } => {
-                body.push_str("\"string\",\"result\":[");
-                push_seconds(&mut body, *time_ms);
-                body.push(',');
-                push_string(&mut body, text);
-                body.push(']');
-            }
-            Value::Vector(elements) => {
-                returned = choose(elements.iter().map(|_| 1), limits);
-                body.push_str("\"vector\",\"result\":[");
-            }
-            Value::Matrix(series) => {
-                let lengths = series.iter().map(|one| one.points.len() + one.histograms.len());
-                returned = choose(lengths, limits);
-                steps = StepTexts::of(&series[..returned.series]);
-                body.push_str("\"matrix\",\"result\":[");
-                body.reserve(returned.samples * SAMPLE_BYTES_MIN);
-            }
+    match value {
+        Value::Scalar { time_ms, value } => {
+            body.push_str("\"scalar\",\"result\":");
+            push_sample(&mut body, time_ms, value);
         }
-        Self { value, notes, step_size_ms, begun, body, returned, steps, written: 0 }
-    }
-
-    /// Writes the next series. Returns whether any are left.
-    pub(super) fn write_slice(&mut self) -> bool {
-        let body = &mut self.body;
-        let until = body.len() + SLICE_BYTES;
-        while self.written < self.returned.series && body.len() < until {
-            if self.written > 0 {
-                body.push(',');
-            }
-            match self.value {
-                Value::Vector(elements) => push_element(body, &elements[self.written]),
-                Value::Matrix(series) => {
-                    push_series(body, &series[self.written], &self.steps, self.step_size_ms);
-                }
-                Value::Scalar { .. } | Value::String { .. } => unreachable!("they have no series"),
-            }
-            self.written += 1;
-        }
-        self.written < self.returned.series
-    }
-
-    /// Writes all that is left.
-    pub(super) fn finish(mut self) -> (String, ReturnedCounts) {
-        while self.write_slice() {}
-        let Self { value, notes, begun, mut body, returned, .. } = self;
-        if matches!(value, Value::Vector(_) | Value::Matrix(_)) {
+        Value::String { time_ms, text } => {
+            body.push_str("\"string\",\"result\":[");
+            push_seconds(&mut body, time_ms);
+            body.push(',');
+            push_string(&mut body, &text);
             body.push(']');
         }
-
-        if let Some(stats) = &notes.stats {
-            body.push_str(",\"stats\":");
-            push_stats(&mut body, stats);
+        Value::Vector(mut elements) => {
+            returned = choose(elements.iter().map(|_| 1), limits);
+            slices::truncate(&mut elements, returned.series).await;
+            body.push_str("\"vector\",\"result\":");
+            push_long_list(&mut body, elements, |body, one| push_element(body, &one)).await;
         }
+        Value::Matrix(mut series) => {
+            let lengths = series.iter().map(|one| one.points.len() + one.histograms.len());
+            returned = choose(lengths, limits);
+            slices::truncate(&mut series, returned.series).await;
 
-        body.push('}');
-        push_notes(&mut body, notes);
-        if let (Some(trace), Some(begun)) = (&notes.trace, begun) {
-            push_trace(&mut body, trace, time::now().since(begun), &returned);
+            let steps = StepTexts::of(&series);
+            body.push_str("\"matrix\",\"result\":");
+            body.reserve(returned.samples * SAMPLE_BYTES_MIN);
+            let push = |body: &mut String, one| push_series(body, &one, &steps, step_size_ms);
+            push_long_list(&mut body, series, push).await;
         }
-
-        body.push_str("}\n");
-        (body, returned)
     }
+
+    if let Some(stats) = &notes.stats {
+        body.push_str(",\"stats\":");
+        push_stats(&mut body, stats);
+    }
+
+    body.push('}');
+    push_notes(&mut body, notes);
+    if let (Some(trace), Some(begun)) = (&notes.trace, begun) {
+        push_trace(&mut body, trace, time::now().since(begun), &returned);
+    }
+
+    body.push_str("}\n");
+    (body, returned)
 }
 
 /// How many series fit. A series that does not fit as a whole is omitted, with all series after it.

@@ -32,6 +32,7 @@ pub(crate) struct SeriesFilter<'a> {
     /// One bit per series of `span`. It is made when many runs have been tested.
     bits: OnceCell<Vec<u8>>,
     tested: Cell<u32>,
+    tested_without_bits_max: u32,
 }
 
 /// A union keeps its runs in a list as long as there are at most one for this many series: sorting
@@ -134,7 +135,20 @@ impl<'a> SeriesFilter<'a> {
         // The caller's set may come from a later state of the index, or have series of another.
         let start = set.min().map_or(all.end, |first| first.max(all.start));
         let end = set.max().map_or(start, |last| last.saturating_add(1).min(all.end));
-        Self { set, span: start..end, bits: OnceCell::new(), tested: Cell::new(0) }
+        Self {
+            set,
+            span: start..end,
+            bits: OnceCell::new(),
+            tested: Cell::new(0),
+            tested_without_bits_max: RUNS_WITHOUT_BITS_MAX,
+        }
+    }
+
+    /// Like [`Self::new`], for one part of a listing. Each part would make the bits again, so they
+    /// are made only when the lookups have cost as much.
+    pub(crate) fn for_part(set: &'a RoaringBitmap, all: Range<u32>) -> Self {
+        let lookups = (set.len() / SERIES_PER_LOOKUP) as u32;
+        Self { tested_without_bits_max: lookups.max(RUNS_WITHOUT_BITS_MAX), ..Self::new(set, all) }
     }
 
     #[cold]
@@ -161,7 +175,7 @@ impl<'a> SeriesFilter<'a> {
         }
 
         self.tested.set(self.tested.get().saturating_add(1));
-        if run.end - run.start > RUN_BITS_MAX || self.tested.get() <= RUNS_WITHOUT_BITS_MAX {
+        if run.end - run.start > RUN_BITS_MAX || self.tested.get() <= self.tested_without_bits_max {
             return self.set.range(run).next().is_some();
         }
 

@@ -4,6 +4,7 @@ use super::LabelTable;
 use super::layout::{Column, Group, MetricRows, Values};
 use super::numbers::Numbers;
 use crate::postings::Postings;
+use m3_metric::slices::{self, ITEMS_PER_SLICE, Pace};
 
 impl LabelTable {
     /// The label names of the rows in `among`, or of all rows if it is `None`; sorted.
@@ -37,26 +38,45 @@ impl LabelTable {
     /// The values of label `name` of the rows in `among`, or of all rows if it is `None`; sorted.
     #[must_use]
     pub fn label_values(&self, name: &str, among: Option<&Postings>) -> Vec<String> {
+        slices::complete(self.first_label_values(name, among, usize::MAX))
+    }
+
+    /// The first `most` of [`Self::label_values`], in [`slices`].
+    pub async fn first_label_values(
+        &self,
+        name: &str,
+        among: Option<&Postings>,
+        most: usize,
+    ) -> Vec<String> {
         let Some(name) = self.name(name) else { return Vec::new() };
         let texts = &self.layout.names[name as usize].texts;
-        let seen = among.map(|among| self.numbers_among(name, among));
-        let mut values = Vec::new();
+        let (seen, count) = match among {
+            Some(among) => self.numbers_among(name, among).await,
+            None => (Numbers::all(texts.count), texts.count),
+        };
 
-        match seen {
-            // Reading one value decodes half of its block.
-            Some((seen, count)) if count as usize * texts.block_len < texts.count as usize => {
-                for number in seen.iter() {
-                    let mut value = Vec::new();
-                    values.extend(
-                        texts.append(&self.bytes, number, &mut value).map(|()| text(&value)),
-                    );
-                }
-            }
-            _ => texts.each(&self.bytes, |number, value| {
-                if seen.as_ref().is_none_or(|(seen, _)| seen.contains(number)) {
+        // Reading one value decodes half of its block.
+        if count as usize * texts.block_len < texts.count as usize {
+            let values = slices::filter_map(seen.iter().take(most), |number| {
+                let mut value = Vec::new();
+                texts.append(&self.bytes, number, &mut value).map(|()| text(&value))
+            });
+            return values.await;
+        }
+
+        let mut values = Vec::with_capacity(most.min(count as usize));
+        for block in (0..texts.blocks()).step_by(ITEMS_PER_SLICE) {
+            let last = (block + ITEMS_PER_SLICE) * texts.block_len;
+            texts.each_from(&self.bytes, block, |number, value| {
+                if values.len() < most && seen.contains(number) {
                     values.push(text(value));
                 }
-            }),
+                (number as usize) < last
+            });
+            if values.len() == most || last >= texts.count as usize {
+                break;
+            }
+            slices::pause().await;
         }
         values
     }
@@ -68,7 +88,7 @@ impl LabelTable {
     }
 
     /// The numbers of the values that the rows have, and how many they are.
-    fn numbers_among(&self, name: u32, among: &Postings) -> (Numbers, u32) {
+    async fn numbers_among(&self, name: u32, among: &Postings) -> (Numbers, u32) {
         let all = self.layout.names[name as usize].texts.count;
         let mut seen = Numbers::new(all);
         let mut count = 0;
@@ -77,7 +97,9 @@ impl LabelTable {
             count == all
         };
 
+        let mut pace = Pace::default();
         for (part, group) in self.parts() {
+            pace.count_series(group.rows as usize).await;
             let is_complete = if self.layout.metric == Some(name) {
                 has_any(among, part, group) && completes(part.metric)
             } else {

@@ -164,7 +164,12 @@ impl Texts {
     }
 
     /// Calls `each` with all values from block `block` on, until it returns false.
-    fn each_from(&self, bytes: &[u8], block: usize, mut each: impl FnMut(u32, &[u8]) -> bool) {
+    pub(super) fn each_from(
+        &self,
+        bytes: &[u8],
+        block: usize,
+        mut each: impl FnMut(u32, &[u8]) -> bool,
+    ) {
         let mut whole = Vec::new();
         let mut number = u32::try_from(block * self.block_len).unwrap_or(u32::MAX);
         let mut values = self.block(bytes, block);

@@ -81,13 +81,18 @@ pub async fn append<B: Buffer>(out: &mut B, more: &B) {
 /// Lets a large buffer take `bytes` and one more slice without growing.
 pub async fn make_room<B: Buffer>(out: &mut B, bytes: usize) {
     let len = out.as_ref().len() + bytes;
-    if len < 2 * ROOM_BYTES || len + ROOM_BYTES <= out.capacity() {
-        return;
+    if len >= 2 * ROOM_BYTES && len + ROOM_BYTES > out.capacity() {
+        grow(out, (len + ROOM_BYTES).max(2 * out.capacity())).await;
     }
+}
 
-    let mut larger = B::with_capacity((len + ROOM_BYTES).max(2 * out.capacity()));
-    copy(&mut larger, out).await;
-    *out = larger;
+/// Gives a buffer at least this capacity.
+pub async fn grow<B: Buffer>(out: &mut B, capacity: usize) {
+    if capacity > out.capacity() {
+        let mut larger = B::with_capacity(capacity);
+        copy(&mut larger, out).await;
+        *out = larger;
+    }
 }
 
 async fn copy<B: Buffer>(to: &mut B, from: &B) {

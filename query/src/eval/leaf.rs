@@ -1,146 +1,90 @@
 //! The rows of a fragment, once all cores have sent theirs.
 //!
-//! There may be millions, so every stage works in pieces: the folds of the cores are merged and
-//! turned into rows, the rows are sorted in runs, and the runs are merged.
+//! There may be millions, so every stage works in slices: the folds of the cores are merged and
+//! turned into rows, and the rows are sorted.
 
-use crate::annotation::Pos;
+use super::Evaluator;
 use crate::error::QueryError;
 use crate::fold::Fold;
-use crate::matrix::{Data, Row, merge_equal, sort_key};
-use crate::work::{Context, Pieces};
-use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use crate::fragment::Body;
+use crate::matrix::{Data, merge_equal};
+use crate::work::ROW_CELLS;
+use m3_metric::slices;
 
-/// The groups that one piece merges or turns into rows.
-const GROUPS_AT_ONCE: usize = 256;
-/// The rows that one piece sorts.
-const RUN_ROWS: usize = 4096;
-/// Hashing or comparing the labels of a row costs as much as touching this many cells.
-const ROW_CELLS: usize = 50;
-
-/// The post-processing of a fragment's rows.
-#[derive(Clone, Copy)]
-pub(super) struct LeafShape {
-    /// Whether rows may have equal labels.
-    pub(super) merges: bool,
-    /// Whether the rows' names are still to be dropped.
-    pub(super) marks: bool,
-    /// The number of steps over which the only step is repeated.
-    pub(super) repeat: Option<usize>,
-    pub(super) samples_max: u64,
-}
-
-/// The sort key of a row, and its position among the unsorted ones.
-type Entry = (Vec<u8>, usize);
-
-/// Combines the results of all cores into rows in order of their labels.
-pub(super) struct LeafTask {
-    shape: LeafShape,
-    pos: Pos,
-    /// In order of the cores. The others are merged into the first.
-    folds: VecDeque<Fold>,
-    rows: Vec<Row>,
-    /// What is left of each sorted run of `rows`.
-    runs: Vec<std::vec::IntoIter<Entry>>,
-    /// The least entry of each run.
-    heads: BinaryHeap<Reverse<Entry>>,
-    sorted: Vec<Row>,
-    pieces_done: usize,
-}
-
-impl LeafTask {
-    pub(super) fn new(shape: LeafShape, pos: Pos, folds: VecDeque<Fold>, rows: Vec<Row>) -> Self {
-        Self {
-            shape,
-            pos,
-            folds,
-            rows,
-            runs: Vec::new(),
-            heads: BinaryHeap::default(),
-            sorted: Vec::new(),
-            pieces_done: 0,
-        }
-    }
-
-    /// Merges some groups of the second fold into the first, or else makes rows of some of those.
-    fn reduce_folds(&mut self, cx: &mut Context) -> usize {
-        if self.folds.len() == 1 && self.folds[0].unsettled() > 0 {
-            return self.folds[0].settle_one();
-        }
-
-        let at = usize::from(self.folds.len() > 1);
-        let part = self.folds[at].split_off(GROUPS_AT_ONCE).or_else(|| self.folds.remove(at));
-        let part = part.expect("a fold is left");
-        let cost = part.cells() + part.group_count() * ROW_CELLS;
-        if at == 0 {
-            self.rows.extend(part.finish(self.pos, &mut cx.annotations));
-        } else {
-            self.folds[0].merge(part);
-        }
-        cost
-    }
-
-    fn has_unsorted_rows(&self) -> bool {
-        self.runs.len() * RUN_ROWS < self.rows.len()
-    }
-
-    fn sort_run(&mut self) -> usize {
-        let rows = self.rows.iter().zip(0..).skip(self.runs.len() * RUN_ROWS).take(RUN_ROWS);
-        let mut run: Vec<Entry> = rows.map(|(row, at)| (sort_key(&row.labels), at)).collect();
-        run.sort_unstable();
-        let cost = run.len() * ROW_CELLS;
-        let mut run = run.into_iter();
-        self.heads.extend(run.next().map(Reverse));
-        self.runs.push(run);
-        cost
-    }
-
-    /// Takes the rows with the least labels.
-    fn take_least(&mut self) -> Result<usize, QueryError> {
-        let first = self.sorted.len();
-        while let Some(Reverse((key, at))) = self.heads.pop() {
-            self.heads.extend(self.runs[at / RUN_ROWS].next().map(Reverse));
-            let mut row = std::mem::take(&mut self.rows[at]);
-            row.drops_name |= self.shape.marks;
-            self.sorted.push(row);
-            if !self.shape.merges || self.heads.peek().is_none_or(|next| next.0.0 != key) {
-                break;
+impl Evaluator {
+    /// The rows of all cores, in order of their labels. If `renamed`, the rows have lost labels
+    /// that distinguished them, and rows with equal labels are merged, from whichever core. The
+    /// only step is repeated over `repeat` steps.
+    pub(super) async fn leaf(
+        &mut self,
+        fragment: usize,
+        repeat: Option<usize>,
+        renamed: bool,
+    ) -> Result<Data, QueryError> {
+        let mut lists = Vec::new();
+        let mut folded: Option<Fold> = None;
+        for body in self.take_bodies(fragment, repeat) {
+            match (body, &mut folded) {
+                (Body::Rows(rows), _) => lists.push(rows),
+                (Body::Fold(first), None) => folded = Some(first),
+                (Body::Fold(more), Some(fold)) => {
+                    self.context.spend(more.group_count() * ROW_CELLS).await;
+                    fold.merge(more).await;
+                }
+                (Body::Raw(_), _) => {}
             }
         }
 
-        if self.sorted.len() > first + 1 {
-            let equal = self.sorted.split_off(first);
-            self.sorted.extend(merge_equal(equal)?);
+        let planned = &self.plan.fragments[fragment];
+        if let Some(fold) = folded {
+            let pos = planned.work.aggregation.as_ref().map(|aggregation| aggregation.pos);
+            lists.push(fold.finish(pos.unwrap_or_default(), &mut self.context).await);
         }
-        Ok(ROW_CELLS)
-    }
-}
+        let mut rows = slices::concat(lists).await;
+        slices::sort_by(&mut rows, |a, b| a.labels.cmp(&b.labels)).await;
 
-impl Pieces for LeafTask {
-    fn count(&self) -> usize {
-        let is_done = self.folds.is_empty() && !self.has_unsorted_rows() && self.heads.is_empty();
-        self.pieces_done + usize::from(!is_done)
-    }
-
-    fn piece(&mut self, _: usize, cx: &mut Context) -> Result<usize, QueryError> {
-        self.pieces_done += 1;
-        if !self.folds.is_empty() {
-            Ok(self.reduce_folds(cx))
-        } else if self.has_unsorted_rows() {
-            Ok(self.sort_run())
-        } else {
-            self.take_least()
+        let marks = renamed && planned.options.keeps_names;
+        if marks {
+            slices::for_each(&mut rows, |row| row.drops_name = true).await;
         }
-    }
+        if !planned.work.strip.is_empty() || renamed && !marks {
+            let pairs = rows.array_windows().map(|[a, b]| u64::from(a.labels == b.labels));
+            if slices::sum(pairs).await > 0 {
+                rows = merge_equal(rows).await?;
+            }
+        }
 
-    fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
-        let mut rows = std::mem::take(&mut self.sorted);
-        if let Some(count) = self.shape.repeat {
-            if rows.len().saturating_mul(count) as u64 > self.shape.samples_max {
+        if let Some(count) = repeat {
+            if rows.len().saturating_mul(count) as u64 > self.plan.params.samples_max {
                 return Err(QueryError::TooManySamples);
             }
-            rows.iter_mut().for_each(|row| row.repeat(count));
+            for row in &mut rows {
+                row.repeat(count);
+                self.context.spend(count + ROW_CELLS).await;
+            }
         }
         Ok(Data::Matrix(rows))
+    }
+
+    pub(super) async fn raw_leaf(&mut self, fragment: usize) -> Data {
+        let lists = self.take_bodies(fragment, None).into_iter().map(|body| match body {
+            Body::Raw(rows) => rows,
+            Body::Rows(_) | Body::Fold(_) => Vec::new(),
+        });
+        let mut rows = slices::concat(lists.collect()).await;
+        slices::sort_by(&mut rows, |a, b| a.labels.cmp(&b.labels)).await;
+        Data::Raw(rows)
+    }
+
+    /// The results of all cores. Their annotations and counts are added to those of the query.
+    fn take_bodies(&mut self, fragment: usize, repeat: Option<usize>) -> Vec<Body> {
+        let counting = self.plan.fragments[fragment].options.counting;
+        let partials = std::mem::take(&mut self.partials[fragment]).into_iter();
+        let bodies = partials.map(|partial| {
+            self.context.annotations.merge(partial.annotations);
+            self.context.counts.merge(counting, &partial.counts, repeat);
+            partial.body
+        });
+        bodies.collect()
     }
 }

@@ -1,6 +1,6 @@
-//! Starts the evaluation of each kind of plan node.
+//! Evaluates each kind of plan node.
 
-use super::Evaluation;
+use super::Evaluator;
 use super::window::WindowTask;
 use crate::aggregate;
 use crate::binary::{self, of_scalars};
@@ -16,12 +16,15 @@ use crate::operator::BinaryOp;
 use crate::plan::ValueType;
 use crate::plan::node::Op;
 use crate::window::ScalarArg;
-use crate::work::Start;
-use m3_metric::Labels;
+use crate::work::{Context, Pieces, ROW_CELLS};
+use m3_metric::{Labels, slices};
 
-impl Evaluation {
-    /// Starts a node whose inputs are evaluated.
-    pub(super) fn begin(&mut self, at: usize) -> Result<Start, QueryError> {
+const SORT_WARNING: &str =
+    "sort is ineffective for range queries since results are always ordered by labels";
+
+impl Evaluator {
+    /// Evaluates a node whose inputs are evaluated.
+    pub(super) async fn evaluate(&mut self, at: usize) -> Result<Data, QueryError> {
         let node = &self.plan.nodes[at];
         let op = node.op.clone();
         let args = node.args.clone();
@@ -30,36 +33,35 @@ impl Evaluation {
         let source_grid = args.first().map_or(grid, |a| self.plan.nodes[*a].grid);
         let mut inputs = args.iter().map(|a| self.take(*a)).collect::<Vec<_>>().into_iter();
         let mut next = || inputs.next().expect("the planner gave every input");
+        let times_ms = (0..grid.count).map(|step| grid.time(step));
+        let cx = &mut self.context;
 
         Ok(match op {
-            Op::Empty(ValueType::Scalar) => done(Data::Scalar(Vec::new())),
-            Op::Empty(_) | Op::Nothing => Start::empty(),
-            Op::Number(value) => done(Data::Scalar(vec![value; grid.count])),
-            Op::Text(text) => done(Data::Text(text)),
-            Op::Time => {
-                let times = (0..grid.count).map(|i| seconds(grid.time(i)));
-                done(Data::Scalar(times.collect()))
-            }
+            Op::Empty(ValueType::Scalar) => Data::Scalar(Vec::new()),
+            Op::Empty(_) | Op::Nothing => Data::Matrix(Vec::new()),
+            Op::Number(value) => Data::Scalar(vec![value; grid.count]),
+            Op::Text(text) => Data::Text(text),
+            Op::Time => Data::Scalar(times_ms.map(seconds).collect()),
             Op::Leaf { fragment, repeats, renamed } => {
-                self.leaf(fragment, repeats.then_some(grid.count), renamed)
+                self.leaf(fragment, repeats.then_some(grid.count), renamed).await?
             }
-            Op::RawLeaf { fragment } => done(self.raw_leaf(fragment)),
-            Op::Points => done(points(next(), source_grid)),
+            Op::RawLeaf { fragment } => self.raw_leaf(fragment).await,
+            Op::Points => points(next(), source_grid, cx).await,
             Op::Window(call) => {
                 let source = next();
                 let args = inputs.map(|a| ScalarArg::Steps(a.into_scalar())).collect();
-                Start::task(WindowTask::new(call, counting, source, source_grid, args))
+                WindowTask::new(call, counting, source, source_grid, args).run(cx).await?
             }
             Op::AbsentOverTime(labels) | Op::Absent(labels) => {
-                done(absent(&next().into_rows(), labels, grid))
+                absent(next().into_rows(), labels, grid).await
             }
-            Op::DropNames => Start::task(DropNames { rows: next().into_rows() }),
-            Op::Negate => negate(next(), grid),
-            Op::ScalarBinary(op) => done(scalar_binary(op, next(), next())),
+            Op::DropNames => DropNames { rows: next().into_rows() }.run(cx).await?,
+            Op::Negate => negate(next(), grid, cx).await?,
+            Op::ScalarBinary(op) => scalar_binary(op, next(), next()),
             Op::ScalarExtreme { max } => {
                 let pick = if max { go_max } else { go_min };
                 let pairs = next().into_scalar().into_iter().zip(next().into_scalar());
-                done(Data::Scalar(pairs.map(|(a, b)| pick(a, b)).collect()))
+                Data::Scalar(pairs.map(|(a, b)| pick(a, b)).collect())
             }
             Op::VectorScalar(call) => {
                 let mut sides = [next(), next()];
@@ -67,65 +69,60 @@ impl Evaluation {
                     sides.reverse();
                 }
                 let [vector, scalar] = sides;
-                Start::task(VectorScalarTask::new(call, vector.into_rows(), scalar.into_scalar()))
+                let task = VectorScalarTask::new(call, vector.into_rows(), scalar.into_scalar());
+                task.run(cx).await?
             }
-            Op::Binary(call) => binary::start(&call, next().into_rows(), next().into_rows()),
+            Op::Binary(call) => {
+                binary::evaluate(&call, next().into_rows(), next().into_rows(), cx).await?
+            }
             Op::Aggregate(call) => {
                 let param = (args.len() > 1).then(&mut next);
                 let rows = next().into_rows();
-                self.marked = names::marked(&call, &rows);
-                aggregate::start(&call, rows, param, &mut self.context)?
+                let marked = names::marked(&call, &rows).await;
+                let mut data = aggregate::evaluate(&call, rows, param, cx).await?;
+                names::mark(&mut data, marked).await;
+                data
             }
             Op::Map(function) => {
                 let rows = next().into_rows();
                 let args = inputs.map(Data::into_scalar).collect();
-                Start::task(MapTask { function, rows, args, grid })
+                MapTask { function, rows, args, grid }.run(cx).await?
             }
             Op::DateNow(part) => {
-                let values =
-                    (0..grid.count).map(|i| part.of(grid.time(i).div_euclid(1000))).collect();
-                done(unlabelled(values))
+                unlabelled(times_ms.map(|ms| part.of(ms.div_euclid(1000))).collect())
             }
-            Op::ToVector => done(unlabelled(next().into_scalar())),
-            Op::ToScalar => done(Data::Scalar(only_sample(&next().into_rows(), grid.count))),
-            Op::Sort { descending } => done(sort(next().into_rows(), descending)),
+            Op::ToVector => unlabelled(next().into_scalar()),
+            Op::ToScalar => Data::Scalar(only_sample(next().into_rows(), grid.count).await),
+            Op::Sort { descending } => sort(next().into_rows(), descending).await,
             Op::SortByLabel { names, descending } => {
-                done(sort_by_labels(next().into_rows(), &names, descending))
+                sort_by_labels(next().into_rows(), &names, descending).await
             }
             Op::SortWarning(pos) => {
-                self.context.annotations.warn(
-                    "sort is ineffective for range queries since results are always ordered by \
-                     labels",
-                    pos,
-                );
-                done(next())
+                cx.annotations.warn(SORT_WARNING, pos);
+                next()
             }
-            Op::Label(change) => Start::task(LabelTask { change, rows: next().into_rows() }),
+            Op::Label(change) => LabelTask { change, rows: next().into_rows() }.run(cx).await?,
             Op::Info(call) => {
                 let rows = next().into_rows();
-                Start::task(InfoTask::new(call, rows, next().into_rows()))
+                InfoTask::new(call, rows, next().into_rows()).await.run(cx).await?
             }
             Op::Histogram(call) => {
                 let mut inputs: Vec<Data> = inputs.collect();
                 let rows = inputs.pop().map(Data::into_rows).unwrap_or_default();
                 let args = inputs.into_iter().map(Data::into_scalar).collect();
-                let delays_names = self.context.delays_names;
-                Start::task(HistogramTask::new(call, grid, rows, args, delays_names))
+                HistogramTask::new(call, grid, rows, args, cx.delays_names).await.run(cx).await?
             }
         })
     }
 }
 
-fn sort_by_labels(mut rows: Vec<Row>, names: &[String], descending: bool) -> Data {
-    rows.sort_by(|a, b| {
+async fn sort_by_labels(mut rows: Vec<Row>, names: &[String], descending: bool) -> Data {
+    slices::sort_by(&mut rows, |a, b| {
         let order = compare_by_labels(names, &a.labels, &b.labels);
         if descending { order.reverse() } else { order }
-    });
+    })
+    .await;
     Data::Matrix(rows)
-}
-
-const fn done(data: Data) -> Start {
-    Start::Done(data)
 }
 
 /// One row without labels.
@@ -137,7 +134,7 @@ fn unlabelled(values: Vec<f64>) -> Data {
     Data::Matrix(if row.values.is_empty() { Vec::new() } else { vec![row] })
 }
 
-fn points(data: Data, grid: Grid) -> Data {
+async fn points(data: Data, grid: Grid, cx: &mut Context) -> Data {
     match data {
         Data::Matrix(rows) => {
             let raw = rows.into_iter().map(|mut row| {
@@ -147,16 +144,21 @@ fn points(data: Data, grid: Grid) -> Data {
                 let (times_ms, values) = row.samples().map(|(s, v)| (grid.time(s), v)).unzip();
                 RawRow { labels: row.labels, times_ms, values, histograms }
             });
-            Data::Raw(raw.filter(|row| row.len() > 0).collect())
+            let mut all = Vec::with_capacity(raw.len());
+            for row in raw {
+                cx.spend(2 * row.len() + ROW_CELLS).await;
+                all.extend((row.len() > 0).then_some(row));
+            }
+            Data::Raw(all)
         }
         other => other,
     }
 }
 
 /// A row with the value 1 at the steps where no row has a sample.
-fn absent(rows: &[Row], labels: Labels, grid: Grid) -> Data {
+async fn absent(rows: Vec<Row>, labels: Labels, grid: Grid) -> Data {
     let mut row = Row::new(labels);
-    for (step, found) in any_present(rows, grid.count).into_iter().enumerate() {
+    for (step, found) in any_present(rows, grid.count).await.into_iter().enumerate() {
         if !found {
             row.push(step, 1.0);
         }
@@ -164,15 +166,15 @@ fn absent(rows: &[Row], labels: Labels, grid: Grid) -> Data {
     Data::Matrix(if row.values.is_empty() { Vec::new() } else { vec![row] })
 }
 
-fn negate(data: Data, grid: Grid) -> Start {
-    match data {
-        Data::Scalar(values) => done(Data::Scalar(values.into_iter().map(|v| -v).collect())),
+async fn negate(data: Data, grid: Grid, cx: &mut Context) -> Result<Data, QueryError> {
+    Ok(match data {
+        Data::Scalar(values) => Data::Scalar(values.into_iter().map(|v| -v).collect()),
         other => {
             let rows = other.into_rows();
             let args = Vec::new();
-            Start::task(MapTask { function: MapFunction::Negate, rows, args, grid })
+            MapTask { function: MapFunction::Negate, rows, args, grid }.run(cx).await?
         }
-    }
+    })
 }
 
 fn scalar_binary(op: BinaryOp, left: Data, right: Data) -> Data {
@@ -182,13 +184,14 @@ fn scalar_binary(op: BinaryOp, left: Data, right: Data) -> Data {
 
 /// Rows of one step in order of value; NaN comes last either way. Histograms have no order and are
 /// omitted.
-fn sort(mut rows: Vec<Row>, descending: bool) -> Data {
-    rows.iter_mut().for_each(Row::keep_floats);
-    rows.retain(|row| !row.is_empty());
-    rows.sort_by(|a, b| {
+async fn sort(mut rows: Vec<Row>, descending: bool) -> Data {
+    slices::for_each(&mut rows, Row::keep_floats).await;
+    slices::retain(&mut rows, |row| !row.is_empty()).await;
+    slices::sort_by(&mut rows, |a, b| {
         let a = a.at(0);
         let b = b.at(0);
         if a.is_nan() || b.is_nan() || descending { nan_first(b, a) } else { nan_first(a, b) }
-    });
+    })
+    .await;
     Data::Matrix(rows)
 }

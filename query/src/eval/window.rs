@@ -151,7 +151,7 @@ impl Pieces for WindowTask {
         series + self.pauses
     }
 
-    fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
         if !self.scratch.portion.is_resumed() {
             self.begin_series(index - self.pauses, cx);
         }
@@ -188,7 +188,7 @@ impl Pieces for WindowTask {
         Ok(touched)
     }
 
-    fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
-        merge_equal(std::mem::take(&mut self.out)).map(Data::Matrix)
+    async fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+        merge_equal(std::mem::take(&mut self.out)).await.map(Data::Matrix)
     }
 }

@@ -32,7 +32,7 @@ fn parts_merge_to_the_whole() {
         let mut parts = [Fold::new(op, grouping.clone()), Fold::new(op, grouping.clone())];
         rows.iter().enumerate().for_each(|(i, r)| parts[i % 2].add(r));
         let [mut first, second] = parts;
-        first.merge(second);
+        slices::complete(first.merge(second));
 
         let bits = |rows: Vec<Row>| -> Vec<(Labels, Vec<u64>)> {
             let bits = |r: &Row| r.values.iter().map(|v| v.to_bits()).collect();
@@ -40,9 +40,13 @@ fn parts_merge_to_the_whole() {
             all.sort();
             all
         };
-        let mut notes = Annotations::default();
-        let first = first.finish(Pos::default(), &mut notes);
-        assert_eq!(bits(first), bits(whole.finish(Pos::default(), &mut notes)), "{op:?}");
+        let mut cx = Context::default();
+        let first = slices::complete(first.finish(Pos::default(), &mut cx));
+        assert_eq!(
+            bits(first),
+            bits(slices::complete(whole.finish(Pos::default(), &mut cx))),
+            "{op:?}"
+        );
     }
 }
 

@@ -4,9 +4,10 @@ use super::*;
 use crate::error::QueryError;
 use crate::promql::{parse, plan};
 use crate::resolution::Resolutions;
+use crate::work::Context;
 use crate::{Evaluation, Plan, QueryParams, Samples, Step};
 use m3_metric::value::Value;
-use m3_metric::{Labels, MatchOp, Matcher};
+use m3_metric::{Labels, MatchOp, Matcher, slices};
 
 fn planned(text: &str, samples_max: u64) -> Plan {
     let params = QueryParams { samples_max, ..QueryParams::range(600_000, 900_000, 60_000) };
@@ -41,7 +42,7 @@ fn an_aggregation_travels_as_one_row_per_group() {
     let partial = eval.finish();
     assert_eq!((partial.series_fetched, partial.samples_fetched), (50, 100));
     let Body::Fold(fold) = partial.body else { panic!("not folded") };
-    let rows = fold.finish(Pos::default(), &mut Annotations::default());
+    let rows = slices::complete(fold.finish(Pos::default(), &mut Context::default()));
     assert_eq!(rows.len(), 1);
     assert_eq!(rows[0].samples().collect::<Vec<_>>(), [(1, 25.0)]);
 }

@@ -18,8 +18,8 @@ use crate::matrix::{Grid, RawRow, Row, is_histogram};
 use crate::operator::AggregateOp;
 use crate::window::{RangeCall, RangeFunction};
 use m3_metric::murmur3::murmur3_32;
-use m3_metric::wire::{Reader, Wire, WireError, numbers, record};
-use m3_metric::{Histogram, Labels};
+use m3_metric::wire::{Reader, Wire, WireError, numbers, record, write_list};
+use m3_metric::{Histogram, Labels, slices};
 use std::sync::Arc;
 
 impl Fragment {
@@ -72,21 +72,30 @@ impl Wire for Fragment {
 }
 
 impl Partial {
-    /// Appends the bytes for another node.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    /// Frees the result in [`slices`].
+    pub async fn free(self) {
+        match self.body {
+            Body::Rows(rows) => slices::drop_all(rows).await,
+            Body::Fold(fold) => fold.free().await,
+            Body::Raw(rows) => slices::drop_all(rows).await,
+        }
+    }
+
+    /// Appends the bytes for another node, in [`slices`].
+    pub async fn encode(&self, out: &mut Vec<u8>) {
         (self.series_fetched, self.samples_fetched).write(out);
         match &self.body {
             Body::Rows(rows) => {
-                (0_u8, rows.len()).write(out);
-                rows.iter().for_each(|row| write_row(row, out));
+                0_u8.write(out);
+                write_list(rows, out, write_row).await;
             }
             Body::Fold(fold) => {
                 1_u8.write(out);
-                fold.write(out);
+                fold.write(out).await;
             }
             Body::Raw(rows) => {
                 2_u8.write(out);
-                rows.write(out);
+                write_list(rows, out, RawRow::write).await;
             }
         }
 
@@ -99,35 +108,31 @@ impl Partial {
     /// # Errors
     /// The bytes are not a result for `fragment`, or it exceeds the limit.
     pub fn decode(fragment: &Fragment, bytes: &[u8], memory_max: usize) -> Result<Self, WireError> {
-        Self::read(fragment, &mut Reader::new(bytes, memory_max))
+        slices::complete(Self::read(fragment, &mut Reader::new(bytes, memory_max)))
     }
 
-    /// Like [`Self::decode`], within a larger message.
-    pub fn read(fragment: &Fragment, from: &mut Reader<'_>) -> Result<Self, WireError> {
+    /// Like [`Self::decode`], within a larger message and in [`slices`].
+    pub async fn read(fragment: &Fragment, from: &mut Reader<'_>) -> Result<Self, WireError> {
         let (series_fetched, samples_fetched) = Wire::read(from)?;
         let steps = fragment.work.series.steps();
         let is_raw = fragment.work.series.is_raw();
         let folded = fragment.work.aggregation.as_ref().filter(|found| !found.is_ranked());
 
         let body = match (u8::read(from)?, folded) {
-            (0, None) if !is_raw => {
-                let len = from.len(size_of::<Row>())?;
-                Body::Rows((0..len).map(|_| read_row(steps, from)).collect::<Result<_, _>>()?)
-            }
+            (0, None) if !is_raw => Body::Rows(from.list(|from| read_row(steps, from)).await?),
             (1, Some(aggregation)) => {
                 let grouping = grouping_of(fragment, aggregation);
-                Body::Fold(Fold::read(aggregation.op, grouping, steps, from)?)
+                Body::Fold(Fold::read(aggregation.op, grouping, steps, from).await?)
             }
             (2, None) if is_raw => {
-                let rows: Vec<RawRow> = Wire::read(from)?;
                 let (first_ms, last_ms) = fragment.work.series.needs_ms();
                 // A smoothed window has a sample at its start, which is exclusive.
                 let known = first_ms.saturating_sub(1)..=last_ms;
                 let is_known = |row: &RawRow| row.times().all(|time_ms| known.contains(&time_ms));
-                if !rows.iter().all(is_known) {
-                    return Err(WireError::Malformed("time"));
-                }
-                Body::Raw(rows)
+                let rows = from.list(|from| {
+                    Some(RawRow::read(from)?).filter(is_known).ok_or(WireError::Malformed("time"))
+                });
+                Body::Raw(rows.await?)
             }
             _ => return Err(WireError::Malformed("a result for another fragment")),
         };

@@ -10,6 +10,7 @@ use crate::work::{Context, Pieces};
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::quote::quote;
+use m3_metric::slices::{self, Pace};
 use std::collections::BTreeMap;
 
 mod native;
@@ -66,7 +67,7 @@ pub(crate) struct HistogramTask {
 }
 
 impl HistogramTask {
-    pub(crate) fn new(
+    pub(crate) async fn new(
         call: HistogramCall,
         grid: Grid,
         mut rows: Vec<Row>,
@@ -77,8 +78,10 @@ impl HistogramTask {
         let mut members: Vec<Vec<(f64, usize)>> = Vec::new();
         let mut malformed = Vec::new();
         let mut natives = Vec::new();
+        let mut pace = Pace::default();
 
         for (i, row) in rows.iter_mut().enumerate() {
+            pace.count(1).await;
             if !row.histograms.is_empty() {
                 let histograms = row.take_histograms();
                 natives.push(Native { labels: row.labels.clone(), histograms, twin: None });
@@ -90,6 +93,7 @@ impl HistogramTask {
             };
 
             let others = row.labels.filtered(|name| name != BUCKET_LABEL);
+            groups.reserve(1).await;
             let at = groups.number(others.as_bytes());
             if at == members.len() {
                 members.push(Vec::new());
@@ -99,10 +103,12 @@ impl HistogramTask {
 
         for list in &mut members {
             list.sort_by(|a, b| a.0.total_cmp(&b.0));
+            pace.count_series(list.len()).await;
         }
 
         for native in &mut natives {
             native.twin = groups.find(native.labels.as_bytes());
+            pace.count(1).await;
         }
 
         let out = Vec::new();
@@ -125,7 +131,9 @@ impl HistogramTask {
             delays_names,
         };
 
-        task.out = groups.labels.iter().flat_map(|labels| task.results(labels)).collect();
+        let groups = groups.into_labels().await;
+        task.out =
+            slices::collect(groups.into_iter().flat_map(|labels| task.results(&labels))).await;
         task
     }
 
@@ -212,7 +220,7 @@ impl Pieces for HistogramTask {
         self.members.len() + self.natives.len()
     }
 
-    fn piece(&mut self, group: usize, cx: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, group: usize, cx: &mut Context) -> Result<usize, QueryError> {
         if let Some(native) = group.checked_sub(self.members.len()) {
             return Ok(self.native(native));
         }
@@ -250,15 +258,18 @@ impl Pieces for HistogramTask {
         Ok(self.members[group].len() * self.grid.count * 2)
     }
 
-    fn finish(&mut self, cx: &mut Context) -> Result<Data, QueryError> {
+    async fn finish(&mut self, cx: &mut Context) -> Result<Data, QueryError> {
         self.warn(cx);
         for (metric, notes) in &self.notes {
             cx.annotations.note(*notes, metric, self.call.vector_pos);
         }
         let mut out = std::mem::take(&mut self.out);
         out.append(&mut self.native_out);
-        out.retain(|row| !row.values.is_empty());
-        merge_equal(out).map(Data::Matrix)
+        slices::retain(&mut out, |row| !row.values.is_empty()).await;
+        slices::drop_all(self.rows.drain(..)).await;
+        slices::drop_all(self.members.drain(..)).await;
+        slices::drop_all(self.natives.drain(..)).await;
+        merge_equal(out).await.map(Data::Matrix)
     }
 }
 

@@ -4,9 +4,10 @@
 use crate::error::QueryError;
 use crate::matrix::{Data, Row, is_absent, is_histogram, merge_equal};
 use crate::text::label_set;
-use crate::work::{Context, Pieces, cells_of_matching};
+use crate::work::{Context, Pieces, ROW_CELLS, cells_of_matching};
 use m3_metric::go_regex::{Budget, Regex};
 use m3_metric::labels::METRIC_NAME;
+use m3_metric::slices::{self, Pace};
 use m3_metric::{Labels, MatchOp, Matcher};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -57,10 +58,14 @@ pub(crate) struct InfoTask {
 }
 
 impl InfoTask {
-    pub(crate) fn new(call: InfoCall, rows: Vec<Row>, infos: Vec<Row>) -> Self {
-        let identities: HashSet<Labels> = rows.iter().map(|r| identity(&r.labels)).collect();
+    pub(crate) async fn new(call: InfoCall, rows: Vec<Row>, infos: Vec<Row>) -> Self {
+        let mut identities = HashSet::new();
+        slices::for_each(&rows, |row| _ = identities.insert(identity(&row.labels))).await;
+
+        let mut pace = Pace::default();
         let mut by_identity: HashMap<Labels, BTreeMap<String, Vec<usize>>> = HashMap::new();
         for (i, info) in infos.iter().enumerate() {
+            pace.count(1).await;
             let identity = identity(&info.labels);
             if !identity.is_empty() && identities.contains(&identity) {
                 let name = info.labels.get(METRIC_NAME).unwrap_or_default().to_owned();
@@ -134,7 +139,7 @@ impl Pieces for InfoTask {
         self.rows.len()
     }
 
-    fn piece(&mut self, index: usize, _: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, index: usize, _: &mut Context) -> Result<usize, QueryError> {
         let row = std::mem::take(&mut self.rows[index]);
         let budget = Budget::default();
         let is_info = self.call.is_info(&row.labels, &budget)?;
@@ -169,10 +174,12 @@ impl Pieces for InfoTask {
         }
 
         self.out.extend(parts);
-        Ok(cost)
+        Ok(cost + 4 * ROW_CELLS)
     }
 
-    fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
-        merge_equal(std::mem::take(&mut self.out)).map(Data::Matrix)
+    async fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+        slices::drop_all(self.rows.drain(..).chain(self.infos.drain(..))).await;
+        slices::drop_all(self.by_identity.drain()).await;
+        merge_equal(std::mem::take(&mut self.out)).await.map(Data::Matrix)
     }
 }

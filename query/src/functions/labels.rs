@@ -63,7 +63,7 @@ impl Pieces for LabelTask {
         self.rows.len()
     }
 
-    fn piece(&mut self, index: usize, _: &mut Context) -> Result<usize, QueryError> {
+    async fn piece(&mut self, index: usize, _: &mut Context) -> Result<usize, QueryError> {
         let row = &mut self.rows[index];
         let budget = Budget::default();
         if let Some(labels) = self.change.apply(&row.labels, &budget)? {
@@ -74,8 +74,8 @@ impl Pieces for LabelTask {
         Ok(64 + row.labels.as_bytes().len() + cells_of_matching(&budget))
     }
 
-    fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
-        merge_equal(std::mem::take(&mut self.rows)).map(Data::Matrix)
+    async fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
+        merge_equal(std::mem::take(&mut self.rows)).await.map(Data::Matrix)
     }
 }
 

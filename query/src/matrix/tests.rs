@@ -27,16 +27,17 @@ fn a_computed_value_is_never_taken_for_a_gap() {
 
 #[test]
 fn equal_rows_merge_unless_they_overlap() {
-    let merged = merge_equal(vec![
+    let merged = slices::complete(merge_equal(vec![
         labelled("x", &[(4, 1.0)]),
         labelled("y", &[]),
         labelled("x", &[(1, 2.0)]),
-    ]);
+    ]));
     let merged = merged.unwrap();
     assert_eq!(merged.len(), 2);
     assert_eq!(merged[0].samples().collect::<Vec<_>>(), [(1, 2.0), (4, 1.0)]);
 
-    let clash = merge_equal(vec![labelled("x", &[(1, 1.0)]), labelled("x", &[(1, 1.0)])]);
+    let clash =
+        slices::complete(merge_equal(vec![labelled("x", &[(1, 1.0)]), labelled("x", &[(1, 1.0)])]));
     assert_eq!(clash, Err(QueryError::same_labelset()));
 }
 

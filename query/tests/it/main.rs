@@ -14,3 +14,6 @@ mod script;
 mod scripts;
 mod state;
 mod store;
+
+#[global_allocator]
+static ALLOCATOR: m3_testing::heap::Counting = m3_testing::heap::Counting;

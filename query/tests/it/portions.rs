@@ -181,3 +181,54 @@ fn many_groups_are_charged_for_and_merged_with_pauses() {
         );
     }
 }
+
+#[test]
+fn no_step_of_an_evaluation_allocates_for_each_row() {
+    const ROWS: u64 = 30_000;
+    for text in [
+        "m",
+        "m[1m]",
+        "m[1m:30s]",
+        "-m",
+        "m / m",
+        "m or m",
+        "m * on () group_left vector(2)",
+        "sum by (n) (m)",
+        "sum by (n) (-m)",
+        "topk by (n) (1, -m)",
+        "quantile by (n) (0.5, m)",
+        "count_values by (n) ('v', m)",
+        "histogram_quantile(0.5, m)",
+        "sort(m)",
+        "info(m)",
+    ] {
+        let params = QueryParams { instant: true, ..QueryParams::range(0, 0, 1) };
+        let plan = promql::plan(promql::parse(text).unwrap(), params).unwrap();
+        let partials = plan.fragments().iter().map(|fragment| {
+            let mut eval = FragmentEval::new(fragment);
+            for n in (0..ROWS).map(|n| (n * 7919 % ROWS).to_string()) {
+                let pairs = [("__name__", "m"), ("le", "+Inf"), ("n", &n)];
+                let labels = Labels::from_pairs(pairs).unwrap();
+                eval.push(labels.as_bytes(), &Samples::of_floats(&[0], &[1.0])).unwrap();
+            }
+            vec![eval.finish()]
+        });
+        let partials = partials.collect();
+
+        let mut evaluation = Evaluation::new(plan, partials);
+        let output = loop {
+            let (step, used) = m3_testing::heap::measure(|| evaluation.step());
+            assert!(used.allocations < ROWS / 2, "{text}: {}", used.allocations);
+            if let Step::Done(output) = step {
+                break output.unwrap();
+            }
+        };
+
+        let count = match output.value {
+            Value::Vector(elements) => elements.len(),
+            Value::Matrix(series) => series.len(),
+            other => panic!("{text}: {other:?}"),
+        };
+        assert_eq!(count as u64, ROWS, "{text}");
+    }
+}

@@ -4,7 +4,7 @@ use crate::script::{Sample, close};
 use crate::state::{Starts, State};
 use m3_metric::go_regex::{Captures, Regex};
 use m3_metric::value::Value;
-use m3_metric::{Histogram, Labels, MatchOp, Matcher};
+use m3_metric::{Histogram, Labels, MatchOp, Matcher, slices};
 use m3_query::{
     Evaluation, Fragment, FragmentEval, Partial, QueryError, QueryOutput, QueryParams, Samples,
     Selection, Step, pattern, promql,
@@ -194,7 +194,7 @@ fn sent(fragment: &Fragment) -> Fragment {
 /// A partial result of another node as this one decodes it.
 fn returned(fragment: &Fragment, partial: &Partial) -> Partial {
     let mut bytes = Vec::new();
-    partial.encode(&mut bytes);
+    slices::complete(partial.encode(&mut bytes));
     Partial::decode(fragment, &bytes, MESSAGE_MEMORY_MAX).unwrap()
 }
 

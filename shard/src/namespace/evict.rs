@@ -15,7 +15,7 @@
 use super::NamespaceStore;
 use crate::series::{NO_SUCCESSOR, SampleRoute};
 use crate::table::OldRegion;
-use m3_index::{Index, Matchers, Postings};
+use m3_index::{Index, Matchers, Postings, ValueCursor};
 use m3_metric::SeriesOrdinal;
 use std::ops::Range;
 
@@ -27,6 +27,8 @@ pub(super) struct Eviction {
     left: Range<u32>,
     /// The successor of the last moved series, and the new ordinal of that moved series.
     last: (u32, u32),
+    /// How many series were evicted so far.
+    removed: u32,
 }
 
 /// The memory of evicted series. Dropping it may be slow, and is allowed on any thread.
@@ -71,6 +73,28 @@ fn union(mut a: Vec<String>, b: Vec<String>) -> Vec<String> {
 }
 
 impl NamespaceStore {
+    /// The next part of the values of a label, as in [`Index::next_label_values`]. An eviction may
+    /// begin or end between two parts, and a value may then be in both.
+    pub fn next_label_values(
+        &self,
+        name: &str,
+        among: &Postings,
+        bound: Option<&str>,
+        cursor: &mut ValueCursor,
+    ) -> Option<Vec<String>> {
+        let old = self.eviction.as_ref().map(|eviction| &eviction.index);
+        let among = if old.is_some() { Some(among) } else { self.unless_all(among) };
+        let mut indexes = old.into_iter().chain([&self.index]);
+        indexes.find_map(|index| index.next_label_values(name, among, bound, cursor))
+    }
+
+    /// The part of the series that the current eviction has removed, from 0 to 1.
+    #[must_use]
+    pub fn evicted_part(&self) -> f64 {
+        let Some(eviction) = &self.eviction else { return 0.0 };
+        f64::from(eviction.removed) / eviction.index.series_count().max(1) as f64
+    }
+
     /// Whether any sample of `series` is in memory.
     fn has_samples(&self, series: u32) -> bool {
         let cold = self.table.cold(series);
@@ -116,7 +140,8 @@ impl NamespaceStore {
         self.table.begin_region();
         let first = SeriesOrdinal(self.table.ordinals().start);
         let index = std::mem::replace(&mut self.index, Index::starting_at(first));
-        self.eviction = Some(Eviction { index, left, last: (NO_SUCCESSOR, NO_SUCCESSOR) });
+        self.eviction =
+            Some(Eviction { index, left, last: (NO_SUCCESSOR, NO_SUCCESSOR), removed: 0 });
     }
 
     /// Moves the next `count` series, or removes those of them that have no samples. Returns
@@ -130,6 +155,7 @@ impl NamespaceStore {
                 self.relocate(series);
             } else {
                 self.table.remove(series);
+                self.eviction.iter_mut().for_each(|eviction| eviction.removed += 1);
             }
         }
         self.eviction.as_ref().is_some_and(|eviction| !eviction.left.is_empty())

@@ -218,7 +218,8 @@ impl Backfill {
         stream.take(RESPONSE_BYTES_MAX as u64).read_to_end(&mut bytes)?;
 
         let mut reader = Reader::new(&bytes, RESPONSE_BYTES_MAX);
-        let response = FragmentsResponse::decode(fragments, &mut reader)?;
+        let response =
+            m3_metric::slices::complete(FragmentsResponse::decode(fragments, &mut reader))?;
         let response = response.ok_or(BackfillError::Declined)?;
         check_complete(&response.notes)?;
         Ok(response.results.into_iter().map(|result| result.partials).collect())

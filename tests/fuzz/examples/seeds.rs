@@ -99,7 +99,7 @@ fn fragments() {
         }
 
         bytes.truncate(1);
-        core.finish().encode(&mut bytes);
+        m3_metric::slices::complete(core.finish().encode(&mut bytes));
         put("fragment", &format!("response_{number}"), &bytes);
     }
 }

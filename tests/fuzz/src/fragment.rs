@@ -1,6 +1,7 @@
 //! Messages between nodes: a fragment of a query, and the response to one. The first byte chooses
 //! the query, the rest is the message.
 
+use m3_metric::slices;
 use m3_query::{Evaluation, Fragment, Partial, Plan, QueryParams, Step, promql};
 
 /// One for each way in which a response can look.
@@ -62,9 +63,9 @@ pub fn run(data: &[u8]) {
     let plan = plan(QUERIES[usize::from(*query) % QUERIES.len()]);
     let fragment = &plan.fragments()[0];
     let Ok(partial) = Partial::decode(fragment, message, MEMORY_MAX) else { return };
-    let bytes = bytes_of(|out| partial.encode(out));
+    let bytes = bytes_of(|out| slices::complete(partial.encode(out)));
     let again = Partial::decode(fragment, &bytes, MEMORY_MAX).expect("it was written here");
-    assert_eq!(bytes_of(|out| again.encode(out)), bytes);
+    assert_eq!(bytes_of(|out| slices::complete(again.encode(out))), bytes);
 
     let mut partials = vec![vec![partial, again]];
     partials.resize(plan.fragments().len(), Vec::new());

@@ -3,6 +3,7 @@
 
 use crate::fragment::{MEMORY_MAX, QUERIES, evaluate, plan};
 use m3_coordinator::remote::wire::{FragmentsRequest, FragmentsResponse};
+use m3_metric::slices;
 use m3_metric::wire::Reader;
 use m3_query::Fragment;
 
@@ -35,11 +36,17 @@ fn request(data: &[u8]) {
 
 fn response(query: &str, message: &[u8]) {
     let plan = plan(query);
-    let decode =
-        |bytes| FragmentsResponse::decode(plan.fragments(), &mut Reader::new(bytes, MEMORY_MAX));
+    let decode = |bytes| {
+        slices::complete(FragmentsResponse::decode(
+            plan.fragments(),
+            &mut Reader::new(bytes, MEMORY_MAX),
+        ))
+    };
     let Ok(Some(response)) = decode(message) else { return };
-    let bytes = response.encode();
+    let bytes = slices::complete(response.encode());
     let again = decode(&bytes).expect("it was written here").expect("it has results");
-    assert_eq!(again.encode(), bytes);
+    assert_eq!(slices::complete(again.encode()), bytes);
+
+    let response = decode(message).ok().flatten().expect("it was decoded before");
     evaluate(plan, response.results.into_iter().map(|result| result.partials).collect());
 }

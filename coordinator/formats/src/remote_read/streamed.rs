@@ -12,6 +12,7 @@
 use super::chunks::{Chunk, chunks};
 use crate::proto::{put_bytes, put_varint};
 use m3_metric::labels::{varint_len, write_varint};
+use m3_metric::slices::{self, Pace};
 use m3_metric::value::Series;
 
 /// The content type of such a response.
@@ -29,10 +30,18 @@ const CHUNK_BYTES_MAX: usize = 1 + 5 + 2 * 11 + 2 + 6;
 /// encoded.
 #[must_use]
 pub fn encode(results: impl IntoIterator<Item = Vec<Series>>) -> Vec<u8> {
+    slices::complete(encode_in_slices(results))
+}
+
+/// Like [`encode`], in [`slices`].
+pub async fn encode_in_slices(results: impl IntoIterator<Item = Vec<Series>>) -> Vec<u8> {
     let mut out = Vec::new();
+    let mut pace = Pace::default();
     for (query, series) in results.into_iter().enumerate() {
         for one in series {
+            slices::make_room(&mut out, 0).await;
             put_series(&mut out, query as u64, &one);
+            pace.count_series(one.weight() as usize).await;
         }
     }
     out

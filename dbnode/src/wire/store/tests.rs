@@ -4,7 +4,7 @@ use super::*;
 use crate::wire::DataRequest;
 use crate::wire::tests::{labels, number, text};
 use m3_io::panics::Panicked;
-use m3_metric::{Histogram, NamespaceId, WriteOutcome};
+use m3_metric::{Histogram, NamespaceId, WriteOutcome, slices};
 use m3_shard::LearnedSeries;
 use m3_testing::Random;
 
@@ -145,8 +145,10 @@ fn a_panic_there_is_a_failure_here() {
     let panicked = Some(Panicked { text: "overflow".to_owned() });
     let response = WriteResponse { panicked, ..WriteResponse::default() };
     let mut bytes = Vec::new();
-    StoreSamples::write_result(&response, &mut bytes);
-    let there = request(&mut random).read_result(&mut Reader::new(&bytes, MEMORY_MAX)).unwrap();
+    slices::complete(StoreSamples::write_result(&response, &mut bytes));
+    let there =
+        slices::complete(request(&mut random).read_result(&mut Reader::new(&bytes, MEMORY_MAX)))
+            .unwrap();
     assert!(there.panicked.is_none() && !there.counts.is_whole());
     assert_eq!(there.counts.retryable.last.as_deref(), Some("caught panic: overflow"));
 }

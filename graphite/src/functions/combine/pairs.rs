@@ -7,6 +7,7 @@ use crate::error::Result;
 use crate::reduce::Reducer;
 use crate::series::names::fixed;
 use crate::series::{Series, SeriesList};
+use m3_metric::slices;
 
 /// A new series from the values of two, at their common step.
 async fn zip(
@@ -77,8 +78,8 @@ async fn equal_lists(call: &Call<'_>, second: &str) -> Result<(SeriesList, Serie
 
 pub(super) async fn divide_series_lists(call: &Call<'_>) -> Result<SeriesList> {
     let (mut list, mut divisors) = equal_lists(call, "divisorSeriesList").await?;
-    list.sort_by_name_unless_sorted();
-    divisors.sort_by_name_unless_sorted();
+    call.in_slices(list.sort_by_name_unless_sorted()).await?;
+    call.in_slices(divisors.sort_by_name_unless_sorted()).await?;
     for (series, divisor) in list.series.iter_mut().zip(&divisors.series) {
         let result = divide(call, series, divisor).await?;
         call.discard(std::mem::replace(series, result));
@@ -133,8 +134,8 @@ pub(super) async fn as_percent(call: &Call<'_>) -> Result<SeriesList> {
     if !call.is_given("total") {
         totals.push(sum_of(call, &parts).await?);
     } else if totals.len() == 1 || totals.len() == parts.len() {
-        parts.sort_by(|a, b| a.name.cmp(&b.name));
-        totals.sort_by(|a, b| a.name.cmp(&b.name));
+        call.in_slices(slices::sort_by(&mut parts, |a, b| a.name.cmp(&b.name))).await?;
+        call.in_slices(slices::sort_by(&mut totals, |a, b| a.name.cmp(&b.name))).await?;
     } else {
         let expected = format!("one series, or as many as in the first list ({})", parts.len());
         return Err(call.invalid_as("total", format!("{} series", totals.len()), expected));

@@ -7,6 +7,7 @@ use m3_formats::proto::{put_bytes, put_fixed64, put_varint, zigzag};
 use m3_metric::Histogram;
 use m3_metric::histogram::{ResetHint, SCHEMA_CUSTOM};
 use m3_metric::labels::{METRIC_NAME, write_label, write_varint};
+use m3_metric::slices::{self, Pace};
 use m3_metric::value::Element;
 
 /// `MetricType` of the samples of a family.
@@ -29,20 +30,28 @@ impl Kind {
 
 /// Serializes `samples`, which are sorted by metric name. A metric with samples of several kinds
 /// gets several families, as in Prometheus: the format has no other way, and scrapers accept it.
-pub(super) fn page(format: Exposition, samples: &[Element]) -> Vec<u8> {
+pub(super) async fn page(format: Exposition, mut samples: &[Element]) -> Vec<u8> {
     let mut out = Vec::new();
-    let name = |sample: &Element| sample.labels.get(METRIC_NAME).map(str::to_owned);
-    let is_same = |a: &Element, b: &Element| name(a) == name(b) && Kind::of(a) == Kind::of(b);
-    for family in samples.chunk_by(is_same) {
-        let Some(metric) = name(&family[0]) else { continue };
+    let mut pace = Pace::default();
+    while let Some(first) = samples.first() {
+        let metric = first.labels.get(METRIC_NAME);
+        let kind = Kind::of(first);
+        let is_same =
+            |one: &&Element| one.labels.get(METRIC_NAME) == metric && Kind::of(one) == kind;
+        let len = slices::sum(samples.iter().take_while(is_same).map(|_| 1)).await;
+        let (family, rest) = samples.split_at(len as usize);
+        samples = rest;
+        pace.count(family.len()).await;
+
+        let Some(metric) = metric else { continue };
         let mut message = Vec::new();
-        put_bytes(&mut message, 1, format.name(&metric, true).as_bytes());
-        put_varint(&mut message, 3, Kind::of(&family[0]) as u64);
-        for sample in family {
-            put_bytes(&mut message, 4, &metric_of(format, sample));
-        }
+        put_bytes(&mut message, 1, format.name(metric, true).as_bytes());
+        put_varint(&mut message, 3, kind as u64);
+        let put = |message: &mut Vec<u8>, sample| put_bytes(message, 4, &metric_of(format, sample));
+        slices::write_each(&mut message, family, put).await;
+
         write_varint(&mut out, message.len() as u64);
-        out.extend_from_slice(&message);
+        slices::append(&mut out, &message).await;
     }
 
     out
@@ -168,7 +177,7 @@ mod tests {
             sample("b", Some(histogram)),
             sample("b", Some(Histogram::default())),
         ];
-        let page = page(Exposition::default(), &samples);
+        let page = slices::complete(page(Exposition::default(), &samples));
         let mut rest = &page[..];
         let mut kinds = Vec::new();
 

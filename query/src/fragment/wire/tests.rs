@@ -3,7 +3,7 @@
 use super::*;
 use crate::promql::{parse, plan};
 use crate::{Evaluation, FragmentEval, Plan, QueryParams, Samples, Step};
-use m3_metric::{ResetHint, STALE_NAN_BITS};
+use m3_metric::{ResetHint, STALE_NAN_BITS, slices};
 use m3_testing::Random;
 use std::fmt::Debug;
 
@@ -132,9 +132,13 @@ fn partials_of_other_nodes_give_the_same_result() {
 
             let partials: Vec<Partial> = (0..3).map(|_| partial(&there, &mut random)).collect();
             let send = |partial: &Partial| {
-                let bytes = bytes_of(|out| partial.encode(out));
+                let bytes = bytes_of(|out| slices::complete(partial.encode(out)));
                 let partial = Partial::decode(fragment, &bytes, MEMORY_MAX).unwrap();
-                assert_eq!(bytes_of(|out| partial.encode(out)), bytes, "it is the same again");
+                assert_eq!(
+                    bytes_of(|out| slices::complete(partial.encode(out))),
+                    bytes,
+                    "it is the same again"
+                );
                 partial
             };
             sent.push(partials.iter().map(send).collect());
@@ -159,7 +163,7 @@ fn corrupt_messages_do_no_harm() {
         let mut bytes = if random.below(4) == 0 {
             bytes_of(|out| fragment.encode(out))
         } else {
-            bytes_of(|out| partial(fragment, &mut random).encode(out))
+            bytes_of(|out| slices::complete(partial(fragment, &mut random).encode(out)))
         };
 
         for _ in 0..=random.below(3) {
@@ -193,7 +197,7 @@ fn a_list_that_claims_to_be_long_takes_no_memory() {
     let mut random = Random::or_seed("a_list_that_claims_to_be_long_takes_no_memory", 1);
     let plan = planned("m_total", false);
     let fragment = &plan.fragments()[0];
-    let bytes = bytes_of(|out| partial(fragment, &mut random).encode(out));
+    let bytes = bytes_of(|out| slices::complete(partial(fragment, &mut random).encode(out)));
     assert_eq!(Partial::decode(fragment, &bytes, 100).unwrap_err(), WireError::TooLarge);
     let claim = bytes_of(|out| (1_u64, (1_u64, (0_u8, u64::MAX / 200))).write(out));
     let error = Partial::decode(fragment, &claim, usize::MAX).unwrap_err();
@@ -242,7 +246,7 @@ fn messages_never_change() {
     eval.push(labels.as_bytes(), &Samples::of_floats(&[650_000], &[0.1])).unwrap();
     eval.push(labels.as_bytes(), &Samples::of_floats(&[650_000], &[0.2])).unwrap();
     assert_eq!(
-        hex(&bytes_of(|out| eval.finish().encode(out))),
+        hex(&bytes_of(|out| slices::complete(eval.finish().encode(out)))),
         "020201010b0a090a04686f73741201610105343333333333d33f00000000000080bc0000000000000040343333333333d33f00000000000080bc0000000000000040343333333333d33f00000000000080bc0000000000000040343333333333d33f00000000000080bc0000000000000040343333333333d33f00000000000080bc0000000000000040000000000600000202020202020202020200"
     );
 }
