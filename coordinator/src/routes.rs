@@ -2,12 +2,15 @@
 //!
 //! A core takes a table for one request at a time, so an idle core keeps no replaced table alive.
 
+mod growth;
 mod table;
 
+pub(crate) use growth::Growth;
 pub(crate) use table::{NONE, REJECTED, RouteTable, Tag};
 
 use arc_swap::ArcSwap;
-use m3_metric::{FingerprintKey, NamespaceId};
+use m3_io::CoreId;
+use m3_metric::{FingerprintKey, NamespaceId, slices};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -20,6 +23,11 @@ const ENTRIES_PER_CORE_MAX: usize = 16 << 20;
 /// The number of rejected series at which a table starts over, if they are most of its entries. A
 /// client that is over the series limit may send new ones without end.
 pub(crate) const REJECTED_MAX: usize = 1 << 18;
+/// A table starts over when the series of more than this part of its entries were evicted. That
+/// frees the entries of series that have ended.
+const EVICTED_PART_MAX: f64 = 0.5;
+/// A table of at most this many entries is copied without yielding, in about a millisecond.
+const COPIED_AT_ONCE_MAX: usize = 1 << 14;
 
 /// Which series a table is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +45,9 @@ pub struct Routes {
     pub key: Arc<FingerprintKey>,
     tables: ArcSwap<BTreeMap<TableId, Arc<RouteTable>>>,
     last_generation: AtomicU64,
+    /// How often each core of this node has evicted series of a namespace.
+    rounds: ArcSwap<BTreeMap<(NamespaceId, CoreId), u64>>,
+    cores: u16,
     entries_max: usize,
 }
 
@@ -53,19 +64,22 @@ impl Routes {
             key: Arc::new(FingerprintKey::random()),
             tables: ArcSwap::default(),
             last_generation: AtomicU64::new(0),
+            rounds: ArcSwap::default(),
+            cores,
             entries_max: (usize::from(cores) * ENTRIES_PER_CORE_MAX).min(PLACES_MAX / 4 * 3),
         }
     }
 
-    /// The current table, for a layout with `width` replicas. It may be narrower while another core
-    /// copies it.
-    pub(crate) fn table(&self, id: TableId, width: usize) -> Arc<RouteTable> {
+    /// The current table, for a layout with `width` replicas. It may be narrower until its copy.
+    pub(crate) fn table(self: &Arc<Self>, id: TableId, width: usize) -> Arc<RouteTable> {
         let current = self.tables.load().get(&id).cloned();
         match current {
-            Some(table) if !self.must_start_over(&table) => match table.width() < width {
-                true => self.grow(id, &table, width).unwrap_or(table),
-                false => table,
-            },
+            Some(table) if !self.must_start_over(&table) => {
+                if table.width() >= width || table.len() > COPIED_AT_ONCE_MAX {
+                    return table;
+                }
+                self.grow(id, &table, width).unwrap_or(table)
+            }
             old => {
                 let generation = self.last_generation.fetch_add(1, Ordering::Relaxed) + 1;
                 let new = Arc::new(RouteTable::new(generation, width.max(1)));
@@ -81,16 +95,58 @@ impl Routes {
             || table.rejected() > REJECTED_MAX.max(table.len() * table.width() / 2)
     }
 
-    /// Replaces a table by a larger copy; `None` as in [`RouteTable::copy`].
+    /// Replaces a table by a larger copy without yielding; `None` as in [`RouteTable::begin_copy`].
+    ///
+    /// A large table needs this only if single requests fill it before [`Self::due_growth`] is
+    /// called. The work is then proportional to those requests.
     pub(crate) fn grow(
-        &self,
+        self: &Arc<Self>,
         id: TableId,
         table: &Arc<RouteTable>,
         width: usize,
     ) -> Option<Arc<RouteTable>> {
-        let copy = Arc::new(table.copy(width)?);
-        self.replace(id, Some(table), &copy);
-        Some(copy)
+        Some(slices::complete(self.claim(id, table, width)?.copy()))
+    }
+
+    /// Claims the copy of a large table that is nearly full or too narrow.
+    pub(crate) fn due_growth(self: &Arc<Self>, id: TableId, width: usize) -> Option<Growth> {
+        let tables = self.tables.load();
+        let table = tables.get(&id).filter(|table| table.len() > COPIED_AT_ONCE_MAX)?;
+        let is_due = table.is_nearly_full() || table.width() < width;
+        is_due.then(|| self.claim(id, table, width)).flatten()
+    }
+
+    fn claim(
+        self: &Arc<Self>,
+        id: TableId,
+        table: &Arc<RouteTable>,
+        width: usize,
+    ) -> Option<Growth> {
+        let size = table.begin_copy(width)?;
+        Some(Growth { routes: Arc::clone(self), id, table: Arc::clone(table), size })
+    }
+
+    /// The current round of a core of this node.
+    pub(crate) fn round(&self, namespace: NamespaceId, core: CoreId) -> u64 {
+        self.rounds.load().get(&(namespace, core)).copied().unwrap_or(0)
+    }
+
+    /// Begins the next round of a core of this node, which has evicted `part` of its series. A
+    /// router uses the ordinals of the old round until it is told to forget them.
+    pub(crate) fn note_eviction(&self, namespace: NamespaceId, core: CoreId, part: f64) {
+        self.rounds.rcu(|rounds| {
+            let mut rounds = BTreeMap::clone(rounds);
+            *rounds.entry((namespace, core)).or_default() += 1;
+            rounds
+        });
+
+        // Series are spread by hash, so those of other nodes end at the same rate.
+        for (id, table) in self.tables.load().iter().filter(|(id, _)| id.namespace == namespace) {
+            table.add_evicted(part / f64::from(self.cores));
+            if id.is_single_core || table.evicted_part() > EVICTED_PART_MAX {
+                self.clear(|of| of == *id);
+            }
+        }
     }
 
     /// Makes `new` the current table, if `old` still is.

@@ -321,6 +321,9 @@ impl Writer {
             })
         });
         router.adopt(&layout);
+        if let Some(growth) = router.due_growth() {
+            m3_io::spawn(growth.run());
+        }
         Some(router)
     }
 
@@ -436,9 +439,9 @@ impl Writer {
         &self,
         namespace: NamespaceId,
     ) -> Result<(), CoordinatorError> {
-        // The ordinals of this node's cores have no rounds, so this invalidates them. It also
-        // frees the entries of series that have ended, which nothing else does.
-        self.shared.routes.clear(|of| of.namespace == namespace);
+        let part = self.node.store().namespace(namespace).map_or(0.0, |store| store.evicted_part());
+        self.shared.routes.note_eviction(namespace, self.port.core(), part);
+
         let request = StaleOrdinals { peer: None, core: self.port.core(), namespace };
         self.port.call_all(|reply| Message::ForgetOrdinals(request.clone(), reply)).await?;
         if let Some(cluster) = self.cluster.get() {

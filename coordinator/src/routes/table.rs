@@ -4,14 +4,17 @@
 //! Every entry remembers its successor: the next sample belongs to it if it has the successor's
 //! key. Otherwise the key is looked up in a hash index.
 //!
-//! A table has a fixed capacity, and is replaced by a larger copy. What other cores add to it
-//! during the copy may be missing there, and is learned again.
+//! A table has a fixed capacity, and is replaced by a larger copy. That is made in slices, while
+//! the table is in use and passes changes on to it. A change in the moment in which its entry is
+//! copied may be missing there, and is learned again.
 //!
 //! Always holds: the tables of one generation never use an entry's number for two keys.
 
 use m3_metric::Fingerprint;
+use m3_metric::slices::Pace;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
+use std::sync::{Arc, OnceLock};
 use zerocopy::FromZeros;
 
 /// In place of an entry or an ordinal.
@@ -21,6 +24,12 @@ pub(crate) const REJECTED: u32 = NONE - 1;
 /// The size of the index of a new table, and of the largest.
 const PLACES_MIN: usize = 1 << 8;
 pub(super) const PLACES_MAX: usize = 1 << 29;
+/// A table is nearly full when only one in this many of its entries is free.
+const FREE_PART: usize = 8;
+/// The places on one page of memory.
+const PLACES_PER_PAGE: usize = 1024;
+/// The unit in which parts of the entries are counted.
+const MILLIONTHS: f64 = 1e6;
 
 /// Identifies one round of one slot within a generation. An ordinal counts only for the slot whose
 /// current tag it has, so nothing has to be removed when a round or a layout ends.
@@ -102,6 +111,8 @@ struct Counts {
     rejected: AtomicI64,
     /// The entries that were added for series beyond the limits of their tenants.
     beyond_limits: AtomicU64,
+    /// The part of the entries whose series were evicted, in millionths.
+    evicted: AtomicU64,
 }
 
 /// The routes of one namespace on one side.
@@ -123,6 +134,22 @@ pub(crate) struct RouteTable {
     series_ids: Box<[AtomicU64]>,
     counts: Counts,
     is_being_copied: AtomicBool,
+    copy: OnceLock<Arc<Self>>,
+}
+
+/// The dimensions of a table's copy.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CopySize {
+    generation: u64,
+    width: usize,
+    places: usize,
+}
+
+impl CopySize {
+    /// An empty table. This takes long if the allocator has to clear memory that was used before.
+    pub(super) fn allocate(self) -> RouteTable {
+        RouteTable::with_places(self.generation, self.width, self.places)
+    }
 }
 
 /// Zeroed memory takes no pages until it is written.
@@ -148,12 +175,26 @@ impl RouteTable {
             series_ids: zeroed(capacity),
             counts: Counts::default(),
             is_being_copied: AtomicBool::new(false),
+            copy: OnceLock::new(),
         }
     }
 
     /// The number of entries.
     pub(crate) fn len(&self) -> usize {
         self.entries.len().min(self.counts.used.load(Relaxed) as usize)
+    }
+
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.len() >= self.entries.len() - self.entries.len() / FREE_PART
+    }
+
+    /// Notes that the series of this part of the entries were evicted.
+    pub(super) fn add_evicted(&self, part: f64) {
+        self.counts.evicted.fetch_add((part * MILLIONTHS).ceil() as u64, Relaxed);
+    }
+
+    pub(super) fn evicted_part(&self) -> f64 {
+        self.counts.evicted.load(Relaxed) as f64 / MILLIONTHS
     }
 
     pub(crate) const fn width(&self) -> usize {
@@ -187,6 +228,9 @@ impl RouteTable {
         if let Some(cell) = self.decisions.get(entry as usize) {
             self.series_ids[entry as usize].store(series_id, Relaxed);
             cell.store(decision, Release);
+            if let Some(copy) = self.copy.get() {
+                copy.set_decision(entry, series_id, decision);
+            }
         }
     }
 
@@ -333,49 +377,86 @@ impl RouteTable {
         let (tag_before, before) = cell.get();
         let ordinal = reported.unwrap_or(if tag_before == tag { before } else { REJECTED });
         cell.set((tag, ordinal));
+        if let Some(copy) = self.copy.get() {
+            self.copy_cells(entry, copy);
+        }
+
         let change = i64::from(ordinal == REJECTED) - i64::from(before == REJECTED);
         if change != 0 {
             self.counts.rejected.fetch_add(change, Relaxed);
         }
     }
 
-    /// A copy with at least `width` cells for each entry, and twice the capacity if this table is
-    /// full. `None` if another core makes the copy, or if the table cannot grow.
-    pub(crate) fn copy(&self, width: usize) -> Option<Self> {
-        let places = self.places.len() << usize::from(self.len() == self.entries.len());
+    /// Claims a copy with at least `width` cells for each entry, and twice the capacity
+    /// if this table is nearly full. `None` if it is claimed already, or if the table cannot grow.
+    pub(super) fn begin_copy(&self, width: usize) -> Option<CopySize> {
+        let places = self.places.len() << usize::from(self.is_nearly_full());
         if places > PLACES_MAX || self.is_being_copied.swap(true, Relaxed) {
             return None;
         }
-        // From now on other cores add nothing, so the copy can hand out the numbers that follow.
-        let capacity = self.entries.len() as u32;
-        let used = self.counts.used.swap(capacity, Relaxed).min(capacity);
+        Some(CopySize { generation: self.generation, width: width.max(self.width), places })
+    }
 
-        let mut copy = Self::with_places(self.generation, width.max(self.width), places);
-        debug_assert!(
+    /// Fills an empty table, in slices. Afterwards this one takes no more entries.
+    pub(super) async fn copy_to(&self, copy: Self) -> Arc<Self> {
+        assert!(
             copy.entries.len() >= self.entries.len() && copy.width >= self.width,
             "a copy has room for every entry and cell"
         );
-        *copy.counts.used.get_mut() = used;
-        *copy.counts.rejected.get_mut() = self.counts.rejected.load(Relaxed);
-        *copy.counts.beyond_limits.get_mut() = self.counts.beyond_limits.load(Relaxed);
-        for (number, entry) in (0..used).zip(&self.entries) {
-            let key = entry.key();
-            if key.words()[1] == 0 {
-                continue;
-            }
-            let hash = entry.hash.load(Relaxed);
-            copy.entries[number as usize].fill(key, hash, entry.next.load(Relaxed));
-            for (to, from) in copy.cells_from(number, 0).zip(self.cells_from(number, 0)) {
-                to.set(from.get());
-            }
-            if let decision @ 1.. = self.decision(number) {
-                copy.set_decision(number, self.series_id(number), decision);
-            }
+        let copy = Arc::new(copy);
+        assert!(self.copy.set(Arc::clone(&copy)).is_ok(), "a table is copied once");
 
-            let (mut places, hash_bits) = copy.probe(key);
-            let free = places.find(|place| place.load(Relaxed) == 0);
-            free.expect("a place is free").store(hash_bits | (number + 1), Relaxed);
+        // Otherwise each of the first entries would fault a page in, by a read and by a write.
+        let mut pace = Pace::default();
+        for place in copy.places.iter().step_by(PLACES_PER_PAGE) {
+            place.store(0, Relaxed);
+            pace.count_series(PLACES_PER_PAGE).await;
         }
-        Some(copy)
+
+        let mut copied = 0;
+        while let end = self.len() as u32
+            && copied < end
+        {
+            for entry in copied..end {
+                self.copy_entry(entry, &copy);
+                pace.count(1).await;
+            }
+            copied = end;
+        }
+
+        // From now on other cores add nothing, so the copy can hand out the numbers that follow.
+        let capacity = self.entries.len() as u32;
+        let used = self.counts.used.swap(capacity, Relaxed).min(capacity);
+        (copied..used).for_each(|entry| self.copy_entry(entry, &copy));
+
+        copy.counts.used.store(used, Relaxed);
+        copy.counts.rejected.store(self.counts.rejected.load(Relaxed), Relaxed);
+        copy.counts.beyond_limits.store(self.counts.beyond_limits.load(Relaxed), Relaxed);
+        copy.counts.evicted.store(self.counts.evicted.load(Relaxed), Relaxed);
+        copy
+    }
+
+    fn copy_entry(&self, number: u32, copy: &Self) {
+        let entry = &self.entries[number as usize];
+        let key = entry.key();
+        if key.words()[1] == 0 {
+            return;
+        }
+
+        copy.entries[number as usize].fill(key, entry.hash.load(Relaxed), entry.next.load(Relaxed));
+        self.copy_cells(number, copy);
+        if let decision @ 1.. = self.decision(number) {
+            copy.set_decision(number, self.series_id(number), decision);
+        }
+
+        let (mut places, hash_bits) = copy.probe(key);
+        let free = places.find(|place| place.load(Relaxed) == 0);
+        free.expect("a place is free").store(hash_bits | (number + 1), Relaxed);
+    }
+
+    fn copy_cells(&self, entry: u32, copy: &Self) {
+        for (to, from) in copy.cells_from(entry, 0).zip(self.cells_from(entry, 0)) {
+            to.set(from.get());
+        }
     }
 }

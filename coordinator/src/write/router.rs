@@ -7,13 +7,13 @@
 //! validated, and hashed to find its shard.
 //!
 //! A core's ordinals become invalid when its node restarts, and when it evicts series. Before an
-//! eviction it clears the tables of its node, and begins its next *round* on the other nodes.
+//! eviction it begins its next *round*, on its own node and on the others.
 //!
 //! Always holds: an ordinal was reported by its slot for a sample with exactly these label bytes,
 //! in the slot's current round.
 
 use crate::cluster::layout::{Layout, Route, Side, Slot};
-use crate::routes::{NONE, REJECTED, RouteTable, Routes, TableId, Tag};
+use crate::routes::{Growth, NONE, REJECTED, RouteTable, Routes, TableId, Tag};
 use m3_io::{Drained, Epoch};
 use m3_metric::labels::{LabelLimits, is_canonical};
 use m3_metric::{
@@ -28,7 +28,6 @@ use std::sync::{Arc, Weak};
 /// The state of the ordinals that one slot has reported.
 #[derive(Clone, Debug, Default)]
 struct SlotState {
-    /// Stays 0 for the cores of this node.
     round: u64,
     /// The tag of the round in [`Router::tagged`], once it was needed.
     tag: Option<Tag>,
@@ -377,7 +376,7 @@ impl Router {
     }
 
     /// Forgets the ordinals of a peer's slot from before `round`. Those of this node's cores have
-    /// no round, and go with [`Routes::clear`].
+    /// their rounds in [`Routes::round`].
     ///
     /// When all that is returned has drained, no write in progress has any earlier ordinals. That
     /// includes writes from before an earlier call, and a slot that has left the layout.
@@ -398,6 +397,11 @@ impl Router {
             is_tier: self.layout.side == Side::Tier,
             is_single_core: self.layout.is_single_core(),
         }
+    }
+
+    /// The copy of the table, if one is due. The caller must run it.
+    pub(super) fn due_growth(&self) -> Option<Growth> {
+        self.routes.due_growth(self.table_id(), self.layout.width)
     }
 
     /// The current table.
@@ -443,14 +447,19 @@ impl Router {
     /// of that round's entry.
     fn tag(&mut self, table: &mut Arc<RouteTable>, slot: usize) -> Tag {
         if self.slots[slot].tag.is_none() {
-            self.share_round(table, slot);
+            let Slot { node, core } = self.layout.slots[slot];
+            if self.layout.members[usize::from(node)].is_local {
+                self.slots[slot].round = self.routes.round(self.namespace, core);
+            } else {
+                self.share_round(table, slot);
+            }
             let entry = self.round_entry(table, slot, self.slots[slot].round);
             self.slots[slot].tag = entry.map(Tag::of_entry);
         }
         self.slots[slot].tag.unwrap_or(Tag::UNKNOWN)
     }
 
-    /// Tells the other cores a slot's round, or takes theirs if this core knows none. The entry of
+    /// Tells the other cores a peer's round, or takes theirs if this core knows none. The entry of
     /// round 0 has it in place of an ordinal. If it is outdated, the slot rejects the write.
     fn share_round(&mut self, table: &mut Arc<RouteTable>, slot: usize) {
         let Some(entry) = self.round_entry(table, slot, 0) else { return };
@@ -664,7 +673,8 @@ impl Router {
         }
         let mut table = self.table();
         let tag = self.tag(&mut table, usize::from(slot));
-        if tag == Tag::UNKNOWN {
+        // Looking the tag up may have shown a later round.
+        if tag == Tag::UNKNOWN || round < self.slots[usize::from(slot)].round {
             return;
         }
 

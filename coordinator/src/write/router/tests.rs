@@ -311,7 +311,12 @@ fn evicted_series_are_learned_again() {
         let core = random.below(2_usize);
         let store = &mut cores.stores[core];
         if store.is_collected() {
-            cores.router.routes.clear(|_| true);
+            cores.router.routes.note_eviction(
+                NamespaceId(0),
+                CoreId(core as u16),
+                store.evicted_part(),
+            );
+            cores.router.forget(Some(core as u16), None);
             drop(store.end_eviction());
         } else if random.below(3) == 0 {
             store.begin_eviction();

@@ -1,6 +1,7 @@
 //! The routers of a node share what they learn, also while their threads run at the same time.
 
 use super::*;
+use m3_metric::slices;
 
 const CORES: u16 = 4;
 const SERIES: usize = 20_000;
@@ -78,4 +79,73 @@ fn threads_never_get_the_ordinal_of_another_series() {
     // What was lost in a copy is learned again.
     write_all(&mut new_router());
     assert_eq!(write_all(&mut new_router()), SERIES);
+}
+
+#[test]
+fn a_large_table_grows_in_slices_and_keeps_what_is_learned_meanwhile() {
+    let mut router = router(CORES);
+    let mut requests = (0..).step_by(SERIES_PER_REQUEST);
+    let growth = requests.find_map(|first| {
+        write(&mut router, first);
+        router.due_growth()
+    });
+    assert!(router.sibling().due_growth().is_none(), "one core makes the copy");
+    let old = Arc::downgrade(&router.table());
+
+    let mut copy = Box::pin(growth.unwrap().copy());
+    for _ in 0..20 {
+        assert!((0..4).all(|_| slices::resume(copy.as_mut()).is_none()));
+        write(&mut router, requests.next().unwrap());
+    }
+
+    // Entries that are copied already get new ordinals.
+    let count = requests.next().unwrap();
+    let write_again = |router: &mut Router| -> usize {
+        (0..count).step_by(SERIES_PER_REQUEST).map(|first| write(router, first)).sum()
+    };
+    evict(&mut router, 1, 0.0);
+    assert!(write_again(&mut router) < count);
+
+    slices::complete(copy);
+    assert_eq!(old.strong_count(), 0);
+    assert_eq!(write_again(&mut router), count);
+}
+
+fn evict(router: &mut Router, core: u16, part: f64) {
+    router.routes.note_eviction(NamespaceId(0), CoreId(core), part);
+    router.forget(Some(core), None);
+}
+
+#[test]
+fn an_eviction_forgets_only_the_routes_of_its_core() {
+    let mut router = router(CORES);
+    let request = batch(2 * SERIES_PER_REQUEST, 'a');
+    write(&mut router, 0);
+    let known_by_core = |shares: &[Share]| Vec::from_iter(shares.chunks(1).map(known));
+    let in_progress = router.split(&request, vec![true]).shares;
+    let mut expected = known_by_core(&in_progress);
+    assert!(std::mem::take(&mut expected[2]) > 0);
+
+    evict(&mut router, 2, 0.9);
+    let positions = in_progress[2].unresolved.iter().map(|one| one.position);
+    let stale = Vec::from_iter(positions.map(|position| LearnedSeries { position, series: 7 }));
+    learn(&mut router, 2, &in_progress[2], &stale);
+
+    // A core that has had no write yet was not told to forget.
+    for router in [&mut router.sibling(), &mut router] {
+        assert_eq!(known_by_core(&router.split(&request, vec![true]).shares), expected);
+    }
+    write(&mut router, 0);
+    assert_eq!(write(&mut router.sibling(), 0), SERIES_PER_REQUEST);
+}
+
+#[test]
+fn a_table_starts_over_when_most_of_its_series_were_evicted() {
+    let mut router = router(CORES);
+    write(&mut router, 0);
+    for core in 0..CORES {
+        assert_eq!(router.series_count(), SERIES_PER_REQUEST);
+        evict(&mut router, core, 0.6);
+    }
+    assert_eq!(router.series_count(), 0);
 }
