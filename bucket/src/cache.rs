@@ -5,7 +5,7 @@
 //! cache. So no failure here is more than a miss.
 
 use m3_io::file::{self, File, KeptFile};
-use m3_io::{Semaphore, spawn_join};
+use m3_io::{Permit, Semaphore, spawn_join};
 use m3_shard::block::ObjectId;
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
@@ -143,8 +143,9 @@ impl Cache {
         read.is_ok()
     }
 
-    /// Stores pieces. The writes go on if the caller stops waiting.
-    pub(crate) async fn insert(self: &Rc<Self>, pieces: Vec<(PieceKey, Vec<u8>)>) {
+    /// Stores pieces. The writes go on if the caller stops waiting, so they keep the permit for
+    /// the `memory` of the pieces.
+    pub(crate) async fn insert(self: &Rc<Self>, pieces: Vec<(PieceKey, Vec<u8>)>, memory: Permit) {
         if self.capacity_bytes() == 0 {
             return;
         }
@@ -153,6 +154,7 @@ impl Cache {
             if let Err(error) = cache.write(pieces).await {
                 tracing::debug!(%error, "pieces of an object are not cached");
             }
+            drop(memory);
         };
         spawn_join(write).await;
     }

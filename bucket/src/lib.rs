@@ -10,6 +10,7 @@
 //! Invariants: the bucket has the only copy of these samples. No object or claim is overwritten,
 //! only garbage collection deletes objects, and it never looks at anything but claims and marks.
 
+mod assembly;
 pub mod attach;
 mod cache;
 pub mod claim;

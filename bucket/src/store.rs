@@ -4,20 +4,23 @@
 //! are all requested at once. It waits for those that another read is requesting, since the
 //! selectors of a query and the panels of a dashboard often need the same. Background work
 //! bypasses the cache, and keeps to a rate.
+//!
+//! Always holds: the responses for all queries together fit into a fixed part of the memory limit.
+//! A request waits for that memory first, then for a connection, then for the cache's file.
 
+use crate::assembly::Assembly;
 use crate::cache::{CACHE_DIR, Cache, PIECE_BYTES};
 use crate::error::BucketError;
 use crate::in_flight::InFlight;
 use crate::options::BucketSetup;
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, try_join_all};
-use m3_objects::client::{Client, Multipart, RequestStats};
+use m3_io::{CoreId, Semaphore, try_join_all};
+use m3_objects::client::{Client, Multipart, RequestStats, Urgency};
 use m3_objects::{FailureCause, RequestError};
 use m3_shard::block::{
     Access, BlockError, BucketUsage, ObjectId, ObjectReader, ObjectRef, PagesRead,
 };
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::ops::{AddAssign, Range};
 use std::path::Path;
 use std::rc::Rc;
@@ -37,6 +40,10 @@ const CACHED_AT_ONCE: usize = 8;
 /// A query prefetches at most so many bytes, and 1/N of the core's cache.
 const PREFETCH_BYTES_MAX: u64 = 32 << 20;
 const PREFETCH_PART: u64 = 8;
+/// The responses for queries take 1/N of the memory limit until they are in the cache.
+const TRANSFERS_PART: u64 = 16;
+/// A response is in memory so many times: in a buffer that grows by doubling, and as pieces.
+const TRANSFER_COPIES: u64 = 3;
 
 /// A core's use of the bucket since the start.
 #[derive(Clone, Copy, Debug, Default)]
@@ -65,6 +72,9 @@ pub struct ObjectStore {
     pub(crate) client: Client,
     cache: Rc<Cache>,
     in_flight: InFlight,
+    /// A permit for each byte that queries may be requesting or writing to the cache.
+    transfers: Semaphore,
+    span_bytes_max: u64,
     /// The core's share of the rate of background work; 0 is no limit.
     bytes_per_second: u64,
     /// Until when the bytes so far use up that rate.
@@ -74,18 +84,30 @@ pub struct ObjectStore {
 }
 
 impl ObjectStore {
-    /// The store of one of a node's `cores`, which share its limits evenly.
+    /// The store of one of a node's `cores`, which share its limits evenly. A `memory_limit` of 0
+    /// is none.
     #[must_use]
-    pub fn new(setup: Arc<BucketSetup>, data_dir: &Path, core: CoreId, cores: u16) -> Rc<Self> {
+    pub fn new(
+        setup: Arc<BucketSetup>,
+        data_dir: &Path,
+        core: CoreId,
+        cores: u16,
+        memory_limit: u64,
+    ) -> Rc<Self> {
         let options = &setup.options;
         let reads_max = options.concurrency.div_ceil(cores.into()).max(1);
         let client = Client::new(Arc::clone(&setup.bucket), reads_max);
         let path = data_dir.join(CACHE_DIR).join(format!("core-{:04}", core.0));
+        let memory = if memory_limit == 0 { u64::MAX } else { memory_limit };
+        let transfer_bytes = memory / TRANSFERS_PART / TRANSFER_COPIES / u64::from(cores);
+        let transfer_bytes = transfer_bytes.max(PIECE_BYTES);
 
         Rc::new(Self {
             client: client.expect("the setup has made a client before"),
             cache: Cache::new(path, options.cache_bytes / u64::from(cores)),
             in_flight: InFlight::default(),
+            transfers: Semaphore::new(transfer_bytes as usize),
+            span_bytes_max: SPAN_BYTES_MAX.min(transfer_bytes),
             bytes_per_second: options.bytes_per_second.div_ceil(cores.into()),
             paced_until: Cell::new(time::now()),
             hits: Cell::new(0),
@@ -97,7 +119,7 @@ impl ObjectStore {
     /// A store for a command, which caches nothing.
     #[must_use]
     pub fn uncached(setup: Arc<BucketSetup>) -> Rc<Self> {
-        Self::new(setup, Path::new(""), CoreId::FIRST, 1)
+        Self::new(setup, Path::new(""), CoreId::FIRST, 1, 0)
     }
 
     #[must_use]
@@ -144,15 +166,19 @@ impl ObjectStore {
         usage: Option<&BucketUsage>,
     ) -> Result<Vec<u8>, BlockError> {
         let len = span.end - span.start;
-        match usage {
+        let urgency = match usage {
             Some(usage) => {
                 usage.requests.update(|requests| requests + 1);
                 usage.bytes.update(|bytes| bytes + len);
+                Urgency::Query { deadline: usage.deadline.get() }
             }
-            None => self.pace(len).await,
-        }
+            None => {
+                self.pace(len).await;
+                Urgency::Background
+            }
+        };
 
-        match self.client.get_range(&object.to_string(), span, usage.is_some()).await {
+        match self.client.get_range(&object.to_string(), span, urgency).await {
             Ok(bytes) if bytes.len() as u64 == len => Ok(bytes),
             Ok(_) => Err(BlockError::Unknown("fewer bytes than were uploaded")),
             Err(error) if error.is(FailureCause::Missing) => Err(BlockError::MissingObject(object)),
@@ -180,32 +206,36 @@ impl ObjectStore {
         Ok(read)
     }
 
-    /// Requests these pieces, which ascend, and caches them. Returns them if it `keeps` them.
+    /// Requests these pieces, which ascend, caches them, and adds them to the `result`.
     async fn fetch_pieces(
         &self,
         object: ObjectRef,
         pieces: &[u64],
         usage: &BucketUsage,
-        keeps: bool,
-    ) -> Result<BTreeMap<u64, Vec<u8>>, BlockError> {
+        result: &Assembly<'_>,
+    ) -> Result<(), BlockError> {
         let fetch = async |(span, _): (Range<u64>, usize)| {
             let first = span.start / PIECE_BYTES;
-            let bytes = self.fetch(object.id, span, Some(usage)).await?;
-            let each = (first..).zip(bytes.chunks(PIECE_BYTES as usize));
-            let wanted = each.filter(|(piece, _)| pieces.binary_search(piece).is_ok());
-            let copy = |(piece, bytes): (u64, &[u8])| ((object.id, piece), bytes.to_vec());
-            self.cache.insert(wanted.clone().map(copy).collect()).await;
+            let memory = self.transfers.acquire((span.end - span.start) as usize).await;
+            let response = self.fetch(object.id, span, Some(usage)).await?;
 
-            let kept = wanted.filter(|_| keeps).map(|(piece, bytes)| (piece, bytes.to_vec()));
-            Ok::<_, BlockError>(kept.collect::<Vec<_>>())
+            let mut copies = Vec::new();
+            for (piece, bytes) in (first..).zip(response.chunks(PIECE_BYTES as usize)) {
+                if pieces.binary_search(&piece).is_ok() {
+                    result.add_piece(piece, bytes);
+                    copies.push(((object.id, piece), bytes.to_vec()));
+                }
+            }
+            drop(response);
+            self.cache.insert(copies, memory).await;
+            Ok(())
         };
 
         self.misses.update(|misses| misses + pieces.len() as u64);
         let bytes_of =
             |piece: &u64| piece * PIECE_BYTES..object.bytes.min((piece + 1) * PIECE_BYTES);
-        let spans = join(pieces.iter().map(bytes_of), SPAN_BYTES_MAX);
-        let fetched = try_join_all(SPANS_AT_ONCE, spans.into_iter().map(&fetch)).await?;
-        Ok(fetched.into_iter().flatten().collect())
+        let spans = join(pieces.iter().map(bytes_of), self.span_bytes_max);
+        try_join_all(SPANS_AT_ONCE, spans.into_iter().map(&fetch)).await.map(drop)
     }
 
     /// Like [`Self::fetch_pieces`], but lets other reads bring the pieces that they are requesting
@@ -215,23 +245,22 @@ impl ObjectStore {
         object: ObjectRef,
         mut pieces: Vec<u64>,
         usage: &BucketUsage,
-        keeps: bool,
-    ) -> Result<BTreeMap<u64, Vec<u8>>, BlockError> {
+        result: &Assembly<'_>,
+    ) -> Result<(), BlockError> {
         let is_uncached = |piece: &u64| !self.cache.has((object.id, *piece));
         pieces.retain(is_uncached);
         if pieces.is_empty() {
-            return Ok(BTreeMap::new());
+            return Ok(());
         }
 
         let (own, mut others) = self.in_flight.divide(object.id, pieces);
-        let mut fetched = self.fetch_pieces(object, &own.pieces, usage, keeps).await?;
+        self.fetch_pieces(object, &own.pieces, usage, result).await?;
         drop(own);
 
         // Another read may have failed or timed out, or the cache may be too small.
         others.wait().await;
         others.pieces.retain(is_uncached);
-        fetched.append(&mut self.fetch_pieces(object, &others.pieces, usage, keeps).await?);
-        Ok(fetched)
+        self.fetch_pieces(object, &others.pieces, usage, result).await
     }
 
     async fn read_cached(
@@ -246,33 +275,33 @@ impl ObjectStore {
         let mut pieces: Vec<u64> = ranges.iter().flat_map(pieces_of).collect();
         pieces.dedup();
 
-        let is_prefetch = matches!(access, Access::Prefetch(_));
-        let fetched = if matches!(access, Access::Refresh(_)) || self.cache.capacity_bytes() == 0 {
-            self.fetch_pieces(object, &pieces, usage, !is_prefetch).await?
+        let returned = if matches!(access, Access::Prefetch(_)) { &[] } else { ranges };
+        let result = Assembly::new(returned);
+        if matches!(access, Access::Refresh(_)) || self.cache.capacity_bytes() == 0 {
+            self.fetch_pieces(object, &pieces, usage, &result).await?;
         } else {
-            self.fetch_uncached(object, pieces, usage, !is_prefetch).await?
-        };
-        if is_prefetch {
-            return Ok(Vec::new());
+            self.fetch_uncached(object, pieces, usage, &result).await?;
         }
 
-        let assemble = async |range: &Range<u64>| {
-            let mut bytes = Vec::with_capacity((range.end - range.start) as usize);
-            for piece in pieces_of(range) {
+        let add_cached = async |range: &Range<u64>| {
+            let mut bytes = Vec::new();
+            let mut evicted = Vec::new();
+            for piece in pieces_of(range).filter(|piece| !result.has_piece(*piece)) {
                 let begin = piece * PIECE_BYTES;
                 let within = range.start.max(begin) - begin..PIECE_BYTES.min(range.end - begin);
-                if let Some(whole) = fetched.get(&piece) {
-                    bytes.extend_from_slice(&whole[within.start as usize..within.end as usize]);
-                } else if self.cache.read((object.id, piece), within, &mut bytes).await {
+                bytes.clear();
+                bytes.reserve((within.end - within.start) as usize);
+                if self.cache.read((object.id, piece), within, &mut bytes).await {
                     self.hits.update(|hits| hits + 1);
+                    result.add(range.start.max(begin), &bytes);
                 } else {
-                    // The piece was replaced meanwhile.
-                    return self.fetch(object.id, range.clone(), Some(usage)).await;
+                    evicted.push(piece);
                 }
             }
-            Ok(bytes)
+            self.fetch_pieces(object, &evicted, usage, &result).await
         };
-        try_join_all(CACHED_AT_ONCE, ranges.iter().map(|range| assemble(range))).await
+        try_join_all(CACHED_AT_ONCE, returned.iter().map(|range| add_cached(range))).await?;
+        Ok(result.finish())
     }
 }
 

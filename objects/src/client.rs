@@ -7,6 +7,7 @@
 mod exchange;
 mod multipart;
 mod stats;
+mod throttle;
 
 pub use crate::s3::{Listed, Operation};
 pub use multipart::{Multipart, UnfinishedUpload};
@@ -20,13 +21,15 @@ use base64::prelude::BASE64_STANDARD;
 use exchange::Patience;
 use m3_http::client::{Client as HttpClient, Proxy, Url};
 use m3_io::net::tls::Connector;
-use m3_io::{Either, Semaphore, race, time};
+use m3_io::time::{self, Monotonic};
+use m3_io::{Either, Semaphore, race};
 use rusty_s3::Credentials;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use throttle::RetryBudget;
 use ureq::ProxyProtocol;
 
 /// A read is sent a second time after so many times the usual latency.
@@ -41,6 +44,17 @@ const HEDGE_NANOS_PER_BYTE: u64 = 100;
 /// Hedges in flight on a core. More would add load to a storage that is slow as a whole.
 const HEDGES_MAX: usize = 4;
 
+/// Who waits for a read.
+#[derive(Clone, Copy, Debug)]
+pub enum Urgency {
+    Background,
+    /// A slow read is hedged, and a failing one gives up soon. One that the storage throttles is
+    /// retried until the `deadline`, if there is one.
+    Query {
+        deadline: Option<Monotonic>,
+    },
+}
+
 /// The connections of one core to a bucket.
 #[derive(Debug)]
 pub struct Client {
@@ -53,6 +67,7 @@ pub struct Client {
     fetching: Semaphore,
     reads: Semaphore,
     hedges: Semaphore,
+    retry_budget: RetryBudget,
     latency: Cell<Duration>,
     stats: RefCell<RequestStats>,
 }
@@ -74,6 +89,7 @@ impl Client {
             fetching: Semaphore::new(1),
             reads: Semaphore::new(reads_max),
             hedges: Semaphore::new(HEDGES_MAX),
+            retry_budget: RetryBudget::new(),
             latency: Cell::new(LATENCY_AT_FIRST),
             stats: RefCell::default(),
             bucket,
@@ -99,22 +115,19 @@ impl Client {
         .await
     }
 
-    /// Reads a range of an object. The result is shorter if the object is. A read that `is_urgent`
-    /// is hedged if it is slow, and gives up soon.
+    /// Reads a range of an object. The result is shorter if the object is.
     pub async fn get_range(
         &self,
         name: &str,
         range: Range<u64>,
-        is_urgent: bool,
+        urgency: Urgency,
     ) -> Result<Vec<u8>, RequestError> {
         let len = range.end - range.start;
         let request =
             Request { range: Some(range), ..Request::get(&self.bucket.location, name, len) };
-        let patience = if is_urgent { Patience::QUERY } else { Patience::BACKGROUND };
-        let read = async || self.send_with(patience, &request, |response| Ok(response.body)).await;
-        if !is_urgent {
-            return read().await;
-        }
+        let read =
+            async |patience| self.send_with(patience, &request, |response| Ok(response.body)).await;
+        let Urgency::Query { deadline } = urgency else { return read(Patience::BACKGROUND).await };
 
         let _turn = self.reads.acquire(1).await;
         let transfer = Duration::from_nanos(len * HEDGE_NANOS_PER_BYTE);
@@ -122,14 +135,19 @@ impl Client {
         let hedge = async {
             time::sleep(hedge_after).await;
             let _one = self.hedges.acquire(1).await;
+            if self.retry_budget.is_throttled() {
+                return None;
+            }
             self.stats.borrow_mut().hedges += 1;
-            Box::pin(read()).await
+            // A hedge that is throttled is not retried.
+            Box::pin(read(Patience::QUERY.until(Some(time::now())))).await.ok()
         };
 
-        let mut first = pin!(read());
+        let mut first = pin!(read(Patience::QUERY.until(deadline)));
         match race(first.as_mut(), hedge).await {
-            Either::Left(result) | Either::Right(result @ Ok(_)) => result,
-            Either::Right(Err(_)) => first.await,
+            Either::Left(result) => result,
+            Either::Right(Some(bytes)) => Ok(bytes),
+            Either::Right(None) => first.await,
         }
     }
 

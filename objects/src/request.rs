@@ -24,12 +24,19 @@ pub(crate) struct Failure {
     pub(crate) code: String,
     pub(crate) cause: FailureCause,
     pub(crate) why: String,
+    /// Whether the server is up, and asks for fewer requests.
+    pub(crate) is_throttled: bool,
 }
 
 impl Failure {
     /// A failure that a retry may fix, such as a broken connection.
     pub(crate) fn transient(error: &impl ToString) -> Self {
-        Self { code: String::new(), cause: FailureCause::Transient, why: error.to_string() }
+        Self {
+            code: String::new(),
+            cause: FailureCause::Transient,
+            why: error.to_string(),
+            is_throttled: false,
+        }
     }
 
     /// A failure that a retry would repeat.
@@ -46,7 +53,8 @@ impl Failure {
         let text = message.trim_end_matches('.');
         let summary = if text.is_empty() { summary } else { format!("{summary}, {text}") };
         let advice = advice(cause, &code, &message, headers);
-        Self { code, cause, why: format!("the server responds {summary}{advice}") }
+        let is_throttled = is_throttled(status, &code, &message);
+        Self { code, cause, why: format!("the server responds {summary}{advice}"), is_throttled }
     }
 
     fn of_transport(error: &ureq::Error) -> Self {
@@ -119,6 +127,14 @@ pub(crate) fn exchange(
 pub(crate) fn text_of(mut response: Response<Body>) -> Result<String, Failure> {
     let text = response.body_mut().with_config().limit(TEXT_BYTES_MAX).read_to_string();
     text.map_err(|error| Failure::transient(&error))
+}
+
+/// A bare 503 does not count, since a proxy also sends it when it cannot reach the storage.
+fn is_throttled(status: u16, code: &str, message: &str) -> bool {
+    let codes = ["SlowDown", "Throttl", "TooManyRequests", "RequestLimitExceeded", "ServerBusy"];
+    status == 429
+        || codes.iter().any(|prefix| code.starts_with(prefix))
+        || status == 503 && message.contains("request rate")
 }
 
 fn cause(status: u16, code: &str, message: &str) -> FailureCause {

@@ -24,7 +24,13 @@ pub(super) fn open(plan: &CorePlan) -> Option<Rc<ObjectStore>> {
     let settings = &plan.shared.settings;
     let setup = Arc::clone(settings.bucket.as_ref()?);
     let cores = plan.shared.storage.shards.core_count;
-    Some(ObjectStore::new(setup, &settings.config.data_dir, plan.port.core(), cores))
+    Some(ObjectStore::new(
+        setup,
+        &settings.config.data_dir,
+        plan.port.core(),
+        cores,
+        settings.memory_limit,
+    ))
 }
 
 /// Removes the cache of the last run, whose index was in memory.

@@ -6,14 +6,16 @@ use crate::query_memory::{QueryMemory, Reservation};
 use crate::request::{CoreRequest, Request};
 use crate::tenant::QueryOwner;
 use crate::turn::QueryTurn;
-use m3_io::failpoint;
 use m3_io::time::{self, Monotonic};
+use m3_io::{Either, failpoint, race};
 use m3_metric::slices;
 use m3_query::QueryError;
 use m3_shard::block::BucketUsage;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 /// Series between two checks of the clock.
@@ -23,6 +25,11 @@ const SAMPLES_PER_LOOK: usize = 4_000;
 /// How long a running query waits for memory that is about to be freed. Bounded, because the flush
 /// that frees it may be waiting for this query.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often a read that waits for the bucket checks whether its caller is gone.
+const CANCEL_CHECKED_EVERY: Duration = Duration::from_millis(100);
+/// Retries of a throttled bucket end this long before the deadline, so that the client gets the
+/// bucket's error instead of a timeout.
+const RETRIES_END_BEFORE: Duration = Duration::from_millis(200);
 
 /// What a read does with the samples in the bucket.
 #[derive(Clone, Copy)]
@@ -46,7 +53,12 @@ impl Scanner {
     /// The budget of a client's request, which takes the turns of its tenant.
     pub(super) async fn budget_of<R: Request>(&self, pending: &CoreRequest<R>) -> ReadBudget<'_> {
         let budget = self.begin_read(pending.owner(), pending.deadline()).await;
-        ReadBudget { query: pending.budget.clone(), objects: ObjectUse::WarnedOf, ..budget }
+        ReadBudget {
+            query: pending.budget.clone(),
+            objects: ObjectUse::WarnedOf,
+            has_client: true,
+            ..budget
+        }
     }
 
     async fn begin_read(&self, owner: Option<&QueryOwner>, deadline: Monotonic) -> ReadBudget<'_> {
@@ -63,6 +75,7 @@ impl Scanner {
             objects: ObjectUse::Required,
             bucket: Rc::default(),
             counted_requests: 0,
+            has_client: false,
         }
     }
 }
@@ -86,6 +99,7 @@ pub(super) struct ReadBudget<'a> {
     pub(super) bucket: Rc<BucketUsage>,
     /// The requests that the query's account has already.
     counted_requests: u64,
+    has_client: bool,
 }
 
 impl<'a> ReadBudget<'a> {
@@ -130,10 +144,7 @@ impl<'a> ReadBudget<'a> {
 
             if self.checks_memory && self.scanner.state.shared.memory.is_full() {
                 self.turn.end();
-                let until = time::now().plus(MEMORY_WAIT_MAX).min(self.deadline);
-                if self.scanner.flusher.wait_for_memory(until).await {
-                    return Err(self.scanner.no_memory());
-                }
+                self.wait_for_memory().await?;
             }
             self.turn.next().await;
 
@@ -169,8 +180,13 @@ impl<'a> ReadBudget<'a> {
         &mut self,
         work: impl Future<Output = T>,
     ) -> Result<T, FetchError> {
-        let work = time::timeout(self.deadline.since(time::now()), work);
-        let done = self.wait(work).await?.map_err(|_| FetchError::Timeout)?;
+        // Background work has deadlines of minutes, and is repeated as a whole.
+        let left = self.deadline.since(time::now()).saturating_sub(RETRIES_END_BEFORE);
+        self.bucket.deadline.set(self.has_client.then(|| time::now().plus(left)));
+        self.turn.end();
+        let done = self.supervise(work).await;
+        self.bucket.deadline.set(None);
+        let done = self.wait(async { done }).await??;
 
         let requests = self.bucket.requests.get();
         let more = requests - std::mem::replace(&mut self.counted_requests, requests);
@@ -185,6 +201,34 @@ impl<'a> ReadBudget<'a> {
             ))));
         }
         Ok(done)
+    }
+
+    /// Awaits `work` until the deadline passes, the caller is gone or memory runs out. Many reads
+    /// can begin before any has a response, so the memory is checked whenever one continues.
+    async fn supervise<T>(&self, work: impl Future<Output = T>) -> Result<T, FetchError> {
+        let is_full = || self.checks_memory && self.scanner.state.shared.memory.is_full();
+        let mut work = pin!(work);
+
+        while time::now() < self.deadline {
+            if self.is_canceled.is_some_and(|is_canceled| is_canceled()) {
+                return Err(FetchError::Canceled);
+            }
+
+            let full = poll_fn(|_| if is_full() { Poll::Ready(()) } else { Poll::Pending });
+            let span = CANCEL_CHECKED_EVERY.min(self.deadline.since(time::now()));
+            match time::timeout(span, race(full, work.as_mut())).await {
+                Ok(Either::Right(done)) => return Ok(done),
+                Ok(Either::Left(())) => self.wait_for_memory().await?,
+                Err(_) => {}
+            }
+        }
+        Err(FetchError::Timeout)
+    }
+
+    async fn wait_for_memory(&self) -> Result<(), FetchError> {
+        let until = time::now().plus(MEMORY_WAIT_MAX).min(self.deadline);
+        let is_full = self.scanner.flusher.wait_for_memory(until).await;
+        if is_full { Err(self.scanner.no_memory()) } else { Ok(()) }
     }
 
     /// Charges the query for a file that stays in memory until the read ends.

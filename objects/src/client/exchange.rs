@@ -5,7 +5,8 @@ use crate::error::{FailureCause, RequestError};
 use crate::request::{ERROR_BYTES_MAX, Failure, PAUSE_MIN};
 use crate::s3::{CONTENT_MD5, Request, Response, content_md5};
 use m3_http::client::{ClientRequest, ClientResponse};
-use m3_io::{run_blocking, time};
+use m3_io::run_blocking;
+use m3_io::time::{self, Monotonic};
 use rusty_s3::{Credentials, Method};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,15 +27,25 @@ pub(super) struct Patience {
     retries: u32,
     /// How long the storage may be silent.
     silence_max: Duration,
+    /// Until when a throttled request is retried. Without it, throttling counts against `retries`.
+    deadline: Option<Monotonic>,
 }
 
 impl Patience {
     /// A query fails well within its usual timeout, and so says why.
-    pub(super) const QUERY: Self = Self { retries: 2, silence_max: Duration::from_secs(4) };
+    pub(super) const QUERY: Self = Self::new(2, Duration::from_secs(4));
     /// Background work is repeated as a whole later.
-    pub(super) const BACKGROUND: Self = Self { retries: 3, silence_max: Duration::from_secs(15) };
+    pub(super) const BACKGROUND: Self = Self::new(3, Duration::from_secs(15));
     /// Some storages are silent while they join the parts of an upload.
-    pub(super) const COMPLETION: Self = Self { retries: 3, silence_max: Duration::from_secs(300) };
+    pub(super) const COMPLETION: Self = Self::new(3, Duration::from_secs(300));
+
+    const fn new(retries: u32, silence_max: Duration) -> Self {
+        Self { retries, silence_max, deadline: None }
+    }
+
+    pub(super) const fn until(self, deadline: Option<Monotonic>) -> Self {
+        Self { deadline, ..self }
+    }
 }
 
 impl Client {
@@ -62,6 +73,7 @@ impl Client {
         };
 
         let mut retries = 0;
+        let mut throttled_retries = 0;
         loop {
             let credentials = self.current_credentials().await?;
             let ahead_ns = self.bucket.now_ns().saturating_sub(time::wall_ns());
@@ -73,6 +85,15 @@ impl Client {
                 Ok(done) => return Ok(done),
                 Err(failure) => self.explain(failure, credentials).await,
             };
+
+            if let Some(deadline) = patience.deadline.filter(|_| failure.is_throttled) {
+                let wait = self.retry_budget.wait(throttled_retries);
+                if time::timeout(deadline.since(time::now()), wait).await.is_err() {
+                    return Err(failure.into_error(&request.wanted));
+                }
+                throttled_retries += 1;
+                continue;
+            }
 
             let was_skewed =
                 self.bucket.now_ns().saturating_sub(time::wall_ns()).abs_diff(ahead_ns)
@@ -175,6 +196,7 @@ impl Client {
             (200..300, _) => {
                 if request.range.is_some() {
                     self.note_latency(time::now().since(begun));
+                    self.retry_budget.note_success();
                 }
                 let body = read_body(&mut response, request.bytes_max, silence_max).await?;
                 Ok(Response { headers, body })

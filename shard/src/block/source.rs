@@ -6,6 +6,7 @@
 use super::error::BlockError;
 use super::object::ObjectRef;
 use m3_io::file::KeptFile;
+use m3_io::time::Monotonic;
 use m3_io::try_join_all;
 use std::cell::Cell;
 use std::fmt::Debug;
@@ -24,6 +25,8 @@ pub type PagesRead<'a> = Pin<Box<dyn Future<Output = Result<Vec<Vec<u8>>, BlockE
 pub struct BucketUsage {
     pub requests: Cell<u64>,
     pub bytes: Cell<u64>,
+    /// Until when its reads are retried if the bucket throttles them.
+    pub deadline: Cell<Option<Monotonic>>,
 }
 
 /// Who reads an object, which decides on the use of the cache.

@@ -9,7 +9,7 @@ use m3_bucket::claim::{self, HolderKind};
 use m3_bucket::status::Phase;
 use m3_bucket::store::ObjectStore;
 use m3_io::try_join_all;
-use m3_objects::client::Client;
+use m3_objects::client::{Client, Urgency};
 use m3_shard::block::{ObjectId, ObjectRef, RandomId, stub};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -65,7 +65,8 @@ async fn try_requests(client: &Client) -> Result<(), Box<dyn std::error::Error>>
     client.put(&key, PROBE).await?;
     check(client.exists(&key).await?, "a new object is not found")?;
     check(is_listed().await?, "a new object is not listed")?;
-    check(client.get_range(&key, 3..9, false).await? == PROBE[3..9], "a range has other bytes")?;
+    let range = client.get_range(&key, 3..9, Urgency::Background).await?;
+    check(range == PROBE[3..9], "a range has other bytes")?;
     client.remove(&key).await?;
     check(!client.exists(&key).await?, "a deleted object is still there")?;
 

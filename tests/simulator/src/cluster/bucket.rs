@@ -4,7 +4,8 @@
 //!
 //! Suggested reading order: `server` (the faults, and what must hold at each request), `database`
 //! (the clients), this file (the steps), `copies`, `settle` (what must hold in the end), `races`
-//! (schedules that chance would not find), `damage`, `storage`, `request` and `disks`.
+//! (schedules that chance would not find), `damage`, `throttling`, `storage`, `request` and
+//! `disks`.
 
 mod copies;
 mod damage;
@@ -15,6 +16,7 @@ mod request;
 mod server;
 mod settle;
 mod storage;
+mod throttling;
 
 pub(super) use races::Race;
 pub(super) use server::{Server, listen};

@@ -240,6 +240,7 @@ impl Plan {
 
         let race = bucket::Race::ALL[(seed / 45) as usize % bucket::Race::ALL.len()];
         let race = (seed % 45 == 2).then_some(race);
+        let race = race.or((seed % 90 == 20).then_some(bucket::Race::ThrottledReads));
         let (nodes, members, replicas) = match (race, seed % 15) {
             (Some(race), _) => race.cluster(),
             (_, 1) => (2, 1 + rng.below(2) as u8, 1),

@@ -19,7 +19,7 @@ const READERS: usize = 6;
 const RESTORED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Writes samples, and waits until only the bucket has them.
-async fn upload_and_trim(sim: &Simulation, database: &mut Database<'_>) {
+pub(super) async fn upload_and_trim(sim: &Simulation, database: &mut Database<'_>) {
     upload(sim, database).await;
     let node = database.any_member();
     wait("old samples stay on the disk", || {

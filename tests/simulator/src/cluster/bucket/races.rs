@@ -8,7 +8,7 @@ use super::request::Request;
 use super::server::Gate;
 use super::settle::shards_of;
 use super::storage::objects_of_claim;
-use super::{CLEAN, TIMING, damage, disks, soon};
+use super::{CLEAN, TIMING, damage, disks, soon, throttling};
 use crate::cluster::machine::Machine;
 use crate::cluster::moves::Operation;
 use crate::cluster::network::Cuts;
@@ -49,9 +49,12 @@ pub(in crate::cluster) enum Race {
     ReadsOfCorruptStub,
     /// Stubs are removed under a running node, or together with its commit log.
     RemovalOfStubs,
+    /// Queries meet a bucket that throttles them, or is unreachable.
+    ThrottledReads,
 }
 
 impl Race {
+    /// Those that share seeds in rotation.
     pub(in crate::cluster) const ALL: [Self; 11] = [
         Self::ClaimAfterDeletion,
         Self::DeletionAfterCheck,
@@ -71,9 +74,10 @@ impl Race {
         match self {
             Self::ObjectBeforeDeletion => (3, 3, 3),
             Self::RewriteAfterMove => (3, 2, 2),
-            Self::DeletionOverCorruptStub | Self::ReadsOfCorruptStub | Self::RemovalOfStubs => {
-                (2, 0, 1)
-            }
+            Self::DeletionOverCorruptStub
+            | Self::ReadsOfCorruptStub
+            | Self::RemovalOfStubs
+            | Self::ThrottledReads => (2, 0, 1),
             Self::MoveOfMissingObject => (2, 1, 1),
             _ => (2, 2, 2),
         }
@@ -89,6 +93,7 @@ impl Race {
             Self::MoveOfMissingObject => damage::move_missing_object(sim, database).await,
             Self::ReadsOfCorruptStub => damage::read_corrupt_stub(sim, database).await,
             Self::RemovalOfStubs => damage::remove_stubs(sim, database).await,
+            Self::ThrottledReads => throttling::read_while_throttled(sim, database).await,
             _ => self.adopt_garbage(sim, database).await,
         }
     }

@@ -60,6 +60,9 @@ pub(in crate::cluster) struct Server {
     pub(super) storage: RefCell<Storage>,
     pub(super) faults: Cell<Faults>,
     pub(super) is_down_until: Cell<Option<Monotonic>>,
+    /// The status and the code with which all reads of ranges are rejected, and how many were.
+    pub(super) read_error: Cell<Option<(u16, &'static str)>>,
+    pub(super) rejected_reads: Cell<u32>,
     /// Whether the run protects each copy of a disk by a claim before it restores that.
     pub(super) are_copies_claimed: Cell<bool>,
     /// The objects of the stubs in each backup, by the key of its claim.
@@ -171,6 +174,10 @@ async fn handle(sim: &Rc<Simulation>, mut request: Request) -> Option<Reply> {
         server.busy.notify_waiters();
     }
 
+    if let Some((status, code)) = server.read_error.get().filter(|_| request.range.is_some()) {
+        server.rejected_reads.update(|count| count + 1);
+        return Some(Reply::error(status, code));
+    }
     if server.is_down_until.get().is_some_and(|until| time::now() < until) {
         let replies = [(503, "SlowDown"), (403, "AccessDenied")];
         return replies
