@@ -31,3 +31,7 @@ pub use cache::CACHE_DIR;
 pub use error::BucketError;
 pub use options::{BucketOptions, BucketSetup, BucketUrl, Timing};
 pub use text::Text;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: m3_testing::heap::Counting = m3_testing::heap::Counting;

@@ -405,14 +405,4 @@ impl<'a> ObjectUpload<'a> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn near_ranges_are_joined_up_to_a_size() {
-        let far = 10 + GAP_BYTES;
-        let ranges = [0..4, 3..10, far..far + 5, far + 90..far + 100, far + 100..far + 101];
-        let spans = join(ranges.into_iter(), 100);
-        assert_eq!(spans, [(0..10, 2), (far..far + 100, 2), (far + 100..far + 101, 1)]);
-    }
-}
+mod tests;
