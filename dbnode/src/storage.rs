@@ -15,6 +15,7 @@
 //! between yields, and returns once the log has acknowledged it. A read goes series by series and
 //! yields often. The store may change meanwhile, but ordinals stay valid.
 
+mod batches;
 mod bucket;
 mod budget;
 mod clock;

@@ -283,6 +283,13 @@ impl Selection {
         self.batch_by(at, samples_max, BlockFile::weight)
     }
 
+    /// The samples of the series number `series` in the files, as [`Self::batch`] counts them.
+    #[must_use]
+    pub fn weight(&self, series: Range<usize>) -> u64 {
+        let rows = self.rows_of(series).iter();
+        rows.filter_map(|(_, file, row)| Some(self.files.get(*file as usize)?.0.weight(*row))).sum()
+    }
+
     fn batch_by(&self, at: usize, most: u64, weigh: fn(&BlockFile, u32) -> u64) -> Range<usize> {
         let mut sum = 0;
         for (series, file, row) in self.rows_of(at..self.len()) {

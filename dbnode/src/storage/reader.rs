@@ -1,5 +1,6 @@
 //! Reads the series of a selection in one namespace, from memory, block files and other replicas.
 
+use super::batches::HeldBatch;
 use super::budget::ReadBudget;
 use super::find::{Purpose, Scanner, failed_load};
 use super::peer_series::{PeerSeries, Scope};
@@ -17,26 +18,6 @@ use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
 
-/// The bounds of [`samples_at_once`].
-const SAMPLES_AT_ONCE_MIN: u64 = 64 << 10;
-const SAMPLES_AT_ONCE_MAX: u64 = 4 << 20;
-/// Approximate memory of a loaded sample with its decoded timestamp.
-const LOADED_SAMPLE_BYTES: u64 = 8;
-/// The samples that a query loads on all cores take 1/N of the memory limit. That is less than a
-/// node keeps free, so a query of many series also fits under a small limit.
-const LOADED_PART: u64 = 16;
-
-/// How many samples a core reads from block files at once.
-fn samples_at_once(state: &CoreState) -> u64 {
-    let limit = state.shared.memory.limit();
-    if limit == 0 {
-        return SAMPLES_AT_ONCE_MAX;
-    }
-
-    let bytes = limit / LOADED_PART / u64::from(state.shared.shards.core_count);
-    (bytes / LOADED_SAMPLE_BYTES).clamp(SAMPLES_AT_ONCE_MIN, SAMPLES_AT_ONCE_MAX)
-}
-
 /// Reads the series of a selection in one namespace one after the other.
 pub(super) struct NamespaceReader<'a> {
     state: &'a CoreState,
@@ -47,6 +28,7 @@ pub(super) struct NamespaceReader<'a> {
     pub(super) cutoffs: Option<Cutoffs>,
     /// A range of series, and their samples loaded from files.
     loaded: (Range<usize>, LoadedSamples),
+    held: Option<HeldBatch<'a>>,
     /// The end of the series whose samples were brought into the cache of the bucket.
     prefetched: usize,
     /// The samples of the series that was read last.
@@ -121,8 +103,10 @@ impl NamespaceReader<'_> {
         if self.selection.has_files() && !self.loaded.0.contains(&at) {
             // Freed first, so that two batches are never in memory together.
             self.loaded = (0..0, LoadedSamples::default());
+            self.held = None;
 
-            let series = self.selection.batch(at, samples_at_once(self.state));
+            let series = self.selection.batch(at, self.state.batches.samples_max());
+            self.held = Some(self.state.batches.hold(self.selection.weight(series.clone())));
             let loaded = if self.selection.has_objects() {
                 Box::pin(self.load_with_objects(series.clone(), budget)).await?
             } else {
@@ -202,6 +186,7 @@ impl Scanner {
             range_ns,
             cutoffs: None,
             loaded,
+            held: None,
             prefetched: 0,
             buffer,
             theirs,

@@ -1,5 +1,6 @@
 //! The state that all storage components of a core share.
 
+use super::batches::Batches;
 use crate::catalog::Catalog;
 use crate::cluster_time::PeerClocks;
 use crate::error::FetchError;
@@ -31,6 +32,7 @@ pub(super) struct CoreState {
     pub(super) shared: Arc<Shared>,
     /// Set at the start if the node has a bucket.
     pub(super) objects: OnceCell<Rc<ObjectStore>>,
+    pub(super) batches: Batches,
     pub(super) digests: RefCell<DigestCache>,
     /// Held by a replica's deletion from before its tombstone until its samples have left memory.
     pub(super) erasing: Semaphore,
@@ -58,6 +60,7 @@ impl CoreState {
             store: RefCell::new(store),
             log,
             catalog: RefCell::new(catalog),
+            batches: Batches::new(shared.memory.limit(), shared.shards.core_count),
             shared,
             objects: OnceCell::new(),
             digests: RefCell::default(),

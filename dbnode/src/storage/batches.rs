@@ -1,0 +1,73 @@
+//! Sizes the batches of samples that the readers of one core load from block files and objects.
+//!
+//! A reader takes half of what the others leave, so concurrent queries load smaller batches instead
+//! of more memory. None waits for another, since a query can have several readers.
+
+use std::cell::Cell;
+
+/// The bounds of a batch while no other is loaded.
+const SAMPLES_MIN: u64 = 64 << 10;
+const SAMPLES_MAX: u64 = 4 << 20;
+/// A batch may always have 1/N of that size.
+const SHRINK_MAX: u64 = 32;
+/// Approximate memory of a loaded sample with its decoded timestamp.
+const SAMPLE_BYTES: u64 = 8;
+/// The batches on all cores take 1/N of the memory limit. That is less than a node keeps free, so
+/// queries of many series also fit under a small limit.
+const MEMORY_PART: u64 = 12;
+
+pub(super) struct Batches {
+    capacity: u64,
+    samples: Cell<u64>,
+}
+
+impl Batches {
+    /// A `memory_limit` of 0 is none.
+    pub(super) fn new(memory_limit: u64, cores: u16) -> Self {
+        let bytes = if memory_limit == 0 { u64::MAX } else { memory_limit };
+        let capacity = bytes / MEMORY_PART / SAMPLE_BYTES / u64::from(cores);
+        Self { capacity: capacity.max(2 * SAMPLES_MIN), samples: Cell::new(0) }
+    }
+
+    /// How many samples the next batch may have.
+    pub(super) fn samples_max(&self) -> u64 {
+        let alone = SAMPLES_MAX.min(self.capacity / 2);
+        (self.capacity.saturating_sub(self.samples.get()) / 2).clamp(alone / SHRINK_MAX, alone)
+    }
+
+    pub(super) fn hold(&self, samples: u64) -> HeldBatch<'_> {
+        self.samples.update(|held| held + samples);
+        HeldBatch { batches: self, samples }
+    }
+}
+
+/// Counts a batch until it is dropped.
+pub(super) struct HeldBatch<'a> {
+    batches: &'a Batches,
+    samples: u64,
+}
+
+impl Drop for HeldBatch<'_> {
+    fn drop(&mut self) {
+        self.batches.samples.update(|held| held - self.samples);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_panels_of_a_dashboard_together_load_an_eighth_of_the_limit_at_most() {
+        for (limit, cores) in [(160 << 20, 1), (160 << 20, 8), (64 << 30, 32)] {
+            let batches = Batches::new(limit, cores);
+            let alone = batches.samples_max();
+            let held = [(); 32].map(|()| batches.hold(batches.samples_max()));
+
+            let samples: u64 = held.iter().map(|batch| batch.samples).sum();
+            assert!(samples * SAMPLE_BYTES * u64::from(cores) <= limit / 8, "{limit} {cores}");
+            drop(held);
+            assert_eq!(batches.samples_max(), alone);
+        }
+    }
+}
