@@ -23,6 +23,11 @@ pub trait Backend {
     /// Lets other work run, if that is due. Templates can take long and never wait.
     async fn pause(&self) {}
 
+    /// Runs long `work` that cannot pause where it holds up no other task.
+    async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        work()
+    }
+
     /// A clock that is only used to measure durations.
     fn now_ms(&self) -> i64;
 }

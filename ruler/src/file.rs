@@ -16,8 +16,8 @@ mod write;
 mod yaml;
 
 pub use error::{FileError, Problem, Reason};
-pub use parse::{parse_file, parse_group};
-pub use write::{write_file, write_group, write_namespaces};
+pub use parse::{parse_file, parse_group, parse_group_within};
+pub use write::{write_file, write_group, write_namespaces, written_groups, written_name};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
@@ -44,7 +44,7 @@ impl Group {
 }
 
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum RuleKind {
@@ -52,7 +52,7 @@ pub enum RuleKind {
     Alerting,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Rule {
     pub kind: RuleKind,
     /// The value of `record` or `alert`.

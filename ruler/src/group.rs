@@ -1,30 +1,34 @@
 //! A group on the node that leads it: its rules, their alerts, and the series that they wrote.
 //!
 //! The leader calls [`GroupState::restore`] until it succeeds, then [`GroupState::evaluate`] at
-//! each time of the grid, and [`GroupState::fill`] for missed turns. `rule` runs one rule, `alert`
-//! and `series` keep its state, `turn` runs all rules and batches their writes, and `restore` reads
-//! that state back from storage.
+//! each time of the grid, and [`GroupState::fill`] for missed turns. `evaluator` runs one rule,
+//! `rule`, `alert` and `series` keep its state, `turn` runs all rules and batches their writes, and
+//! `restore` reads that state back from storage.
 //!
 //! Always holds: no borrow lasts over an `await`, and the state is valid at each. So a future may
-//! be dropped, and the methods that are not async may be called at any time. The async ones must
-//! not overlap. A turn has its time on the grid; its queries and samples lie the query offset
-//! earlier.
+//! be dropped. Evaluating, filling, restoring and removing must not overlap; the other methods may
+//! be called at any time. A turn has its time on the grid; its queries and samples lie the query
+//! offset earlier.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use m3_metric::Labels;
 
 pub use crate::backend::{Backend, BackendError, Notification, QueryResult, Sample};
-use crate::file::Group;
+use crate::compiled::CompiledGroup;
+use crate::memory::{Account, Charge, NoMemory};
 use crate::schedule::{Grid, group_hash};
 use crate::status::{GroupStatus, NEVER, rfc3339, seconds};
-use alert::{ALERT_NAME, Alerts, Instance};
-use rule::CompiledRule;
+pub(crate) use alert::ALERT_NAME;
+use alert::{Alerts, Instance};
+use rule::{ActiveRule, RuleState};
 use turn::Turn;
 
 mod alert;
+mod evaluator;
 mod restore;
 mod rule;
 mod series;
@@ -84,6 +88,8 @@ pub enum RuleError {
     SameLabels(&'static str),
     #[error("exceeded limit of {max} with {count} {what}")]
     Limit { max: usize, count: usize, what: &'static str },
+    #[error(transparent)]
+    Memory(#[from] NoMemory),
     #[error("could not restore the state of the group: {0}")]
     Restore(Box<RuleError>),
 }
@@ -113,6 +119,16 @@ pub struct Restored {
     pub alerts: usize,
 }
 
+/// A group's part of a response.
+#[derive(Debug)]
+pub struct Listing {
+    pub status: GroupStatus,
+    /// The rules whose alerts are left out for lack of memory.
+    pub rules_without_alerts: usize,
+    /// For the alerts.
+    pub memory: Charge,
+}
+
 /// A group with its settings applied. A turn keeps the one that it began with.
 struct Definition {
     name: String,
@@ -125,13 +141,19 @@ struct Definition {
     offset_ms: i64,
     limit: usize,
     allows_partial_data: bool,
-    rules: Vec<CompiledRule>,
+    rules: Vec<ActiveRule>,
+    compiled: Arc<CompiledGroup>,
+    /// See [`GroupState::retire`].
+    retired_memory: RefCell<Charge>,
+    /// If this is set, every rule fails with it.
+    failure: Cell<Option<NoMemory>>,
 }
 
 impl Definition {
-    fn new(group: &Group, file: &str, tenant: Labels, settings: Settings) -> Self {
+    fn new(compiled: &Arc<CompiledGroup>, file: &str, settings: Settings) -> Self {
+        let CompiledGroup { header: group, tenant, accounts, rules, .. } = &**compiled;
         let interval_ms = group.interval_ms.unwrap_or(settings.interval_ms);
-        let hash = group_hash(&tenant, file, &group.name);
+        let hash = group_hash(tenant, file, &group.name);
         Self {
             name: group.name.clone(),
             file: file.into(),
@@ -140,10 +162,21 @@ impl Definition {
             offset_ms: group.query_offset_ms.unwrap_or(settings.query_offset_ms),
             limit: group.limit,
             allows_partial_data: group.allows_partial_data,
-            rules: rule::compile(group, &tenant, &settings),
-            tenant,
+            rules: rules.iter().map(|rule| ActiveRule::new(rule, &accounts.results)).collect(),
+            compiled: Arc::clone(compiled),
+            retired_memory: RefCell::new(accounts.results.charge()),
+            failure: Cell::new(compiled.failure),
+            tenant: tenant.clone(),
             settings,
         }
+    }
+
+    fn account(&self) -> &Arc<Account> {
+        &self.compiled.accounts.results
+    }
+
+    fn check_loaded(&self) -> Result<(), NoMemory> {
+        self.failure.get().map_or(Ok(()), Err)
     }
 
     /// The outage tolerance. With a long interval, it still reaches the previous turn.
@@ -155,7 +188,7 @@ impl Definition {
 pub struct GroupState {
     definition: RefCell<Rc<Definition>>,
     /// Rules that an update removed, until their series are stale and their alerts resolved.
-    removed: RefCell<Vec<Rc<CompiledRule>>>,
+    removed: RefCell<Vec<Rc<ActiveRule>>>,
     /// Holds [`FAILING_ALERT`].
     failing: RefCell<Alerts>,
     restore_failures: Cell<u32>,
@@ -166,11 +199,10 @@ pub struct GroupState {
 }
 
 impl GroupState {
-    /// The labels of `tenant` are applied last to all series and alerts.
     #[must_use]
-    pub fn new(group: &Group, file: &str, tenant: Labels, settings: Settings) -> Self {
+    pub fn new(group: &Arc<CompiledGroup>, file: &str, settings: Settings) -> Self {
         Self {
-            definition: RefCell::new(Rc::new(Definition::new(group, file, tenant, settings))),
+            definition: RefCell::new(Rc::new(Definition::new(group, file, settings))),
             removed: RefCell::default(),
             failing: RefCell::default(),
             restore_failures: Cell::new(0),
@@ -191,7 +223,7 @@ impl GroupState {
     pub async fn evaluate(&self, time_ms: i64, backend: &impl Backend) -> Counts {
         // The previous turn was dropped, and this one might be too.
         if self.is_in_turn.replace(true) {
-            self.resend(time_ms, backend);
+            self.resend(time_ms, backend).await;
         }
 
         let group = self.definition();
@@ -224,6 +256,11 @@ impl GroupState {
         backend: &impl Backend,
     ) -> Result<Restored, RuleError> {
         let group = self.definition();
+        if let Some(failure) = group.compiled.failure {
+            group.rules[0].state.borrow_mut().set_restore_error(Some(&failure.into()));
+            return Ok(Restored::default());
+        }
+
         let first_ms = self.first_restore_ms.get().unwrap_or(time_ms);
         self.first_restore_ms.set(Some(first_ms));
 
@@ -262,17 +299,27 @@ impl GroupState {
     }
 
     /// Sends the alerts that are due, for times when turns are late or wait.
-    pub fn resend(&self, now_ms: i64, backend: &impl Backend) {
+    pub async fn resend(&self, now_ms: i64, backend: &impl Backend) {
         let group = self.definition();
-        let mut due = self.failing.borrow_mut().take_due(&group, "", now_ms);
+        notify(backend, self.failing.borrow_mut().take_due(&group, "", now_ms));
+
+        // A turn sends them after its write, unless that takes too long.
+        let may_send = |state: &RuleState| {
+            state.writing_since_ms.is_none_or(|ms| now_ms - ms >= group.grid.interval_ms())
+        };
         for rule in &group.rules {
-            // A turn sends them after its write, unless that takes too long.
-            let writing_since_ms = rule.state.borrow().writing_since_ms;
-            if writing_since_ms.is_none_or(|ms| now_ms - ms >= group.grid.interval_ms()) {
-                due.extend(rule.take_due(&group, now_ms));
-            }
+            backend.pause().await;
+            rule.send_due(&group, now_ms, backend, may_send).await;
         }
-        notify(backend, due);
+    }
+
+    /// Charges a definition that is no longer in force to its tenant for as long as a turn still
+    /// uses it. If it does not fit, the rest of that turn fails.
+    pub fn retire(&self) {
+        let group = self.definition();
+        if let Err(failure) = group.retired_memory.borrow_mut().grow(group.compiled.bytes) {
+            group.failure.set(Some(failure));
+        }
     }
 
     /// Resolves [`FAILING_ALERT`] before this state is dropped, since that alert is not stored.
@@ -281,15 +328,23 @@ impl GroupState {
     }
 
     /// Replaces the definition from the next turn on. State follows a rule's name and labels.
-    pub fn update(&self, group: &Group, settings: Settings) {
-        let old = self.definition();
-        let mut new = Definition::new(group, &old.file, old.tenant.clone(), settings);
-        let removed = self.removed.take();
+    pub fn update(&self, group: &Arc<CompiledGroup>, settings: Settings) {
+        self.retire();
+        let mut new = Definition::new(group, &self.definition().file, settings);
+        let mut previous = self.definition().rules.clone();
+        previous.extend(self.removed.take().into_iter().map(Rc::unwrap_or_clone));
 
-        let previous = old.rules.iter().chain(removed.iter().map(Rc::as_ref));
-        let left = rule::inherit_state(&mut new.rules, previous);
-        self.removed.replace(left.into_iter().cloned().map(Rc::new).collect());
+        let mut left = rule::inherit_state(&mut new.rules, previous.iter());
         self.definition.replace(Rc::new(new));
+        // An empty state matters only while a running turn shares it, and may still fill it.
+        left.retain(|rule| Rc::strong_count(&rule.state) > 1 || !rule.state.borrow().is_empty());
+        for rule in &left {
+            let mut state = rule.state.borrow_mut();
+            state.removed_bytes = rule.bytes;
+            state.settle();
+        }
+
+        self.removed.replace(left.into_iter().cloned().map(Rc::new).collect());
     }
 
     /// Ends a deleted group: resolves its alerts and marks its series stale. It can be repeated
@@ -303,18 +358,48 @@ impl GroupState {
         turn::end_rules(&group, &rules, &[], time_ms, backend).await
     }
 
+    /// The name and the error of the first rule that has one.
     #[must_use]
-    pub fn status(&self) -> GroupStatus {
+    pub fn first_error(&self) -> Option<(String, RuleError)> {
+        self.definition().rules.iter().find_map(|rule| {
+            let error = rule.state.borrow().error.clone()?;
+            Some((rule.source.name.clone(), error))
+        })
+    }
+
+    /// The state of the rules, and the alerts of those whose names it `wants_alerts` of.
+    pub async fn list(
+        &self,
+        wants_alerts: impl Fn(&str) -> bool,
+        backend: &impl Backend,
+    ) -> Listing {
         let group = self.definition();
-        GroupStatus {
+        let mut memory = group.compiled.accounts.listed_alerts.charge();
+        let mut rules = Vec::with_capacity(group.rules.len());
+        let mut rules_without_alerts = 0;
+
+        for rule in &group.rules {
+            backend.pause().await;
+            let mut status = rule.status();
+            if let Some(alerting) = status.alerting.as_mut().filter(|_| wants_alerts(&status.name))
+            {
+                let alerts = rule.list_alerts(&mut memory, backend).await;
+                rules_without_alerts += usize::from(alerts.is_none());
+                alerting.alerts = Some(alerts.unwrap_or_default());
+            }
+            rules.push(status);
+        }
+
+        let status = GroupStatus {
             name: group.name.clone(),
             file: group.file.clone(),
-            rules: group.rules.iter().map(CompiledRule::status).collect(),
+            rules,
             interval: seconds(group.grid.interval_ms()),
             limit: group.limit,
             evaluation_time: seconds(self.duration_ms.get()),
             last_evaluation: self.last_turn_ms.get().map_or_else(|| NEVER.into(), rfc3339),
-        }
+        };
+        Listing { status, rules_without_alerts, memory }
     }
 
     fn definition(&self) -> Rc<Definition> {
@@ -336,7 +421,7 @@ impl GroupState {
             let summary = format!("Rules of the group {} are failing.", group.name);
             let annotations =
                 BTreeMap::from([("summary".into(), summary), ("description".into(), description)]);
-            (series::with_labels(&Labels::default(), labels), Instance { annotations, value: 1.0 })
+            (series::with_labels(&Labels::default(), labels), Instance::new(annotations, 1.0))
         });
 
         let mut failing = self.failing.borrow_mut();

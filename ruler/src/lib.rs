@@ -3,10 +3,16 @@
 //! Always holds: no I/O, no clock and no random order. Time is i64 milliseconds.
 
 pub mod backend;
+pub mod compiled;
 pub mod file;
 pub mod group;
 pub mod limits;
+pub mod memory;
 pub mod schedule;
 pub mod status;
 pub mod template;
 pub mod unit_test;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: m3_testing::heap::Counting = m3_testing::heap::Counting;

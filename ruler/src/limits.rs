@@ -16,3 +16,8 @@ pub const ALERTS_PER_RULE_MAX: usize = 10_000;
 pub const ALERT_BYTES_PER_RULE_MAX: usize = 64 << 20;
 /// The shortest evaluation interval of a group.
 pub const INTERVAL_MS_MIN: i64 = 100;
+/// The length of an error's text. It may quote labels or keys of any size.
+pub const ERROR_CHARS_MAX: usize = 1_000;
+/// The cost of all regular expressions in a group of the configuration API. Parsing compiles them,
+/// which takes up to a microsecond for each unit, and other edits wait meanwhile.
+pub const GROUP_PATTERNS_COST_MAX: usize = 2_500_000;

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use m3_metric::go_regex::{Budget, Captures, Regex, TooExpensive};
 use m3_metric::{Labels, MatchOp, Matcher, Timestamp};
 use m3_query::pattern::{self, PatternError};
-use m3_query::promql;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::file::{Group, Rule, RuleKind};
+use crate::compiled::CompiledGroup;
+use crate::file::{Rule, RuleKind};
 
 /// `lastEvaluation` before the first one: the zero time of Go.
 pub const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -96,12 +96,10 @@ pub enum AlertState {
 impl GroupStatus {
     /// A group that was not evaluated yet, or whose leader does not respond.
     #[must_use]
-    pub fn unknown(group: &Group, file: &str, default_interval_ms: i64) -> Self {
-        let rules = group.rules.iter().map(|rule| {
-            let query = promql::parse(&rule.expr).map(|expr| expr.to_string());
-            let query = query.as_deref().unwrap_or(&rule.expr);
-            RuleStatus { labels: group.labels_of(rule), ..RuleStatus::unknown(rule, query) }
-        });
+    pub fn unknown(compiled: &CompiledGroup, file: &str, default_interval_ms: i64) -> Self {
+        let group = &compiled.header;
+        let rules =
+            compiled.rules.iter().map(|rule| RuleStatus::unknown(&rule.source, &rule.query));
 
         Self {
             name: group.name.clone(),

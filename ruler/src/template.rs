@@ -40,6 +40,8 @@ pub const WIDTH_MAX: usize = 1_000;
 /// The work of one expansion, roughly in nanoseconds. Every allocation is charged, so this bounds
 /// memory too.
 pub const WORK_MAX: u64 = 10_000_000;
+/// The bytes of tokens and nodes for each byte of the densest template.
+const PARSING_FACTOR: usize = 384;
 
 /// The results of instant queries by their text, or the messages of their errors. A scalar is one
 /// element without labels. All expansions at the same time may share them.
@@ -69,6 +71,21 @@ pub enum Expansion {
     NeedsQuery(String),
 }
 
+/// Whether every expansion of the template is its `text`.
+pub(crate) fn is_constant(text: &str) -> bool {
+    text.len() <= TEXT_BYTES_MAX && !text.contains("{{")
+}
+
+/// The most memory that parsing `text` takes.
+pub(crate) fn parsing_bytes(text: &str) -> usize {
+    if is_constant(text) { text.len() } else { PARSING_FACTOR * text.len().min(TEXT_BYTES_MAX) }
+}
+
+/// The name that Prometheus gives the templates of an alert, shortened since each error repeats it.
+pub(crate) fn name_for(alert: &str) -> String {
+    format!("__alert_{alert:.200}")
+}
+
 /// A parsed template. Clones are cheap, and templates are equal if their texts are.
 #[derive(Clone, Debug)]
 pub struct Template {
@@ -78,7 +95,7 @@ pub struct Template {
 }
 
 impl Template {
-    /// `name` appears in errors; Prometheus uses `__alert_` and the name of the alert.
+    /// `name` appears in errors.
     pub fn parse(name: &str, text: &str) -> Result<Self, TemplateError> {
         let tree = syntax::parse(name, text)?.map(Arc::new);
         Ok(Self { text: text.into(), tree })
@@ -90,15 +107,17 @@ impl Template {
         &self.text
     }
 
-    /// Whether every expansion is [`Self::text`].
-    #[must_use]
-    pub fn is_constant(&self) -> bool {
-        self.tree.is_none()
+    pub fn expand(&self, context: &Context<'_>) -> Result<Expansion, TemplateError> {
+        self.expand_within(context, WORK_MAX)
     }
 
-    pub fn expand(&self, context: &Context<'_>) -> Result<Expansion, TemplateError> {
+    pub(crate) fn expand_within(
+        &self,
+        context: &Context<'_>,
+        work_max: u64,
+    ) -> Result<Expansion, TemplateError> {
         match &self.tree {
-            Some(tree) => exec::expand(tree, context),
+            Some(tree) => exec::expand(tree, context, work_max),
             None => Ok(Expansion::Text(self.text().to_owned())),
         }
     }

@@ -9,9 +9,9 @@ use m3_http::api::ruler::RulerCall;
 use m3_http::client::Url;
 use m3_io::ReplyTo;
 use m3_metric::{Labels, LabelsBuilder};
-use m3_ruler::file::Group;
+use m3_ruler::compiled::CompiledGroup;
+use m3_ruler::group::Listing;
 use m3_ruler::schedule::group_hash;
-use m3_ruler::status::GroupStatus;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// The labels of a user; empty for the operator.
 pub type Tenant = BTreeMap<String, String>;
 
-pub type Groups = BTreeMap<GroupId, Arc<Group>>;
+pub type Groups = BTreeMap<GroupId, Arc<CompiledGroup>>;
 
 #[must_use]
 pub fn to_labels(pairs: &BTreeMap<String, String>) -> Labels {
@@ -50,9 +50,15 @@ pub enum RulerMessage {
     /// From core 0 to all.
     Assign(Arc<Assignment>),
     /// Return the state of those of these groups that the core evaluates. From core 0 to all.
-    Status(Arc<BTreeSet<GroupId>>, ReplyTo<Vec<(GroupId, GroupStatus)>>),
+    Status(Arc<StatusRequest>, ReplyTo<Vec<(GroupId, Listing)>>),
     /// To core 0.
     Call(RulerCall, ReplyTo<Result<RulerReply, ApiError>>),
+}
+
+pub struct StatusRequest {
+    pub groups: BTreeSet<GroupId>,
+    /// The names of the rules whose alerts are wanted; `None` for all.
+    pub alerts_of: Option<BTreeSet<String>>,
 }
 
 /// What a node is to evaluate, and where it sends alerts.

@@ -9,6 +9,7 @@ mod config_api;
 mod evaluation;
 mod files;
 mod listing;
+mod memory;
 mod partial_data;
 mod tenants;
 

@@ -8,12 +8,14 @@ use m3_coordinator::request::{FetchOptions, QueryRequest};
 use m3_coordinator::rewrite::Source;
 use m3_coordinator::{Coordinator, CoordinatorError, IngestRequest};
 use m3_dbnode::DbNode;
+use m3_io::budget::Budget;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Gate, Semaphore, panics, yield_now};
+use m3_io::{Gate, Semaphore, panics, run_blocking, yield_now};
 use m3_metric::fetch::{QuerySource, TagRestriction};
 use m3_metric::{Caller, MatchOp, Matcher, Timestamp, WriteBatch};
 use m3_ruler::backend::{Backend, BackendError, Notification, QueryResult, Sample};
 use m3_ruler::group::Settings;
+use m3_ruler::limits::ERROR_CHARS_MAX;
 use m3_state::ruler::{GroupId, to_labels};
 use m3_state::shared::Shared;
 use m3_status::problems::Problems;
@@ -25,6 +27,8 @@ use std::time::Duration;
 
 /// Samples in one write, so that a large result does not hold up its core.
 const BATCH_SAMPLES_MAX: usize = 20_000;
+/// The labels in one write, which copies them several times.
+const BATCH_BYTES: usize = 4 << 20;
 /// How long a group runs before other tasks do, as for queries.
 const TIME_SLICE: Duration = Duration::from_micros(200);
 /// A larger jump of the time during a turn fails the rest of it.
@@ -51,6 +55,8 @@ pub(crate) struct Environment {
     pub(crate) notifier: Notifier,
     /// `ruler.concurrency`.
     pub(crate) evaluations: Semaphore,
+    /// Held by offloaded work. The core's other helper threads stay free for reading files.
+    helper: Semaphore,
     /// The node's start by the cluster's time, as of the last read from a majority whose clocks
     /// agreed.
     agreed_start_ms: Cell<Option<i64>>,
@@ -78,9 +84,20 @@ impl Environment {
             lookback_ms: config.query.lookback_ms(),
         };
 
-        let notifier = Notifier::new(config, Rc::clone(&core.problems));
+        let notifier = Notifier::new(&core.shared, Rc::clone(&core.problems));
         let evaluations = Semaphore::new(config.ruler.concurrency);
-        Self { settings, notifier, evaluations, agreed_start_ms: Cell::new(None), core }
+        Self {
+            settings,
+            notifier,
+            evaluations,
+            helper: Semaphore::new(1),
+            agreed_start_ms: Cell::new(None),
+            core,
+        }
+    }
+
+    pub(crate) fn budget(&self) -> &Arc<Budget> {
+        self.core.shared.storage.memory.budget()
     }
 
     pub(crate) fn config(&self) -> &Config {
@@ -155,7 +172,7 @@ impl<'a> GroupBackend<'a> {
         use CoordinatorError as Error;
         match error {
             Error::Invalid(_) | Error::Selector(_) | Error::Query(_) | Error::Panicked(_) => {
-                return BackendError::Rejected(error.to_string());
+                return BackendError::Rejected(shorten(&error.to_string()));
             }
             Error::Consistency(_) | Error::Unavailable(_) | Error::NodeFailed { .. } => {
                 self.note(Failure::Outage);
@@ -234,8 +251,13 @@ impl<'a> GroupBackend<'a> {
             return Err(BackendError::Unavailable(why));
         }
         let rejection = outcome.exhausted.last.or(outcome.bad.last);
-        rejection.map_or(Ok(()), |why| Err(BackendError::Rejected(why)))
+        rejection.map_or(Ok(()), |why| Err(BackendError::Rejected(shorten(&why))))
     }
+}
+
+/// Each rule keeps its last error, which may quote whole series.
+fn shorten(error: &str) -> String {
+    format!("{error:.ERROR_CHARS_MAX$}")
 }
 
 /// `None` if the samples do not fit.
@@ -294,7 +316,16 @@ impl Backend for GroupBackend<'_> {
 
     async fn write(&self, samples: &[Sample]) -> Result<(), BackendError> {
         let mut result = Ok(());
-        for batch in samples.chunks(BATCH_SAMPLES_MAX) {
+        let mut rest = samples;
+        while !rest.is_empty() {
+            let mut bytes = 0;
+            let fitting = rest.iter().take(BATCH_SAMPLES_MAX).take_while(|sample| {
+                bytes += sample.labels.as_bytes().len();
+                bytes <= BATCH_BYTES
+            });
+            let (batch, later) = rest.split_at(fitting.count().max(1));
+            rest = later;
+
             match Box::pin(self.write_batch(batch)).await {
                 rejected @ Err(BackendError::Rejected(_)) => result = rejected,
                 other => other?,
@@ -304,7 +335,7 @@ impl Backend for GroupBackend<'_> {
     }
 
     fn notify(&self, notifications: Vec<Notification>) {
-        self.env.notifier.send(notifications, self.env.now_ms());
+        self.env.notifier.send(&self.id.tenant, notifications, self.env.now_ms());
     }
 
     async fn pause(&self) {
@@ -312,6 +343,11 @@ impl Backend for GroupBackend<'_> {
             yield_now().await;
             self.resumed.set(time::now());
         }
+    }
+
+    async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let _helper = self.env.helper.acquire(1).await;
+        run_blocking(work).await
     }
 
     fn now_ms(&self) -> i64 {

@@ -1,15 +1,17 @@
 //! The entry for all calls about rules, and Mimir's configuration API.
 
+use crate::load::{Documents, LoadedGroup, Usage};
 use crate::manager::Manager;
-use crate::store::{Document, FILES, StoreError, digest};
+use crate::memory::{Part, owner_of};
+use crate::store::{Document, FILES, StoreError, digest, named_groups};
 use m3_cluster::tenants::Limit;
 use m3_coordinator::tenants::reads::LimitExceeded;
 use m3_http::api::ApiError;
 use m3_http::api::ruler::{RulerAction, RulerCall};
 use m3_http::reply::JSON;
 use m3_io::{run_blocking, time};
-use m3_ruler::file::{Group, parse_group, write_file, write_group, write_namespaces};
-use m3_ruler::limits::FILE_BYTES_MAX;
+use m3_ruler::file::{Group, Parsed, parse_group_within, write_namespaces};
+use m3_ruler::limits::{FILE_BYTES_MAX, FILE_EXPANDED_BYTES_MAX};
 use m3_state::message::ADOPTED_WITHIN;
 use m3_state::ruler::{GroupId, Groups, Namespace, RulerReply, Tenant};
 use serde_json::json;
@@ -22,6 +24,12 @@ const GROUPS_MAX: usize = 10_000;
 const YAML_BYTES_MAX: usize = FILE_BYTES_MAX;
 /// The length of the name of a namespace or a group.
 const NAME_BYTES_MAX: usize = 1_024;
+/// The most that a byte of YAML without aliases counts against the limit of expanded bytes.
+const EXPANDED_PER_BYTE: usize = 64;
+/// The memory for parsing and compiling a group, for each of those expanded bytes.
+const PARSING_FACTOR: usize = 4;
+/// The memory for writing groups into a response or a document, for each byte of their text.
+const WRITING_FACTOR: usize = 4;
 
 /// Mimir's errors. Grafana searches for them.
 const NO_GROUP: &str = "group does not exist";
@@ -65,15 +73,15 @@ impl Manager {
         let tenant: Tenant =
             tenant.iter().map(|(name, value)| (name.into(), value.into())).collect();
         match action {
-            RulerAction::Rules(filter) => self.list_rules(&tenant, &filter).await,
+            RulerAction::Rules(filter) => self.list_rules(&tenant, filter).await,
             RulerAction::Alerts => self.list_alerts(&tenant).await,
-            RulerAction::Alertmanagers => Ok(self.list_alertmanagers(&tenant).await),
+            RulerAction::Alertmanagers => Ok(self.list_alertmanagers(&tenant)),
             RulerAction::Reload => {
                 self.reload().await.map_err(ApiError::internal)?;
                 self.publish_files().await?;
                 Ok(text(200, "The rule files are reloaded. Other settings need a restart."))
             }
-            RulerAction::Get { namespace, group } => Ok(self.get(tenant, namespace, group).await),
+            RulerAction::Get { namespace, group } => self.get(tenant, namespace, group).await,
             RulerAction::Set { namespace, yaml } => self.set(tenant, namespace, yaml).await,
             RulerAction::Delete { namespace, group } => self.delete(tenant, namespace, group).await,
         }
@@ -84,26 +92,35 @@ impl Manager {
         tenant: Tenant,
         namespace: Option<String>,
         name: Option<String>,
-    ) -> RulerReply {
-        let all = self.groups();
-        let write = move || {
-            let allows =
-                |wanted: &Option<String>, name| wanted.is_none() || wanted.as_ref() == Some(name);
-            let mut found = BTreeMap::<&str, Vec<Group>>::new();
-            for (id, group) in all.iter() {
-                if id.tenant == tenant && allows(&namespace, &id.file) && allows(&name, &id.name) {
-                    found.entry(&id.file).or_default().push(Group::clone(group));
+    ) -> Result<RulerReply, ApiError> {
+        let allows = |wanted: &Option<String>, name: &str| {
+            wanted.as_ref().is_none_or(|wanted| wanted == name)
+        };
+        let mut found = BTreeMap::<String, BTreeMap<String, Arc<str>>>::new();
+        for loaded in self.documents_in_force().iter().filter(|loaded| loaded.tenant == tenant) {
+            for (id, LoadedGroup { text, .. }) in &loaded.groups {
+                if allows(&namespace, &id.file) && allows(&name, &id.name) && !text.is_empty() {
+                    found
+                        .entry(id.file.clone())
+                        .or_default()
+                        .insert(id.name.clone(), Arc::clone(text));
                 }
             }
+        }
 
+        let bytes: usize = found.values().flatten().map(|(_, text)| text.len()).sum();
+        let _memory = self.pools.charge_request(&tenant, WRITING_FACTOR * bytes)?;
+        let write = move || {
             let body = match found.values().flatten().next() {
                 None if name.is_some() => return not_found(true),
-                Some(group) if name.is_some() => write_group(group),
-                _ => write_namespaces(found.iter().map(|(file, groups)| (*file, &groups[..]))),
+                Some((_, text)) if name.is_some() => text.to_string(),
+                _ => write_namespaces(found.iter().map(|(file, groups)| {
+                    (file.as_str(), groups.values().map(ToString::to_string).collect())
+                })),
             };
             RulerReply { status: 200, content_type: "application/yaml", body }
         };
-        run_blocking(write).await
+        Ok(self.offload_response(write).await)
     }
 
     async fn set(
@@ -112,24 +129,73 @@ impl Manager {
         file: String,
         yaml: String,
     ) -> Result<RulerReply, ApiError> {
+        let _body = self.pools.charge_request(&tenant, yaml.capacity())?;
         let _turn = self.editing.acquire(1).await;
-        let parsed = run_blocking(move || parse_group(&yaml)).await;
-        let parsed =
-            parsed.map_err(|why| ApiError::bad_data(format!("invalid rule group: {why}")))?;
-        let group = parsed.value;
+        let documents = self.documents.borrow().clone().unwrap_or_default();
+        let namespace = documents.get(&digest(&(&tenant, &file)));
+
+        let Parsed { value: group, warnings } =
+            self.parse(yaml, namespace.map_or(0, |loaded| loaded.yaml_bytes)).await?;
         let id = GroupId { tenant, file, name: group.name.clone() };
-        self.check_limits(&id, &group)?;
         self.check_tenant_limits(&id, &group).map_err(|why| ApiError::bad_data(why.to_string()))?;
 
-        let replace = move |groups: &mut Vec<Group>| match groups
+        let replaced = namespace.and_then(|loaded| loaded.groups.get(&id));
+        let text = self.check_memory(&id.tenant, group, replaced, &documents).await?;
+        check_limits(&id, &text, replaced, &documents)?;
+        drop(documents);
+
+        let GroupId { tenant, file, name } = id;
+        let replace = move |groups: &mut Vec<(String, String)>| match groups
             .iter_mut()
-            .find(|other| other.name == group.name)
+            .find(|(other, _)| *other == name)
         {
-            Some(old) => old.clone_from(&group),
-            None => groups.push(group.clone()),
+            Some((_, old)) => *old = text.to_string(),
+            None => groups.push((name.clone(), text.to_string())),
         };
-        self.edit_namespace(id.tenant, id.file, replace).await?;
-        Ok(accepted(&Vec::from_iter(parsed.warnings.iter().map(ToString::to_string))))
+        self.edit_namespace(tenant, file, replace).await?;
+        Ok(accepted(&Vec::from_iter(warnings.iter().map(ToString::to_string))))
+    }
+
+    /// Parses a posted group, if the node has the memory to add it to a namespace of that size.
+    async fn parse(&self, yaml: String, namespace_bytes: usize) -> Result<Parsed<Group>, ApiError> {
+        let bytes_max = Part::YAML.of(self.env.budget()).min(FILE_EXPANDED_BYTES_MAX);
+        let may_have_aliases = yaml.contains('&') && yaml.contains('*');
+        let expanded = if may_have_aliases {
+            bytes_max
+        } else {
+            bytes_max.min(EXPANDED_PER_BYTE * yaml.len())
+        };
+
+        let bytes = (PARSING_FACTOR * expanded).max(WRITING_FACTOR * namespace_bytes);
+        let reserved = self.env.core.shared.storage.memory.admit_document(bytes as u64);
+        let _reserved = reserved.map_err(|why| ApiError::unavailable(why.text, 1))?;
+
+        run_blocking(move || {
+            let parsed = parse_group_within(&yaml, bytes_max);
+            parsed.map_err(|why| ApiError::bad_data(format!("invalid rule group: {why}")))
+        })
+        .await
+    }
+
+    /// Returns the text to store, if the group fits into its tenant's share of the memory.
+    async fn check_memory(
+        &self,
+        tenant: &Tenant,
+        group: Group,
+        replaced: Option<&LoadedGroup>,
+        documents: &Documents,
+    ) -> Result<Arc<str>, ApiError> {
+        let Usage { own_bytes, others_bytes } = Usage::of(tenant, documents);
+        let share = owner_of(tenant).share(Part::DEFINITIONS.of(self.env.budget()), others_bytes);
+        // A tenant whose share has shrunk can still replace a group by one that is no larger.
+        let bytes_max = share.saturating_sub(own_bytes) + replaced.map_or(0, |old| old.bytes);
+
+        let loader = self.loader(tenant, share);
+        run_blocking(move || {
+            let text = loader.compile(&group, bytes_max).map(|loaded| loaded.text);
+            text.ok_or_else(|| ApiError::bad_data(format!("with this group, {}", loader.failure())))
+        })
+        .await
     }
 
     async fn delete(
@@ -140,37 +206,36 @@ impl Manager {
     ) -> Result<RulerReply, ApiError> {
         let _turn = self.editing.acquire(1).await;
         let is_group = name.is_some();
-        let remove = move |groups: &mut Vec<Group>| {
-            groups.retain(|group| name.as_ref().is_some_and(|name| *name != group.name));
+        let remove = move |groups: &mut Vec<(String, String)>| {
+            groups.retain(|(other, _)| name.as_ref().is_some_and(|name| name != other));
         };
 
         let was_there = self.edit_namespace(tenant, namespace, remove).await?;
         Ok(if was_there { accepted(&[]) } else { not_found(is_group) })
     }
 
-    /// Returns whether `edit` has changed the groups.
+    /// Returns whether `edit` has changed the groups, of which it gets the names and the texts.
     async fn edit_namespace(
         &self,
         tenant: Tenant,
         name: String,
-        edit: impl Fn(&mut Vec<Group>) + Clone + Send + 'static,
+        edit: impl Fn(&mut Vec<(String, String)>) + Clone + Send + 'static,
     ) -> Result<bool, ApiError> {
-        if tenant.is_empty() && self.with_file_groups(|all| all.keys().any(|id| id.file == name)) {
+        if tenant.is_empty() && self.files_in_force().groups.keys().any(|id| id.file == name) {
             let why = format!("{name} is a rule file: edit the file, or use another namespace");
             return Err(ApiError::conflict(why));
         }
 
         let key = digest(&(&tenant, &name));
         let edit_document = move |document: &mut Document| {
-            let stored =
-                document.namespaces.pop().map(|namespace| namespace.parse()).transpose()?;
-            let mut groups = stored.map(|parsed| parsed.value).unwrap_or_default();
+            let stored = document.namespaces.pop().as_ref().map(named_groups).transpose()?;
+            let mut groups = stored.unwrap_or_default();
             edit(&mut groups);
 
             if !groups.is_empty() {
-                let namespace = Namespace { name: name.clone(), yaml: write_file(&groups) };
-                // Every node must be able to read the namespace within the limits of a file.
-                namespace.parse()?;
+                let texts = groups.into_iter().map(|(_, text)| text).collect();
+                let namespace =
+                    Namespace { name: name.clone(), yaml: write_namespaces([("groups", texts)]) };
                 document.tenant.clone_from(&tenant);
                 document.namespaces.push(namespace);
             }
@@ -202,30 +267,32 @@ impl Manager {
     pub fn groups(&self) -> Arc<Groups> {
         Arc::clone(&self.groups.borrow())
     }
+}
 
-    fn check_limits(&self, id: &GroupId, group: &Group) -> Result<(), ApiError> {
-        let documents = self.documents.borrow();
-        let stored = || documents.iter().flatten().filter(|(name, _)| *name != FILES);
-        let key = digest(&(&id.tenant, &id.file));
-        let replaced = stored().find_map(|(_, loaded)| loaded.groups.get(id));
+fn check_limits(
+    id: &GroupId,
+    text: &str,
+    replaced: Option<&LoadedGroup>,
+    documents: &Documents,
+) -> Result<(), ApiError> {
+    let stored = || documents.iter().filter(|(name, _)| *name != FILES);
+    let key = digest(&(&id.tenant, &id.file));
 
-        let namespaces = stored().filter(|(name, _)| **name != key).count() + 1;
-        let groups: usize = stored().map(|(_, loaded)| loaded.groups.len()).sum();
-        let bytes: usize = stored().map(|(_, loaded)| loaded.yaml_bytes).sum();
-        let bytes = bytes.saturating_sub(replaced.map_or(0, |old| write_group(old).len()));
+    let namespaces = stored().filter(|(name, _)| **name != key).count() + 1;
+    let groups: usize = stored().map(|(_, loaded)| loaded.groups.len()).sum();
+    let bytes: usize = stored().map(|(_, loaded)| loaded.yaml_bytes).sum();
+    let bytes = bytes.saturating_sub(replaced.map_or(0, |old| old.text.len()));
 
-        for (what, count, most) in [
-            ("bytes in a name", id.file.len().max(id.name.len()), NAME_BYTES_MAX),
-            ("namespaces", namespaces, NAMESPACES_MAX),
-            ("groups", groups + usize::from(replaced.is_none()), GROUPS_MAX),
-            ("bytes of rules", bytes + write_group(group).len(), YAML_BYTES_MAX),
-        ] {
-            if count > most {
-                let why =
-                    format!("this would exceed the configuration API's limit of {most} {what}");
-                return Err(ApiError::bad_data(why));
-            }
+    for (what, count, most) in [
+        ("bytes in a name", id.file.len().max(id.name.len()), NAME_BYTES_MAX),
+        ("namespaces", namespaces, NAMESPACES_MAX),
+        ("groups", groups + usize::from(replaced.is_none()), GROUPS_MAX),
+        ("bytes of rules", bytes + text.len(), YAML_BYTES_MAX),
+    ] {
+        if count > most {
+            let why = format!("this would exceed the configuration API's limit of {most} {what}");
+            return Err(ApiError::bad_data(why));
         }
-        Ok(())
     }
+    Ok(())
 }

@@ -7,6 +7,7 @@
 //! some, so it removes only the entry. The rules go unless another puts it back in time.
 
 use crate::manager::Manager;
+use crate::memory::Part;
 use crate::store::{Document, FILES, StoreError, base_name, digest_of_texts};
 use m3_config::watch::{SETTLED_AFTER, poll_file};
 use m3_io::{race, run_blocking, time};
@@ -86,9 +87,10 @@ impl Manager {
         let document = Document { namespaces: texts.to_vec(), ..Document::default() };
         let before = Arc::clone(&self.files.borrow().texts);
         let patterns = self.env.config().ruler.files();
+        let loader = self.loader(&document.tenant, Part::DEFINITIONS.of(self.env.budget()));
         let loaded = run_blocking(move || {
             check_complete(&patterns, &before, &document.namespaces)?;
-            document.parse()
+            loader.load_files(&document)
         });
         let loaded = loaded.await?;
 
@@ -100,7 +102,7 @@ impl Manager {
 
         let mut files = self.files.borrow_mut();
         files.texts = texts;
-        files.loaded = loaded;
+        files.loaded = Arc::new(loaded);
         files.are_published = false;
         files.may_be_outdated = false;
         drop(files);

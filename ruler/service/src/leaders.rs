@@ -9,7 +9,6 @@ use crate::runner::backlog_wait_ms;
 use m3_coordinator::rpc::{CallRuler, Document, RpcError};
 use m3_io::time;
 use m3_state::ruler::GroupId;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,25 +42,26 @@ struct Candidacy {
 impl Manager {
     /// Responds to the request of another node.
     pub async fn serve_peer(&self, CallRuler { bytes }: CallRuler) -> Result<Document, RpcError> {
-        let response = match serde_json::from_slice(&bytes).map_err(RpcError::handler)? {
-            PeerRequest::Poll => serde_json::to_vec(&self.candidacy()),
-            PeerRequest::Status(wanted) => serde_json::to_vec(&self.local_status(wanted).await?),
+        let bytes = match serde_json::from_slice(&bytes).map_err(RpcError::handler)? {
+            PeerRequest::Poll => {
+                serde_json::to_vec(&self.candidacy()).map_err(RpcError::handler)?
+            }
+            PeerRequest::Status(wanted) => {
+                self.status_for_peer(wanted).await.map_err(|why| RpcError::handler(why.message))?
+            }
         };
-        Ok(Document { bytes: response.map_err(RpcError::handler)? })
+        Ok(Document { bytes })
     }
 
-    /// The responses of the other nodes, as far as they respond.
-    pub(crate) async fn ask_peers<T: DeserializeOwned>(
-        &self,
-        request: &PeerRequest,
-    ) -> Vec<(Arc<str>, T)> {
+    /// The JSON responses of the other nodes, as far as they respond.
+    pub(crate) async fn ask_peers(&self, request: &PeerRequest) -> Vec<(Arc<str>, Vec<u8>)> {
         let Some(others) = self.node.others() else { return Vec::new() };
         let bytes = serde_json::to_vec(request).expect("texts are JSON");
         let responses = others.call_all(|| CallRuler { bytes: bytes.clone() }).await;
 
-        let responses = responses.into_iter().filter_map(|response| {
-            Some((response.node, serde_json::from_slice(&response.result.ok()?.bytes).ok()?))
-        });
+        let responses = responses
+            .into_iter()
+            .filter_map(|response| Some((response.node, response.result.ok()?.bytes)));
         responses.collect()
     }
 
@@ -110,7 +110,10 @@ impl Manager {
 
     /// The other nodes that can lead. `differing_polls` counts since when each has other groups.
     async fn poll(&self, differing_polls: &mut BTreeMap<Arc<str>, u32>) -> Vec<Arc<str>> {
-        let mut peers = self.ask_peers::<Candidacy>(&PeerRequest::Poll).await;
+        let responses = self.ask_peers(&PeerRequest::Poll).await.into_iter();
+        let mut peers: Vec<(_, Candidacy)> = responses
+            .filter_map(|(node, json)| Some((node, serde_json::from_slice(&json).ok()?)))
+            .collect();
         peers.retain(|(_, peer)| peer.can_lead);
         // The cluster has taken writes while this node was down.
         if peers.iter().any(|(_, peer)| !peer.awaits_backlog) {

@@ -1,9 +1,11 @@
 //! Runs recording and alerting rules inside a node. `m3_ruler` evaluates a group; this crate
 //! decides where and when (decision 0059).
 //!
-//! Core 0 has the [`Manager`]. It follows the definitions (`store`, `files`), chooses the leaders
-//! (`leaders`), finds the Alertmanagers (`discovery`), and serves the endpoints (`status`,
-//! `config_api`). It assigns groups to the [`Scheduler`] of each core, which has a task for each
+//! Core 0 has the [`Manager`]. It follows the definitions (`store`, `files`), `load`s them
+//! within their part of the `memory`, chooses the leaders (`leaders`), finds the Alertmanagers
+//! (`discovery`), and serves the endpoints (`status`, `config_api`).
+//!
+//! It assigns groups to the [`Scheduler`] of each core, which has a task for each
 //! (`runner`). Those query and write through `backend`, and send alerts through `notifier`.
 //!
 //! Always holds: evaluation never waits for etcd. A group may have two leaders for a while, which
@@ -14,7 +16,9 @@ mod config_api;
 mod discovery;
 mod files;
 mod leaders;
+mod load;
 mod manager;
+mod memory;
 mod notifier;
 mod runner;
 mod scheduler;
@@ -24,3 +28,7 @@ mod store;
 pub use backend::Context;
 pub use manager::{Manager, Node};
 pub use scheduler::Scheduler;
+
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: m3_testing::heap::Counting = m3_testing::heap::Counting;

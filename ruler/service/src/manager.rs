@@ -2,8 +2,10 @@
 
 use crate::backend::Environment;
 use crate::discovery::look_up;
+use crate::load::{Documents, Loaded, Loader, room_for};
+use crate::memory::{Part, Pools};
 use crate::scheduler::Scheduler;
-use crate::store::{self, Document, FILES, Loaded, StoreError};
+use crate::store::{self, Document, FILES, StoreError};
 use m3_cluster::Kv;
 use m3_cluster::kv::cache::CachedKv;
 use m3_http::client::Url;
@@ -11,7 +13,7 @@ use m3_io::mesh::Port;
 use m3_io::{Notify, Semaphore, race, run_blocking, spawn, time};
 use m3_ruler::file::RuleKind;
 use m3_state::message::{ADOPTED_WITHIN, NodeMessage};
-use m3_state::ruler::{Assignment, Groups, Namespace, RulerMessage};
+use m3_state::ruler::{Assignment, GroupId, Groups, Namespace, RulerMessage, Tenant};
 use m3_status::others::OtherNodes;
 use m3_status::problems::Topic;
 use std::cell::{Cell, RefCell};
@@ -23,6 +25,7 @@ use twox_hash::XxHash64;
 
 /// How often a lasting problem is noted again, so that it stays in the status.
 const PROBLEMS_NOTED_EVERY: Duration = Duration::from_secs(60);
+const RESPONDING_THREADS: usize = 2;
 
 /// What the manager needs of core 0.
 pub trait Node {
@@ -38,7 +41,7 @@ pub trait Node {
 #[derive(Default)]
 pub(crate) struct OwnFiles {
     pub(crate) texts: Arc<[Namespace]>,
-    pub(crate) loaded: Loaded,
+    pub(crate) loaded: Arc<Loaded>,
     /// Whether they are in force while the KV store has none.
     pub(crate) are_fallback: bool,
     /// Whether the cluster knows of them.
@@ -56,8 +59,8 @@ pub struct Manager {
     pub(crate) env: Rc<Environment>,
     pub(crate) node: Box<dyn Node>,
     pub(crate) port: Rc<Port<NodeMessage>>,
-    /// The documents of the KV store by their names; `None` until it has been read.
-    pub(crate) documents: RefCell<Option<BTreeMap<String, Loaded>>>,
+    /// `None` until the KV store has been read.
+    pub(crate) documents: RefCell<Option<Documents>>,
     pub(crate) files: RefCell<OwnFiles>,
     /// The groups in force, and a digest of their names.
     pub(crate) groups: RefCell<Arc<Groups>>,
@@ -74,6 +77,9 @@ pub struct Manager {
     pub(crate) changed: Notify,
     /// Admits one reload or edit at a time.
     pub(crate) editing: Semaphore,
+    /// See [`Self::offload_response`].
+    responding: Semaphore,
+    pub(crate) pools: Pools,
 }
 
 impl Manager {
@@ -93,6 +99,8 @@ impl Manager {
             problems: RefCell::default(),
             changed: Notify::new(),
             editing: Semaphore::new(1),
+            responding: Semaphore::new(RESPONDING_THREADS),
+            pools: Pools::new(scheduler.env.budget()),
         }
     }
 
@@ -128,6 +136,15 @@ impl Manager {
     #[must_use]
     pub fn are_files_bad(&self) -> bool {
         self.files.borrow().error.is_some()
+    }
+
+    /// Works on a response on a helper thread. Other threads stay free for edits and files.
+    pub(crate) async fn offload_response<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let _thread = self.responding.acquire(1).await;
+        run_blocking(work).await
     }
 
     pub(crate) fn me(&self) -> &str {
@@ -171,8 +188,8 @@ impl Manager {
         let kv = self.node.shared_store().map_or(self.node.own_store(), |shared| shared.etcd());
         let (document, is_changed) = store::change(kv, &(self.prefix() + name), edit).await?;
 
-        let texts = Some(&document.namespaces).filter(|texts| !texts.is_empty());
-        let digest = texts.map(|texts| store::digest_of_texts(texts));
+        let texts = Some(document.namespaces).filter(|texts| !texts.is_empty());
+        let digest = run_blocking(move || texts.map(|texts| store::digest_of_texts(&texts))).await;
         // The change is durable in any case, and another node may have replaced it already.
         let _ =
             time::timeout(ADOPTED_WITHIN, self.wait_until(|| self.digest_of(name) == digest)).await;
@@ -183,49 +200,112 @@ impl Manager {
         let prefix = self.prefix();
         let kv = self.node.shared_store().map_or(self.node.own_store(), |shared| shared);
         let mut watch = kv.watch(&prefix);
+        let pool_bytes = Part::DEFINITIONS.of(self.env.budget());
+        // The stored form of the documents that have groups which did not fit.
+        let mut incomplete = BTreeMap::<String, Vec<u8>>::new();
 
         loop {
-            let mut changes = Vec::new();
-            for (key, stored) in watch.next().await.into_changes() {
-                let bytes = stored.map(|stored| stored.value.to_vec());
-                let parse =
-                    move || bytes.map(|bytes| Document::decode(&bytes)?.parse()).transpose();
-                let parsed = run_blocking(parse).await;
+            let changes = watch.next().await.into_changes().into_iter();
+            let changes = changes.map(|(key, stored)| {
+                (key[prefix.len()..].to_owned(), stored.map(|stored| stored.value.to_vec()))
+            });
+            // Only the last change of a document counts.
+            let mut changes = Vec::from_iter(BTreeMap::from_iter(changes));
+            // If not all fit, the largest fail.
+            changes.sort_by_key(|(_, stored)| stored.as_deref().map(store::decoded_bytes));
 
-                // A later release may have written it. The groups that were read before stay.
-                let problem = |why| format!("node {} cannot use stored rules: {why}", self.me());
-                self.set_problem(&key, parsed.as_ref().err().map(problem));
-                changes.extend(parsed.map(|loaded| (key[prefix.len()..].to_owned(), loaded)));
+            let mut documents = self.documents.borrow().clone().unwrap_or_default();
+            for (name, stored) in changes {
+                self.apply(&name, stored.clone(), &mut documents).await;
+                incomplete.extend(stored.map(|stored| (name, stored)));
             }
 
-            let mut documents = self.documents.take().unwrap_or_default();
-            for (name, loaded) in changes {
-                match loaded {
-                    Some(loaded) => documents.insert(name, loaded),
-                    None => documents.remove(&name),
-                };
+            incomplete.retain(|name, _| documents.get(name).is_some_and(|of| of.has_failures()));
+            for (name, stored) in &incomplete {
+                let Loaded { tenant, bytes_max, .. } = &*documents[name];
+                if room_for(name, tenant, &documents, pool_bytes) > *bytes_max {
+                    self.apply(name, Some(stored.clone()), &mut documents).await;
+                }
             }
+
             self.documents.replace(Some(documents));
             self.collect_groups();
         }
     }
 
-    /// Calls `read` with the groups in force that are from files.
-    pub(crate) fn with_file_groups<T>(&self, read: impl FnOnce(&Groups) -> T) -> T {
+    /// Replaces or removes the document `name`.
+    async fn apply(&self, name: &str, stored: Option<Vec<u8>>, documents: &mut Documents) {
+        let outcome = match stored {
+            Some(stored) => {
+                let loaded = self.load(name, stored, documents).await;
+                loaded.map(|loaded| documents.insert(name.to_owned(), Arc::new(loaded)))
+            }
+            None => Ok(documents.remove(name)),
+        };
+
+        // A later release may have written it. The groups that were read before stay.
+        let problem = |why| format!("node {} cannot use stored rules: {why}", self.me());
+        self.set_problem(&(self.prefix() + name), outcome.err().map(problem));
+    }
+
+    async fn load(
+        &self,
+        name: &str,
+        stored: Vec<u8>,
+        documents: &Documents,
+    ) -> Result<Loaded, StoreError> {
+        let document = run_blocking(move || Document::decode(&stored)).await?;
+        let pool_bytes = Part::DEFINITIONS.of(self.env.budget());
+        let loader =
+            self.loader(&document.tenant, room_for(name, &document.tenant, documents, pool_bytes));
+        if name == FILES {
+            return run_blocking(move || loader.load_files(&document)).await;
+        }
+
+        let before = documents.get(name).cloned().unwrap_or_default();
+        run_blocking(move || loader.load_namespace(document, &before)).await
+    }
+
+    pub(crate) fn loader(&self, tenant: &Tenant, bytes_max: usize) -> Loader {
+        Loader {
+            tenant: tenant.clone(),
+            accounts: self.pools.accounts_of(tenant),
+            bytes_max,
+            yaml_bytes_max: Part::YAML.of(self.env.budget()),
+        }
+    }
+
+    /// The rule files that are in force.
+    pub(crate) fn files_in_force(&self) -> Arc<Loaded> {
         let documents = self.documents.borrow();
         let files = self.files.borrow();
         let stored = documents.as_ref().and_then(|all| all.get(FILES));
-        let loaded = stored.or(files.are_fallback.then_some(&files.loaded));
-        read(loaded.map_or(&Groups::new(), |loaded| &loaded.groups))
+        stored.or(files.are_fallback.then_some(&files.loaded)).cloned().unwrap_or_default()
+    }
+
+    /// The namespaces of the configuration API, and then the rule files, which override them.
+    pub(crate) fn documents_in_force(&self) -> Vec<Arc<Loaded>> {
+        let documents = self.documents.borrow();
+        let namespaces = documents.iter().flatten().filter(|(name, _)| *name != FILES);
+        namespaces.map(|(_, loaded)| Arc::clone(loaded)).chain([self.files_in_force()]).collect()
     }
 
     /// Puts the groups of the documents and files in force.
     pub(crate) fn collect_groups(&self) {
         let mut groups = Groups::new();
-        for (_, loaded) in self.documents.borrow().iter().flatten() {
-            groups.extend(loaded.groups.clone());
+        for loaded in self.documents_in_force() {
+            groups.extend(
+                loaded.groups.iter().map(|(id, one)| (id.clone(), Arc::clone(&one.compiled))),
+            );
         }
-        groups.extend(self.with_file_groups(Groups::clone));
+
+        let mut failed = groups.iter().filter_map(|(id, group)| Some((id, group.failure?)));
+        let problem = failed.next().map(|(GroupId { name, file, .. }, why)| {
+            let me = self.me();
+            let count = 1 + failed.count();
+            format!("node {me} has not loaded {count} groups, such as {name:?} in {file}: {why}")
+        });
+        self.set_problem("memory", problem);
 
         self.groups_digest.set(groups.keys().fold(0, |digest, id| digest ^ id.hash()));
         self.groups.replace(Arc::new(groups));
@@ -306,9 +386,8 @@ impl Manager {
     }
 
     fn check_alertmanagers(&self, Assignment { groups, by_core, .. }: &Assignment) {
-        let mut rules = by_core.iter().flatten().flat_map(|id| &groups[id].rules);
         let is_silent = self.env.config().ruler.alertmanagers().is_empty()
-            && rules.any(|rule| rule.kind == RuleKind::Alerting);
+            && by_core.iter().flatten().any(|id| groups[id].has_rules_of(RuleKind::Alerting));
         let text = format!(
             "node {} evaluates alerting rules, but has no Alertmanager to send their alerts to: \
              set --alertmanager or alerting.alertmanagers",

@@ -3,19 +3,22 @@
 
 mod queue;
 
-use m3_config::Config;
+use crate::memory::Part;
 use m3_config::ruler::AlertmanagerConfig;
 use m3_coordinator::relabel::{RuleConfig, Rules};
 use m3_http::client::{ClientRequest, Url};
+use m3_io::budget::Budget;
 use m3_io::{Gate, Notify, race, spawn, time};
 use m3_metric::Labels;
 use m3_remotes::endpoint::{Endpoint, EndpointError, error_message, short_body};
 use m3_ruler::backend::Notification;
-use m3_state::ruler::{RulerStats, to_labels};
+use m3_state::ruler::{RulerStats, Tenant, to_labels};
+use m3_state::shared::Shared;
 use m3_status::problems::{Problems, Topic};
-use queue::{ALERTS_MAX, BYTES_MAX, Queue};
+use queue::{ALERTS_MAX, Alert, Queue};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 const PATH: &str = "/api/v2/alerts";
@@ -25,6 +28,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// For how long the delivery of a resolved alert is retried. Its group repeats it anyway, and a
 /// late one could end the alert that another leader has fired since.
 const RESOLVED_KEPT_FOR: Duration = Duration::from_secs(60);
+/// The memory of a queue at most, and what it may take even while the node has no more.
+const QUEUE_BYTES_MAX: usize = 64 << 20;
+const QUEUE_BYTES_MIN: usize = 256 << 10;
 
 /// The endpoint for alerts of the Alertmanager at `base`.
 pub(crate) fn alerts_url(base: &Url) -> String {
@@ -53,6 +59,9 @@ pub(crate) struct Notifier {
     problems: Rc<Problems>,
     alertmanagers: RefCell<Vec<Rc<Alertmanager>>>,
     invalid_alerts: Cell<u64>,
+    budget: Arc<Budget>,
+    /// The memory of this core's queues together.
+    bytes_max: usize,
 }
 
 struct Alertmanager {
@@ -76,7 +85,9 @@ fn compile(configs: &[RuleConfig]) -> Rules {
 }
 
 impl Notifier {
-    pub(crate) fn new(config: &Config, problems: Rc<Problems>) -> Self {
+    pub(crate) fn new(shared: &Shared, problems: Rc<Problems>) -> Self {
+        let config = &shared.settings.config;
+        let budget = Arc::clone(shared.storage.memory.budget());
         Self {
             configs: config.ruler.alertmanagers(),
             external_labels: to_labels(&config.external_labels),
@@ -84,6 +95,9 @@ impl Notifier {
             problems,
             alertmanagers: RefCell::default(),
             invalid_alerts: Cell::new(0),
+            bytes_max: Part::NOTIFICATIONS.of(&budget)
+                / usize::from(shared.storage.shards.core_count),
+            budget,
         }
     }
 
@@ -108,8 +122,12 @@ impl Notifier {
     }
 
     /// Adds the external labels, relabels, and queues the alerts.
-    pub(crate) fn send(&self, alerts: Vec<Notification>, now_ms: i64) {
+    pub(crate) fn send(&self, tenant: &Tenant, alerts: Vec<Notification>, now_ms: i64) {
         let alertmanagers = self.alertmanagers.borrow();
+        let tenant = to_labels(tenant);
+        let share = QUEUE_BYTES_MAX.min(self.bytes_max / alertmanagers.len().max(1));
+        let is_full = self.budget.is_full();
+
         for mut alert in alerts {
             let mut labels = self.external_labels.to_builder();
             for (name, value) in alert.labels.iter() {
@@ -126,10 +144,17 @@ impl Notifier {
                 let Some(labels) = self.relabel(&to.relabeling, &common) else { continue };
                 alert.labels = labels;
                 let json = serde_json::to_string(&alert).expect("texts are JSON");
-                if !to.queue.borrow_mut().push(alert.labels.clone(), json, expires) {
+                let queued =
+                    Alert { labels: alert.labels.clone(), json: json.as_str().into(), expires };
+
+                let mut queue = to.queue.borrow_mut();
+                let bytes_max = if is_full { queue.bytes() } else { share }.max(QUEUE_BYTES_MIN);
+                if let Some(loser) = queue.push(&tenant, queued, bytes_max) {
+                    let whose =
+                        if loser.is_empty() { String::new() } else { format!(" of {loser:?}") };
                     let text = format!(
-                        "alerts are dropped: the queue for {} has its limit of {ALERTS_MAX} alerts \
-                         or {BYTES_MAX} bytes",
+                        "alerts{whose} are dropped: the queue for {} has its limit of {ALERTS_MAX} \
+                         alerts or {bytes_max} bytes",
                         to.id.1
                     );
                     self.problems.note(Topic::Rules, "queue", text);

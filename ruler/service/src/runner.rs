@@ -4,13 +4,13 @@
 //! Always holds: no rule is evaluated on state that another leader may have outdated.
 
 use crate::backend::{Environment, Failure, GroupBackend};
-use m3_io::{Either, Notify, race, time};
+use m3_io::{Either, Notify, race, time, yield_now};
 use m3_ruler::backend::BackendError;
-use m3_ruler::file::{Group, RuleKind};
-use m3_ruler::group::{Counts, GroupState, Restored, RuleError};
+use m3_ruler::compiled::CompiledGroup;
+use m3_ruler::file::RuleKind;
+use m3_ruler::group::{Counts, GroupState, Listing, Restored, RuleError};
 use m3_ruler::schedule::Grid;
-use m3_ruler::status::GroupStatus;
-use m3_state::ruler::{GroupId, GroupStats, to_labels};
+use m3_state::ruler::{GroupId, GroupStats, StatusRequest};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -47,7 +47,7 @@ pub(crate) enum End {
 pub(crate) struct LedGroup {
     env: Rc<Environment>,
     id: GroupId,
-    pub(crate) definition: RefCell<Arc<Group>>,
+    pub(crate) definition: RefCell<Arc<CompiledGroup>>,
     state: RefCell<Rc<GroupState>>,
     /// Whether the state says anything: it was restored, or has the error of an attempt.
     has_status: Cell<bool>,
@@ -60,12 +60,12 @@ pub(crate) struct LedGroup {
     stats: RefCell<GroupStats>,
 }
 
-fn new_state(env: &Environment, id: &GroupId, definition: &Group) -> Rc<GroupState> {
-    Rc::new(GroupState::new(definition, &id.file, to_labels(&id.tenant), env.settings.clone()))
+fn new_state(env: &Environment, id: &GroupId, definition: &Arc<CompiledGroup>) -> Rc<GroupState> {
+    Rc::new(GroupState::new(definition, &id.file, env.settings.clone()))
 }
 
 impl LedGroup {
-    pub(crate) fn new(env: Rc<Environment>, id: GroupId, definition: Arc<Group>) -> Self {
+    pub(crate) fn new(env: Rc<Environment>, id: GroupId, definition: Arc<CompiledGroup>) -> Self {
         Self {
             state: RefCell::new(new_state(&env, &id, &definition)),
             definition: RefCell::new(definition),
@@ -81,8 +81,8 @@ impl LedGroup {
         }
     }
 
-    pub(crate) fn update(&self, definition: &Arc<Group>, awaits_backlog: bool) {
-        if self.definition.replace(Arc::clone(definition)) != *definition {
+    pub(crate) fn update(&self, definition: &Arc<CompiledGroup>, awaits_backlog: bool) {
+        if !Arc::ptr_eq(&self.definition.replace(Arc::clone(definition)), definition) {
             self.state().update(definition, self.env.settings.clone());
         }
         self.awaits_backlog.set(awaits_backlog);
@@ -91,12 +91,19 @@ impl LedGroup {
 
     /// Ends the task after its current turn.
     pub(crate) fn end(&self, end: End) {
+        self.state().retire();
         self.end.set(Some(end));
         self.changed.notify_waiters();
     }
 
-    pub(crate) fn status(&self) -> Option<GroupStatus> {
-        self.has_status.get().then(|| self.state().status())
+    pub(crate) async fn list(&self, request: &StatusRequest) -> Option<Listing> {
+        if !self.has_status.get() {
+            return None;
+        }
+
+        let wants_alerts =
+            |name: &str| request.alerts_of.as_ref().is_none_or(|names| names.contains(name));
+        Some(self.state().list(wants_alerts, &self.backend()).await)
     }
 
     pub(crate) fn stats(&self) -> GroupStats {
@@ -112,10 +119,12 @@ impl LedGroup {
     }
 
     /// Keeps firing alerts from expiring while the group's turns wait or take long.
-    pub(crate) fn resend_if_late(&self, now_ms: i64) {
+    pub(crate) async fn resend_if_late(&self) {
+        let now_ms = self.env.now_ms();
         let is_late = now_ms - self.stats.borrow().last_ms > 2 * self.grid().interval_ms();
         if is_late && self.has_status.get() {
-            self.state().resend(now_ms, &self.backend());
+            self.state().resend(now_ms, &self.backend()).await;
+            yield_now().await;
         }
     }
 
@@ -319,7 +328,7 @@ impl<'a> Turns<'a> {
         }
 
         let definition = self.group.definition.borrow();
-        if skipped > 0 && definition.rules.iter().any(|rule| rule.kind == RuleKind::Recording) {
+        if skipped > 0 && definition.has_rules_of(RuleKind::Recording) {
             self.missed.extend(grid.between(self.next_ms.max(oldest_ms) - 1, turn_ms));
         }
         self.missed = self.missed.split_off(&oldest_ms);
@@ -413,10 +422,15 @@ impl<'a> Turns<'a> {
             return;
         }
 
-        let GroupStatus { file, name, rules, .. } = self.group.state().status();
-        if let Some(rule) = rules.iter().find(|rule| !rule.last_error.is_empty()) {
-            let error = &rule.last_error;
-            tracing::warn!(file, group = name, rule = rule.name, error, "a rule has failed");
+        let GroupId { file, name, .. } = &self.group.id;
+        if let Some((rule, error)) = self.group.state().first_error() {
+            tracing::warn!(
+                file,
+                group = name,
+                rule,
+                error = error.to_string(),
+                "a rule has failed"
+            );
         }
     }
 }

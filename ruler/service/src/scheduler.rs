@@ -3,11 +3,11 @@
 use crate::backend::{Context, Environment};
 use crate::runner::{End, LedGroup};
 use m3_io::{CoreId, Gate, Notify, panics, race, spawn, time, yield_now};
-use m3_ruler::file::Group;
-use m3_ruler::status::GroupStatus;
-use m3_state::ruler::{Assignment, GroupId, Groups, RulerStats};
+use m3_ruler::compiled::CompiledGroup;
+use m3_ruler::group::Listing;
+use m3_state::ruler::{Assignment, GroupId, RulerStats, StatusRequest};
 use m3_status::problems::Topic;
-use std::cell::RefCell;
+use std::cell::{LazyCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -80,9 +80,10 @@ impl Scheduler {
             } else {
                 race(self.assigned.notified(), time::tick(RESEND_CHECKED_EVERY)).await;
                 let now_ms = self.env.now_ms();
-                for group in self.groups.borrow().values() {
-                    group.note_running(now_ms);
-                    group.resend_if_late(now_ms);
+                let groups = Vec::from_iter(self.groups.borrow().values().cloned());
+                groups.iter().for_each(|group| group.note_running(now_ms));
+                for group in groups {
+                    group.resend_if_late().await;
                 }
             }
         }
@@ -93,20 +94,26 @@ impl Scheduler {
         let own = &by_core[self.core.index()];
         self.env.notifier.set_alertmanagers(alertmanagers);
 
+        // A group that is renamed or moves to another file must not resolve its alerts.
+        let successors = LazyCell::new(|| {
+            BTreeSet::from_iter(groups.iter().map(|(id, group)| (group.rules_digest, &id.tenant)))
+        });
         for (id, led) in self.groups.borrow_mut().extract_if(.., |id, _| !own.contains(id)) {
-            led.end(end_of(&id, &led.definition.borrow(), groups));
+            let rules = (led.definition.borrow().rules_digest, &id.tenant);
+            let is_moved = groups.contains_key(&id) || successors.contains(&rules);
+            led.end(if is_moved { End::Moved } else { End::Deleted });
         }
 
         for id in own {
             let known = self.groups.borrow().get(id).cloned();
             let led = known.unwrap_or_else(|| self.start(id, &groups[id]));
             led.update(&groups[id], *awaits_backlog);
-            // Compiling the rules of all groups at once would hold up writes.
+            // Starting all groups at once would hold up writes.
             yield_now().await;
         }
     }
 
-    fn start(&self, id: &GroupId, definition: &Arc<Group>) -> Rc<LedGroup> {
+    fn start(&self, id: &GroupId, definition: &Arc<CompiledGroup>) -> Rc<LedGroup> {
         let led = Rc::new(LedGroup::new(Rc::clone(&self.env), id.clone(), Arc::clone(definition)));
         self.groups.borrow_mut().insert(id.clone(), Rc::clone(&led));
 
@@ -121,11 +128,11 @@ impl Scheduler {
     }
 
     /// The state of those of the `wanted` groups that this core evaluates.
-    pub async fn status(&self, wanted: &BTreeSet<GroupId>) -> Vec<(GroupId, GroupStatus)> {
-        let groups = self.groups.borrow().clone();
+    pub async fn status(&self, wanted: &StatusRequest) -> Vec<(GroupId, Listing)> {
         let mut found = Vec::new();
-        for (id, group) in groups.into_iter().filter(|(id, _)| wanted.contains(id)) {
-            found.extend(group.status().map(|status| (id, status)));
+        for id in &wanted.groups {
+            let Some(group) = self.groups.borrow().get(id).cloned() else { continue };
+            found.extend(group.list(wanted).await.map(|listing| (id.clone(), listing)));
             yield_now().await;
         }
         found
@@ -136,20 +143,6 @@ impl Scheduler {
         let groups = self.groups.borrow();
         let groups = groups.iter().map(|(id, group)| (id.clone(), group.stats())).collect();
         RulerStats { groups, ..self.env.notifier.stats() }
-    }
-}
-
-/// A group that is renamed or moves to another file must not resolve its alerts.
-fn end_of(id: &GroupId, definition: &Group, groups: &Groups) -> End {
-    let is_successor = |(other, group): (&GroupId, &Arc<Group>)| {
-        other.tenant == id.tenant
-            && group.rules == definition.rules
-            && group.labels == definition.labels
-    };
-    if groups.contains_key(id) || groups.iter().any(is_successor) {
-        End::Moved
-    } else {
-        End::Deleted
     }
 }
 

@@ -1,29 +1,67 @@
 //! `/api/v1/rules`, `/api/v1/alerts` and `/api/v1/alertmanagers`, for the groups of all nodes.
+//!
+//! The rules and the JSON of a response are charged to the caller, who gets 503 if they do not fit.
+//! Alerts are charged to their own tenant, and left out with a warning. So a tenant with too many
+//! alerts can still see why its rules fail, and the operator sees the alerts of all others.
 
 use crate::leaders::PeerRequest;
 use crate::manager::Manager;
+use crate::memory::reject;
 use crate::notifier::alerts_url;
 use crate::store::digest;
 use m3_http::api::ApiError;
 use m3_http::api::ruler::RulesFilter;
 use m3_http::reply::JSON;
-use m3_io::{Gone, run_blocking, yield_now};
+use m3_io::Gone;
 use m3_query::promql::parse_selector;
 use m3_ruler::file::RuleKind;
+use m3_ruler::memory::Charge;
 use m3_ruler::status::{Filter, GroupStatus, Health, Selector};
 use m3_state::message::NodeMessage;
-use m3_state::ruler::{GroupId, RulerMessage, RulerReply, Tenant};
+use m3_state::ruler::{GroupId, RulerMessage, RulerReply, StatusRequest, Tenant};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
+
+/// The memory of a peer's parsed status, for each byte of its JSON.
+const PARSED_PER_BYTE: usize = 8;
 
 /// What a node reports of the groups that it leads.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct NodeStatus {
+struct NodeStatus {
     groups: Vec<(GroupId, GroupStatus)>,
     problems: Vec<String>,
+    /// The rules whose alerts are left out for lack of memory.
+    rules_without_alerts: usize,
+}
+
+/// The state of the groups that a request selects.
+struct Gathered {
+    groups: BTreeMap<GroupId, Listed>,
+    warnings: Vec<String>,
+    memory: ResponseMemory,
+}
+
+struct ResponseMemory {
+    of_caller: Charge,
+    of_alerts: Vec<Charge>,
+}
+
+/// Counts what is written to it.
+struct Length(usize);
+
+impl io::Write for Length {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A group in the response: Prometheus' fields, and two of ours.
@@ -54,21 +92,29 @@ struct Envelope<T> {
     warnings: Vec<String>,
 }
 
-/// Writes the response on a helper thread, since it may have many megabytes.
-async fn reply(data: impl Serialize + Send + 'static, warnings: Vec<String>) -> RulerReply {
-    let envelope = Envelope { status: "success", data, warnings };
-    let body = run_blocking(move || serde_json::to_string(&envelope)).await;
-    RulerReply { status: 200, content_type: JSON, body: body.expect("texts and numbers are JSON") }
+impl ResponseMemory {
+    /// Blocks, since the value may have many megabytes.
+    fn encode(mut self, value: impl Serialize) -> Result<Vec<u8>, ApiError> {
+        let mut length = Length(0);
+        serde_json::to_writer(&mut length, &value).expect("texts and numbers are JSON");
+        self.of_caller.grow(length.0).map_err(reject)?;
+
+        let mut json = Vec::with_capacity(length.0);
+        serde_json::to_writer(&mut json, &value).expect("texts and numbers are JSON");
+        Ok(json)
+    }
+
+    fn reply(self, data: impl Serialize, warnings: Vec<String>) -> Result<RulerReply, ApiError> {
+        let json = self.encode(Envelope { status: "success", data, warnings })?;
+        let body = String::from_utf8(json).expect("JSON is UTF-8");
+        Ok(RulerReply { status: 200, content_type: JSON, body })
+    }
 }
 
-impl Manager {
-    pub(crate) async fn list_rules(
-        &self,
-        tenant: &Tenant,
-        wanted: &RulesFilter,
-    ) -> Result<RulerReply, ApiError> {
+impl Gathered {
+    fn into_rules(self, wanted: &RulesFilter) -> Result<RulerReply, ApiError> {
+        let Self { groups, warnings, memory } = self;
         let filter = filter_of(wanted)?;
-        let (groups, warnings) = self.gather(tenant, wanted).await?;
 
         let mut page = Page::default();
         for (id, listed) in groups {
@@ -83,11 +129,11 @@ impl Manager {
             }
             page.groups.push(Listed { status, ..listed });
         }
-        Ok(reply(page, warnings).await)
+        memory.reply(page, warnings)
     }
 
-    pub(crate) async fn list_alerts(&self, tenant: &Tenant) -> Result<RulerReply, ApiError> {
-        let (groups, mut warnings) = self.gather(tenant, &RulesFilter::default()).await?;
+    fn into_alerts(self) -> Result<RulerReply, ApiError> {
+        let Self { groups, mut warnings, memory } = self;
         let rules = groups.values().flat_map(|listed| &listed.status.rules);
         let failing = rules.filter(|rule| rule.alerting.is_some() && rule.health == Health::Err);
         if let count @ 1.. = failing.count() {
@@ -96,24 +142,105 @@ impl Manager {
 
         let rules = groups.into_values().flat_map(|listed| listed.status.rules);
         let alerts: Vec<_> = rules.filter_map(|rule| rule.alerting?.alerts).flatten().collect();
-        Ok(reply(BTreeMap::from([("alerts", alerts)]), warnings).await)
+        memory.reply(BTreeMap::from([("alerts", alerts)]), warnings)
+    }
+}
+
+impl Manager {
+    pub(crate) async fn list_rules(
+        &self,
+        tenant: &Tenant,
+        wanted: RulesFilter,
+    ) -> Result<RulerReply, ApiError> {
+        let gathered = self.gather(tenant, &wanted).await?;
+        self.offload_response(move || gathered.into_rules(&wanted)).await
+    }
+
+    pub(crate) async fn list_alerts(&self, tenant: &Tenant) -> Result<RulerReply, ApiError> {
+        let gathered = self.gather(tenant, &RulesFilter::default()).await?;
+        self.offload_response(move || gathered.into_alerts()).await
     }
 
     /// A tenant sees none, since their URLs may name other tenants.
-    pub(crate) async fn list_alertmanagers(&self, tenant: &Tenant) -> RulerReply {
+    pub(crate) fn list_alertmanagers(&self, tenant: &Tenant) -> RulerReply {
         let known = if tenant.is_empty() { self.alertmanagers() } else { Vec::new() };
         let urls: BTreeSet<_> = known.iter().map(|(_, base)| alerts_url(base)).collect();
         let active: Vec<_> = urls.iter().map(|url| json!({ "url": url })).collect();
-        reply(json!({ "activeAlertmanagers": active, "droppedAlertmanagers": [] }), Vec::new())
-            .await
+        let data = json!({ "activeAlertmanagers": active, "droppedAlertmanagers": [] });
+
+        let body =
+            serde_json::to_string(&Envelope { status: "success", data, warnings: Vec::new() });
+        RulerReply { status: 200, content_type: JSON, body: body.expect("texts are JSON") }
     }
 
-    pub(crate) async fn local_status(&self, wanted: BTreeSet<GroupId>) -> Result<NodeStatus, Gone> {
+    /// The JSON of this node's [`NodeStatus`].
+    pub(crate) async fn status_for_peer(
+        &self,
+        groups: BTreeSet<GroupId>,
+    ) -> Result<Vec<u8>, ApiError> {
+        // Only the operator asks for the groups of several tenants.
+        let ends =
+            groups.first().zip(groups.last()).filter(|(first, last)| first.tenant == last.tenant);
+        let caller = ends.map(|(first, _)| first.tenant.clone()).unwrap_or_default();
+
+        let mut memory = self.charge_rules(&caller, &groups)?;
+        let status =
+            self.local_status(StatusRequest { groups, alerts_of: None }, &mut memory).await?;
+        self.offload_response(move || memory.encode(status)).await
+    }
+
+    fn charge_rules(
+        &self,
+        caller: &Tenant,
+        wanted: &BTreeSet<GroupId>,
+    ) -> Result<ResponseMemory, ApiError> {
+        let groups = self.groups.borrow();
+        let bytes = wanted.iter().filter_map(|id| Some(groups.get(id)?.status_bytes())).sum();
+        Ok(ResponseMemory {
+            of_caller: self.pools.charge_request(caller, bytes)?,
+            of_alerts: Vec::new(),
+        })
+    }
+
+    async fn local_status(
+        &self,
+        wanted: StatusRequest,
+        memory: &mut ResponseMemory,
+    ) -> Result<NodeStatus, ApiError> {
         let wanted = Arc::new(wanted);
         let message =
             |reply| NodeMessage::Ruler(Box::new(RulerMessage::Status(Arc::clone(&wanted), reply)));
-        let groups = self.port.call_all(message).await?.into_iter().flatten().collect();
-        Ok(NodeStatus { groups, problems: self.problems.borrow().values().cloned().collect() })
+        let by_core = self.port.call_all(message).await;
+        let by_core = by_core.map_err(|Gone| ApiError::unavailable("the node is stopping", 1))?;
+
+        let problems = self.problems.borrow().values().cloned().collect();
+        let mut status = NodeStatus { problems, ..NodeStatus::default() };
+        for (id, listing) in by_core.into_iter().flatten() {
+            status.groups.push((id, listing.status));
+            status.rules_without_alerts += listing.rules_without_alerts;
+            memory.of_alerts.push(listing.memory);
+        }
+        Ok(status)
+    }
+
+    /// A peer whose status does not fit counts as one that does not respond.
+    async fn peers_status(
+        &self,
+        wanted: &BTreeSet<GroupId>,
+        memory: &mut ResponseMemory,
+    ) -> Vec<(Arc<str>, NodeStatus)> {
+        let mut nodes = Vec::new();
+        if wanted.is_empty() {
+            return nodes;
+        }
+
+        let mut responses = self.ask_peers(&PeerRequest::Status(wanted.clone())).await;
+        responses.retain(|(_, json)| memory.of_caller.grow(PARSED_PER_BYTE * json.len()).is_ok());
+        for (node, json) in responses {
+            let status = self.offload_response(move || serde_json::from_slice(&json).ok()).await;
+            nodes.extend(status.map(|status| (node, status)));
+        }
+        nodes
     }
 
     /// The groups that a request selects by their names.
@@ -135,24 +262,29 @@ impl Manager {
     }
 
     /// The state of the selected groups from their leaders, and the warnings of the response.
-    async fn gather(
-        &self,
-        tenant: &Tenant,
-        filter: &RulesFilter,
-    ) -> Result<(BTreeMap<GroupId, Listed>, Vec<String>), ApiError> {
+    async fn gather(&self, tenant: &Tenant, filter: &RulesFilter) -> Result<Gathered, ApiError> {
         let definitions = Arc::clone(&self.groups.borrow());
         let mut wanted = self.select(tenant, filter)?;
-        let mut nodes = Vec::new();
-        if !wanted.is_empty() {
-            nodes = self.ask_peers(&PeerRequest::Status(wanted.clone())).await;
+        let mut memory = self.charge_rules(tenant, &wanted)?;
+        let mut nodes = self.peers_status(&wanted, &mut memory).await;
+
+        let wants_alerts = !filter.excludes_alerts && filter.is_alerting != Some(false);
+        let named = (!filter.rules.is_empty()).then(|| filter.rules.iter().cloned().collect());
+        let alerts_of = if wants_alerts { named } else { Some(BTreeSet::new()) };
+        let request = StatusRequest { groups: wanted.clone(), alerts_of };
+        nodes.push((self.me().into(), self.local_status(request, &mut memory).await?));
+
+        let mut warnings = Vec::new();
+        let left_out: usize = nodes.iter().map(|(_, status)| status.rules_without_alerts).sum();
+        if wants_alerts && left_out > 0 {
+            warnings.push(format!(
+                "the alerts of {left_out} rules are left out for lack of memory: select fewer \
+                 rules, or raise memory.limit"
+            ));
         }
-        let own = self.local_status(wanted.clone()).await;
-        let own = own.map_err(|Gone| ApiError::unavailable("the node is stopping", 1))?;
-        nodes.push((self.me().into(), own));
 
         let mut groups = BTreeMap::<GroupId, Listed>::new();
-        let mut warnings = Vec::new();
-        for (node, NodeStatus { groups: led, problems }) in nodes {
+        for (node, NodeStatus { groups: led, problems, .. }) in nodes {
             warnings.extend(problems.into_iter().filter(|_| tenant.is_empty()));
             for (id, status) in led {
                 // Of two leaders, one may be cut off or may have just begun.
@@ -172,13 +304,16 @@ impl Manager {
                 first.name
             ));
         }
-        for id in wanted {
-            let status =
-                GroupStatus::unknown(&definitions[&id], &id.file, self.env.settings.interval_ms);
-            groups.insert(id.clone(), Listed { status, leader: None, tenant: id.tenant });
-            yield_now().await;
-        }
-        Ok((groups, warnings))
+
+        let interval_ms = self.env.settings.interval_ms;
+        let add_unknown = move || {
+            for id in wanted {
+                let status = GroupStatus::unknown(&definitions[&id], &id.file, interval_ms);
+                groups.insert(id.clone(), Listed { status, leader: None, tenant: id.tenant });
+            }
+            Gathered { groups, warnings, memory }
+        };
+        Ok(self.offload_response(add_unknown).await)
     }
 }
 

@@ -8,13 +8,13 @@ use m3_cluster::kv::{Change, Compare};
 use m3_cluster::limits::CAS_ATTEMPTS_MAX;
 use m3_io::run_blocking;
 use m3_metric::Hex;
+use m3_ruler::file::{written_groups, written_name};
 use m3_ruler::limits::FILE_BYTES_MAX;
-use m3_state::ruler::{GroupId, Groups, Namespace, RuleFilesError, Tenant};
+use m3_state::ruler::{Namespace, RuleFilesError, Tenant};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::io::Read;
-use std::sync::Arc;
 
 /// The name of the document of the rule files.
 pub(crate) const FILES: &str = "files";
@@ -67,7 +67,7 @@ pub(crate) fn digest_of_texts(files: &[Namespace]) -> String {
 
 impl Document {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
-        let mut json = Vec::new();
+        let mut json = Vec::with_capacity(JSON_BYTES_MAX.min(decoded_bytes(bytes).into()) as usize);
         GzDecoder::new(bytes).take(JSON_BYTES_MAX).read_to_end(&mut json)?;
         Ok(serde_json::from_slice(&json).map_err(std::io::Error::other)?)
     }
@@ -90,40 +90,19 @@ impl Document {
             self.namespaces.clear();
         }
     }
-
-    pub(crate) fn parse(&self) -> Result<Loaded, StoreError> {
-        let mut loaded = Loaded {
-            digest: digest_of_texts(&self.namespaces),
-            nodes: self.nodes.keys().cloned().collect(),
-            ..Loaded::default()
-        };
-        for namespace in &self.namespaces {
-            let file = &namespace.name;
-            let parsed = namespace.parse()?;
-            loaded.yaml_bytes += namespace.yaml.len();
-            loaded.warnings.extend(parsed.warnings.iter().map(|one| format!("{file}: {one}")));
-
-            for group in parsed.value {
-                let tenant = self.tenant.clone();
-                let id = GroupId { tenant, file: file.clone(), name: group.name.clone() };
-                loaded.groups.insert(id, Arc::new(group));
-            }
-        }
-        Ok(loaded)
-    }
 }
 
-/// The groups of a document.
-#[derive(Debug, Default)]
-pub(crate) struct Loaded {
-    pub(crate) groups: Groups,
-    /// See [`digest_of_texts`].
-    pub(crate) digest: String,
-    /// The keys of [`Document::nodes`].
-    pub(crate) nodes: Vec<String>,
-    pub(crate) yaml_bytes: usize,
-    /// The keys that have no effect.
-    pub(crate) warnings: Vec<String>,
+/// The length of a stored document's JSON, with which gzip ends.
+pub(crate) fn decoded_bytes(stored: &[u8]) -> u32 {
+    stored.last_chunk().copied().map_or(0, u32::from_le_bytes)
+}
+
+/// The name and the text of each group in a namespace of the configuration API.
+pub(crate) fn named_groups(namespace: &Namespace) -> Result<Vec<(String, String)>, StoreError> {
+    let texts = written_groups(&namespace.yaml);
+    let named =
+        texts.and_then(|texts| texts.map(|text| Some((written_name(&text)?, text))).collect());
+    named.ok_or_else(|| std::io::Error::other("its YAML has an unknown layout").into())
 }
 
 /// Applies `edit` to the document at `key`, on a helper thread and without losing the changes of
@@ -144,7 +123,9 @@ pub(crate) async fn change(
                 bytes.map(|bytes| Document::decode(&bytes)).transpose()?.unwrap_or_default();
             let mut after = before.clone();
             edit(&mut after)?;
-            let encoded = (after != before).then(|| after.encode()).transpose()?;
+            let is_changed = after != before;
+            drop(before);
+            let encoded = is_changed.then(|| after.encode()).transpose()?;
             Ok::<_, StoreError>((after, encoded))
         });
 

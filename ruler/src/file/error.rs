@@ -5,13 +5,21 @@ use std::fmt;
 use m3_metric::promql_duration::BadDuration;
 use m3_query::promql::ParseError;
 
-use crate::limits::INTERVAL_MS_MIN;
+use crate::limits::{ERROR_CHARS_MAX, INTERVAL_MS_MIN};
 
 /// The errors of a text, at least one. Each is shown on its own line.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{}", .problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
 pub struct FileError {
     pub problems: Vec<Problem>,
+}
+
+impl FileError {
+    /// Whether the text exceeds a limit, and may be valid otherwise.
+    #[must_use]
+    pub fn is_limit(&self) -> bool {
+        self.problems.iter().all(|problem| matches!(problem.reason, Reason::Limit { .. }))
+    }
 }
 
 /// An error or a warning, and where it is.
@@ -27,7 +35,8 @@ pub struct Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let separator = if self.place.is_empty() { "" } else { ": " };
-        write!(f, "line {}: {}{separator}{}", self.line, self.place, self.reason)
+        let reason = self.reason.to_string();
+        write!(f, "line {}: {}{separator}{reason:.ERROR_CHARS_MAX$}", self.line, self.place)
     }
 }
 

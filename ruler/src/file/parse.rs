@@ -12,11 +12,12 @@ use m3_query::promql;
 
 use super::yaml::{self, Content, Entry, Node};
 use super::{FileError, Group, Parsed, Problem, Reason, Rule, RuleKind};
+use crate::compiled::patterns_cost;
 use crate::limits::{
-    FILE_ERRORS_MAX, FILE_EXPANDED_BYTES_MAX, GROUPS_PER_FILE_MAX, INTERVAL_MS_MIN,
-    RULES_PER_GROUP_MAX,
+    FILE_ERRORS_MAX, FILE_EXPANDED_BYTES_MAX, GROUP_PATTERNS_COST_MAX, GROUPS_PER_FILE_MAX,
+    INTERVAL_MS_MIN, RULES_PER_GROUP_MAX,
 };
-use crate::template::Template;
+use crate::template::{self, Template};
 
 const GROUP_KEYS: &str =
     "name, interval, query_offset, limit, labels, rules, eval_offset, partial_response_strategy";
@@ -24,16 +25,30 @@ const RULE_KEYS: &str = "record, alert, expr, for, keep_firing_for, labels, anno
 
 /// Parses a rule file. An empty one has no groups.
 pub fn parse_file(text: &str) -> Result<Parsed<Vec<Group>>, FileError> {
-    parse(text, Reader::file)
+    parse(text, FILE_EXPANDED_BYTES_MAX, Reader::file)
 }
 
 /// Parses a single group, as Mimir's configuration API takes it.
 pub fn parse_group(text: &str) -> Result<Parsed<Group>, FileError> {
-    parse(text, Reader::group)
+    parse(text, FILE_EXPANDED_BYTES_MAX, Reader::group)
 }
 
-fn parse<T>(text: &str, read: fn(&mut Reader, &Node) -> T) -> Result<Parsed<T>, FileError> {
-    let tree = yaml::parse(text).map_err(|problem| FileError { problems: vec![problem] })?;
+/// Like [`parse_group`], for the text of a client: its patterns are limited, and the YAML may have
+/// `bytes_max` with its aliases expanded.
+pub fn parse_group_within(text: &str, bytes_max: usize) -> Result<Parsed<Group>, FileError> {
+    parse(text, bytes_max.min(FILE_EXPANDED_BYTES_MAX), |reader, node| {
+        reader.limits_patterns = true;
+        reader.group(node)
+    })
+}
+
+fn parse<T>(
+    text: &str,
+    bytes_max: usize,
+    read: fn(&mut Reader, &Node) -> T,
+) -> Result<Parsed<T>, FileError> {
+    let tree =
+        yaml::parse(text, bytes_max).map_err(|problem| FileError { problems: vec![problem] })?;
     let mut reader = Reader { warnings: tree.warnings, ..Reader::default() };
     let value = read(&mut reader, &tree.value);
 
@@ -47,6 +62,8 @@ fn parse<T>(text: &str, read: fn(&mut Reader, &Node) -> T) -> Result<Parsed<T>, 
 #[derive(Default)]
 struct Reader {
     copied_bytes: usize,
+    patterns_cost: usize,
+    limits_patterns: bool,
     place: String,
     errors: Vec<Problem>,
     warnings: Vec<Problem>,
@@ -196,8 +213,8 @@ impl Reader {
         let line_of = |key| find(entries, key).map_or(node.line, |entry| entry.line);
         if rule.expr.is_empty() {
             self.fail(line_of("expr"), Reason::Missing("expr"));
-        } else if let Err(error) = promql::parse(&rule.expr) {
-            self.fail(line_of("expr"), Reason::Expression(error));
+        } else {
+            self.check_expression(&rule.expr, line_of("expr"));
         }
 
         if !record.is_empty() && alert.is_some() {
@@ -215,6 +232,21 @@ impl Reader {
         rule
     }
 
+    fn check_expression(&mut self, text: &str, line: usize) {
+        let max = if self.limits_patterns { GROUP_PATTERNS_COST_MAX } else { usize::MAX };
+        if self.patterns_cost > max || self.errors.len() == FILE_ERRORS_MAX {
+            return;
+        }
+
+        match promql::parse(text) {
+            Ok(expr) => self.patterns_cost += patterns_cost(&expr),
+            Err(error) => self.fail(line, Reason::Expression(error)),
+        }
+        if self.patterns_cost > max {
+            self.fail(line, Reason::Limit { what: "for the cost of a group's patterns", max });
+        }
+    }
+
     /// Labels or annotations. Those of an `alert` are templates.
     fn pairs(&mut self, parent: &Entry, alert: Option<&str>) -> BTreeMap<String, String> {
         let mut pairs = BTreeMap::new();
@@ -226,7 +258,7 @@ impl Reader {
             if name.is_empty() || (name == METRIC_NAME && &*parent.key == "labels") {
                 self.fail(entry.line, Reason::Name { key: parent.key.to_string(), name });
             } else if let Some(alert) = alert
-                && let Err(error) = Template::parse(&format!("__alert_{alert}"), value)
+                && let Err(error) = Template::parse(&template::name_for(alert), value)
             {
                 self.fail(entry.line, Reason::Template { name, message: error.to_string() });
             }

@@ -130,7 +130,13 @@ fn written_groups_are_read_back() {
 
     let groups = [group, Group { name: "no".into(), ..Group::default() }];
     assert_eq!(parse_file(&write_file(&groups)).unwrap().value, groups);
-    assert_eq!(write_namespaces([("a/b", &groups[1..])]), "a/b:\n- name: \"no\"\n  rules: []\n");
+    let texts = Vec::from_iter(written_groups(&write_file(&groups)).unwrap());
+    assert_eq!(texts, groups.each_ref().map(write_group));
+    assert_eq!(written_name(&texts[1]).unwrap(), "no");
+    assert_eq!(
+        write_namespaces([("a/b", texts[1..].to_vec())]),
+        "a/b:\n- name: \"no\"\n  rules: []\n"
+    );
     assert_eq!(write_namespaces([]), "{}\n");
 }
 
@@ -140,4 +146,13 @@ fn duplicates_include_the_labels_of_groups() {
                 - {name: b, rules: [{record: r, expr: 2, labels: {x: y}}, {record: r, expr: 3}]}";
     let expected = Duplicate { name: "r".into(), labels: [("x".into(), "y".into())].into() };
     assert_eq!(find_duplicates(&parse_file(text).unwrap().value), [expected]);
+}
+
+#[test]
+fn parsing_stops_at_the_rule_whose_patterns_exceed_the_limit() {
+    let rule = "- {record: r, expr: 'x{a=~\"(?:abcdefghij.........){1000}\"}'}\n";
+    let text = format!("name: g\nrules:\n{}", rule.repeat(5_000));
+    let error = parse_group_within(&text, usize::MAX).unwrap_err();
+    assert!(error.is_limit() && error.problems.len() == 1, "{error}");
+    assert!(error.to_string().contains("the cost of a group's patterns"), "{error}");
 }

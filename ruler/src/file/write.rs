@@ -1,4 +1,7 @@
 //! Writes groups as YAML that parsers of YAML 1.1 and 1.2 read alike.
+//!
+//! Always holds: a scalar takes one line, there are no aliases, and a group begins with its name.
+//! So the groups of a written file can be told apart without parsing them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +9,7 @@ use std::fmt;
 use m3_metric::promql_duration;
 use m3_metric::quote::quote;
 
-use super::{Group, Rule, RuleKind};
+use super::{Group, Rule, RuleKind, parse_group};
 
 /// YAML requires `?` before a longer key.
 const IMPLICIT_KEY_BYTES_MAX: usize = 1_000;
@@ -14,16 +17,16 @@ const IMPLICIT_KEY_BYTES_MAX: usize = 1_000;
 /// A rule file, as [`parse_file`](super::parse_file) reads it.
 #[must_use]
 pub fn write_file(groups: &[Group]) -> String {
-    write_namespaces([("groups", groups)])
+    write_namespaces([("groups", groups.iter().map(write_group).collect())])
 }
 
-/// A map of namespaces to their groups, as Mimir's configuration API returns it.
+/// A map of namespaces to their written groups, as Mimir's configuration API returns it.
 pub fn write_namespaces<'a>(
-    namespaces: impl IntoIterator<Item = (&'a str, &'a [Group])>,
+    namespaces: impl IntoIterator<Item = (&'a str, Vec<String>)>,
 ) -> String {
     let mut out = String::new();
     for (name, groups) in namespaces {
-        push_list(&mut out, name, groups, write_group);
+        push_list(&mut out, name, groups.into_iter());
     }
     if out.is_empty() { "{}\n".into() } else { out }
 }
@@ -42,8 +45,22 @@ pub fn write_group(group: &Group) -> String {
         out += &pair("partial_response_strategy", "warn");
     }
     push_map(&mut out, "labels", &group.labels);
-    push_list(&mut out, "rules", &group.rules, write_rule);
+    push_list(&mut out, "rules", group.rules.iter().map(write_rule));
     out
+}
+
+/// The groups of a file from [`write_file`], each as [`write_group`] wrote it. `None` if the text
+/// does not begin like such a file.
+#[must_use]
+pub fn written_groups(file: &str) -> Option<impl Iterator<Item = String>> {
+    let items = file.strip_prefix("groups:\n- ")?.strip_suffix('\n')?.split("\n- ");
+    Some(items.map(|item| item.replace("\n  ", "\n") + "\n"))
+}
+
+/// The name of a group from [`write_group`].
+#[must_use]
+pub fn written_name(group: &str) -> Option<String> {
+    Some(parse_group(group.lines().next()?).ok()?.value.name)
 }
 
 fn write_rule(rule: &Rule) -> String {
@@ -63,10 +80,10 @@ fn push_duration(out: &mut String, name: &str, ms: Option<i64>) {
     }
 }
 
-fn push_list<T>(out: &mut String, name: &str, items: &[T], write: fn(&T) -> String) {
-    out.extend([key(name).as_str(), if items.is_empty() { " []\n" } else { "\n" }]);
+fn push_list(out: &mut String, name: &str, items: impl ExactSizeIterator<Item = String>) {
+    out.extend([key(name).as_str(), if items.len() == 0 { " []\n" } else { "\n" }]);
     for item in items {
-        push_indented(out, "- ", &write(item));
+        push_indented(out, "- ", &item);
     }
 }
 

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput, options};
 
 use super::{Parsed, Problem, Reason};
-use crate::limits::{FILE_BYTES_MAX, FILE_DEPTH_MAX, FILE_EXPANDED_BYTES_MAX};
+use crate::limits::{FILE_BYTES_MAX, FILE_DEPTH_MAX};
 
 /// What a node costs besides its text.
 pub(super) const NODE_BYTES: usize = 64;
@@ -51,12 +51,12 @@ impl Node {
     }
 }
 
-pub(super) fn parse(text: &str) -> Result<Parsed<Node>, Problem> {
+pub(super) fn parse(text: &str, bytes_max: usize) -> Result<Parsed<Node>, Problem> {
     if text.len() > FILE_BYTES_MAX {
         return Err(Reason::Limit { what: "bytes per rule file", max: FILE_BYTES_MAX }.at(1));
     }
 
-    load(text).map_err(|problem| no_break_space(text, &problem).unwrap_or(problem))
+    load(text, bytes_max).map_err(|problem| no_break_space(text, &problem).unwrap_or(problem))
 }
 
 /// Text from a web page may have a no-break space where YAML needs a space. Nobody can see it, and
@@ -72,11 +72,11 @@ fn no_break_space(text: &str, problem: &Problem) -> Option<Problem> {
     Some(Reason::Yaml(hint).at(problem.line))
 }
 
-fn load(text: &str) -> Result<Parsed<Node>, Problem> {
+fn load(text: &str, bytes_max: usize) -> Result<Parsed<Node>, Problem> {
     // The parser limits consecutive comments that it reports, and whole rules get commented out.
     let options = options! { emit_comments: false };
     let events = Parser::new_from_str_with_options(text.trim_start_matches('\u{feff}'), options);
-    let mut loader = Loader { events, anchors: BTreeMap::new(), bytes: 0 };
+    let mut loader = Loader { events, anchors: BTreeMap::new(), bytes: 0, bytes_max };
     let value = loader.next_node(0)?.unwrap_or(Node { line: 1, content: Content::Null, height: 0 });
 
     let further = match loader.next_node(0) {
@@ -92,6 +92,7 @@ struct Loader<'a> {
     /// The node of each anchor, and its bytes.
     anchors: BTreeMap<usize, (Content, usize)>,
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl Loader<'_> {
@@ -134,9 +135,9 @@ impl Loader<'_> {
             check_depth(depth + height, line)?;
 
             self.bytes += NODE_BYTES;
-            if self.bytes > FILE_EXPANDED_BYTES_MAX {
+            if self.bytes > self.bytes_max {
                 let what = "bytes of YAML with its aliases expanded";
-                return Err(Reason::Limit { what, max: FILE_EXPANDED_BYTES_MAX }.at(line));
+                return Err(Reason::Limit { what, max: self.bytes_max }.at(line));
             }
             if anchor != 0 {
                 self.anchors.insert(anchor, (content.clone(), self.bytes - bytes_before));

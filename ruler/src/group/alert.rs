@@ -3,6 +3,7 @@
 //! Always holds: a firing alert never returns to pending.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
@@ -10,21 +11,35 @@ use m3_metric::labels::METRIC_NAME;
 use super::series::with_labels;
 use super::{Definition, Notification, Sample};
 use crate::limits::ALERTS_PER_RULE_MAX;
+use crate::memory::{ENTRY_BYTES, MAP_BYTES, map_bytes};
 use crate::status::{AlertState, AlertStatus, label_map, rfc3339, scientific};
 
 pub(super) const ALERTS: &str = "ALERTS";
 pub(super) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
-pub(super) const ALERT_NAME: &str = "alertname";
+pub(crate) const ALERT_NAME: &str = "alertname";
 
 /// How long a resolved alert is resent, in case an Alertmanager missed it.
 const RESOLVED_RETENTION_MS: i64 = 15 * 60_000;
 /// A firing alert expires in Alertmanager once this many sends are missing.
 const SENDS_TO_EXPIRY: i64 = 4;
+/// An alert's entry in a map whose nodes are half full.
+pub(super) const ALERT_BYTES: usize = 2 * size_of::<(Labels, Alert)>() + 32;
+/// The first node of such a map has room for eleven.
+const ALERTS_BYTES: usize = 5 * ALERT_BYTES;
+/// The memory of the alerts that are copied between two pauses.
+const SLICE_BYTES: usize = 128 << 10;
 
 /// What one evaluation says about an alert.
 pub(super) struct Instance {
-    pub(super) annotations: BTreeMap<String, String>,
-    pub(super) value: f64,
+    annotations: BTreeMap<String, String>,
+    annotations_bytes: usize,
+    value: f64,
+}
+
+impl Instance {
+    pub(super) fn new(annotations: BTreeMap<String, String>, value: f64) -> Self {
+        Self { annotations_bytes: map_bytes(&annotations), annotations, value }
+    }
 }
 
 pub(super) struct Alert {
@@ -54,6 +69,25 @@ impl Alert {
         self.fired_ms.is_some()
     }
 
+    pub(super) fn state(&self) -> AlertState {
+        if self.is_firing() { AlertState::Firing } else { AlertState::Pending }
+    }
+
+    fn bytes(&self, labels: &Labels) -> usize {
+        ALERT_BYTES + labels.as_bytes().len() + self.instance.annotations_bytes
+    }
+
+    /// The memory of its status, and the escapes that JSON adds to that.
+    pub(super) fn status_bytes(&self, labels: &Labels) -> usize {
+        let annotations = self.instance.annotations.iter().map(|(name, text)| (&**name, &**text));
+        let texts = labels.iter().chain(annotations).flat_map(<[&str; 2]>::from);
+        let escapes =
+            |text: &str| text.bytes().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\')).count();
+
+        let labels_bytes = MAP_BYTES + ENTRY_BYTES * labels.iter().count();
+        self.bytes(labels) + labels_bytes + 5 * texts.map(escapes).sum::<usize>()
+    }
+
     fn keeps_firing(&self, keep_ms: i64, time_ms: i64) -> bool {
         self.is_firing() && time_ms - self.absent_since_ms.unwrap_or(time_ms) < keep_ms
     }
@@ -70,7 +104,7 @@ impl Alert {
         AlertStatus {
             labels: label_map(labels),
             annotations: self.instance.annotations.clone(),
-            state: if self.is_firing() { AlertState::Firing } else { AlertState::Pending },
+            state: self.state(),
             active_at: rfc3339(self.active_ms),
             keep_firing_since: self.absent_since_ms.map(rfc3339),
             value: scientific(self.instance.value),
@@ -92,7 +126,45 @@ pub(super) struct Alerts {
     pub(super) confirmed_ms: i64,
 }
 
+/// A condition for `take_while` that gets the bytes of each alert, and accepts at least one.
+fn within_slice() -> impl FnMut(usize) -> bool {
+    let mut taken = 0;
+    move |bytes| {
+        taken += bytes;
+        taken - bytes < SLICE_BYTES
+    }
+}
+
 impl Alerts {
+    pub(super) fn is_empty(&self) -> bool {
+        self.active.is_empty() && self.resolved.is_empty()
+    }
+
+    /// Frees the nodes that empty maps keep, and returns the memory of the others.
+    pub(super) fn shrink(&mut self) -> usize {
+        let mut bytes = 0;
+        for alerts in [&mut self.active, &mut self.resolved] {
+            if alerts.is_empty() {
+                alerts.clear();
+            } else {
+                bytes += ALERTS_BYTES
+                    + alerts.iter().map(|(labels, one)| one.bytes(labels)).sum::<usize>();
+            }
+        }
+        bytes
+    }
+
+    /// A few active alerts after `last`, which is moved past them, or to `None` at the end.
+    pub(super) fn active_after(&self, last: &mut Option<Labels>) -> Vec<(&Labels, &Alert)> {
+        let start = last.take().map_or(Bound::Unbounded, Bound::Excluded);
+        let mut fits = within_slice();
+        let later = self.active.range((start, Bound::Unbounded));
+        let some: Vec<_> = later.take_while(|(labels, alert)| fits(alert.bytes(labels))).collect();
+
+        *last = some.last().filter(|_| !fits(0)).map(|(labels, _)| Labels::clone(labels));
+        some
+    }
+
     /// How many alerts [`Self::advance`] would leave active.
     pub(super) fn count_after(
         &self,
@@ -109,14 +181,18 @@ impl Alerts {
     /// Applies the result of a turn. `keep_ms` is the rule's `keep_firing_for`.
     pub(super) fn advance(
         &mut self,
-        mut result: BTreeMap<Labels, Instance>,
+        result: BTreeMap<Labels, Instance>,
         for_ms: i64,
         keep_ms: i64,
         time_ms: i64,
     ) {
         self.confirmed_ms = time_ms;
+        // Both are sorted, and merging them takes a tenth of the comparisons that lookups would.
+        let mut result = result.into_iter().peekable();
+        let mut begun = Vec::new();
         let ended = self.active.extract_if(.., |labels, alert| {
-            if let Some(instance) = result.remove(labels) {
+            begun.extend(std::iter::from_fn(|| result.next_if(|(next, _)| next < labels)));
+            if let Some((_, instance)) = result.next_if(|(next, _)| next == labels) {
                 alert.instance = instance;
                 alert.absent_since_ms = None;
                 return false;
@@ -124,21 +200,22 @@ impl Alerts {
             alert.absent_since_ms.get_or_insert(time_ms);
             !alert.keeps_firing(keep_ms, time_ms)
         });
-        for (labels, alert) in ended.filter(|(_, alert)| alert.is_firing()) {
-            self.resolved
-                .insert(labels, Alert { resolved_ms: Some(time_ms), sent_ms: None, ..alert });
-        }
+        let resolved = ended.filter(|(_, alert)| alert.is_firing()).map(|(labels, alert)| {
+            (labels, Alert { resolved_ms: Some(time_ms), sent_ms: None, ..alert })
+        });
+        self.resolved.append(&mut resolved.collect());
 
-        for (labels, instance) in result {
+        let begun = begun.into_iter().chain(result).map(|(labels, instance)| {
             self.resolved.remove(&labels);
-            self.active.insert(labels, Alert::new(instance, time_ms, None));
-        }
+            (labels, Alert::new(instance, time_ms, None))
+        });
+        self.active.append(&mut begun.collect());
         for alert in self.active.values_mut().filter(|alert| time_ms - alert.active_ms >= for_ms) {
             alert.fired_ms.get_or_insert(time_ms);
         }
     }
 
-    /// The alerts to send now, which then count as sent.
+    /// A few of the alerts to send now, which then count as sent.
     pub(super) fn take_due(
         &mut self,
         group: &Definition,
@@ -160,9 +237,12 @@ impl Alerts {
         let resolved =
             self.resolved.iter_mut().filter(|(_, one)| has_result || one.sent_ms.is_none());
 
+        let mut fits = within_slice();
         active
             .chain(resolved)
-            .filter(|(_, alert)| alert.sent_ms.is_none_or(|ms| now_ms - ms >= delay_ms))
+            .filter(|(_, alert)| alert.is_firing())
+            .filter(|(_, alert)| alert.sent_ms.is_none_or(|ms| now_ms - ms >= delay_ms.max(1)))
+            .take_while(|(labels, alert)| fits(alert.bytes(labels) + url.len()))
             .filter_map(|(labels, alert)| {
                 let starts_at_ms = alert.fired_ms?;
                 alert.sent_ms = Some(now_ms);

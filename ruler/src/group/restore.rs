@@ -9,15 +9,18 @@
 //!
 //! Always holds: restoring writes and sends nothing, and can be repeated.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use m3_metric::Labels;
 use m3_metric::quote::quote;
 
-use super::rule::{CompiledRule, Evaluator};
+use super::evaluator::Evaluator;
+use super::rule::ActiveRule;
 use super::series::matchers;
 use super::{Backend, Definition, Restored, RuleError};
 use crate::file::RuleKind;
+use crate::memory::Charge;
 
 mod alerts;
 mod recorded;
@@ -31,7 +34,7 @@ pub(super) async fn restore(
     is_lenient: bool,
     backend: &impl Backend,
 ) -> Result<Restored, RuleError> {
-    let restorer = Restorer { group, backend, time_ms, is_lenient };
+    let restorer = Restorer::new(group, backend, time_ms, is_lenient);
     let mut alerts_ms = restorer.restore_alerts().await?;
     let recorded = restorer.restore_recorded().await?;
 
@@ -52,7 +55,7 @@ pub(super) async fn restore_alerts(
     time_ms: i64,
     backend: &impl Backend,
 ) -> Result<(), RuleError> {
-    Restorer { group, backend, time_ms, is_lenient: true }.restore_alerts().await.map(drop)
+    Restorer::new(group, backend, time_ms, true).restore_alerts().await.map(drop)
 }
 
 struct Restorer<'a, B> {
@@ -62,11 +65,17 @@ struct Restorer<'a, B> {
     /// Set after several failed attempts. One rule that always times out, or a remote that a group
     /// can do without, must not keep the whole group from running.
     is_lenient: bool,
+    /// For the series that were read.
+    memory: RefCell<Charge>,
 }
 
-type RulesByName<'a> = BTreeMap<&'a str, Vec<&'a CompiledRule>>;
+type RulesByName<'a> = BTreeMap<&'a str, Vec<&'a ActiveRule>>;
 
 impl<'a, B: Backend> Restorer<'a, B> {
+    fn new(group: &'a Definition, backend: &'a B, time_ms: i64, is_lenient: bool) -> Self {
+        Self { group, backend, time_ms, is_lenient, memory: RefCell::new(group.account().charge()) }
+    }
+
     fn evaluator(&self, turn_ms: i64) -> Evaluator<'a, B> {
         let mut evaluator = Evaluator::new(self.group, turn_ms, self.backend);
         evaluator.allows_partial_data &= self.is_lenient;
@@ -128,7 +137,8 @@ impl<'a, B: Backend> Restorer<'a, B> {
         let mut found = Vec::new();
 
         while let Some(batch) = batches.pop() {
-            match read(batch).await {
+            let bytes_before = self.memory.borrow().bytes();
+            match read(batch).await.inspect_err(|_| self.memory.borrow_mut().set(bytes_before)) {
                 Ok(items) => found.extend(items),
                 Err(error) if error.is_transient() => return Err(error),
                 Err(_) if batch.len() > 1 => batches.extend(batch.chunks(1)),

@@ -11,6 +11,7 @@ use m3_metric::quote::quote;
 use m3_metric::value::Series;
 
 use super::Sample;
+use crate::memory::{ENTRY_BYTES, MAP_BYTES};
 
 /// The keys are the bytes of [`Labels`], which compare much faster.
 #[derive(Default)]
@@ -27,6 +28,15 @@ struct Times {
 impl LiveSeries {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Frees the node that an empty map keeps, and returns the memory of the series.
+    pub(super) fn shrink(&mut self) -> usize {
+        if self.0.is_empty() {
+            self.0.clear();
+            return 0;
+        }
+        MAP_BYTES + self.0.keys().map(|labels| ENTRY_BYTES + labels.len()).sum::<usize>()
     }
 
     pub(super) fn contains(&self, labels: &Labels) -> bool {

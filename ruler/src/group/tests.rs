@@ -6,11 +6,13 @@ use std::task::{Context, Poll, Waker};
 use m3_metric::value::Value;
 
 use super::*;
+use crate::file::Group;
 use crate::status::{AlertState, Health};
 use crate::unit_test::{MemoryBackend, block_on};
 
 mod evaluation;
 mod failover;
+mod memory;
 
 const MINUTE: i64 = 60_000;
 const START_MS: i64 = 30_000_000 * MINUTE;
@@ -122,8 +124,18 @@ fn parse(keys: &str) -> Group {
     crate::file::parse_group(&format!("{{name: g, {keys}}}")).unwrap().value
 }
 
+fn state_of(group: &Group, file: &str, tenant: Labels, settings: Settings) -> GroupState {
+    GroupState::new(&CompiledGroup::unlimited(group, &tenant), file, settings)
+}
+
+impl GroupState {
+    fn status(&self) -> GroupStatus {
+        block_on(self.list(|_| true, &MemoryBackend::default())).status
+    }
+}
+
 fn group(keys: &str) -> GroupState {
-    GroupState::new(&parse(keys), "f", Labels::default(), Settings::default())
+    state_of(&parse(keys), "f", Labels::default(), Settings::default())
 }
 
 fn at(group: &GroupState, turn: i64) -> i64 {

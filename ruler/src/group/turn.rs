@@ -12,24 +12,31 @@ use std::rc::Rc;
 use m3_metric::{Labels, is_stale};
 
 use super::alert::{ALERTS, ALERTS_FOR_STATE};
-use super::rule::{CompiledRule, Evaluator};
+use super::evaluator::Evaluator;
+use super::rule::ActiveRule;
 use super::series::{matchers, times};
-use super::{Backend, BackendError, Counts, Definition, RuleError, Sample, notify};
+use super::{Backend, BackendError, Counts, Definition, RuleError, Sample};
+use crate::memory::{Charge, ENTRY_BYTES};
 use crate::status::Health;
 
 /// The buffer is written when it has this many samples.
 const BUFFER_SAMPLES: usize = 10_000;
 /// The buffer is written when it is this old, so that alerts do not wait for a long group.
 const BUFFER_AGE_MS: i64 = 1_000;
+/// The buffer is written when it has 1/N of the tenant's memory.
+const BUFFER_PART: usize = 8;
+/// The samples whose series are noted between two pauses.
+const SLICE_SAMPLES: usize = 256;
 
 /// The result of a rule.
 struct Output<'a> {
-    rule: &'a CompiledRule,
+    rule: &'a ActiveRule,
     samples: Vec<Sample>,
     /// Why it may be incomplete.
     warning: Option<RuleError>,
     /// Whether the rule has the result of a later turn already.
     is_late: bool,
+    memory: Charge,
 }
 
 pub(super) struct Turn<'a, B> {
@@ -42,9 +49,11 @@ pub(super) struct Turn<'a, B> {
     buffer: Vec<Output<'a>>,
     buffered_names: BTreeSet<&'a str>,
     buffered_samples: usize,
+    buffered_bytes: usize,
     buffered_since_ms: i64,
     /// The series of rules that share their name. One that moves between them gets no marker.
     shared_series: BTreeSet<Box<[u8]>>,
+    shared_memory: Charge,
     /// The metrics whose recording failed, and those that were computed from them.
     outdated: BTreeSet<&'a str>,
     /// The metrics whose recording failed in a way that filling the turn may repair.
@@ -63,8 +72,10 @@ impl<'a, B: Backend> Turn<'a, B> {
             buffer: Vec::new(),
             buffered_names: BTreeSet::new(),
             buffered_samples: 0,
+            buffered_bytes: 0,
             buffered_since_ms: 0,
             shared_series: BTreeSet::new(),
+            shared_memory: group.account().charge(),
             outdated: BTreeSet::new(),
             unavailable: BTreeSet::new(),
             counts: Counts::default(),
@@ -79,6 +90,7 @@ impl<'a, B: Backend> Turn<'a, B> {
     pub(super) async fn evaluate(mut self) -> Counts {
         for rule in &self.group.rules {
             if rule.is_recording() || !self.is_fill {
+                self.backend.pause().await;
                 self.run(rule).await;
             }
         }
@@ -95,10 +107,11 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.time_ms - self.group.offset_ms
     }
 
-    async fn run(&mut self, rule: &'a CompiledRule) {
+    async fn run(&mut self, rule: &'a ActiveRule) {
         if rule.inputs.is_open
             || rule.inputs.names.iter().any(|name| self.buffered_names.contains(name.as_str()))
             || self.buffered_samples >= BUFFER_SAMPLES
+            || self.buffered_bytes > self.group.account().bytes_max() / BUFFER_PART
             || self.backend.now_ms() - self.buffered_since_ms >= BUFFER_AGE_MS
         {
             self.flush().await;
@@ -111,13 +124,13 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
 
         match output {
-            Ok(output) if output.samples.is_empty() => self.finish(rule, Ok(output.warning)),
+            Ok(output) if output.samples.is_empty() => self.finish(rule, Ok(output.warning)).await,
             Ok(output) => self.push(output),
-            Err(error) => self.finish(rule, Err(error)),
+            Err(error) => self.finish(rule, Err(error)).await,
         }
     }
 
-    async fn output(&mut self, rule: &'a CompiledRule) -> Result<Output<'a>, RuleError> {
+    async fn output(&mut self, rule: &'a ActiveRule) -> Result<Output<'a>, RuleError> {
         let outdated = rule.inputs.names.iter().find(|name| self.outdated.contains(name.as_str()));
         if outdated.is_some() && rule.is_recording() {
             self.outdated.insert(&rule.source.name);
@@ -138,19 +151,16 @@ impl<'a, B: Backend> Turn<'a, B> {
         } else {
             self.advance_alerts(rule, outdated.is_some(), &mut evaluator).await?
         };
-        if rule.shares_name {
-            self.shared_series.extend(samples.iter().map(|sample| sample.labels.as_bytes().into()));
-        }
 
         let is_late = self.is_fill && rule.state.borrow().newest_ms > Some(self.time_ms);
+        self.note_series(rule, &samples, is_late).await;
+
+        let results = samples.len();
         if is_late {
             let markers = self.late_markers(rule, &samples, &mut evaluator).await?;
             samples.extend(markers);
         } else {
-            let mut state = rule.state.borrow_mut();
-            state.newest_ms = state.newest_ms.max(Some(self.time_ms));
-            state.writing_since_ms.get_or_insert(self.time_ms);
-            samples.iter().for_each(|sample| state.series.add(&sample.labels, sample.time_ms));
+            let state = rule.state.borrow();
             samples.extend(state.series.markers(self.sample_ms()));
 
             // The clock was set back. A series that a later turn had may end at this one.
@@ -159,22 +169,47 @@ impl<'a, B: Backend> Turn<'a, B> {
             }
         }
 
+        // Markers free memory, so they are written even if they exceed the tenant's share.
+        let mut memory = evaluator.memory;
+        memory.set(memory.bytes() + series_bytes(&samples[results..]));
+
         let warning = if evaluator.missing.is_empty() {
             outdated.cloned().map(RuleError::OutdatedInput)
         } else {
             Some(RuleError::Partial(evaluator.missing))
         };
-        Ok(Output { rule, samples, warning, is_late })
+        Ok(Output { rule, samples, warning, is_late, memory })
+    }
+
+    /// Remembers the series of a result, for their stale markers.
+    async fn note_series(&mut self, rule: &ActiveRule, samples: &[Sample], is_late: bool) {
+        if !is_late {
+            let mut state = rule.state.borrow_mut();
+            state.newest_ms = state.newest_ms.max(Some(self.time_ms));
+            state.writing_since_ms.get_or_insert(self.time_ms);
+        }
+
+        for some in samples.chunks(SLICE_SAMPLES) {
+            self.backend.pause().await;
+            if rule.shares_name {
+                self.shared_series.extend(some.iter().map(|one| one.labels.as_bytes().into()));
+                self.shared_memory.set(self.shared_memory.bytes() + series_bytes(some));
+            }
+            if !is_late {
+                let series = &mut rule.state.borrow_mut().series;
+                some.iter().for_each(|sample| series.add(&sample.labels, sample.time_ms));
+            }
+        }
     }
 
     async fn advance_alerts(
         &mut self,
-        rule: &CompiledRule,
+        rule: &ActiveRule,
         has_outdated_input: bool,
         evaluator: &mut Evaluator<'_, B>,
     ) -> Result<Vec<Sample>, RuleError> {
         let elements = evaluator.result(rule).await?;
-        if !elements.is_empty() && rule.templates_may_query() {
+        if !elements.is_empty() && rule.templates_may_query {
             self.flush().await;
         }
         let result = evaluator.alerts(rule, &elements).await?;
@@ -182,22 +217,30 @@ impl<'a, B: Backend> Turn<'a, B> {
         // The series of a failing rule vanish after the lookback, which is no good news.
         let keep_ms = if has_outdated_input { self.group.tolerance_ms() } else { 0 };
         let keep_ms = keep_ms.max(rule.source.keep_firing_for_ms);
-        let alerts = &mut rule.state.borrow_mut().alerts;
-        evaluator.check_limit(rule, alerts.count_after(&result, keep_ms, self.time_ms))?;
-        alerts.advance(result, rule.source.for_ms, keep_ms, self.time_ms);
+        let count = rule.state.borrow().alerts.count_after(&result, keep_ms, self.time_ms);
+        evaluator.check_limit(rule, count)?;
+        rule.state.borrow_mut().alerts.advance(result, rule.source.for_ms, keep_ms, self.time_ms);
+        rule.state.borrow_mut().writing_since_ms.get_or_insert(self.time_ms);
 
-        Ok(alerts
-            .active
-            .iter()
-            .flat_map(|(labels, alert)| alert.samples(labels, self.sample_ms()))
-            .collect())
+        let mut samples = Vec::with_capacity(2 * count);
+        let mut last = None;
+        loop {
+            self.backend.pause().await;
+            let state = rule.state.borrow();
+            for (labels, alert) in state.alerts.active_after(&mut last) {
+                samples.extend(alert.samples(labels, self.sample_ms()));
+            }
+            if last.is_none() {
+                return Ok(samples);
+            }
+        }
     }
 
     /// The markers of a turn that is filled after later ones. Only the storage knows the turns
     /// before and after it. No marker replaces a sample.
     async fn late_markers(
         &self,
-        rule: &CompiledRule,
+        rule: &ActiveRule,
         samples: &[Sample],
         evaluator: &mut Evaluator<'_, B>,
     ) -> Result<Vec<Sample>, RuleError> {
@@ -239,6 +282,7 @@ impl<'a, B: Backend> Turn<'a, B> {
             self.buffered_names.extend([ALERTS, ALERTS_FOR_STATE]);
         }
         self.buffered_samples += output.samples.len();
+        self.buffered_bytes += output.memory.bytes();
         self.buffer.push(output);
     }
 
@@ -248,6 +292,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         let mut samples = Vec::with_capacity(std::mem::take(&mut self.buffered_samples));
         let mut ranges: Vec<Range<usize>> = Vec::new();
         self.buffered_names.clear();
+        self.buffered_bytes = 0;
 
         for output in &mut outputs {
             let start = samples.len();
@@ -282,12 +327,17 @@ impl<'a, B: Backend> Turn<'a, B> {
                 }
             }
             self.counts.samples += if written.is_ok() { own.len() as u64 } else { 0 };
-            self.finish(output.rule, written.map(|()| output.warning).map_err(RuleError::Write));
+            self.finish(output.rule, written.map(|()| output.warning).map_err(RuleError::Write))
+                .await;
         }
     }
 
     /// Counts a rule, updates its health and sends its alerts. A success may have a warning.
-    fn finish(&mut self, rule: &'a CompiledRule, outcome: Result<Option<RuleError>, RuleError>) {
+    async fn finish(
+        &mut self,
+        rule: &'a ActiveRule,
+        outcome: Result<Option<RuleError>, RuleError>,
+    ) {
         let has_failed = outcome.is_err();
         self.counts.evaluations += 1;
         self.counts.failures += u64::from(has_failed);
@@ -297,10 +347,22 @@ impl<'a, B: Backend> Turn<'a, B> {
         if rule.is_recording() && outcome.as_ref().is_err_and(RuleError::is_transient) {
             self.unavailable.insert(&rule.source.name);
         }
-        if self.is_fill {
-            return;
+        if !self.is_fill {
+            self.update_health(rule, outcome);
+            // After a long pause, an expiry that counts from this turn would resolve the alert.
+            let late_ms = self.elapsed_ms();
+            let now_ms = self.time_ms + late_ms - late_ms % self.group.grid.interval_ms();
+            rule.send_due(self.group, now_ms, self.backend, |_| true).await;
         }
+        rule.state.borrow_mut().settle();
+    }
 
+    fn update_health(
+        &mut self,
+        rule: &'a ActiveRule,
+        outcome: Result<Option<RuleError>, RuleError>,
+    ) {
+        let has_failed = outcome.is_err();
         let mut state = rule.state.borrow_mut();
         state.health = if has_failed { Health::Err } else { Health::Ok };
         state.failures = if has_failed { state.failures.saturating_add(1) } else { 0 };
@@ -312,56 +374,62 @@ impl<'a, B: Backend> Turn<'a, B> {
         if has_failed && rule.is_recording() && failing_ms <= self.group.tolerance_ms() {
             self.outdated.insert(&rule.source.name);
         }
-        drop(state);
-
-        // After a long pause, an expiry that counts from this turn would resolve the alert.
-        let late_ms = self.elapsed_ms();
-        let now_ms = self.time_ms + late_ms - late_ms % self.group.grid.interval_ms();
-        notify(self.backend, rule.take_due(self.group, now_ms));
     }
+}
+
+fn series_bytes(samples: &[Sample]) -> usize {
+    samples.iter().map(|sample| ENTRY_BYTES + sample.labels.as_bytes().len()).sum()
 }
 
 /// Resolves the alerts of `removed` rules and marks their series stale, except for those that a
 /// `remaining` rule of the same name has taken over.
 pub(super) async fn end_rules(
     group: &Definition,
-    removed: &[Rc<CompiledRule>],
-    remaining: &[CompiledRule],
+    removed: &[Rc<ActiveRule>],
+    remaining: &[ActiveRule],
     time_ms: i64,
     backend: &impl Backend,
 ) -> Result<(), BackendError> {
     let sample_ms = time_ms - group.offset_ms;
     let mut markers = Vec::new();
-    let mut due = Vec::new();
     for rule in removed.iter().filter(|rule| !rule.state.borrow().is_empty()) {
-        let mut state = rule.state.borrow_mut();
-        let mut own: Vec<_> = state.series.final_markers(sample_ms).collect();
-        state.alerts.advance(BTreeMap::new(), 0, 0, time_ms);
-
-        for successor in remaining.iter().filter(|other| other.source.name == rule.source.name) {
-            let successor = successor.state.borrow();
-            own.retain(|marker| !successor.series.contains(&marker.labels));
-            state.alerts.resolved.retain(|labels, _| {
-                !successor.alerts.active.get(labels).is_some_and(|alert| alert.is_firing())
-            });
-        }
-        drop(state);
-
-        markers.extend(own);
-        due.extend(rule.take_due(group, time_ms));
+        backend.pause().await;
+        markers.extend(end_rule(rule, remaining, time_ms, sample_ms));
+        rule.send_due(group, time_ms, backend, |_| true).await;
     }
-    notify(backend, due);
 
     let written = write(backend, &markers).await;
     if !matches!(written, Err(BackendError::Unavailable(_))) {
         removed.iter().for_each(|rule| rule.state.borrow_mut().series.forget_before(i64::MAX));
     }
+    removed.iter().for_each(|rule| rule.state.borrow_mut().settle());
     written
+}
+
+/// Resolves the alerts of one rule, and returns its markers.
+fn end_rule(
+    rule: &ActiveRule,
+    remaining: &[ActiveRule],
+    time_ms: i64,
+    sample_ms: i64,
+) -> Vec<Sample> {
+    let mut state = rule.state.borrow_mut();
+    let mut own: Vec<_> = state.series.final_markers(sample_ms).collect();
+    state.alerts.advance(BTreeMap::new(), 0, 0, time_ms);
+
+    for successor in remaining.iter().filter(|other| other.source.name == rule.source.name) {
+        let successor = successor.state.borrow();
+        own.retain(|marker| !successor.series.contains(&marker.labels));
+        state.alerts.resolved.retain(|labels, _| {
+            !successor.alerts.active.get(labels).is_some_and(|alert| alert.is_firing())
+        });
+    }
+    own
 }
 
 async fn backdate_markers<'a>(
     group: &Definition,
-    rules: impl Iterator<Item = &'a CompiledRule>,
+    rules: impl Iterator<Item = &'a ActiveRule>,
     sample_ms: i64,
     backend: &impl Backend,
 ) {

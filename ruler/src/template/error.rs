@@ -69,6 +69,15 @@ pub enum Problem {
     TooExpensive,
 }
 
+impl Problem {
+    pub(crate) fn is_too_expensive(&self) -> bool {
+        match self {
+            Self::Call(_, inner) => inner.is_too_expensive(),
+            other => *other == Self::TooExpensive,
+        }
+    }
+}
+
 impl From<TooExpensive> for Problem {
     fn from(_: TooExpensive) -> Self {
         Self::TooExpensive

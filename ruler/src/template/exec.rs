@@ -36,14 +36,18 @@ struct Executor<'a> {
     line: usize,
 }
 
-pub(super) fn expand(tree: &Tree, context: &Context<'_>) -> Result<Expansion, TemplateError> {
+pub(super) fn expand(
+    tree: &Tree,
+    context: &Context<'_>,
+    work_max: u64,
+) -> Result<Expansion, TemplateError> {
     let dot = Value::Alert(context);
     let mut variables = vec![("$", dot.clone())];
     for (variable, field) in VARIABLES {
         variables.push((variable, dot.field(field, &[]).expect("an alert has these fields")));
     }
 
-    let environment = Environment::new(context);
+    let environment = Environment::new(context, work_max);
     let mut executor =
         Executor { tree, environment, variables, output: Output::default(), depth: 0, line: 1 };
     let problem = match executor.list(&tree.body, &dot) {

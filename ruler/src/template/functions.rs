@@ -3,7 +3,7 @@
 use super::builtins::BUILTINS;
 use super::printf::general;
 use super::value::{Output, Value, text};
-use super::{Context, DEPTH_MAX, Problem, QUERIES_MAX, TEXT_BYTES_MAX, WORK_MAX, shortest, time};
+use super::{Context, DEPTH_MAX, Problem, QUERIES_MAX, TEXT_BYTES_MAX, shortest, time};
 use gotmpl::url_encode;
 use m3_metric::go_regex::{Anchor, Budget, Captures, Regex, compile_cost};
 use m3_metric::promql_duration;
@@ -131,9 +131,9 @@ pub(super) struct Environment<'a> {
 }
 
 impl<'a> Environment<'a> {
-    pub(super) fn new(context: &'a Context<'a>) -> Self {
+    pub(super) fn new(context: &'a Context<'a>, work_max: u64) -> Self {
         let budget = Budget::default();
-        budget.set(WORK_MAX);
+        budget.set(work_max);
         Self { context, budget, missing_query: None, queries: [].into(), regexes: [].into() }
     }
 

@@ -34,6 +34,8 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Option<Tree>, TemplateErro
         return Err(error(1, Problem::TooManyElses));
     }
 
+    // This parses too. It comes first, so that two trees are never in memory together.
+    let is_balanced = is_balanced(text);
     let (body, definitions) = parse_nodes(text).map_err(|failure| match failure {
         gotmpl::TemplateError::Parse { line, message, .. }
         | gotmpl::TemplateError::Lex { line, message, .. } => {
@@ -41,7 +43,7 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Option<Tree>, TemplateErro
         }
         other => error(1, Problem::Syntax(other.to_string())),
     })?;
-    if !is_balanced(text) {
+    if !is_balanced {
         return Err(error(text.lines().count(), Problem::Unbalanced));
     }
 

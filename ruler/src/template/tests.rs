@@ -165,7 +165,7 @@ fn mistakes_are_found_when_parsing() {
     for (text, expected) in cases {
         assert_eq!(Template::parse("t", text).expect_err(text).problem, expected, "{text}");
     }
-    assert!(Template::parse("t", "{a} }}").unwrap().is_constant());
+    assert!(is_constant("{a} }}"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::file::{AlertCase, Duration, ExpectedSample, Pairs, QueryCase, Test, TestFile};
 use super::notation::{self, Item, NotationError, Sample, VALUES_MAX};
 use super::{EVALUATIONS_MAX, Failure, MemoryBackend, Reason, block_on};
+use crate::compiled::CompiledGroup;
 use crate::file::Group;
 use crate::group::{GroupState, Settings};
 use crate::status::{AlertState, RuleStatus};
@@ -40,7 +41,11 @@ pub(super) fn run(file: &TestFile, test: &Test, groups: &[(String, Group)]) -> V
 
     let groups = groups.iter().map(|(file, group)| {
         let group = Group { interval_ms: None, ..group.clone() };
-        GroupState::new(&group, file, Labels::default(), settings.clone())
+        GroupState::new(
+            &CompiledGroup::unlimited(&group, &Labels::default()),
+            file,
+            settings.clone(),
+        )
     });
     let backend = MemoryBackend::with_default_step(step_ms);
     let mut runner =
@@ -137,7 +142,9 @@ impl Runner<'_> {
     }
 
     fn rules(&self) -> impl Iterator<Item = RuleStatus> {
-        self.groups.iter().flat_map(|group| group.status().rules)
+        self.groups
+            .iter()
+            .flat_map(|group| block_on(group.list(|_| true, &self.backend)).status.rules)
     }
 
     fn check_alerts(&self, case: &AlertCase) -> Result<(), Reason> {

@@ -1,109 +1,226 @@
-//! The alerts that wait for one Alertmanager, oldest first.
+//! The alerts that wait for one Alertmanager, in a queue for each tenant.
+//!
+//! A request takes the oldest alert of each tenant in rotation. When there is no room, the tenant
+//! that has the most loses its oldest.
 //!
 //! Always holds: an alert is there once, in its newest state, and stays until it is delivered,
-//! rejected, expired or displaced.
+//! rejected, expired or displaced. It is not dropped because another tenant's alert was rejected.
 
 use m3_io::time::Monotonic;
 use m3_metric::Labels;
 use m3_state::ruler::QueueStats;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 /// The capacity of a queue.
 pub(super) const ALERTS_MAX: usize = 10_000;
-pub(super) const BYTES_MAX: usize = 32 << 20;
 /// A request ends with the alert that reaches one of these.
 const BATCH_ALERTS: usize = 256;
 const BATCH_BYTES: usize = 512 << 10;
+/// An alert's entries in the two maps of its tenant.
+const ENTRIES_BYTES: usize = 192;
 
 #[derive(Default)]
 pub(super) struct Queue {
-    /// By their numbers, which ascend.
-    alerts: BTreeMap<u64, Queued>,
-    numbers: BTreeMap<Labels, u64>,
+    /// None of them is empty.
+    tenants: BTreeMap<Labels, TenantQueue>,
+    /// The next request begins after this tenant.
+    served_last: Labels,
     next_number: u64,
+    len: usize,
     bytes: usize,
     stats: QueueStats,
 }
 
-struct Queued {
-    labels: Labels,
-    json: String,
-    expires: Monotonic,
+#[derive(Default)]
+struct TenantQueue {
+    /// By their numbers, which ascend.
+    alerts: BTreeMap<u64, Alert>,
+    numbers: BTreeMap<Labels, u64>,
+    bytes: usize,
+    /// The alerts with lower numbers have been in a request.
+    unsent_from: u64,
+    /// Whether a rejected request had some of its alerts, and none was delivered since.
+    was_rejected: bool,
 }
 
+pub(super) struct Alert {
+    pub(super) labels: Labels,
+    pub(super) json: Box<str>,
+    pub(super) expires: Monotonic,
+}
+
+impl Alert {
+    fn bytes(&self) -> usize {
+        ENTRIES_BYTES + 2 * self.labels.as_bytes().len() + self.json.len()
+    }
+
+    /// Whether it could make a request too large or too slow.
+    fn is_large(&self) -> bool {
+        self.json.len() >= BATCH_BYTES
+    }
+}
+
+impl TenantQueue {
+    fn needs_own_request(&self) -> bool {
+        self.was_rejected || self.alerts.values().next().is_some_and(Alert::is_large)
+    }
+}
+
+#[derive(Default)]
 pub(super) struct Batch {
     pub(super) body: String,
-    numbers: Vec<u64>,
+    /// The tenant and the number of each alert.
+    alerts: Vec<(Labels, u64)>,
 }
 
 impl Queue {
-    /// Returns false if older alerts were dropped to make room.
-    pub(super) fn push(&mut self, labels: Labels, json: String, expires: Monotonic) -> bool {
-        if let Some(&outdated) = self.numbers.get(&labels) {
-            self.remove(outdated);
-        }
-        self.bytes += json.len();
-        self.numbers.insert(labels.clone(), self.next_number);
-        self.alerts.insert(self.next_number, Queued { labels, json, expires });
-        self.next_number += 1;
-
-        let dropped_before = self.stats.dropped;
-        while self.alerts.len() > ALERTS_MAX || self.bytes > BYTES_MAX {
-            self.remove(*self.alerts.keys().next().expect("a full queue has alerts"));
-            self.stats.dropped += 1;
-        }
-        self.stats.dropped == dropped_before
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
     }
 
-    /// The oldest alerts that have not expired. They stay in the queue.
-    pub(super) fn batch(&mut self, now: Monotonic) -> Option<Batch> {
-        let mut batch = Batch { body: String::new(), numbers: Vec::new() };
-        let mut expired = Vec::new();
-        for (number, alert) in &self.alerts {
-            if alert.expires <= now {
-                expired.push(*number);
-                continue;
-            }
+    /// Returns a tenant whose alerts were dropped to make room.
+    pub(super) fn push(
+        &mut self,
+        tenant: &Labels,
+        alert: Alert,
+        bytes_max: usize,
+    ) -> Option<Labels> {
+        if alert.bytes() > bytes_max {
+            self.stats.dropped += 1;
+            return Some(tenant.clone());
+        }
+        self.insert(tenant, alert);
 
-            batch.body.push(if batch.numbers.is_empty() { '[' } else { ',' });
+        let mut loser = None;
+        while self.len > ALERTS_MAX || self.bytes > bytes_max {
+            let size =
+                |of: &TenantQueue| if self.len > ALERTS_MAX { of.alerts.len() } else { of.bytes };
+            let largest = self.tenants.iter().max_by_key(|(_, queue)| size(queue));
+            let (tenant, queue) = largest.expect("a full queue has alerts");
+
+            let oldest = *queue.alerts.keys().next().expect("no tenant's queue is empty");
+            let tenant = loser.insert(tenant.clone());
+            self.remove(tenant, oldest);
+            self.stats.dropped += 1;
+        }
+        loser
+    }
+
+    fn insert(&mut self, tenant: &Labels, alert: Alert) {
+        let queue = self.tenants.entry(tenant.clone()).or_default();
+        let previous = queue.numbers.get(&alert.labels).copied();
+        let outdated = previous.and_then(|number| queue.alerts.remove(&number));
+
+        // An alert that is repeated before it was sent keeps its place, or it might never be sent.
+        let number =
+            previous.filter(|number| *number >= queue.unsent_from).unwrap_or(self.next_number);
+        self.next_number += 1;
+        self.len += usize::from(outdated.is_none());
+        for bytes in [&mut self.bytes, &mut queue.bytes] {
+            *bytes = *bytes + alert.bytes() - outdated.as_ref().map_or(0, Alert::bytes);
+        }
+
+        queue.numbers.insert(alert.labels.clone(), number);
+        queue.alerts.insert(number, alert);
+    }
+
+    /// The next alerts that have not expired. They stay in the queue.
+    pub(super) fn batch(&mut self, now: Monotonic) -> Option<Batch> {
+        self.drop_expired(now);
+        let later = self.tenants.range((Excluded(&self.served_last), Unbounded));
+        let mut tenants = later.chain(self.tenants.range((Unbounded, Included(&self.served_last))));
+        let first = tenants.next()?;
+        let others =
+            tenants.take_while(|(_, of)| !first.1.needs_own_request() && !of.needs_own_request());
+        let sharing = [first].into_iter().chain(others).take(BATCH_ALERTS);
+        let mut rotation: VecDeque<_> =
+            sharing.map(|(tenant, of)| (tenant, of.alerts.iter())).collect();
+        let first_round = rotation.len();
+
+        let mut batch = Batch::default();
+        while batch.alerts.len() < BATCH_ALERTS
+            && batch.body.len() < BATCH_BYTES
+            && let Some((tenant, mut alerts)) = rotation.pop_front()
+        {
+            let next =
+                alerts.next().filter(|(_, alert)| batch.alerts.is_empty() || !alert.is_large());
+            let Some((number, alert)) = next else { continue };
+            batch.body.reserve(alert.json.len() + 2);
+            batch.body.push(if batch.alerts.is_empty() { '[' } else { ',' });
             batch.body.push_str(&alert.json);
-            batch.numbers.push(*number);
-            if batch.numbers.len() == BATCH_ALERTS || batch.body.len() >= BATCH_BYTES {
-                break;
-            }
+            batch.alerts.push((tenant.clone(), *number));
+            rotation.push_back((tenant, alerts));
         }
         batch.body.push(']');
 
+        self.served_last = batch.alerts[first_round.min(batch.alerts.len()) - 1].0.clone();
+        self.for_each_of(&batch, |queue, number| {
+            queue.unsent_from = queue.unsent_from.max(number + 1)
+        });
+        self.stats.sent += batch.alerts.len() as u64;
+        Some(batch)
+    }
+
+    fn drop_expired(&mut self, now: Monotonic) {
+        let mut expired = Vec::new();
+        for (tenant, queue) in &self.tenants {
+            let own = queue.alerts.iter().filter(|(_, alert)| alert.expires <= now);
+            expired.extend(own.map(|(number, _)| (tenant.clone(), *number)));
+        }
+
         self.stats.dropped += expired.len() as u64;
-        expired.into_iter().for_each(|number| self.remove(number));
-        self.stats.sent += batch.numbers.len() as u64;
-        (!batch.numbers.is_empty()).then_some(batch)
+        self.remove_all(&expired);
     }
 
     pub(super) fn delivered(&mut self, batch: &Batch) {
-        batch.numbers.iter().for_each(|number| self.remove(*number));
+        self.for_each_of(batch, |queue, _| queue.was_rejected = false);
+        self.remove_all(&batch.alerts);
     }
 
     pub(super) fn failed(&mut self, batch: &Batch) {
-        self.stats.errors += batch.numbers.len() as u64;
+        self.stats.errors += batch.alerts.len() as u64;
     }
 
+    /// Drops the alerts if they are of one tenant. Otherwise each tenant's are sent again alone.
     pub(super) fn rejected(&mut self, batch: &Batch) {
         self.failed(batch);
-        self.delivered(batch);
-        self.stats.dropped += batch.numbers.len() as u64;
+        self.for_each_of(batch, |queue, _| queue.was_rejected = true);
+
+        if batch.alerts.iter().all(|(tenant, _)| *tenant == batch.alerts[0].0) {
+            self.stats.dropped += batch.alerts.len() as u64;
+            self.remove_all(&batch.alerts);
+        }
     }
 
     pub(super) fn stats(&self) -> QueueStats {
-        QueueStats { length: self.alerts.len() as u64, ..self.stats }
+        QueueStats { length: self.len as u64, ..self.stats }
     }
 
-    fn remove(&mut self, number: u64) {
-        if let Some(alert) = self.alerts.remove(&number) {
-            self.bytes -= alert.json.len();
-            self.numbers.remove(&alert.labels);
+    fn for_each_of(&mut self, batch: &Batch, change: impl Fn(&mut TenantQueue, u64)) {
+        for (tenant, number) in &batch.alerts {
+            if let Some(queue) = self.tenants.get_mut(tenant) {
+                change(queue, *number);
+            }
         }
-        debug_assert_eq!(self.alerts.len(), self.numbers.len(), "each alert has one number");
+    }
+
+    fn remove_all(&mut self, alerts: &[(Labels, u64)]) {
+        alerts.iter().for_each(|(tenant, number)| self.remove(tenant, *number));
+    }
+
+    fn remove(&mut self, tenant: &Labels, number: u64) {
+        let Some(queue) = self.tenants.get_mut(tenant) else { return };
+        let Some(alert) = queue.alerts.remove(&number) else { return };
+        queue.numbers.remove(&alert.labels);
+        queue.bytes -= alert.bytes();
+        self.bytes -= alert.bytes();
+        self.len -= 1;
+
+        debug_assert_eq!(queue.alerts.len(), queue.numbers.len(), "each alert has one number");
+        if queue.alerts.is_empty() {
+            self.tenants.remove(tenant);
+        }
     }
 }
 
@@ -113,8 +230,38 @@ mod tests {
     use m3_io::time;
     use std::time::Duration;
 
+    const BYTES_MAX: usize = 4 << 20;
+
+    fn alert(name: &str, json: &str, expires: Monotonic) -> Alert {
+        Alert {
+            labels: Labels::from_pairs([("alertname", name)]).unwrap(),
+            json: json.into(),
+            expires,
+        }
+    }
+
+    /// Queues `count` alerts whose JSON is the tenant's name, their number, and `padding` spaces.
+    fn fire(queue: &mut Queue, tenant: &str, count: usize, padding: usize) {
+        let labels = Labels::from_pairs([("team", tenant)]).unwrap();
+        let expires = time::now().plus(Duration::from_secs(86_400));
+        for number in 0..count {
+            let name = format!("{tenant}{number}");
+            queue.push(
+                &labels,
+                alert(&name, &(name.clone() + &" ".repeat(padding)), expires),
+                BYTES_MAX,
+            );
+        }
+    }
+
+    fn deliver(queue: &mut Queue) -> String {
+        let batch = queue.batch(time::now()).unwrap();
+        queue.delivered(&batch);
+        batch.body
+    }
+
     fn push(queue: &mut Queue, name: &str, state: &str, expires: Monotonic) -> bool {
-        queue.push(Labels::from_pairs([("alertname", name)]).unwrap(), state.to_owned(), expires)
+        queue.push(&Labels::default(), alert(name, state, expires), BYTES_MAX).is_none()
     }
 
     #[test]
@@ -146,5 +293,54 @@ mod tests {
 
         let body = queue.batch(now).unwrap().body;
         assert!(body.starts_with("[1,2,") && body.ends_with(",256]"), "{body}");
+    }
+
+    #[test]
+    fn a_storm_neither_displaces_nor_delays_the_alerts_of_other_tenants() {
+        for (count, padding) in
+            [(2 * ALERTS_MAX, 0), (1_000, 10_000), (20, BATCH_BYTES), (1, BYTES_MAX)]
+        {
+            let heap = m3_testing::heap::Measurement::start();
+            let mut queue = Queue::default();
+            fire(&mut queue, "quiet", 1, 0);
+            fire(&mut queue, "noisy", count, padding);
+            fire(&mut queue, "tardy", 1, 0);
+            assert!(heap.usage().retained_bytes <= BYTES_MAX as u64, "{:?}", heap.usage());
+
+            if padding == BATCH_BYTES {
+                assert!(!deliver(&mut queue).contains(','), "a large alert has its own request");
+            }
+            assert!(deliver(&mut queue).contains("quiet0,tardy0"), "{count} of {padding} bytes");
+        }
+    }
+
+    #[test]
+    fn every_alert_is_sent_although_all_are_repeated_faster_than_that() {
+        for (tenants, count) in [(1, 2 * BATCH_ALERTS), (2 * BATCH_ALERTS, 1)] {
+            let mut queue = Queue::default();
+            let mut sent = std::collections::BTreeSet::new();
+            for _ in 0..2 {
+                (0..tenants).for_each(|tenant| fire(&mut queue, &format!("{tenant}-"), count, 0));
+                sent.extend(
+                    deliver(&mut queue).trim_matches(['[', ']']).split(',').map(str::to_owned),
+                );
+            }
+            assert_eq!(sent.len(), tenants * count);
+        }
+    }
+
+    #[test]
+    fn a_rejection_drops_only_the_alerts_of_the_tenant_that_caused_it() {
+        let mut queue = Queue::default();
+        fire(&mut queue, "bad", 1, 0);
+        fire(&mut queue, "good", 2, 0);
+        for expected in ["[bad0,good0,good1]", "[bad0]"] {
+            let batch = queue.batch(time::now()).unwrap();
+            assert_eq!(batch.body, expected);
+            queue.rejected(&batch);
+        }
+
+        assert_eq!(deliver(&mut queue), "[good0,good1]");
+        assert_eq!((queue.stats().dropped, queue.stats().length, queue.bytes()), (1, 0, 0));
     }
 }

@@ -13,7 +13,8 @@ use m3_metric::value::Element;
 use super::Restorer;
 use crate::file::RuleKind;
 use crate::group::alert::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE, Alert, Instance, state_series};
-use crate::group::rule::CompiledRule;
+use crate::group::evaluator::elements_bytes;
+use crate::group::rule::ActiveRule;
 use crate::group::{Backend, RuleError};
 
 /// At how many of its alerts' last turns, and first turns, a rule is run again.
@@ -43,6 +44,7 @@ impl<B: Backend> Restorer<'_, B> {
         for (labels, stored) in
             self.read_batches(&rules, async |names| self.read_alerts(names).await).await?
         {
+            self.backend.pause().await;
             let name = labels.get(ALERT_NAME).unwrap_or_default().to_owned();
             by_name.entry(name).or_default().insert(labels, stored);
         }
@@ -54,6 +56,7 @@ impl<B: Backend> Restorer<'_, B> {
                 let mut state = rule.state.borrow_mut();
                 state.alerts.active.clear();
                 state.series.forget_before(i64::MAX);
+                state.settle();
             }
             self.adopt_reproduced(rules, &mut stored).await?;
             if !self.group.shares_grid {
@@ -75,6 +78,7 @@ impl<B: Backend> Restorer<'_, B> {
 
         let mut by_check: BTreeMap<i64, StoredAlerts> = BTreeMap::new();
         for (labels, sample_ms) in last {
+            self.backend.pause().await;
             let Some(&active_ms) = active.get(&labels) else { continue };
             let last_ms =
                 |is_firing| states.get(&without_name(&state_series(&labels, is_firing))).copied();
@@ -112,6 +116,7 @@ impl<B: Backend> Restorer<'_, B> {
         let range_ms = self.group.tolerance_ms() + self.group.offset_ms + 1;
         let expr = format!("{function}({metric}{{{matchers}}}[{range_ms}ms])");
         let elements = self.reader().vector(&expr, self.time_ms).await?;
+        self.memory.borrow_mut().grow(elements_bytes(&elements))?;
 
         // Anyone may have written these series, with any value.
         let to_ms = |seconds: f64| ((seconds * 1000.0).round() as i64).min(self.time_ms).max(0);
@@ -126,13 +131,13 @@ impl<B: Backend> Restorer<'_, B> {
 
     async fn adopt_reproduced(
         &self,
-        rules: &[&CompiledRule],
+        rules: &[&ActiveRule],
         stored: &mut StoredAlerts,
     ) -> Result<(), RuleError> {
         let last_turn =
-            |_: &CompiledRule, alert: &Stored| Some(alert.sample_ms + self.group.offset_ms);
-        let now = |_: &CompiledRule, _: &Stored| Some(self.time_ms);
-        let first_turn = |rule: &CompiledRule, alert: &Stored| {
+            |_: &ActiveRule, alert: &Stored| Some(alert.sample_ms + self.group.offset_ms);
+        let now = |_: &ActiveRule, _: &Stored| Some(self.time_ms);
+        let first_turn = |rule: &ActiveRule, alert: &Stored| {
             (rule.source.keep_firing_for_ms > 0).then_some(alert.active_ms)
         };
 
@@ -144,11 +149,12 @@ impl<B: Backend> Restorer<'_, B> {
     /// Runs each rule at the turns of the alerts that could be its own, and adopts what it gives.
     async fn rerun(
         &self,
-        rules: &[&CompiledRule],
+        rules: &[&ActiveRule],
         stored: &mut StoredAlerts,
-        turn_of: &dyn Fn(&CompiledRule, &Stored) -> Option<i64>,
+        turn_of: &dyn Fn(&ActiveRule, &Stored) -> Option<i64>,
     ) -> Result<(), RuleError> {
         for rule in rules {
+            self.backend.pause().await;
             let candidates = stored.iter().filter(|(labels, _)| rule.may_produce(labels));
             let turns = candidates.filter_map(|(_, alert)| turn_of(rule, alert));
             let turns: BTreeSet<_> = turns.map(|ms| (self.group.grid.contains(ms), ms)).collect();
@@ -158,6 +164,7 @@ impl<B: Backend> Restorer<'_, B> {
                 let mut evaluator = self.evaluator(turn_ms);
                 let elements = self.optional(evaluator.result(rule).await)?;
                 for (labels, instance) in self.optional(evaluator.alerts(rule, &elements).await)? {
+                    self.backend.pause().await;
                     if let Some(&alert) = stored.get(&labels)
                         && turn_of(rule, &alert) == Some(turn_ms)
                     {
@@ -165,33 +172,41 @@ impl<B: Backend> Restorer<'_, B> {
                         self.adopt(rule, labels, alert, instance);
                     }
                 }
+                rule.state.borrow_mut().settle();
             }
         }
         Ok(())
     }
 
     /// The value of these alerts is unknown, and their templates see the alert's own labels.
-    async fn adopt_by_grid(&self, rules: &[&CompiledRule], stored: &mut StoredAlerts) {
+    async fn adopt_by_grid(&self, rules: &[&ActiveRule], stored: &mut StoredAlerts) {
         // The likeliest owner has the most labels in common, and keeps firing without a result.
         let mut rules = rules.to_vec();
         rules.sort_by_key(|rule| (rule.fixed_labels().count(), rule.source.keep_firing_for_ms));
 
         for rule in rules.into_iter().rev() {
+            self.backend.pause().await;
             let mut evaluator = self.reader();
             let own = stored.extract_if(.., |labels, alert| {
                 self.is_on_grid(alert.sample_ms) && rule.may_produce(labels)
             });
-            for (labels, alert) in own {
-                let value = f64::NAN;
-                let element = Element { labels, time_ms: alert.sample_ms, value, histogram: None };
-                let instance = evaluator.instance(rule, &element).await;
-                let instance = instance.unwrap_or(Instance { annotations: BTreeMap::new(), value });
+            let value = f64::NAN;
+            let own = own.map(|(labels, alert)| {
+                (Element { labels, time_ms: alert.sample_ms, value, histogram: None }, alert)
+            });
+            let (elements, alerts): (Vec<_>, Vec<_>) = own.unzip();
+
+            let mut instances = evaluator.instances(rule, &elements).await.into_iter().flatten();
+            for (element, alert) in elements.into_iter().zip(alerts) {
+                self.backend.pause().await;
+                let instance = instances.next().unwrap_or(Instance::new(BTreeMap::new(), value));
                 self.adopt(rule, element.labels, alert, instance);
             }
+            rule.state.borrow_mut().settle();
         }
     }
 
-    fn adopt(&self, rule: &CompiledRule, labels: Labels, stored: Stored, instance: Instance) {
+    fn adopt(&self, rule: &ActiveRule, labels: Labels, stored: Stored, instance: Instance) {
         let grid = self.group.grid;
         let turn_ms = stored.sample_ms + self.group.offset_ms;
         let alert = if stored.is_firing {

@@ -11,9 +11,10 @@ use m3_metric::labels::METRIC_NAME;
 
 use super::{Restorer, RulesByName};
 use crate::file::RuleKind;
-use crate::group::rule::CompiledRule;
+use crate::group::rule::ActiveRule;
 use crate::group::series::{matchers, times};
 use crate::group::{Backend, Definition, Restored, RuleError};
+use crate::memory::ENTRY_BYTES;
 
 const WINDOW_TURNS_MIN: i64 = 4;
 /// Into how many windows the tolerance is divided.
@@ -21,7 +22,7 @@ const WINDOWS_MAX: i64 = 16;
 
 /// The series of a rule whose last sample on the grid is at the same time.
 struct Written<'a> {
-    rule: &'a CompiledRule,
+    rule: &'a ActiveRule,
     sample_ms: i64,
     series: Vec<Labels>,
 }
@@ -49,7 +50,7 @@ impl<'a, B: Backend> Restorer<'a, B> {
         let position = |one: &&Written<'_>| group.rules.element_offset(one.rule);
         let last = written.iter().filter(|one| one.sample_ms == newest_ms).max_by_key(position);
         let last = last.expect("the newest series are retained");
-        let has_ended = position(&last) == group.rules.iter().rposition(CompiledRule::is_recording);
+        let has_ended = position(&last) == group.rules.iter().rposition(|rule| rule.is_recording());
         let ended_ms = if has_ended { newest_ms } else { newest_ms - group.grid.interval_ms() };
         let complete_ms = written.iter().map(|one| one.sample_ms).fold(ended_ms, i64::min);
 
@@ -70,9 +71,13 @@ impl<'a, B: Backend> Restorer<'a, B> {
             rule.state.borrow_mut().newest_ms = Some(complete_ms + group.offset_ms);
         }
         for one in written {
+            for labels in one.series {
+                self.backend.pause().await;
+                one.rule.state.borrow_mut().series.add(&labels, one.sample_ms);
+            }
             let mut state = one.rule.state.borrow_mut();
             state.newest_ms = state.newest_ms.max(Some(one.sample_ms + group.offset_ms));
-            one.series.iter().for_each(|labels| state.series.add(labels, one.sample_ms));
+            state.settle();
         }
         Ok(Restored { missed_ms, last_turn_ms: Some(newest_ms + group.offset_ms), alerts: 0 })
     }
@@ -116,6 +121,7 @@ impl<'a, B: Backend> Restorer<'a, B> {
             let name = series.labels.get(METRIC_NAME).and_then(|name| rules.get_key_value(name));
             let sample_ms = times(&series).filter(|&ms| self.is_on_grid(ms)).max();
             if let Some(((name, _), sample_ms)) = name.zip(sample_ms) {
+                self.memory.borrow_mut().grow(ENTRY_BYTES + series.labels.as_bytes().len())?;
                 found.entry((name, sample_ms)).or_default().push(series.labels);
             }
         }
@@ -131,7 +137,7 @@ impl<'a, B: Backend> Restorer<'a, B> {
     /// their labels and the grid leave a doubt.
     async fn assign(
         &self,
-        rules: &[&'a CompiledRule],
+        rules: &[&'a ActiveRule],
         sample_ms: i64,
         mut left: Vec<Labels>,
     ) -> Result<Vec<Written<'a>>, RuleError> {

@@ -42,7 +42,7 @@ fn resending_waits_for_the_delay_but_changes_do_not() {
     let world = World::new(&["x 1x5 0x3 1x5"]);
     let settings = Settings { resend_delay_ms: 3 * MINUTE, ..Settings::default() };
     let rules = parse("rules: [{alert: A, expr: x > 0, for: 1m}]");
-    let group = GroupState::new(&rules, "f", Labels::default(), settings);
+    let group = state_of(&rules, "f", Labels::default(), settings);
     assert_eq!(world.run(&group, 0..15), "1+A 4+A 6-A 9-A 11+A 14+A");
 }
 
@@ -55,8 +55,11 @@ fn status_and_notifications_have_the_json_of_prometheus() {
     );
     let settings = Settings { external_url: "http://m3ring/".into(), ..Settings::default() };
     let tenant = Labels::from_pairs([("team", "a")]).unwrap();
-    let group = GroupState::new(&rules, "f", tenant, settings.clone());
-    assert_eq!(group.status(), GroupStatus::unknown(&rules, "f", settings.interval_ms));
+    let group = state_of(&rules, "f", tenant, settings.clone());
+    assert_eq!(
+        group.status(),
+        GroupStatus::unknown(&group.definition().compiled, "f", settings.interval_ms)
+    );
     block_on(group.evaluate(START_MS, &world));
 
     let time = "2027-01-15T08:00:00Z";
@@ -216,7 +219,7 @@ fn a_hanging_write_delays_an_alert_by_one_interval() {
     let world = World::new(&["x 1"]);
     let group = group("rules: [{alert: A, expr: x}]");
     interrupt(group.evaluate(at(&group, 0), &world), 2, || ());
-    group.resend(at(&group, 0) + 1, &world);
+    block_on(group.resend(at(&group, 0) + 1, &world));
     assert_eq!(world.calls.take(), "qw");
 
     interrupt(group.evaluate(at(&group, 1), &world), 2, || ());
@@ -266,7 +269,7 @@ fn state_follows_updates_and_removed_rules_end() {
     world.run(&group, 0..1);
 
     let new = parse("rules: [{alert: A, expr: y, for: 1h}, {record: s, expr: x, labels: {i: a}}]");
-    group.update(&new, Settings::default());
+    group.update(&CompiledGroup::unlimited(&new, &Labels::default()), Settings::default());
     assert_eq!(world.run(&group, 1..2), "1+Ab 1-Aa");
 
     block_on(group.remove(at(&group, 2), &world)).unwrap();

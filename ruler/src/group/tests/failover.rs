@@ -55,7 +55,7 @@ fn compare_interrupted(keys: &str, resume: impl Fn(&World, GroupState, i64) -> G
 fn turns_that_were_recorded_under_another_name_are_not_filled() {
     let keys = "rules: [{record: a, expr: x}]";
     let world = World::new(&["x 1x20"]);
-    let renamed = GroupState::new(&parse(keys), "other", Labels::default(), Settings::default());
+    let renamed = state_of(&parse(keys), "other", Labels::default(), Settings::default());
     world.run(&group(keys), 0..2);
     world.run(&renamed, 2..8);
 
@@ -86,11 +86,11 @@ fn a_restored_alert_is_sent_as_before() {
     let world = World::new(&["x{i='a'} 1+1x5"]);
     let old = group(keys);
     world.run(&old, 0..5);
-    old.resend(at(&old, 30), &world);
+    block_on(old.resend(at(&old, 30), &world));
     let expected = world.memory.take_notifications();
 
     let (new, _) = take_over(&world, keys, 30);
-    new.resend(at(&new, 30), &world);
+    block_on(new.resend(at(&new, 30), &world));
     assert_eq!(expected[0].annotations["v"], "5");
     assert_eq!(world.memory.take_notifications(), expected);
     assert_eq!(new.status().rules[0].alerts(), old.status().rules[0].alerts());
@@ -168,7 +168,7 @@ fn rules_of_the_same_name_keep_to_their_own() {
             |expr| format!("{{alert: A, expr: {expr}, for: 1m}}, {{record: r, expr: {expr}}}");
         let keys = format!("{offset} rules: [{}, {}]", rules("x"), rules("y"));
         let other = parse(&format!("{offset} rules: [{}]", rules("z")));
-        world.run(&GroupState::new(&other, "other", Labels::default(), Settings::default()), 0..3);
+        world.run(&state_of(&other, "other", Labels::default(), Settings::default()), 0..3);
 
         let fresh = group(&keys);
         assert_eq!(block_on(fresh.restore(at(&fresh, 5), &world)), Ok(Restored::default()));
@@ -253,7 +253,7 @@ fn a_leader_without_a_result_does_not_repeat_that_an_alert_is_resolved() {
     assert_eq!(world.run(&old, 0..2), "0+A 1-A");
 
     world.failing.set(Some("x"));
-    old.resend(at(&old, 2), &world);
+    block_on(old.resend(at(&old, 2), &world));
     assert_eq!(world.run(&old, 3..4), "");
 }
 

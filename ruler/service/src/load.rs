@@ -1,0 +1,198 @@
+//! Compiles the groups of a document within a given memory, on a helper thread.
+//!
+//! The groups of the configuration API are parsed one at a time, and only if they have changed.
+//!
+//! Always holds: a group that does not fit is loaded as one that fails with the reason, and never
+//! displaces an unchanged one. So any stored namespace can be listed, read, edited and deleted.
+
+use crate::memory::owner_of;
+use crate::store::{Document, FILES, StoreError, digest_of_texts, named_groups};
+use m3_ruler::compiled::{Accounts, CompiledGroup};
+use m3_ruler::file::{Group, parse_group_within, write_group};
+use m3_ruler::memory::NoMemory;
+use m3_state::ruler::{GroupId, RuleFilesError, Tenant, to_labels};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A group's text is kept, and is copied so often in all while its namespace is edited.
+const TEXT_COPIES: usize = 3;
+
+/// The documents of the KV store by their names.
+pub(crate) type Documents = BTreeMap<String, Arc<Loaded>>;
+
+/// The groups of a document.
+#[derive(Debug, Default)]
+pub(crate) struct Loaded {
+    pub(crate) tenant: Tenant,
+    pub(crate) groups: BTreeMap<GroupId, LoadedGroup>,
+    /// See [`digest_of_texts`].
+    pub(crate) digest: String,
+    /// The keys of [`Document::nodes`].
+    pub(crate) nodes: Vec<String>,
+    pub(crate) yaml_bytes: usize,
+    /// The keys that have no effect.
+    pub(crate) warnings: Vec<String>,
+    /// The memory of the groups, and how much they could have taken.
+    pub(crate) bytes: usize,
+    pub(crate) bytes_max: usize,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct LoadedGroup {
+    pub(crate) compiled: Arc<CompiledGroup>,
+    /// As the configuration API returns it. Empty for a group of a rule file that does not fit.
+    pub(crate) text: Arc<str>,
+    /// Zero for a group that does not fit.
+    pub(crate) bytes: usize,
+}
+
+impl Loaded {
+    fn new(document: &Document, bytes_max: usize) -> Self {
+        Self {
+            tenant: document.tenant.clone(),
+            digest: digest_of_texts(&document.namespaces),
+            nodes: document.nodes.keys().cloned().collect(),
+            yaml_bytes: document.namespaces.iter().map(|one| one.yaml.len()).sum(),
+            bytes_max,
+            ..Self::default()
+        }
+    }
+
+    fn bytes_left(&self) -> usize {
+        self.bytes_max.saturating_sub(self.bytes)
+    }
+
+    fn insert(&mut self, id: GroupId, group: LoadedGroup) {
+        self.bytes += group.bytes;
+        self.groups.insert(id, group);
+    }
+
+    pub(crate) fn has_failures(&self) -> bool {
+        self.groups.values().any(|group| group.compiled.failure.is_some())
+    }
+}
+
+/// The memory of the definitions in the configuration API, as one tenant sees it.
+#[derive(Default)]
+pub(crate) struct Usage {
+    pub(crate) own_bytes: usize,
+    pub(crate) others_bytes: usize,
+}
+
+impl Usage {
+    pub(crate) fn of(tenant: &Tenant, documents: &Documents) -> Self {
+        let mut usage = Self::default();
+        for (_, loaded) in documents.iter().filter(|(name, _)| *name != FILES) {
+            let is_own = loaded.tenant == *tenant;
+            *(if is_own { &mut usage.own_bytes } else { &mut usage.others_bytes }) += loaded.bytes;
+        }
+        usage
+    }
+}
+
+/// The memory for loading the document `name`. This is laxer than the share by which a new group is
+/// accepted: what was accepted must load again in any order, whatever others have added since.
+pub(crate) fn room_for(
+    name: &str,
+    tenant: &Tenant,
+    documents: &Documents,
+    pool_bytes: usize,
+) -> usize {
+    if name == FILES {
+        return pool_bytes;
+    }
+
+    let Usage { own_bytes, others_bytes } = Usage::of(tenant, documents);
+    let share = owner_of(tenant).share(pool_bytes, 0).min(pool_bytes.saturating_sub(others_bytes));
+    (share + documents.get(name).map_or(0, |replaced| replaced.bytes)).saturating_sub(own_bytes)
+}
+
+/// Compiles the groups of one tenant.
+pub(crate) struct Loader {
+    pub(crate) tenant: Tenant,
+    pub(crate) accounts: Accounts,
+    /// For all groups that it is given together.
+    pub(crate) bytes_max: usize,
+    /// For one group's YAML with its aliases expanded.
+    pub(crate) yaml_bytes_max: usize,
+}
+
+impl Loader {
+    pub(crate) fn load_files(&self, document: &Document) -> Result<Loaded, StoreError> {
+        let mut loaded = Loaded::new(document, self.bytes_max);
+        for file in &document.namespaces {
+            let parsed = file.parse()?;
+            loaded
+                .warnings
+                .extend(parsed.warnings.iter().map(|one| format!("{}: {one}", file.name)));
+
+            for group in parsed.value {
+                let compiled = self.compile(&group, loaded.bytes_left());
+                let compiled = compiled.unwrap_or_else(|| self.failed(&group.name, ""));
+                loaded.insert(self.id(&file.name, group.name), compiled);
+            }
+        }
+        Ok(loaded)
+    }
+
+    /// Loads a document of the configuration API, whose previous version was `before`.
+    pub(crate) fn load_namespace(
+        &self,
+        document: Document,
+        before: &Loaded,
+    ) -> Result<Loaded, StoreError> {
+        let mut loaded = Loaded::new(&document, self.bytes_max);
+        let mut changed = Vec::new();
+        for namespace in document.namespaces {
+            for (name, text) in named_groups(&namespace)? {
+                let id = self.id(&namespace.name, name);
+                match before.groups.get(&id) {
+                    Some(old) if old.compiled.failure.is_none() && *old.text == *text => {
+                        loaded.insert(id, old.clone())
+                    }
+                    _ => changed.push((id, text)),
+                }
+            }
+        }
+
+        // If not all fit, the largest fail.
+        changed.sort_by_key(|(_, text)| text.len());
+        for (id, text) in changed {
+            let compiled = match parse_group_within(&text, self.yaml_bytes_max) {
+                Ok(parsed) => self.compile(&parsed.value, loaded.bytes_left()),
+                Err(error) if error.is_limit() => None,
+                Err(error) => return Err(RuleFilesError::Invalid { file: id.file, error }.into()),
+            };
+            let compiled = compiled.unwrap_or_else(|| self.failed(&id.name, &text));
+            loaded.insert(id, compiled);
+        }
+        Ok(loaded)
+    }
+
+    /// `None` if the group needs more than `bytes_max`.
+    pub(crate) fn compile(&self, group: &Group, bytes_max: usize) -> Option<LoadedGroup> {
+        let compiled =
+            CompiledGroup::new(group, &to_labels(&self.tenant), &self.accounts, bytes_max)?;
+        let text = write_group(group);
+        let bytes = compiled.bytes + TEXT_COPIES * text.len();
+        (bytes <= bytes_max).then(|| LoadedGroup {
+            compiled: Arc::new(compiled),
+            text: text.into(),
+            bytes,
+        })
+    }
+
+    pub(crate) const fn failure(&self) -> NoMemory {
+        NoMemory::Share { what: "rule groups", bytes_max: self.bytes_max }
+    }
+
+    fn failed(&self, name: &str, text: &str) -> LoadedGroup {
+        let compiled =
+            CompiledGroup::failed(name, &to_labels(&self.tenant), &self.accounts, self.failure());
+        LoadedGroup { compiled: Arc::new(compiled), text: text.into(), bytes: 0 }
+    }
+
+    fn id(&self, file: &str, name: String) -> GroupId {
+        GroupId { tenant: self.tenant.clone(), file: file.to_owned(), name }
+    }
+}

@@ -1,0 +1,93 @@
+//! The parts of `memory.limit` that rules may take, and each tenant's accounts (decision 0065).
+
+use m3_http::api::ApiError;
+use m3_io::budget::Budget;
+use m3_ruler::compiled::Accounts;
+use m3_ruler::memory::{Account, Charge, NoMemory, Owner, Pool};
+use m3_state::ruler::Tenant;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+/// Each purpose may take 1/N of the limit.
+#[derive(Clone, Copy)]
+pub(crate) struct Part(u64);
+
+impl Part {
+    /// The groups of the configuration API. The rule files have as much again.
+    pub(crate) const DEFINITIONS: Self = Self(8);
+    /// The YAML of the group that is being parsed, with its aliases expanded.
+    pub(crate) const YAML: Self = Self(32);
+    /// The queues of all cores for all Alertmanagers.
+    pub(crate) const NOTIFICATIONS: Self = Self(8);
+    const RESULTS: Self = Self(4);
+    const LISTED_ALERTS: Self = Self(8);
+    const REQUESTS: Self = Self(4);
+
+    pub(crate) fn of(self, budget: &Budget) -> usize {
+        let limit = if budget.limit() == 0 { u64::MAX } else { budget.limit() };
+        (limit / self.0) as usize
+    }
+}
+
+pub(crate) fn owner_of(tenant: &Tenant) -> Owner {
+    if tenant.is_empty() { Owner::Operator } else { Owner::Tenant }
+}
+
+pub(crate) fn reject(why: NoMemory) -> ApiError {
+    ApiError::unavailable(why.to_string(), 1)
+}
+
+/// The pools of a node. Core 0 opens the accounts, which reach the other cores with the groups.
+pub(crate) struct Pools {
+    results: TenantAccounts,
+    listed_alerts: TenantAccounts,
+    requests: TenantAccounts,
+}
+
+impl Pools {
+    pub(crate) fn new(budget: &Arc<Budget>) -> Self {
+        let pool = |what, part: Part| {
+            let budget = Arc::clone(budget);
+            let pool =
+                Pool::new(what, part.of(&budget), move |bytes| budget.has_room(bytes as u64));
+            TenantAccounts { pool, by_tenant: RefCell::default() }
+        };
+
+        Self {
+            results: pool("alerts and results of rules", Part::RESULTS),
+            listed_alerts: pool("listed alerts", Part::LISTED_ALERTS),
+            requests: pool("requests about rules", Part::REQUESTS),
+        }
+    }
+
+    pub(crate) fn accounts_of(&self, tenant: &Tenant) -> Accounts {
+        Accounts { results: self.results.of(tenant), listed_alerts: self.listed_alerts.of(tenant) }
+    }
+
+    /// Charges the tenant for the body or the response of a request.
+    pub(crate) fn charge_request(&self, tenant: &Tenant, bytes: usize) -> Result<Charge, ApiError> {
+        let mut charge = self.requests.of(tenant).charge();
+        charge.grow(bytes).map_err(reject)?;
+        Ok(charge)
+    }
+}
+
+struct TenantAccounts {
+    pool: Arc<Pool>,
+    by_tenant: RefCell<BTreeMap<Tenant, Weak<Account>>>,
+}
+
+impl TenantAccounts {
+    fn of(&self, tenant: &Tenant) -> Arc<Account> {
+        let mut by_tenant = self.by_tenant.borrow_mut();
+        if let Some(account) = by_tenant.get(tenant).and_then(Weak::upgrade) {
+            return account;
+        }
+
+        let account = self.pool.open_account(owner_of(tenant));
+        by_tenant.retain(|_, account| account.strong_count() > 0);
+        by_tenant.insert(tenant.clone(), Arc::downgrade(&account));
+        account
+    }
+}

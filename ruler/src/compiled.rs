@@ -1,0 +1,270 @@
+//! A group prepared for evaluation. Compiling parses every expression, so a node does it once, on a
+//! helper thread, and its cores share the result.
+//!
+//! Templates stay text. Their trees are up to 200 times as large, and only a rule that has alerts
+//! needs them.
+//!
+//! Always holds: compiling stops at the first rule that exceeds the given memory.
+
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use m3_metric::go_regex::compile_cost;
+use m3_metric::labels::METRIC_NAME;
+use m3_metric::{Labels, MatchOp};
+use m3_query::promql::{self, Expr};
+use twox_hash::XxHash64;
+
+use crate::file::{Group, Rule, RuleKind};
+use crate::group::{ALERT_NAME, Settings};
+use crate::limits::ERROR_CHARS_MAX;
+use crate::memory::{Account, ENTRY_BYTES, NoMemory, map_bytes};
+use crate::status::label_map;
+use crate::template;
+
+/// A group's task on its leader, and its metrics.
+const GROUP_BYTES: usize = 16 << 10;
+/// How often a group's name is copied, mostly into the labels of those metrics.
+const NAME_COPIES: usize = 32;
+/// A rule's structures apart from their texts, and its last error.
+const RULE_BYTES: usize = 768 + ERROR_CHARS_MAX;
+/// A turn that waits to be filled.
+const MISSED_TURN_BYTES: usize = 24;
+
+/// The accounts of a group's tenant.
+#[derive(Clone, Debug)]
+pub struct Accounts {
+    /// For the results of queries, alerts, and the series that need stale markers.
+    pub results: Arc<Account>,
+    /// For the copies of alerts in responses.
+    pub listed_alerts: Arc<Account>,
+}
+
+#[derive(Debug)]
+pub struct CompiledGroup {
+    /// The group without its labels and rules, which are in `rules`.
+    pub(crate) header: Group,
+    pub(crate) tenant: Labels,
+    pub(crate) accounts: Accounts,
+    pub rules: Vec<Arc<CompiledRule>>,
+    /// Equal for groups with the same rules and labels.
+    pub rules_digest: u64,
+    /// The memory of the definition on a node that evaluates it.
+    pub bytes: usize,
+    /// Why the group's own rules are not loaded.
+    pub failure: Option<NoMemory>,
+}
+
+impl PartialEq for CompiledGroup {
+    fn eq(&self, other: &Self) -> bool {
+        self.header == other.header
+            && self.rules_digest == other.rules_digest
+            && self.failure == other.failure
+    }
+}
+
+impl CompiledGroup {
+    /// `None` if it needs more than `bytes_max`. The labels of `tenant` are applied last to all
+    /// series and alerts.
+    #[must_use]
+    pub fn new(
+        group: &Group,
+        tenant: &Labels,
+        accounts: &Accounts,
+        bytes_max: usize,
+    ) -> Option<Self> {
+        let mut counts = BTreeMap::new();
+        for rule in &group.rules {
+            *counts.entry(&rule.name).or_insert(0) += 1;
+        }
+
+        let mut bytes = header_bytes(group);
+        let mut rules = Vec::with_capacity(group.rules.len());
+        for rule in &group.rules {
+            if bytes > bytes_max {
+                break;
+            }
+            let source = Rule { labels: group.labels_of(rule), ..rule.clone() };
+            let rule = CompiledRule::new(source, counts[&rule.name] > 1, tenant);
+            bytes += rule.bytes;
+            rules.push(Arc::new(rule));
+        }
+
+        (bytes <= bytes_max).then(|| Self {
+            header: Group {
+                name: group.name.clone(),
+                labels: BTreeMap::new(),
+                rules: Vec::new(),
+                ..*group
+            },
+            tenant: tenant.clone(),
+            accounts: accounts.clone(),
+            rules,
+            rules_digest: hash(&(&group.labels, &group.rules)),
+            bytes,
+            failure: None,
+        })
+    }
+
+    /// Compiles a group for a command, which has no memory limit.
+    #[must_use]
+    pub fn unlimited(group: &Group, tenant: &Labels) -> Arc<Self> {
+        let accounts =
+            Accounts { results: Account::unlimited(), listed_alerts: Account::unlimited() };
+        Arc::new(Self::new(group, tenant, &accounts, usize::MAX).expect("there is no limit"))
+    }
+
+    /// Stands in for a group that does not fit. Its one rule has the group's name and always fails,
+    /// so that the reason is listed and alerted like any other.
+    #[must_use]
+    pub fn failed(name: &str, tenant: &Labels, accounts: &Accounts, failure: NoMemory) -> Self {
+        let rule = Rule {
+            kind: RuleKind::Alerting,
+            name: name.into(),
+            expr: String::new(),
+            for_ms: 0,
+            keep_firing_for_ms: 0,
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
+        };
+        let group = Group { name: name.into(), rules: vec![rule], ..Group::default() };
+        let compiled = Self::new(&group, tenant, accounts, usize::MAX).expect("there is no limit");
+        Self { failure: Some(failure), ..compiled }
+    }
+
+    #[must_use]
+    pub fn has_rules_of(&self, kind: RuleKind) -> bool {
+        self.rules.iter().any(|rule| rule.source.kind == kind)
+    }
+
+    /// The memory of the group's status without its alerts.
+    #[must_use]
+    pub fn status_bytes(&self) -> usize {
+        self.rules.iter().map(|rule| rule.status_bytes).sum::<usize>() + RULE_BYTES
+    }
+}
+
+fn header_bytes(group: &Group) -> usize {
+    let is_filled = group.rules.iter().any(|rule| rule.kind == RuleKind::Recording);
+    let interval_ms = group.interval_ms.filter(|_| is_filled);
+    let missed_turns = interval_ms.map_or(0, |ms| Settings::default().outage_tolerance_ms / ms);
+
+    GROUP_BYTES
+        + NAME_COPIES * group.name.len()
+        + map_bytes(&group.labels)
+        + MISSED_TURN_BYTES * missed_turns as usize
+}
+
+/// The work of compiling the regular expressions in the selectors of `expr`.
+pub(crate) fn patterns_cost(expr: &Expr) -> usize {
+    let matchers = expr.selectors().into_iter().flat_map(|selector| selector.to_matchers());
+    let patterns = matchers.filter(|one| matches!(one.op, MatchOp::Regex | MatchOp::NotRegex));
+    patterns.map(|one| compile_cost(&one.value) as usize).sum()
+}
+
+fn hash(value: &impl Hash) -> u64 {
+    let mut hasher = XxHash64::with_seed(0);
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[derive(Debug)]
+pub struct CompiledRule {
+    /// The rule, with the labels of its group.
+    pub(crate) source: Rule,
+    /// The expression as Prometheus prints it.
+    pub(crate) query: String,
+    pub(crate) inputs: Inputs,
+    /// The labels that all its series or alerts have, or lack if the value is empty.
+    fixed_labels: BTreeMap<String, String>,
+    pub(crate) templates_may_query: bool,
+    /// Whether another rule of the group has the same name.
+    pub(crate) shares_name: bool,
+    /// A hash of its kind, name and labels.
+    pub(crate) identity: u64,
+    pub(crate) query_hash: u64,
+    pub(crate) bytes: usize,
+    status_bytes: usize,
+}
+
+impl CompiledRule {
+    fn new(source: Rule, shares_name: bool, tenant: &Labels) -> Self {
+        // The backend reports an invalid expression at each turn.
+        let expr = promql::parse(&source.expr).ok();
+        let mut query = expr.as_ref().map_or_else(|| source.expr.clone(), Expr::to_string);
+        query.shrink_to_fit();
+        // Patterns are not kept. Counting them bounds the time that a start spends on one tenant.
+        let expr_bytes = source.expr.len() + expr.as_ref().map_or(0, patterns_cost);
+        let inputs = expr.map(|expr| Inputs::new(&expr, &query)).unwrap_or_default();
+
+        let mut fixed_labels = source.labels.clone();
+        if source.kind == RuleKind::Alerting {
+            fixed_labels.retain(|_, text| template::is_constant(text));
+            fixed_labels.insert(METRIC_NAME.into(), String::new());
+            fixed_labels.insert(ALERT_NAME.into(), source.name.clone());
+        } else {
+            fixed_labels.insert(METRIC_NAME.into(), source.name.clone());
+        }
+        fixed_labels.extend(label_map(tenant));
+
+        let maps_bytes = map_bytes(&source.labels) + map_bytes(&source.annotations);
+        let status_bytes = RULE_BYTES + source.name.len() + query.len() + maps_bytes;
+        let inputs_bytes: usize = inputs.names.iter().map(|name| ENTRY_BYTES + name.len()).sum();
+        let mut texts = source.labels.values().chain(source.annotations.values());
+
+        Self {
+            templates_may_query: texts.any(|text| text.contains("{{") && text.contains("query")),
+            identity: hash(&(source.kind, &source.name, &source.labels)),
+            query_hash: hash(&query),
+            bytes: status_bytes + expr_bytes + inputs_bytes + map_bytes(&fixed_labels),
+            status_bytes,
+            source,
+            query,
+            inputs,
+            fixed_labels,
+            shares_name,
+        }
+    }
+
+    pub(crate) fn is_recording(&self) -> bool {
+        self.source.kind == RuleKind::Recording
+    }
+
+    pub(crate) fn fixed_labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.fixed_labels.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// Whether a series or alert with these labels could come from this rule.
+    pub(crate) fn may_produce(&self, labels: &Labels) -> bool {
+        self.fixed_labels().all(|(name, value)| labels.get(name).unwrap_or("") == value)
+    }
+
+    /// The most that the fixed labels add to the bytes of a series' labels.
+    pub(crate) fn fixed_labels_bytes(&self) -> usize {
+        self.fixed_labels().map(|(name, value)| name.len() + value.len() + 12).sum()
+    }
+}
+
+/// The metrics that a rule reads.
+#[derive(Debug, Default)]
+pub(crate) struct Inputs {
+    pub(crate) names: Vec<String>,
+    /// Whether it may read others too.
+    pub(crate) is_open: bool,
+}
+
+impl Inputs {
+    fn new(expr: &Expr, printed: &str) -> Self {
+        // `info` reads series that no selector names.
+        let mut inputs = Self { names: Vec::new(), is_open: printed.contains("info(") };
+        for selector in expr.selectors() {
+            let mut matchers = selector.to_matchers().into_iter();
+            match matchers.find(|one| one.name == METRIC_NAME && one.op == MatchOp::Equal) {
+                Some(matcher) => inputs.names.push(matcher.value),
+                None => inputs.is_open = true,
+            }
+        }
+        inputs
+    }
+}
