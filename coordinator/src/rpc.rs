@@ -51,6 +51,11 @@ pub trait Rpc: Body<()> + 'static {
     const CLASS: Class;
     type Response: Body<Self>;
 
+    /// The class whose lane the request takes.
+    fn class(&self) -> Class {
+        Self::CLASS
+    }
+
     /// Frees what is not needed to decode the response, once the request is encoded.
     fn release(&mut self) {}
 }
@@ -70,6 +75,13 @@ impl<R: ReadRpc> Rpc for (ReadHeader, R) {
     const KIND: u8 = R::KIND;
     const CLASS: Class = R::CLASS;
     type Response = ReadResponse<R>;
+
+    /// Rules do not wait behind the queries of clients.
+    fn class(&self) -> Class {
+        let ReadHeader { is_internal, tenant, .. } = &self.0;
+        let is_for_rule = *is_internal || tenant.as_ref().is_some_and(|tenant| tenant.is_for_rule);
+        if is_for_rule && R::CLASS == Class::Read { Class::Window } else { R::CLASS }
+    }
 }
 
 macro_rules! table {
@@ -318,6 +330,7 @@ pub async fn call<R: Rpc>(
     mut request: R,
     timeout: Duration,
 ) -> Result<R::Response, RpcError> {
+    let to = To { lane: request.class().lane(), ..to };
     let mut version = 0;
     let encode = |agreed| {
         version = agreed;
@@ -325,7 +338,6 @@ pub async fn call<R: Rpc>(
         request.release();
         body
     };
-    let to = To { lane: R::CLASS.lane(), ..to };
     let body = links.call(to, R::KIND, encode, timeout).await?;
     let mut from = Reader::new(&body, DECODED_BYTES_MAX);
     in_slices(Box::pin(R::Response::decode_in_slices(&request, version, &mut from))).await

@@ -24,7 +24,7 @@ pub enum Class {
     SecondRead,
     /// A part of a query or search.
     Read,
-    /// A part of a window that is downsampled or forwarded.
+    /// A part of a window that is downsampled or forwarded, or of the query of a rule.
     Window,
     /// Deletions and recomputations, which may take very long.
     Admin,

@@ -103,9 +103,14 @@ pub(super) struct ReadBudget<'a> {
 }
 
 impl<'a> ReadBudget<'a> {
-    /// Aborts the read once `is_canceled` returns true.
-    pub(super) fn cancel_if(&mut self, is_canceled: &'a dyn Fn() -> bool) {
+    /// Aborts the read once `is_canceled` returns true. Fails if it does already: under overload,
+    /// callers leave while their reads wait for a first turn.
+    pub(super) fn cancel_if(
+        &mut self,
+        is_canceled: &'a dyn Fn() -> bool,
+    ) -> Result<(), FetchError> {
         self.is_canceled = Some(is_canceled);
+        if is_canceled() { Err(FetchError::Canceled) } else { Ok(()) }
     }
 
     /// Lets the read continue when the node is at its memory limit.

@@ -99,7 +99,10 @@ impl Exemplars {
         let matches = |labels: &[u8]| {
             compiled.iter().any(|matchers| matchers.matches_within(labels, &work) == Ok(true))
         };
+        let is_canceled = || pending.reply.is_abandoned();
         let mut budget = self.scanner.budget_of(pending).await;
+        budget.cancel_if(&is_canceled)?;
+
         let mut found = Vec::new();
         let mut last = None;
         let cutoffs = self.state.cutoffs(*namespace, range_ns.0);

@@ -210,7 +210,7 @@ impl WindowManager {
         };
 
         let is_canceled = || pending.reply.is_abandoned();
-        let mut budget = self.budget_for(pending, &is_canceled).await;
+        let mut budget = self.budget_for(pending, &is_canceled).await?;
         let (listed, classes) = self.own_series(set, read.shards.as_deref());
         let shards = classes.as_ref().or(read.shards.as_deref());
         if shards.is_some_and(ShardSet::is_empty) {

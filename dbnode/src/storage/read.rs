@@ -123,7 +123,7 @@ impl Reads {
         let mut budget = self.scanner.budget_of(pending).await;
         trace.note_turn();
         let bucket = Rc::clone(&budget.bucket);
-        budget.cancel_if(&is_canceled);
+        budget.cancel_if(&is_canceled)?;
 
         let sources = &request.sources;
         let selectors = [fragment.selection.matchers.as_slice()];
@@ -210,7 +210,7 @@ impl Reads {
         let is_canceled = || pending.reply.is_abandoned();
         let mut held = pending.budget.as_ref().map(QueryMemory::hold);
         let mut budget = self.scanner.budget_of(pending).await;
-        budget.cancel_if(&is_canceled);
+        budget.cancel_if(&is_canceled)?;
 
         let selectors = [job.matchers.as_slice()];
         let scope = Scope { shards: job.shards.as_deref(), second: pending.second.as_deref() };
@@ -308,7 +308,7 @@ impl Reads {
         let is_canceled = || pending.reply.is_abandoned();
         let mut held = pending.budget.as_ref().map(QueryMemory::hold);
         let mut budget = self.scanner.budget_of(pending).await;
-        budget.cancel_if(&is_canceled);
+        budget.cancel_if(&is_canceled)?;
 
         let selectors = [request.matchers.as_slice()];
         let scope = Scope { shards: request.shards.as_deref(), second: None };

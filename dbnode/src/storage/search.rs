@@ -44,7 +44,7 @@ impl Reads {
 
         let is_canceled = || pending.reply.is_abandoned();
         let mut budget = self.scanner.budget_of(pending).await;
-        budget.cancel_if(&is_canceled);
+        budget.cancel_if(&is_canceled)?;
         let mut found = self
             .scanner
             .find(job.namespace, selectors, range, None, Purpose::Labels, &mut budget)

@@ -124,12 +124,12 @@ impl WindowManager {
         &'a self,
         pending: &CoreRequest<impl Request>,
         is_canceled: &'a dyn Fn() -> bool,
-    ) -> ReadBudget<'a> {
+    ) -> Result<ReadBudget<'a>, FetchError> {
         let mut budget = self.scanner.read_budget(pending.deadline()).await;
-        budget.cancel_if(is_canceled);
+        budget.cancel_if(is_canceled)?;
         // Otherwise a node at its memory limit would never catch up.
         budget.ignore_memory_limit();
-        budget
+        Ok(budget)
     }
 
     /// Adds the series whose summaries are in memory. Returns whether those stayed usable.
@@ -140,7 +140,7 @@ impl WindowManager {
         deliver: &mut impl AsyncFnMut(WindowValues) -> Result<(), E>,
     ) -> Result<bool, FetchError> {
         let is_canceled = || pending.reply.is_abandoned();
-        let mut budget = self.budget_for(pending, &is_canceled).await;
+        let mut budget = self.budget_for(pending, &is_canceled).await?;
         let shards = pending.request.read.shards.as_deref();
         let mut values = WindowValues::default();
 
@@ -170,7 +170,7 @@ impl WindowManager {
     ) -> Result<(), FetchError> {
         let read = &pending.request.read;
         let is_canceled = || pending.reply.is_abandoned();
-        let budget = self.budget_for(pending, &is_canceled).await;
+        let budget = self.budget_for(pending, &is_canceled).await?;
         let scope = Scope { shards: read.shards.as_deref(), second };
         let selectors = [matchers];
         let mut series =
