@@ -142,6 +142,14 @@ impl QueryTurn {
         }
     }
 
+    /// Lets others run after work that held no turn, and begins a new slice of such work.
+    pub async fn give_way(&mut self) {
+        // Otherwise the time since the last turn would count as that of other tasks.
+        self.turns.ended.set(time::now());
+        self.next().await;
+        self.end();
+    }
+
     /// Ends this turn and waits for the next.
     pub async fn next(&mut self) {
         self.end();

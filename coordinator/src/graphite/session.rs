@@ -122,8 +122,7 @@ impl<'a> Session<'a> {
             return Ok(());
         }
 
-        turn.next().await;
-        turn.end();
+        turn.give_way().await;
         self.turn.set(Some(turn));
         if time::now() > self.permit.deadline() {
             return Err(self.fail(CoordinatorError::Timeout));

@@ -79,3 +79,18 @@ fn a_canceled_query_releases_its_turn() {
         time::timeout(Duration::from_secs(180), turns.begin()).await.unwrap();
     });
 }
+
+#[test]
+fn other_tasks_run_between_long_slices_of_work_that_holds_no_turn() {
+    run(async {
+        let mut turn = QueryTurns::default().begin().await;
+        turn.end();
+
+        let write = spawn_join(async {});
+        for _ in 0..10 {
+            work(2 * OTHERS_MAX);
+            turn.give_way().await;
+        }
+        assert!(write.is_finished());
+    });
+}
