@@ -1,7 +1,7 @@
-//! The one admission of all reads: queries, searches, remote reads, exports and cardinality.
+//! The memory check of all reads: queries, searches, remote reads, exports and cardinality.
 //!
 //! A read that has begun checks the memory limit again between its time slices. The reads of
-//! clients are also listed, and can be canceled ([`crate::queries`]).
+//! clients are also listed ([`crate::queries`]) and limited in number ([`crate::admission`]).
 
 use crate::CoordinatorError;
 use m3_dbnode::DbNode;

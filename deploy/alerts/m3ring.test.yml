@@ -149,6 +149,8 @@ tests:
       # Lag behind a node that is down does not fire a second alert.
       - {series: 'm3ring_peer_up{instance="left",peer="b"}', values: '0x60'}
       - {series: 'm3ring_replica_behind_seconds{instance="left",peer="b"}', values: '0+60x60'}
+      # Reads that avoid a peer need no hedges.
+      - {series: 'm3ring_peer_avoided{instance="avoiding",peer="b"}', values: '1x60'}
       # A node with every fault.
       - {series: 'm3ring_peer_up{instance="ill",peer="b"}', values: '0x60'}
       - {series: 'm3ring_peer_up{instance="ill",peer="c"}', values: '0x60'}
@@ -174,6 +176,7 @@ tests:
           - {labels: '{alertname="M3ringEtcdAway",instance="ill"}', value: 1}
           - {labels: '{alertname="M3ringClocksApart",instance="ill"}', value: 1}
           - {labels: '{alertname="M3ringReplicaSlow",instance="ill"}', value: 1}
+          - {labels: '{alertname="M3ringReplicaSlow",instance="avoiding"}', value: 1}
           - {labels: '{alertname="M3ringMoveStuck",instance="ill"}', value: 1}
           - {labels: '{alertname="M3ringMoveTargetDown",instance="ill"}', value: 1}
 

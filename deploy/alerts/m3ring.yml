@@ -722,12 +722,12 @@ groups:
           runbook: docs/cluster.md#failure-recovery
           runbook_url: http://localhost:7201/?view=docs&page=cluster&section=failure-recovery
       - alert: M3ringReplicaSlow
-        expr: rate(m3ring_read_hedges_total{result="won"}[10m]) > 0.1
+        expr: rate(m3ring_read_hedges_total{result="won"}[10m]) > 0.1 or avg_over_time(m3ring_peer_avoided[10m]) > 0.5
         for: 30m
         labels: {severity: info}
         annotations:
-          summary: "Queries to {{ $labels.instance }} keep hedging to other replicas."
-          description: "One node responds far more slowly than the others. Results are complete, but cost more. A query with trace=1 shows which nodes responded."
+          summary: "Queries to {{ $labels.instance }} keep avoiding a slow replica."
+          description: "One node responds far more slowly than the others. Results are complete, but cost more. m3ring cluster status names it, and a query with trace=1 shows which nodes responded."
           runbook: docs/cluster.md#failure-recovery
           runbook_url: http://localhost:7201/?view=docs&page=cluster&section=failure-recovery
       - alert: M3ringMoveStuck

@@ -18,7 +18,7 @@ fn queries_beyond_capacity_get_429_with_retry_after_and_writes_go_on() {
         wait_until("queries are rejected", || {
             let response = client.query("count(load + load)", now as f64 / 1e3);
             if response.status == 429 {
-                assert_eq!(response.header("Retry-After"), Some("5"));
+                assert_eq!(response.header("retry-after"), Some("5"));
                 assert_contains(&response.text(), &["overloaded", "coordinator.query.concurrency"]);
                 shed.fetch_add(1, SeqCst);
                 client.write("beside", &[(now, 1.0)]).expect(200);

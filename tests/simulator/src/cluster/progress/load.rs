@@ -68,8 +68,8 @@ impl Load {
         let mut client = node.client();
         // Only old samples are in the bucket. With windows, so long a range would read those.
         let minutes = if sim.plan.has_bucket { 540 } else { 10 };
-        let counts =
-            (0..selectors).map(|at| format!("count(max_over_time(simulated[{}m]))", minutes + at));
+        let counts = (0..selectors)
+            .map(|at| format!("count(count_over_time(simulated[{}m]))", minutes + at));
         let path = format!("/api/v1/query?query={}", Vec::from_iter(counts).join("%2B"));
         let wanted = selectors * writers::SERIES * sim.machines.len() as u64;
 
