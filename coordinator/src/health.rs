@@ -14,7 +14,7 @@ use crate::rpc::HealthReport;
 use arc_swap::ArcSwap;
 use m3_cluster::topology::Penalty;
 use m3_io::time::Monotonic;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 pub(crate) use write_latency::WriteLatency;
@@ -31,11 +31,13 @@ const AVOIDED_FACTOR: u32 = 4;
 /// The longest time, which an error gets at once. Only then does the status name the replica.
 const AVOIDED_MAX: Duration = Duration::from_secs(30);
 
+/// A primary that some node does not reach lacks its latest writes, and has to merge samples.
+const MISSES_WRITES: u32 = 1;
 // A second replica mostly just lists its journal, so an impaired one does less harm there.
-const IMPAIRED_SECOND: u32 = 1;
-const IMPAIRED_PRIMARY: u32 = 2;
+const IMPAIRED_SECOND: u32 = 2;
+const IMPAIRED_PRIMARY: u32 = 4;
 /// In a search, a second replica also calls its primary.
-const NO_LINK_BACK: u32 = 4;
+const NO_LINK_BACK: u32 = 8;
 const NO_LINK: u32 = 1000;
 
 /// What a read has shown of a replica.
@@ -71,6 +73,8 @@ struct NodeHealth {
     incarnation: Option<u64>,
     report: HealthReport,
     has_slow_writes: bool,
+    /// Whether some other node has no link to it.
+    is_unreached: bool,
     avoidance: Option<Avoidance>,
 }
 
@@ -115,7 +119,6 @@ impl Health {
                 health.avoidance = None;
             }
             health.report.clone_from(report);
-            compare_writes(nodes);
         });
     }
 
@@ -164,14 +167,19 @@ impl Health {
     ) -> T {
         let nodes = self.nodes.load();
         let penalty = |primary: &str, replica: &str| {
-            let is_impaired = nodes.get(replica).is_some_and(|health| health.is_impaired(now));
-            let impaired = if primary == replica { IMPAIRED_PRIMARY } else { IMPAIRED_SECOND };
-            impaired * u32::from(is_impaired)
+            let Some(health) = nodes.get(replica) else { return 0 };
+            let impaired = u32::from(health.is_impaired(now));
+            if primary == replica {
+                return IMPAIRED_PRIMARY * impaired
+                    + MISSES_WRITES * u32::from(health.is_unreached);
+            }
+
+            IMPAIRED_SECOND * impaired
                 + NO_LINK * u32::from(lacks_link(&nodes, primary, replica))
                 + NO_LINK_BACK * u32::from(lacks_link(&nodes, replica, primary))
         };
 
-        let is_healthy = |of: &NodeHealth| !of.is_impaired(now) && of.report.unreached.is_empty();
+        let is_healthy = |of: &NodeHealth| !of.is_impaired(now) && !of.is_unreached;
         plan(if nodes.values().all(is_healthy) { None } else { Some(&penalty) })
     }
 
@@ -186,6 +194,8 @@ impl Health {
         self.nodes.rcu(|nodes| {
             let mut nodes = Nodes::clone(nodes);
             change(&mut nodes);
+            compare_writes(&mut nodes);
+            mark_unreached(&mut nodes);
             nodes
         });
     }
@@ -193,6 +203,14 @@ impl Health {
 
 fn lacks_link(nodes: &Nodes, from: &str, to: &str) -> bool {
     nodes.get(from).is_some_and(|health| health.report.unreached.iter().any(|peer| peer == to))
+}
+
+fn mark_unreached(nodes: &mut Nodes) {
+    let unreached = nodes.values().flat_map(|health| health.report.unreached.iter().cloned());
+    let unreached = BTreeSet::from_iter(unreached);
+    for (node, health) in nodes {
+        health.is_unreached = unreached.contains(&**node);
+    }
 }
 
 /// Marks the nodes whose writes take far longer than the median. Under a load that slows all of
