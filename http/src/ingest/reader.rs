@@ -328,7 +328,7 @@ impl BodyReader {
     ) -> Result<ValidatedBody, ApiError> {
         let limit = self.limits.decoded_bytes;
         if body.len() > limit && limit < self.settings.body_decoded_bytes_max {
-            return Err(ApiError::new(ErrorKind::TooLarge, "the body is too large for a core"));
+            return Err(too_large_for_core());
         }
 
         let (mut batch, decoded) = self.within(body.len(), |limits, batch| {
@@ -376,16 +376,19 @@ impl BodyReader {
         }
     }
 
+    const fn is_on_core(&self) -> bool {
+        self.limits.samples == CORE_LIMITS.samples
+    }
+
     /// Whether a body that was too large for `bytes` may fit into more. On a core the cause may be
     /// [`CORE_LIMITS`] instead, so a lack of memory for the retry must not reject the body.
     fn may_retry(&self, bytes: usize, batch: &WriteBatch) -> bool {
         let bytes_max = self.settings.body_decoded_bytes_max;
-        let is_on_core = self.limits.samples == CORE_LIMITS.samples;
         let has_room =
             || self.settings.budget.has_room(2 * bytes_max.min(bytes * USUAL_GROWTH) as u64);
         bytes < bytes_max
             && batch.samples.len() < self.limits.samples
-            && (!is_on_core || has_room())
+            && (!self.is_on_core() || has_room())
     }
 
     fn remote_write(&self, call: &WriteCall, body: &[u8], mode: Mode) -> Result<Body, ApiError> {
@@ -434,6 +437,10 @@ impl BodyReader {
     /// Applies the request's extra labels and the user's tenant labels.
     fn map_labels(&self, call: &WriteCall, batch: &mut WriteBatch) -> Result<(), ApiError> {
         let Some(map) = &call.map else { return Ok(()) };
+        if self.is_on_core() && map.work_for(batch) > CORE_LIMITS.samples {
+            return Err(too_large_for_core());
+        }
+
         let mut reservation = self.settings.budget.nothing();
         let bytes = map.bytes_for(batch).min(2 * self.limits.decoded_bytes as u64);
         if !reservation.extend(bytes) {
@@ -471,6 +478,10 @@ impl BodyReader {
             format!("a body of {} KiB after decompression is rejected for now", unpacked >> 10);
         ApiError::no_memory(&what, &self.settings.budget)
     }
+}
+
+fn too_large_for_core() -> ApiError {
+    ApiError::new(ErrorKind::TooLarge, "the body is too large to be decoded on a core")
 }
 
 /// Names the endpoints for text formats if a remote write failed to decompress because it is text.

@@ -185,6 +185,12 @@ impl TagMap {
         })
     }
 
+    /// How often [`Self::apply`] sets a label.
+    pub(super) fn work_for(&self, batch: &WriteBatch) -> usize {
+        let series = batch.samples.as_slice().chunk_by(|a, b| a.series == b.series).count();
+        (series + batch.exemplars.as_slice().len()) * self.0.len()
+    }
+
     /// Sets the labels on the exemplars of `batch`.
     pub fn apply_to_exemplars(&self, batch: &mut WriteBatch) {
         for SeriesExemplar { series, exemplar } in batch.exemplars.take() {

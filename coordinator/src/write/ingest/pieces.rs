@@ -5,8 +5,6 @@
 
 use super::Ingest;
 use m3_dbnode::request::WriteResponse;
-use m3_io::budget::WAIT_MAX;
-use m3_io::time;
 use m3_metric::{SeriesRef, WriteBatch};
 use std::ops::Range;
 
@@ -14,6 +12,8 @@ use std::ops::Range;
 const PIECE_SERIES_MAX: usize = 1 << 14;
 const PIECE_SAMPLES_MAX: usize = 1 << 17;
 const PIECE_LABEL_BYTES_MAX: usize = 8 << 20;
+/// The memory in which a flush sorts and indexes a series, apart from its labels.
+const FLUSH_BYTES_PER_SERIES: usize = 128;
 
 impl Ingest<'_> {
     /// Whether a batch with labels is for [`Self::write_in_pieces`].
@@ -26,8 +26,9 @@ impl Ingest<'_> {
 
     /// As [`Self::write_and_learn`]. It ends at the first piece that the sender has to retry.
     pub async fn write_in_pieces(&self, batch: &WriteBatch) -> WriteResponse {
-        let memory = &self.writer.shared.storage.memory;
-        let until = time::now().plus(WAIT_MAX);
+        let budget = self.writer.shared.storage.memory.budget();
+        // Otherwise one request fills the memory with series before a flush has made room.
+        let mut for_flush = budget.nothing();
         let mut response = WriteResponse::default();
         let mut piece = WriteBatch::default();
         let mut begin = 0;
@@ -42,15 +43,16 @@ impl Ingest<'_> {
             }
 
             m3_io::yield_now().await;
-            memory.budget().read_again();
+            let end = end_of_piece(batch, begin);
+            copy_piece(batch, begin..end, &mut piece);
+
+            budget.read_again();
             self.writer.node.flusher.update_relief();
-            if let Err(full) = memory.continue_write(until).await {
-                counts.unavailable.add(left, full.text);
+            if !for_flush.extend_soon(flush_bytes(&piece)).await {
+                counts.unavailable.add(left, budget.rejection("the write is rejected for now"));
                 break;
             }
 
-            let end = end_of_piece(batch, begin);
-            copy_piece(batch, begin..end, &mut piece);
             let written =
                 self.write_and_learn(std::mem::take(&mut piece), |spare| piece = spare).await;
             response.counts += written.counts;
@@ -59,6 +61,12 @@ impl Ingest<'_> {
         }
         response
     }
+}
+
+/// About how much memory a flush needs for a piece.
+fn flush_bytes(piece: &WriteBatch) -> u64 {
+    let series = piece.samples.as_slice().chunk_by(|a, b| a.series == b.series).count();
+    (series * FLUSH_BYTES_PER_SERIES + piece.buffer.len()) as u64
 }
 
 /// Where the piece ends that has at least the sample at `begin`.
