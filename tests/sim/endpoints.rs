@@ -4,8 +4,8 @@
 //! core may then work long without yielding. Afterwards a node with too little memory gets the same
 //! from several clients at once. It may reject them, but must stay near `memory.limit`.
 //!
-//! To save time, `http.bodyBytesMax` is 4 MiB. `M3RING_BODY_MIB=32` gives the default, and eight
-//! times as many stored series. `--nocapture` shows the counts.
+//! To save time, `http.bodyBytesMax` is 4 MiB, and the bounds are for that. `M3RING_BODY_MIB=32`
+//! measures at the default. `--nocapture` shows the counts.
 #![allow(clippy::print_stdout, reason = "the counts are for people")]
 
 mod admin;

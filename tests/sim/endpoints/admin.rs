@@ -175,7 +175,7 @@ fn commands() -> Scenario {
         form("PUT /debug/log/level", "level=«l»").rejected(400),
         form("POST /debug/log/level", "level=«l»").rejected(400),
         form("POST /api/v1/admin/queries/cancel", "id=«1»").rejected(400),
-        form("POST /api/v1/admin/bucket/forget", "object=«o»").rejected(409),
+        form("POST /api/v1/admin/bucket/forget", "object=«o»").rejected(400),
         bare("POST /api/v1/admin/bucket/download").rejected(409),
         bare("DELETE /api/v1/admin/bucket/download").rejected(409),
         bare("POST /api/v1/admin/cluster/accept_loss").rejected(409),

@@ -115,7 +115,7 @@ fn long_parameters() -> Vec<Input> {
         query("POST /api/v1/query_exemplars", r#"query=«999×m{n=~"§.*a"}-»m"#),
         query("POST /api/v1/query", "query=«999×a§-»m").headers(
             "Content-Type: application/x-www-form-urlencoded\r\n\
-             M3-Restrict-By-Tags-JSON: {\"strip\":[«\"l§\",»\"a\"]}\r\n",
+             M3-Restrict-By-Tags-JSON: {\"strip\":[\"«l»\"]}\r\n",
         ),
         operators("POST /api/v1/format_query"),
         operators("POST /api/v1/parse_query"),

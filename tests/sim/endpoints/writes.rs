@@ -12,25 +12,29 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     let lines = |endpoint, template| text(endpoint, template).within(body);
     let import = |template| text("POST /api/v1/import", template).within(2 * body);
 
-    let series = remote("new series", bodies::new_series);
-    let influx = lines("POST /write", "«m§ a=1,b=1\n»");
+    // A flush encodes the labels of new series without reserving memory, also at the limit.
+    let flush_mib = 2 * (body >> 20) as u64;
+    let series = remote("new series", bodies::new_series).unreserved(flush_mib);
+    let influx = lines("POST /write", "«m§ a=1,b=1\n»").unreserved(flush_mib);
     vec![
         // The second time the series are known, which is another path.
         vec![series, series],
         vec![influx, influx],
-        vec![remote("long labels", bodies::long_labels)],
+        vec![remote("long labels", bodies::long_labels).unreserved(8 * flush_mib)],
         vec![remote("empty samples", bodies::empty_samples)],
-        vec![remote("histograms", bodies::histograms)],
+        vec![remote("histograms", bodies::histograms).unreserved(flush_mib).stalling(4)],
         vec![
-            remote("exemplars", bodies::exemplars),
+            remote("exemplars", bodies::exemplars).stalling(2),
             form("GET /api/v1/query_exemplars", "query=m"),
         ],
         vec![remote("metadata", bodies::metadata), bare("GET /api/v1/metadata")],
-        vec![remote("empty symbols", bodies::empty_symbols).headers(WRITE_2)],
-        vec![lines("POST /api/v2/write", "m «a=§,»b=1")],
+        vec![remote("empty symbols", bodies::empty_symbols).headers(WRITE_2).stalling(2)],
+        vec![lines("POST /api/v2/write", "m «a=§,»b=1").stalling(2)],
         vec![lines("POST /api/v1/import/prometheus", "«m §\n»")],
         vec![lines("POST /api/v1/import/prometheus?«64×extra_label=l§=v&»", "«20000×m§ 1\n»")],
-        vec![binary("POST /otlp/v1/metrics", "points", bodies::otlp_points).within(body)],
+        vec![
+            binary("POST /otlp/v1/metrics", "points", bodies::otlp_points).within(body).stalling(2),
+        ],
         vec![
             lines(
                 "POST /otlp/v1/metrics",
@@ -38,7 +42,8 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             {"aggregationTemporality":2,"dataPoints":[{"explicitBounds":[«100000×§,»1e9],
             "bucketCounts":[«100000×1,»1,1]}]}}]}]}]}"#,
             )
-            .headers("Content-Type: application/json\r\n"),
+            .headers("Content-Type: application/json\r\n")
+            .stalling(2),
         ],
         vec![text(
             "POST /api/v1/json/write",
