@@ -14,7 +14,7 @@
 //! For a user with a tenant restriction, a series is identified by the labels sent plus the tenant
 //! labels, so that the tenant labels have to be applied to new series only.
 //!
-//! A decoder cannot yield. So a reader [`BodyReader::for_core`] rejects large bodies, and its caller
+//! A decoder cannot yield. So [`BodyReader::for_core`] rejects large bodies, and its caller
 //! gives them to [`BodyReader::for_large_body`] on another thread.
 //!
 //! In every format, a sample without a timestamp gets the request's arrival time.
