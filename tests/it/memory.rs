@@ -43,8 +43,8 @@ fn stored(client: &mut Client, end_ms: i64) -> u64 {
 fn writes_beyond_the_memory_limit_wait_and_are_not_rejected() {
     const SENDERS: usize = 4;
     const REQUESTS: i64 = 15;
-    // The limit counts the program's code, of which an unoptimized build has 60 MiB resident.
-    let node = start_with("memory: { limit: 112MiB }\n", &["--cores", "0,1"]);
+    // The limit counts the program's code, of which an unoptimized build has 64 MiB resident.
+    let node = start_with("memory: { limit: 116MiB }\n", &["--cores", "0,1"]);
     let end_ms = now_ms();
     let first_ms = end_ms - REQUESTS * SAMPLES * 100;
 
