@@ -73,7 +73,7 @@ struct NodeHealth {
     incarnation: Option<u64>,
     report: HealthReport,
     has_slow_writes: bool,
-    /// Whether some other node has no link to it.
+    /// Whether it lacks a link to or from some node that runs.
     is_unreached: bool,
     avoidance: Option<Avoidance>,
 }
@@ -205,11 +205,19 @@ fn lacks_link(nodes: &Nodes, from: &str, to: &str) -> bool {
     nodes.get(from).is_some_and(|health| health.report.unreached.iter().any(|peer| peer == to))
 }
 
+/// Marks both ends of each missing link. A node that no other one reaches is simply down.
 fn mark_unreached(nodes: &mut Nodes) {
-    let unreached = nodes.values().flat_map(|health| health.report.unreached.iter().cloned());
-    let unreached = BTreeSet::from_iter(unreached);
+    let mut ends = BTreeSet::new();
+    for (node, health) in &*nodes {
+        for peer in &health.report.unreached {
+            if !nodes.keys().all(|other| lacks_link(nodes, other, peer)) {
+                ends.extend([node.to_string(), peer.clone()]);
+            }
+        }
+    }
+
     for (node, health) in nodes {
-        health.is_unreached = unreached.contains(&**node);
+        health.is_unreached = ends.contains(&**node);
     }
 }
 

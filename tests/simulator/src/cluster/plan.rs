@@ -538,6 +538,10 @@ impl Plan {
                 Duration::from_secs(rng.between(FREE_AFTER_S, 2 * FREE_AFTER_S));
             settings.flush.log_bytes_max = 1 << rng.between(6, 11);
         }
+        if matches!(self.moves, Moves::Scripted(Scenario::Progress(_))) && !self.has_bucket {
+            // The time of a query would depend on the number of files at that moment.
+            settings.flush.log_bytes_max = 1 << 20;
+        }
         if self.has_corruption {
             // So that what another replica has just missed is in a block file.
             settings.flush.log_bytes_max /= 16;

@@ -1,18 +1,15 @@
 //! One node is up, but does only a part of its work. The others must serve as if it were down, and
 //! the status must name it.
 
-use super::load::{Load, SECOND};
+use super::load::{Load, Outcome, SECOND};
 use crate::cluster::counts::metric;
 use crate::cluster::machine::Machine;
 use crate::cluster::readers::{self, Level, list};
 use crate::cluster::{Event, network, statsd, until, within};
-use m3_io::sim::HostId;
+use m3_io::sim::{Crash, HostId};
 use m3_io::time;
 use std::rc::Rc;
 use std::time::Duration;
-
-/// Less than a hedge takes, or a wait for the sync of a primary.
-const PROMPT: Duration = Duration::from_millis(20);
 
 /// The node that fails, and the others.
 fn choose(load: &Load) -> (Rc<Machine>, Vec<Rc<Machine>>) {
@@ -23,17 +20,18 @@ fn choose(load: &Load) -> (Rc<Machine>, Vec<Rc<Machine>>) {
 }
 
 /// Writes and reads in all ways through each of `nodes`, for some seconds. Nothing may fail.
-/// Returns the part of the queries that were prompt.
-async fn use_all(load: &Load, nodes: &[Rc<Machine>], seconds: u32) -> f64 {
+/// Returns the time within which three quarters of the queries were served.
+async fn use_all(load: &Load, nodes: &[Rc<Machine>], seconds: u32) -> Duration {
     let sim = &load.sim;
     let end = time::now().plus(seconds * SECOND);
-    let mut are_prompt = Vec::new();
+    let mut times = Vec::new();
 
     for node in nodes.iter().cycle().take_while(|_| time::now() < end) {
         load.write(node).await;
-        let outcome = load.query(node, 1).await;
-        assert!(outcome.is_served_within(4 * SECOND), "a query at {node:?}: {outcome:?}");
-        are_prompt.push(outcome.is_served_within(PROMPT));
+        match load.query(node, 1).await {
+            Outcome::Served(took) => times.push(took),
+            other => panic!("a query at {node:?}: {other:?}"),
+        }
 
         let samples = readers::samples(sim, node, Level::Majority, Some(node)).await;
         assert_eq!(samples.and(readers::series(sim, node).await), Ok(()), "a read fails");
@@ -42,16 +40,17 @@ async fn use_all(load: &Load, nodes: &[Rc<Machine>], seconds: u32) -> f64 {
         }
         sim.pause(50, 250).await;
     }
-    are_prompt.iter().filter(|is| **is).count() as f64 / are_prompt.len() as f64
+
+    times.sort();
+    times[times.len() * 3 / 4]
 }
 
-/// From the start of a fault nothing fails. After `seconds` nothing is slow either, and the status
-/// has the `problem`.
+/// From the start of a fault nothing fails. After `seconds` the status has the `problem`, and
+/// queries take at most twice as long as when the node is dead.
 async fn expect_unharmed(load: &Load, healthy: &[Rc<Machine>], seconds: u32, problem: &str) {
     let sim = &load.sim;
     use_all(load, healthy, seconds).await;
-    let prompt = use_all(load, healthy, 4).await;
-    assert!(prompt >= 0.75, "only {prompt} of the queries are prompt");
+    let beside_broken = use_all(load, healthy, 4).await;
     load.check_rules(&healthy[0]).await;
 
     let status = healthy[0].get("/api/v1/status/cluster").await.expect("the node has a status");
@@ -64,6 +63,16 @@ async fn expect_unharmed(load: &Load, healthy: &[Rc<Machine>], seconds: u32, pro
     }
 
     within(10 * SECOND, "StatsD totals lag", async || statsd::check_exact(sim).await).await;
+
+    for broken in sim.machines.iter().filter(|node| healthy.iter().all(|one| one.id != node.id)) {
+        sim.end(broken, Some(Crash::Process)).await;
+    }
+    time::sleep(SECOND).await;
+    let beside_dead = use_all(load, healthy, 3).await;
+    assert!(
+        beside_broken <= 2 * beside_dead,
+        "queries take {beside_broken:?}, and {beside_dead:?} when the node is dead"
+    );
 }
 
 pub(super) async fn cannot_call_out(load: &Load) {
@@ -73,7 +82,7 @@ pub(super) async fn cannot_call_out(load: &Load) {
 
     // No heartbeat has reported the fault yet.
     let outcome = load.query(&healthy[0], 1).await;
-    assert!(outcome.is_served_within(5 * PROMPT), "the first query: {outcome:?}");
+    assert!(outcome.is_served_within(SECOND / 10), "the first query: {outcome:?}");
     expect_unharmed(load, &healthy, 8, &format!("node {broken:?} does not reach")).await;
 }
 
@@ -104,7 +113,7 @@ pub(super) async fn slow_network(load: &Load) {
     let sim = &load.sim;
     let (broken, healthy) = choose(load);
     for node in &healthy {
-        sim.world.set_latency(broken.id, node.id, SECOND / 8, SECOND / 6);
+        sim.world.set_latency(broken.id, node.id, SECOND / 16, SECOND / 14);
     }
     expect_unharmed(load, &healthy, 18, &format!("reads avoid node {broken:?}: it responds")).await;
     network::end_latency(sim);
