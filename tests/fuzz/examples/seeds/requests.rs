@@ -97,8 +97,14 @@ pub(super) fn put_all() {
             MetadataResponse::Tags(tags),
         ),
     ] {
-        let search =
-            SearchLabels { namespace, selectors: selectors.clone(), start_ms, end_ms, want };
+        let search = SearchLabels {
+            namespace,
+            selectors: selectors.clone(),
+            start_ms,
+            end_ms,
+            want,
+            limit: None,
+        };
         let response = Ok((found, vec!["damaged".to_owned()]));
         put("requests", &format!("search_{name}"), &read_input(&search, response));
     }
