@@ -439,8 +439,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Number of queries that run at a time for the connections of one worker thread. It is divided
     /// among the clients or tenants that have any. Further queries wait.
     "coordinator.query.concurrency" => Count(query.concurrency, 1, 100_000);
-    /// Once a client's queries have been queuing for this long, those that would wait longer are
-    /// rejected with 429.
+    /// Time for which a client's queries may keep queuing. After it, those that would wait longer
+    /// are rejected with 429.
     "coordinator.query.queueDelay" => Duration(query.queue_delay, MILLISECOND, DAY);
     /// Queries that take longer than this are logged as slow; 0s means 1s.
     "coordinator.middleware.logging.threshold" => Duration(query.slow_after, Duration::ZERO, DAY);
