@@ -159,6 +159,7 @@ impl CallHandler {
             running_max: config.query.concurrency,
             delay: config.query.queue_delay,
             has_shards: config.role.has_shards() || !discovery.is_cluster(),
+            may_block: shared.settings.bucket.is_some() || !config.sites.remotes.is_empty(),
         });
         Self {
             admission,

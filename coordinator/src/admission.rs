@@ -3,7 +3,8 @@
 //! A core runs a limited number of reads, which it divides evenly among the clients that have any.
 //! A client's further reads wait in its queue. A burst is queued whole. But once a queue has not
 //! been empty for [`AdmissionLimits::delay`], it takes only as many reads as were completed in that
-//! time, and others are rejected. So the reads that run are completed, however many are sent.
+//! time, and others are rejected. Meanwhile the client also loses slots for as long as its reads
+//! take longer than that. So the reads that run are completed, however many are sent.
 //!
 //! The cost of a read is not known in advance, and a cheap one should not wait for expensive ones.
 //! So a read that resembles none of those that run gets a short *trial* outside the limit.
@@ -25,6 +26,8 @@ use std::time::Duration;
 
 /// The reads of one client that wait on a core, even in a burst.
 const QUEUED_MAX: usize = 1024;
+/// The slots that a client keeps however slow its reads are.
+const SLOTS_MIN: usize = 4;
 /// The reads of one client that run on a core without a slot, since they wait for other systems.
 const BLOCKED_MAX: usize = 1024;
 /// A read is blocked if for this long all reads together have used less than [`BUSY_MIN`].
@@ -45,6 +48,8 @@ pub struct AdmissionLimits {
     pub delay: Duration,
     /// Whether reads are evaluated on this node, so that idle cores show spare capacity.
     pub has_shards: bool,
+    /// Whether reads may wait for a bucket or another site.
+    pub may_block: bool,
 }
 
 /// A read is rejected because the node has more than it can complete.
@@ -93,6 +98,10 @@ struct Client {
     /// When the last reads were completed while others waited.
     completed: VecDeque<Monotonic>,
     trials: Semaphore,
+    /// When the queue last had no room for a read.
+    overflowed: Option<Monotonic>,
+    /// The slots of its share that it may not use.
+    withheld: usize,
 }
 
 impl Client {
@@ -105,6 +114,8 @@ impl Client {
             queued_since: Monotonic::default(),
             completed: VecDeque::new(),
             trials: Semaphore::new(TRIALS_MAX),
+            overflowed: None,
+            withheld: 0,
         }
     }
 
@@ -166,20 +177,33 @@ impl Admission {
                 client.queued_since = entered;
             }
             if client.queue.len() >= client.queued_max(share, self.limits.delay, entered) {
+                client.overflowed = Some(entered);
                 return State::Excess;
             }
             let admitted = Gate::new();
             client.queue.insert(number, (fingerprint, admitted.clone()));
             State::Queued(admitted)
         });
-        Ticket { admission: self, client, number, fingerprint, entered, state }
+        Ticket {
+            admission: self,
+            client,
+            number,
+            fingerprint,
+            entered,
+            begun: None,
+            is_completed: false,
+            state,
+        }
     }
 
     /// Calls `change` with a client and its share of the slots.
     fn change<T>(&self, client: u64, change: impl FnOnce(&mut Client, usize) -> T) -> T {
         let mut clients = self.clients.borrow_mut();
         let share = self.limits.running_max.div_ceil(clients.len());
-        change(clients.get_mut(&client).expect("a client stays while it has tickets"), share)
+        let client = clients.get_mut(&client).expect("a client stays while it has tickets");
+        client.withheld = client.withheld.min(share.saturating_sub(SLOTS_MIN));
+        let share = share - client.withheld;
+        change(client, share)
     }
 }
 
@@ -200,6 +224,9 @@ pub struct Ticket<'a> {
     number: u64,
     fingerprint: Fingerprint,
     entered: Monotonic,
+    /// When it began to run in its slot.
+    begun: Option<Monotonic>,
+    is_completed: bool,
     state: State,
 }
 
@@ -225,8 +252,10 @@ impl Ticket<'_> {
             State::Queued(admitted) => (admitted.clone(), self.wait_left(timeout)),
             _ => (Gate::new(), TRIAL_WAIT_MAX),
         };
+        // Beside fewer slots, trials run one at a time.
         let trials = self.change(|client, _| client.trials.clone());
-        let begins = time::timeout(wait_max, race(admitted.closed(), trials.acquire(1)));
+        let permits = self.change(|client, _| if client.withheld > 0 { TRIALS_MAX } else { 1 });
+        let begins = time::timeout(wait_max, race(admitted.closed(), trials.acquire(permits)));
         let Ok(Either::Right(permit)) = begins.await else { return None };
 
         match time::timeout(TRIAL, race(work.as_mut(), admitted.closed())).await.ok()? {
@@ -268,36 +297,56 @@ impl Ticket<'_> {
         &mut self,
         mut work: Pin<&mut impl Future<Output = Result<T, E>>>,
     ) -> Result<T, E> {
+        self.begun = Some(time::now());
         let result = match race(work.as_mut(), pin!(self.release_when_blocked())).await {
             Either::Left(result) => result,
             Either::Right(()) => return work.await,
         };
 
-        // Reads that time out must not make the queue longer.
-        self.change(|client, _| {
-            if result.is_ok() && !client.queue.is_empty() {
-                if client.completed.len() == QUEUED_MAX {
-                    client.completed.pop_front();
-                }
-                client.completed.push_back(time::now());
-            }
-        });
+        self.is_completed = result.is_ok();
         result
+    }
+
+    /// Adapts the client's queue and slots to a read that ends after `took` in its slot.
+    fn adapt(&self, client: &mut Client, took: Duration, now: Monotonic) {
+        let AdmissionLimits { delay, has_shards, .. } = self.admission.limits;
+
+        // Reads that time out must not make the queue longer.
+        if self.is_completed && !client.queue.is_empty() {
+            if client.completed.len() == QUEUED_MAX {
+                client.completed.pop_front();
+            }
+            client.completed.push_back(now);
+        }
+
+        // Without shards, a slow read that succeeds may only have waited for a distant system.
+        let is_slow = took > delay && (has_shards || !self.is_completed);
+        let is_shedding = client.overflowed.is_some_and(|at| now.since(at) < took);
+        if is_slow && is_shedding {
+            client.withheld += 1;
+        } else if self.is_completed {
+            client.withheld = client.withheld.saturating_sub(1);
+        }
     }
 
     /// Gives up the slot of a read that waits for the bucket or another site while the core idles.
     async fn release_when_blocked(&mut self) {
         let Admission { turns, limits, .. } = self.admission;
+        if !limits.has_shards || !limits.may_block {
+            return std::future::pending().await;
+        }
+
         loop {
             let before = turns.busy();
             time::sleep(BLOCKED_AFTER).await;
-            let is_idle = limits.has_shards && turns.busy() - before < BUSY_MIN;
+            let is_idle = turns.busy() - before < BUSY_MIN;
             if is_idle && self.change(|client, _| client.blocked < BLOCKED_MAX) {
                 break;
             }
         }
 
         self.state = State::Blocked;
+        self.begun = None;
         self.change(|client, share| {
             client.blocked += 1;
             client.running.remove(&self.number);
@@ -308,6 +357,11 @@ impl Ticket<'_> {
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
+        if let Some(begun) = self.begun {
+            let now = time::now();
+            self.change(|client, _| self.adapt(client, now.since(begun), now));
+        }
+
         let tickets = self.change(|client, share| {
             client.blocked -= usize::from(matches!(self.state, State::Blocked));
             client.running.remove(&self.number);

@@ -36,7 +36,7 @@ pub struct QueryTurns {
 }
 
 impl QueryTurns {
-    /// How long all turns so far have taken.
+    /// How long queries have run so far, or have given way to other work.
     #[must_use]
     pub fn busy(&self) -> Duration {
         self.busy.get()
@@ -85,6 +85,7 @@ impl QueryTurns {
 
             give_way(OTHERS_MAX).await;
             self.others_ran.set(time::now());
+            self.busy.update(|busy| busy + self.others_ran.get().since(now));
             // New queries arrive while others run, and need not wait for one more slice.
             if !ticket.release_if_overtaken() {
                 return self.others_ran.get();
@@ -146,6 +147,7 @@ impl QueryTurn {
     pub async fn give_way(&mut self) {
         // Otherwise the time since the last turn would count as that of other tasks.
         self.turns.ended.set(time::now());
+        self.turns.busy.update(|busy| busy + SLICE);
         self.next().await;
         self.end();
     }

@@ -9,11 +9,11 @@ use std::rc::Rc;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const SLOTS: usize = 4;
 
-fn simulate(has_shards: bool, test: impl AsyncFnOnce(Rc<Admission>) + 'static) {
+fn simulate(running_max: usize, may_block: bool, test: impl AsyncFnOnce(Rc<Admission>) + 'static) {
     let world = World::new(0);
     world.enter(|| {
         let delay = Duration::from_secs(1);
-        let limits = AdmissionLimits { running_max: SLOTS, delay, has_shards };
+        let limits = AdmissionLimits { running_max, delay, has_shards: true, may_block };
         let admission = Rc::new(Admission::new(limits, QueryTurns::default()));
         let tested = spawn_join(async move { test(admission).await });
         world.run(|| !tested.is_finished());
@@ -44,7 +44,7 @@ fn read(admission: &Rc<Admission>, client: u64, cost_ms: u64) -> JoinHandle<Resu
 
 #[test]
 fn a_burst_is_served_whole() {
-    simulate(false, async |admission| {
+    simulate(SLOTS, false, async |admission| {
         for one in Vec::from_iter((0..400).map(|_| read(&admission, 1, 100))) {
             assert!(one.await.is_ok_and(|ms| ms < 10_100));
         }
@@ -54,7 +54,7 @@ fn a_burst_is_served_whole() {
 
 #[test]
 fn lasting_overload_is_rejected_at_once_and_the_rest_is_served_soon() {
-    simulate(false, async |admission| {
+    simulate(SLOTS, false, async |admission| {
         // The capacity is 40 reads a second, and 125 are sent for 20 seconds.
         let mut reads = Vec::new();
         for _ in 0..2500 {
@@ -74,7 +74,7 @@ fn lasting_overload_is_rejected_at_once_and_the_rest_is_served_soon() {
 
 #[test]
 fn expensive_reads_delay_neither_another_client_nor_a_cheap_read() {
-    simulate(false, async |admission| {
+    simulate(SLOTS, false, async |admission| {
         let _flood = Vec::from_iter((0..100).map(|_| read(&admission, 1, 20_000)));
         time::sleep(Duration::from_secs(5)).await;
 
@@ -87,9 +87,25 @@ fn expensive_reads_delay_neither_another_client_nor_a_cheap_read() {
 
 #[test]
 fn reads_that_leave_the_core_idle_make_room_for_others() {
-    simulate(true, async |admission| {
+    simulate(SLOTS, true, async |admission| {
         for one in Vec::from_iter((0..3 * SLOTS).map(|_| read(&admission, 1, 20_000))) {
             assert!(one.await.is_ok_and(|ms| ms < 22_100));
         }
+    });
+}
+
+#[test]
+fn fewer_slow_reads_run_at_once_while_others_are_rejected() {
+    simulate(16, false, async |admission| {
+        let running_after = async |cost_ms| {
+            for _ in 0..2000 {
+                read(&admission, 1, cost_ms);
+                time::sleep(Duration::from_millis(10)).await;
+            }
+            admission.change(1, |client, _| client.running.len())
+        };
+
+        assert_eq!(running_after(3000).await, SLOTS_MIN);
+        assert_eq!(running_after(600).await, 16);
     });
 }
