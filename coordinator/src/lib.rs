@@ -31,6 +31,7 @@ pub mod relabel;
 pub mod remote;
 pub mod replica;
 pub mod request;
+mod restriction;
 pub mod result_cache;
 pub mod routes;
 pub mod rpc;

@@ -5,7 +5,6 @@
 
 mod cached;
 mod remote_read;
-pub(crate) mod restriction;
 mod sites;
 mod steps;
 mod trace;
@@ -19,6 +18,7 @@ use crate::remote::wire::{FragmentResult, FragmentsRequest, FragmentsResponse};
 use crate::request::{
     FetchOptions, Limited, Notes, QueryCost, QueryOutput, QueryRequest, RESOLUTION_WARNING,
 };
+use crate::restriction::restrict;
 use crate::result_cache::{Change, Changes};
 use crate::shared::Shared;
 use crate::stats::CallStats;
@@ -33,7 +33,6 @@ use m3_metric::value::Value;
 use m3_metric::{Histogram, Span, slices};
 use m3_query::promql;
 use m3_query::{Evaluation, Fragment, Partial, Plan, QueryError, QueryParams, Step};
-use restriction::restrict;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;

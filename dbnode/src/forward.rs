@@ -9,7 +9,8 @@
 
 mod backlog;
 
-pub use backlog::{BacklogRequest, TenantSpan, ThrottledTenant};
+pub use crate::throttled::{TenantSpan, ThrottledTenant};
+pub use backlog::BacklogRequest;
 
 use crate::downsample::Spans;
 use backlog::Backlogs;

@@ -25,6 +25,7 @@ pub mod shared;
 pub mod snapshots;
 pub mod storage;
 pub mod tenant;
+mod throttled;
 pub mod trace;
 pub mod turn;
 pub mod wire;

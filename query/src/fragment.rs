@@ -9,6 +9,7 @@
 //! nodes.
 
 use crate::annotation::{Annotations, Pos};
+use crate::counts::StepCounts;
 use crate::extended::{ExtendedCall, WindowOutput};
 use crate::fold::{Fold, Grouping};
 use crate::matrix::{Grid, RawRow, Row};
@@ -25,8 +26,8 @@ mod mixed;
 mod starts;
 mod wire;
 
-pub use cost::SampleCounts;
-pub(crate) use cost::{Counting, StepCounts};
+pub use crate::counts::SampleCounts;
+pub(crate) use cost::Counting;
 pub use eval::FragmentEval;
 pub(crate) use eval::looks_like_counter;
 

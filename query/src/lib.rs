@@ -10,6 +10,7 @@
 mod aggregate;
 mod annotation;
 mod binary;
+mod counts;
 mod error;
 pub mod eval;
 mod extended;

@@ -1,8 +1,8 @@
 //! Work in slices: a node's evaluation is a sequence of small pieces and can stop between them.
 
 use crate::annotation::Annotations;
+use crate::counts::StepCounts;
 use crate::error::QueryError;
-use crate::fragment::StepCounts;
 use crate::matrix::Data;
 use m3_metric::go_regex::{Budget, TooExpensive};
 use m3_metric::slices;

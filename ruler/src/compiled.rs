@@ -10,18 +10,17 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use m3_metric::go_regex::compile_cost;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::{Labels, MatchOp};
 use m3_query::promql::{self, Expr};
 use twox_hash::XxHash64;
 
 use crate::file::{Group, Rule, RuleKind};
-use crate::group::{ALERT_NAME, Settings};
-use crate::limits::ERROR_CHARS_MAX;
+use crate::limits::{ERROR_CHARS_MAX, OUTAGE_TOLERANCE_MS, patterns_cost};
 use crate::memory::{Account, ENTRY_BYTES, NoMemory, map_bytes};
-use crate::status::label_map;
 use crate::template;
+
+pub(crate) const ALERT_NAME: &str = "alertname";
 
 /// A group's task on its leader, and its metrics.
 const GROUP_BYTES: usize = 16 << 10;
@@ -148,19 +147,12 @@ impl CompiledGroup {
 fn header_bytes(group: &Group) -> usize {
     let is_filled = group.rules.iter().any(|rule| rule.kind == RuleKind::Recording);
     let interval_ms = group.interval_ms.filter(|_| is_filled);
-    let missed_turns = interval_ms.map_or(0, |ms| Settings::default().outage_tolerance_ms / ms);
+    let missed_turns = interval_ms.map_or(0, |ms| OUTAGE_TOLERANCE_MS / ms);
 
     GROUP_BYTES
         + NAME_COPIES * group.name.len()
         + map_bytes(&group.labels)
         + MISSED_TURN_BYTES * missed_turns as usize
-}
-
-/// The work of compiling the regular expressions in the selectors of `expr`.
-pub(crate) fn patterns_cost(expr: &Expr) -> usize {
-    let matchers = expr.selectors().into_iter().flat_map(|selector| selector.to_matchers());
-    let patterns = matchers.filter(|one| matches!(one.op, MatchOp::Regex | MatchOp::NotRegex));
-    patterns.map(|one| compile_cost(&one.value) as usize).sum()
 }
 
 fn hash(value: &impl Hash) -> u64 {
@@ -206,7 +198,7 @@ impl CompiledRule {
         } else {
             fixed_labels.insert(METRIC_NAME.into(), source.name.clone());
         }
-        fixed_labels.extend(label_map(tenant));
+        fixed_labels.extend(tenant.iter().map(|(name, value)| (name.into(), value.into())));
 
         let maps_bytes = map_bytes(&source.labels) + map_bytes(&source.annotations);
         let status_bytes = RULE_BYTES + source.name.len() + query.len() + maps_bytes;

@@ -18,11 +18,11 @@ use std::sync::Arc;
 use m3_metric::Labels;
 
 pub use crate::backend::{Backend, BackendError, Notification, QueryResult, Sample};
-use crate::compiled::CompiledGroup;
+use crate::compiled::{ALERT_NAME, CompiledGroup};
+use crate::limits::OUTAGE_TOLERANCE_MS;
 use crate::memory::{Account, Charge, NoMemory};
 use crate::schedule::{Grid, group_hash};
 use crate::status::{GroupStatus, NEVER, rfc3339, seconds};
-pub(crate) use alert::ALERT_NAME;
 use alert::{Alerts, Instance};
 use rule::{ActiveRule, RuleState};
 use turn::Turn;
@@ -65,7 +65,7 @@ impl Default for Settings {
             external_labels: Labels::default(),
             external_url: String::new(),
             resend_delay_ms: 60_000,
-            outage_tolerance_ms: 3_600_000,
+            outage_tolerance_ms: OUTAGE_TOLERANCE_MS,
             lookback_ms: 300_000,
         }
     }
@@ -290,6 +290,36 @@ impl GroupState {
         backend: &impl Backend,
     ) -> Result<(), RuleError> {
         restore::restore_alerts(&self.definition(), time_ms, backend).await
+    }
+
+    #[must_use]
+    pub fn has_pending_alerts(&self) -> bool {
+        let is_pending = |rule: &ActiveRule| {
+            rule.state.borrow().alerts.active.values().any(|alert| !alert.is_firing())
+        };
+        self.definition().rules.iter().any(is_pending)
+    }
+
+    /// Reads the stored alerts into `stored`, a new state of this group, and fires the pending
+    /// alerts that another leader has fired.
+    pub async fn adopt_firing(
+        &self,
+        stored: &Self,
+        time_ms: i64,
+        backend: &impl Backend,
+    ) -> Result<(), RuleError> {
+        let stored = stored.definition();
+        restore::restore_alerts(&stored, time_ms, backend).await?;
+
+        let group = self.definition();
+        // The rules do not correspond after an edit.
+        if Arc::ptr_eq(&group.compiled, &stored.compiled) {
+            for (rule, other) in group.rules.iter().zip(&stored.rules) {
+                backend.pause().await;
+                rule.state.borrow_mut().alerts.adopt_firing(&other.state.borrow().alerts);
+            }
+        }
+        Ok(())
     }
 
     /// Runs the recording rules for a turn that was missed or failed, and tells whether all

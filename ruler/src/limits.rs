@@ -1,5 +1,9 @@
 //! The limits of rule files and of their evaluation.
 
+use m3_metric::MatchOp;
+use m3_metric::go_regex::compile_cost;
+use m3_query::promql::Expr;
+
 /// The size of a rule file. 10,000 rules with long annotations take about half of it.
 pub const FILE_BYTES_MAX: usize = 16 << 20;
 /// The memory that a file's YAML may take once its aliases are replaced.
@@ -21,3 +25,13 @@ pub const ERROR_CHARS_MAX: usize = 1_000;
 /// The cost of all regular expressions in a group of the configuration API. Parsing compiles them,
 /// which takes up to a microsecond for each unit, and other edits wait meanwhile.
 pub const GROUP_PATTERNS_COST_MAX: usize = 2_500_000;
+
+/// The default of `ruler.outageTolerance`.
+pub(crate) const OUTAGE_TOLERANCE_MS: i64 = 3_600_000;
+
+/// The work of compiling the regular expressions in the selectors of `expr`.
+pub(crate) fn patterns_cost(expr: &Expr) -> usize {
+    let matchers = expr.selectors().into_iter().flat_map(|selector| selector.to_matchers());
+    let patterns = matchers.filter(|one| matches!(one.op, MatchOp::Regex | MatchOp::NotRegex));
+    patterns.map(|one| compile_cost(&one.value) as usize).sum()
+}

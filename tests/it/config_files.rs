@@ -624,9 +624,10 @@ fn a_mistake_in_a_file_without_sections_is_named_as_it_stands_there() {
         ),
         (
             "query: 5\n",
-            "c.yml:1: query is \"5\", expected keys such as consolidation, defaultEngine, dialect, \
-          keepMetricNames, prometheus, requireLabelsEndpointStartEndTime, \
-          requireSeriesEndpointStartEndTime, restrictTags, timeout",
+            "c.yml:1: query is \"5\", expected keys such as concurrency, consolidation, \
+          defaultEngine, dialect, keepMetricNames, prometheus, queueDelay, \
+          requireLabelsEndpointStartEndTime, requireSeriesEndpointStartEndTime, \
+          restrictTags, timeout",
         ),
         (
             "query:\n  restrictTags:\n    match: [{name: a, kind: b}]\n",

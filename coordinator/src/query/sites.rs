@@ -4,7 +4,6 @@
 //! are combined like those of cores. Otherwise raw series are merged and evaluated on this core.
 
 use super::remote_read::RawRead;
-use super::restriction::restrict;
 use super::{QueryEngine, warn_of_resolution};
 use crate::CoordinatorError;
 use crate::fetch::ReadContext;
@@ -14,6 +13,7 @@ use crate::remote::merge::DetailedSeries;
 use crate::remote::wire::{FragmentResult, FragmentsRequest, FragmentsResponse};
 use crate::remote::{RemoteCall, RemoteError, RemoteReply, SeriesQuery};
 use crate::request::{FetchOptions, Limited, Notes};
+use crate::restriction::restrict;
 use m3_dbnode::read_range::ReadRange;
 use m3_dbnode::request::QueryRead;
 use m3_io::time;

@@ -1,11 +1,11 @@
 //! Fetches series on a grid of steps, by the same path as the fragments of a PromQL query.
 
-use super::restriction::restrict;
 use super::{QueryEngine, for_other_sites};
 use crate::CoordinatorError;
 use crate::fetch::{ReadContext, ReadKind};
 use crate::remote::wire::FragmentsRequest;
 use crate::request::{Limited, Notes};
+use crate::restriction::restrict;
 use m3_query::{Partial, QueryParams, StepQuery};
 
 impl QueryEngine {

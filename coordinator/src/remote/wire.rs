@@ -7,8 +7,8 @@
 //! Both messages begin with the version. A response with nothing else declines.
 
 use crate::CoordinatorError;
-use crate::query::restriction::restrict;
 use crate::request::{Limited, Notes};
+use crate::restriction::restrict;
 use m3_dbnode::trace::FragmentSteps;
 use m3_graphite::limits::POINTS;
 use m3_metric::Matcher;

@@ -21,7 +21,7 @@
 //! ```
 
 use super::{Downsampler, late::WindowRun};
-use crate::forward::{TenantSpan, ThrottledTenant};
+use crate::throttled::{TenantSpan, ThrottledTenant};
 use m3_aggregator::{Observed, Slot};
 use m3_metric::{Hex, Labels, Sample};
 use m3_shard::CoreStore;

@@ -1,7 +1,8 @@
 //! Range functions at the root: over subqueries, and where arguments change from step to step.
 
+use crate::counts::StepCounts;
 use crate::error::QueryError;
-use crate::fragment::{Counting, StepCounts, looks_like_counter};
+use crate::fragment::{Counting, looks_like_counter};
 use crate::matrix::{Data, Grid, Histograms, RawRow, Row, merge_equal};
 use crate::samples::Floats;
 use crate::window::{MixedSeries, RangeCall, ScalarArg, Scratch, walk, walk_mixed};

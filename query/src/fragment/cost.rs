@@ -4,39 +4,13 @@
 //! which is what the function over it sees.
 
 use super::{Fragment, SeriesWork};
+use crate::counts::{SampleCounts, StepCounts};
 use crate::extended::WindowOutput;
 use crate::matrix::Row;
 use crate::samples::Floats;
 use crate::window::Windows;
 use m3_metric::Histogram;
 use m3_metric::sample::is_stale;
-use std::ops::AddAssign;
-
-/// Samples that a query used, or one step of it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SampleCounts {
-    /// Samples over all steps; a sample counts once for each step whose window contains it.
-    pub queryable: u64,
-    /// Samples read, each counted once.
-    pub read: u64,
-}
-
-impl AddAssign for SampleCounts {
-    fn add_assign(&mut self, other: Self) {
-        self.queryable = self.queryable.saturating_add(other.queryable);
-        self.read = self.read.saturating_add(other.read);
-    }
-}
-
-impl SampleCounts {
-    #[must_use]
-    pub fn sum(steps: &[Self]) -> Self {
-        steps.iter().fold(Self::default(), |mut sum, step| {
-            sum += *step;
-            sum
-        })
-    }
-}
 
 /// How the samples of a selector or a window count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,10 +38,6 @@ pub(super) const fn windows_of(work: &SeriesWork) -> Option<Windows> {
         _ => None,
     }
 }
-
-/// The samples of each step of a query.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct StepCounts(pub(super) Vec<SampleCounts>);
 
 impl StepCounts {
     /// Counts samples of `step`.

@@ -28,6 +28,8 @@ const REMOVE_ATTEMPTS_MAX: usize = 12;
 const SLEEP_MS_MAX: i64 = 10_000;
 /// After a longer pause of a core, the other nodes may have taken its node for dead.
 const PAUSE_MS_MAX: i64 = 2_000;
+/// For how many turns after an outage another node may still lead the group too.
+const OVERLAPPING_TURNS: u32 = 3;
 
 /// How long senders get for their backlog after an outage. Rules that ran sooner would take the
 /// missing samples for absent series.
@@ -258,6 +260,8 @@ struct Turns<'a> {
     had_outage: bool,
     /// Set while another node may have led the group: the state that is being read to find out.
     stored: Option<Rc<GroupState>>,
+    /// What is left of [`OVERLAPPING_TURNS`].
+    overlapping_turns: u32,
 }
 
 impl<'a> Turns<'a> {
@@ -273,6 +277,7 @@ impl<'a> Turns<'a> {
             was_failing: false,
             had_outage: false,
             stored: None,
+            overlapping_turns: 0,
         };
         // Recorded series may have ended long ago for lack of results, without any outage.
         if restored.alerts > 0 || !turns.missed.is_empty() {
@@ -351,6 +356,12 @@ impl<'a> Turns<'a> {
             if group.env.now_ms() < self.resumes_ms || group.has_ended() {
                 return;
             }
+        } else if self.overlapping_turns > 0 {
+            self.overlapping_turns -= 1;
+            self.adopt_firing(turn_ms).await;
+            if group.has_ended() {
+                return;
+            }
         }
 
         let counts = group.limited(group.state().evaluate(turn_ms, &backend)).await;
@@ -399,8 +410,25 @@ impl<'a> Turns<'a> {
         self.missed.extend(restored.missed_ms);
         if self.had_outage {
             self.wait_for_backlog();
+            self.overlapping_turns = OVERLAPPING_TURNS;
         }
         Ok(())
+    }
+
+    /// Two leaders may disagree on how long an alert was pending during an outage. If the other one
+    /// has fired it, it must not become pending again.
+    async fn adopt_firing(&self, turn_ms: i64) {
+        let group = self.group;
+        let state = group.state();
+        if !state.has_pending_alerts() {
+            return;
+        }
+
+        let stored = new_state(&group.env, &group.id, &group.definition.borrow());
+        let adopted = group.limited(state.adopt_firing(&stored, turn_ms, &group.backend())).await;
+        if let Err(error) = adopted {
+            tracing::debug!(file = group.id.file, group = group.id.name, %error, "alerts not read");
+        }
     }
 
     async fn fill(&mut self, turn_ms: i64) {

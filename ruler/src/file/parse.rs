@@ -12,10 +12,9 @@ use m3_query::promql;
 
 use super::yaml::{self, Content, Entry, Node};
 use super::{FileError, Group, Parsed, Problem, Reason, Rule, RuleKind};
-use crate::compiled::patterns_cost;
 use crate::limits::{
     FILE_ERRORS_MAX, FILE_EXPANDED_BYTES_MAX, GROUP_PATTERNS_COST_MAX, GROUPS_PER_FILE_MAX,
-    INTERVAL_MS_MIN, RULES_PER_GROUP_MAX,
+    INTERVAL_MS_MIN, RULES_PER_GROUP_MAX, patterns_cost,
 };
 use crate::template::{self, Template};
 

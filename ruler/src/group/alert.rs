@@ -16,7 +16,6 @@ use crate::status::{AlertState, AlertStatus, label_map, rfc3339, scientific};
 
 pub(super) const ALERTS: &str = "ALERTS";
 pub(super) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
-pub(crate) const ALERT_NAME: &str = "alertname";
 
 /// How long a resolved alert is resent, in case an Alertmanager missed it.
 const RESOLVED_RETENTION_MS: i64 = 15 * 60_000;
@@ -138,6 +137,18 @@ fn within_slice() -> impl FnMut(usize) -> bool {
 impl Alerts {
     pub(super) fn is_empty(&self) -> bool {
         self.active.is_empty() && self.resolved.is_empty()
+    }
+
+    /// Fires the pending alerts that have begun to fire in `other` while they were active here.
+    pub(super) fn adopt_firing(&mut self, other: &Self) {
+        for (labels, alert) in self.active.iter_mut().filter(|(_, alert)| !alert.is_firing()) {
+            if let Some(fired) = other.active.get(labels)
+                && fired.fired_ms >= Some(alert.active_ms)
+            {
+                alert.active_ms = alert.active_ms.min(fired.active_ms);
+                alert.fired_ms = fired.fired_ms;
+            }
+        }
     }
 
     /// Frees the nodes that empty maps keep, and returns the memory of the others.

@@ -11,8 +11,9 @@ use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Element;
 
 use super::Restorer;
+use crate::compiled::ALERT_NAME;
 use crate::file::RuleKind;
-use crate::group::alert::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE, Alert, Instance, state_series};
+use crate::group::alert::{ALERTS, ALERTS_FOR_STATE, Alert, Instance, state_series};
 use crate::group::evaluator::elements_bytes;
 use crate::group::rule::ActiveRule;
 use crate::group::{Backend, RuleError};
