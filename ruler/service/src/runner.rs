@@ -283,6 +283,12 @@ impl<'a> Turns<'a> {
         if restored.alerts > 0 || !turns.missed.is_empty() {
             turns.wait_for_backlog();
         }
+
+        // The gap has postponed the pending alerts here, but not on a leader that was cut off.
+        let has_gap = previous_ms - turns.completed_ms > group.grid().interval_ms();
+        if has_gap && restored.alerts > 0 && group.env.config().discovery.is_cluster() {
+            turns.overlapping_turns = OVERLAPPING_TURNS;
+        }
         turns
     }
 
