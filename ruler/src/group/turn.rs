@@ -88,7 +88,16 @@ impl<'a, B: Backend> Turn<'a, B> {
     }
 
     pub(super) async fn evaluate(mut self) -> Counts {
-        for rule in &self.group.rules {
+        let last = self.group.rules.iter().rposition(|rule| rule.is_recording());
+        for (index, rule) in self.group.rules.iter().enumerate() {
+            // The next leader finds missed turns by the gaps of the last rule, so those close last.
+            if self.is_fill && last == Some(index) {
+                self.flush().await;
+                if !self.unavailable.is_empty() {
+                    break;
+                }
+            }
+
             if rule.is_recording() || !self.is_fill {
                 self.backend.pause().await;
                 self.run(rule).await;

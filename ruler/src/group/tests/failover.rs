@@ -273,6 +273,36 @@ fn a_chained_rule_records_nothing_while_its_input_is_unavailable() {
 }
 
 #[test]
+fn the_next_leader_completes_a_turn_that_was_filled_in_part() {
+    let keys = "rules: [{record: a, expr: x}, {record: b, expr: y}]";
+    let world = World::new(&["x 1 2 3", "y 1 2 3"]);
+    let old = group(keys);
+    world.run(&old, 0..1);
+    world.run(&old, 2..3);
+    world.failing.set(Some("x"));
+    assert!(!block_on(old.fill(at(&old, 1), &world)));
+
+    world.failing.set(None);
+    assert_eq!(world.values("a", &take_over(&world, keys, 3).0, 0..3), "1 2 3");
+}
+
+#[test]
+fn a_postponed_alert_fires_once_another_leader_has_fired_it() {
+    let keys = "rules: [{alert: A, expr: x, for: 6m}]";
+    let world = World::new(&["x 1+0x9"]);
+    let old = group(keys);
+    world.run(&old, 0..1);
+    let (new, _) = take_over(&world, keys, 6);
+    assert_eq!(world.run(&new, 6..7), "");
+    assert_eq!(world.run(&old, 6..7), "6+A");
+
+    let stored = group(keys);
+    stored.update(&new.definition().compiled, Settings::default());
+    block_on(new.adopt_firing(&stored, at(&new, 7), &world)).unwrap();
+    assert_eq!(world.run(&new, 7..8), "7+A");
+}
+
+#[test]
 fn a_leader_that_is_paused_in_a_turn_sends_no_expired_alert() {
     let world = World::new(&["x 1"]);
     let group = group("rules: [{alert: A, expr: x}]");
