@@ -54,7 +54,9 @@ impl<'a, B: Backend> Restorer<'a, B> {
         let ended_ms = if has_ended { newest_ms } else { newest_ms - group.grid.interval_ms() };
         let complete_ms = written.iter().map(|one| one.sample_ms).fold(ended_ms, i64::min);
 
-        let labels = &last.series[0];
+        // The last rule is filled last, even if the newest turn has not reached it.
+        let filled_last = written.iter().max_by_key(|one| (position(one), one.sample_ms));
+        let labels = &filled_last.unwrap_or(last).series[0];
         let stored_ms = self.optional(self.read_sample_times(labels, oldest_ms).await)?;
         let mut missed_ms = self.optional(self.find_gaps(labels, &stored_ms, complete_ms).await)?;
         missed_ms.extend(group.grid.between(complete_ms + group.offset_ms, self.time_ms));

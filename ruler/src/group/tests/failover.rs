@@ -287,6 +287,20 @@ fn the_next_leader_completes_a_turn_that_was_filled_in_part() {
 }
 
 #[test]
+fn gaps_of_the_last_rule_are_found_although_the_newest_turn_lacks_it() {
+    let keys = "rules: [{record: a, expr: x}, {record: b, expr: y}]";
+    let world = World::new(&["x 1 2 3 4", "y 1 2 3 4"]);
+    let old = group(keys);
+    for turn in 0..4 {
+        world.failing.set((turn % 2 == 1).then_some("y"));
+        world.run(&old, turn..turn + 1);
+    }
+
+    world.failing.set(None);
+    assert_eq!(world.values("b", &take_over(&world, keys, 4).0, 0..4), "1 2 3 4");
+}
+
+#[test]
 fn a_postponed_alert_fires_once_another_leader_has_fired_it() {
     let keys = "rules: [{alert: A, expr: x, for: 6m}]";
     let world = World::new(&["x 1+0x9"]);
