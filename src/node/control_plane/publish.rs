@@ -196,8 +196,14 @@ impl ControlPlane {
     ) -> Result<(), ControlError> {
         let seen = cluster_store.published_checkpoint().await?;
         self.check_checkpoint(seen, "etcd", Some(port)).await?;
-        // The checkpoint of a former directory shows that there is something to restore.
-        let own = self.checkpoints().and_then(|all| all.own()).filter(|_| !self.has_lost());
+
+        // The checkpoint of a former directory shows that there is something to restore. While a
+        // placement is being adopted, the node may own its address and not know of its loss yet.
+        let has_lost = {
+            let _turn = cluster_store.changing.acquire(1).await;
+            self.has_lost()
+        };
+        let own = self.checkpoints().and_then(|all| all.own()).filter(|_| !has_lost);
         let own = own.ok_or(ControlError::NoCheckpoint)?;
         let key = cluster_store.checkpoint_key();
         let document = json!(own).to_string().into_bytes();

@@ -138,6 +138,12 @@ fn a_placement_that_is_created_wrongly_frees_nothing() {
     };
     create(1);
     cluster.node(0).wait_for_log("no move has copied them");
+    cluster.node(1).wait_for_log("a full member of the cluster");
+    assert_eq!(
+        cluster.node(1).metric("m3ring_cluster_unrecovered_loss"),
+        0.0,
+        "it has never had samples"
+    );
 
     // The shards move on, without the samples.
     let replace =
