@@ -7,7 +7,7 @@ use super::Searcher;
 use crate::CoordinatorError;
 use crate::request::{FetchOptions, NamesOutput, Notes, SeriesOutput, TagsOutput};
 use m3_dbnode::request::MetadataResponse;
-use m3_metric::slices::{self, Pace};
+use m3_metric::slices::{self, Keyed, Pace};
 
 /// A label's name and values.
 type Tag = (String, Vec<String>);
@@ -119,7 +119,7 @@ impl Searcher {
 }
 
 /// The items of all lists, sorted and each once.
-async fn union<T: Ord>(lists: Vec<Vec<T>>) -> Vec<T> {
+async fn union<T: Keyed>(lists: Vec<Vec<T>>) -> Vec<T> {
     let mut all = slices::concat(lists).await;
     slices::sort_distinct(&mut all).await;
     all
@@ -144,7 +144,7 @@ async fn union_of_tags(lists: Vec<Vec<Tag>>) -> Vec<Tag> {
 }
 
 /// As many of the sites' merged results as the request wants.
-async fn first_results<T: Ord>(fetch: &FetchOptions, mut of_sites: Vec<Vec<T>>) -> Vec<T> {
+async fn first_results<T: Keyed>(fetch: &FetchOptions, mut of_sites: Vec<Vec<T>>) -> Vec<T> {
     let mut all = if of_sites.len() == 1 { of_sites.remove(0) } else { union(of_sites).await };
     let most = fetch.results_max.and_then(|most| most.try_into().ok());
     slices::truncate(&mut all, most.unwrap_or(usize::MAX)).await;

@@ -13,7 +13,7 @@ use crate::recent::ReadKind;
 use crate::request::{CoreRequest, MetadataQuery, MetadataResponse, SearchLabels};
 use m3_index::ValueCursor;
 use m3_io::time;
-use m3_metric::slices::{self, ITEMS_PER_SLICE};
+use m3_metric::slices::{self, ITEMS_PER_SLICE, Keyed};
 use m3_metric::{Labels, Matcher};
 
 /// Memory overhead of a label name or value in a response, besides its text.
@@ -197,7 +197,7 @@ struct FirstResults<T> {
     capacity: usize,
 }
 
-impl<T: Ord> FirstResults<T> {
+impl<T: Keyed> FirstResults<T> {
     fn new(job: &SearchLabels, expected: usize) -> Self {
         let most = job.results_max();
         let capacity = expected.min(most.saturating_mul(2));
@@ -237,7 +237,9 @@ impl<T: Ord> FirstResults<T> {
     }
 
     async fn finish(mut self) -> Vec<T> {
-        self.reduce().await;
+        if self.sorted < self.items.len() {
+            self.reduce().await;
+        }
         self.items
     }
 }

@@ -36,6 +36,22 @@ fn the_sort_is_stable_and_compares_little_between_pauses() {
 }
 
 #[test]
+fn distinct_texts_are_sorted_whatever_their_keys_share() {
+    let mut random = Random::new("distinct_texts");
+    for len in [3, 1025, 20_000] {
+        let text = |_| {
+            let [before, zeros, number] = [20_usize, 3, 100].map(|end| random.below(end));
+            format!("{}{number}{}", "a".repeat(before), "\0".repeat(zeros))
+        };
+        let mut texts = Vec::from_iter((0..len).map(text));
+        let expected = std::collections::BTreeSet::from_iter(texts.clone());
+
+        complete(sort_distinct(&mut texts));
+        assert!(texts.into_iter().eq(expected), "{len} texts, SEED={}", random.seed());
+    }
+}
+
+#[test]
 fn removed_items_are_freed_in_slices() {
     struct Item<'a>(usize, &'a Cell<usize>);
     impl Drop for Item<'_> {
