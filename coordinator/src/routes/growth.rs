@@ -5,15 +5,16 @@
 
 use super::table::CopySize;
 use super::{RouteTable, Routes, TableId};
-use m3_io::{run_blocking, time, yield_now};
+use m3_io::{run_blocking, time};
 use m3_metric::slices;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A time slice is as long as the other tasks ran before it, within these bounds. So the copy keeps
-/// up on a core that new series saturate.
-const SLICE_MIN: Duration = Duration::from_micros(200);
+/// A write returns to its core several times. With yields, it would wait for a slice each time.
+const PAUSE: Duration = Duration::from_millis(1);
+/// A time slice is half as long as the pause before it has lasted, up to this. So the copy keeps up
+/// on a core that new series saturate.
 const SLICE_MAX: Duration = Duration::from_millis(2);
 
 /// The claim to copy a table.
@@ -31,13 +32,13 @@ impl Growth {
         let empty = run_blocking(move || size.allocate()).await;
 
         let mut work = pin!(self.copy_to(empty));
-        let mut slice_end = time::now().plus(SLICE_MIN);
+        let mut slice_end = time::now().plus(PAUSE / 2);
         while slices::resume(work.as_mut()).is_none() {
             let paused = time::now();
             if paused >= slice_end {
-                yield_now().await;
+                time::sleep(PAUSE).await;
                 let now = time::now();
-                slice_end = now.plus(now.since(paused).clamp(SLICE_MIN, SLICE_MAX));
+                slice_end = now.plus(SLICE_MAX.min(now.since(paused) / 2));
             }
         }
     }
