@@ -24,6 +24,8 @@ use std::hash::BuildHasher;
 const CELLS_PER_LABEL_MAX: usize = 8;
 /// Cells that a group may always have.
 const CELLS_FREE: usize = 1024;
+/// What the lengths before a value usually take at most.
+const LENGTH_BYTES: usize = 4;
 
 /// The order in which rows are pushed: by metric name, then by canonical bytes. Series without a
 /// metric name come first.
@@ -308,12 +310,13 @@ impl TableBuilder {
         let maps = derive(&mut self.groups, &counts);
 
         let mut head = MAGIC.to_vec();
-        let mut body = Vec::new();
+        // The texts may be most of the memory, so no buffer that holds them is left to grow.
+        let mut sections = Vec::new();
         write_varint(&mut head, u64::from(self.rows));
         write_varint(&mut head, order.len() as u64);
         for (&id, values) in order.iter().zip(&sorted) {
-            let name = &self.names[id];
-            let mut texts = Vec::new();
+            let name = std::mem::take(&mut self.names[id]);
+            let mut texts = Vec::with_capacity(name.values.len() + LENGTH_BYTES * values.len());
             let block_len = block_len(count(values.len()), self.rows);
             let values_text = values.iter().map(|&number| name.value(number));
             let offsets = write_texts(&mut texts, values_text, block_len);
@@ -321,9 +324,13 @@ impl TableBuilder {
             head.extend_from_slice(&name.text);
             write_varint(&mut head, values.len() as u64);
             write_varint(&mut head, texts.len() as u64);
-            write_offsets(&mut body, &offsets, texts.len());
-            body.append(&mut texts);
+
+            let mut packed_offsets = Vec::new();
+            write_offsets(&mut packed_offsets, &offsets, texts.len());
+            sections.extend([packed_offsets, texts]);
         }
+
+        let mut body = Vec::new();
         write_varint(&mut head, maps.len() as u64);
         for map in &maps {
             write_varint(&mut head, u64::from(map.source));
@@ -336,9 +343,10 @@ impl TableBuilder {
             write_group(&mut head, &mut body, group, &counts);
         }
         self.write_parts(&mut head);
-        head.append(&mut body);
-        head.extend_from_slice(&[0; PAD_BYTES]);
-        head
+
+        sections.insert(0, head);
+        sections.extend([body, vec![0; PAD_BYTES]]);
+        sections.concat()
     }
 
     /// Renumbers names and values in text order.

@@ -191,12 +191,17 @@ impl BlockBuilder {
     /// Returns the rest of the file.
     #[must_use]
     pub fn finish(mut self) -> (Vec<u8>, BlockSummary) {
+        let labels = self.labels.finish();
+        let directory = self.timelines.directory(self.block_start_ns);
+        self.pages
+            .reserve(self.timelines.bytes.len() + labels.len() + directory.len() + self.rows.len());
+
         let times_at = self.pages.position();
         self.pages.write(&self.timelines.bytes);
         let labels_at = self.pages.position();
-        self.pages.write(&self.labels.finish());
+        self.pages.write(&labels);
         let timelines_at = self.pages.position();
-        self.pages.write(&self.timelines.directory(self.block_start_ns));
+        self.pages.write(&directory);
 
         let rows_at = self.pages.position();
         self.pages.write(&self.rows);

@@ -48,6 +48,11 @@ impl PageWriter {
         self.out.len() - self.filled
     }
 
+    /// Makes room for `bytes` more of the stream, and for the padding after them.
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        self.out.reserve_exact((bytes / PAYLOAD_BYTES + 3) * PAGE_BYTES);
+    }
+
     pub(super) fn write(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let count = bytes.len().min(PAYLOAD_BYTES - self.filled);
