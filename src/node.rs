@@ -70,6 +70,7 @@ use m3_state::message::NodeMessage;
 use m3_state::quarantine::Quarantine;
 use m3_state::settings::Settings;
 use m3_state::shared::Shared;
+use m3_state::transfers::Transfers;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU32;
@@ -259,12 +260,13 @@ fn shared(
     let hash_seed = settings.hash_seed;
     let hostname = blocking::read_file(HOSTNAME_FILE, 256).unwrap_or_default();
     let query = &settings.config.query;
+    let memory = Arc::new(Memory::new(settings.memory_limit));
     let storage = Arc::new(m3_dbnode::Shared {
         shards: ShardMap { num_shards: LOCAL_SHARDS, core_count, hash_seed },
         data_dir: settings.config.data_dir.clone(),
         free_after: settings.config.free_after,
-        memory: Memory::new(settings.memory_limit),
-        queries_memory: QueriesMemory::new(query.memory_of_all_max, query.memory_max),
+        memory: Arc::clone(&memory),
+        queries_memory: QueriesMemory::new(memory, query.memory_of_all_max, query.memory_max),
         recent: RecentReads::new(&query.recent),
         cores_rejecting: AtomicU32::new(0),
         changes: CoreCounters::new(core_count),
@@ -282,6 +284,8 @@ fn shared(
             m3_io::time::wall_ns()
         )),
         owns_address: Arc::default(),
+        transfers: Transfers::default(),
+        has_failed_alerts: Arc::default(),
         settings: settings.clone(),
         hostname: String::from_utf8_lossy(&hostname).trim().to_owned(),
         driver,

@@ -1,15 +1,36 @@
-//! Runs a call that reads series within the limits of the core's [`Admission`].
+//! Gives each client its share of the core's [`Admission`] of reads, and of the memory for bodies.
 //!
 //! [`Admission`]: m3_coordinator::admission::Admission
 
 use crate::CallHandler;
-use m3_coordinator::admission::{AdmissionCounts, Fingerprint};
+use m3_coordinator::admission::{AdmissionCounts, AdmissionLimits, Fingerprint};
 use m3_coordinator::queries::QueryGuard;
+use m3_coordinator::tenants::reads::RequestTenants;
 use m3_http::api::{ApiError, Call, QueryOptions, Reply};
-use m3_http::message::Request;
+use m3_http::message::{Request, TransferGuard};
+use m3_io::time;
+use m3_state::settings::Settings;
+use m3_state::transfers::TooManyTransfers;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::pin::pin;
 use std::rc::Rc;
+
+/// Smaller bodies are not counted: the limit on connections bounds them.
+const TRANSFER_BYTES_MIN: usize = 64 << 10;
+
+pub(crate) fn limits_of(settings: &Settings) -> AdmissionLimits {
+    let config = &settings.config;
+    let has_shards = config.role.has_shards() || !config.discovery.is_cluster();
+    let may_block = settings.bucket.is_some() || !config.sites.remotes.is_empty();
+
+    let running_max = match config.query.concurrency {
+        0 if has_shards && !may_block => AdmissionLimits::default_running_max(settings.cpus.len()),
+        // These reads mostly wait for other machines, and do not compete for the node's cores.
+        0 => AdmissionLimits::default_running_max(1),
+        configured => configured,
+    };
+    AdmissionLimits { running_max, delay: config.query.queue_delay, has_shards, may_block }
+}
 
 impl CallHandler {
     #[must_use]
@@ -17,18 +38,28 @@ impl CallHandler {
         self.admission.counts()
     }
 
-    /// Dispatches a read when it is admitted. Its wait counts toward its timeout.
+    /// Dispatches a read when its tenants and the core admit it. Waits count toward its timeout.
     pub(crate) async fn dispatch_admitted(
         &self,
         mut call: Call,
         request: &Request,
+        tenants: &RequestTenants,
         fingerprint: Fingerprint,
         listed: &Rc<QueryGuard>,
     ) -> Result<Reply, ApiError> {
         let options = options_of(&mut call);
         let is_local = options.as_ref().is_some_and(|options| options.is_local);
-        let timeout = options.map_or(self.shared.settings.config.query.timeout, |of| of.timeout);
+        let mut timeout =
+            options.map_or(self.shared.settings.config.query.timeout, |of| of.timeout);
         let dispatch = |call| self.dispatch(call, &request.body, Some(listed));
+
+        let begun = time::now();
+        let slots = tenants.wait_for_slots(timeout).await;
+        let slots = slots.map_err(|full| ApiError::exhausted(full.to_string()))?;
+        if !slots.is_empty() {
+            timeout = timeout.saturating_sub(time::now().since(begun));
+        }
+        listed.hold(slots);
 
         let mut ticket = self.admission.enter(client_of(request, is_local), fingerprint);
         if ticket.deserves_trial()
@@ -44,6 +75,22 @@ impl CallHandler {
             options.timeout = time_left;
         }
         ticket.run(pin!(dispatch(call))).await
+    }
+
+    /// Counts a request's body or its response against its client.
+    pub(crate) fn begin_transfer(
+        &self,
+        request: &Request,
+        bytes: usize,
+    ) -> Result<TransferGuard, TooManyTransfers> {
+        if bytes < TRANSFER_BYTES_MIN {
+            return Ok(None);
+        }
+
+        let budget = self.shared.storage.memory.budget();
+        let transfer =
+            self.shared.transfers.begin(client_of(request, false), bytes as u64, budget)?;
+        Ok(Some(Box::new(transfer)))
     }
 }
 

@@ -16,7 +16,7 @@ use m3_coordinator::queries::{QueryDetails, QueryGuard};
 use m3_formats::Format;
 use m3_http::api::route::{Admission, OriginCheck, import_kind};
 use m3_http::api::{Api, ApiError, Call, ErrorKind, Listener, Reply, WriteCall, source_of};
-use m3_http::message::{Request, Response};
+use m3_http::message::{Method, Request, Response, TransferGuard};
 use m3_http::reply::ReplyFormat;
 use m3_http::server::{self, BodyStream, Handler, ServerLimits, ServerStats, gzip};
 use m3_io::budget::Budget;
@@ -212,6 +212,10 @@ impl Handler for HttpHandler {
         admitted.map_err(|error| Api::reject(self.listener, request, error))
     }
 
+    fn admit_body(&self, request: &Request, bytes: usize) -> Result<TransferGuard, String> {
+        self.calls.begin_transfer(request, bytes).map_err(|why| why.to_string())
+    }
+
     fn complete(&self, response: &mut Response) {
         // Without a code, clients would take the node for one of an earlier release.
         if response.status >= 400 && response.header(ErrorCode::HEADER).is_none() {
@@ -269,6 +273,16 @@ impl Handler for HttpHandler {
         let mut response = rendered.unwrap_or_else(|panicked| {
             ReplyFormat::plain(request).render(Err(internal(&panicked)))
         });
+        // The response to a change is always sent, since the change has taken effect.
+        if listed.is_some() || request.method == Method::Get {
+            match self.calls.begin_transfer(request, response.body.len()) {
+                Ok(guard) => response.guard = guard,
+                Err(why) => {
+                    response = routed.shape.render(Err(ApiError::exhausted(why.to_string())))
+                }
+            }
+        }
+
         if is_of_site {
             response.push_header(FORWARDS_TO, self.calls.relay.header());
         }

@@ -42,7 +42,7 @@ use audit::Audit;
 use error::reject;
 use m3_config::LogLevel;
 use m3_coordinator::Coordinator;
-use m3_coordinator::admission::{Admission, AdmissionLimits, Fingerprint};
+use m3_coordinator::admission::{Admission, Fingerprint};
 use m3_coordinator::queries::{Canceled, QueryDetails, QueryGuard};
 use m3_ha::{PairLabels, Pairs};
 use m3_http::api::ruler::RulerCall;
@@ -155,12 +155,7 @@ impl CallHandler {
         let problems = Rc::new(Problems::default());
         let site = Rc::new(Cell::new(shared.standalone_site));
         let relay = Relay::new(&config.sites.forwarding, &site, Rc::clone(&problems));
-        let admission = coordinator.new_admission(AdmissionLimits {
-            running_max: config.query.concurrency,
-            delay: config.query.queue_delay,
-            has_shards: config.role.has_shards() || !discovery.is_cluster(),
-            may_block: shared.settings.bucket.is_some() || !config.sites.remotes.is_empty(),
-        });
+        let admission = coordinator.new_admission(admission::limits_of(&shared.settings));
         Self {
             admission,
             audit: Rc::new(Audit::new(config, Rc::clone(&coordinator), Rc::clone(&problems))),
@@ -220,11 +215,7 @@ impl CallHandler {
         let tenants = self.limits_of_read(request, &details)?;
         let fingerprint = Fingerprint::of(&details);
         let listed = &*listed.insert(Rc::new(self.coordinator.queries().begin(details)));
-        let work = pin!(async {
-            let slots = tenants.wait_for_slots(self.shared.settings.config.query.timeout).await;
-            listed.hold(slots.map_err(|full| ApiError::exhausted(full.to_string()))?);
-            self.dispatch_admitted(call, request, fingerprint, listed).await
-        });
+        let work = pin!(self.dispatch_admitted(call, request, &tenants, fingerprint, listed));
         listed.run(work).await.map_err(|Canceled| listing::canceled())?
     }
 

@@ -378,6 +378,7 @@ impl CallHandler {
 fn traffic_of(call: &WriteCall) -> Traffic {
     let is_restricted = || call.user.as_deref().is_some_and(User::is_tenant_restricted);
     match call.options.is_forwarded {
+        _ if call.options.continues_import => Traffic::StreamedImport,
         _ if call.options.is_import => Traffic::Import,
         true if call.map.is_some() || is_restricted() => Traffic::ForwardedRelabeled,
         true => Traffic::Forwarded,

@@ -356,7 +356,7 @@ impl Default for QueryConfig {
             require_exhaustive: true,
             memory_max: 0,
             memory_of_all_max: 0,
-            concurrency: 16,
+            concurrency: 0,
             queue_delay: Duration::from_secs(1),
             results_bytes_max: 32 << 20,
             recent: RecentConfig::default(),

@@ -437,8 +437,9 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Timeout of a query that does not set its own.
     "coordinator.query.timeout" => Duration(query.timeout, MILLISECOND, DAY);
     /// Number of queries that run at a time for the connections of one worker thread. It is divided
-    /// among the clients or tenants that have any. Further queries wait.
-    "coordinator.query.concurrency" => Count(query.concurrency, 1, 100_000);
+    /// among the clients or tenants that have any. Further queries wait. 0 chooses 4 to 16, by the
+    /// number of worker threads.
+    "coordinator.query.concurrency" => Count(query.concurrency, 0, 100_000);
     /// Time for which a client's queries may keep queuing. After it, those that would wait longer
     /// are rejected with 429.
     "coordinator.query.queueDelay" => Duration(query.queue_delay, MILLISECOND, DAY);

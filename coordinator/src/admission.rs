@@ -26,6 +26,12 @@ use std::time::Duration;
 
 /// The reads of one client that wait on a core, even in a burst.
 const QUEUED_MAX: usize = 1024;
+/// A dashboard's queries arrive within a few seconds. So while a queue is younger than this many
+/// times its delay, it holds at least as many times the client's slots.
+const YOUNG_FACTOR: u8 = 4;
+/// The default number of slots on all cores together, and on one core at most.
+const NODE_SLOTS: usize = 32;
+const CORE_SLOTS_MAX: usize = 16;
 /// The slots that a client keeps however slow its reads are.
 const SLOTS_MIN: usize = 4;
 /// The reads of one client that run on a core without a slot, since they wait for other systems.
@@ -50,6 +56,15 @@ pub struct AdmissionLimits {
     pub has_shards: bool,
     /// Whether reads may wait for a bucket or another site.
     pub may_block: bool,
+}
+
+impl AdmissionLimits {
+    /// Every read runs on all `cores`. If each admitted as many as a single one does, a burst would
+    /// share them among hundreds of reads, which would all end late.
+    #[must_use]
+    pub fn default_running_max(cores: usize) -> usize {
+        (NODE_SLOTS / cores).clamp(SLOTS_MIN, CORE_SLOTS_MAX)
+    }
 }
 
 /// A read is rejected because the node has more than it can complete.
@@ -124,8 +139,11 @@ impl Client {
         if now.since(self.queued_since) < delay {
             return QUEUED_MAX;
         }
+
+        let is_young = now.since(self.queued_since) < delay * YOUNG_FACTOR.into();
+        let least = if is_young { share.saturating_mul(YOUNG_FACTOR.into()) } else { share };
         let earlier = self.completed.partition_point(|at| now.since(*at) > delay);
-        share.max(self.completed.len() - earlier)
+        least.max(self.completed.len() - earlier)
     }
 
     fn start_queued(&mut self, share: usize) {

@@ -20,6 +20,7 @@ use crate::Coordinator;
 use crate::cluster::ClusterCell;
 use crate::message::Message;
 use crate::message::bucket::CoreTask;
+use crate::shared::Shared;
 use m3_bucket::claimant::{Claimant, Holder};
 use m3_bucket::directory::Stubs;
 use m3_bucket::inventory::{Inventory, ObjectState, Offer};
@@ -38,6 +39,7 @@ use rounds::Listing;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A namespace without any change is planned once in so many looks, since periods come of age.
@@ -84,6 +86,7 @@ struct Summary {
 }
 
 pub struct BucketManager {
+    shared: Arc<Shared>,
     node: Rc<DbNode>,
     port: Rc<Port<Message>>,
     cluster: ClusterCell,
@@ -115,6 +118,7 @@ impl Coordinator {
         let data_dir = self.node.data_dir();
         let timing = store.setup.timing;
         let manager = Rc::new(BucketManager {
+            shared: Arc::clone(&self.shared),
             node: Rc::clone(&self.node),
             port: Rc::clone(&self.port),
             cluster: Rc::clone(&self.cluster),

@@ -13,6 +13,7 @@ mod backlog;
 mod batch;
 mod deferred;
 mod leader;
+mod probe;
 mod send;
 mod shadow;
 mod target;
@@ -30,7 +31,8 @@ use crate::downsample::WindowEvaluator;
 use crate::fetch::Fetcher;
 use crate::jobs::{Job, Schedule, WindowStatuses};
 use crate::message::forward::ForwardMessage;
-use crate::rpc::WindowStatus;
+use crate::message::windows::WindowsError;
+use crate::rpc::{RpcError, WindowStatus};
 use backlog::BacklogQueue;
 use batch::Batch;
 use deferred::Deferred;
@@ -38,9 +40,10 @@ use m3_dbnode::downsample::Progress;
 use m3_dbnode::error::FetchError;
 use m3_dbnode::forward::{TargetId, target_id};
 use m3_dbnode::request::{CoreRequest, ForwardSamples, NotForwarded};
-use m3_io::Gone;
 use m3_io::time::{self, Monotonic};
+use m3_io::{Either, Gone, race};
 use m3_metric::{Span, Timestamp};
+use probe::ProbeError;
 use send::Sender;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
@@ -52,6 +55,8 @@ use std::time::Duration;
 const REQUESTS_AT_ONCE: usize = 8;
 /// A range whose requests take too much memory is read in so many parts.
 const PARTS_OF_A_RANGE: i64 = 4;
+/// How often a core checks whether the leader still waits.
+const CANCEL_CHECKED_EVERY: Duration = Duration::from_secs(1);
 
 /// One core's part in write forwarding.
 pub struct Forwarder {
@@ -92,6 +97,15 @@ impl Target {
     /// Sets the progress that the disk has. On core 0, before the first window is closed.
     pub fn start_from(&self, recorded: Progress) {
         self.recorded.set(Some(recorded));
+    }
+
+    /// Keeps the failure of a job for the status. A node without a majority may be the only one
+    /// that is cut off, and says nothing about the target.
+    fn note_failure(&self, error: &WindowsError) {
+        match error {
+            WindowsError::NoMajority { .. } => self.sender.set_node_error(error.to_string()),
+            _ => self.sender.set_last_error(error.to_string()),
+        }
     }
 }
 
@@ -216,6 +230,9 @@ impl Forwarder {
                 self.wait_for_journal().await;
                 back.send(sets);
             }
+            ForwardMessage::Probe(target, back) => {
+                back.send(Box::pin(self.probe(target)).await.map_err(RpcError::handler));
+            }
             ForwardMessage::Backlogs(request, back) => {
                 back.send(windows.change_backlogs(request).await);
             }
@@ -230,6 +247,19 @@ impl Forwarder {
         }
     }
 
+    /// Returns when the leader has stopped waiting, or another replica should send instead.
+    async fn give_up(&self, target: &Target, pending: &CoreRequest<ForwardSamples>) -> FetchError {
+        let canceled = async {
+            while !pending.reply.is_abandoned() {
+                time::sleep(CANCEL_CHECKED_EVERY).await;
+            }
+        };
+        match race(canceled, self.fails_alone(target)).await {
+            Either::Left(()) => FetchError::Canceled,
+            Either::Right(error) => FetchError::Limit(error.to_string()),
+        }
+    }
+
     /// Sends this core's samples of a request, the earliest first.
     async fn send_samples(
         &self,
@@ -238,8 +268,9 @@ impl Forwarder {
         let request = &pending.request;
         let node = &self.fetcher.node;
         let interval_ns = self.interval().0;
-        let unknown = || FetchError::Limit("the node has no such forwarding target".to_owned());
-        let sender = &self.target(request.target).ok_or_else(unknown)?.sender;
+        let unknown = || FetchError::Limit(ProbeError::UnknownTarget.to_string());
+        let target = self.target(request.target).ok_or_else(unknown)?;
+        let sender = &target.sender;
         let (mut from_ns, last_ns) = request.read.reach.range_ns;
         let mut span_ns = last_ns.saturating_sub(from_ns).saturating_add(1);
         let mut left = NotForwarded::default();
@@ -270,7 +301,7 @@ impl Forwarder {
                 time::sleep(Duration::from_nanos(early_ns.unsigned_abs())).await;
             }
 
-            sender.send_all(chains, deferred.clone(), || pending.reply.is_abandoned()).await?;
+            sender.send_all(chains, deferred.clone(), self.give_up(target, pending)).await?;
             left.omissions += omissions;
             left.deferred.extend(deferred.iter().flat_map(|of| of.spans(self.interval())));
             from_ns = range_ns.1.saturating_add(1);

@@ -1,8 +1,9 @@
 //! What a node knows of replicas that are up but impaired, itself included (decision 0064).
 //!
-//! Nodes report in their heartbeats which peers they do not reach, how long their writes take, and
-//! whether memory is full. A coordinator adds what its reads show: a replica that lost a hedge, or
-//! cannot read its disk or the bucket. All cores share the result, and read it without a lock.
+//! Nodes report in their heartbeats which peers they do not reach, how long their writes take,
+//! whether memory is full, and whether they lack objects. A coordinator adds what its reads show: a
+//! replica that lost a hedge, or cannot read its disk or the bucket. All cores share the result,
+//! and read it without a lock.
 //!
 //! Invariant: this only changes which replicas a read prefers. It never costs a quorum.
 
@@ -16,6 +17,7 @@ use m3_cluster::topology::Penalty;
 use m3_io::time::Monotonic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 pub(crate) use write_latency::WriteLatency;
 
@@ -82,6 +84,7 @@ impl NodeHealth {
     fn is_impaired(&self, now: Monotonic) -> bool {
         self.has_slow_writes
             || self.report.is_at_memory_limit
+            || self.report.lacks_objects
             || self.avoidance.as_ref().is_some_and(|avoidance| avoidance.is_in_force(now))
     }
 
@@ -94,6 +97,9 @@ impl NodeHealth {
         }
         if self.report.is_at_memory_limit {
             return Some("it is at its memory.limit".to_owned());
+        }
+        if self.report.lacks_objects {
+            return Some("it lacks objects of the bucket; see m3ring bucket status".to_owned());
         }
 
         let avoidance = self.avoidance.as_ref().filter(|avoidance| avoidance.is_in_force(now))?;
@@ -108,6 +114,8 @@ type Nodes = BTreeMap<Arc<str>, NodeHealth>;
 pub struct Health {
     nodes: ArcSwap<Nodes>,
     pub(crate) own_writes: WriteLatency,
+    /// For this node's [`HealthReport::lacks_objects`].
+    pub(crate) lacks_objects: AtomicBool,
 }
 
 impl Health {

@@ -25,7 +25,9 @@ use crate::stats::CallStats;
 use crate::usage::{Uses, names_of_stats};
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Source;
+use m3_dbnode::query_memory::Reservation;
 use m3_dbnode::request::{EvaluateFragment, FragmentResponse};
+use m3_io::budget::MemoryReservation;
 use m3_io::failpoint;
 use m3_io::time;
 use m3_metric::fetch::{FetchStats, MetricStats};
@@ -41,6 +43,11 @@ use trace::{TraceBuilder, traces_of};
 
 /// The approximate size of a sample in a JSON response: a time, a value, brackets.
 const RESPONSE_SAMPLE_BYTES: u64 = 32;
+
+/// What a step of one series takes while it is evaluated: as input, in a window, and as output.
+const STEP_BYTES: u64 = 64;
+/// The series of shorter subqueries are small enough to be counted afterwards.
+const RESERVED_STEPS_MIN: usize = 100_000;
 
 /// The fragments of one query that are in progress. Each takes turns and slots of links.
 const FRAGMENTS_AT_ONCE: usize = 16;
@@ -145,6 +152,7 @@ impl QueryEngine {
         notes.limited.extend(range_max_ms.map(|_| Limited::Range));
         let mut context = self.fetcher.context(fetch, permit);
         context.is_traced = request.is_traced;
+        let _reserved = self.reserve_steps(&plan, &context)?;
 
         let mut shown_max = request.series_shown_max.filter(|limit| *limit > 0);
         if is_for_m3 {
@@ -219,6 +227,28 @@ impl QueryEngine {
         let mut output = QueryOutput { value: output.value, notes, cost };
         self.reserve_response(&mut output)?;
         Ok(output)
+    }
+
+    /// Results are counted after each series. That is too late for a subquery with millions of
+    /// steps, so the work on one of its series is reserved in advance.
+    fn reserve_steps(
+        &self,
+        plan: &Plan,
+        context: &ReadContext<'_>,
+    ) -> Result<Option<(Reservation, MemoryReservation)>, CoordinatorError> {
+        let steps = plan.steps_max();
+        if steps < RESERVED_STEPS_MIN {
+            return Ok(None);
+        }
+
+        let bytes = STEP_BYTES.saturating_mul(steps as u64);
+        let mut held = context.memory.hold();
+        held.grow_to(bytes)?;
+
+        let memory = &self.shared.storage.memory;
+        let reserved =
+            memory.budget().reserve(bytes).ok_or_else(|| memory.reject_large_query(bytes))?;
+        Ok(Some((held, reserved)))
     }
 
     /// Reserves the memory for writing the response.

@@ -153,6 +153,7 @@ table! {
     95 Control: GetTargetStatus => Option<WindowStatus>;
     96 Repair: LateSamplesRequest => LateSampleSets;
     97 Repair: BacklogRequest => TenantBacklogs;
+    98 Status: ProbeTarget => Empty;
     // StatsD.
     102 Write: AggregateStatsd => StatsdRejections;
     103 Control: GetStatsdStatus => StatsdStatus;

@@ -385,7 +385,7 @@ impl Writer {
     pub(crate) fn adopt_catalog(&self, catalog: &Catalog) {
         let before = self.node.catalog();
         if before.tenants != catalog.tenants {
-            self.shared.tenants.note_new_limits();
+            self.shared.tenants.note_new_limits(catalog.tenants.as_deref());
         }
         if !before.tenants.iter().map(|of| &of.label).eq(catalog.tenants.iter().map(|of| &of.label))
         {

@@ -42,6 +42,7 @@ const WAIT_ROOM_MAX: u64 = 64 << 20;
 /// After writes were rejected, they are admitted again once 1/N of the limit is free. Otherwise a
 /// node at its limit would accept a few requests out of many whenever a little memory is freed.
 const FREE_AGAIN_PART: u64 = 32;
+const SMALL_QUERY_BYTES: u64 = 1 << 20;
 
 thread_local! {
     /// When this core last returned memory to the OS, and how much was in use afterwards.
@@ -74,6 +75,8 @@ pub struct Memory {
     rejected_queries: AtomicU64,
     /// Whether a write was rejected and little memory has been freed since.
     writes_wait: AtomicBool,
+    /// What the next flushes of all cores will take to copy long labels.
+    flush_bytes: AtomicU64,
     pub huge_pages: HugePages,
 }
 
@@ -89,6 +92,7 @@ impl Memory {
             budget,
             rejected_queries: AtomicU64::default(),
             writes_wait: AtomicBool::default(),
+            flush_bytes: AtomicU64::default(),
             huge_pages: HugePages::default(),
         }
     }
@@ -108,18 +112,40 @@ impl Memory {
     /// Whether the limit is reached even after this core has returned its free memory.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.budget.is_full() && (!self.collect() || self.budget.is_full())
+        !self.has_room(1)
+    }
+
+    /// Whether so little is free that even small queries fail.
+    #[must_use]
+    pub fn is_nearly_full(&self) -> bool {
+        !self.has_room(SMALL_QUERY_BYTES)
+    }
+
+    /// Whether `bytes` are free, if need be after this core has returned its free memory.
+    pub(crate) fn has_room(&self, bytes: u64) -> bool {
+        self.budget.has_room(bytes) || self.collect() && self.budget.has_room(bytes)
+    }
+
+    /// Replaces a core's estimate of what its next flush will take.
+    pub(crate) fn expect_flush(&self, before: u64, bytes: u64) {
+        if bytes != before {
+            self.flush_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        }
+    }
+
+    fn has_room_after_flushes(&self, bytes: u64) -> bool {
+        self.budget.has_room(bytes + self.flush_bytes.load(Ordering::Relaxed))
     }
 
     /// Whether little memory is left, or too little for a write that waits.
     #[must_use]
     pub fn is_scarce(&self) -> bool {
-        !self.budget.has_room(self.limit() / SCARCE_PART) || self.budget.has_waiting_writes()
+        !self.has_room_after_flushes(self.limit() / SCARCE_PART) || self.budget.has_waiting_writes()
     }
 
     /// Whether so little is left that writes should wait for more.
     fn is_short(&self) -> bool {
-        !self.budget.has_room((self.limit() / WAIT_PART).min(WAIT_ROOM_MAX))
+        !self.has_room_after_flushes((self.limit() / WAIT_PART).min(WAIT_ROOM_MAX))
     }
 
     /// Delays a request while memory is short and more is about to be freed, at most until `until`.
@@ -190,6 +216,16 @@ impl Memory {
     pub fn reject_query(&self) -> NoMemory {
         self.rejected_queries.fetch_add(1, Ordering::Relaxed);
         self.rejection("the query is rejected")
+    }
+
+    /// Like [`Self::reject_query`], while smaller queries still fit.
+    #[must_use]
+    pub fn reject_large_query(&self, bytes: u64) -> NoMemory {
+        self.rejected_queries.fetch_add(1, Ordering::Relaxed);
+        self.rejection(&format!(
+            "the query is rejected, since its {} MiB would leave too little for other requests",
+            bytes.div_ceil(1 << 20)
+        ))
     }
 
     /// Reserves about `bytes` for writing a response, until the result is dropped.

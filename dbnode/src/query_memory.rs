@@ -7,7 +7,7 @@
 //! Invariant: everything a query holds is released when it ends.
 
 use crate::error::FetchError;
-use crate::memory::NoMemory;
+use crate::memory::{Memory, NoMemory};
 use crate::tenant::QueryOwner;
 use m3_cluster::tenants::Limit;
 use m3_query::QueryError;
@@ -16,10 +16,17 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Memory is counted in pieces of this size, so that few additions are shared between cores.
 const PIECE_BYTES: u64 = 64 << 10;
+/// Results that together take more than 1/N of `memory.limit` have to leave some of it free.
+const LARGE_PART: u64 = 8;
+/// A query leaves 1/N of its own size free, and the size of all others.
+const OWN_PART: u64 = 4;
+/// However large the others are, it need not leave more than so many times its size.
+const FREE_FACTOR_MAX: u64 = 16;
 
 /// The memory of the results of all queries.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct QueriesMemory {
+    memory: Arc<Memory>,
     bytes: AtomicU64,
     /// The limit for all queries; 0 is no limit.
     most: u64,
@@ -30,14 +37,25 @@ pub struct QueriesMemory {
 impl QueriesMemory {
     /// Limits all results to `most` bytes and each query's to `most_of_one`; 0 is no limit.
     #[must_use]
-    pub fn new(most: u64, most_of_one: u64) -> Arc<Self> {
-        Arc::new(Self { bytes: AtomicU64::new(0), most, most_of_one })
+    pub fn new(memory: Arc<Memory>, most: u64, most_of_one: u64) -> Arc<Self> {
+        Arc::new(Self { memory, bytes: AtomicU64::new(0), most, most_of_one })
     }
 
     /// The memory of all results.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed)
+    }
+
+    /// Stops large queries before the node is full, which would fail writes and small queries too.
+    /// Each one that fails lowers the bar for the rest, so some of them finish.
+    fn check_room(&self, of_one: u64, of_all: u64) -> Result<(), NoMemory> {
+        let free_min = of_one / OWN_PART + of_all.saturating_sub(of_one);
+        let free_min = free_min.min(of_one.saturating_mul(FREE_FACTOR_MAX));
+        if of_all <= self.memory.limit() / LARGE_PART || self.memory.has_room(free_min) {
+            return Ok(());
+        }
+        Err(self.memory.reject_large_query(of_one))
     }
 
     /// Opens the account of a new query.
@@ -194,7 +212,7 @@ impl Reservation {
             return Err(FetchError::Memory(NoMemory { text }));
         }
 
-        Ok(())
+        all.check_room(of_one, of_all).map_err(FetchError::Memory)
     }
 }
 
@@ -210,7 +228,7 @@ mod tests {
 
     #[test]
     fn parts_of_a_query_count_together_and_are_given_back() {
-        let all = QueriesMemory::new(0, 4 * PIECE_BYTES);
+        let all = QueriesMemory::new(Arc::new(Memory::new(0)), 0, 4 * PIECE_BYTES);
         let query = all.begin();
         let mut one = query.hold();
         let mut other = query.hold();
@@ -229,7 +247,7 @@ mod tests {
 
     #[test]
     fn all_queries_share_the_nodes_limit() {
-        let all = QueriesMemory::new(2 * PIECE_BYTES, 0);
+        let all = QueriesMemory::new(Arc::new(Memory::new(0)), 2 * PIECE_BYTES, 0);
         let mut one = all.begin().hold();
         let mut other = all.begin().hold();
         assert_eq!((one.grow_to(1), other.grow_to(1)), (Ok(()), Ok(())));

@@ -19,7 +19,7 @@ pub struct Shared {
     pub data_dir: PathBuf,
     /// How long hidden data stay on disk.
     pub free_after: Duration,
-    pub memory: Memory,
+    pub memory: Arc<Memory>,
     pub queries_memory: Arc<QueriesMemory>,
     pub recent: RecentReads,
     /// The number of cores that reject writes because the disk is full.

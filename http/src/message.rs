@@ -236,7 +236,11 @@ pub struct Response {
     pub rest: Option<Box<dyn BodyStream>>,
     /// The route's name in the server's counters; empty if unknown.
     pub route: &'static str,
+    pub guard: TransferGuard,
 }
+
+/// Dropped when a body is transferred, or its connection is closed.
+pub type TransferGuard = Option<Box<dyn std::any::Any>>;
 
 /// A header's value: mostly a constant.
 pub type HeaderValue = std::borrow::Cow<'static, str>;
@@ -254,8 +258,7 @@ impl Response {
             status,
             headers: vec![("Content-Type", HeaderValue::Borrowed(content_type))],
             body,
-            rest: None,
-            route: "",
+            ..Self::default()
         }
     }
 

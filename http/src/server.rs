@@ -8,7 +8,7 @@
 //! [`ServerLimits`]. A connection serves one request at a time, so its responses leave in the order
 //! of the requests. A request that began before the shutdown gets its response.
 
-use crate::message::{Request, Response};
+use crate::message::{Request, Response, TransferGuard};
 use date::DateLine;
 use m3_io::Gate;
 use m3_io::budget::Budget;
@@ -97,6 +97,11 @@ pub trait Handler: 'static {
     /// is the response that rejects it.
     fn admit(&self, _request: &mut Request) -> impl Future<Output = Result<(), Response>> {
         std::future::ready(Ok(()))
+    }
+
+    /// Admits a body of about `bytes` that has yet to arrive. An error is the reason why not.
+    fn admit_body(&self, _request: &Request, _bytes: usize) -> Result<TransferGuard, String> {
+        Ok(None)
     }
 
     /// Adds the headers common to all responses, including those that no request caused.

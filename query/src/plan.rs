@@ -127,6 +127,12 @@ impl Plan {
         &self.fragments
     }
 
+    /// The steps of the query or of its longest subquery.
+    #[must_use]
+    pub fn steps_max(&self) -> usize {
+        self.nodes.iter().map(|node| node.grid.count).max().unwrap_or(0)
+    }
+
     /// Whether any part of the query is an aggregation.
     #[must_use]
     pub fn has_aggregation(&self) -> bool {

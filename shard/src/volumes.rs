@@ -446,7 +446,7 @@ impl Volumes {
 
     /// The files of one block that should be compacted, the oldest first; `None` if there is
     /// nothing to do. `files_max` files are compacted whatever their sizes. `has_ended` tells
-    /// whether a block that ends at a time gets few further samples. Files in the range `pinned`
+    /// whether a block that ends at a time gets few further samples. Files in the ranges `pinned`
     /// are left alone.
     ///
     /// A finished block becomes one file. While samples still arrive, a few files are cheaper than
@@ -458,7 +458,7 @@ impl Volumes {
         shards: ShardMap,
         files_max: usize,
         has_ended: impl Fn(i64) -> bool,
-        pinned: Option<(i64, i64)>,
+        pinned: &[(i64, i64)],
     ) -> Option<Vec<Rc<VolumeFile>>> {
         let mut by_block: BTreeMap<(i64, i64), Vec<&Rc<VolumeFile>>> = BTreeMap::new();
         // On a replica the order of files decides nothing, so those of other cores are no obstacle.
@@ -479,7 +479,7 @@ impl Volumes {
             let is_later = |stub: &&Rc<VolumeFile>| {
                 stub.name.volume > name.volume && stub.name.overlaps(name.start_ns, name.last_ns)
             };
-            pinned.is_some_and(|(from_ns, to_ns)| name.overlaps(from_ns, to_ns))
+            pinned.iter().any(|&(from_ns, to_ns)| name.overlaps(from_ns, to_ns))
                 || !self.is_replica() && stubs.iter().any(is_later)
         };
         let mut chosen: Option<&Vec<&Rc<VolumeFile>>> = None;

@@ -134,7 +134,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     plan.packets.iter().for_each(UdpReservation::release);
 
     let node = Rc::clone(&core.node);
-    spawn(async move { node.release_when_scarce().await });
+    spawn(async move { node.release_free_memory().await });
 
     if id == CoreId::FIRST {
         core.listen(plan.metrics_addr, limits, &api, Listener::Metrics, budget)?;
@@ -711,10 +711,12 @@ impl Core {
         let is_full_member = || self.calls.membership_problem().is_none();
         stats.cluster =
             self.control_plane.as_ref().and_then(|of| of.cluster_state(is_full_member()));
-        stats.sites =
-            Sites::new(&self.coordinator.remote_stats(), &self.coordinator.forwarder.stats());
+        let targets = self.coordinator.forwarder.stats();
+        stats.sites = Sites::new(&self.coordinator.remote_stats(), &targets);
         stats.problems = self.calls.problems();
         stats.problems.extend(stats.sites.nameless_problems(time::wall_ns()));
+        let id = &self.shared.settings.config.host.id;
+        stats.problems.extend(Sites::node_problems(id, &targets, time::wall_ns()));
         stats.shared_settings = self.calls.shared_settings();
         stats.placement = self.calls.placement_stats();
         stats.access = self.access.as_ref().map(|access| access.stats()).unwrap_or_default();

@@ -14,3 +14,4 @@ pub mod ruler;
 pub mod settings;
 pub mod shared;
 pub mod telemetry;
+pub mod transfers;

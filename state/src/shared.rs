@@ -2,6 +2,7 @@
 
 use crate::quarantine::Quarantine;
 use crate::settings::Settings;
+use crate::transfers::Transfers;
 use m3_io::driver::DriverReport;
 use m3_io::time::Monotonic;
 use m3_remotes::SiteId;
@@ -29,4 +30,7 @@ pub struct Shared {
     pub queries: Arc<m3_coordinator::shared::Shared>,
     /// Request bodies that have crashed the node and are rejected.
     pub quarantine: Quarantine,
+    pub transfers: Transfers,
+    /// Set by a core that fails to send alerts, and cleared by core 0 when it checks why.
+    pub has_failed_alerts: Arc<AtomicBool>,
 }

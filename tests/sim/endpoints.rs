@@ -54,7 +54,7 @@ fn config(memory_limit: u64) -> Config {
 
 /// Reads while it writes, since a rejection may come before the end of the request. A response that
 /// breaks off has the status 0.
-async fn exchange(request: Vec<u8>) -> Response {
+pub(crate) async fn exchange(request: Vec<u8>) -> Response {
     let stream = TcpStream::connect(([127, 0, 0, 1], 7201).into()).await.expect("it listens");
     let writer = stream.clone();
     spawn(async move { drop(writer.write_all(request).await) });

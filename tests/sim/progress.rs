@@ -63,3 +63,23 @@ fn reads_avoid_a_node_with_a_slow_network() {
 fn reads_avoid_a_node_that_cannot_reach_the_bucket() {
     play(ProgressScenario::CannotReachBucket);
 }
+
+#[test]
+fn reads_avoid_a_node_that_alone_lacks_objects() {
+    play(ProgressScenario::LacksObjects);
+}
+
+#[test]
+fn a_node_that_cannot_reach_alertmanager_leaves_its_groups_to_the_others() {
+    play(ProgressScenario::CannotReachAlertmanager);
+}
+
+#[test]
+fn other_replicas_forward_for_a_node_that_cannot_reach_the_target() {
+    play(ProgressScenario::CannotReachTarget);
+}
+
+#[test]
+fn a_node_at_its_memory_limit_leaves_its_groups_to_the_others() {
+    play(ProgressScenario::FullMemory);
+}

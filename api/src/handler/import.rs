@@ -95,7 +95,7 @@ impl HttpHandler {
 
         let error = match prepared {
             Ok((call, reader)) => {
-                let ended = self.read_and_store(&call, reader, request, body, &mut tally).await;
+                let ended = self.read_and_store(*call, reader, request, body, &mut tally).await;
                 tally.error(ended)
             }
             Err(error) => Some(error),
@@ -117,7 +117,7 @@ impl HttpHandler {
     /// Stores the body's samples, until its end or a failure that the next piece would have too.
     async fn read_and_store(
         &self,
-        call: &WriteCall,
+        mut call: WriteCall,
         mut reader: Reader,
         request: &mut Request,
         body: &mut BodyStream<'_>,
@@ -168,7 +168,8 @@ impl HttpHandler {
             if rows.is_full() || state == State::End {
                 buffers.settle(BUFFER_BYTES);
                 for piece in rows.remote_writes(piece_bytes) {
-                    self.store_piece(call, piece, request, tally).await?;
+                    self.store_piece(&call, piece, request, tally).await?;
+                    call.options.continues_import = true;
                     if tally.outcome.retryable_count() > 0 {
                         return Ok(());
                     }

@@ -60,6 +60,7 @@ pub struct TargetStatus {
     pub backlogs: BTreeMap<String, f64>,
     pub samples: u64,
     pub rejected_samples: u64,
+    pub last_rejection: Option<String>,
     pub last_rejection_at: Option<f64>,
     /// Samples of which the target does not say whether it has stored them.
     pub unconfirmed_samples: u64,
@@ -165,7 +166,8 @@ impl From<&TargetStats> for TargetStatus {
             backlogs: backlogs.collect(),
             samples: stats.samples,
             rejected_samples: stats.rejected_samples,
-            last_rejection_at: stats.last_rejection_ns.map(seconds),
+            last_rejection: stats.last_rejection.as_ref().map(|(_, text)| text.clone()),
+            last_rejection_at: stats.last_rejection.as_ref().map(|(ns, _)| seconds(*ns)),
             unconfirmed_samples: stats.unconfirmed_samples,
             last_nameless_at: stats.last_nameless_ns.map(seconds),
             requests: stats.requests,
@@ -209,6 +211,22 @@ impl Sites {
         })
     }
 
+    /// The targets to which a core of `node` has lately been unable to send.
+    pub fn node_problems(
+        node: &str,
+        targets: &[TargetStats],
+        now_ns: i64,
+    ) -> impl Iterator<Item = Problem> {
+        targets.iter().filter_map(move |TargetStats { name, node_error, .. }| {
+            let (at_ns, why) = node_error.as_ref()?;
+            (seconds(now_ns - at_ns) <= FAILURE_AGE_S_MAX).then(|| Problem {
+                topic: Topic::Sites,
+                subject: format!("{node} to {name}"),
+                text: format!("node {node} cannot forward to the target {name}: {why}"),
+            })
+        })
+    }
+
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.remotes.is_empty() && self.targets.is_empty()
@@ -248,7 +266,10 @@ impl Sites {
 
         target.samples += other.samples;
         target.rejected_samples += other.rejected_samples;
-        target.last_rejection_at = later(target.last_rejection_at, other.last_rejection_at);
+        if other.last_rejection_at > target.last_rejection_at {
+            target.last_rejection = other.last_rejection;
+            target.last_rejection_at = other.last_rejection_at;
+        }
         target.unconfirmed_samples += other.unconfirmed_samples;
         target.last_nameless_at = later(target.last_nameless_at, other.last_nameless_at);
         target.requests += other.requests;
@@ -271,7 +292,9 @@ impl Sites {
             let name = &target.name;
             self.problems.extend(target.health.evaluate("target", name, now_s));
             if target.last_rejection_at.is_some_and(|at| now_s - at <= FAILURE_AGE_S_MAX) {
-                let error = target.health.last_error.as_deref().unwrap_or_default();
+                // Nodes of earlier releases report only their last error.
+                let error = target.last_rejection.as_ref().or(target.health.last_error.as_ref());
+                let error = error.map_or("", String::as_str);
                 self.problems.push(format!("samples for the target {name} were skipped: {error}"));
             }
             if let Some(lag_s) = target.lag_seconds.filter(|lag_s| *lag_s > lag_s_max) {

@@ -22,6 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const CLOCK_OFFSET_S_MAX: f64 = 1.0;
 /// A replica that is behind another one by more seconds, although both are up, is a problem.
 const BEHIND_S_MAX: f64 = 60.0;
+/// A disk with less space counts as full.
+const DISK_FREE_BYTES_MIN: u64 = 1 << 20;
 
 /// The status of a cluster, as one node sees it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -427,6 +429,10 @@ impl Status {
         problems.extend(report.other_settings.iter().map(|peer| {
             format!("node {id} has other namespaces or rules than node {peer}, and does not use it")
         }));
+
+        if report.disk_free_bytes.is_some_and(|bytes| bytes < DISK_FREE_BYTES_MIN) {
+            problems.push(format!("the disk of node {id} is full"));
+        }
 
         if report.etcd_rolled_back {
             problems.push(format!(

@@ -53,6 +53,20 @@ fn a_burst_is_served_whole() {
 }
 
 #[test]
+fn a_dashboard_whose_queries_arrive_within_seconds_is_served_whole() {
+    simulate(16, false, async |admission| {
+        let mut reads = Vec::new();
+        for _ in 0..70 {
+            reads.push(read(&admission, 1, 2000));
+            time::sleep(Duration::from_millis(40)).await;
+        }
+        for one in reads {
+            assert!(one.await.is_ok());
+        }
+    });
+}
+
+#[test]
 fn lasting_overload_is_rejected_at_once_and_the_rest_is_served_soon() {
     simulate(SLOTS, false, async |admission| {
         // The capacity is 40 reads a second, and 125 are sent for 20 seconds.

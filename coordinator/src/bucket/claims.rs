@@ -14,6 +14,7 @@ use m3_shard::block::{BlockName, ObjectId, ObjectRef, RandomId, stub};
 use m3_shard::register::NamespaceFile;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Until the bucket has been reached, it is tried N times as often as other work.
@@ -100,6 +101,7 @@ impl BucketManager {
         {
             tracing::error!(%object, "an object is missing or corrupt; results lack its samples and carry a warning");
             self.claims.borrow_mut().recheck_after = self.timing.retry_after;
+            self.shared.health.lacks_objects.store(true, Relaxed);
         }
     }
 
@@ -126,6 +128,8 @@ impl BucketManager {
         let is_over =
             |at: Option<Monotonic>, span| at.is_none_or(|at| time::now().since(at) >= span);
         let has_lost = self.states.borrow().values().any(|state| *state == ObjectState::Lost);
+        self.shared.health.lacks_objects.store(has_lost, Relaxed);
+
         let ClaimsState { checked_at, recheck_after, collected_at, collections, .. } =
             *self.claims.borrow();
         let must_check = !self.is_verified.get() || has_lost && is_over(checked_at, recheck_after);

@@ -159,7 +159,8 @@ impl Cluster {
         HealthReport {
             unreached,
             write_latency: self.shared.health.own_writes.recent(time::now()),
-            is_at_memory_limit: self.shared.storage.memory.is_full(),
+            is_at_memory_limit: self.shared.storage.memory.is_nearly_full(),
+            lacks_objects: self.shared.health.lacks_objects.load(Ordering::Relaxed),
         }
     }
 

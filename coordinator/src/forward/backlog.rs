@@ -121,7 +121,7 @@ impl Forwarder {
         let sent = self.send_backlog(target, (tenant.clone(), (from_ns, until_ns)), kept_ns).await;
         let is_full = matches!(sent, Ok(true)) && until_ns < to_ns && span_ns < SPAN_AT_ONCE.0;
         target.backlogs.end_turn(&tenant, is_full);
-        sent.inspect_err(|why| target.sender.set_last_error(why.to_string()))
+        sent.inspect_err(|why| target.note_failure(why))
     }
 
     /// Sends what is kept of a span and removes it, unless another node leads.

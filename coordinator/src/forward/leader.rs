@@ -1,7 +1,7 @@
 //! The leader's job for one target: the late samples that all nodes have noted, and then the next
 //! windows. So a series that is written in order of time also reaches the target in order.
 
-use super::send::RETRY_FOR;
+use super::probe::PROBE_AFTER;
 use super::{Forwarder, Target};
 use crate::fan_out::ToOwner;
 use crate::jobs::Turn;
@@ -32,7 +32,7 @@ pub(super) const SPAN_AT_ONCE: Span = Span::from_s(3600);
 /// After a crash, a job is sent again.
 pub(super) const JOB_TIME: Duration = Duration::from_secs(5);
 /// How long a node is left out that could not send while others could, unless a job fails.
-const AVOID_FOR: Duration = Duration::from_secs(3600);
+const AVOID_FOR: Duration = Duration::from_secs(240);
 
 type NodeError = (Arc<str>, RpcError);
 
@@ -68,7 +68,7 @@ impl Forwarder {
         has_shards: bool,
     ) -> Result<bool, WindowsError> {
         let forwarded = self.lead(target, has_shards).await;
-        forwarded.inspect_err(|why| target.sender.set_last_error(why.to_string()))
+        forwarded.inspect_err(|why| target.note_failure(why))
     }
 
     async fn lead(&self, target: &Target, has_shards: bool) -> Result<bool, WindowsError> {
@@ -89,6 +89,7 @@ impl Forwarder {
 
         target.avoided.borrow_mut().take_if(|(_, at)| time::now().since(*at) >= AVOID_FOR);
         turn.failed.extend(target.avoided.borrow().iter().flat_map(|(nodes, _)| nodes).cloned());
+        let avoided = turn.failed.len();
 
         let begun = time::now();
         let mut job = Job { forwarder: self, target, turn, number: self.fetcher.node.now_ns() };
@@ -101,7 +102,7 @@ impl Forwarder {
                 target.avoided.take();
             }
             // Otherwise every job would wait as long for a node that cannot reach the target.
-            Ok(_) if time::now().since(begun) >= RETRY_FOR => {
+            Ok(_) if job.turn.failed.len() > avoided && time::now().since(begun) >= PROBE_AFTER => {
                 target.avoided.replace(Some((job.turn.failed.clone(), time::now())));
             }
             Ok(_) => {}

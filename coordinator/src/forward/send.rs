@@ -13,12 +13,12 @@ use m3_io::{Either, Gate, Semaphore, race, spawn_join};
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 use std::cell::{Cell, RefCell};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// A request that fails for so long fails its job, so that another replica gets a try.
-pub(super) const RETRY_FOR: Duration = Duration::from_secs(300);
+const RETRY_FOR: Duration = Duration::from_secs(300);
 /// The longest `Retry-After` that is honored.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// The first and the longest pause of a throttled request. Tokens beyond the target's burst would
@@ -29,8 +29,6 @@ const THROTTLED_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::fr
 const SPLIT_FOR: Duration = Duration::from_secs(120);
 /// The halves of a request are sent concurrently until it has been halved so many times.
 const CONCURRENT_HALVINGS: u32 = 3;
-/// How often a core checks whether the leader still waits.
-const CANCEL_CHECKED_EVERY: Duration = Duration::from_secs(1);
 /// The pause between two warnings of a core about one target.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
@@ -114,6 +112,11 @@ impl Sender {
         self.stats.borrow_mut().last_error = Some((time::wall_ns(), why));
     }
 
+    /// Keeps a failure that is this node's and not the target's, until it sends again.
+    pub(super) fn set_node_error(&self, why: String) {
+        self.stats.borrow_mut().node_error = Some((time::wall_ns(), why));
+    }
+
     fn warn(&self, error: &SendError, what: &str) {
         self.set_last_error(error.to_string());
         if self.warned_at.get().is_none_or(|at| time::now().since(at) >= WARN_EVERY) {
@@ -122,37 +125,33 @@ impl Sender {
         }
     }
 
-    /// Sends chains concurrently. No request is in progress when this returns.
+    /// Sends chains concurrently, until `give_up` returns. Afterwards no request is in progress.
     pub(super) async fn send_all(
         self: &Rc<Self>,
         chains: Vec<Chain>,
         deferred: Option<Rc<Deferred>>,
-        is_canceled: impl Fn() -> bool,
+        give_up: impl Future<Output = FetchError>,
     ) -> Result<(), FetchError> {
         let stop = Gate::new();
         let round = Round { stop: stop.clone(), deferred };
         let start = |chain| spawn_join(Rc::clone(self).send_chain(chain, 0, round.clone()));
         let pending: Vec<_> = chains.into_iter().map(start).collect();
-        let all = async {
+        let mut all = pin!(async {
             let mut failure = None;
             for chain in pending {
                 failure = failure.or(chain.await);
             }
             failure
-        };
+        });
 
-        let watch = async {
-            while !is_canceled() {
-                time::sleep(CANCEL_CHECKED_EVERY).await;
-            }
-            stop.close();
-            std::future::pending::<()>().await;
-        };
-
-        match race(all, watch).await {
+        match race(all.as_mut(), give_up).await {
+            Either::Left(None) => Ok(()),
             Either::Left(Some(error)) => Err(FetchError::Limit(error.to_string())),
-            _ if stop.is_closed() => Err(FetchError::Canceled),
-            _ => Ok(()),
+            Either::Right(error) => {
+                stop.close();
+                all.await;
+                Err(error)
+            }
         }
     }
 
@@ -221,7 +220,7 @@ impl Sender {
     /// Counts samples that the target has rejected, and that are not sent again.
     fn skip(&self, samples: u64, error: &SendError) {
         self.stats.borrow_mut().rejected_samples += samples;
-        self.stats.borrow_mut().last_rejection_ns = Some(time::wall_ns());
+        self.stats.borrow_mut().last_rejection = Some((time::wall_ns(), error.to_string()));
         self.warn(error, "a forwarding target has not accepted samples: skipping them");
     }
 
@@ -255,6 +254,7 @@ impl Sender {
         stats.unconfirmed_samples += unconfirmed;
         stats.sent_bytes += request.body.len() as u64;
         stats.last_success_ns = Some(time::wall_ns());
+        stats.node_error = None;
 
         if unconfirmed > 0 {
             if stats.last_nameless_ns.is_none() {
@@ -281,13 +281,22 @@ impl Sender {
             return error;
         }
 
+        match self.probe().await {
+            Ok(()) => error,
+            Err(also) if also.is_rejection() => SendError::NoRemoteWrite(also.to_string()),
+            Err(other) => other,
+        }
+    }
+
+    /// Sends a series without samples.
+    pub(super) async fn probe(&self) -> Result<(), SendError> {
         let labels = Labels::from_pairs([(METRIC_NAME, "up")]).expect("this is a valid label");
         let mut message = Vec::new();
         (self.encoding.append_floats)(&mut message, labels.as_bytes(), &[], &[]);
+
         match self.client.send(&(self.encoding.compress)(&message), None).await {
-            Ok(_) | Err(SendError::Throttled { .. }) => error,
-            Err(also) if also.is_rejection() => SendError::NoRemoteWrite(also.to_string()),
-            Err(other) => other,
+            Ok(_) | Err(SendError::Throttled { .. }) => Ok(()),
+            Err(error) => Err(error),
         }
     }
 

@@ -125,7 +125,7 @@ pub struct TargetStats {
     pub unconfirmed_samples: u64,
     /// When it was last sent series without a metric name, which it may drop.
     pub last_nameless_ns: Option<i64>,
-    pub last_rejection_ns: Option<i64>,
+    pub last_rejection: Option<(i64, String)>,
     pub requests: u64,
     /// Requests that failed and were sent again.
     pub retries: u64,
@@ -133,5 +133,7 @@ pub struct TargetStats {
     pub sent_bytes: u64,
     /// The last failure with its time, in nanoseconds since the epoch.
     pub last_error: Option<(i64, String)>,
+    /// The same of a failure that other nodes may not have, unless a request has succeeded since.
+    pub node_error: Option<(i64, String)>,
     pub last_success_ns: Option<i64>,
 }

@@ -1,7 +1,8 @@
 //! What cores send each other for write forwarding.
 
 use super::Message;
-use m3_dbnode::forward::{BacklogRequest, SampleSet, TenantSpan};
+use crate::rpc::RpcError;
+use m3_dbnode::forward::{BacklogRequest, SampleSet, TargetId, TenantSpan};
 use m3_dbnode::request::{CoreRequest, ForwardSamples, LateSamplesRequest};
 use m3_io::ReplyTo;
 
@@ -12,6 +13,7 @@ pub enum ForwardMessage {
     Send(CoreRequest<ForwardSamples>),
     Late(LateSamplesRequest, ReplyTo<Vec<SampleSet>>),
     Backlogs(BacklogRequest, ReplyTo<Option<Vec<TenantSpan>>>),
+    Probe(TargetId, ReplyTo<Result<(), RpcError>>),
 }
 
 impl From<ForwardMessage> for Message {

@@ -73,6 +73,7 @@ impl QueryEngine {
         let fetch = FetchOptions { is_for_graphite: request.steps.is_some(), ..fetch.clone() };
         let mut context = self.fetcher.context(&fetch, permit);
         context.is_traced = request.is_traced;
+        let _reserved = self.reserve_steps(&plan, &context)?;
 
         let (mut response, _) = self.fetch_local(&wanted, &context).await?;
         response.notes.limited.extend(is_cut.then_some(Limited::Range));

@@ -15,8 +15,8 @@ use crate::read::{Reader, Sharded};
 use crate::rpc::{
     AdmitSeries, CleanTombstones, CoreShare, DeleteSeries, Dispatcher, Empty, ForgetOrdinals,
     GetChanges, GetJournalState, GetLateWindows, GetTargetStatus, GetWindowStatus, LastChanges,
-    LateSampleSets, LateWindows, ListDeletions, NodeWrite, NodeWriteAcks, ReadDigest, ReadError,
-    ReadHeader, ReadResponse, ReadStatus, Recompute, RpcError, SeriesAdmitted, WriteAck,
+    LateSampleSets, LateWindows, ListDeletions, NodeWrite, NodeWriteAcks, ProbeTarget, ReadDigest,
+    ReadError, ReadHeader, ReadResponse, ReadStatus, Recompute, RpcError, SeriesAdmitted, WriteAck,
     WriteHeader,
 };
 use crate::tenants::reads::RequestTenants;
@@ -100,6 +100,10 @@ impl Replica {
         rpcs.on(cluster, async |cluster, GetTargetStatus { target }, _| {
             let message = |reply| Message::JobStatus(Job::Forward(target), reply);
             Ok(cluster.port.call(CoreId::FIRST, message).await?)
+        });
+        rpcs.on(cluster, async |cluster, ProbeTarget { target }, _| {
+            let message = |reply| ForwardMessage::Probe(target, reply).into();
+            cluster.port.call(CoreId::FIRST, message).await?.map(|()| Empty {})
         });
         rpcs.on(cluster, async |cluster, request: LateSamplesRequest, _| {
             let message = |reply| ForwardMessage::Late(request, reply).into();

@@ -156,6 +156,7 @@ fields! { write_plain, read_plain:
     StatsdStatus { is_behind, partitions; reached }
     ForwardSamples { target, read, samples, not_before_ns, omits_late; deferred, is_backlog }
     GetTargetStatus { target }
+    ProbeTarget { target }
     LateSamplesRequest { target, job, end_ns, are_sent }
     LateSampleSets { sets }
     BacklogRequest { target, added, sending, is_sent, job }

@@ -344,6 +344,9 @@ messages! {
     /// Return the node's status for one target; `None` if it has no such target.
     GetTargetStatus { target: TargetId = 1 }
 
+    /// Send a target a request without samples, and fail unless it accepts that.
+    ProbeTarget { target: TargetId = 1 }
+
     /// The response to a `LateSamplesRequest`: the sets of all cores.
     LateSampleSets { sets: Vec<SampleSet> = 1 }
 
@@ -427,6 +430,8 @@ messages! {
         /// How long its recent writes took at least; `None` if there were none.
         write_latency: Option<Duration> = 2,
         is_at_memory_limit: bool = 3,
+        /// Whether it finds some of its objects in the bucket missing or corrupt.
+        lacks_objects: bool = 4,
     }
 }
 

@@ -234,9 +234,16 @@ impl Registry {
         });
     }
 
-    /// Has the series that were rejected until now decided again.
-    pub(crate) fn note_new_limits(&self) {
+    /// Has the series that were rejected until now decided again, and the queries that wait.
+    pub(crate) fn note_new_limits(&self, tenancy: Option<&Tenancy>) {
         self.limits_changed_ns.fetch_max(time::now().0, Relaxed);
+
+        for tenant in self.all() {
+            let limits = tenancy.map(|all| all.limits_of(tenant.name()));
+            let enforced = limits.filter(|limits| limits.is_enforced);
+            let running_max = enforced.and_then(|limits| limits.count(Limit::ConcurrentQueries));
+            tenant.slots.set_running_max(running_max.unwrap_or(u64::MAX));
+        }
     }
 
     /// When the node last adopted other limits.

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[derive(Default)]
 struct State {
     running: u64,
-    /// The limit that the last query came with.
     running_max: u64,
     waiting: VecDeque<ReplyTo<QuerySlot>>,
 }
@@ -59,6 +58,13 @@ impl QuerySlots {
         state.waiting.push_back(reply);
         self.start_waiting(state);
         Some(slot)
+    }
+
+    /// Applies a new limit to the queries that wait.
+    pub(super) fn set_running_max(&self, running_max: u64) {
+        let mut state = self.lock();
+        state.running_max = running_max;
+        self.start_waiting(state);
     }
 
     fn start_waiting(&self, mut state: MutexGuard<'_, State>) {

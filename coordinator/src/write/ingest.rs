@@ -48,6 +48,8 @@ pub enum Traffic {
     Live,
     /// The write waits, and is then to be retried.
     Import,
+    /// A piece of a long body. It waits far longer, since a retry would begin at the first piece.
+    StreamedImport,
     /// From another site, with labels that are set here. It waits as an import does.
     ForwardedRelabeled,
     /// From another site, which can tell the tenants of its series. It is to retry only the
@@ -57,7 +59,7 @@ pub enum Traffic {
 
 impl Traffic {
     pub(super) const fn waits(self) -> bool {
-        matches!(self, Self::Import | Self::ForwardedRelabeled)
+        matches!(self, Self::Import | Self::StreamedImport | Self::ForwardedRelabeled)
     }
 }
 

@@ -34,6 +34,8 @@ use std::time::Duration;
 
 /// How long a write waits for its leaders and, if it is an import, for its rate.
 const WAIT_MAX: Duration = Duration::from_secs(25);
+/// How long a [`Traffic::StreamedImport`] waits for its rate: enough for 100 samples a second.
+const STREAMED_WAIT_MAX: Duration = Duration::from_secs(600);
 /// Older samples are history, also if their sender does not say that it imports.
 const LIVE_AGE_MAX: Span = Span::from_s(3600);
 /// The routes may have one rejected series for so many bytes of the memory limit. That is 3% of it.
@@ -181,8 +183,11 @@ impl TenantWrite {
     }
 
     async fn charge(&self, share: &mut Share) {
+        let is_streamed = self.traffic == Traffic::StreamedImport;
+        let wait_max = if is_streamed { STREAMED_WAIT_MAX } else { WAIT_MAX };
+
         while let Err(wait) = share.charge(self.traffic, time::now()) {
-            let has_time = time::now().since(self.begun).saturating_add(wait) < WAIT_MAX;
+            let has_time = time::now().since(self.begun).saturating_add(wait) < wait_max;
             if !(self.traffic.waits() && share.limits.is_enforced && has_time) {
                 return;
             }

@@ -2,22 +2,32 @@
 
 use super::files::BlockFiles;
 use super::flush::FlushManager;
-use super::flush::{LATE_NS, QUERIES_EVERY, RETRY_AFTER};
+use super::flush::{LABEL_COPIES, LATE_NS, QUERIES_EVERY, RETRY_AFTER};
 use super::state::CoreState;
 use crate::replica::Period;
 use m3_index::Postings;
+use m3_io::budget::MemoryReservation;
 use m3_io::idle::Helper;
+use m3_io::time::Monotonic;
 use m3_io::{Semaphore, file, time};
 use m3_metric::{NamespaceId, SeriesOrdinal};
-use m3_shard::block::{BlockError, FinishedFile, Stub, stub};
+use m3_shard::block::{BlockError, BlockFile, FinishedFile, Stub, stub};
 use m3_shard::compact;
 use m3_shard::volumes::{VolumeFile, VolumeList};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// A core looks for files to compact once per this many flush checks.
 const LOOKS_OF_FLUSHES: u32 = 5;
+/// A label table seldom has more for each series, which is little beside the series in memory.
+const USUAL_TABLE_BYTES: u64 = 512;
+/// The labels of smaller files are not worth a look.
+const LARGE_FILE_BYTES: u64 = 256 << 10;
+const DEFERRED_FOR: Duration = Duration::from_secs(300);
+
+type RangeNs = (i64, i64);
 
 /// Compacts a core's block files.
 pub struct Compactor {
@@ -30,6 +40,8 @@ pub struct Compactor {
     pub(super) lock: Semaphore,
     /// The period whose files an upload is reading.
     pub(super) pinned: Cell<Option<Period>>,
+    /// The blocks for whose compaction there was no memory, and when.
+    deferred: RefCell<Vec<(NamespaceId, RangeNs, Monotonic)>>,
 }
 
 impl Compactor {
@@ -39,7 +51,15 @@ impl Compactor {
         flusher: Rc<FlushManager>,
         helper: Helper,
     ) -> Self {
-        Self { state, files, flusher, helper, lock: Semaphore::new(1), pinned: Cell::new(None) }
+        Self {
+            state,
+            files,
+            flusher,
+            helper,
+            lock: Semaphore::new(1),
+            pinned: Cell::new(None),
+            deferred: RefCell::default(),
+        }
     }
 
     /// Compacts block files whenever there is work; never returns.
@@ -52,7 +72,7 @@ impl Compactor {
         }
     }
 
-    /// Compacts the files of one block; false if nothing was done.
+    /// Compacts the files of one block; false if no other block should be tried now.
     async fn compact(&self, namespace: NamespaceId) -> bool {
         let _turn = self.lock.acquire(1).await;
         let shards = self.state.shared.shards;
@@ -63,9 +83,8 @@ impl Compactor {
             let has_ended = |last_ns: i64| now_ns.saturating_sub(LATE_NS) > last_ns;
             let volumes = store.volumes();
             let files_max = self.flusher.options.files_per_block_max;
-            let pinned = self.pinned.get().filter(|period| period.namespace == namespace);
-            let pinned = pinned.map(|period| (period.first_ns, period.last_ns));
-            let Some(files) = volumes.to_merge(shards, files_max, has_ended, pinned) else {
+            let pinned = self.left_alone(namespace);
+            let Some(files) = volumes.to_merge(shards, files_max, has_ended, &pinned) else {
                 return false;
             };
             (files, Rc::clone(volumes.dir()))
@@ -76,6 +95,12 @@ impl Compactor {
             time::sleep(RETRY_AFTER).await;
             return false;
         }
+
+        let Some(_reserved) = self.reserve_memory(namespace, &dir, &files).await else {
+            let block = (files[0].name.start_ns, files[0].name.last_ns);
+            self.deferred.borrow_mut().push((namespace, block, time::now()));
+            return true;
+        };
 
         match self.merge(namespace, files, None).await {
             Ok(()) => true,
@@ -90,6 +115,46 @@ impl Compactor {
                 false
             }
         }
+    }
+
+    /// The ranges of time that are being uploaded, or have lately lacked memory.
+    fn left_alone(&self, namespace: NamespaceId) -> Vec<RangeNs> {
+        let mut deferred = self.deferred.borrow_mut();
+        deferred.retain(|(_, _, at)| time::now().since(*at) < DEFERRED_FOR);
+
+        let pinned = self.pinned.get().map(|of| (of.namespace, (of.first_ns, of.last_ns)));
+        let all = deferred.iter().map(|(of, block, _)| (*of, *block)).chain(pinned);
+        all.filter(|(of, _)| *of == namespace).map(|(_, range)| range).collect()
+    }
+
+    /// Reserves the memory for merging very long labels. Usual ones are merged even at the limit.
+    async fn reserve_memory(
+        &self,
+        namespace: NamespaceId,
+        dir: &Path,
+        files: &[Rc<VolumeFile>],
+    ) -> Option<MemoryReservation> {
+        let mut bytes = 0;
+        for file in files.iter().filter(|file| file.bytes >= LARGE_FILE_BYTES) {
+            let size = BlockFile::read_label_size(dir, namespace, &file.name).await;
+            let (series, table_bytes) = size.unwrap_or_default();
+            bytes += LABEL_COPIES
+                * table_bytes.min(file.bytes).saturating_sub(USUAL_TABLE_BYTES * series);
+        }
+
+        // The bytes count twice once they are resident.
+        let budget = self.state.shared.memory.budget();
+        let mut reserved = budget.nothing();
+        if bytes == 0 || budget.has_room(2 * bytes) && reserved.extend(bytes) {
+            return Some(reserved);
+        }
+
+        let needed_mib = (2 * bytes) >> 20;
+        tracing::warn!(
+            needed_mib,
+            "block files with very long labels are not compacted: raise memory.limit"
+        );
+        None
     }
 
     /// Whether the disk has space for a compacted copy of `files`, besides a reserve for what

@@ -50,6 +50,10 @@ const IDLE_LOOKS_APART: u32 = 5;
 const STOP_WAIT_MAX: Duration = Duration::from_secs(8);
 /// Bytes of exemplars that are rewritten to the commit log at once.
 const LOG_BYTES_AT_ONCE: u64 = 1 << 20;
+/// The memory that is free when a flush begins is enough for new series with labels of this size.
+const USUAL_LABEL_BYTES: u64 = 2 << 10;
+/// For each further byte it takes so many: growing dictionaries, the label table and its pages.
+pub(super) const LABEL_COPIES: u64 = 5;
 
 /// When a core flushes and compacts.
 #[derive(Clone, Copy, Debug)]
@@ -122,6 +126,10 @@ pub struct FlushManager {
     has_written: Cell<bool>,
     /// How often [`Self::request_cleanup`] was called, and how many of these calls are carried out.
     cleanups: Cell<(u64, u64)>,
+    /// [`Self::series_and_label_bytes`] when the last complete flush began.
+    flushed_labels: Cell<(u64, u64)>,
+    /// This core's estimate for [`memory::Memory::expect_flush`].
+    expected_bytes: Cell<u64>,
     /// Held while this core can free memory.
     relief: RefCell<Option<PendingRelease>>,
     /// Held while samples are deleted from memory, to keep a flush from starting.
@@ -186,6 +194,8 @@ impl FlushManager {
             is_writing: Cell::new(false),
             has_written: Cell::new(false),
             cleanups: Cell::default(),
+            flushed_labels: Cell::default(),
+            expected_bytes: Cell::new(0),
             relief: RefCell::new(None),
             freezing: Semaphore::new(1),
         }
@@ -362,6 +372,18 @@ impl FlushManager {
         if is_near != relief.is_some() {
             *relief = is_near.then(|| memory.budget().relief());
         }
+
+        let (series, bytes) = self.series_and_label_bytes();
+        let (flushed_series, flushed_bytes) = self.flushed_labels.get();
+        let usual_bytes = USUAL_LABEL_BYTES * series.saturating_sub(flushed_series);
+        let expected = LABEL_COPIES * bytes.saturating_sub(flushed_bytes + usual_bytes);
+        memory.expect_flush(self.expected_bytes.replace(expected), expected);
+    }
+
+    fn series_and_label_bytes(&self) -> (u64, u64) {
+        let store = self.state.store.borrow();
+        let series = store.namespaces().map(|of| u64::from(of.series_count())).sum();
+        (series, store.namespaces().map(NamespaceStore::label_bytes).sum())
     }
 
     /// While memory is scarce, frees the samples that are already in block files.
@@ -480,6 +502,7 @@ impl FlushManager {
             (self.state.log.cut(), store.exemplars().numbers())
         };
 
+        let frozen_labels = self.series_and_label_bytes();
         let mut written = Vec::new();
         self.is_writing.set(true);
         self.update_relief();
@@ -517,6 +540,7 @@ impl FlushManager {
             }
         }
 
+        self.flushed_labels.set(frozen_labels);
         self.is_writing.set(false);
         self.has_written.set(true);
         self.count(|stats| {

@@ -1,26 +1,44 @@
-//! Returns a core's unused memory to the OS while memory is scarce.
+//! Returns a core's unused memory to the OS: periodically, and at once while memory is scarce.
 //!
 //! The allocator releases what a thread has freed only while that thread is in use. So an idle node
 //! would stay at its limit after a large query or a compaction, and reject all requests.
 
 use super::DbNode;
 use crate::memory::release_all;
-use m3_io::{spawn, time};
+use m3_io::{run_blocking, spawn, time};
 use std::time::Duration;
 
 /// How often a core checks whether memory is scarce.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The minimum interval at which it closes its block files, which queries have to open again.
 const CLOSE_EVERY: Duration = Duration::from_secs(1);
+/// How often a core returns its free memory while there is enough.
+const RELEASE_EVERY: Duration = Duration::from_secs(10);
+
+/// The core frees large bodies that its pool has decoded, but only the thread that allocated them
+/// can return their memory. The idle threads of the pool take its jobs in turn.
+fn release_with_pool() {
+    release_all();
+    spawn(run_blocking(release_all));
+}
 
 impl DbNode {
     /// Releases open block files and the free memory of the core's threads; never returns.
-    pub async fn release_when_scarce(&self) {
+    pub async fn release_free_memory(&self) {
         let memory = &self.state.shared.memory;
         let mut closed_at = time::now();
+        let mut released_at = time::now();
+        let mut used_then = memory.budget().used();
 
         loop {
             self.flusher.next_look(LOOK_EVERY).await;
+            if time::now().since(released_at) >= RELEASE_EVERY {
+                released_at = time::now();
+                let used = memory.budget().used();
+                if std::mem::replace(&mut used_then, used) != used {
+                    release_with_pool();
+                }
+            }
             if !memory.is_scarce() {
                 continue;
             }
@@ -28,7 +46,7 @@ impl DbNode {
             if time::now().since(closed_at) >= CLOSE_EVERY {
                 closed_at = time::now();
                 self.retention.free_caches();
-                release_all();
+                release_with_pool();
                 // Not awaited: this thread runs only while its CPU is idle.
                 let helper = &self.compactor.helper;
                 if helper.backlog() == 0 {

@@ -346,6 +346,8 @@ pub struct WriteOptions {
     pub window_ms: Option<i64>,
     /// `M3-Import: true`: the response also counts the samples that downsampling rules discard.
     pub is_import: bool,
+    /// Whether earlier pieces of the same body are stored.
+    pub continues_import: bool,
 }
 
 /// An instant query.

@@ -184,6 +184,7 @@ pub fn write_options(request: &Request) -> Result<WriteOptions, ApiError> {
         forwarded_by: forwarded_by.and_then(|id| u64::from_str_radix(id, 16).ok()),
         window_ms: window_ms.and_then(|ms| ms.parse().ok()),
         is_import,
+        continues_import: false,
     })
 }
 

@@ -4,12 +4,13 @@
 use super::stream::{self, Chunks};
 use super::{BodyStream, Handler, ServerState, gzip, response};
 use crate::api::route::write_format;
-use crate::message::{Method, Request, Response};
+use crate::api::{ApiError, NO_MEMORY_RETRY_S};
+use crate::message::{Method, Request, Response, TransferGuard};
 use crate::wire::WireError;
 use crate::wire::body::Chunked;
 use crate::wire::head::{self, Framing, Head, Scanner};
 use crate::wire::target::PARAMS_MAX;
-use m3_io::budget::MemoryReservation;
+use m3_io::budget::{MemoryReservation, WAIT_MAX};
 use m3_io::net::TcpStream;
 use m3_io::net::tls::FIRST_BYTE as TLS_FIRST_BYTE;
 use m3_io::time::{self, Monotonic};
@@ -24,6 +25,9 @@ const READ_BYTES: usize = 8 << 10;
 /// Free space for the first read of a body. It doubles as bytes arrive, so that a declared length
 /// takes no memory before its bytes come.
 const BODY_READ_BYTES: usize = 64 << 10;
+/// The size that a body of unknown length is admitted with.
+const CHUNKED_BYTES: usize = 1 << 20;
+const ADMISSION_CHECKED_EVERY: Duration = Duration::from_millis(50);
 
 /// Size of a body, or of a head to be parsed, up to which the memory limit is not checked: it may
 /// be a query, or an admin request that frees memory.
@@ -393,6 +397,7 @@ impl<H: Handler> Connection<'_, H> {
             return Ok(());
         }
 
+        let _guard = self.admit_body(head).await?;
         if self.request.body.capacity() == 0 {
             self.request.body = self.shared.bodies.take();
         }
@@ -413,6 +418,28 @@ impl<H: Handler> Connection<'_, H> {
         match head.framing {
             Framing::Length(len) => self.read_length(len, begun).await,
             Framing::Chunked => self.read_chunks(begun).await,
+        }
+    }
+
+    /// Waits until the client has few enough other transfers.
+    async fn admit_body(&self, head: &Head) -> Result<TransferGuard, CloseReason> {
+        let bytes = match head.framing {
+            Framing::Length(len) => len,
+            Framing::Chunked => CHUNKED_BYTES,
+        };
+        let mut until = None;
+
+        loop {
+            let why = match self.shared.handler.admit_body(&self.request, bytes) {
+                Ok(guard) => return Ok(guard),
+                Err(why) => why,
+            };
+            let now = time::now();
+            if now >= *until.get_or_insert(now.plus(WAIT_MAX)) {
+                let error = ApiError::unavailable(why, NO_MEMORY_RETRY_S);
+                return Err(CloseReason::Reject(response::retry_later(&self.request, error)));
+            }
+            time::sleep(ADMISSION_CHECKED_EVERY).await;
         }
     }
 

@@ -82,7 +82,11 @@ pub(super) fn no_memory(
     budget: &Budget,
 ) -> Response {
     let what = format!("the {what} is rejected for now after {} KiB of it", arrived >> 10);
-    let error = ApiError::no_memory(&what, budget);
+    retry_later(request, ApiError::no_memory(&what, budget))
+}
+
+/// The `error` in the format of a write, and 429 for any other request.
+pub(super) fn retry_later(request: &Request, error: ApiError) -> Response {
     if let Some(format) = write_format(request) {
         return format.render(Err(error));
     }

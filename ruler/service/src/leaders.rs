@@ -1,10 +1,11 @@
 //! Finds the nodes among which the groups are divided, by asking them. That works without etcd, and
 //! leaves out nodes of releases without rules.
 //!
-//! A storage node always counts itself. One that is cut off therefore takes all groups, and reports
-//! that they fail: it cannot know whether any other node is left to do so.
+//! A storage node that is cut off takes all groups, and reports that they fail: it cannot know
+//! whether any other node is left to do so. If the others can still call it, they tell it.
 
 use crate::manager::Manager;
+use crate::notifier::Entries;
 use crate::runner::backlog_wait_ms;
 use m3_coordinator::rpc::{CallRuler, Document, RpcError};
 use m3_io::time;
@@ -14,9 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-const POLL_EVERY: Duration = Duration::from_secs(2);
+pub(crate) const POLL_EVERY: Duration = Duration::from_secs(2);
 /// A node that has other groups in more polls than this is not merely adopting a change.
 const DIFFERING_POLLS_MAX: u32 = 3;
+/// How long an Alertmanager may take for a probe. For a peer's probe it has half of that, so that
+/// one that is slow for all moves no groups.
+pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
+/// How long a [`PeerRequest::Relieve`] holds.
+const RELIEVED_FOR: Duration = Duration::from_secs(10);
 /// The key, in the node's own store, of the last time at which it ran with rules.
 const UPTIME_KEY: &str = "_ruler.running";
 const UPTIME_RECORDED_EVERY: Duration = Duration::from_secs(30);
@@ -29,12 +35,19 @@ pub(crate) enum PeerRequest {
     Poll,
     /// Returns the state of those of these groups that the node leads.
     Status(BTreeSet<GroupId>),
+    /// Returns the [`Entries`] of Alertmanagers that the node reaches; none unless it can lead.
+    Probe,
+    /// Tells the nodes without a quorum that the sender has one.
+    Relieve,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Candidacy {
     can_lead: bool,
+    /// Whether it leads if no node `can_lead`.
+    is_impaired: bool,
+    lacks_quorum: bool,
     awaits_backlog: bool,
     groups_digest: u64,
 }
@@ -45,6 +58,17 @@ impl Manager {
         let bytes = match serde_json::from_slice(&bytes).map_err(RpcError::handler)? {
             PeerRequest::Poll => {
                 serde_json::to_vec(&self.candidacy()).map_err(RpcError::handler)?
+            }
+            PeerRequest::Probe => {
+                let reached = match self.candidacy().can_lead {
+                    true => self.env.notifier.probe(PROBE_WITHIN / 2).await,
+                    false => Entries::new(),
+                };
+                serde_json::to_vec(&reached).map_err(RpcError::handler)?
+            }
+            PeerRequest::Relieve => {
+                self.relieved_at.set(Some(time::now()));
+                Vec::new()
             }
             PeerRequest::Status(wanted) => {
                 self.status_for_peer(wanted).await.map_err(|why| RpcError::handler(why.message))?
@@ -80,9 +104,12 @@ impl Manager {
         let has_quorum =
             cluster.is_some_and(|of| of.check_write_quorum().and(of.check_read_quorum()).is_ok());
         let is_running = self.documents.borrow().is_some() && !self.env.core.stop.is_closed();
+        let is_able = has_quorum && is_running && self.is_storage_node();
 
         Candidacy {
-            can_lead: has_quorum && is_running && self.is_storage_node(),
+            can_lead: is_able && !self.is_impaired.get(),
+            is_impaired: is_able && self.is_impaired.get(),
+            lacks_quorum: !has_quorum,
             awaits_backlog: self.awaits_backlog.get(),
             groups_digest: self.groups_digest.get(),
         }
@@ -100,7 +127,6 @@ impl Manager {
             let mut candidates = Vec::new();
             if self.is_storage_node() {
                 candidates = self.poll(&mut differing_polls).await;
-                candidates.push(self.me().into());
             }
 
             self.set_candidates(candidates);
@@ -108,13 +134,20 @@ impl Manager {
         }
     }
 
-    /// The other nodes that can lead. `differing_polls` counts since when each has other groups.
+    /// The nodes that are to lead. `differing_polls` counts since when each has other groups.
     async fn poll(&self, differing_polls: &mut BTreeMap<Arc<str>, u32>) -> Vec<Arc<str>> {
         let responses = self.ask_peers(&PeerRequest::Poll).await.into_iter();
         let mut peers: Vec<(_, Candidacy)> = responses
             .filter_map(|(node, json)| Some((node, serde_json::from_slice(&json).ok()?)))
             .collect();
-        peers.retain(|(_, peer)| peer.can_lead);
+
+        let own = self.candidacy();
+        if own.can_lead && peers.iter().any(|(_, peer)| peer.lacks_quorum) {
+            self.ask_peers(&PeerRequest::Relieve).await;
+        }
+
+        let has_healthy = own.can_lead || peers.iter().any(|(_, peer)| peer.can_lead);
+        peers.retain(|(_, peer)| peer.can_lead || peer.is_impaired && !has_healthy);
         // The cluster has taken writes while this node was down.
         if peers.iter().any(|(_, peer)| !peer.awaits_backlog) {
             self.end_backlog_wait();
@@ -128,7 +161,15 @@ impl Manager {
         }
 
         let agreeing = differing_polls.iter().filter(|(_, count)| **count <= DIFFERING_POLLS_MAX);
-        agreeing.map(|(node, _)| Arc::clone(node)).collect()
+        let mut candidates = Vec::from_iter(agreeing.map(|(node, _)| Arc::clone(node)));
+
+        let is_relieved =
+            self.relieved_at.get().is_some_and(|at| time::now().since(at) < RELIEVED_FOR);
+        let is_replaced = own.is_impaired && has_healthy && !candidates.is_empty();
+        if !(is_replaced || own.lacks_quorum && is_relieved) {
+            candidates.push(self.me().into());
+        }
+        candidates
     }
 
     fn set_candidates(&self, candidates: Vec<Arc<str>>) {

@@ -15,6 +15,7 @@ mod backend;
 mod config_api;
 mod discovery;
 mod files;
+mod impairment;
 mod leaders;
 mod load;
 mod manager;

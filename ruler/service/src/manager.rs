@@ -10,6 +10,7 @@ use m3_cluster::Kv;
 use m3_cluster::kv::cache::CachedKv;
 use m3_http::client::Url;
 use m3_io::mesh::Port;
+use m3_io::time::Monotonic;
 use m3_io::{Notify, Semaphore, race, run_blocking, spawn, time};
 use m3_ruler::file::RuleKind;
 use m3_state::message::{ADOPTED_WITHIN, NodeMessage};
@@ -69,6 +70,10 @@ pub struct Manager {
     pub(crate) candidates: RefCell<Vec<Arc<str>>>,
     /// See [`Assignment::awaits_backlog`].
     pub(crate) awaits_backlog: Cell<bool>,
+    /// Whether this node leads only if no healthy one can: see [`crate::impairment`].
+    pub(crate) is_impaired: Cell<bool>,
+    /// When another node last said that the groups are led without this one.
+    pub(crate) relieved_at: Cell<Option<Monotonic>>,
     /// What DNS has, by the indexes of the Alertmanager's entry and of the name in it.
     discovered: RefCell<BTreeMap<(usize, usize), Vec<Url>>>,
     /// Lasting problems by their subjects.
@@ -95,6 +100,8 @@ impl Manager {
             groups_digest: Cell::new(0),
             candidates: RefCell::default(),
             awaits_backlog: Cell::new(false),
+            is_impaired: Cell::new(false),
+            relieved_at: Cell::new(None),
             discovered: RefCell::default(),
             problems: RefCell::default(),
             changed: Notify::new(),
@@ -122,6 +129,7 @@ impl Manager {
         self.spawn(async |manager| manager.share_files().await);
         self.spawn(async |manager| manager.delete_unclaimed_files().await);
         self.spawn(async |manager| manager.poll_candidates().await);
+        self.spawn(async |manager| manager.watch_impairment().await);
         self.spawn(async |manager| manager.send_assignments().await);
     }
 

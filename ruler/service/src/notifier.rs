@@ -8,7 +8,7 @@ use m3_config::ruler::AlertmanagerConfig;
 use m3_coordinator::relabel::{RuleConfig, Rules};
 use m3_http::client::{ClientRequest, Url};
 use m3_io::budget::Budget;
-use m3_io::{Gate, Notify, race, spawn, time};
+use m3_io::{Gate, Notify, race, spawn, spawn_join, time};
 use m3_metric::Labels;
 use m3_remotes::endpoint::{Endpoint, EndpointError, error_message, short_body};
 use m3_ruler::backend::Notification;
@@ -17,8 +17,10 @@ use m3_state::shared::Shared;
 use m3_status::problems::{Problems, Topic};
 use queue::{ALERTS_MAX, Alert, Queue};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 const PATH: &str = "/api/v2/alerts";
@@ -31,6 +33,9 @@ const RESOLVED_KEPT_FOR: Duration = Duration::from_secs(60);
 /// The memory of a queue at most, and what it may take even while the node has no more.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 const QUEUE_BYTES_MIN: usize = 256 << 10;
+
+/// Indexes of entries in the configuration. Each entry may get other alerts.
+pub(crate) type Entries = BTreeSet<usize>;
 
 /// The endpoint for alerts of the Alertmanager at `base`.
 pub(crate) fn alerts_url(base: &Url) -> String {
@@ -59,6 +64,8 @@ pub(crate) struct Notifier {
     problems: Rc<Problems>,
     alertmanagers: RefCell<Vec<Rc<Alertmanager>>>,
     invalid_alerts: Cell<u64>,
+    /// See [`Shared::has_failed_alerts`].
+    has_failed: Arc<AtomicBool>,
     budget: Arc<Budget>,
     /// The memory of this core's queues together.
     bytes_max: usize,
@@ -95,6 +102,7 @@ impl Notifier {
             problems,
             alertmanagers: RefCell::default(),
             invalid_alerts: Cell::new(0),
+            has_failed: Arc::clone(&shared.has_failed_alerts),
             bytes_max: Part::NOTIFICATIONS.of(&budget)
                 / usize::from(shared.storage.shards.core_count),
             budget,
@@ -113,9 +121,10 @@ impl Notifier {
             if all.iter().all(|one| one.id != *id) {
                 let new = Rc::new(Alertmanager::new(id.clone(), &self.configs[id.0]));
                 let problems = Rc::clone(&self.problems);
+                let has_failed = Arc::clone(&self.has_failed);
                 all.push(Rc::clone(&new));
                 spawn(async move {
-                    race(new.removed.closed(), new.run(&problems)).await;
+                    race(new.removed.closed(), new.run(&problems, &has_failed)).await;
                 });
             }
         }
@@ -174,6 +183,28 @@ impl Notifier {
         })
     }
 
+    /// Whether any core has failed to send alerts since the last call.
+    pub(crate) fn take_failure(&self) -> bool {
+        self.has_failed.swap(false, Relaxed)
+    }
+
+    /// The entries of which some Alertmanager accepts an empty list of alerts in time.
+    pub(crate) async fn probe(&self, within: Duration) -> Entries {
+        let start = |to: Rc<Alertmanager>| {
+            spawn_join(async move {
+                let sent = time::timeout(within, Box::pin(to.post("[]"))).await;
+                matches!(sent, Ok(Ok(()))).then_some(to.id.0)
+            })
+        };
+        let probes = Vec::from_iter(self.alertmanagers.borrow().iter().cloned().map(start));
+
+        let mut reached = Entries::new();
+        for probe in probes {
+            reached.extend(probe.await);
+        }
+        reached
+    }
+
     /// Waits until the queues are empty.
     pub(crate) async fn drained(&self) {
         let all = self.alertmanagers.borrow().clone();
@@ -209,7 +240,7 @@ impl Alertmanager {
         }
     }
 
-    async fn run(&self, problems: &Problems) {
+    async fn run(&self, problems: &Problems, has_failed: &AtomicBool) {
         let url = alerts_url(&self.id.1);
         let mut backoff = BACKOFF_MIN;
 
@@ -227,11 +258,15 @@ impl Alertmanager {
             match error {
                 None => self.queue.borrow_mut().delivered(&batch),
                 // The same alerts would be rejected again, and would block all later ones.
-                Some(SendError::Status { status: 400 | 413 | 422, .. }) => {
+                Some(error @ SendError::Status { status: 400 | 413 | 422, .. }) => {
+                    // This problem outlasts the next success, since the alerts are lost.
+                    let text = format!("alerts are dropped, since {url} rejects them: {error}");
+                    problems.note(Topic::Rules, &format!("rejected by {url}"), text);
                     self.queue.borrow_mut().rejected(&batch);
                 }
                 Some(_) => {
                     self.queue.borrow_mut().failed(&batch);
+                    has_failed.store(true, Relaxed);
                     time::sleep(backoff).await;
                     backoff = BACKOFF_MAX.min(2 * backoff);
                     continue;

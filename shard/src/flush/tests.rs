@@ -280,7 +280,7 @@ async fn merge(store: &RefCell<CoreStore>, helper: &Helper, random: &mut Random)
     let (files, dir, list, purged) = with(store, |store| {
         let volumes = store.volumes();
         let purged = volumes.tombstones().last_number();
-        (volumes.to_merge(SHARDS, 2, |_| true, None), volumes.dir().clone(), volumes.list(), purged)
+        (volumes.to_merge(SHARDS, 2, |_| true, &[]), volumes.dir().clone(), volumes.list(), purged)
     });
     let Some(files) = files else { return };
     let merged = compact::merge(helper, SHARDS, NAMESPACE, &dir, &list, &files).await.unwrap();

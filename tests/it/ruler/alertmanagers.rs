@@ -2,6 +2,7 @@
 
 use super::{ARGS, firing, get, group, items, prepare, start_with, texts};
 use crate::access::peers::certify;
+use crate::backup::mock::{Reply, serve};
 use crate::harness::{
     Node, PATIENCE, Program, TempDir, assert_contains, now_ms, numbered_body, peer, until,
     wait_until,
@@ -13,6 +14,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 const ALWAYS: &str = "{alert: Always, expr: vector(1)}";
@@ -112,6 +115,22 @@ fn one_that_is_down_delays_no_other_and_gets_its_alerts_when_it_is_back() {
     wait_until("the queue is empty", || count("queue_length") == 0.0);
     assert!(count("errors_total") > 0.0);
     assert_eq!(count("dropped_total"), 0.0);
+}
+
+#[test]
+fn a_rejected_alert_stays_a_problem_while_others_are_delivered() {
+    let requests = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&requests);
+    let url = serve(move |_| match counted.fetch_add(1, SeqCst) {
+        0 => Reply::error(400, "BadLabel", "invalid label"),
+        _ => Reply::ok(""),
+    });
+    let dir = prepare(&[group("g", ALWAYS)], &json!({ "ruler": { "resendDelay": "1s" } }));
+    let node = Node::start_in(&dir, &[&ARGS[..], &["--alertmanager", &url]].concat());
+
+    wait_until("later requests succeed", || requests.load(SeqCst) > 2);
+    let status = get(&mut node.client(), "/api/v1/status/node").text();
+    assert_contains(&status, &["alerts are dropped", "status 400"]);
 }
 
 #[test]

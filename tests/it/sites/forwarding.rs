@@ -1,5 +1,6 @@
 //! Write forwarding of a standalone node: what a target gets, whatever happens to either.
 
+use super::link::{Link, LinkState};
 use super::target::decode;
 use super::{Site, Target, target, with_targets};
 use crate::backup::mock::{Reply, serve};
@@ -202,6 +203,25 @@ fn backfilled_late_and_punctual_samples_and_histograms_arrive_in_order() {
     assert_eq!(strict.samples("mixed"), [mixed]);
     assert_eq!(strict.samples("lagging"), vec![stored(&lagging); 20]);
     assert_eq!(number(&site, 0, "rejectedSamples"), 0.0);
+}
+
+#[test]
+fn skipped_samples_keep_their_reason_after_other_failures() {
+    let strict = Strict::start();
+    let link = Link::to(strict.addr);
+    let (site, _) = site_with(&[target("strict", link.addr, &json!({}))]);
+    site.client().write("bad", &[(now_ms(), BAD)]).expect(200);
+    let skipped = || {
+        let problems = site.status()["problems"].as_array().cloned().unwrap();
+        problems.into_iter().find(|text| text.to_string().contains("were skipped"))
+    };
+    wait_until("the sample is skipped", || skipped().is_some());
+    let reason = skipped();
+
+    link.set(LinkState::Cut);
+    write_one(&site, "later", now_ms());
+    wait_until("a request fails", || number(&site, 0, "retries") > 0.0);
+    assert_eq!(skipped(), reason);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The limits on queries, and the result cache.
 
-use super::{assert_error, push, row, start};
+use super::{ARGS, assert_error, of_a, prepare, push, row, start, write_overrides};
 use crate::harness::{Client, Node, escape, now_ms, wait_until};
 
 #[test]
@@ -69,8 +69,12 @@ fn the_length_and_the_memory_of_queries_are_limited() {
 
 #[test]
 fn queries_beyond_the_concurrency_wait_and_then_get_429() {
-    let (node, [mut a, mut b]) =
-        start("max_concurrent_queries: 1, max_outstanding_requests_per_tenant: 1");
+    let limits = of_a("max_concurrent_queries: 1, max_outstanding_requests_per_tenant: 1");
+    // A query that waited for this timeout instead of its own would outlast the client's patience.
+    let dir = prepare(&limits, "");
+    std::fs::write(dir.path().join("more.yml"), "coordinator: {query: {timeout: 1h}}").unwrap();
+    let node = Node::start_in(&dir, &[&ARGS[..], &["-f", "more.yml"]].concat());
+    let [mut a, mut b] = ["a", "b"].map(|tenant| node.client().of_tenant(tenant));
     push(&mut a, "m", 0..2000).expect(200);
     let begin = |path: String| {
         let mut client = node.client();
@@ -84,16 +88,27 @@ fn queries_beyond_the_concurrency_wait_and_then_get_429() {
     let range = format!("start={now_s}&end={}&step=1&timeout=10m", now_s + 10_000);
     let running = begin(format!("/api/v1/query_range?query={endless}&{range}"));
     wait_until("a query runs", || row(&mut a)["usage"]["max_concurrent_queries"] == 1);
-    let mut waiting = begin("/api/v1/query?query=1".to_owned());
-    wait_until("a query waits", || {
-        node.metric("m3ring_tenant_queued_queries{tenant=\"a\"}") == 1.0
-    });
+    let enqueue = || {
+        let client = begin("/api/v1/query?query=1&timeout=10m".to_owned());
+        wait_until("a query waits", || {
+            node.metric("m3ring_tenant_queued_queries{tenant=\"a\"}") == 1.0
+        });
+        client
+    };
+    assert_error(a.get("/api/v1/query?query=1&timeout=50ms"), 429, &["concurrent_queries of 1"]);
+    let mut waiting = enqueue();
 
     assert_error(a.get("/api/v1/labels"), 429, &["requests_per_tenant of 1", "and 1 wait"]);
     b.get("/api/v1/query?query=m").expect(200);
     assert!(row(&mut a)["querySeconds"].as_f64() > Some(0.0));
 
     drop(running);
+    waiting.read_response(false).unwrap().expect(200);
+
+    let _running = begin(format!("/api/v1/query_range?query={endless}&{range}"));
+    wait_until("a query runs", || row(&mut a)["usage"]["max_concurrent_queries"] == 1);
+    let mut waiting = enqueue();
+    write_overrides(&dir, &of_a("max_concurrent_queries: 2"));
     waiting.read_response(false).unwrap().expect(200);
 }
 

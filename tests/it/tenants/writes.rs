@@ -177,6 +177,22 @@ fn an_import_is_slowed_down_to_the_rate() {
     assert_eq!(count(&mut a), 5.0);
 }
 
+/// The first piece takes the rate of 27 s, which is longer than a whole request would wait.
+#[test]
+fn a_long_import_waits_for_a_low_rate_between_its_pieces() {
+    let (_node, [mut a, _]) = start("ingestion_rate: 1200, ingestion_burst_size: 1");
+    let now = now_ms();
+    let line = |number| {
+        let metric = json!({ "__name__": "m", "n": format!("{number}") });
+        let times = Vec::from_iter(now - 1000..now);
+        format!("{}\n", json!({ "metric": metric, "values": vec![1; 1000], "timestamps": times }))
+    };
+
+    let body = String::from_iter((0..34).map(line));
+    a.send("POST", "/api/v1/import", &[], body.as_bytes()).expect(204);
+    assert_eq!(a.number("sum(count_over_time(m[1m]))", now), 34_000.0);
+}
+
 #[test]
 fn metadata_beyond_the_limit_is_dropped_and_counted() {
     let (node, [mut a, mut b]) = start("max_global_metadata_per_user: 2");

@@ -259,6 +259,10 @@ mod tests {
         let old_b =
             |id: &str| if id == "b" { Report::decode(id, b"{}").ok() } else { Some(healthy()) };
         assert!(status(&copying, EPOCH_LAG_S_MAX, old_b).problems.is_empty());
+
+        let full_b =
+            |id: &str| Some(Report { disk_free_bytes: (id == "b").then_some(0), ..healthy() });
+        assert_eq!(status(&copying, 1, full_b).problems, ["the disk of node b is full"]);
         let problems = status(&copying, 60, old_b).problems;
         assert!(problems.concat().starts_with("node b has an older placement"), "{problems:?}");
     }

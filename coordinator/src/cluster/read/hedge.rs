@@ -14,7 +14,7 @@
 use crate::cluster::retry_budget::RetryBudget;
 use crate::rpc::ReadError;
 use m3_cluster::topology::ReadPart;
-use m3_io::{Either, Semaphore, race, time};
+use m3_io::{Either, race, time};
 use m3_metric::ShardSet;
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -32,8 +32,6 @@ const LATE_FACTOR: u32 = 3;
 const VERY_LATE_FACTOR: u32 = 10;
 /// The time between two probes of a node, and the time that it has to respond.
 const PROBE_EVERY: Duration = Duration::from_millis(150);
-/// The hedges that a core has in progress. Further reads wait for their own parts meanwhile.
-const HEDGES_MAX: usize = 32;
 
 /// Nodes by their ids.
 pub(crate) type Nodes = BTreeSet<Arc<str>>;
@@ -75,19 +73,11 @@ pub(crate) struct PartResults<T> {
 }
 
 /// What one core knows of its hedges.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Hedges {
     counts: Cell<HedgeCounts>,
     /// For hedges that lose. While it is spent, only the longest patience ends a wait.
     budget: RetryBudget<10, 20>,
-    in_progress: Semaphore,
-}
-
-impl Default for Hedges {
-    fn default() -> Self {
-        let in_progress = Semaphore::new(HEDGES_MAX);
-        Self { counts: Cell::default(), budget: RetryBudget::default(), in_progress }
-    }
 }
 
 /// The nodes that a hedge does without, and the parts that it reads.
@@ -120,11 +110,7 @@ impl Hedges {
         let mut late = first.take_open();
         debug_assert!(late.is_open(), "substitutes take the place of at least one late part");
         let mut second = Flight::new(substitutes, |part| read.read_part(part, true));
-        let hedge = async {
-            let _permit = self.in_progress.acquire(1).await;
-            second.finish().await
-        };
-        let is_won = match race(late.finish(), hedge).await {
+        let is_won = match race(late.finish(), second.finish()).await {
             Either::Left(Ok(())) => false,
             Either::Right(Ok(())) => true,
             Either::Left(Err(why)) => second.finish().await.map(|()| true).map_err(|_| why)?,

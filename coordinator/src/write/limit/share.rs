@@ -32,7 +32,8 @@ impl Share {
             let burst = self.limits.count(Limit::Burst).unwrap_or(0).max(1);
             self.is_bulk |= traffic != Traffic::Live || self.samples > burst;
             // An import takes each token as soon as it can, which would leave none to other sites.
-            let burst = if traffic == Traffic::Import { burst / 2 } else { burst };
+            let is_import = matches!(traffic, Traffic::Import | Traffic::StreamedImport);
+            let burst = if is_import { burst / 2 } else { burst };
 
             // A request above the burst passes when the bucket is full, since it never would else.
             let size_ns = cost_ns(burst.max(self.samples), rate);

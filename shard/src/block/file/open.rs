@@ -92,6 +92,12 @@ pub(in crate::block) async fn read_footer(
     if footer.magic == FOOTER_MAGIC { Ok(footer) } else { Err(BlockError::corrupt(page_count)) }
 }
 
+async fn footer_of(dir: &Path, namespace: NamespaceId, name: &BlockName) -> Option<Footer> {
+    let file = KeptFile::open(dir.join(name.file_name())).await.ok()?;
+    let page_count = pages::count(file.len().await.ok()?).ok()?;
+    read_footer(&file, name.identity(namespace), page_count).await.ok()
+}
+
 impl BlockFile {
     /// Opens the file `name` of `namespace` in `dir`. The samples of a stub cannot be loaded.
     ///
@@ -112,10 +118,19 @@ impl BlockFile {
         namespace: NamespaceId,
         name: &BlockName,
     ) -> Option<i64> {
-        let file = KeptFile::open(dir.join(name.file_name())).await.ok()?;
-        let page_count = pages::count(file.len().await.ok()?).ok()?;
-        let footer = read_footer(&file, name.identity(namespace), page_count).await.ok()?;
+        let footer = footer_of(dir, namespace, name).await?;
         (footer.series.get() > 0).then(|| footer.first_ns.get())
+    }
+
+    /// Like [`Self::read_first_ns`], for the number of series and the bytes of their label table.
+    pub async fn read_label_size(
+        dir: &Path,
+        namespace: NamespaceId,
+        name: &BlockName,
+    ) -> Option<(u64, u64)> {
+        let footer = footer_of(dir, namespace, name).await?;
+        let bytes = footer.timelines_at.get().checked_sub(footer.labels_at.get())?;
+        Some((footer.series.get().into(), bytes))
     }
 
     /// Like [`Self::open`], for a file that has been renamed.

@@ -205,14 +205,14 @@ impl Plan {
         let has_five =
             script == Script::Burst || script != Script::FailingWrites && rng.chance(300);
         let nodes = if has_five { 5 } else { 3 };
-        let has_bucket = script == Script::CannotReachBucket;
+        let has_bucket = matches!(script, Script::CannotReachBucket | Script::LacksObjects);
         let has_windows =
             matches!(script, Script::CannotCallOut | Script::CannotReachOnePeer | Script::SlowDisk);
 
         // The bucket is on the machine of Alertmanager, and two scripts count all work.
         let has_ruler =
             !has_bucket && !matches!(script, Script::ClientsLeave | Script::FailingWrites);
-        Self {
+        let plan = Self {
             nodes,
             members: nodes,
             write_timeout_ms: 4000,
@@ -221,7 +221,8 @@ impl Plan {
             has_windows,
             has_statsd: has_windows,
             ..Self::scripted((Scenario::Progress(script), &[3]), rng)
-        }
+        };
+        if script == Script::CannotReachTarget { plan.with_site() } else { plan }
     }
 
     /// A standalone node, one replica or three, in turn.

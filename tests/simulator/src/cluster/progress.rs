@@ -22,10 +22,14 @@ pub enum ProgressScenario {
     SlowDisk,
     SlowNetwork,
     CannotReachBucket,
+    LacksObjects,
+    CannotReachAlertmanager,
+    CannotReachTarget,
+    FullMemory,
 }
 
 impl ProgressScenario {
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 15] = [
         Self::Burst,
         Self::AboveCapacity,
         Self::Stall,
@@ -37,6 +41,10 @@ impl ProgressScenario {
         Self::SlowDisk,
         Self::SlowNetwork,
         Self::CannotReachBucket,
+        Self::LacksObjects,
+        Self::CannotReachAlertmanager,
+        Self::CannotReachTarget,
+        Self::FullMemory,
     ];
 
     pub(super) async fn play(self, sim: &Rc<Simulation>) {
@@ -53,6 +61,10 @@ impl ProgressScenario {
             Self::SlowDisk => half_broken::slow_disk(load).await,
             Self::SlowNetwork => half_broken::slow_network(load).await,
             Self::CannotReachBucket => half_broken::cannot_reach_bucket(load).await,
+            Self::LacksObjects => half_broken::lacks_objects(load).await,
+            Self::CannotReachAlertmanager => half_broken::cannot_reach_alertmanager(load).await,
+            Self::CannotReachTarget => half_broken::cannot_reach_target(load).await,
+            Self::FullMemory => half_broken::full_memory(load).await,
         }
         load.set_cost_ms(0);
     }

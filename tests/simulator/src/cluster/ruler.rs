@@ -9,9 +9,9 @@ mod model;
 pub(super) mod scenarios;
 
 use super::machine::Machine;
-use super::plan::{Moves, Plan};
+use super::plan::{Moves, Plan, Scenario};
 use super::readers::{self, Level, list};
-use super::{EPOCH_MS, Event, Simulation, network, now_ms, until};
+use super::{EPOCH_MS, Event, ProgressScenario, Simulation, network, now_ms, until};
 use crate::client::RESPONSE_BYTES_MAX;
 use alertmanager::Alertmanager;
 use m3_formats::remote_read::decode_response;
@@ -42,9 +42,22 @@ pub(super) struct Ruler {
     is_continuous: Cell<bool>,
 }
 
+fn has_second_alertmanager(plan: &Plan) -> bool {
+    plan.moves == Moves::Scripted(Scenario::Progress(ProgressScenario::CannotReachAlertmanager))
+}
+
+/// Has the first Alertmanager close the connections of a node, or of none.
+pub(super) fn block_alerts_of(sim: &Simulation, node: Option<&Machine>) {
+    sim.ruler.alertmanager.blocked.set(node.map(|node| node.id));
+}
+
 /// The section `ruler` of a node's file.
 pub(super) fn settings(plan: &Plan) -> Value {
     let mut settings = json!({ "alertmanagers": [format!("http://{}", alertmanager::address())] });
+    if has_second_alertmanager(plan) {
+        let urls = [alertmanager::address(), alertmanager::second_address()];
+        settings["alertmanagers"] = json!(urls.map(|address| format!("http://{address}")));
+    }
     if matches!(plan.moves, Moves::Scripted(_)) {
         settings["resendDelay"] = json!(format!("{SCRIPTED_RESEND_DELAY_MS}ms"));
     }
@@ -62,6 +75,9 @@ pub(super) async fn prepare(sim: &Rc<Simulation>) {
         return;
     }
     spawn(alertmanager::listen(Rc::clone(sim)));
+    if has_second_alertmanager(&sim.plan) {
+        spawn(alertmanager::listen_as_second());
+    }
 
     let node = &sim.machines[0];
     let mut inputs = WriteRequestWriter::default();
@@ -96,6 +112,11 @@ async fn watch(sim: Rc<Simulation>) {
 fn expect_firing(sim: &Simulation, name: &str, is_firing: bool) -> Result<(), String> {
     let other = Output::all(name).find(|one| sim.ruler.alertmanager.is_firing(one) != is_firing);
     other.map_or(Ok(()), |alert| Err(format!("{alert:?}")))
+}
+
+/// Succeeds unless Alertmanager has been told that rules fail.
+pub(super) fn expect_no_failure(sim: &Simulation) -> Result<(), String> {
+    expect_firing(sim, model::FAILING, false)
 }
 
 /// The groups as a node lists them. Their alerts are validated.

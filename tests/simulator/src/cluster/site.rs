@@ -10,6 +10,7 @@
 use super::ledger::{Ledger, SampleRange};
 use super::machine::{API_PORT, Machine};
 use super::network::Cuts;
+use super::plan::{Moves, Scenario};
 use super::readers::{self, END_MS, Level, list};
 use super::roaming::{self, Roaming};
 use super::{Event, Simulation, now_ms, seconds, until, writers};
@@ -74,6 +75,10 @@ pub(super) const fn has_owns(node: HostId) -> bool {
 pub(super) fn start(sim: &Rc<Simulation>) -> Vec<JoinHandle<()>> {
     let Some(site) = &sim.site else { return Vec::new() };
     site.node.start(1 + sim.below(2) as usize);
+    if matches!(sim.plan.moves, Moves::Scripted(Scenario::Progress(_))) {
+        return Vec::new();
+    }
+
     let mut tasks = vec![repeat(sim, disturb)];
     if sim.plan.has_remote() {
         site.roaming.start();
@@ -176,16 +181,22 @@ async fn disturb(sim: &Simulation, site: &Site) {
     }
 }
 
+/// Succeeds if the site has all that the cluster has acknowledged, and returns how much it has.
+pub(super) async fn check_forwarded(sim: &Simulation) -> Result<usize, String> {
+    let site = sim.site.as_ref().expect("the run has a site");
+    let found = readers::read_samples(&site.node, Level::One, None).await?;
+    let ledger = sim.ledger.borrow();
+    ledger.validate(ledger.now(), &SampleRange::all_of(0..=u32::MAX), &found)?;
+    Ok(found.len())
+}
+
 /// Fails the run unless all samples arrive and every node reaches the site. Then stops the site,
 /// which may have samples of failed writes that the cluster has lost since.
 pub(super) async fn check_final(sim: &Simulation, end_moves: impl Fn() -> Result<(), String>) {
     let Some(site) = &sim.site else { return };
     let arrived = until("the samples have not been forwarded", async || {
         end_moves()?;
-        let found = readers::read_samples(&site.node, Level::One, None).await?;
-        let ledger = sim.ledger.borrow();
-        ledger.validate(ledger.now(), &SampleRange::all_of(0..=u32::MAX), &found)?;
-        Ok(found.len())
+        check_forwarded(sim).await
     });
     sim.count(Event::SampleForwarded, arrived.await as u64);
 

@@ -63,6 +63,8 @@ pub(in crate::cluster) struct Server {
     /// The status and the code with which all reads of ranges are rejected, and how many were.
     pub(super) read_error: Cell<Option<(u16, &'static str)>>,
     pub(super) rejected_reads: Cell<u32>,
+    /// The machine whose reads of ranges find no object, as behind a broken proxy.
+    pub hides_objects_from: Cell<Option<HostId>>,
     /// Whether the run protects each copy of a disk by a claim before it restores that.
     pub(super) are_copies_claimed: Cell<bool>,
     /// The objects of the stubs in each backup, by the key of its claim.
@@ -177,6 +179,9 @@ async fn handle(sim: &Rc<Simulation>, mut request: Request) -> Option<Reply> {
     if let Some((status, code)) = server.read_error.get().filter(|_| request.range.is_some()) {
         server.rejected_reads.update(|count| count + 1);
         return Some(Reply::error(status, code));
+    }
+    if request.range.is_some() && server.hides_objects_from.get() == Some(request.sender.host) {
+        return Some(Reply::error(404, "NoSuchKey"));
     }
     if server.is_down_until.get().is_some_and(|until| time::now() < until) {
         let replies = [(503, "SlowDown"), (403, "AccessDenied")];

@@ -5,7 +5,8 @@ use super::load::{Load, Outcome, SECOND};
 use crate::cluster::counts::metric;
 use crate::cluster::machine::Machine;
 use crate::cluster::readers::{self, Level, list};
-use crate::cluster::{Event, network, statsd, until, within};
+use crate::cluster::ruler::scenarios::{EXPIRED_MS, any_leader};
+use crate::cluster::{Event, network, ruler, site, statsd, until, within};
 use m3_io::sim::{Crash, HostId};
 use m3_io::time;
 use std::rc::Rc;
@@ -52,6 +53,7 @@ async fn expect_unharmed(load: &Load, healthy: &[Rc<Machine>], seconds: u32, pro
     use_all(load, healthy, seconds).await;
     let beside_broken = use_all(load, healthy, 4).await;
     load.check_rules(&healthy[0]).await;
+    assert_eq!(ruler::expect_no_failure(sim), Ok(()), "an alert says that rules fail");
 
     let status = healthy[0].get("/api/v1/status/cluster").await.expect("the node has a status");
     let problems = &status["data"]["problems"];
@@ -78,12 +80,17 @@ async fn expect_unharmed(load: &Load, healthy: &[Rc<Machine>], seconds: u32, pro
 pub(super) async fn cannot_call_out(load: &Load) {
     let sim = &load.sim;
     let (broken, healthy) = choose(load);
+    use_all(load, &healthy, 4).await;
     healthy.iter().for_each(|node| sim.world.refuse(broken.id, node.id));
 
     // No heartbeat has reported the fault yet.
     let outcome = load.query(&healthy[0], 1).await;
     assert!(outcome.is_served_within(SECOND / 10), "the first query: {outcome:?}");
-    expect_unharmed(load, &healthy, 8, &format!("node {broken:?} does not reach")).await;
+
+    // The other owners of StatsD metrics wait no longer than for one that is silent.
+    use_all(load, &healthy, 2).await;
+    within(10 * SECOND, "StatsD totals lag", async || statsd::check_exact(sim).await).await;
+    expect_unharmed(load, &healthy, 6, &format!("node {broken:?} does not reach")).await;
 }
 
 pub(super) async fn cannot_reach_one_peer(load: &Load) {
@@ -119,17 +126,106 @@ pub(super) async fn slow_network(load: &Load) {
     network::end_latency(sim);
 }
 
-pub(super) async fn cannot_reach_bucket(load: &Load) {
-    let sim = &load.sim;
-    let (broken, healthy) = choose(load);
+async fn wait_for_cold_reads(load: &Load, node: &Machine) {
     until("queries do not need the bucket", async || {
-        let before = metric(&broken, "m3ring_bucket_cache_misses_total").await;
-        load.query(&broken, 1).await;
-        let after = metric(&broken, "m3ring_bucket_cache_misses_total").await;
+        let before = metric(node, "m3ring_bucket_cache_misses_total").await;
+        load.query(node, 1).await;
+        let after = metric(node, "m3ring_bucket_cache_misses_total").await;
         (after > before).then_some(()).ok_or_else(String::new)
     })
     .await;
+}
 
-    sim.world.refuse(broken.id, HostId::FIRST);
+pub(super) async fn cannot_reach_bucket(load: &Load) {
+    let (broken, healthy) = choose(load);
+    wait_for_cold_reads(load, &broken).await;
+
+    load.sim.world.refuse(broken.id, HostId::FIRST);
     expect_unharmed(load, &healthy, 18, &format!("reads avoid node {broken:?}")).await;
+}
+
+/// Results have a warning until the node's heartbeats have reported the loss.
+pub(super) async fn lacks_objects(load: &Load) {
+    let (broken, healthy) = choose(load);
+    wait_for_cold_reads(load, &broken).await;
+
+    load.sim.bucket.hides_objects_from.set(Some(broken.id));
+    load.query(&broken, 1).await;
+    time::sleep(5 * SECOND).await;
+    expect_unharmed(load, &healthy, 4, &format!("reads avoid node {broken:?}: it lacks")).await;
+    load.sim.bucket.hides_objects_from.set(None);
+}
+
+/// Succeeds if the problems in a status of `node` contain `text`, or with `!is_wanted` lack it.
+async fn check_problem(
+    node: &Machine,
+    status: &str,
+    text: &str,
+    is_wanted: bool,
+) -> Result<(), String> {
+    let status = node.get(&format!("/api/v1/status/{status}")).await?;
+    let problems = status["data"]["problems"].to_string();
+    if problems.contains(text) == is_wanted { Ok(()) } else { Err(problems) }
+}
+
+/// The node still reaches a second one. The first one's model fails the run if an alert expires.
+pub(super) async fn cannot_reach_alertmanager(load: &Load) {
+    let sim = &load.sim;
+    let (_, broken, healthy) = any_leader(sim).await;
+    sim.log_fault(Event::HalfBrokenNode, &broken);
+    let problem = format!("node {broken:?} cannot reach an Alertmanager");
+    let is_named = async |is_named| check_problem(&healthy[0], "cluster", &problem, is_named).await;
+
+    ruler::block_alerts_of(sim, Some(&broken));
+    sim.pause(EXPIRED_MS, EXPIRED_MS).await;
+    assert_eq!(is_named(true).await, Ok(()), "the status does not name the node");
+
+    ruler::block_alerts_of(sim, None);
+    within(10 * SECOND, "the node does not lead again", async || is_named(false).await).await;
+}
+
+pub(super) async fn cannot_reach_target(load: &Load) {
+    let sim = &load.sim;
+    let (broken, healthy) = choose(load);
+    let target = sim.plan.site.expect("the script has a site");
+    let is_forwarded = async || site::check_forwarded(sim).await;
+    until("forwarding does not begin", is_forwarded).await;
+
+    if sim.chance(500) {
+        sim.world.refuse(broken.id, target);
+    } else {
+        sim.world.cut(broken.id, target);
+    }
+    use_all(load, &healthy, 4).await;
+    within(25 * SECOND, "no other replica forwards", is_forwarded).await;
+    use_all(load, &healthy, 4).await;
+    within(8 * SECOND, "each job waits for the node", is_forwarded).await;
+
+    let problem = format!("node {broken:?} cannot forward to the target other");
+    assert_eq!(check_problem(&healthy[0], "sites", &problem, true).await, Ok(()));
+
+    // Its lack of a majority is no failure of the target.
+    healthy.iter().for_each(|node| sim.world.refuse(broken.id, node.id));
+    use_all(load, &healthy, 10).await;
+    within(20 * SECOND, "forwarding has stopped", is_forwarded).await;
+    time::sleep(4 * SECOND).await;
+    assert_eq!(check_problem(&healthy[0], "sites", "the last request", false).await, Ok(()));
+}
+
+pub(super) async fn full_memory(load: &Load) {
+    let sim = &load.sim;
+    let (_, broken, healthy) = any_leader(sim).await;
+    sim.log_fault(Event::HalfBrokenNode, &broken);
+
+    sim.end(&broken, None).await;
+    let limit = std::mem::replace(&mut broken.settings.borrow_mut().memory_limit, 1024);
+    sim.start(&broken);
+    sim.pause(EXPIRED_MS, EXPIRED_MS).await;
+
+    load.check_rules(&healthy[0]).await;
+    let problem = format!("node {broken:?} is at its memory.limit");
+    assert_eq!(check_problem(&healthy[0], "cluster", &problem, true).await, Ok(()));
+
+    sim.end(&broken, None).await;
+    broken.settings.borrow_mut().memory_limit = limit;
 }

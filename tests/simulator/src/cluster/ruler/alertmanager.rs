@@ -23,6 +23,7 @@ const PORT: u16 = 9093;
 pub(super) struct Alertmanager {
     alerts: RefCell<BTreeMap<Output, Alert>>,
     is_down: Cell<bool>,
+    pub(super) blocked: Cell<Option<HostId>>,
 }
 
 #[derive(Default)]
@@ -34,6 +35,10 @@ struct Alert {
 
 pub(super) fn address() -> SocketAddr {
     SocketAddr::new(HostId::FIRST.ip(), PORT)
+}
+
+pub(super) fn second_address() -> SocketAddr {
+    SocketAddr::new(HostId::FIRST.ip(), PORT + 1)
 }
 
 impl Alertmanager {
@@ -86,10 +91,28 @@ pub(super) async fn listen(sim: Rc<Simulation>) {
     }
 }
 
+/// Another Alertmanager, which accepts everything and pages nobody.
+pub(super) async fn listen_as_second() {
+    let listener = TcpListener::bind(second_address(), Options::default()).expect("it is free");
+    loop {
+        let Ok((stream, _)) = listener.accept().await else { continue };
+        spawn(async move {
+            while read_message(&stream).await.is_some() {
+                let response = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+                let _ = stream.write_all(response.as_bytes().to_vec()).await;
+            }
+        });
+    }
+}
+
 async fn serve(sim: Rc<Simulation>, stream: TcpStream, sender: SocketAddr) {
     let alertmanager = &sim.ruler.alertmanager;
     while let Some((head, body)) = read_message(&stream).await {
         assert!(head.starts_with("POST /api/v2/alerts "), "Alertmanager gets {head}");
+        if alertmanager.blocked.get().is_some_and(|host| host.ip() == sender.ip()) {
+            return;
+        }
+
         let status = match alertmanager.is_down.get() {
             true if sim.chance(500) => return,
             true => "503 Service Unavailable",

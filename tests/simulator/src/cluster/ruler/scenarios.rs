@@ -15,7 +15,7 @@ const KILLS: u32 = 20;
 /// From the death of a leader until another node has evaluated its groups.
 const FAILOVER_MS_MAX: i64 = 15_000 + INTERVAL_MS;
 /// Long enough for an alert to expire unless it is sent again.
-const EXPIRED_MS: u64 = 5 * SCRIPTED_RESEND_DELAY_MS;
+pub(in crate::cluster) const EXPIRED_MS: u64 = 5 * SCRIPTED_RESEND_DELAY_MS;
 
 /// The scripts of [`crate::cluster::run_rules`]. The number of each is its first seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,9 @@ impl RulerScenario {
 }
 
 /// A group, the node that leads it, and the other nodes.
-async fn any_leader(sim: &Simulation) -> (&'static str, Rc<Machine>, Vec<Rc<Machine>>) {
+pub(in crate::cluster) async fn any_leader(
+    sim: &Simulation,
+) -> (&'static str, Rc<Machine>, Vec<Rc<Machine>>) {
     let name = *sim.one_of(&GROUPS);
     until("a group has no leader", async || {
         let groups = groups(sim, sim.any_node()).await?;

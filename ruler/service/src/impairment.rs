@@ -1,0 +1,84 @@
+//! Finds out whether this node should leave its groups to the others, although it has a quorum.
+
+use crate::leaders::{POLL_EVERY, PROBE_WITHIN, PeerRequest};
+use crate::manager::Manager;
+use crate::notifier::Entries;
+use m3_io::time;
+
+/// Memory counts as full until 1/N of the limit is free again.
+const FREE_AGAIN_PART: u64 = 16;
+
+#[derive(Debug, thiserror::Error)]
+enum Impairment {
+    #[error("is at its memory.limit")]
+    Memory,
+    /// With the entries that a peer has reached.
+    #[error("cannot reach an Alertmanager that other nodes reach")]
+    Alertmanagers(Entries),
+}
+
+impl Manager {
+    /// Keeps [`Self::is_impaired`] current; never returns.
+    pub(crate) async fn watch_impairment(&self) {
+        let mut impairment = None;
+        let mut was_full = true;
+
+        loop {
+            self.wait_until(|| !self.groups.borrow().is_empty() || self.is_impaired.get()).await;
+            // Memory may be full for a moment before a flush.
+            let is_full = self.is_memory_full();
+            let stays_full = std::mem::replace(&mut was_full, is_full) && is_full;
+
+            impairment = match impairment {
+                _ if !self.is_storage_node() => None,
+                Some(known) => self.lasts(&known).await.then_some(known),
+                None if stays_full => Some(Impairment::Memory),
+                None if self.env.notifier.take_failure() => self.compare_alertmanagers().await,
+                None => None,
+            };
+
+            self.is_impaired.set(impairment.is_some());
+            let text = impairment.as_ref().map(|why| {
+                format!("node {} {why}, and leaves its rule groups to healthy nodes", self.me())
+            });
+            self.set_problem("impairment", text);
+            time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    fn is_memory_full(&self) -> bool {
+        self.env.core.shared.storage.memory.is_nearly_full()
+    }
+
+    async fn lasts(&self, impairment: &Impairment) -> bool {
+        let budget = self.env.budget();
+        match impairment {
+            Impairment::Memory => {
+                self.is_memory_full() || !budget.has_room(budget.limit() / FREE_AGAIN_PART)
+            }
+            Impairment::Alertmanagers(wanted) => {
+                !self.env.notifier.probe(PROBE_WITHIN).await.is_superset(wanted)
+            }
+        }
+    }
+
+    /// Looks for a peer that reaches all that this node does, and more.
+    async fn compare_alertmanagers(&self) -> Option<Impairment> {
+        let configured = self.env.config().ruler.alertmanagers().len();
+        let own = self.env.notifier.probe(PROBE_WITHIN).await;
+        if own.len() == configured {
+            return None;
+        }
+
+        let responses = self.ask_peers(&PeerRequest::Probe).await;
+        let wanted = responses.iter().find_map(|(_, json)| {
+            let mut theirs: Entries = serde_json::from_slice(json).ok()?;
+            theirs.retain(|entry| *entry < configured);
+            (theirs != own && theirs.is_superset(&own)).then_some(theirs)
+        });
+
+        // The Alertmanager may have come back between the two probes.
+        let impairment = Impairment::Alertmanagers(wanted?);
+        self.lasts(&impairment).await.then_some(impairment)
+    }
+}

@@ -1,0 +1,80 @@
+//! Limits the memory that a client holds by sending bodies or reading responses slowly.
+//!
+//! A client's connections reach any core, so all cores share the counts. Only large transfers take
+//! the lock.
+
+use m3_io::budget::Budget;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A client may always have so many transfers, or 1/[`CLIENT_PART`] of the memory limit in them.
+const CLIENT_TRANSFERS: u32 = 4;
+const CLIENT_PART: u64 = 16;
+/// It may have more as long as they leave 1/N of the limit free.
+const FREE_PART: u64 = 4;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "memory limit reached: this client has {} MiB in {} unfinished requests and unread responses. \
+     Finish them, send fewer at once, or raise memory.limit",
+    .0.bytes >> 20,
+    .0.count
+)]
+pub struct TooManyTransfers(Usage);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    count: u32,
+    bytes: u64,
+}
+
+/// The transfers in progress, by client. Cloning shares them.
+#[derive(Clone, Debug, Default)]
+pub struct Transfers(Arc<Mutex<BTreeMap<u64, Usage>>>);
+
+/// Counts a body until it is dropped.
+pub struct Transfer {
+    all: Transfers,
+    client: u64,
+    bytes: u64,
+}
+
+impl Transfers {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Usage>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn begin(
+        &self,
+        client: u64,
+        bytes: u64,
+        budget: &Budget,
+    ) -> Result<Transfer, TooManyTransfers> {
+        let limit = budget.limit();
+        let free = limit.saturating_sub(budget.used());
+
+        let mut by_client = self.lock();
+        let usage = by_client.entry(client).or_default();
+        let is_beyond_share = usage.count >= CLIENT_TRANSFERS && usage.bytes > limit / CLIENT_PART;
+        // The bytes of requests may have yet to arrive.
+        if limit > 0 && is_beyond_share && free < limit / FREE_PART + usage.bytes {
+            return Err(TooManyTransfers(*usage));
+        }
+
+        usage.count += 1;
+        usage.bytes += bytes;
+        Ok(Transfer { all: self.clone(), client, bytes })
+    }
+}
+
+impl Drop for Transfer {
+    fn drop(&mut self) {
+        let mut by_client = self.all.lock();
+        let usage = by_client.get_mut(&self.client).expect("the transfer is counted");
+        usage.count -= 1;
+        usage.bytes -= self.bytes;
+        if usage.count == 0 {
+            by_client.remove(&self.client);
+        }
+    }
+}
