@@ -335,7 +335,7 @@ impl Backend for GroupBackend<'_> {
     }
 
     fn notify(&self, notifications: Vec<Notification>) {
-        self.env.notifier.send(&self.id.tenant, notifications, self.env.now_ms());
+        self.env.notifier.send(self.id, notifications, self.env.now_ms());
     }
 
     async fn pause(&self) {

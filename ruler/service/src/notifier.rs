@@ -12,7 +12,7 @@ use m3_io::{Gate, Notify, race, spawn, spawn_join, time};
 use m3_metric::Labels;
 use m3_remotes::endpoint::{Endpoint, EndpointError, error_message, short_body};
 use m3_ruler::backend::Notification;
-use m3_state::ruler::{RulerStats, Tenant, to_labels};
+use m3_state::ruler::{GroupId, RulerStats, to_labels};
 use m3_state::shared::Shared;
 use m3_status::problems::{Problems, Topic};
 use queue::{ALERTS_MAX, Alert, Queue};
@@ -131,9 +131,10 @@ impl Notifier {
     }
 
     /// Adds the external labels, relabels, and queues the alerts.
-    pub(crate) fn send(&self, tenant: &Tenant, alerts: Vec<Notification>, now_ms: i64) {
+    pub(crate) fn send(&self, group: &GroupId, alerts: Vec<Notification>, now_ms: i64) {
         let alertmanagers = self.alertmanagers.borrow();
-        let tenant = to_labels(tenant);
+        let tenant = to_labels(&group.tenant);
+        let hash = group.hash();
         let share = QUEUE_BYTES_MAX.min(self.bytes_max / alertmanagers.len().max(1));
         let is_full = self.budget.is_full();
 
@@ -153,8 +154,12 @@ impl Notifier {
                 let Some(labels) = self.relabel(&to.relabeling, &common) else { continue };
                 alert.labels = labels;
                 let json = serde_json::to_string(&alert).expect("texts are JSON");
-                let queued =
-                    Alert { labels: alert.labels.clone(), json: json.as_str().into(), expires };
+                let queued = Alert {
+                    labels: alert.labels.clone(),
+                    json: json.as_str().into(),
+                    expires,
+                    firing_in: left_ms.map(|_| hash),
+                };
 
                 let mut queue = to.queue.borrow_mut();
                 let bytes_max = if is_full { queue.bytes() } else { share }.max(QUEUE_BYTES_MIN);
@@ -171,6 +176,14 @@ impl Notifier {
             }
         }
         alertmanagers.iter().for_each(|to| to.changed.notify_waiters());
+    }
+
+    /// Removes the firing alerts of groups that another task evaluates now. That one sends them
+    /// again, and a late copy from here could undo its resolution.
+    pub(crate) fn withdraw(&self, group_hashes: &BTreeSet<u64>) {
+        for to in self.alertmanagers.borrow().iter() {
+            to.queue.borrow_mut().withdraw(group_hashes);
+        }
     }
 
     fn relabel(&self, rules: &Rules, labels: &Labels) -> Option<Labels> {

@@ -98,11 +98,14 @@ impl Scheduler {
         let successors = LazyCell::new(|| {
             BTreeSet::from_iter(groups.iter().map(|(id, group)| (group.rules_digest, &id.tenant)))
         });
+        let mut moved = BTreeSet::new();
         for (id, led) in self.groups.borrow_mut().extract_if(.., |id, _| !own.contains(id)) {
             let rules = (led.definition.borrow().rules_digest, &id.tenant);
             let is_moved = groups.contains_key(&id) || successors.contains(&rules);
             led.end(if is_moved { End::Moved } else { End::Deleted });
+            moved.extend(is_moved.then(|| id.hash()));
         }
+        self.env.notifier.withdraw(&moved);
 
         for id in own {
             let known = self.groups.borrow().get(id).cloned();

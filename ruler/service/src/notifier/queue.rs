@@ -4,12 +4,13 @@
 //! that has the most loses its oldest.
 //!
 //! Always holds: an alert is there once, in its newest state, and stays until it is delivered,
-//! rejected, expired or displaced. It is not dropped because another tenant's alert was rejected.
+//! rejected, expired, displaced or withdrawn. It is not dropped because another tenant's alert was
+//! rejected.
 
 use m3_io::time::Monotonic;
 use m3_metric::Labels;
 use m3_state::ruler::QueueStats;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 /// The capacity of a queue.
@@ -18,7 +19,7 @@ pub(super) const ALERTS_MAX: usize = 10_000;
 const BATCH_ALERTS: usize = 256;
 const BATCH_BYTES: usize = 512 << 10;
 /// An alert's entries in the two maps of its tenant.
-const ENTRIES_BYTES: usize = 192;
+const ENTRIES_BYTES: usize = 224;
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -48,6 +49,8 @@ pub(super) struct Alert {
     pub(super) labels: Labels,
     pub(super) json: Box<str>,
     pub(super) expires: Monotonic,
+    /// The hash of its group, unless it is resolved.
+    pub(super) firing_in: Option<u64>,
 }
 
 impl Alert {
@@ -127,7 +130,7 @@ impl Queue {
 
     /// The next alerts that have not expired. They stay in the queue.
     pub(super) fn batch(&mut self, now: Monotonic) -> Option<Batch> {
-        self.drop_expired(now);
+        self.stats.dropped += self.remove_if(|alert| alert.expires <= now);
         let later = self.tenants.range((Excluded(&self.served_last), Unbounded));
         let mut tenants = later.chain(self.tenants.range((Unbounded, Included(&self.served_last))));
         let first = tenants.next()?;
@@ -162,15 +165,20 @@ impl Queue {
         Some(batch)
     }
 
-    fn drop_expired(&mut self, now: Monotonic) {
-        let mut expired = Vec::new();
+    pub(super) fn withdraw(&mut self, groups: &BTreeSet<u64>) {
+        self.remove_if(|alert| alert.firing_in.is_some_and(|group| groups.contains(&group)));
+    }
+
+    /// Returns how many alerts it has removed.
+    fn remove_if(&mut self, is_removed: impl Fn(&Alert) -> bool) -> u64 {
+        let mut removed = Vec::new();
         for (tenant, queue) in &self.tenants {
-            let own = queue.alerts.iter().filter(|(_, alert)| alert.expires <= now);
-            expired.extend(own.map(|(number, _)| (tenant.clone(), *number)));
+            let own = queue.alerts.iter().filter(|(_, alert)| is_removed(alert));
+            removed.extend(own.map(|(number, _)| (tenant.clone(), *number)));
         }
 
-        self.stats.dropped += expired.len() as u64;
-        self.remove_all(&expired);
+        self.remove_all(&removed);
+        removed.len() as u64
     }
 
     pub(super) fn delivered(&mut self, batch: &Batch) {
@@ -237,6 +245,7 @@ mod tests {
             labels: Labels::from_pairs([("alertname", name)]).unwrap(),
             json: json.into(),
             expires,
+            firing_in: None,
         }
     }
 
@@ -262,6 +271,20 @@ mod tests {
 
     fn push(queue: &mut Queue, name: &str, state: &str, expires: Monotonic) -> bool {
         queue.push(&Labels::default(), alert(name, state, expires), BYTES_MAX).is_none()
+    }
+
+    #[test]
+    fn only_the_firing_alerts_of_a_moved_group_are_withdrawn() {
+        let expires = time::now().plus(Duration::from_secs(86_400));
+        let mut queue = Queue::default();
+        for (name, firing_in) in [("moved", Some(1)), ("resolved", None), ("other", Some(2))] {
+            let alert = Alert { firing_in, ..alert(name, name, expires) };
+            queue.push(&Labels::default(), alert, BYTES_MAX);
+        }
+
+        queue.withdraw(&BTreeSet::from([1]));
+        assert_eq!(deliver(&mut queue), "[resolved,other]");
+        assert_eq!(queue.stats().dropped, 0);
     }
 
     #[test]
