@@ -341,7 +341,7 @@ mod tests {
     fn every_alert_is_sent_although_all_are_repeated_faster_than_that() {
         for (tenants, count) in [(1, 2 * BATCH_ALERTS), (2 * BATCH_ALERTS, 1)] {
             let mut queue = Queue::default();
-            let mut sent = std::collections::BTreeSet::new();
+            let mut sent = BTreeSet::new();
             for _ in 0..2 {
                 (0..tenants).for_each(|tenant| fire(&mut queue, &format!("{tenant}-"), count, 0));
                 sent.extend(
