@@ -197,13 +197,15 @@ impl ControlPlane {
         let seen = cluster_store.published_checkpoint().await?;
         self.check_checkpoint(seen, "etcd", Some(port)).await?;
 
-        // The checkpoint of a former directory shows that there is something to restore. While a
-        // placement is being adopted, the node may own its address and not know of its loss yet.
-        let has_lost = {
+        // The checkpoint of a former directory shows that there is something to restore. A peer's
+        // heartbeat can confirm the address before this node has the placement that shows a loss.
+        let may_have_lost = {
             let _turn = cluster_store.changing.acquire(1).await;
-            self.has_lost()
+            let id = cluster_store.host_id();
+            let is_placed = self.view().is_some_and(|view| view.addresses.contains_key(id));
+            self.has_lost() || !is_placed && !self.is_complete()
         };
-        let own = self.checkpoints().and_then(|all| all.own()).filter(|_| !has_lost);
+        let own = self.checkpoints().and_then(|all| all.own()).filter(|_| !may_have_lost);
         let own = own.ok_or(ControlError::NoCheckpoint)?;
         let key = cluster_store.checkpoint_key();
         let document = json!(own).to_string().into_bytes();
