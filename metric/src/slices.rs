@@ -10,7 +10,7 @@ mod buffer;
 mod sort;
 
 pub use buffer::{Buffer, append, grow, make_room, write_each};
-pub use sort::{Keyed, sort_by, sort_distinct};
+pub use sort::{Keyed, sort_by, sort_distinct, union};
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};

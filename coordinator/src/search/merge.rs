@@ -7,7 +7,7 @@ use super::Searcher;
 use crate::CoordinatorError;
 use crate::request::{FetchOptions, NamesOutput, Notes, SeriesOutput, TagsOutput};
 use m3_dbnode::request::MetadataResponse;
-use m3_metric::slices::{self, Keyed, Pace};
+use m3_metric::slices::{self, Keyed, Pace, union};
 
 /// A label's name and values.
 type Tag = (String, Vec<String>);
@@ -116,13 +116,6 @@ impl Searcher {
         count(&mut notes, tags.iter().map(|(_, values)| values.len().max(1) as u64).sum());
         Ok(TagsOutput { tags, notes })
     }
-}
-
-/// The items of all lists, sorted and each once.
-async fn union<T: Keyed>(lists: Vec<Vec<T>>) -> Vec<T> {
-    let mut all = slices::concat(lists).await;
-    slices::sort_distinct(&mut all).await;
-    all
 }
 
 async fn union_of_tags(lists: Vec<Vec<Tag>>) -> Vec<Tag> {

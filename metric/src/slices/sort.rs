@@ -1,12 +1,15 @@
 //! A stable sort in slices: short runs are sorted at once, and then merged in a tournament tree.
 //!
 //! A run goes on for as long as the items are in order. So sorted items cost one pass, and the
-//! sorted lists of several cores little more than their merge.
+//! sorted lists of several cores little more than their merge. Each item's key is computed once,
+//! since that follows a pointer which is seldom in the CPU's cache.
 
-use super::{collect, dedup_by, for_each, pause};
+use super::{for_each, pause};
 use crate::Labels;
 use std::cmp::Ordering;
 use std::hint::select_unpredictable;
+use std::iter::Flatten;
+use std::mem::{replace, take};
 use std::vec::IntoIter;
 
 /// The items that are sorted without a pause.
@@ -46,88 +49,94 @@ impl Keyed for Labels {
     fn key(&self) {}
 }
 
+/// Sorted items with their keys, in pieces that are freed as the merge takes their items.
+type Run<K, T> = Vec<Vec<(K, T)>>;
+
 /// Like [`slice::sort_by`].
 pub async fn sort_by<T>(items: &mut Vec<T>, compare: impl Fn(&T, &T) -> Ordering) {
-    if let Some(runs) = take_runs(items, &compare).await {
-        for_each(Merge::new(runs, |_| (), compare), |((), item)| items.push(item)).await;
+    if items.len() <= RUN_ITEMS {
+        return items.sort_by(compare);
     }
+
+    let count = items.len();
+    let merge = Merge::of(vec![take(items)], |_| (), compare).await;
+    items.reserve_exact(count);
+    for_each(merge, |((), item)| items.push(item)).await;
 }
 
 /// Sorts the items, and removes duplicates.
 pub async fn sort_distinct<T: Keyed>(items: &mut Vec<T>) {
-    let Some(runs) = take_runs(items, &T::cmp).await else {
-        return dedup_by(items, |later, earlier| later == earlier).await;
-    };
+    *items = union(vec![take(items)]).await;
+}
 
+/// The items of all lists, sorted and each once.
+pub async fn union<T: Keyed>(lists: Vec<Vec<T>>) -> Vec<T> {
+    let count = lists.iter().map(Vec::len).sum();
+    if count <= RUN_ITEMS {
+        let mut all = Vec::from_iter(lists.into_iter().flatten());
+        all.sort();
+        all.dedup();
+        return all;
+    }
+
+    let merge = Merge::of(lists, T::key, T::cmp).await;
+    let mut all = Vec::with_capacity(count);
     let mut last_key = None;
-    for_each(Merge::new(runs, T::key, T::cmp), |(key, item)| {
-        if last_key.replace(key) != Some(key) || items.last() != Some(&item) {
-            items.push(item);
+    for_each(merge, |(key, item)| {
+        if last_key.replace(key) != Some(key) || all.last() != Some(&item) {
+            all.push(item);
         }
     })
     .await;
-}
-
-/// Moves the items into sorted runs. If that would be one run, it stays in `items`.
-async fn take_runs<T>(
-    items: &mut Vec<T>,
-    compare: &impl Fn(&T, &T) -> Ordering,
-) -> Option<Vec<IntoIter<T>>> {
-    if items.len() <= RUN_ITEMS {
-        items.sort_by(compare);
-        return None;
-    }
-
-    let mut lengths: Vec<usize> = Vec::new();
-    let mut start = 0;
-    while start < items.len() {
-        let end = items.len().min(start + RUN_ITEMS);
-        let is_in_order = |at: &usize| compare(&items[at - 1], &items[*at]).is_le();
-        let len = match (lengths.last_mut(), (start.max(1)..end).take_while(is_in_order).count()) {
-            (Some(last), len @ 1..) => {
-                *last += len;
-                len
-            }
-            _ => {
-                items[start..end].sort_by(compare);
-                lengths.push(end - start);
-                end - start
-            }
-        };
-        start += len;
-        pause().await;
-    }
-    if lengths.len() == 1 {
-        return None;
-    }
-
-    let mut runs = Vec::with_capacity(lengths.len());
-    let mut unmerged = items.drain(..);
-    for len in lengths {
-        runs.push(collect(unmerged.by_ref().take(len)).await.into_iter());
-    }
-    Some(runs)
+    all
 }
 
 /// The items of sorted runs, in order and with their keys.
-struct Merge<T, K, F, C> {
-    runs: Vec<IntoIter<T>>,
-    /// The key of each run's next item.
-    heads: Vec<Option<K>>,
+struct Merge<K, T, C> {
+    /// Each run's next item.
+    heads: Vec<Option<(K, T)>>,
+    rests: Vec<Flatten<IntoIter<Vec<(K, T)>>>>,
     /// A binary tree with its root at 1 and the runs as leaves. Each node has the number of the run
     /// with the least item below it.
     winners: Vec<usize>,
-    key: F,
     compare: C,
 }
 
-impl<T, K: Ord + Copy, F: Fn(&T) -> K, C: Fn(&T, &T) -> Ordering> Merge<T, K, F, C> {
-    fn new(runs: Vec<IntoIter<T>>, key: F, compare: C) -> Self {
+impl<K: Ord + Copy, T, C: Fn(&T, &T) -> Ordering> Merge<K, T, C> {
+    /// Sorts the lists into runs. There must be an item.
+    async fn of(lists: Vec<Vec<T>>, key: impl Fn(&T) -> K, compare: C) -> Self {
+        let order = |a: &(K, T), b: &(K, T)| a.0.cmp(&b.0).then_with(|| compare(&a.1, &b.1));
+        let mut runs: Vec<Run<K, T>> = Vec::new();
+
+        for list in lists {
+            let mut keyed = list.into_iter().map(|item| (key(&item), item));
+            while keyed.len() > 0 {
+                let mut piece = Vec::from_iter(keyed.by_ref().take(RUN_ITEMS));
+                piece.sort_by(order);
+
+                let continues = |run: &&mut Run<K, T>| {
+                    let last = run.last().and_then(|last| last.last());
+                    last.is_some_and(|last| order(last, &piece[0]).is_le())
+                };
+                match runs.last_mut().filter(continues) {
+                    Some(run) => run.push(piece),
+                    None => runs.push(vec![piece]),
+                }
+                pause().await;
+            }
+        }
+
+        Self::of_runs(runs, compare)
+    }
+
+    fn of_runs(runs: Vec<Run<K, T>>, compare: C) -> Self {
         let count = runs.len();
-        let heads = runs.iter().map(|run| run.as_slice().first().map(&key)).collect();
+        assert!(count > 0, "few items are sorted without a merge");
+        let mut rests = Vec::from_iter(runs.into_iter().map(|run| run.into_iter().flatten()));
+        let heads = rests.iter_mut().map(Iterator::next).collect();
         let winners = (0..count).chain(0..count).collect();
 
-        let mut merge = Self { runs, heads, winners, key, compare };
+        let mut merge = Self { heads, rests, winners, compare };
         for node in (1..count).rev() {
             merge.winners[node] =
                 merge.winner(merge.winners[2 * node], merge.winners[2 * node + 1]);
@@ -137,27 +146,23 @@ impl<T, K: Ord + Copy, F: Fn(&T) -> K, C: Fn(&T, &T) -> Ordering> Merge<T, K, F,
 
     #[inline]
     fn winner(&self, one: usize, other: usize) -> usize {
-        let head = |run: usize| &self.runs[run].as_slice()[0];
-        let is_first = match (self.heads[one], self.heads[other]) {
-            (Some(a), Some(b)) if a != b => a < b,
-            (Some(_), Some(_)) => {
-                (self.compare)(head(one), head(other)).then(one.cmp(&other)).is_lt()
-            }
-            (a, _) => a.is_some(),
+        let is_first = match (&self.heads[one], &self.heads[other]) {
+            (Some((a, _)), Some((b, _))) if a != b => a < b,
+            (Some((_, a)), Some((_, b))) => (self.compare)(a, b).then(one.cmp(&other)).is_lt(),
+            (head, _) => head.is_some(),
         };
         select_unpredictable(is_first, one, other)
     }
 }
 
-impl<T, K: Ord + Copy, F: Fn(&T) -> K, C: Fn(&T, &T) -> Ordering> Iterator for Merge<T, K, F, C> {
+impl<K: Ord + Copy, T, C: Fn(&T, &T) -> Ordering> Iterator for Merge<K, T, C> {
     type Item = (K, T);
 
     fn next(&mut self) -> Option<(K, T)> {
         let mut run = self.winners[1];
-        let least = self.heads[run].zip(self.runs[run].next())?;
-        self.heads[run] = self.runs[run].as_slice().first().map(&self.key);
+        let least = replace(&mut self.heads[run], self.rests[run].next())?;
 
-        let mut node = self.runs.len() + run;
+        let mut node = self.heads.len() + run;
         while node > 1 {
             run = self.winner(run, self.winners[node ^ 1]);
             node /= 2;

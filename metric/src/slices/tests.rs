@@ -46,6 +46,11 @@ fn distinct_texts_are_sorted_whatever_their_keys_share() {
         let mut texts = Vec::from_iter((0..len).map(text));
         let expected = std::collections::BTreeSet::from_iter(texts.clone());
 
+        let mut lists = Vec::from_iter(texts.chunks(len / 3).map(<[_]>::to_vec));
+        lists[0].sort();
+        lists.push(Vec::new());
+        assert!(complete(union(lists)).iter().eq(&expected), "{len} texts, SEED={}", random.seed());
+
         complete(sort_distinct(&mut texts));
         assert!(texts.into_iter().eq(expected), "{len} texts, SEED={}", random.seed());
     }
