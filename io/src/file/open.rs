@@ -21,8 +21,6 @@ pub(crate) enum OpenMode {
     Open,
     /// The file must not exist.
     CreateNew,
-    /// An existing file is emptied.
-    Create,
     /// The file must exist; writes bypass the page cache.
     OpenDirect,
 }
@@ -69,13 +67,6 @@ impl File {
         File::open(path.as_ref(), &options, OpenMode::CreateNew).await
     }
 
-    /// Creates a file or empties an existing one, to read and write.
-    pub(super) async fn create(path: &Path) -> io::Result<File> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(true);
-        File::open(path, &options, OpenMode::Create).await
-    }
-
     pub(super) async fn open(
         path: &Path,
         options: &OpenOptions,
@@ -83,7 +74,7 @@ impl File {
     ) -> io::Result<File> {
         let what = match how {
             OpenMode::Open | OpenMode::OpenDirect => "open",
-            OpenMode::CreateNew | OpenMode::Create => "create",
+            OpenMode::CreateNew => "create",
         };
 
         #[cfg(debug_assertions)]

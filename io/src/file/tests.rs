@@ -160,13 +160,31 @@ fn concurrent_operations_do_not_interfere() {
 }
 
 #[test]
+fn replace_does_not_change_other_links_to_a_leftover_temporary_file() {
+    on_each(|_| async {
+        let dir = TempDir::new("io");
+        let path = dir.path().join("state");
+        let in_snapshot = dir.path().join("in_snapshot");
+        replace_file(&path, b"old".to_vec()).await.unwrap();
+        link(&path, &in_snapshot).await.unwrap();
+        // As after a power cut that has undone the rename.
+        rename(&path, dir.path().join("state.tmp")).await.unwrap();
+
+        replace_file(&path, b"new".to_vec()).await.unwrap();
+
+        assert_eq!(read_file(&path, 10).await.unwrap(), b"new");
+        assert_eq!(read_file(&in_snapshot, 10).await.unwrap(), b"old");
+    });
+}
+
+#[test]
 fn replace_is_atomic_and_leaves_no_temporary_file() {
     on_each(|_| async {
         let dir = TempDir::new("io");
         let path = dir.path().join("state");
 
         // The remains of a replacement that crashed half way do no harm.
-        let torn = File::create(&dir.path().join("state.tmp")).await.unwrap();
+        let torn = File::create_new(dir.path().join("state.tmp")).await.unwrap();
         torn.write_all_at(b"torn".to_vec(), 0).await.0.unwrap();
         replace_file(&path, b"one".to_vec()).await.unwrap();
         for n in 0..20usize {

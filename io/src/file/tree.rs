@@ -134,7 +134,16 @@ pub async fn replace_file(path: impl AsRef<Path>, bytes: Vec<u8>) -> Result<(), 
 }
 
 async fn write_whole(path: &Path, bytes: Vec<u8>) -> io::Result<()> {
-    let file = File::create(path).await?;
+    let file = match File::create_new(path).await {
+        // A power cut can undo a rename, so the file that is left may have a link in a snapshot,
+        // which must not change.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            remove(path).await?;
+            File::create_new(path).await?
+        }
+        created => created?,
+    };
+
     let (written, _) = file.write_all_at(bytes, 0).await;
     written?;
     file.sync_all().await?;

@@ -40,18 +40,6 @@ impl SimFile {
                 world.may_write()?;
                 Entry::File(world.disk().borrow_mut().create(path)?)
             }
-            OpenMode::Create => {
-                world.may_write()?;
-                let mut disk = world.disk().borrow_mut();
-                match disk.find(path) {
-                    Ok(Entry::File(inode)) => {
-                        disk.set_len(inode, 0);
-                        Entry::File(inode)
-                    }
-                    Ok(Entry::Dir) => return Err(io::Error::from_raw_os_error(libc::EISDIR)),
-                    Err(_) => Entry::File(disk.create(path)?),
-                }
-            }
         };
 
         let is_direct = how == OpenMode::OpenDirect;
