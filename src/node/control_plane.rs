@@ -90,6 +90,8 @@ pub(super) struct ControlPlane {
     registered: RefCell<Vec<NamespaceMetadata>>,
     /// The namespace documents that are known to be written beside the block files.
     documents: RefCell<BTreeMap<u32, serde_json::Value>>,
+    /// Held while these are written, because writers of a file share its temporary name.
+    writing_documents: Semaphore,
     /// What cores share of each namespace.
     extents: RefCell<BTreeMap<NamespaceId, Arc<Extent>>>,
     /// For how long data have been hidden, and when that was saved.
@@ -211,6 +213,7 @@ impl ControlPlane {
             numbers: RefCell::new(numbers),
             registered: RefCell::default(),
             documents: RefCell::default(),
+            writing_documents: Semaphore::new(1),
             extents: RefCell::default(),
             grace_saved_ms: Cell::new(grace_periods.uptime_ms()),
             grace_periods: RefCell::new(grace_periods),

@@ -168,6 +168,7 @@ impl ControlPlane {
     /// Writes the changed documents durably. Nothing depends on them while the KV exists, so a
     /// failure is only logged, and the next call retries.
     pub(in crate::node) async fn write_documents(&self) {
+        let _one = self.writing_documents.acquire(1).await;
         let wanted = documents(&self.registered.borrow(), &self.numbers.borrow());
         for (number, document) in &wanted {
             if self.documents.borrow().get(number) == Some(document) {
