@@ -40,11 +40,27 @@ fn one_pause_is_no_slow_disk_but_a_hung_write_is() {
         assert!(writes.begin(at_ms(begun_ms)) && !writes.begin(at_ms(begun_ms)));
         writes.end(at_ms(begun_ms + took_ms));
     }
-    assert_eq!(writes.recent(at_ms(1000)), Some(Duration::from_millis(2)));
+    assert_eq!(writes.recent(at_ms(1000)), Some(Duration::from_millis(3)));
     assert_eq!(writes.recent(at_ms(60_000)), None);
 
     assert!(writes.begin(at_ms(60_000)));
     assert_eq!(writes.recent(at_ms(63_000)), Some(Duration::from_secs(3)));
+}
+
+#[test]
+fn one_quick_write_is_no_recovery_but_two_are() {
+    let writes = WriteLatency::default();
+    let write = |begun_ms, took_ms| {
+        assert!(writes.begin(at_ms(begun_ms)));
+        writes.end(at_ms(begun_ms + took_ms));
+        writes.recent(at_ms(begun_ms + took_ms))
+    };
+    for begun_ms in [1000, 2000, 3000, 4000] {
+        write(begun_ms, 900);
+    }
+
+    assert_eq!(write(5000, 2), Some(Duration::from_millis(900)));
+    assert_eq!(write(6000, 3), Some(Duration::from_millis(3)));
 }
 
 #[test]

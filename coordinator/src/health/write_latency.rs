@@ -1,7 +1,8 @@
 //! Measures how long a replica takes to store and sync a write.
 //!
-//! Only one write of the node is timed at a time, and the shortest of the last few counts. So a
-//! single pause, which delays all writes in progress, does not look like a slow disk.
+//! Only one write of the node is timed at a time, and the second shortest of the last few counts.
+//! So a single pause, which delays all writes in progress, does not look like a slow disk, and a
+//! single quick write does not look like a recovery.
 
 use m3_io::time::Monotonic;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -36,7 +37,7 @@ impl WriteLatency {
         self.last_ended.store(now.0, Relaxed);
     }
 
-    /// How long recent writes took at least; `None` if there were none.
+    /// How long all recent writes but one took at least; `None` if there were none.
     pub(crate) fn recent(&self, now: Monotonic) -> Option<Duration> {
         let age = |at: &AtomicU64| match at.load(Relaxed) {
             0 => None,
@@ -47,6 +48,8 @@ impl WriteLatency {
         }
 
         age(&self.last_ended).filter(|age| *age < VALID_FOR)?;
-        self.took_ns.iter().map(|took_ns| Duration::from_nanos(took_ns.load(Relaxed))).min()
+        let mut took_ns = self.took_ns.each_ref().map(|took_ns| took_ns.load(Relaxed));
+        took_ns.sort_unstable();
+        Some(Duration::from_nanos(took_ns[1]))
     }
 }
