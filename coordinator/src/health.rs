@@ -167,6 +167,10 @@ impl Health {
         self.nodes.load().get(node).is_some_and(|health| health.has_slow_writes)
     }
 
+    pub(crate) fn is_at_memory_limit(&self, node: &str) -> bool {
+        self.nodes.load().get(node).is_some_and(|health| health.report.is_at_memory_limit)
+    }
+
     /// Calls `plan` with the penalties of the replicas; with `None` if all are healthy.
     pub(crate) fn with_penalty<T>(
         &self,

@@ -408,10 +408,23 @@ impl Reader {
         for of_node in read_all(part_per_node(to_merge), read).await?.responses {
             changes.extend(of_node.changes);
             for of_core in of_node.responses {
-                series.push(of_core?);
+                series.push(of_core.map_err(|error| self.of_second(of_node.node.as_ref(), error))?);
             }
         }
         Ok(SecondReplica::new(series, self.shared.storage.shards))
+    }
+
+    /// Decides whose fault an error of a second replica is. One that is at its memory limit rejects
+    /// any read, so the read does without it. Otherwise the read itself is too large.
+    fn of_second(&self, node: Option<&Arc<str>>, error: FetchError) -> ReadError {
+        match (node, error) {
+            (Some(node), FetchError::Memory(why))
+                if self.shared.health.is_at_memory_limit(node) =>
+            {
+                ReadError::node(node, why)
+            }
+            (_, error) => ReadError::Fetch(error),
+        }
     }
 
     /// Runs a read of this node's samples. It fails if it needs a corrupt file that a replica can

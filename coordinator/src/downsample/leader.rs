@@ -209,7 +209,11 @@ impl<'a> Leader<'a> {
         }
 
         let shares = self.sum(&window_job, &[self.first_look(), Lookback::Far], stamp_ms).await?;
-        self.combine(shares, &window_job, stamp_ms).await
+        let combined = self.combine(shares, &window_job, stamp_ms).await;
+        if window_job.is_recompute && !matches!(combined, Err(WindowsError::Superseded)) {
+            self.evaluator.statuses.note_recomputation(combined.is_ok());
+        }
+        combined
     }
 
     /// Has all shards summed up with the first of `looks`, and the series that need more with the

@@ -67,6 +67,9 @@ pub struct ResolutionStats {
 pub struct WindowStatuses {
     /// The ranks in these count only failures.
     levels: RefCell<BTreeMap<Span, WindowStatus>>,
+    /// How often the node has failed in a row to store recomputed rollups. New windows may have
+    /// none, so a job that computes them does not show that the node can.
+    failed_recomputations: Cell<u32>,
     /// When the node last found all its windows closed in time.
     closed_at: Cell<Option<Monotonic>>,
     /// The ends of the last windows that etcd knows of.
@@ -85,6 +88,7 @@ impl Default for WindowStatuses {
         let turn = Semaphore::new(1);
         Self {
             levels: RefCell::default(),
+            failed_recomputations: Cell::default(),
             closed_at: Cell::default(),
             flush_times: RefCell::default(),
             standing,
@@ -142,6 +146,7 @@ impl WindowStatuses {
     /// Gives a new leader another try. Otherwise only a job that succeeds clears its failures.
     pub fn clear_failures(&self) {
         self.levels.borrow_mut().values_mut().for_each(|own| own.rank = 0);
+        self.failed_recomputations.set(0);
     }
 
     /// Waits for the job that this node is running.
@@ -155,6 +160,12 @@ impl WindowStatuses {
             Some(until_ns) => (own.progress, own.rank) = (Progress { until_ns, is_made: true }, 0),
             None => own.rank = own.rank.saturating_add(RANK_PER_FAILURE),
         });
+    }
+
+    /// Notes whether the node has stored the rollups that it has recomputed as the leader.
+    pub(crate) fn note_recomputation(&self, is_stored: bool) {
+        let failed = &self.failed_recomputations;
+        failed.set(if is_stored { 0 } else { failed.get().saturating_add(1) });
     }
 
     pub(crate) fn change(&self, resolution: Span, change: impl FnOnce(&mut WindowStatus)) {
@@ -194,7 +205,8 @@ impl WindowStatuses {
         WindowStats {
             rank: all().next().map_or(self.standing() as u32, |(_, own)| own.rank),
             is_leader: self.is_leader.get() && !levels.is_empty(),
-            is_failing: levels.values().any(|own| own.rank > 0),
+            is_failing: levels.values().any(|own| own.rank > 0)
+                || self.failed_recomputations.get() > 0,
             resolutions: all().map(stats).collect(),
         }
     }
@@ -218,6 +230,8 @@ impl Schedule<'_> {
             own.rules = self.fetcher.node.catalog().downsampling.digest;
         }
 
+        let failed = self.statuses.failed_recomputations.get();
+        own.rank = own.rank.saturating_add(failed.saturating_mul(RANK_PER_FAILURE));
         own.rank = own.rank.saturating_add(self.statuses.standing() as u32);
         if self.statuses.closed_at.get().is_some_and(|at| time::now().since(at) > CLOSE_WITHIN) {
             own.rank = HUNG_RANK;

@@ -190,7 +190,7 @@ pub(super) fn flush_status(rig: &Rig, at: usize) -> Json {
 
 /// Waits until one of `members` has won its set's election in etcd, and leads.
 #[track_caller]
-fn elected(rig: &Rig, members: &[usize]) -> usize {
+pub(super) fn elected(rig: &Rig, members: &[usize]) -> usize {
     let has_won = |at: usize| {
         let metrics = parse_exposition(&rig.cluster.node(at).metrics_text());
         metrics.iter().any(|(name, is)| name.starts_with("m3ring_election_is_leader") && *is == 1.0)

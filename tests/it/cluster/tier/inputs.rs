@@ -1,7 +1,7 @@
 //! A side that lacks inputs of a window gets them, waits for them, or rejects the sample. It never
 //! stores a value of only those that it has.
 
-use super::faults::flush_status;
+use super::faults::{elected, flush_status};
 use super::rig::{Rig, SOME_PODS, Shape, concurrently};
 use crate::cluster::mistakes::until_unready;
 use crate::cluster::windows::{
@@ -121,6 +121,48 @@ fn a_member_that_has_rejected_writes_computes_nothing_alone() {
     });
 
     rig.cluster.revive(2);
+    hits.wait_until_exact(&mut rig.client());
+}
+
+#[test]
+fn a_leader_without_memory_keeps_no_window_from_being_recomputed() {
+    recompute_beside_a_member_without_memory("tier_full_leader", 1);
+}
+
+#[test]
+fn a_follower_without_memory_keeps_no_window_from_being_recomputed() {
+    recompute_beside_a_member_without_memory("tier_full_follower", 2);
+}
+
+/// Member 1 has no memory, and `leader` is elected.
+fn recompute_beside_a_member_without_memory(name: &str, leader: usize) {
+    // As after a write that one member has missed, each read needs the samples of both.
+    const MERGES: &str = "db: {client: {readMerge: raw}}";
+
+    let Some(mut rig) = Rig::start(name, Shape::PAIR) else { return };
+    let pair = Shape::PAIR.sets[0];
+    rig.add_rules(&ROLLUPS, SOME_PODS);
+
+    // A read checks the memory only when its time slice is over, so it needs many samples.
+    let mut hits = Hits::since(60, &ROLLUPS);
+    let many = hits.add(&Vec::from_iter(100..1000));
+    wait_until("the write is accepted", || rig.client().remote_write(&many).status < 300);
+    hits.wait_until_exact(&mut rig.client());
+
+    rig.cluster.specs[1].configure(&format!("memory: {{limit: 1MiB}}\n{MERGES}"));
+    rig.cluster.specs[2].configure(MERGES);
+    for member in pair {
+        rig.cluster.restart(&[*member]);
+        wait_until("the member has caught up", || flush_status(&rig, *member)["canLead"] == true);
+    }
+
+    let other = elected(&rig, pair);
+    if other != leader {
+        rig.cluster.specs[other].status_client().post_json("/resign", "").expect(200);
+        wait_until("the other member is elected", || elected(&rig, pair) == leader);
+    }
+
+    hits.write(&mut rig.client(), 50, 1);
     hits.wait_until_exact(&mut rig.client());
 }
 
