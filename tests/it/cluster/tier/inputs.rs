@@ -142,11 +142,8 @@ fn recompute_beside_a_member_without_memory(name: &str, leader: usize) {
     let Some(mut rig) = Rig::start(name, Shape::PAIR) else { return };
     let pair = Shape::PAIR.sets[0];
     rig.add_rules(&ROLLUPS, SOME_PODS);
-
-    // A read checks the memory only when its time slice is over, so it needs many samples.
     let mut hits = Hits::since(60, &ROLLUPS);
-    let many = hits.add(&Vec::from_iter(100..1000));
-    wait_until("the write is accepted", || rig.client().remote_write(&many).status < 300);
+    hits.write(&mut rig.client(), 50, 1);
     hits.wait_until_exact(&mut rig.client());
 
     rig.cluster.specs[1].configure(&format!("memory: {{limit: 1MiB}}\n{MERGES}"));
@@ -162,7 +159,12 @@ fn recompute_beside_a_member_without_memory(name: &str, leader: usize) {
         wait_until("the other member is elected", || elected(&rig, pair) == leader);
     }
 
-    hits.write(&mut rig.client(), 50, 1);
+    // The member still stores small writes. A read checks the memory only when its time slice is
+    // over, so it needs many samples.
+    for times_ms in Vec::from_iter(100..1000).chunks(20) {
+        let small = hits.add(times_ms);
+        wait_until("the write is accepted", || rig.client().remote_write(&small).status < 300);
+    }
     hits.wait_until_exact(&mut rig.client());
 }
 
