@@ -582,7 +582,14 @@ fn a_client_that_reads_nothing_times_out() {
     let stats = with_server(limits, |addr| {
         let mut client = connect(addr);
         client.write_all(format!("GET /huge HTTP/1.1\r\n{CLOSE}\r\n").as_bytes()).unwrap();
-        std::thread::sleep(Duration::from_secs(1));
+
+        // Only a write shows that the server has closed the connection without reading from it.
+        let begun = Instant::now();
+        while client.write_all(b"\n").is_ok() {
+            assert!(begun.elapsed() < STUCK / 6, "the connection is still open");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+
         let mut response = Vec::new();
         let read = client.read_to_end(&mut response);
         assert!(read.is_err() || response.len() < HUGE, "{} bytes came", response.len());
