@@ -91,11 +91,14 @@ pub async fn union<T: Keyed>(lists: Vec<Vec<T>>) -> Vec<T> {
     all
 }
 
+/// What is left of a run, which is kept in pieces.
+type Rest<T> = Flatten<IntoIter<Vec<T>>>;
+
 /// The items of sorted runs, in order and with their keys.
 struct Merge<K, T, C> {
     /// Each run's next item.
     heads: Vec<Option<(K, T)>>,
-    rests: Vec<Flatten<IntoIter<Vec<(K, T)>>>>,
+    rests: Vec<Rest<(K, T)>>,
     /// A binary tree with its root at 1 and the runs as leaves. Each node has the number of the run
     /// with the least item below it.
     winners: Vec<usize>,
