@@ -159,12 +159,6 @@ fn recompute_beside_a_member_without_memory(name: &str, leader: usize) {
         wait_until("the other member is elected", || elected(&rig, pair) == leader);
     }
 
-    if leader == 2 {
-        // The member rejects this write, so it cannot take over from a leader that fails.
-        let large = hits.add(&Vec::from_iter(1200..1600));
-        wait_until("the write is accepted", || rig.client().remote_write(&large).status < 300);
-    }
-
     // The member still stores small writes. A read checks the memory only when its time slice is
     // over, so it needs many samples.
     for times_ms in Vec::from_iter(100..1000).chunks(20) {
@@ -172,6 +166,11 @@ fn recompute_beside_a_member_without_memory(name: &str, leader: usize) {
         wait_until("the write is accepted", || rig.client().remote_write(&small).status < 300);
     }
     hits.wait_until_exact(&mut rig.client());
+
+    if leader == 2 {
+        let log = rig.cluster.node(2).stderr();
+        assert!(!log.contains("no longer the downsampling leader"), "the healthy member failed");
+    }
 }
 
 #[test]
