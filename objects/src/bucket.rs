@@ -7,9 +7,7 @@ use crate::agent::{SILENCE_MAX, agent};
 use crate::aws::{Provider, Settings};
 use crate::error::{AwsConfigError, FailureCause, RequestError};
 use crate::request::{Failure, PAUSE_MIN, RETRIES, exchange, header, with_retries};
-use crate::s3::{
-    CONTENT_MD5, Listed, Listing, Location, Operation, Request, Response, content_md5, was_found,
-};
+use crate::s3::{Listed, Listing, Location, Operation, Request, Response, content_md5, was_found};
 use m3_io::net::tls::client::Client as TlsClient;
 use m3_io::{helper, time};
 use rusty_s3::{Credentials, UrlStyle};
@@ -47,7 +45,8 @@ impl Bucket {
         // storages support virtual hosts at all.
         let is_label = name.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '-'));
         let is_path = settings.custom_endpoint("s3").is_some() || !is_label;
-        let style = if is_path { UrlStyle::Path } else { UrlStyle::VirtualHost };
+        let usual = if is_path { UrlStyle::Path } else { UrlStyle::VirtualHost };
+        let style = settings.addressing_style()?.unwrap_or(usual);
         let endpoint = settings.endpoint("s3");
         let region = settings.region();
         let at = |url| rusty_s3::Bucket::new(url, style, name.to_owned(), region).ok();
@@ -61,13 +60,16 @@ impl Bucket {
         };
 
         let (tls, proxy) = settings.route(actions.base_url().as_str())?;
+        let mut location = Location::new(actions, prefix);
+        location.encryption = settings.encryption_headers()?;
+
         Ok(Self {
             agent: agent(tls.clone(), proxy.clone(), SILENCE_MAX),
             tls,
             proxy,
             credentials: Provider::new(&settings)?,
             ahead_ns: AtomicI64::new(0),
-            location: Location::new(actions, prefix),
+            location,
         })
     }
 
@@ -108,7 +110,7 @@ impl Bucket {
         assert!(request.range.is_none(), "only cores read ranges with an end");
         let body = request.body.as_deref();
         let md5 = body.map(content_md5);
-        let mut headers = Vec::from_iter(md5.as_deref().map(|md5| (CONTENT_MD5, md5)));
+        let mut headers = request.headers(&self.location, md5.as_deref());
         headers.extend(range.map(|range| ("range", range)));
 
         let done = with_retries(&request.wanted, RETRIES, || {
@@ -133,10 +135,16 @@ impl Bucket {
         }
     }
 
-    /// Renews expired credentials, and adds the source of rejected ones to the message.
+    /// Whether newer credentials may help: the session has expired, or a key in a file was rotated.
+    pub(super) fn may_renew(&self, failure: &Failure) -> bool {
+        let is_rejected = ["InvalidAccessKeyId", "SignatureDoesNotMatch"].contains(&&*failure.code);
+        failure.cause == FailureCause::Expired || is_rejected && self.credentials.is_from_file()
+    }
+
+    /// Renews outdated credentials, and adds the source of rejected ones to the message.
     pub(super) fn explain(&self, mut failure: Failure, used: &Credentials) -> Failure {
-        if failure.cause == FailureCause::Expired && self.credentials.replace(used) {
-            return Failure::transient(&"the session has expired");
+        if self.may_renew(&failure) && self.credentials.replace(used) {
+            return Failure::transient(&"the credentials were outdated");
         }
 
         if failure.code == "AccessDenied" && failure.cause == FailureCause::Other {
@@ -225,5 +233,27 @@ impl Bucket {
             let copied = io::copy(&mut body.by_ref().take(skipped), &mut io::sink());
             copied.map(|_| body).map_err(|error| Failure::transient(&error))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn base_url(style: &str) -> Result<String, RequestError> {
+        let env = |name: &str| match name {
+            "AWS_ENDPOINT_URL" => Some("http://storage.test".to_owned()),
+            "AWS_S3_ADDRESSING_STYLE" => Some(style.to_owned()),
+            "AWS_ACCESS_KEY_ID" | "AWS_SECRET_ACCESS_KEY" => Some("key".to_owned()),
+            _ => None,
+        };
+        Ok(Bucket::configure("metrics", "", &env)?.location.actions.base_url().to_string())
+    }
+
+    #[test]
+    fn the_bucket_is_in_the_host_name_if_the_addressing_style_says_so() {
+        assert_eq!(base_url("").unwrap(), "http://storage.test/metrics/");
+        assert_eq!(base_url("virtual").unwrap(), "http://metrics.storage.test/");
+        assert!(base_url("host").unwrap_err().to_string().contains("auto, path or virtual"));
     }
 }

@@ -27,6 +27,8 @@ impl RequestError {
 /// Why the AWS variables and profiles are unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum AwsConfigError {
+    #[error("{variable}, or its setting in the profile, is {given:?}: expected {expected}")]
+    BadChoice { variable: &'static str, given: String, expected: &'static str },
     #[error(
         "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or \
          AWS_PROFILE, or give the pod, task or instance a role. With an endpoint other than AWS, \

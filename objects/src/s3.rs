@@ -25,7 +25,9 @@ use ureq::http::HeaderMap;
 pub const S3_SCHEME: &str = "s3://";
 /// How long a request's signature is valid.
 const SIGNED_FOR: Duration = Duration::from_secs(15 * 60);
-pub(crate) const CONTENT_MD5: &str = "content-md5";
+
+/// The name of a header in lower case, and its value.
+pub(crate) type Header<'a> = (&'static str, &'a str);
 
 /// A bucket, and a prefix in it.
 #[derive(Debug)]
@@ -33,11 +35,13 @@ pub(crate) struct Location {
     pub(crate) actions: rusty_s3::Bucket,
     /// The prefix of all keys: empty, or a path that ends in a slash.
     prefix: String,
+    /// The headers that have new objects encrypted, in the order of their names.
+    pub(crate) encryption: Vec<(&'static str, String)>,
 }
 
 impl Location {
     pub(crate) fn new(actions: rusty_s3::Bucket, prefix: &str) -> Self {
-        Self { actions, prefix: with_slash(prefix) }
+        Self { actions, prefix: with_slash(prefix), encryption: Vec::new() }
     }
 
     pub(crate) fn key(&self, name: &str) -> String {
@@ -137,7 +141,23 @@ impl<'a> Request<'a> {
         Self { body: Some(body.into()), ..Self::new(location, Operation::Put, name) }
     }
 
-    /// The origin of its URL, and the rest with a signature of `now_ns`. `md5` is that of the body.
+    /// The headers that are signed, in the order of their names. `md5` is that of the body.
+    pub(crate) fn headers<'h>(
+        &self,
+        location: &'h Location,
+        md5: Option<&'h str>,
+    ) -> Vec<Header<'h>> {
+        let mut headers = Vec::from_iter(md5.map(|md5| ("content-md5", md5)));
+
+        // The later steps of a multipart upload must not repeat them.
+        let is_step = self.query.iter().any(|(name, _)| *name == "uploadId");
+        if self.operation == Operation::Put && !is_step {
+            headers.extend(location.encryption.iter().map(|(name, value)| (*name, value.as_str())));
+        }
+        headers
+    }
+
+    /// The origin of its URL, and the rest with a signature of `now_ns` and of [`Self::headers`].
     pub(crate) fn sign(
         &self,
         location: &Location,
@@ -162,14 +182,14 @@ impl<'a> Request<'a> {
             actions.region(),
             SIGNED_FOR.as_secs(),
             self.query.iter().map(|(name, value)| (*name, value.as_str())),
-            md5.map(|md5| (CONTENT_MD5, md5)).into_iter(),
+            self.headers(location, md5).into_iter(),
         );
         let path = format!("{}?{}", url.path(), url.query().unwrap_or_default());
         (url.origin().ascii_serialization(), path)
     }
 }
 
-/// The value of the header [`CONTENT_MD5`].
+/// The value of the header `Content-MD5`.
 pub(crate) fn content_md5(body: &[u8]) -> String {
     BASE64_STANDARD.encode(Md5::digest(body))
 }

@@ -26,7 +26,7 @@ const INSTANCE_IPV6: &str = "http://[fd00:ec2::254]";
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Source {
     Environment(Credentials),
-    /// The key of a profile. Its files are read again when the storage calls it expired.
+    /// The key of a profile. Its files are read again when the storage rejects it.
     Profile(Files, String),
     /// A profile's `credential_process`.
     Process(String),

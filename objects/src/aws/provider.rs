@@ -122,6 +122,10 @@ impl Provider {
         self.source.name()
     }
 
+    pub(crate) const fn is_from_file(&self) -> bool {
+        matches!(self.source, Source::Profile(..))
+    }
+
     fn session(&self) -> MutexGuard<'_, Option<Session>> {
         self.session.lock().expect("nothing panics meanwhile")
     }
@@ -148,7 +152,7 @@ impl Provider {
         Ok((session.credentials.clone(), session.renew_ns))
     }
 
-    /// Replaces credentials that the storage has called expired. Returns whether there are others.
+    /// Replaces credentials that the storage has rejected. Returns whether there are others.
     pub(crate) fn replace(&self, expired: &Credentials) -> bool {
         let mut session = self.session();
         let Some(session) = session.as_mut() else { return false };

@@ -1,4 +1,4 @@
-//! Region, endpoints and trusted certificates: from a variable, or else from the selected profile.
+//! Region, endpoints, encryption and certificates: from a variable, or else from the profile.
 
 use super::profiles::{Files, Profiles, Section};
 use crate::Env;
@@ -7,6 +7,7 @@ use crate::error::{AwsConfigError, RequestError};
 use crate::proxy::proxy_for;
 use m3_io::blocking;
 use m3_io::net::tls::client::Client;
+use rusty_s3::UrlStyle;
 use std::path::{Path, PathBuf};
 use ureq::http::Uri;
 use ureq::{Agent, Proxy};
@@ -95,6 +96,43 @@ impl<'a> Settings<'a> {
             let china = if region.starts_with("cn-") { ".cn" } else { "" };
             format!("https://{service}.{region}.amazonaws.com{china}")
         })
+    }
+
+    /// Where the bucket's name goes in a URL; `None` if that is not configured.
+    pub(crate) fn addressing_style(&self) -> Result<Option<UrlStyle>, AwsConfigError> {
+        let in_profile = || self.selected()?.get("s3.addressing_style").cloned();
+        match self.var("AWS_S3_ADDRESSING_STYLE").or_else(in_profile).as_deref() {
+            None | Some("auto") => Ok(None),
+            Some("path") => Ok(Some(UrlStyle::Path)),
+            Some("virtual") => Ok(Some(UrlStyle::VirtualHost)),
+            Some(other) => Err(AwsConfigError::BadChoice {
+                variable: "AWS_S3_ADDRESSING_STYLE",
+                given: other.to_owned(),
+                expected: "auto, path or virtual",
+            }),
+        }
+    }
+
+    /// The headers that ask for server-side encryption, in the order of their names.
+    pub(crate) fn encryption_headers(&self) -> Result<Vec<(&'static str, String)>, AwsConfigError> {
+        let key = self.setting("sse_kms_key_id");
+        let kms = key.as_ref().map(|_| "aws:kms".to_owned());
+        let Some(kind) = self.setting("server_side_encryption").or(kms) else {
+            return Ok(Vec::new());
+        };
+
+        let is_kms = ["aws:kms", "aws:kms:dsse"].contains(&kind.as_str());
+        if !is_kms && (kind != "AES256" || key.is_some()) {
+            return Err(AwsConfigError::BadChoice {
+                variable: "AWS_SERVER_SIDE_ENCRYPTION",
+                given: kind,
+                expected: "aws:kms or aws:kms:dsse, or without AWS_SSE_KMS_KEY_ID also AES256",
+            });
+        }
+
+        let mut headers = vec![("x-amz-server-side-encryption", kind)];
+        headers.extend(key.map(|key| ("x-amz-server-side-encryption-aws-kms-key-id", key)));
+        Ok(headers)
     }
 
     /// The trusted certificates and the proxy for requests to `url`.

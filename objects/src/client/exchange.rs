@@ -3,7 +3,7 @@
 use super::Client;
 use crate::error::{FailureCause, RequestError};
 use crate::request::{ERROR_BYTES_MAX, Failure, PAUSE_MIN};
-use crate::s3::{CONTENT_MD5, Request, Response, content_md5};
+use crate::s3::{Request, Response, content_md5};
 use m3_http::client::{ClientRequest, ClientResponse};
 use m3_io::run_blocking;
 use m3_io::time::{self, Monotonic};
@@ -128,7 +128,7 @@ impl Client {
     }
 
     async fn explain(&self, failure: Failure, used: Credentials) -> Failure {
-        if failure.cause != FailureCause::Expired {
+        if !self.bucket.may_renew(&failure) {
             return self.bucket.explain(failure, &used);
         }
 
@@ -162,7 +162,7 @@ impl Client {
         Patience { silence_max, .. }: Patience,
     ) -> Result<Response, Failure> {
         let range = request.range.as_ref().map(|of| format!("bytes={}-{}", of.start, of.end - 1));
-        let mut headers = Vec::from_iter(md5.map(|md5| (CONTENT_MD5, md5)));
+        let mut headers = request.headers(&self.bucket.location, md5);
         let (_, path) = request.sign(&self.bucket.location, md5, credentials, self.bucket.now_ns());
         headers.extend(range.as_deref().map(|range| ("range", range)));
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 /// The most entries of a listing.
 const LISTED_MAX: usize = 10_000_000;
+const AMAZON_NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,11 +67,13 @@ impl<'a> Listing<'a> {
     /// Adds a page. One that is truncated and names no next page fails, since claims would be
     /// overlooked if it passed for the last.
     pub(crate) fn add_page(&mut self, response: &Response) -> Result<(), Failure> {
-        let page = ListObjectsV2::parse_response(&response.text()).map_err(|error| {
-            Failure::permanent(&format!(
-                "the response is not an S3 listing ({error}): check AWS_ENDPOINT_URL"
-            ))
-        })?;
+        let page = ListObjectsV2::parse_response(&in_amazon_namespace(&response.text())).map_err(
+            |error| {
+                Failure::permanent(&format!(
+                    "the response is not an S3 listing ({error}): check AWS_ENDPOINT_URL"
+                ))
+            },
+        )?;
 
         let prefix = self.location.key(&self.folder);
         self.objects.extend(page.contents.iter().filter_map(|object| {
@@ -93,6 +96,15 @@ impl<'a> Listing<'a> {
             return Err(Failure::permanent(&format!("the listing has over {LISTED_MAX} objects")));
         }
         Ok(())
+    }
+}
+
+/// The parser takes only Amazon's XML namespace. Google has another one, and some storages none.
+fn in_amazon_namespace(document: &str) -> String {
+    let root = document.split_once("<ListBucketResult");
+    match root.and_then(|(_, rest)| rest.split_once('>')) {
+        Some((_, content)) => format!("<ListBucketResult xmlns=\"{AMAZON_NAMESPACE}\">{content}"),
+        None => document.to_owned(),
     }
 }
 
@@ -131,6 +143,24 @@ mod tests {
         listing.add_page(&page("1%2B1", false, "")).unwrap();
         assert!(listing.next_request().is_none());
         assert!(listing.objects.iter().map(|one| one.name.as_str()).eq(["one", "1+1"]));
+    }
+
+    #[test]
+    fn a_listing_may_have_the_namespace_of_google_or_none() {
+        for namespace in [" xmlns='http://doc.s3.amazonaws.com/2006-03-01'", ""] {
+            let text = format!(
+                "<?xml version='1.0' encoding='UTF-8'?><ListBucketResult{namespace}>\
+                 <IsTruncated>false</IsTruncated><Contents><Key>a b/claims/one</Key>\
+                 <Generation>17</Generation><MetaGeneration>1</MetaGeneration><Size>3</Size>\
+                 </Contents></ListBucketResult>"
+            );
+            let response = Response { headers: ureq::http::HeaderMap::new(), body: text.into() };
+
+            let location = location();
+            let mut listing = Listing::deep(&location, "claims");
+            listing.add_page(&response).unwrap();
+            assert!(listing.objects.iter().map(|one| (&*one.name, one.bytes)).eq([("one", 3)]));
+        }
     }
 
     #[test]

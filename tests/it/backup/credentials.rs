@@ -197,3 +197,56 @@ fn credentials_are_renewed_before_they_expire_and_when_they_are_rejected() {
         assert_eq!(issued.load(Ordering::SeqCst), 2, "rejected: {is_rejected}");
     }
 }
+
+#[test]
+fn a_key_that_is_rotated_in_its_file_is_read_again() {
+    let (node, _) = stopped(100);
+    let data = node.path().join("data");
+    let profile =
+        |key| format!("[default]\naws_access_key_id = {key}\naws_secret_access_key = b\n");
+    let file = save(&node, "credentials", &profile("old"));
+
+    let bucket = Bucket::start();
+    let rotated = file.clone();
+    let next = save(&node, "next", &profile("new"));
+    bucket.intercept(move |_, request| {
+        let is_revoked = signer(request).starts_with("old ") && request.is("PUT", "/files/");
+        is_revoked.then(|| {
+            // Only the first of several requests finds the file.
+            let _ = fs::rename(&next, &rotated);
+            Reply::error(403, "InvalidAccessKeyId", "")
+        })
+    });
+
+    let mut backup = bucket.command(&["backup", PLACE, "--data-dir", text(&data)]);
+    output(backup.env("AWS_SHARED_CREDENTIALS_FILE", &file)).good();
+    assert_eq!(fs::read_to_string(&file).unwrap(), profile("new"));
+}
+
+#[test]
+fn new_objects_get_the_signed_headers_of_server_side_encryption() {
+    const KIND: &str = "x-amz-server-side-encryption";
+    const KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+    let (node, _) = stopped(100);
+    let data = node.path().join("data");
+
+    let bucket = Bucket::start();
+    bucket.intercept(|_, request| {
+        let sent = [KIND, KEY].map(|name| request.headers.get(name).map(String::as_str));
+        let is_signed = request.param("X-Amz-SignedHeaders").unwrap().ends_with(KEY);
+        let is_right = match request.method.as_str() {
+            "PUT" => sent == [Some("aws:kms"), Some("alias/metrics")] && is_signed,
+            _ => sent == [None, None],
+        };
+        (!is_right).then(|| Reply::error(403, "AccessDenied", "an explicit deny"))
+    });
+
+    let backup = |variables: &[(&str, &str)]| {
+        let mut command = bucket.command(&["backup", PLACE, "--data-dir", text(&data)]);
+        command.envs([("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")]);
+        output(command.envs(variables.iter().copied()))
+    };
+    assert!(backup(&[]).bad().contains("an explicit deny"));
+    assert!(backup(&[("AWS_SERVER_SIDE_ENCRYPTION", "kms")]).bad().contains("expected aws:kms"));
+    backup(&[("AWS_SSE_KMS_KEY_ID", "alias/metrics")]).good();
+}
