@@ -29,6 +29,29 @@ const SNAPSHOT_ENDPOINT: &str = "/api/v1/admin/tsdb/snapshot";
 #[error("there is nothing in {}: name the node's data directory with --data-dir", .0.display())]
 struct NoData(PathBuf);
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0} is no subcommand of backup, which has list, verify, prune and remove. To back up into a \
+     new directory of that name, write ./{0}"
+)]
+struct NoSubcommand(String);
+
+/// The subcommands, and the words that people try instead of them.
+const VERBS: &str = "list verify prune remove check clean create delete help info ls new now \
+    restore rm run show start status take";
+
+/// Rejects a destination that is more likely a mistyped subcommand.
+fn check_not_a_verb(to: &str) -> Result<(), NoSubcommand> {
+    let is_word = to.chars().all(|c| c.is_ascii_alphabetic());
+    let is_verb = VERBS.split(' ').any(|verb| verb == to)
+        || m3_config::nearest(to, VERBS.split(' ').take(4)).is_some();
+
+    if is_word && is_verb && helper::metadata(Path::new(to)).is_err() {
+        return Err(NoSubcommand(to.to_owned()));
+    }
+    Ok(())
+}
+
 /// Loads the configuration and starts the log. Also returns the location of the backups, which is
 /// the first argument of every command here.
 fn prepare(invocation: &Invocation) -> Result<(Config, &str), ConfigError> {
@@ -39,6 +62,7 @@ fn prepare(invocation: &Invocation) -> Result<(Config, &str), ConfigError> {
 
 pub(super) fn create(invocation: &Invocation) -> Outcome {
     let (mut config, to) = prepare(invocation)?;
+    check_not_a_verb(to)?;
     config.backup.with_objects |= invocation.has("with-objects");
     let (taken, missing) = take(&config, to)?;
     show(&report::taken(&taken, &missing, to))?;
@@ -91,7 +115,8 @@ pub(super) fn restore(invocation: &Invocation) -> Outcome {
 
     let name = invocation.optional(1);
     let accepts_partial = invocation.has("partial");
-    let wanted = RestoreRequest { name, is_selective: only.is_some(), accepts_partial };
+    let bucket = Some(config.bucket.url.as_str()).filter(|url| !url.is_empty());
+    let wanted = RestoreRequest { name, is_selective: only.is_some(), accepts_partial, bucket };
     let choose = |dir: &Path| Ok(namespace::choose(dir, only.unwrap_or_default())?);
     show(&report::restored(&m3_backup::restore(&store, wanted, dir, choose, &env)?, dir, only))
 }
@@ -126,14 +151,14 @@ fn take(config: &Config, to: &str) -> Result<(BackupReport, Vec<String>), Box<dy
     // A manual snapshot is backed up under the identity of the data directory that contains it.
     let above = path.parent().filter(|parent| parent.ends_with(SNAPSHOTS_DIR));
     let above = above.and_then(Path::parent).filter(|_| path.join(MANIFEST_FILE).is_file());
-    let info = backup_info(config, above.unwrap_or(dir), time::wall_ns());
-    let taken = m3_backup::take(&store, dir, info, &Throttle::default(), &env)?;
-
     let missing = inspect::missing_files(dir).unwrap_or_else(|error| {
         tracing::warn!(%error, "it is not known whether files are missing");
-        Vec::new()
+        inspect::MissingFiles::default()
     });
-    Ok((taken, missing))
+    let mut info = backup_info(config, above.unwrap_or(dir), time::wall_ns());
+    info.missing_blocks = missing.blocks;
+
+    Ok((m3_backup::take(&store, dir, info, &Throttle::default(), &env)?, missing.lines))
 }
 
 /// Requests a snapshot from the running node, and backs it up.

@@ -245,8 +245,9 @@ pub(super) static COMMANDS: &[Command] = &[
         args: "FROM [NAME]",
         summary: "Restore a backup into an empty data directory.",
         details: &["Without NAME it restores the newest backup. FROM is a directory or \
-             s3://BUCKET/PREFIX."],
-        settings: Some(&[DATA_DIR, LOGGING]),
+             s3://BUCKET/PREFIX. With --bucket it looks for uploaded blocks there, instead of where \
+             they were at the time of the backup."],
+        settings: Some(&[DATA_DIR, BUCKET, LOGGING]),
         run: backup::restore,
     },
     Command {
@@ -295,6 +296,8 @@ pub(super) static COMMANDS: &[Command] = &[
             "ID is a store, a holder or a claim, as bucket status --bucket URL lists them. The \
              result is the directory of a standalone node with all uploaded samples. Exits with 1 \
              if an object is missing or corrupt; the others are attached.",
+            "If ID fits both an original and a copy of it, the command lists them and stops. \
+             STORE/cluster stands for the replicas of the cluster that has that store.",
         ],
         settings: Some(&[BUCKET, DATA_DIR]),
         run: bucket::attach,

@@ -20,6 +20,8 @@ use m3_metric::NamespaceId;
 use m3_shard::block::{BlockError, BlockFile, BlockName};
 use m3_shard::commitlog::SegmentId;
 use m3_shard::commitlog::segment::{self, Name};
+use m3_shard::register::NamespaceFile;
+use m3_shard::register::missing::MissingData;
 use m3_shard::replay::SEGMENT_BYTES_READ_MAX;
 use m3_shard::volumes::BLOCKS_DIR;
 use std::error::Error;
@@ -63,11 +65,24 @@ pub(super) fn dump(invocation: &Invocation) -> Outcome {
     run(invocation, async |_, out| dump::dump(&DataFile::at(path)?, out).await.map(|()| true))
 }
 
-/// Describes the files that the data directory `dir` lacks.
-pub(super) fn missing_files(dir: &Path) -> Result<Vec<String>, Box<dyn Error>> {
+/// What a data directory lacks.
+#[derive(Default)]
+pub(super) struct MissingFiles {
+    /// A description of all of it.
+    pub lines: Vec<String>,
+    pub blocks: Vec<NamespaceFile>,
+}
+
+pub(super) fn missing_files(dir: &Path) -> Result<MissingFiles, Box<dyn Error>> {
     let find = async {
         let catalog = catalog(dir).await?;
-        Ok::<_, InspectError>(missing::describe(&missing::find(dir, &catalog).await?, &catalog))
+        let found = missing::find(dir, &catalog).await?;
+        let blocks = found.iter().filter_map(|one| match one {
+            MissingData::File(namespace, name) => Some((*namespace, *name)),
+            MissingData::Log { .. } => None,
+        });
+        let lines = missing::describe(&found, &catalog);
+        Ok::<_, InspectError>(MissingFiles { lines, blocks: blocks.collect() })
     };
     Ok(runtime::run_here(Driver::Epoll, find)??)
 }

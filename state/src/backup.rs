@@ -91,7 +91,8 @@ pub fn backup_info(config: &Config, data_dir: &Path, taken_ns: i64) -> BackupInf
     let id = DirectoryId::of(data_dir, &config.host.id);
     let origin = Origin::of(&id, data_dir, &config.host.id);
     let program = env!("CARGO_PKG_VERSION").to_owned();
-    BackupInfo { taken_ns, program, id, origin, with_objects: config.backup.with_objects }
+    let with_objects = config.backup.with_objects;
+    BackupInfo { taken_ns, program, id, origin, with_objects, missing_blocks: Vec::new() }
 }
 
 /// The time of this data directory's newest backup at the configured destination, if there is

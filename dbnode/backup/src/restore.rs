@@ -39,6 +39,8 @@ pub struct RestoreRequest<'a> {
     pub is_selective: bool,
     /// Whether to accept the intact files of a corrupt backup.
     pub accepts_partial: bool,
+    /// The URL where the objects of its stubs are now; by default that in the backup.
+    pub bucket: Option<&'a str>,
 }
 
 /// The result of a restore.
@@ -117,7 +119,7 @@ pub fn restore(
     let all = || others.iter().chain(&blocks);
     let intact = || all().filter(|file| corrupt.iter().all(|(bad, _)| bad.path != file.path));
     let id = DirectoryId::new(None)?;
-    let mut stubs = RestoredStubs::new(dir);
+    let mut stubs = RestoredStubs::new(dir, wanted.bucket);
     stubs.provide((store, &manifest), intact(), &id.id, env).inspect_err(|_| stubs.abandon())?;
     losses.append(&mut stubs.losses);
     if !losses.is_empty() && !wanted.accepts_partial {

@@ -9,7 +9,7 @@
 
 use crate::catalog::Catalog;
 use crate::error::BackupError;
-use crate::identity::{QUARANTINED, corrupt_block, identify, identify_bytes, object_of};
+use crate::identity::{QUARANTINED, corrupt_block, empty, identify, identify_bytes, object_of};
 use crate::manifest::{Entry, Kind, Manifest, Origin};
 use crate::objects::{Needed, claims};
 use crate::origin::{COPY, DirectoryId};
@@ -21,6 +21,9 @@ use crate::verify::{check_there, find_corrupt, recheck};
 use m3_io::helper::{self, Source};
 use m3_metric::Timestamp;
 use m3_objects::Env;
+use m3_shard::block;
+use m3_shard::register::NamespaceFile;
+use m3_shard::volumes::BLOCKS_DIR;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Mutex;
@@ -38,6 +41,9 @@ pub struct BackupInfo {
     pub origin: Origin,
     /// Whether the objects of stubs are copied instead of claimed.
     pub with_objects: bool,
+    /// The block files that the directory should have and lacks. The backup marks them as a node
+    /// does, so that a prune keeps their last copy and a restored node warns of them.
+    pub missing_blocks: Vec<NamespaceFile>,
 }
 
 /// The result of a backup.
@@ -108,6 +114,11 @@ fn take_as(
 ) -> Result<BackupReport, BackupError> {
     let contents = Contents::of(dir)?;
     let mut files = identify_all(store, dir, &contents, throttle)?;
+    files.extend(moment.missing_blocks.iter().map(|(namespace, name)| {
+        let path = block::directory(Path::new(BLOCKS_DIR), *namespace).join(name.corrupt_name());
+        empty(path.display().to_string())
+    }));
+
     let catalog = Catalog::read(store)?;
     if catalog.backups.is_empty() {
         // A mistyped path, or a disk that is not mounted, looks like this.

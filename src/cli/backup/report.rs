@@ -25,9 +25,8 @@ pub(super) fn taken(taken: &BackupReport, missing: &[String], to: &str) -> Strin
     let bucket = taken.bucket.as_ref().map(|url| {
         format!("old blocks stay in {url}, which a restore needs; --with-objects copies them")
     });
-    let missing = missing
-        .iter()
-        .map(|what| format!("{what}. Do not prune: an older backup may have the samples"));
+    let missing =
+        missing.iter().map(|what| format!("{what}. An older backup may have the samples"));
     text(warnings(taken).into_iter().chain(missing).chain(unchecked).chain(bucket), &summary)
 }
 

@@ -105,7 +105,10 @@ fn a_backup_reports_a_file_that_was_removed_from_the_node() {
     assert_contains(&response.expect(200).json()["warnings"].to_string(), &[name]);
 
     node.kill();
-    assert_contains(&backup().bad(), &[name, "Do not prune"]);
+    assert_contains(&backup().bad(), &[name, "An older backup may have the samples"]);
+    let pruned = m3ring(&["backup", "prune", to, "--backup.keep", "1"]).good();
+    assert_contains(&pruned, &["last intact copy", "2 backups are left"]);
+    assert_contains(&restore(&[to]).1.good(), &["The restore is partial"]);
 }
 
 #[test]

@@ -347,3 +347,20 @@ fn scheduled_backups_claim_or_copy() {
         site.samples.assert_served(&mut site.storage.start(&dir, &[]).client());
     }
 }
+
+#[test]
+fn a_restore_looks_for_the_objects_where_they_have_moved() {
+    let Some(mut site) = Site::start("a_restore_looks_for_the_objects") else { return };
+    site.backup(&[]).good();
+    site.node.kill();
+    for key in site.storage.list("objects").into_keys() {
+        site.storage.put(&format!("moved/{key}"), &site.storage.get(&key));
+        site.storage.remove(&key);
+    }
+
+    let moved = format!("{URL}/moved");
+    assert_contains(&site.restore(&new_dir(), &[]).bad(), &["--partial"]);
+    let dir = new_dir();
+    assert_contains(&site.restore(&dir, &["--bucket", &moved]).good(), &[&moved]);
+    site.samples.assert_served(&mut site.storage.start(&dir, &["--bucket", &moved]).client());
+}

@@ -23,6 +23,8 @@ use std::path::Path;
 #[derive(Debug)]
 pub(crate) struct RestoredStubs<'a> {
     dir: &'a Path,
+    /// The bucket that takes the place of the backup's.
+    moved_to: Option<&'a str>,
     /// What is missing or corrupt and what follows from that, a line each.
     pub(crate) losses: Vec<String>,
     /// The bucket that the directory needs.
@@ -34,8 +36,8 @@ pub(crate) struct RestoredStubs<'a> {
 }
 
 impl<'a> RestoredStubs<'a> {
-    pub(crate) const fn new(dir: &'a Path) -> Self {
-        Self { dir, losses: Vec::new(), url: None, claims: None, lost: Vec::new() }
+    pub(crate) const fn new(dir: &'a Path, moved_to: Option<&'a str>) -> Self {
+        Self { dir, moved_to, losses: Vec::new(), url: None, claims: None, lost: Vec::new() }
     }
 
     /// Provides for the stubs among the restored `files`. `directory` is the new id.
@@ -51,6 +53,7 @@ impl<'a> RestoredStubs<'a> {
         let is_unlisted = manifest.objects.is_empty() && !stubs.is_empty();
         let recorded = || read_record(self.dir).ok().filter(|_| is_unlisted);
         let url = manifest.bucket.clone().or_else(|| recorded().map(|record| record.url));
+        let url = url.map(|url| self.moved_to.map_or(url, str::to_owned));
         let stored: BTreeSet<_> = manifest.files.iter().map(|file| file.id).collect();
 
         // These were corrupt on the node, and are reported like any such block file.
@@ -166,6 +169,7 @@ fn write_record(dir: &Path, url: &str, directory: &str, keys: &[ClaimKey]) -> io
     let ClaimKey { store, counter, run, .. } = keys[0];
     let stores = keys.iter().map(|key| Text(key.store)).collect();
     let mut record = read_record(dir).unwrap_or_else(|_| Record::new(url.to_owned(), store));
+    url.clone_into(&mut record.url);
     directory.clone_into(&mut record.directory);
     record.runs = vec![RecordedRun { run: Text(run), counter, stores }];
 
