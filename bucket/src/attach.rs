@@ -3,14 +3,16 @@
 //!
 //! The lost claims stay, so the objects are safe until the new node has written its own.
 
-use crate::claim::{self, ClaimKey, ClaimedNamespace, HolderKind, StoredClaim};
+mod choice;
+
+use crate::claim::{ClaimKey, ClaimedNamespace, HolderKind};
 use crate::directory::Record;
 use crate::error::BucketError;
 use crate::store::ObjectStore;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use m3_io::{file, try_join_all};
-use m3_metric::{NamespaceId, ShardSet, Timestamp};
+use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::ShardMap;
 use m3_shard::block::{self, BlockError, BlockName, Descriptor, ObjectRef, Stub, Volume, stub};
 use m3_shard::tombstones::{self, FileNumber, Tombstone};
@@ -36,40 +38,6 @@ pub struct Attached {
     pub lost: Vec<BlockError>,
 }
 
-/// The last claim of each data directory that `id` stands for: a store, a directory or a claim.
-async fn find_claims(store: &ObjectStore, id: &str) -> Result<Vec<StoredClaim>, BucketError> {
-    let mut latest: BTreeMap<String, StoredClaim> = BTreeMap::new();
-    for folder in claim::list_stores(&store.client).await? {
-        let is_store = folder.to_string() == id;
-        let is_named = |(key, _): &(String, _)| claim::is_named(key, id);
-        if !is_store && !claim::list(&store.client, folder).await?.iter().any(is_named) {
-            continue;
-        }
-
-        let mut claims = claim::read_all(&store.client, folder).await?;
-        claims.retain(|one| one.claim.kind != HolderKind::Backup);
-        claims.retain(|one| is_store || claim::is_named(&one.key, id));
-        claims.sort_by_key(|one| (one.written_ns, one.key.clone()));
-        latest.extend(claims.into_iter().map(|one| (one.holder().to_owned(), one)));
-    }
-
-    let mut claims: Vec<_> = latest.into_values().collect();
-    claims.sort_by_key(|one| one.written_ns);
-    // A cluster that was founded on a standalone node has all that this one had.
-    if claims.iter().any(|one| one.claim.kind == HolderKind::Replica) {
-        claims.retain(|one| one.claim.kind == HolderKind::Replica);
-    } else if claims.len() > 1 {
-        let describe = |one: &StoredClaim| {
-            let written = Timestamp(one.written_ns.unwrap_or_default()).second();
-            format!("{}, last seen {written}", one.holder())
-        };
-        let directories = claims.iter().map(describe).collect::<Vec<_>>().join("; ");
-        return Err(BucketError::SeveralDirectories { store: id.to_owned(), directories });
-    }
-
-    if claims.is_empty() { Err(BucketError::NoSuchClaim(id.to_owned())) } else { Ok(claims) }
-}
-
 /// Gives the empty `data_dir` what the store, directory or claim `id` has in the bucket.
 pub async fn attach(
     store: &Rc<ObjectStore>,
@@ -77,7 +45,7 @@ pub async fn attach(
     data_dir: &Path,
     cores: ShardMap,
 ) -> Result<Attached, BucketError> {
-    let claims = find_claims(store, id).await?;
+    let claims = choice::find_claims(&store.client, id).await?;
     let newest = claims.last().expect("a claim was found");
     let mut attached = Attached {
         claims: claims.iter().map(|one| one.key.clone()).collect(),

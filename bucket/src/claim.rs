@@ -10,7 +10,7 @@ use m3_objects::FailureCause;
 use m3_objects::client::Client;
 use m3_shard::block::{ObjectId, RandomId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The version of the claims that this program writes and reads.
@@ -81,6 +81,19 @@ pub struct Claim {
     pub objects: BTreeSet<Text<ObjectId>>,
     /// What is needed to rebuild the data directory from the bucket.
     pub namespaces: Vec<ClaimedNamespace>,
+    /// `None` in the claims of backups and of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
+}
+
+/// What tells the claims of a data directory from those of its copies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Lineage {
+    /// The store of the holder's uploads. For a replica it is the id of its cluster.
+    pub store: Text<RandomId>,
+    /// The last counter of each run that this one continues.
+    pub earlier_runs: BTreeMap<Text<RandomId>, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,7 +121,7 @@ impl Claim {
     #[must_use]
     pub fn new(kind: HolderKind, name: String, objects: impl Iterator<Item = ObjectId>) -> Self {
         let objects = objects.map(Text).collect();
-        Self { version: VERSION, kind, name, objects, namespaces: Vec::new() }
+        Self { version: VERSION, kind, name, objects, namespaces: Vec::new(), lineage: None }
     }
 
     #[must_use]
@@ -146,6 +159,24 @@ impl StoredClaim {
     #[must_use]
     pub fn holder(&self) -> &str {
         holder_of(&self.key)
+    }
+
+    /// Whether this claim has replaced `other`. That is not so if they are of two clones of a data
+    /// directory. Without a lineage only the times of the claims can tell.
+    #[must_use]
+    pub fn replaces(&self, other: &Self) -> bool {
+        let Some((own, theirs)) = ClaimKey::parse(&self.key).zip(ClaimKey::parse(&other.key))
+        else {
+            return false;
+        };
+
+        own.holder == theirs.holder
+            && match &self.claim.lineage {
+                _ if own.run == theirs.run => own.counter > theirs.counter,
+                Some(of) => of.earlier_runs.get(&Text(theirs.run)) >= Some(&theirs.counter),
+                None if other.claim.lineage.is_some() && other.replaces(self) => false,
+                None => (self.written_ns, &self.key) > (other.written_ns, &other.key),
+            }
     }
 }
 

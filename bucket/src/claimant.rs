@@ -4,7 +4,7 @@
 //! claim in the bucket names it. A claim is made from what is on the disk, so it also covers the
 //! stubs that the node does not serve, and those of snapshots.
 
-use crate::claim::{self, Claim, ClaimKey, HolderKind, StoredClaim};
+use crate::claim::{self, Claim, ClaimKey, HolderKind, Lineage, StoredClaim};
 use crate::directory::{Contents, RECORD_FILE, Record, RecordedRun};
 use crate::error::BucketError;
 use crate::store::ObjectStore;
@@ -60,6 +60,7 @@ impl Claimant {
         let run = RandomId::generate()?;
         let found = Record::read(data_dir).await?;
         let mut record = found.unwrap_or(Record::new(url, RandomId::generate()?));
+        record.used_stores.extend(record.runs.iter().flat_map(|run| &run.stores));
         if record.directory != holder.directory {
             // The original may still need its claims.
             record.runs.clear();
@@ -158,6 +159,7 @@ impl Claimant {
         let objects = contents.objects.into_iter().chain(pending);
         let mut claim = Claim::new(kind, self.holder.node.clone(), objects);
         claim.namespaces = contents.namespaces;
+        claim.lineage = Some(self.lineage());
         self.has_unreadable_stub.set(contents.has_unreadable_stub);
 
         let mut stores = claim.stores();
@@ -176,6 +178,15 @@ impl Claimant {
         Ok(())
     }
 
+    fn lineage(&self) -> Lineage {
+        let record = self.record();
+        let earlier = record.runs.iter().filter(|one| one.run.0 != self.run);
+        Lineage {
+            store: record.store,
+            earlier_runs: earlier.map(|one| (one.run, one.counter)).collect(),
+        }
+    }
+
     /// Records the next claim before it is written, since a request that fails may take effect.
     async fn next_counter(&self, stores: &BTreeSet<RandomId>) -> u64 {
         let mut record = self.record().clone();
@@ -183,6 +194,7 @@ impl Claimant {
         run.counter += 1;
         run.stores.extend(stores.iter().copied().map(Text));
         let counter = run.counter;
+        record.used_stores.extend(stores.iter().copied().map(Text));
 
         // A full disk must not keep the node from claiming.
         if let Err(error) = record.write(&self.data_dir).await {

@@ -38,6 +38,10 @@ pub struct Record {
     pub directory: String,
     /// The runs whose claims may be in the bucket, the latest one last.
     pub runs: Vec<RecordedRun>,
+    /// The stores in which the directory has had claims. It collects their garbage until they are
+    /// empty, since no other node may know them.
+    #[serde(default)]
+    pub used_stores: BTreeSet<Text<RandomId>>,
     /// Whether `m3ring bucket download` has ended the uploads.
     pub is_downloading: bool,
     /// The objects that were downloaded since, which peers may still offer.
@@ -62,6 +66,7 @@ impl Record {
             store: Text(store),
             directory: String::new(),
             runs: Vec::new(),
+            used_stores: BTreeSet::new(),
             is_downloading: false,
             downloaded: BTreeSet::new(),
         }

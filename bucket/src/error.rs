@@ -87,10 +87,10 @@ pub enum BucketError {
     #[error("the bucket has no claim of {0}: m3ring bucket status --bucket URL lists what it has")]
     NoSuchClaim(String),
     #[error(
-        "the store {store} has claims of several standalone data directories: name one of them \
-         ({directories})"
+        "{id} does not say whose samples are wanted, and nothing was attached. Name one of these \
+         instead:{candidates}"
     )]
-    SeveralDirectories { store: String, directories: String },
+    SeveralCandidates { id: String, candidates: String },
 }
 
 impl From<m3_io::Gone> for BucketError {

@@ -2,6 +2,7 @@
 
 mod backups;
 mod clusters;
+mod mistakes;
 pub mod standalone;
 pub mod storage;
 mod stubs;

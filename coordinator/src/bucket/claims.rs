@@ -3,11 +3,11 @@
 use super::rounds::period_of;
 use super::{Backoff, BucketManager};
 use crate::message::bucket::CoreTask;
-use m3_bucket::claim;
+use m3_bucket::claim::{self, StoredClaim};
 use m3_bucket::collect::{self, Survey};
 use m3_bucket::inventory::{Inventory, ObjectState, fingerprint};
 use m3_bucket::status::ClaimStatus;
-use m3_bucket::{BucketError, Timing};
+use m3_bucket::{BucketError, Text, Timing};
 use m3_dbnode::snapshots::SNAPSHOTS_DIR;
 use m3_io::time::{self, Monotonic};
 use m3_shard::block::{BlockName, ObjectId, ObjectRef, RandomId, stub};
@@ -30,6 +30,10 @@ pub(super) struct ClaimsState {
     pub(super) collected_at: Option<Monotonic>,
     /// All claims, as of then.
     pub(super) all: Vec<ClaimStatus>,
+    /// The problem of objects that this node had before it lost its disk or its commit log.
+    pub(super) history: Option<String>,
+    /// Whether the bucket listed none of the `objects` at the last check.
+    pub(super) is_none_found: bool,
     pub(super) failure: Option<String>,
     /// Why the last garbage collection has failed.
     pub(super) collect_failure: Option<String>,
@@ -199,6 +203,7 @@ impl BucketManager {
 
         let mut claims = self.claims.borrow_mut();
         self.states.borrow_mut().retain(|id, _| claims.objects.iter().any(|own| own.id == *id));
+        claims.is_none_found = !is_found;
         claims.checked_at = Some(time::now());
         claims.recheck_after = (2 * claims.recheck_after).min(self.timing.renew_every);
         self.is_verified.set(true);
@@ -209,25 +214,119 @@ impl BucketManager {
         let client = self.store.client();
         let mut all = Vec::new();
         for (store, survey) in surveys {
-            let claims = claim::read_all(client, *store).await?;
+            let mut claims = claim::read_all(client, *store).await?;
             self.claimant.review(*store, &claims).await?;
-            all.extend(claims.iter().map(|one| ClaimStatus::of(one, client.bucket().now_ns())));
-
-            let collect::Collected { marked, deleted, deleted_bytes } =
-                collect::collect(&self.store, survey, &claims).await?;
-            if marked + deleted > 0 {
-                tracing::info!(
-                    marked,
-                    deleted,
-                    deleted_bytes,
-                    "collected objects that no claim names"
-                );
-            }
+            self.collect_in(survey, &claims).await?;
+            all.append(&mut claims);
         }
+
+        // Only now that a review has shown that the bucket lists claims.
+        if !surveys.is_empty() && !self.is_downloading() && self.misplacement().is_none() {
+            all.append(&mut self.collect_former_stores(surveys).await?);
+        }
+        let history = self.find_history(&mut all).await;
 
         let mut claims = self.claims.borrow_mut();
         claims.collected_at = Some(time::now());
-        claims.all = all;
+        claims.all = all.iter().map(|one| ClaimStatus::of(one, client.bucket().now_ns())).collect();
+        claims.history = history;
         Ok(())
+    }
+
+    /// Collects in the stores where the node has no objects any more. Returns their claims.
+    async fn collect_former_stores(
+        &self,
+        current: &BTreeMap<RandomId, Survey>,
+    ) -> Result<Vec<StoredClaim>, BucketError> {
+        let client = self.store.client();
+        let used = self.claimant.record().used_stores.clone();
+        let mut all = Vec::new();
+
+        for store in used.into_iter().filter(|store| !current.contains_key(&store.0)) {
+            let survey = Survey::of(client, store.0).await?;
+            if survey.objects.is_empty() && survey.marks.is_empty() {
+                self.claimant.update(|record| record.used_stores.retain(|of| *of != store)).await?;
+                continue;
+            }
+
+            let mut claims = claim::read_all(client, store.0).await?;
+            self.collect_in(&survey, &claims).await?;
+            all.append(&mut claims);
+        }
+        Ok(all)
+    }
+
+    async fn collect_in(&self, survey: &Survey, claims: &[StoredClaim]) -> Result<(), BucketError> {
+        let collect::Collected { marked, deleted, deleted_bytes } =
+            collect::collect(&self.store, survey, claims).await?;
+        if marked + deleted > 0 {
+            tracing::info!(marked, deleted, deleted_bytes, "collected objects that no claim names");
+        }
+        Ok(())
+    }
+
+    /// The problem of a standalone node that lacks objects which it has claimed in a former life. A
+    /// node without stubs looks for such claims in all stores, and adds them to the `known` ones.
+    async fn find_history(&self, known: &mut Vec<StoredClaim>) -> Option<String> {
+        let holder = &self.claimant.holder;
+        if holder.cluster.is_some() || self.is_downloading() {
+            return None;
+        }
+        let is_former = |one: &StoredClaim| {
+            one.claim.name == holder.node
+                && !self.claimant.has_written(&one.key)
+                && !self.claimant.has_recorded(&one.key)
+        };
+
+        let looks_everywhere = {
+            let claims = self.claims.borrow();
+            claims.has_no_stubs() || claims.history.is_some()
+        };
+        if looks_everywhere {
+            let client = self.store.client();
+            let own = self.claimant.record().used_stores.clone();
+            // The stores of others may be unreadable, which is their problem.
+            let stores = claim::list_stores(client).await.unwrap_or_default();
+            for store in stores.into_iter().filter(|store| !own.contains(&Text(*store))) {
+                let claims = claim::read_all(client, store).await.unwrap_or_default();
+                known.extend(claims.into_iter().filter(is_former));
+            }
+        }
+
+        let own: BTreeSet<_> = self.claims.borrow().objects.iter().map(|one| one.id).collect();
+        let count_lacking = |one: &StoredClaim| {
+            let stubs = one.claim.namespaces.iter().flat_map(|namespace| &namespace.stubs);
+            stubs.filter(|stub| !own.contains(&stub.object.0)).count()
+        };
+        let former = known.iter().filter(|one| is_former(one));
+        let (count, key) = former.map(|one| (count_lacking(one), &one.key)).max()?;
+        (count > 0).then(|| {
+            format!(
+                "this node lacks {count} objects that it had before it lost its disk or commit \
+                 log, or was restored, and queries do not warn of that. Recover them with m3ring \
+                 bucket attach {key}, or forget that claim if they are not needed"
+            )
+        })
+    }
+
+    /// Says so if the node seems to look for its objects in the wrong place. Uploads would then
+    /// divide the only copy of the samples between two places.
+    pub(super) fn misplacement(&self) -> Option<String> {
+        let url = self.store.setup.url.to_string();
+        let before = self.claimant.record().url.clone();
+        if before != url {
+            return Some(format!(
+                "none of this node's objects is found in {url}. They were in {before}: correct \
+                 --bucket, or copy them"
+            ));
+        }
+
+        let claims = self.claims.borrow();
+        (claims.is_none_found && !claims.has_no_stubs()).then(|| {
+            format!(
+                "none of this node's objects is found in {url}: correct AWS_ENDPOINT_URL, put them \
+                 back, or give them up with m3ring bucket forget KEY --force"
+            )
+        })
     }
 }

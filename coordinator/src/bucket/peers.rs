@@ -162,14 +162,8 @@ impl BucketManager {
             return Some("the node downloads its objects".to_owned());
         }
 
-        // A mistake in the URL would divide the only copy of the samples between two places.
-        let url = self.store.setup.url.to_string();
-        let before = self.claimant.record().url.clone();
-        if before != url {
-            return Some(format!(
-                "none of this node's objects is found in {url}. They were in {before}: correct \
-                 --bucket, or copy them"
-            ));
+        if let Some(why) = self.misplacement() {
+            return Some(why);
         }
 
         let cluster = self.cluster.get()?;
@@ -180,6 +174,7 @@ impl BucketManager {
             return Some("the node bootstraps".to_owned());
         }
 
+        let url = self.store.setup.url.to_string();
         let peers = self.peers.borrow();
         let mut others = layout.topology.storing().filter(|id| !cluster.is_me(id));
         others.find_map(|id| {

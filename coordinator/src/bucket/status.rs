@@ -23,8 +23,11 @@ impl BucketManager {
         let backlog_seconds =
             u64::try_from(age_s).unwrap_or_default().saturating_sub(options.after.as_secs());
 
-        let mut problems: Vec<String> =
-            claims.failure.iter().chain(&claims.collect_failure).cloned().collect();
+        let mut problems: Vec<String> = [&claims.failure, &claims.collect_failure, &claims.history]
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect();
         problems.extend(summaries.values().filter_map(|summary| summary.failure.clone()));
         let obstacle = self.obstacle().filter(|_| !self.is_downloading());
         problems.extend(obstacle.map(|why| BucketError::Blocked(why).to_string()));

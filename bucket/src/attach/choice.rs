@@ -1,0 +1,166 @@
+//! Chooses the claims that an operator's word stands for: a store, a data directory or a claim.
+//!
+//! Invariant: nothing is guessed. A store may have the claims of an original and of its copies,
+//! such as a rehearsal or a staging system, and only the operator knows which is which.
+
+use crate::claim::{self, ClaimKey, HolderKind, StoredClaim};
+use crate::error::BucketError;
+use m3_metric::Timestamp;
+use m3_objects::client::Client;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// After a store, it stands for the replicas of the cluster with that id.
+const CLUSTER_SUFFIX: &str = "/cluster";
+
+/// The last claim of each data directory that `id` stands for, the newest one last.
+pub(super) async fn find_claims(
+    client: &Client,
+    id: &str,
+) -> Result<Vec<StoredClaim>, BucketError> {
+    let named_store = id.strip_suffix(CLUSTER_SUFFIX).unwrap_or(id);
+    let mut claims = Vec::new();
+
+    for store in claim::list_stores(client).await? {
+        let is_store = store.to_string() == named_store;
+        let is_named = |(key, _): &(String, _)| claim::is_named(key, id);
+        if is_store || claim::list(client, store).await?.iter().any(is_named) {
+            let all = claim::read_all(client, store).await?.into_iter();
+            claims.extend(all.filter(|one| is_store || claim::is_named(&one.key, id)));
+        }
+    }
+    choose(claims, id)
+}
+
+fn choose(mut claims: Vec<StoredClaim>, id: &str) -> Result<Vec<StoredClaim>, BucketError> {
+    claims.retain(|one| one.claim.kind != HolderKind::Backup);
+    let mut last: Vec<StoredClaim> = Vec::new();
+    claims.sort_by_key(|one| (one.written_ns, one.key.clone()));
+
+    for one in claims.iter().filter(|one| !claims.iter().any(|other| other.replaces(one))) {
+        // A holder writes the same claim to each of its stores.
+        last.retain(|other| claim::name_of(&other.key) != claim::name_of(&one.key));
+        last.push(one.clone());
+    }
+
+    let mut candidates: BTreeMap<String, Vec<StoredClaim>> = BTreeMap::new();
+    for one in &last {
+        let has_clone = last.iter().filter(|other| other.holder() == one.holder()).count() > 1;
+        let name = match one.claim.kind {
+            _ if has_clone => claim::name_of(&one.key).to_owned(),
+            HolderKind::Replica if !claim::is_named(&one.key, id) => cluster_of(one),
+            _ => one.holder().to_owned(),
+        };
+        candidates.entry(name).or_default().push(one.clone());
+    }
+
+    let is_replica = |one: &&StoredClaim| one.claim.kind == HolderKind::Replica;
+    let is_in_named_cluster = |one: &&StoredClaim| is_replica(one) && cluster_of(one) == id;
+    let replica_count = last.iter().filter(is_in_named_cluster).count();
+    // A replica that has a clone is not among the candidate's claims.
+    if id.ends_with(CLUSTER_SUFFIX) && candidates.get(id).map_or(0, Vec::len) == replica_count {
+        return candidates.remove(id).ok_or_else(|| BucketError::NoSuchClaim(id.to_owned()));
+    }
+
+    // Only some replicas of another cluster may have claims here.
+    let is_elsewhere = |name: &String| name.strip_suffix(CLUSTER_SUFFIX).is_some_and(|of| of != id);
+    if candidates.len() > 1 || candidates.keys().any(is_elsewhere) {
+        let candidates = candidates.iter().map(|(name, claims)| describe(name, claims)).collect();
+        return Err(BucketError::SeveralCandidates { id: id.to_owned(), candidates });
+    }
+    candidates.into_values().next().ok_or_else(|| BucketError::NoSuchClaim(id.to_owned()))
+}
+
+/// The name for all replicas of a claim's cluster. Earlier releases do not say which that is.
+fn cluster_of(one: &StoredClaim) -> String {
+    let stated = one.claim.lineage.as_ref().map(|lineage| lineage.store.0);
+    let store = stated.or_else(|| Some(ClaimKey::parse(&one.key)?.store));
+    store.map_or_else(|| one.holder().to_owned(), |store| format!("{store}{CLUSTER_SUFFIX}"))
+}
+
+/// A line about a candidate, which begins with the word that chooses it.
+fn describe(name: &str, claims: &[StoredClaim]) -> String {
+    let nodes = Vec::from_iter(claims.iter().map(|one| one.claim.name.as_str())).join(", ");
+    let objects = BTreeSet::from_iter(claims.iter().flat_map(|one| &one.claim.objects)).len();
+    let written_ns = claims.iter().filter_map(|one| one.written_ns).max().unwrap_or_default();
+    format!(
+        "\n  {name}: {objects} objects, last seen {}, of {nodes}",
+        Timestamp(written_ns).second()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::claim::{Claim, Lineage};
+    use crate::text::Text;
+    use m3_shard::block::RandomId;
+
+    const STORE: u8 = 1;
+
+    fn id(number: u8) -> RandomId {
+        RandomId([number; 16])
+    }
+
+    /// A claim in [`STORE`] of a node that uploads to `home`. Its counter is also its time.
+    fn claim(
+        (kind, home): (HolderKind, u8),
+        (holder, run, counter): (&str, u8, u64),
+        earlier_runs: &[(u8, u64)],
+    ) -> StoredClaim {
+        let key = ClaimKey { store: id(STORE), holder: holder.to_owned(), counter, run: id(run) };
+        let earlier_runs = earlier_runs.iter().map(|(run, last)| (Text(id(*run)), *last)).collect();
+
+        let mut claim = Claim::new(kind, holder.to_owned(), std::iter::empty());
+        claim.lineage = Some(Lineage { store: Text(id(home)), earlier_runs });
+        StoredClaim { key: key.to_string(), written_ns: Some(counter as i64), claim }
+    }
+
+    fn standalone(run: (&str, u8, u64), earlier_runs: &[(u8, u64)]) -> StoredClaim {
+        claim((HolderKind::Standalone, STORE), run, earlier_runs)
+    }
+
+    fn replica(home: u8, run: (&str, u8, u64)) -> StoredClaim {
+        claim((HolderKind::Replica, home), run, &[])
+    }
+
+    /// The counters of the chosen claims, or the error.
+    fn chosen(claims: &[StoredClaim], suffix: &str) -> Result<Vec<i64>, String> {
+        let chosen = choose(claims.to_vec(), &format!("{}{suffix}", id(STORE)));
+        Ok(chosen
+            .map_err(|error| error.to_string())?
+            .iter()
+            .flat_map(|one| one.written_ns)
+            .collect())
+    }
+
+    #[test]
+    fn the_last_run_of_a_directory_and_all_replicas_of_a_cluster_are_no_choice() {
+        let runs = [standalone(("a", 1, 5), &[]), standalone(("a", 2, 9), &[(1, 5)])];
+        assert_eq!(chosen(&runs, ""), Ok(vec![9]));
+
+        let replicas = [replica(STORE, ("a", 1, 5)), replica(STORE, ("b", 2, 3))];
+        assert_eq!(chosen(&replicas, ""), Ok(vec![3, 5]));
+    }
+
+    #[test]
+    fn a_clone_with_the_same_id_does_not_stand_in_for_the_original() {
+        let both = [standalone(("a", 1, 7), &[]), standalone(("a", 2, 9), &[(1, 5)])];
+        let error = chosen(&both, "").unwrap_err();
+        assert!(both.iter().all(|one| error.contains(claim::name_of(&one.key))), "{error}");
+    }
+
+    #[test]
+    fn a_rehearsal_does_not_stand_in_for_the_original() {
+        let cluster_of_a_copy = [standalone(("real", 1, 5), &[]), replica(2, ("copy", 2, 9))];
+        let error = chosen(&cluster_of_a_copy, "").unwrap_err();
+        assert!(error.contains("\n  real: ") && error.contains(&format!("{}/cluster", id(2))));
+
+        let recovered = [replica(STORE, ("real", 1, 5)), standalone(("copy", 2, 9), &[])];
+        assert!(chosen(&recovered, "").is_err());
+        assert_eq!(chosen(&recovered, CLUSTER_SUFFIX), Ok(vec![5]));
+
+        let two_clusters = [replica(STORE, ("real", 1, 5)), replica(2, ("copy", 2, 9))];
+        assert!(chosen(&two_clusters, "").is_err());
+        assert_eq!(chosen(&two_clusters, CLUSTER_SUFFIX), Ok(vec![5]));
+    }
+}
