@@ -242,7 +242,7 @@ impl Reporter {
             }
             let Some(tenant) = registry.named(name) else { continue };
             if usage.active_series == 0 && !usage.is_counting {
-                registry.note_no_series(&tenant);
+                registry.note_no_series(&tenant, time::now());
             }
             tenant.active_series.store(usage.active_series, Relaxed);
             tenant.usage.store(Arc::new(usage.clone()));

@@ -22,6 +22,9 @@ use std::time::Duration;
 pub(crate) const NUMBER_BITS: u32 = 20;
 /// The active window has so many ticks, by which series expire and are renewed.
 const TICKS: u32 = 20;
+/// How long a new tenant keeps its place although its leader counts no series: the first ones are
+/// admitted before they are counted.
+const COUNTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// A tenant, as one node knows it.
 #[derive(Default)]
@@ -47,6 +50,8 @@ pub struct Tenant {
     pub(crate) leader: AtomicU64,
     pub(crate) reported_ns: AtomicU64,
     has_series: AtomicBool,
+    /// When it began to count for `tenants.max`.
+    admitted_ns: AtomicU64,
     used_ns: AtomicU64,
 }
 
@@ -178,6 +183,9 @@ impl Registry {
         }
 
         let tenant = self.find_or_add(name);
+        if !tenant.has_series() {
+            tenant.admitted_ns.store(time::now().0, Relaxed);
+        }
         if !tenant.has_series.swap(true, Relaxed) {
             self.with_series.fetch_add(1, Relaxed);
         }
@@ -185,8 +193,9 @@ impl Registry {
     }
 
     /// Frees the place of a tenant whose series have all ended.
-    pub(crate) fn note_no_series(&self, tenant: &Tenant) {
-        if tenant.has_series.swap(false, Relaxed) {
+    pub(crate) fn note_no_series(&self, tenant: &Tenant, now: Monotonic) {
+        let is_new = now.since(Monotonic(tenant.admitted_ns.load(Relaxed))) < COUNTED_WITHIN;
+        if !is_new && tenant.has_series.swap(false, Relaxed) {
             self.with_series.fetch_sub(1, Relaxed);
         }
     }
@@ -250,5 +259,24 @@ impl Registry {
     #[must_use]
     pub fn limits_changed(&self) -> Monotonic {
         Monotonic(self.limits_changed_ns.load(Relaxed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_tenant_keeps_its_place_until_its_series_are_counted() {
+        let registry = Registry::new(1, Duration::from_secs(600));
+        let tenancy = Tenancy::default();
+        let before = time::now();
+        let first = registry.for_series(&tenancy, "first").unwrap();
+
+        registry.note_no_series(&first, before);
+        assert!(registry.for_series(&tenancy, "second").is_err());
+
+        registry.note_no_series(&first, time::now().plus(COUNTED_WITHIN));
+        assert!(registry.for_series(&tenancy, "second").is_ok());
     }
 }
