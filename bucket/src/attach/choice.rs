@@ -1,4 +1,4 @@
-//! Chooses the claims that an operator's word stands for: a store, a data directory or a claim.
+//! Chooses the claims that the ID of `bucket attach` names: a store, a data directory or a claim.
 //!
 //! Invariant: nothing is guessed. A store may have the claims of an original and of its copies,
 //! such as a rehearsal or a staging system, and only the operator knows which is which.
@@ -77,7 +77,7 @@ fn cluster_of(one: &StoredClaim) -> String {
     store.map_or_else(|| one.holder().to_owned(), |store| format!("{store}{CLUSTER_SUFFIX}"))
 }
 
-/// A line about a candidate, which begins with the word that chooses it.
+/// A line about a candidate, which begins with the ID that chooses it.
 fn describe(name: &str, claims: &[StoredClaim]) -> String {
     let nodes = Vec::from_iter(claims.iter().map(|one| one.claim.name.as_str())).join(", ");
     let objects = BTreeSet::from_iter(claims.iter().flat_map(|one| &one.claim.objects)).len();

@@ -265,7 +265,7 @@ impl BucketManager {
         Ok(())
     }
 
-    /// The problem of a standalone node that lacks objects which it has claimed in a former life. A
+    /// The problem of a standalone node that lacks objects which it claimed before a loss. A
     /// node without stubs looks for such claims in all stores, and adds them to the `known` ones.
     async fn find_history(&self, known: &mut Vec<StoredClaim>) -> Option<String> {
         let holder = &self.claimant.holder;
