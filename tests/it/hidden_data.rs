@@ -228,24 +228,27 @@ fn hidden_files_are_freed_after_the_grace_period() {
     create(&mut node.client(), "default", 30, None);
     write_until_flushed(&node, &[0, 10], 8.0);
 
-    // Then most samples are only in files.
-    node.restart(&[&args[..], &FLUSH].concat());
-    let mut client = node.client();
-    set_retention(&mut client, 5);
+    // After further flushes and a restart, the old samples are only in files.
+    write_until_flushed(&node, &[0], 4.0);
+    node.terminate();
 
     let old_ms = now_ms() - 5 * DAY_MS;
     let is_old = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_str().unwrap();
         name.split('_').nth(1).unwrap().parse::<i64>().unwrap() / 1_000_000 <= old_ms
     };
-    let old_files = || block_files(&node).into_iter().filter(is_old);
-    let old_bytes: u64 = old_files().flat_map(fs::metadata).map(|file| file.len()).sum();
-    wait_until("hidden files are freed", || old_files().count() == 0);
+    let old_files = |node: &Node| block_files(node).into_iter().filter(is_old);
 
-    // A compaction may have been under way, with both its inputs and its output on disk.
-    wait_until("they are counted", || {
-        node.metric("m3ring_expired_bytes_total") >= old_bytes as f64 * 0.4
-    });
+    // A compaction can shrink the total by any factor, but keeps all samples of the largest file.
+    let sizes = old_files(&node).map(|path| fs::metadata(path).unwrap().len());
+    let least = sizes.max().expect("the old samples have a file") as f64 / 2.0;
+
+    node.restart(&[&args[..], &FLUSH].concat());
+    let mut client = node.client();
+    set_retention(&mut client, 5);
+    wait_until("hidden files are freed", || old_files(&node).count() == 0);
+    wait_until("they are counted", || node.metric("m3ring_expired_bytes_total") >= least);
+
     delete(&mut client, "default");
     wait_until("a deleted namespace is freed", || block_files(&node).is_empty());
 }
