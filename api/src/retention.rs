@@ -1,16 +1,19 @@
 //! Retention rules: their dry run, the confirmation of a large change, and the backfill of windows.
 
 use super::{CallHandler, check_sees_all, not_ready, reject};
-use m3_config::read_retention_rules;
+use m3_cluster::tenants::{Overrides, Tenancy};
+use m3_config::{Config, RetentionProposal};
 use m3_coordinator::Measurement;
 use m3_coordinator::message::Message;
-use m3_dbnode::catalog::Catalog;
+use m3_dbnode::catalog::{Catalog, IMPLICIT_RETENTION};
 use m3_dbnode::read_range::range_ns;
 use m3_dbnode::request::LateRequest;
-use m3_dbnode::retention::{Usage, duration_text};
+use m3_dbnode::retention::{
+    Change, Policy, Precision, Retentions, TenantRetentions, Usage, duration_text,
+};
 use m3_http::api::{ApiError, Reply, RetentionCall};
 use m3_io::time;
-use m3_metric::Caller;
+use m3_metric::{Caller, Span};
 use m3_state::message::{NodeMessage, NotInForce};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -20,6 +23,80 @@ const NO_RULES: &str = "nothing is downsampled: add then to a retention rule or 
 const NO_SAMPLES: &str = "this node stores no samples: send the request to a storage node";
 const HAS_TIER: &str = "an aggregator tier computes the windows, and it has no old samples: a \
     backfill works only in a cluster without one";
+const NO_TENANTS: &str = "the body is an overrides file, but the node has no tenants.label";
+
+/// The retentions that a node would have after a start with a [`RetentionProposal`].
+struct Proposed {
+    policy: Policy,
+    /// The retention of the unaggregated namespace.
+    base: Span,
+    warnings: Vec<String>,
+}
+
+impl Proposed {
+    fn of(
+        proposal: RetentionProposal,
+        catalog: &Catalog,
+        running: &Config,
+    ) -> Result<Self, ApiError> {
+        let in_force = catalog.retention_policy();
+        let policy = Policy::clone(catalog.wanted_retention.as_ref().unwrap_or(&in_force));
+        let base = catalog.unaggregated().options.retention;
+        let mut proposed = Self { policy, base, warnings: Vec::new() };
+
+        match proposal {
+            RetentionProposal::Configured => {}
+            RetentionProposal::Rules(rules) => proposed.policy.rules = rules,
+            RetentionProposal::Overrides(file) => {
+                let label = catalog.tenant_label().ok_or_else(|| ApiError::bad_data(NO_TENANTS))?;
+                let file = Overrides { label: label.to_owned(), ..file };
+                proposed.set_tenants(Some(file), running.tenants.is_enforced);
+            }
+            RetentionProposal::Config(config) => proposed.set_config(*config, catalog, running),
+        }
+        Ok(proposed)
+    }
+
+    fn set_tenants(&mut self, file: Option<Overrides>, is_enforced: bool) {
+        let tenancy = file.map(|file| Tenancy::new(file, is_enforced));
+        self.policy.tenants = TenantRetentions::of_limits(tenancy.as_ref(), self.base);
+    }
+
+    fn set_config(&mut self, config: Config, catalog: &Catalog, running: &Config) {
+        let raw = catalog.unaggregated();
+        let retention = i64::try_from(config.retention.as_nanos()).ok().filter(|ns| *ns > 0);
+        if !raw.registered {
+            self.base = retention.map_or(IMPLICIT_RETENTION, Span);
+        } else if retention.is_some() {
+            let name = &raw.name;
+            self.warnings
+                .push(format!("retention has no effect: the namespace {name} has its own"));
+        }
+
+        // What the file of a cluster's node leaves out stays as the other nodes have it.
+        let is_cluster = running.discovery.is_cluster();
+        if config.retention_rules.is_some() || !is_cluster {
+            self.policy.rules = config.retention_rules.unwrap_or_default();
+        }
+
+        let tenants = config.tenants;
+        if let Some(path) = &tenants.file
+            && !running.tenants.file.as_ref().is_some_and(|own| own.ends_with(path))
+        {
+            self.warnings.push(format!(
+                "{} is not read, and the tenants keep their retentions: send it as the body of \
+                 another dry run",
+                path.display()
+            ));
+        }
+        let tenancy = catalog.tenants.as_ref().filter(|_| tenants.file.is_some() || is_cluster);
+        let mut file = tenancy.map(|tenancy| tenancy.file.clone());
+        if let Some(file) = file.as_mut().filter(|_| !tenants.label.is_empty()) {
+            file.label = tenants.label;
+        }
+        self.set_tenants(file, tenants.is_enforced);
+    }
+}
 
 impl CallHandler {
     pub(super) async fn retention(
@@ -46,21 +123,32 @@ impl CallHandler {
     }
 
     async fn try_retention(&self, text: String) -> Result<Reply, ApiError> {
-        let parse = |text: String| {
-            read_retention_rules(&text).map_err(|why| ApiError::bad_data(why.to_string()))
+        let shared = Arc::clone(&self.shared);
+        let parse = move |text: String| {
+            let proposal = RetentionProposal::parse(&text, &shared.settings.config);
+            proposal.map_err(|why| ApiError::bad_data(why.to_string()))
         };
-        let given = self.parse_rules(text, parse).await?;
+        let proposal = self.parse_rules(text, parse).await?;
 
         let catalog = self.coordinator.catalog();
-        let in_force = catalog.retention_policy();
-        let mut policy = Arc::clone(catalog.wanted_retention.as_ref().unwrap_or(&in_force));
-        if let Some(rules) = given {
-            Arc::make_mut(&mut policy).rules = rules;
-        }
+        let raw = catalog.unaggregated();
+        let Proposed { policy, base, mut warnings } =
+            Proposed::of(proposal, &catalog, &self.shared.settings.config)?;
+        let mut change = catalog.change_to(policy.clone());
+        change.after.namespaces.insert(raw.id.0, base.0);
 
-        let measured = self.coordinator.deleter.measure_retention(&policy, false).await;
-        let Measurement { report, failures: mut warnings } = measured.map_err(reject)?;
-        warnings.extend(catalog.retentions_of(Arc::clone(&policy)).warnings());
+        let Measurement { report, failures } = self.measure(&change, Precision::Series).await?;
+        let retentions = Retentions::new(Arc::new(policy.clone()), base, &catalog.namespaces);
+        warnings.extend(failures.into_iter().chain(retentions.warnings()));
+
+        // The namespace's retention takes effect at once, and the policy is checked after that.
+        let is_in_force = change.before == change.after;
+        let needs_force = if base == raw.options.retention {
+            report.needs_force(&policy)
+        } else {
+            change.before.namespaces.clone_from(&change.after.namespaces);
+            self.measure(&change, Precision::Estimate).await?.report.needs_force(&policy)
+        };
 
         let rules = policy.rules.iter().enumerate().map(|(index, rule)| {
             with_usage(json!(rule), report.rules.get(&index).copied().unwrap_or_default())
@@ -69,19 +157,27 @@ impl CallHandler {
             let keep = policy.tenants.of(tenant).map(duration_text);
             with_usage(json!({ "tenant": tenant, "keep": keep }), *usage)
         });
-        let raw = catalog.unaggregated();
-        let namespace = json!({ "name": raw.name, "keep": duration_text(raw.options.retention) });
+        let namespace = json!({ "name": raw.name, "keep": duration_text(base) });
 
         let data = json!({
             "rules": rules.collect::<Value>(),
             "tenants": tenants.collect::<Value>(),
             "namespace": with_usage(namespace, report.namespace),
             "total": report.total(),
-            "inForce": policy == in_force,
-            "needsForce": report.needs_force(&policy),
+            "inForce": is_in_force,
+            "needsForce": needs_force,
             "warnings": warnings,
         });
         Ok(Reply::Data(data.to_string()))
+    }
+
+    async fn measure(
+        &self,
+        change: &Change,
+        precision: Precision,
+    ) -> Result<Measurement, ApiError> {
+        let change = Arc::new(change.clone());
+        self.coordinator.deleter.measure_retention(&change, precision).await.map_err(reject)
     }
 
     async fn backfill(&self, range_ms: Option<(i64, i64)>) -> Result<Reply, ApiError> {

@@ -9,6 +9,9 @@ use std::fmt::Display;
 /// The burst of a tenant without `ingestion_burst_size`, in seconds of its rate.
 const DEFAULT_BURST_S: f64 = 10.0;
 
+/// The retention that 0 stands for, in seconds. As in Mimir, it keeps samples forever.
+const FOREVER_S: f64 = 100.0 * 365.0 * 86_400.0;
+
 /// Defines [`Limit`], with the key of each.
 macro_rules! limits {
     ($($variant:ident = $key:literal,)+) => {
@@ -102,7 +105,8 @@ impl TenantLimits {
         let mut limits = self.clone();
         for (key, value) in &section.limits {
             if let Some(limit) = Limit::of_key(key) {
-                limits.values[limit as usize] = *value;
+                let is_forever = limit == Limit::Retention && *value == 0.0;
+                limits.values[limit as usize] = if is_forever { FOREVER_S } else { *value };
             }
         }
 
@@ -147,6 +151,8 @@ pub struct Tenancy {
     pub defaults: TenantLimits,
     /// They include the defaults.
     pub overrides: BTreeMap<String, TenantLimits>,
+    /// The file that they are from.
+    pub file: Overrides,
 }
 
 impl Tenancy {
@@ -154,8 +160,8 @@ impl Tenancy {
     #[must_use]
     pub fn new(file: Overrides, is_enforced: bool) -> Self {
         let defaults = TenantLimits { is_enforced, ..TenantLimits::default() }.with(&file.defaults);
-        let overrides = file.overrides.into_iter().map(|(name, own)| (name, defaults.with(&own)));
-        Self { label: file.label, overrides: overrides.collect(), defaults }
+        let overrides = file.overrides.iter().map(|(name, own)| (name.clone(), defaults.with(own)));
+        Self { label: file.label.clone(), overrides: overrides.collect(), defaults, file }
     }
 
     #[must_use]

@@ -20,6 +20,7 @@ mod graphite;
 mod ha;
 mod lines;
 mod m3msg;
+mod proposal;
 mod quoting;
 mod relabel;
 mod repair;
@@ -46,9 +47,9 @@ pub use graphite::{GraphiteConfig, GraphiteLimits};
 pub use ha::HaConfig;
 pub use lines::{CarbonConfig, StatsdConfig};
 pub use m3msg::M3msgConfig;
+pub use proposal::Proposal as RetentionProposal;
 pub use relabel::read as read_relabeling;
 pub use repair::RepairConfig;
-pub use retention::read_pasted as read_retention_rules;
 pub use role::Role;
 pub use rules::read_pasted as read_rules;
 pub use settings::{SETTINGS, Setting};
@@ -160,6 +161,8 @@ pub struct Config {
     pub otlp_promoted: String,
     /// Whether the scopes of OTLP metrics become labels of all series.
     pub otlp_scopes: bool,
+    /// The label that gets the database or bucket of an Influx write; empty for none.
+    pub influx_database_label: String,
     pub query: QueryConfig,
     /// The downsampling rules. If `None`, the rules in the KV store apply.
     pub rules: Option<RulesDocument>,
@@ -193,6 +196,8 @@ pub struct Config {
     pub misread_names: Vec<String>,
     /// The files that were read, in order.
     pub files: Vec<PathBuf>,
+    /// The keys of the settings that flags have set.
+    pub flag_keys: Vec<&'static str>,
 }
 
 /// Limits and defaults of queries.
@@ -308,6 +313,7 @@ impl Default for Config {
             labels: LabelLimits::default(),
             otlp_promoted: String::new(),
             otlp_scopes: false,
+            influx_database_label: String::new(),
             query: QueryConfig::default(),
             rules: None,
             retention_rules: None,
@@ -332,6 +338,7 @@ impl Default for Config {
             unsupported_keys: Vec::new(),
             misread_names: Vec::new(),
             files: Vec::new(),
+            flag_keys: Vec::new(),
         }
     }
 }
@@ -480,6 +487,7 @@ impl Config {
             let location = Location::Flag(format!("--{}", setting.flag));
             setting.set(&mut config, setting.names[0], value, location)?;
             sections.add_flag(setting);
+            config.flag_keys.push(setting.names[0]);
         }
 
         sections.find_cluster(&mut config)?;

@@ -1,10 +1,9 @@
-//! `retentionRules`: retention and downsampling by selector.
+//! `retentionRules`, which set retention and downsampling by selector.
 
-use super::findings::{bad_value, unknown_in};
-use super::yaml::{self, Node, Tree};
+use super::findings::bad_value;
+use super::yaml::Tree;
 use super::{ConfigError, document, rules};
 use m3_dbnode::retention::{RULES_MAX, Rule};
-use std::path::Path;
 
 pub(super) const KEY: &str = "retentionRules";
 
@@ -32,15 +31,4 @@ pub(super) fn read(key: &str, tree: &Tree) -> Result<Vec<Rule>, ConfigError> {
         all.push(rule);
     }
     Ok(all)
-}
-
-/// Reads the rules in a request: a list, alone or under its key. `None` if the text has nothing.
-pub fn read_pasted(text: &str) -> Result<Option<Vec<Rule>>, ConfigError> {
-    let tree = yaml::parse_verbatim(Path::new("body"), text)?;
-    match (tree.child(&[KEY]), tree.entries().first()) {
-        (Some(list), _) => read(KEY, list).map(Some),
-        (None, Some(entry)) => Err(unknown_in("body", entry, &[KEY])),
-        _ if matches!(tree.node, Node::Null | Node::Map(_)) => Ok(None),
-        _ => read(KEY, &tree).map(Some),
-    }
 }

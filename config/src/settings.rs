@@ -262,6 +262,9 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Whether every OTLP series gets its scope as labels. If false, only series that would
     /// otherwise collide do.
     "otlp.promoteScopeMetadata" => Flag(otlp_scopes);
+    /// The label that gets the database or bucket of an InfluxDB write, as in db. If it is empty,
+    /// equal series of different databases are one series.
+    "influx.databaseLabel" => Text(influx_database_label);
     /// Whether only one replica of each Prometheus HA pair is stored, without its replica label.
     "ha.enabled", flag "ha.enabled" => Flag(ha.is_enabled);
     /// Comma-separated labels that identify an HA pair. A series needs at least one of them.

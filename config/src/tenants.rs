@@ -87,12 +87,15 @@ pub struct OverridesFile {
 impl OverridesFile {
     /// `file` is the name of `text` in errors.
     pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigError> {
-        let tree = yaml::parse_verbatim(file, text)?;
+        Self::of_tree(&yaml::parse_verbatim(file, text)?)
+    }
+
+    pub(super) fn of_tree(tree: &Tree) -> Result<Self, ConfigError> {
         let mut parsed = Self::default();
         let mut content = Overrides::default();
         let mut enforce = None;
 
-        for entry in entries_of("the file", &tree)? {
+        for entry in entries_of("the file", tree)? {
             match entry.key.as_str() {
                 "defaults" => content.defaults = parsed.read_section(entry)?,
                 "overrides" => {
@@ -108,7 +111,7 @@ impl OverridesFile {
         }
 
         content.defaults.enforce = content.defaults.enforce.or(enforce);
-        parsed.content = has_value(&tree).then_some(content);
+        parsed.content = has_value(tree).then_some(content);
         Ok(parsed)
     }
 
@@ -177,7 +180,7 @@ fn read_limit(limit: Limit, value: &Tree) -> Result<f64, ConfigError> {
         Limit::QueryLength | Limit::Retention => {
             let seconds = promql_duration::parse_ms(&text).ok().map(|ms| ms as f64 / 1e3);
             let seconds = seconds.or_else(|| Some(read_duration(&text)?.as_secs_f64()));
-            (seconds, "a duration with a unit such as 30d, or 0 for none")
+            (seconds, "a duration with a unit such as 30d, or 0 for no limit")
         }
         _ => (whole, "a whole number, or 0 for no limit"),
     };

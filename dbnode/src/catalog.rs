@@ -60,6 +60,9 @@ pub struct Catalog {
     pub retentions: Option<Arc<Retentions>>,
     /// The policy of the configuration, while it is not in force.
     pub wanted_retention: Option<Arc<Policy>>,
+    /// For aggregated namespaces by number: the instant before which former retention rules may
+    /// have left only their windows.
+    pub downsampled_until_ns: BTreeMap<u32, i64>,
     /// `None` without an aggregator tier.
     pub tier: Option<TierRouting>,
     /// The node-wide query limits from the KV store.
@@ -233,7 +236,9 @@ impl Catalog {
         store.exemplars_mut().set_tenant_label(self.tenant_label());
     }
 
-    fn tenant_label(&self) -> Option<&str> {
+    /// The label that names the tenant of a series, if there are tenants.
+    #[must_use]
+    pub fn tenant_label(&self) -> Option<&str> {
         self.tenants.as_ref().map(|tenancy| tenancy.label.as_str())
     }
 }

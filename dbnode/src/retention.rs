@@ -2,12 +2,13 @@
 //!
 //! A [`Policy`] is what the operator has written, and [`Retentions`] is a policy applied to the
 //! namespaces. [`Cutoffs`] say what it hides at some time, [`Holds`] what must not be freed yet,
-//! and a [`Report`] what a change would do.
+//! and a [`Report`] what a [`Change`] does. The [`History`] has the changes that can be undone.
 //!
 //! Invariant: the retention of a series depends on its labels alone. The first matching rule
 //! decides, then the tenant, then the namespace.
 
 mod cutoffs;
+mod history;
 mod holds;
 mod report;
 mod rule;
@@ -15,11 +16,13 @@ mod rule;
 mod tests;
 
 pub use cutoffs::Cutoffs;
+pub use history::{Change, History, RetentionSettings};
 pub use holds::Holds;
-pub use report::{Report, Usage};
+pub use report::{Precision, Report, Usage};
 pub use rule::{RULES_MAX, Rule, RuleError, duration_text};
 
 use crate::namespace::Namespace;
+use m3_cluster::tenants::{Tenancy, TenantLimits};
 use m3_metric::caller::ANONYMOUS;
 use m3_metric::labels::fields;
 use m3_metric::murmur3::murmur3_32;
@@ -68,6 +71,17 @@ impl TenantRetentions {
             return Self::default();
         }
         Self { label: label.to_owned(), default: default.map(|keep| keep.0), overrides }
+    }
+
+    /// The retentions in an overrides file, if the namespace has the retention `base`. Limits that
+    /// are only counted remove no samples.
+    #[must_use]
+    pub fn of_limits(tenancy: Option<&Tenancy>, base: Span) -> Self {
+        let Some(tenancy) = tenancy else { return Self::default() };
+        let keep = |of: &TenantLimits| of.retention.filter(|keep| of.is_enforced || *keep > base);
+
+        let each = tenancy.overrides.iter().map(|(name, limits)| (name.as_str(), keep(limits)));
+        Self::new(&tenancy.label, keep(&tenancy.defaults), each)
     }
 
     #[must_use]

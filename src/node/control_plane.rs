@@ -20,6 +20,7 @@ pub(crate) mod misread;
 pub(super) mod offline;
 mod publish;
 mod retention;
+mod retention_changes;
 mod retention_rules;
 mod rules;
 mod shards;
@@ -51,6 +52,7 @@ use m3_state::message::NodeMessage;
 use m3_state::shared::Shared;
 use membership::Membership;
 use retention::Retention;
+use retention_changes::RetentionChanges;
 use retention_rules::RetentionRules;
 use rules::Configured;
 use std::cell::{Cell, RefCell};
@@ -101,6 +103,7 @@ pub(super) struct ControlPlane {
     free_after: Duration,
     retention: Retention,
     retention_rules: Box<RetentionRules>,
+    retention_changes: Box<RetentionChanges>,
     configured: Box<Configured>,
     tenants: Box<TenantsFile>,
     /// The rules in the KV.
@@ -185,6 +188,7 @@ impl ControlPlane {
         let grace_periods = kv.get(GRACE_KEY).await?;
         let grace_periods =
             grace_periods.and_then(|found| GracePeriods::decode(&found.value)).unwrap_or_default();
+        let has_run = grace_periods.uptime_ms() > 0;
         let families = kv.get(FAMILIES_KEY).await?;
         let families = families.and_then(|found| Families::decode(&found.value));
         let usage = kv.get(USAGE_KEY).await?;
@@ -220,6 +224,7 @@ impl ControlPlane {
             free_after: config.free_after,
             retention: Retention::new(config),
             retention_rules: Box::default(),
+            retention_changes: Box::default(),
             rules: RefCell::default(),
             query_limits: Cell::default(),
             switch: RefCell::default(),
@@ -234,6 +239,7 @@ impl ControlPlane {
         };
 
         control_plane.load_overrides().await?;
+        control_plane.load_shared_rules(has_run).await?;
         control_plane.reload().await?;
         Ok(control_plane)
     }

@@ -1,13 +1,16 @@
-//! Core 0's two tasks for retention rules: one checks a configured change and puts it into force,
-//! and the other frees what has been hidden for the grace period.
+//! Core 0's tasks for retention. One checks a configured change and puts it into force, one reports
+//! what recent changes hide, and one frees what rules have hidden for the grace period.
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
-use m3_coordinator::{ExpiredBlocks, Measurement};
+use m3_coordinator::{CoordinatorError, ExpiredBlocks, Measurement};
+use m3_dbnode::retention::{Change, Policy, Precision, duration_text};
 use m3_io::{ReplyTo, spawn, time};
+use m3_metric::Span;
 use m3_state::message::NotInForce;
 use m3_status::problems::Topic;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often core 0 looks for a change.
@@ -18,8 +21,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long reads wait at startup for the check of new rules, and how often they look.
 const STARTUP_WAIT: Duration = Duration::from_secs(2);
 const STARTUP_POLL: Duration = Duration::from_millis(5);
-/// How many of the rules and tenants that lose samples the log names.
-const LOGGED_LOSSES_MAX: usize = 20;
+/// How many of the rules and tenants that lose samples a message names.
+const NAMED_LOSSES_MAX: usize = 20;
 
 impl Core {
     /// Lets reads through. A standalone node that starts with new rules first gives them a moment
@@ -44,6 +47,10 @@ impl Core {
         let core = Rc::clone(self);
         let plane = Rc::clone(control_plane);
         spawn(async move { core.check_retention_changes(&plane).await });
+
+        let core = Rc::clone(self);
+        let plane = Rc::clone(control_plane);
+        spawn(async move { core.report_hidden_samples(&plane).await });
 
         let core = Rc::clone(self);
         let plane = Rc::clone(control_plane);
@@ -82,6 +89,8 @@ impl Core {
             );
             let warning = catalog.retentions.as_ref().and_then(|all| all.warnings().pop());
             problems.set(Topic::Retention, "namespace", warning);
+            let file = format!("file of {}", self.shared.settings.config.host.id);
+            problems.set(Topic::Retention, &file, control_plane.differing_retention_rules());
 
             if matches!(outcome, Err(NotInForce::Failed(_) | NotInForce::NodeMissing(_))) {
                 time::sleep(PAUSE_MAX.min(time::now().since(begun) * PAUSE_FACTOR)).await;
@@ -104,7 +113,9 @@ impl Core {
     ) -> Result<(), NotInForce> {
         let catalog = self.node.catalog();
         let wanted = catalog.wanted_retention.as_ref().ok_or(NotInForce::Unchanged)?;
-        let measured = self.coordinator.deleter.measure_retention(wanted, true).await;
+        let change = Arc::new(catalog.change_to(Policy::clone(wanted)));
+        let measured =
+            self.coordinator.deleter.measure_retention(&change, Precision::Estimate).await;
         let Measurement { report, mut failures } =
             measured.map_err(|error| NotInForce::Failed(error.into()))?;
 
@@ -134,10 +145,55 @@ impl Core {
                 affected = losses.len(),
                 "the change of retention hides {}. Reverting it within blocks.freeAfter brings \
                  those samples back",
-                losses[..losses.len().min(LOGGED_LOSSES_MAX)].join(", ")
+                losses[..losses.len().min(NAMED_LOSSES_MAX)].join(", ")
             );
         }
         Ok(())
+    }
+
+    /// Has a problem for as long as a change that hides samples can be undone.
+    async fn report_hidden_samples(&self, control_plane: &ControlPlane) {
+        while !self.stop.is_closed() {
+            while let Some(change) = control_plane.unmeasured_change().await {
+                match Box::pin(self.measure_losses(change.clone())).await {
+                    Ok(losses) => control_plane.set_losses(&change, losses),
+                    Err(_) if self.stop.is_closed() => return,
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot tell yet what a change of retention hides");
+                        time::sleep(PAUSE_MAX).await;
+                    }
+                }
+            }
+
+            let problem = control_plane.hidden_by_change().map(|hidden| {
+                let left = duration_text(Span::from_s(hidden.left.as_secs() as i64));
+                format!(
+                    "a change of retention hides {}. Those samples are freed in {left} \
+                     (blocks.freeAfter). If that is a mistake, restore the previous retention, rules \
+                     or overrides before then, and they come back",
+                    hidden.losses.join(", ")
+                )
+            });
+            self.calls.noted_problems().set(Topic::Retention, "hidden", problem);
+            time::tick(CHECK_EVERY).await;
+        }
+    }
+
+    /// What a change hides on this node, as text. The last one names the shortened namespaces.
+    async fn measure_losses(&self, change: Change) -> Result<Vec<String>, CoordinatorError> {
+        let change = Arc::new(change);
+        let report = self.coordinator.deleter.measure_node(&change, Precision::Bytes).await?;
+        let mut losses = report.losses();
+        losses.truncate(NAMED_LOSSES_MAX);
+
+        for namespace in &self.node.catalog().namespaces {
+            let shortened = change.of_namespace(namespace.id).filter(|(was, is)| is < was);
+            if let Some((last, (was, is))) = losses.last_mut().zip(shortened) {
+                let [was, is] = [was, is].map(duration_text);
+                last.push_str(&format!(" (namespace {}: {is} instead of {was})", namespace.name));
+            }
+        }
+        Ok(losses)
     }
 
     async fn free_expired(&self, control_plane: &ControlPlane) {

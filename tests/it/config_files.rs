@@ -435,6 +435,7 @@ fn the_dump_gives_the_same_configuration() {
     again.ignored_keys.clone_from(&config.ignored_keys);
     again.unsupported_keys.clone_from(&config.unsupported_keys);
     again.files.clone_from(&config.files);
+    again.flag_keys.clone_from(&config.flag_keys);
     assert_eq!(again, config);
 
     let mut strange = vec!["-d", "--data-dir", "/a: b \"c\" ${d} \\e #"];

@@ -69,6 +69,7 @@ mod recorded;
 mod relabel;
 mod resolutions;
 mod retention;
+mod retention_changes;
 mod retention_rules;
 mod round_trip;
 mod rpc;

@@ -155,9 +155,9 @@ impl Deleter {
     pub(crate) async fn handle_retention(&self, message: RetentionMessage) {
         let deleter = &self.node.deleter;
         match message {
-            RetentionMessage::Measure { policy, is_estimate, back } => {
+            RetentionMessage::Measure(change, precision, back) => {
                 let deadline = time::now().plus(SCAN_WITHIN);
-                back.send(self.node.reads.measure_retention(policy, is_estimate, deadline).await);
+                back.send(self.node.reads.measure_retention(&change, precision, deadline).await);
             }
             RetentionMessage::List(expiry, back) => back.send(deleter.expiring_blocks(&expiry)),
             RetentionMessage::Find(expiry, block, back) => {

@@ -1,11 +1,11 @@
-//! Measures what a retention policy would do, on all cores of all nodes.
+//! Measures what a change of retention does, on all cores of all nodes.
 
 use super::Deleter;
 use crate::CoordinatorError;
 use crate::cluster::layout::Side;
 use crate::message::retention::RetentionMessage;
 use crate::rpc::{self, Document, MeasureRetention, RpcError};
-use m3_dbnode::retention::{Policy, Report};
+use m3_dbnode::retention::{Change, Precision, Report};
 use m3_dbnode::storage::SCAN_WITHIN;
 use m3_io::spawn_join;
 use m3_peer::To;
@@ -32,14 +32,14 @@ impl Deleter {
         first.is_some_and(|node| cluster.is_me(node))
     }
 
-    /// Compares `policy` with the one in force. An estimate is faster, and counts no series.
+    /// Measures a change on all nodes. In a cluster it must change only the policy in force.
     pub async fn measure_retention(
         &self,
-        policy: &Arc<Policy>,
-        is_estimate: bool,
+        change: &Arc<Change>,
+        precision: Precision,
     ) -> Result<Measurement, CoordinatorError> {
         let Some(cluster) = self.cluster.get() else {
-            let report = self.measure_node(policy, is_estimate).await?;
+            let report = self.measure_node(change, precision).await?;
             return Ok(Measurement { report, failures: Vec::new() });
         };
         let topology = &cluster.placed_layout_of(Side::Storage)?.topology;
@@ -49,7 +49,8 @@ impl Deleter {
         let nodes: BTreeSet<_> = layouts.iter().flat_map(|of| of.topology.storing()).collect();
         let ask = |node: Arc<str>| {
             let cluster = Rc::clone(cluster);
-            let request = MeasureRetention { policy: policy.encode(), is_estimate };
+            let is_estimate = precision == Precision::Estimate;
+            let request = MeasureRetention { policy: change.after.policy.encode(), is_estimate };
             spawn_join(async move {
                 let report =
                     rpc::call(&cluster.links, To::node(&node), request, SCAN_WITHIN).await?;
@@ -61,7 +62,7 @@ impl Deleter {
         let others = up.into_iter().filter(|node| !cluster.is_me(node));
         let pending: Vec<_> = others.map(|node| (node, ask(Arc::clone(node)))).collect();
 
-        let mut report = self.measure_node(policy, is_estimate).await?;
+        let mut report = self.measure_node(change, precision).await?;
         let mut failures: Vec<_> = down.iter().map(|node| format!("node {node} is down")).collect();
         let mut shards = topology.held_by(&cluster.me.id).iter().count();
         for (node, response) in pending {
@@ -78,14 +79,13 @@ impl Deleter {
         Ok(Measurement { report, failures })
     }
 
-    async fn measure_node(
+    /// Measures a change on this node alone.
+    pub async fn measure_node(
         &self,
-        policy: &Arc<Policy>,
-        is_estimate: bool,
+        change: &Arc<Change>,
+        precision: Precision,
     ) -> Result<Report, CoordinatorError> {
-        let message = |back| {
-            RetentionMessage::Measure { policy: Arc::clone(policy), is_estimate, back }.into()
-        };
+        let message = |back| RetentionMessage::Measure(Arc::clone(change), precision, back).into();
         let mut report = Report::default();
         for of_core in self.port.call_all(message).await? {
             report.merge(of_core?);
@@ -97,8 +97,10 @@ impl Deleter {
         &self,
         request: MeasureRetention,
     ) -> Result<Document, RpcError> {
-        let policy = Arc::new(serde_json::from_slice(&request.policy).map_err(RpcError::handler)?);
-        let report = self.measure_node(&policy, request.is_estimate).await;
+        let policy = serde_json::from_slice(&request.policy).map_err(RpcError::handler)?;
+        let change = Arc::new(self.node.catalog().change_to(policy));
+        let precision = if request.is_estimate { Precision::Estimate } else { Precision::Series };
+        let report = self.measure_node(&change, precision).await;
         let bytes = serde_json::to_vec(&report.map_err(RpcError::handler)?);
         Ok(Document { bytes: bytes.map_err(RpcError::handler)? })
     }

@@ -2,7 +2,7 @@
 
 use m3_dbnode::error::FetchError;
 use m3_dbnode::replica::Period;
-use m3_dbnode::retention::{Policy, Report};
+use m3_dbnode::retention::{Change, Precision, Report};
 use m3_dbnode::storage::{ExpiredRows, Expiry, PurgeResult};
 use m3_index::Postings;
 use m3_io::ReplyTo;
@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub enum RetentionMessage {
-    /// Report what a policy would do.
-    Measure { policy: Arc<Policy>, is_estimate: bool, back: ReplyTo<Result<Report, FetchError>> },
+    /// Report what a change does.
+    Measure(Arc<Change>, Precision, ReplyTo<Result<Report, FetchError>>),
     /// List the blocks that may have expired series.
     List(Expiry, ReplyTo<BTreeMap<Period, u32>>),
     /// Find the expired series of a block.

@@ -10,7 +10,9 @@
 //!
 //! With retention rules, the shortest one decides whether aggregated namespaces are needed. The
 //! unaggregated one then serves the whole range, since other series may be kept for longer.
-//! A read of some tenants considers only the rules and retentions that can apply to them.
+//! A read of some tenants considers only the rules and retentions that can apply to them. After a
+//! rule has changed, its aggregated namespaces still serve the times whose raw samples it has
+//! freed.
 //!
 //! `storage/merge.rs` combines the samples of a series from several namespaces.
 
@@ -70,6 +72,32 @@ impl Catalog {
     /// finest resolution first. All times are in milliseconds since the epoch.
     #[must_use]
     pub fn sources(
+        &self,
+        tenants: &[&str],
+        start_ms: i64,
+        end_ms: i64,
+        now_ms: i64,
+    ) -> Vec<Source> {
+        let mut sources = self.by_retentions(tenants, start_ms, end_ms, now_ms);
+        if self.downsampled_until_ns.is_empty()
+            || !sources.contains(&Source::whole(self.unaggregated()))
+        {
+            return sources;
+        }
+
+        for namespace in &self.namespaces {
+            let until_ns = self.downsampled_until_ns.get(&namespace.id.0);
+            let is_needed = until_ns.is_some_and(|ns| start_ms < Timestamp(*ns).to_ms());
+            if is_needed && sources.iter().all(|source| source.namespace != namespace.id) {
+                sources.push(Source::whole(namespace));
+            }
+        }
+        sources.sort_by_key(|source| source.resolution_ms);
+        sources
+    }
+
+    /// The sources that the present retentions call for.
+    fn by_retentions(
         &self,
         tenants: &[&str],
         start_ms: i64,

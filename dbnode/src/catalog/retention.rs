@@ -4,7 +4,7 @@
 //! reads hide the rest.
 
 use super::{Catalog, Namespace};
-use crate::retention::{Cutoffs, Policy, Retentions};
+use crate::retention::{Change, Cutoffs, Policy, RetentionSettings, Retentions};
 use m3_metric::caller::ANONYMOUS;
 use m3_metric::{Labels, NamespaceId, Span};
 use m3_shard::StoreOptions;
@@ -44,6 +44,20 @@ impl Catalog {
     #[must_use]
     pub fn retention_policy(&self) -> Arc<Policy> {
         self.retentions.as_ref().map(|all| Arc::clone(&all.policy)).unwrap_or_default()
+    }
+
+    /// The retentions of these namespaces, together with a policy.
+    #[must_use]
+    pub fn retention_settings(&self, policy: Policy) -> RetentionSettings {
+        let namespaces = self.namespaces.iter().map(|one| (one.id.0, one.options.retention.0));
+        RetentionSettings { policy, namespaces: namespaces.collect() }
+    }
+
+    /// The change from the policy in force to another one.
+    #[must_use]
+    pub fn change_to(&self, policy: Policy) -> Change {
+        let before = self.retention_settings(Policy::clone(&self.retention_policy()));
+        Change { before, after: self.retention_settings(policy) }
     }
 
     /// The namespaces that a policy applies to: the default one, and an implicit one beside it.

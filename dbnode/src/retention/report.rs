@@ -1,9 +1,20 @@
-//! What a policy would do to the stored samples, compared with the policy in force.
+//! What a change of retention does to the stored samples.
 
 use super::{Class, Policy};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+
+/// How closely the stored series are examined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Precision {
+    /// The bytes of a few thousand series of each file stand for all.
+    Estimate,
+    /// The bytes of every series.
+    Bytes,
+    /// The series are counted too, which takes memory for each.
+    Series,
+}
 
 /// The stored series of one class.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +60,9 @@ pub struct Report {
     pub rules: BTreeMap<usize, Usage>,
     pub tenants: BTreeMap<String, Usage>,
     pub namespace: Usage,
+    /// By name, the aggregated namespaces whose retention changes. They are not in the total.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub aggregated: BTreeMap<String, Usage>,
 }
 
 impl Report {
@@ -67,6 +81,9 @@ impl Report {
         }
         for (tenant, usage) in other.tenants {
             self.tenants.entry(tenant).or_default().add(&usage);
+        }
+        for (name, usage) in other.aggregated {
+            self.aggregated.entry(name).or_default().add(&usage);
         }
         self.namespace.add(&other.namespace);
     }
@@ -92,8 +109,9 @@ impl Report {
         let rules = self.rules.iter().map(|(index, of)| (format!("rule {}", index + 1), of));
         let tenants = self.tenants.iter().map(|(name, of)| (format!("tenant {name:?}"), of));
         let others = ("the series with the namespace's retention".to_owned(), &self.namespace);
+        let aggregated = self.aggregated.iter().map(|(name, of)| (format!("namespace {name}"), of));
 
-        let mut all = Vec::from_iter(rules.chain(tenants).chain([others]));
+        let mut all = Vec::from_iter(rules.chain(tenants).chain([others]).chain(aggregated));
         all.retain(|(_, usage)| usage.newly_hidden_bytes > 0);
         all.sort_by_key(|(_, usage)| Reverse(usage.newly_hidden_percent()));
         all.iter().map(|(name, of)| format!("{}% of {name}", of.newly_hidden_percent())).collect()

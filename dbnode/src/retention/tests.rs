@@ -93,3 +93,45 @@ fn a_change_holds_only_the_tenants_that_it_concerns() {
     assert!(holds.note(&second, Span(DAY), 3000));
     assert_eq!(kept(&mut holds, &second, 3099), None);
 }
+
+fn settings(days: i64) -> RetentionSettings {
+    RetentionSettings { namespaces: [(0, days * DAY)].into(), ..RetentionSettings::default() }
+}
+
+#[test]
+fn a_change_is_remembered_while_it_hides_samples_and_can_be_undone() {
+    let mut history = History::default();
+    for (days, uptime_ms) in [(30, 0), (90, 10)] {
+        assert!(history.note(settings(days), uptime_ms, true));
+        assert_eq!(history.unmeasured(), None, "a first or a longer retention hides nothing");
+    }
+    assert!(!history.note(settings(90), 20, true));
+
+    history.note(settings(7), 100, true);
+    history = serde_json::from_value(json!(history)).unwrap();
+    let change = history.unmeasured().unwrap();
+    assert_eq!(change, Change { before: settings(90), after: settings(7) });
+    history.set_losses(&change, vec!["most".to_owned()]);
+    assert!(!history.expire(1099, 1000));
+    assert_eq!(history.first_losses(), Some((&["most".to_owned()][..], 100)));
+    assert!(history.clone().expire(1100, 1000));
+
+    history.note(settings(60), 200, true);
+    history.set_losses(&change, vec!["outdated".to_owned()]);
+    let change = history.unmeasured().unwrap();
+    assert_eq!(change, Change { before: settings(90), after: settings(60) });
+    history.set_losses(&change, Vec::new());
+    assert!(history.expire(300, 1000) && history.first_losses().is_none());
+}
+
+#[test]
+fn the_history_is_bounded_and_outlasts_the_last_change() {
+    let mut history = History::default();
+    for step in 0..100 {
+        history.note(settings(200 - step), step as u64, true);
+    }
+    assert!(json!(history).to_string().len() < 1000);
+
+    history.expire(108, 10);
+    assert_eq!(history.unmeasured().map(|change| change.before), Some(settings(197)));
+}

@@ -7,7 +7,9 @@ use super::budget::ReadBudget;
 use super::find::Scanner;
 use super::read::Reads;
 use crate::error::FetchError;
-use crate::retention::{Cutoffs, Policy, Report, Usage, label_value};
+use crate::retention::{
+    Change, Cutoffs, Precision, Report, RetentionSettings, Retentions, Usage, label_value,
+};
 use m3_index::Matchers;
 use m3_io::time::Monotonic;
 use m3_metric::{NamespaceId, SeriesOrdinal};
@@ -29,6 +31,21 @@ struct Stored<'a> {
     bytes: u64,
     /// The share of the samples that are before an instant.
     share_before: &'a dyn Fn(i64) -> f64,
+}
+
+impl Stored<'_> {
+    /// What becomes of the samples if their cutoff moves from the first instant to the second.
+    fn usage(&self, cutoffs_ns: [i64; 2]) -> Usage {
+        let [was_hidden, hidden_bytes] =
+            cutoffs_ns.map(|ns| (self.bytes as f64 * (self.share_before)(ns)).round() as u64);
+        Usage {
+            series: 0,
+            bytes: self.bytes,
+            hidden_bytes,
+            newly_hidden_bytes: hidden_bytes.saturating_sub(was_hidden),
+            restored_bytes: was_hidden.saturating_sub(hidden_bytes),
+        }
+    }
 }
 
 /// The size of each series of a file.
@@ -87,45 +104,64 @@ impl Reads {
         self.scanner.retrying(self.state.namespaces(), measure).await
     }
 
-    /// What `policy` would do to this core's samples. An estimate is faster, and counts no series.
+    /// What a change of retention does to this core's samples.
     pub async fn measure_retention(
         &self,
-        policy: Arc<Policy>,
-        is_estimate: bool,
+        change: &Change,
+        precision: Precision,
         deadline: Monotonic,
     ) -> Result<Report, FetchError> {
         let catalog = self.state.catalog();
-        let now_ns = catalog.retention_now_ns(self.state.now_ns());
-        let [before, after] = [catalog.retention_policy(), policy]
-            .map(|policy| Cutoffs::new(catalog.retentions_of(policy), now_ns));
+        let clock_ns = self.state.now_ns();
+        let raw = catalog.unaggregated();
+        let cutoffs = |settings: &RetentionSettings| {
+            let base = settings.of_namespace(raw.id).unwrap_or(raw.options.retention);
+            let all = Retentions::new(Arc::new(settings.policy.clone()), base, &catalog.namespaces);
+            Cutoffs::new(Arc::new(all), catalog.retention_now_ns(clock_ns))
+        };
+        let [before, after] = [&change.before, &change.after].map(cutoffs);
+        let is_estimate = precision == Precision::Estimate;
 
         let measure = async || {
             let mut report = Report::default();
-            let mut seen = HashSet::new();
-            let mut add = |Stored { labels, bytes, share_before }: Stored<'_>| {
-                let class = after.retentions.policy.class_of(labels);
-                let [was_hidden, hidden_bytes] = [before.of(labels), after.of_class(class)]
-                    .map(|cutoff_ns| (bytes as f64 * share_before(cutoff_ns)).round() as u64);
-                let is_new = !is_estimate && seen.insert(twox_hash::XxHash64::oneshot(0, labels));
-                let usage = Usage {
-                    series: u64::from(is_new),
-                    bytes,
-                    hidden_bytes,
-                    newly_hidden_bytes: hidden_bytes.saturating_sub(was_hidden),
-                    restored_bytes: was_hidden.saturating_sub(hidden_bytes),
-                };
-                report.add(class, &usage);
-            };
-
             let mut budget = self.scanner.read_budget(deadline).await;
+
+            let mut seen = HashSet::new();
+            let mut add = |one: Stored<'_>| {
+                let class = after.retentions.policy.class_of(one.labels);
+                let usage = one.usage([before.of(one.labels), after.of_class(class)]);
+                let is_new = precision == Precision::Series
+                    && seen.insert(twox_hash::XxHash64::oneshot(0, one.labels));
+                report.add(class, &Usage { series: u64::from(is_new), ..usage });
+            };
             for namespace in catalog.under_retention_rules() {
-                let files =
-                    self.each_in_memory(namespace, is_estimate, &mut budget, &mut add).await?;
-                self.each_in_files(files, is_estimate, &mut budget, &mut add).await?;
+                self.each_stored(namespace, is_estimate, &mut budget, &mut add).await?;
+            }
+
+            for namespace in catalog.namespaces.iter().filter(|one| one.resolution.is_some()) {
+                let Some(retentions) = change.of_namespace(namespace.id) else { continue };
+                let Some(extent) = catalog.extents.get(&namespace.id) else { continue };
+                let cutoffs_ns =
+                    <[_; 2]>::from(retentions).map(|of| extent.kept_from(clock_ns, of));
+                let usage = report.aggregated.entry(namespace.name.clone()).or_default();
+                let mut add = |one: Stored<'_>| usage.add(&one.usage(cutoffs_ns));
+                self.each_stored(namespace.id, is_estimate, &mut budget, &mut add).await?;
             }
             Ok(report)
         };
         self.scanner.retrying(self.state.namespaces(), measure).await
+    }
+
+    /// Calls `each` for this core's series of a namespace, in memory and in each file.
+    async fn each_stored(
+        &self,
+        namespace: NamespaceId,
+        is_estimate: bool,
+        budget: &mut ReadBudget<'_>,
+        each: &mut impl FnMut(Stored<'_>),
+    ) -> Result<(), FetchError> {
+        let files = self.each_in_memory(namespace, is_estimate, budget, each).await?;
+        self.each_in_files(files, is_estimate, budget, each).await
     }
 
     /// Calls `each` for the series in memory. Returns the files that have all other samples.

@@ -225,6 +225,9 @@ impl SeriesReader<'_> {
                 self.resolutions.push((i64::MAX, part.resolution_ms));
             }
             let is_there = part.reader.read(at, &mut self.budget).await?;
+            if is_there {
+                self.hide_downsampled();
+            }
             self.take_starts();
             return Ok(is_there);
         }

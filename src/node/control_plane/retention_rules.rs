@@ -4,16 +4,18 @@
 //! stored it as a setting, so all nodes switch together and none checks it again.
 
 use super::{ControlError, ControlPlane};
-use m3_cluster::tenants::TenantLimits;
 use m3_cluster::{Error, Kv, Scope};
 use m3_dbnode::catalog::Catalog;
-use m3_dbnode::retention::{Holds, Policy, TenantRetentions};
+use m3_dbnode::retention::{Class, Holds, Policy, TenantRetentions};
 use m3_dbnode::storage::Expiry;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
 use m3_metric::{NamespaceId, Span};
 use m3_state::message::NodeMessage;
+use serde::Deserialize;
+use serde_json::json;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The name of the setting with the policy in force.
@@ -26,6 +28,8 @@ pub(super) const RULES_NUMBER: u32 = u32::MAX;
 #[derive(Default)]
 pub(super) struct RetentionRules {
     in_force: RefCell<Arc<Policy>>,
+    /// See [`Catalog::downsampled_until_ns`].
+    downsampled_until_ns: RefCell<BTreeMap<u32, i64>>,
     /// `None` until they are loaded.
     holds: RefCell<Option<Holds>>,
     /// The earliest time from which the rules have counted back in the grace period.
@@ -34,20 +38,43 @@ pub(super) struct RetentionRules {
     advanced_at: Cell<Option<Monotonic>>,
 }
 
-/// The retentions in the overrides file. Limits that are only counted remove no samples.
-fn tenant_retentions(catalog: &Catalog) -> TenantRetentions {
-    let Some(tenancy) = &catalog.tenants else { return TenantRetentions::default() };
-    let base = catalog.unaggregated().options.retention;
-    let keep = |of: &TenantLimits| of.retention.filter(|keep| of.is_enforced || *keep > base);
+/// The setting with the policy in force.
+#[derive(Default, Deserialize)]
+struct PolicyDocument {
+    #[serde(flatten)]
+    policy: Policy,
+    #[serde(default)]
+    downsampled: BTreeMap<u32, i64>,
+}
 
-    let each = tenancy.overrides.iter().map(|(name, limits)| (name.as_str(), keep(limits)));
-    TenantRetentions::new(&tenancy.label, keep(&tenancy.defaults), each)
+/// The document that puts `policy` into force. It records how far the rules that end may have freed
+/// raw samples, since queries of those times need the windows from now on.
+fn policy_document(catalog: &Catalog, policy: &Policy, clock_ns: i64) -> Vec<u8> {
+    let mut downsampled = catalog.downsampled_until_ns.clone();
+    if let Some(retentions) = &catalog.retentions {
+        let rules = retentions.policy.rules.iter().enumerate();
+        for (index, rule) in rules.filter(|(_, rule)| !policy.rules.contains(rule)) {
+            for target in retentions.targets_of(Class::Rule(index)) {
+                let until_ns = downsampled.entry(target.namespace.0).or_insert(i64::MIN);
+                *until_ns = clock_ns.saturating_sub(rule.keep.0).max(*until_ns);
+            }
+        }
+    }
+
+    let mut document = json!(policy);
+    if !downsampled.is_empty() {
+        document["downsampled"] = json!(downsampled);
+    }
+    document.to_string().into_bytes()
 }
 
 impl ControlPlane {
-    pub(super) fn with_retention_rules(&self, catalog: Catalog) -> Catalog {
+    pub(super) fn with_retention_rules(&self, mut catalog: Catalog) -> Catalog {
         let rules = self.configured.retention.in_force().unwrap_or_default();
-        let tenants = tenant_retentions(&catalog);
+        let base = catalog.unaggregated().options.retention;
+        let tenants = TenantRetentions::of_limits(catalog.tenants.as_deref(), base);
+
+        catalog.downsampled_until_ns = self.retention_rules.downsampled_until_ns.borrow().clone();
         let in_force = Arc::clone(&self.retention_rules.in_force.borrow());
         catalog.with_retention_policy(in_force, Policy { rules, tenants })
     }
@@ -61,9 +88,11 @@ impl ControlPlane {
         let stored = stored
             .transpose()
             .map_err(|error| Error::BadDocument { key, reason: error.to_string() })?;
-        let policy: Policy = stored.unwrap_or_default();
+        let PolicyDocument { policy, downsampled } = stored.unwrap_or_default();
+        self.note_retention(catalog.retention_settings(policy.clone())).await?;
 
-        let RetentionRules { in_force, holds, .. } = &*self.retention_rules;
+        let RetentionRules { in_force, downsampled_until_ns, holds, .. } = &*self.retention_rules;
+        downsampled_until_ns.replace(downsampled);
         if holds.borrow().is_none() {
             let saved = self.kv.get(HOLDS_KEY).await?;
             holds.replace(saved.and_then(|found| serde_json::from_slice(&found.value).ok()));
@@ -96,7 +125,7 @@ impl ControlPlane {
     }
 
     /// The uptime, with the time since the grace periods were last advanced.
-    fn exact_uptime_ms(&self) -> u64 {
+    pub(super) fn exact_uptime_ms(&self) -> u64 {
         let since = self.retention_rules.advanced_at.get().map(|at| time::now().since(at));
         self.grace_periods.borrow().uptime_ms() + since.unwrap_or_default().as_millis() as u64
     }
@@ -107,20 +136,25 @@ impl ControlPlane {
         port: &Port<NodeMessage>,
         policy: &Policy,
     ) -> Result<(), ControlError> {
-        let is_wanted = || self.catalog().wanted_retention.as_deref() == Some(policy);
+        let document_if_wanted = || {
+            let catalog = self.catalog();
+            let is_wanted = catalog.wanted_retention.as_deref() == Some(policy);
+            is_wanted.then(|| policy_document(&catalog, policy, self.time().now_ns()))
+        };
+
         if let Some(cluster_store) = &self.cluster_store {
             cluster_store.catch_up().await?;
-            if is_wanted() {
+            if let Some(document) = document_if_wanted() {
                 let key = cluster_store.scope.setting_key(POLICY_SETTING);
-                cluster_store.etcd().set(&key, policy.encode()).await?;
+                cluster_store.etcd().set(&key, document).await?;
             }
             return cluster_store.catch_up().await;
         }
 
         let _turn = self.turn.acquire(1).await;
-        if is_wanted() {
+        if let Some(document) = document_if_wanted() {
             self.is_behind.set(true);
-            self.kv.set(&Scope::default().setting_key(POLICY_SETTING), policy.encode()).await?;
+            self.kv.set(&Scope::default().setting_key(POLICY_SETTING), document).await?;
         }
         self.follow(port).await
     }

@@ -3,6 +3,8 @@
 //! them. A node outside of the placement does not: its file may be that of a removed machine.
 //!
 //! Each document names the node that wrote it, which removes it when it starts without such rules.
+//! Retention rules destroy data, so they are never removed that way, and a node puts them into etcd
+//! only if they differ from those of its last start.
 
 use super::carbon::IngesterRules;
 use super::cluster_store::ClusterStore;
@@ -16,7 +18,7 @@ use m3_config::Config;
 use m3_dbnode::downsample::{CarbonRules, Progress};
 use m3_dbnode::retention::Rule;
 use m3_formats::carbon;
-use m3_io::time;
+use m3_io::time::{self, Monotonic};
 use m3_metric::Span;
 use m3_metric::murmur3::murmur3_32;
 use serde::Deserialize;
@@ -27,6 +29,10 @@ use std::time::Duration;
 
 /// How often a node looks whether its rules have to be put into etcd.
 const SHARE_EVERY: Duration = Duration::from_secs(1);
+/// The key of the `retentionRules` that the node has last given to its cluster.
+const SHARED_RULES_KEY: &str = "_m3ring/retention-rules";
+/// Rules that are not in force for longer than this are not merely being rolled out.
+const DIFFERING_MAX: Duration = Duration::from_secs(5);
 
 /// The rules of configurations.
 pub(super) struct Configured {
@@ -38,6 +44,11 @@ pub(super) struct Configured {
     pub(super) overrides: Section<Overrides>,
     /// They apply once a node has checked them ([`super::retention_rules`]).
     pub(super) retention: Section<Vec<Rule>>,
+    /// Whether the node's store has its own retention rules as shared.
+    is_retention_saved: Cell<bool>,
+    /// Since when the cluster has other retention rules than this node's file.
+    retention_differs_since: Cell<Option<Monotonic>>,
+    stores_samples: bool,
 }
 
 /// The rules below one key of the configuration.
@@ -52,6 +63,8 @@ pub(super) struct Section<T> {
     pub(super) is_shared: Cell<bool>,
     /// Whether the node is outside of the placement, so that `own` does not apply.
     is_outside: Cell<bool>,
+    /// Whether the node that has written the rules removes them when it starts without any.
+    is_removable: bool,
 }
 
 fn read_downsample(rules: &Value) -> Option<Rules> {
@@ -75,8 +88,17 @@ impl Configured {
         Self {
             downsample: Section::new("coordinator.downsample.rules", read_downsample, downsample),
             carbon: Section::new("coordinator.carbon.ingester.rules", read_carbon, carbon),
-            overrides: Section::new("tenants.file", |file| Overrides::deserialize(file).ok(), None),
-            retention: Section::new("retentionRules", read_retention, retention),
+            overrides: Section {
+                is_removable: config.tenants.file.is_none(),
+                ..Section::new("tenants.file", |file| Overrides::deserialize(file).ok(), None)
+            },
+            retention: Section {
+                is_removable: false,
+                ..Section::new("retentionRules", read_retention, retention)
+            },
+            is_retention_saved: Cell::default(),
+            retention_differs_since: Cell::default(),
+            stores_samples: config.role.has_shards(),
         }
     }
 
@@ -115,6 +137,7 @@ impl<T> Section<T> {
             in_etcd: RefCell::default(),
             is_shared: Cell::default(),
             is_outside: Cell::default(),
+            is_removable: true,
         }
     }
 
@@ -201,7 +224,7 @@ impl<T> Section<T> {
             {
                 Change::set(key.as_str(), own.to_string().into_bytes())
             }
-            None if found.is_some_and(|found| found["node"] == node) => {
+            None if self.is_removable && found.is_some_and(|found| found["node"] == node) => {
                 Change::delete(key.as_str())
             }
             _ => {
@@ -222,7 +245,7 @@ impl ControlPlane {
     /// Keeps the rules of the configuration in etcd, as long as the node runs.
     pub(in crate::node) async fn share_configured(&self) {
         let Some(cluster_store) = &self.cluster_store else { return };
-        let Configured { downsample, carbon, overrides, retention } = &*self.configured;
+        let Configured { downsample, carbon, overrides, retention, .. } = &*self.configured;
         loop {
             // Not before the node has a cluster: this may be an etcd that has lost its data.
             if self.view().is_some()
@@ -236,8 +259,57 @@ impl ControlPlane {
                 cluster_store
                     .warn(&format!("the configuration's rules are not in etcd yet: {error}"));
             }
+            self.save_shared_rules().await;
             time::sleep(SHARE_EVERY).await;
         }
+    }
+
+    /// Decides whether the node's retention rules replace those of its cluster: only if they have
+    /// changed since its last start. A new node may have an outdated file. One that `has_run`
+    /// without a record is being upgraded, and its earlier release has applied them at each start.
+    pub(super) async fn load_shared_rules(&self, has_run: bool) -> Result<(), Error> {
+        let section = &self.configured.retention;
+        let stored = self.kv.get(SHARED_RULES_KEY).await?;
+        let last = stored.and_then(|one| serde_json::from_slice::<Option<Value>>(&one.value).ok());
+        let is_unchanged = last.as_ref() == Some(&*section.own.borrow());
+
+        section.is_shared.set(is_unchanged || last.is_none() && !has_run);
+        self.configured.is_retention_saved.set(is_unchanged);
+        Ok(())
+    }
+
+    /// Records the node's retention rules once it has nothing left to share. After an error the
+    /// next call tries again.
+    async fn save_shared_rules(&self) {
+        let Configured { retention, is_retention_saved, .. } = &*self.configured;
+        let own = retention.own.borrow().clone();
+        if !is_retention_saved.get() && (own.is_none() || retention.is_shared.get()) {
+            let saved = self.kv.set(SHARED_RULES_KEY, json!(own).to_string().into_bytes()).await;
+            is_retention_saved.set(saved.is_ok());
+        }
+    }
+
+    /// The problem of a node whose file has other retention rules than its cluster. A separate
+    /// coordinator needs none.
+    pub(in crate::node) fn differing_retention_rules(&self) -> Option<String> {
+        let Configured { retention, retention_differs_since, stores_samples, .. } =
+            &*self.configured;
+        let differs = match (&*retention.own.borrow(), &*retention.in_etcd.borrow()) {
+            (_, None) => false,
+            (Some(own), Some(in_etcd)) => own != in_etcd,
+            (None, Some(in_etcd)) => *in_etcd != json!([]) && *stores_samples,
+        };
+        let since = differs.then(|| retention_differs_since.get().unwrap_or_else(time::now));
+        retention_differs_since.set(since);
+
+        (time::now().since(since?) > DIFFERING_MAX).then(|| {
+            format!(
+                "node {} has other retentionRules in its configuration than the cluster has in \
+                 force. Give all nodes the same rules. Those of a node apply when it starts with \
+                 changed ones, and retentionRules: [] removes them",
+                self.admin.host_id
+            )
+        })
     }
 
     /// How far windows are computed, as far as this node has recorded it.

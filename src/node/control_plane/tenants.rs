@@ -82,6 +82,9 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<OverridesFile, OverridesError> {
     let not_utf8 = |source| OverridesError::NotUtf8 { path: path.to_owned(), source };
     let file = OverridesFile::parse(path, std::str::from_utf8(bytes).map_err(not_utf8)?)?;
 
+    if file.content.is_none() {
+        return Err(OverridesError::Empty(path.to_owned()));
+    }
     match json!(file.content).to_string().len() {
         ..=DOCUMENT_BYTES_MAX => Ok(file),
         bytes => Err(OverridesError::TooLarge(bytes)),
@@ -117,7 +120,8 @@ impl ControlPlane {
         self.tenants.is_bad.get()
     }
 
-    /// Reads the file at the start. That fails only if the node has never had a valid one.
+    /// Reads the file at the start. That fails only if the node has never had a valid one, and
+    /// the file is not merely empty.
     pub(super) async fn load_overrides(&self) -> Result<(), OverridesError> {
         let Some(path) = &self.tenants.config.file else { return Ok(()) };
         let stored = self.kv.get(LAST_VALID_KEY).await?;
@@ -134,7 +138,7 @@ impl ControlPlane {
         };
         // The first reload reports the error.
         self.tenants.is_bad.set(loaded.is_err());
-        if last.is_none() {
+        if last.is_none() && !matches!(loaded, Err(OverridesError::Empty(_))) {
             loaded?;
         }
 
@@ -150,21 +154,19 @@ impl ControlPlane {
             tracing::warn!("{line}");
         }
 
-        let is_empty = parsed.content.is_none();
         let label = self.tenants.config.label.clone();
         let file = json!(Overrides { label, ..parsed.content.unwrap_or_default() });
         let section = &self.configured.overrides;
         // Any edit applies a file that is not in force, also that of a comment.
-        let is_reapplied = self.tenants.seen.borrow().is_some() && section.is_overridden();
-        match &*section.own.borrow() {
-            Some(own) if *own == file && !is_reapplied => return Ok(false),
-            Some(_) if is_empty => return Err(OverridesError::Empty(path.to_owned())),
-            _ => {}
+        let is_edited = self.tenants.seen.borrow().is_some();
+        let is_reapplied = is_edited && section.is_overridden();
+        if section.own.borrow().as_ref() == Some(&file) && !is_reapplied {
+            return Ok(false);
         }
 
         // A node may join with an outdated file. So its first one applies only if the cluster has
         // none.
-        let is_first = section.own.replace(Some(file)).is_none();
+        let is_first = section.own.replace(Some(file)).is_none() && !is_edited;
         section.is_shared.set(is_first);
         self.tenants.is_saved_as_shared.set(None);
         tracing::info!(file = %path.display(), "read the limits of tenants");
@@ -179,7 +181,7 @@ impl ControlPlane {
             return;
         }
 
-        let own = section.own.borrow().clone().unwrap_or_default();
+        let Some(own) = section.own.borrow().clone() else { return };
         let file = Overrides::deserialize(own).expect("the node has a valid file");
         let document = json!(LastValid { file, is_shared }).to_string();
         if self.kv.set(LAST_VALID_KEY, document.into_bytes()).await.is_ok() {

@@ -53,17 +53,17 @@ impl<'a> Windows<'a> {
 impl SeriesReader<'_> {
     /// Has later reads leave out what retention rules hide.
     pub(in crate::storage) fn apply_retention_rules(&mut self) {
-        let has_windows = self.parts.iter().any(|part| part.resolution_ms > 0);
         for NamespacePart { reader, .. } in &mut self.parts {
             reader.cutoffs = self.state.cutoffs(reader.namespace, reader.range_ns.0);
-            if let Some(cutoffs) = reader.cutoffs.take_if(|_| has_windows) {
+            if let Some(cutoffs) = reader.cutoffs.take() {
                 reader.cutoffs = Some(cutoffs.clone().without_windows());
                 self.cutoffs = cutoffs.retentions.downsamples().then_some(cutoffs);
             }
         }
     }
 
-    /// Removes the expired raw samples of the current series whose windows were read.
+    /// Removes the expired raw samples of the current series whose windows were read, or all of
+    /// them in a read of raw samples alone. Native histograms have no windows, and so they stay.
     pub(super) fn hide_downsampled(&mut self) {
         let Some(cutoffs) = &self.cutoffs else { return };
         let (targets, cutoff_ms) = {
@@ -75,8 +75,9 @@ impl SeriesReader<'_> {
 
         let raw_count = self.parts.partition_point(|part| part.resolution_ms == 0);
         let (raw, aggregated) = self.parts.split_at_mut(raw_count);
+        let has_windows = !aggregated.is_empty();
         for windows in targets.iter().map(|target| Windows::of(target, aggregated)) {
-            let is_kept = |ms: &i64| *ms >= cutoff_ms || !windows.cover(*ms);
+            let is_kept = |ms: &i64| *ms >= cutoff_ms || has_windows && !windows.cover(*ms);
             for part in raw.iter_mut().filter(|part| part.is_present) {
                 let buffer = &mut part.reader.buffer;
                 let mut times = buffer.times_ms.iter();

@@ -46,10 +46,12 @@ struct Run<'a> {
     sim: &'a Simulation,
     model: Model,
     saved: Option<Saved>,
+    /// The documents of all rules that a node may have started with.
+    configured: Vec<Value>,
 }
 
 pub(super) async fn play(sim: &Simulation) {
-    let mut run = Run { sim, model: Model::default(), saved: None };
+    let mut run = Run { sim, model: Model::default(), saved: None, configured: Vec::new() };
     run.create().await;
     run.write(1000).await;
     run.change(model::choose_rules(sim)).await;
@@ -180,7 +182,7 @@ impl Run<'_> {
         }
     }
 
-    /// The rules of the node that starts last hold for all.
+    /// The rules of a node that starts with changed ones hold for all.
     async fn change(&mut self, rules: Vec<Rule>) {
         self.sim.log_fault(Event::RetentionChange, &rules);
         // Those of a node that has left the placement do not.
@@ -188,9 +190,25 @@ impl Run<'_> {
         staying.retain(|node| self.sim.plan.is_standalone() || !self.sim.is_leaving(node));
         let node: &Rc<Machine> = self.sim.one_of(&staying);
         self.sim.end_somehow(node).await;
+
+        let document = model::document(&rules);
+        if !self.sim.plan.is_standalone() && self.configured.contains(&document) {
+            self.run_without_rules(node).await;
+        }
+        self.configured.push(document);
+
         self.model.begin_change(&rules);
         self.start_with(&rules).await;
         self.model.end_change(rules);
+    }
+
+    /// Starts and ends a node without `retentionRules`, which changes no rule of its cluster. Any
+    /// rules count as changed at its next start.
+    async fn run_without_rules(&self, node: &Rc<Machine>) {
+        node.settings.borrow_mut().config.retention_rules = None;
+        self.sim.start_all();
+        self.sim.pause(3000, 4000).await;
+        self.sim.end_somehow(node).await;
     }
 
     /// Writes or corrects some of the samples, hidden ones too.
