@@ -9,6 +9,7 @@ mod admission;
 mod audit;
 mod bucket;
 mod cluster;
+mod databases;
 mod debug;
 mod deletions;
 mod error;
@@ -93,6 +94,7 @@ pub struct CallHandler {
     /// `None` unless HA pairs are enabled.
     pairs: Option<Pairs>,
     audit: Rc<Audit>,
+    databases: databases::Databases,
     problems: Rc<Problems>,
     /// The id of the node's site, which changes when it joins its cluster.
     site: Rc<Cell<SiteId>>,
@@ -159,6 +161,7 @@ impl CallHandler {
         Self {
             admission,
             audit: Rc::new(Audit::new(config, Rc::clone(&coordinator), Rc::clone(&problems))),
+            databases: databases::Databases::default(),
             problems,
             site,
             relay: Rc::new(relay),

@@ -61,9 +61,11 @@ impl CallHandler {
         let dropped = DroppedSamples {
             deduplicated: removed.not_elected,
             relabeled: removed.dropped,
-            discarded: removed.discarded,
+            discarded: removed.imported.discarded,
+            hidden: removed.imported.hidden,
+            unaggregated: removed.imported.unaggregated,
         };
-        if dropped.total() > 0 {
+        if dropped != DroppedSamples::default() {
             return Ok(Reply::Filtered(counts, dropped));
         }
         Ok(Reply::Write(counts))
@@ -113,9 +115,8 @@ impl CallHandler {
         let rewrite = ingest.rewrite();
         let rewrite = rewrite.as_ref();
 
-        // Matching the rules takes the labels.
-        let needs_labels =
-            call.options.is_import && self.coordinator.catalog().downsampling.is_used();
+        let sampled = call.database.as_deref().filter(|name| self.databases.take_turn(name));
+        let needs_labels = sampled.is_some() || call.options.is_import && ingest.has_rules();
         let needs_metadata = call.format == Format::RemoteWrite2 && self.forwarded.wants_renewal();
 
         if !needs_labels
@@ -142,6 +143,9 @@ impl CallHandler {
         let mut removed =
             self.rewrite_labeled(ingest, call, rewrite, &deleted, &mut read.batch).await?;
         self.forward_families(&read.families, call.user.as_deref()).await;
+        if let Some(database) = sampled {
+            Box::pin(self.sample_database(database, &read.batch)).await;
+        }
 
         let exemplars_sent = read.outcome.exemplars_rejected;
         let exemplars = self.store_exemplars(ingest.destination(), &mut read.batch);
@@ -241,7 +245,8 @@ impl CallHandler {
         removed.rejected.bad += deleted.check(batch, &self.problems);
         ingest.limit(batch).await;
         if call.options.is_import {
-            removed.discarded = ingest.count_discarded(batch);
+            let tier_accepts = self.shared.settings.config.input_retention;
+            removed.imported = ingest.examine_import(batch, tier_accepts);
         }
         Ok(removed)
     }

@@ -51,7 +51,7 @@ pub use error::CoordinatorError;
 pub use export::Export;
 pub use graphite::GraphiteEngine;
 pub use query::QueryEngine;
-pub use write::{Ingest, IngestRequest, Routed, ShareJob, Traffic, Writer, rewrite};
+pub use write::{Imported, Ingest, IngestRequest, Routed, ShareJob, Traffic, Writer, rewrite};
 
 use cluster::{Cluster, ClusterCell, Membership};
 use fetch::Fetcher;

@@ -11,6 +11,7 @@
 mod admit;
 mod dispatch;
 mod exemplars;
+mod imported;
 mod inbox;
 mod ingest;
 mod known;
@@ -21,6 +22,7 @@ pub mod rewrite;
 mod router;
 mod tier;
 
+pub use imported::Imported;
 pub use inbox::ShareJob;
 pub use ingest::{Ingest, IngestRequest, Traffic};
 
@@ -37,7 +39,7 @@ use m3_dbnode::request::{Destination, Origin, WriteResponse};
 use m3_io::Drained;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
-use m3_metric::{Labels, NamespaceId, Sample, Span, Timestamp, WriteBatch, WriteOutcome};
+use m3_metric::{NamespaceId, Sample, Span, Timestamp, WriteBatch, WriteOutcome};
 use m3_shard::SampleValidator;
 use rewrite::Rewriter;
 use router::{Router, Share, Split};
@@ -240,35 +242,6 @@ impl Writer {
     fn accepts_all(&self, to: Destination, batch: &WriteBatch) -> bool {
         let Some(now_ns) = self.time_of(to, batch) else { return false };
         self.validator(to, now_ns).is_none_or(|validator| validator.takes_all(&batch.samples))
-    }
-
-    /// See [`Ingest::count_discarded`].
-    fn count_discarded(&self, to: Destination, batch: &WriteBatch) -> u64 {
-        let config = &self.node.catalog().downsampling;
-        let has_rules = to.origin == Origin::Client && config.is_used();
-        let Some(validator) = self.validator(to, self.node.now_ns()).filter(|_| has_rules) else {
-            return 0;
-        };
-
-        let is_discarded = |labels: Labels| {
-            let plan = config.plan(&labels);
-            !plan.keep_raw && plan.outputs.is_empty()
-        };
-        let accepted = validator.options.accepted(validator.now_ns);
-        let mut last = None;
-        let mut count = 0;
-        for (sample, extra) in batch.samples.iter() {
-            // Rules ignore native histograms.
-            let is_histogram = extra.is_some_and(|extra| extra.histogram.is_some());
-            if is_histogram || !accepted.contains(&sample.timestamp) {
-                continue;
-            }
-            let labels = batch.labels_of(&sample);
-            last.take_if(|(known, _): &mut (&[u8], bool)| *known != labels);
-            let decide = || (labels, Labels::parse(labels).is_ok_and(is_discarded));
-            count += u64::from(last.get_or_insert_with(decide).1);
-        }
-        count
     }
 
     /// See [`Ingest::route_known`].

@@ -13,6 +13,7 @@ pub mod duration;
 pub mod error;
 pub mod form;
 pub mod inflate;
+mod narrowing;
 pub mod options;
 pub mod reply;
 pub mod route;

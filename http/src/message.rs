@@ -144,6 +144,11 @@ impl Params {
         self.0.append(&mut last.0);
     }
 
+    /// Removes the parameters with these names, and returns them.
+    pub fn take(&mut self, names: &[&str]) -> Vec<(String, String)> {
+        self.0.extract_if(.., |(name, _)| names.contains(&name.as_str())).collect()
+    }
+
     /// The first value of `name`.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {

@@ -33,6 +33,10 @@ pub struct Counts {
     pub relabeled: u64,
     /// Dropped by the node's downsampling rules, and not aggregated either.
     pub discarded: u64,
+    /// Hidden at once, since they are past the retention of their rule or tenant.
+    pub hidden: u64,
+    /// Of the stored ones, those that are too old for the aggregator tier.
+    pub unaggregated: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -43,6 +47,8 @@ impl std::ops::AddAssign for Counts {
         self.deduplicated += other.deduplicated;
         self.relabeled += other.relabeled;
         self.discarded += other.discarded;
+        self.hidden += other.hidden;
+        self.unaggregated += other.unaggregated;
     }
 }
 

@@ -104,8 +104,9 @@ impl Source for PrometheusSource {
         }
 
         let mut blocks = without_replaced(open_blocks(self.block_dirs()?, sink)?);
-        // The WAL begins where the blocks end.
-        let end_ms = blocks.iter().map(|block| block.meta.times_ms.end).max();
+        // The WAL begins where the blocks with all series end.
+        let complete = blocks.iter().filter(|block| !block.meta.is_partial);
+        let end_ms = complete.map(|block| block.meta.times_ms.end).max();
         let wants_wal = end_ms.is_none_or(|end| *selection.times_ms.end() >= end);
         if wants_wal && self.has_log("wal") {
             sink.warn(&format!(

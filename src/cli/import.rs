@@ -87,7 +87,7 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         Err(MigrationError::Request(why)) if !is_dry_run => {
             Err(MigrationError::Request(format!("{why}\n  The same command resumes.")).into())
         }
-        result => Ok(result.map(|()| counts.rejected.count == 0)?),
+        result => Ok(result.map(|()| counts.rejected.count == 0 && counts.hidden == 0)?),
     }
 }
 
@@ -149,7 +149,8 @@ fn identity(invocation: &Invocation, target: &Target) -> String {
 }
 
 pub(super) fn summary(counts: &Counts, is_dry_run: bool, is_complete: bool) -> String {
-    let Counts { read, stored, rejected, deduplicated, relabeled, discarded } = counts;
+    let Counts { read, stored, rejected, deduplicated, relabeled, discarded, .. } = counts;
+    let Counts { hidden, unaggregated, .. } = counts;
     let state = match (is_dry_run, is_complete) {
         (true, true) => "dry run: ",
         (true, false) => "incomplete dry run: ",
@@ -178,6 +179,19 @@ pub(super) fn summary(counts: &Counts, is_dry_run: bool, is_complete: bool) -> S
     if *discarded > 0 {
         text.push_str(&format!("{discarded} dropped by the node's downsampling rules\n"));
     }
+    if *hidden > 0 {
+        text.push_str(&format!(
+            "{hidden} hidden at once, since they are past the retention of their tenant or of a \
+             retention rule; extend it before blocks.freeAfter has passed, or they are freed\n"
+        ));
+    }
+    if *unaggregated > 0 {
+        text.push_str(&format!(
+            "warning: {unaggregated} of the stored ones are older than aggregator.inputRetention, \
+             so the aggregator tier does not aggregate them; import aggregates with --namespace\n"
+        ));
+    }
+
     if *read == 0 {
         text.push_str(
             "the source has no samples, or none that --match, --start and --end select\n",

@@ -183,6 +183,7 @@ fn api_settings(shared: &Shared) -> ApiSettings {
             promotes_scopes: config.otlp_scopes,
             ..OtlpOptions::promoting(&config.otlp_promoted)
         },
+        influx_database_label: config.influx_database_label.clone(),
         keeps_starts: config.query.uses_starts,
         metric_stats_max: config.query.metric_stats_max,
         labels_need_range: config.query.labels_need_range,
@@ -563,6 +564,7 @@ impl Core {
             NodeMessage::Flushed(corrupt) => self.flushed(corrupt),
             NodeMessage::OldLogsGone => self.node.flusher.set_old_logs_gone(),
             NodeMessage::Families(families) => self.add_sent_families(families),
+            NodeMessage::Database(name, series) => self.calls.compare_database(&name, series),
             NodeMessage::FindFamilies(call, back) => {
                 let found = self
                     .control_plane

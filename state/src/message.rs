@@ -48,6 +48,8 @@ pub enum NodeMessage {
     Catalog(Arc<Catalog>, ReplyTo<()>),
     /// Store metric metadata. To core 0.
     Families(Vec<FamilyMetadata>),
+    /// The label bytes of some series that were written to an Influx database. To core 0.
+    Database(Box<str>, Vec<Vec<u8>>),
     /// Return metric metadata, as JSON. To core 0.
     FindFamilies(FamilyFilter, ReplyTo<String>),
     /// Aggregate values of StatsD metrics that the receiving core owns.
@@ -183,6 +185,7 @@ impl NodeMessage {
             Self::Admin(..) => "admin",
             Self::Catalog(..) => "catalog",
             Self::Families(_) => "families",
+            Self::Database(..) => "database",
             Self::FindFamilies(..) => "find families",
             Self::Statsd(_) => "statsd",
             Self::Ha(_) => "HA pairs",

@@ -61,6 +61,7 @@ mod manual;
 mod memory;
 mod migration;
 mod misread_names;
+mod narrowing;
 mod overload;
 mod powercut;
 mod prometheus;

@@ -25,7 +25,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("graphite", &["metric"]),
     ("coordinator/formats", &["metric"]),
     ("ruler", &["metric", "query", "formats"]),
-    ("http", &["metric", "io", "formats"]),
+    ("http", &["metric", "io", "formats", "query"]),
     ("shard", &["metric", "io", "index"]),
     ("coordinator/lines", &["metric", "io", "formats"]),
     ("cluster/peer", &["io"]),

@@ -53,6 +53,13 @@ impl Tally {
         if !self.outcome.is_whole() {
             parts.push(text_of(&self.outcome));
         }
+        if self.dropped.hidden > 0 {
+            parts.push(format!(
+                "{} samples are hidden at once and will be freed, since they are past the \
+                 retention of their tenant or of a retention rule",
+                self.dropped.hidden
+            ));
+        }
 
         let is_early = ended.is_err() || self.outcome.retryable_count() > 0;
         let error = match (ended, status_of(&self.outcome)) {
@@ -95,7 +102,8 @@ impl HttpHandler {
 
         let error = match prepared {
             Ok((call, reader)) => {
-                let ended = self.read_and_store(*call, reader, request, body, &mut tally).await;
+                let ended =
+                    Box::pin(self.read_and_store(*call, reader, request, body, &mut tally)).await;
                 tally.error(ended)
             }
             Err(error) => Some(error),
@@ -212,9 +220,7 @@ impl HttpHandler {
             Reply::Write(outcome) => tally.outcome += outcome,
             Reply::Filtered(outcome, dropped) => {
                 tally.outcome += outcome;
-                tally.dropped.deduplicated += dropped.deduplicated;
-                tally.dropped.relabeled += dropped.relabeled;
-                tally.dropped.discarded += dropped.discarded;
+                tally.dropped += dropped;
             }
             _ => {}
         }

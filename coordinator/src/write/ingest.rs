@@ -10,7 +10,7 @@ mod pieces;
 
 use super::limit::TenantWrite;
 use super::rewrite::{Removed, Rewrite, Source};
-use super::{Routed, Writer};
+use super::{Imported, Routed, Writer};
 use crate::CoordinatorError;
 use crate::fetch::namespace;
 use m3_dbnode::forward::ThrottledTenant;
@@ -158,10 +158,18 @@ impl<'a> Ingest<'a> {
         self.writer.accepts_all(self.to, batch)
     }
 
-    /// How many valid samples of a batch with labels a rule drops, and no other rule aggregates.
+    /// Whether [`Self::examine_import`] can find anything.
     #[must_use]
-    pub fn count_discarded(&self, batch: &WriteBatch) -> u64 {
-        self.writer.count_discarded(self.to, batch)
+    pub fn has_rules(&self) -> bool {
+        let catalog = self.writer.node.catalog();
+        catalog.downsampling.is_used() || catalog.retentions.is_some()
+    }
+
+    /// What rules make of the valid samples of a batch with labels. An aggregator tier is taken to
+    /// accept samples that are `tier_accepts` old.
+    #[must_use]
+    pub fn examine_import(&self, batch: &WriteBatch, tier_accepts: Duration) -> Imported {
+        self.writer.examine_import(self.to, batch, tier_accepts)
     }
 
     /// Removes the samples beyond the limits of their tenants from a batch with labels.
@@ -233,7 +241,7 @@ impl<'a> Ingest<'a> {
         // Removed samples count as written only for the sender.
         let mut counts = response.counts;
         let written = counts.accepted;
-        let unstored = removed.not_elected + removed.dropped + removed.discarded;
+        let unstored = removed.not_elected + removed.dropped + removed.imported.discarded;
         counts.accepted = written.saturating_sub(unstored);
         self.writer.stats.borrow_mut().write(&counts, time::now().since(self.begun));
 

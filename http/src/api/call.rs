@@ -192,6 +192,8 @@ pub struct WriteCall {
     pub user: Option<Arc<User>>,
     /// The type of the metrics, where the body names none.
     pub metric_type: Option<MetricType>,
+    /// The parameter that names an Influx database, as in `db=prod`, unless that becomes a label.
+    pub database: Option<String>,
     pub options: WriteOptions,
 }
 

@@ -91,14 +91,19 @@ fn is_local(request: &Request) -> Result<bool, ApiError> {
     })
 }
 
-/// Adds the request's tag restriction, if any, to `caller`. Nothing in a request lifts a user's
-/// tenant restriction.
+/// Adds the request's tag restriction, extra labels and filter to `caller`. Nothing in a request
+/// lifts a user's tenant restriction.
 pub fn restricted(mut caller: Caller, request: &Request) -> Result<Caller, ApiError> {
     if let Some(given) = tag_restriction(request)? {
         caller.restriction = Some(given);
     }
     if let Some(user) = request.user.as_ref().filter(|user| user.is_tenant_restricted()) {
         caller.restriction.get_or_insert_default().matchers.extend(user.matchers());
+    }
+
+    let extra = super::narrowing::matchers(request)?;
+    if !extra.is_empty() {
+        caller.restriction.get_or_insert_default().matchers.extend(extra);
     }
     Ok(caller)
 }

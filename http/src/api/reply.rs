@@ -14,7 +14,7 @@ pub const WARNING_TRUNCATED: &str = "results truncated due to limit";
 /// The `M3-Results-Limited` entry if the series limit left series out.
 pub const SERIES_LIMIT_APPLIED: &str = "max_fetch_series_limit_applied";
 
-/// Samples of a write that are neither stored nor rejected.
+/// Samples of a write that are not rejected, and yet not stored as the client expects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DroppedSamples {
     /// Another replica of their HA pair is elected for their time.
@@ -23,12 +23,27 @@ pub struct DroppedSamples {
     pub relabeled: u64,
     /// A downsampling rule drops their series, and none aggregates it. Counted for imports only.
     pub discarded: u64,
+    /// They are stored, but past the retention of their rule or tenant. Counted for imports only.
+    pub hidden: u64,
+    /// They are stored, but too old for the aggregator tier. Counted for imports only.
+    pub unaggregated: u64,
+}
+
+impl std::ops::AddAssign for DroppedSamples {
+    fn add_assign(&mut self, other: Self) {
+        self.deduplicated += other.deduplicated;
+        self.relabeled += other.relabeled;
+        self.discarded += other.discarded;
+        self.hidden += other.hidden;
+        self.unaggregated += other.unaggregated;
+    }
 }
 
 impl DroppedSamples {
+    /// The samples that cannot be read.
     #[must_use]
     pub const fn total(self) -> u64 {
-        self.deduplicated + self.relabeled + self.discarded
+        self.deduplicated + self.relabeled + self.discarded + self.hidden
     }
 }
 

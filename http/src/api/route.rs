@@ -10,7 +10,7 @@ use super::build::build_info;
 use super::options::{self, LimitParam, query_options};
 use super::{
     AdminRoute, ApiError, ApiSettings, Call, EngineName, MetadataCall, QueryOptions, Reply,
-    SnapshotCall, SyntaxCall, WebUiCall, form, inflate,
+    SnapshotCall, SyntaxCall, WebUiCall, form, inflate, narrowing,
 };
 use crate::message::{Method, Request};
 use crate::reply::{JSON, ReplyFormat};
@@ -94,7 +94,10 @@ impl Api {
                 let mut shape = ReplyFormat::new(target.template, about(kind).family, request);
                 let call = Admission::of(kind, &target)
                     .check(request)
-                    .and_then(|()| self.call(kind, &target, request, now, &mut shape));
+                    .and_then(|()| check_narrowing(kind, request))
+                    .and_then(|()| self.call(kind, &target, request, now, &mut shape))
+                    // The parameters of a form are known only now.
+                    .and_then(|call| check_narrowing(kind, request).map(|()| call));
                 Routed { shape, call }
             }
             Err(error) => Routed { shape: ReplyFormat::plain(request), call: Err(error) },
@@ -144,7 +147,7 @@ impl Api {
         match kind {
             Kind::RemoteWrite => Self::remote_write(request, now, shape),
             Kind::JsonWrite => self.json_write(request, now),
-            Kind::InfluxWrite | Kind::Influx2Write => Self::influx_write(request, now),
+            Kind::InfluxWrite | Kind::Influx2Write => self.influx_write(request, now),
             Kind::InfluxQuery => self.influx_query(target, request),
             Kind::TextWrite => Self::text_write(request, now),
             Kind::Import(_) => Self::import(request, now),
@@ -349,6 +352,11 @@ impl Api {
             _ => data("[]"),
         }
     }
+}
+
+/// Rejects extra labels and filters at the endpoints that cover all series.
+fn check_narrowing(kind: Kind, request: &Request) -> Result<(), ApiError> {
+    if about(kind).allows_tenants { Ok(()) } else { narrowing::reject(request) }
 }
 
 /// The requested file of the web UI; a path without a file name is the index page.

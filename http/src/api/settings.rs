@@ -23,6 +23,8 @@ pub struct ApiSettings {
     pub fingerprints: Option<Arc<FingerprintKey>>,
     /// How OTLP metrics are translated.
     pub otlp: otlp::Options,
+    /// The label that gets the database or bucket of an Influx write; empty for none.
+    pub influx_database_label: String,
     /// Whether samples keep the start timestamps that come with remote write 2.0 and OTLP.
     pub keeps_starts: bool,
     /// Entries of `M3-Metric-Stats` unless the request says otherwise.
@@ -47,6 +49,7 @@ impl Default for ApiSettings {
             budget: Budget::new(0),
             fingerprints: None,
             otlp: otlp::Options::default(),
+            influx_database_label: String::new(),
             keeps_starts: false,
             metric_stats_max: METRIC_STATS_MAX,
             labels_need_range: false,

@@ -102,11 +102,12 @@ pub(super) fn filtered(
 
 /// Reports dropped samples in a header, if there are any.
 pub fn push_dropped(response: &mut Response, dropped: DroppedSamples) {
-    let DroppedSamples { deduplicated, relabeled, discarded } = dropped;
-    if dropped.total() > 0 {
+    let DroppedSamples { deduplicated, relabeled, discarded, hidden, unaggregated } = dropped;
+    if dropped != DroppedSamples::default() {
         let mut counts = format!("deduplicated={deduplicated}, relabeled={relabeled}");
-        if discarded > 0 {
-            counts.push_str(&format!(", discarded={discarded}"));
+        let more = [("discarded", discarded), ("hidden", hidden), ("unaggregated", unaggregated)];
+        for (name, count) in more.into_iter().filter(|(_, count)| *count > 0) {
+            counts.push_str(&format!(", {name}={count}"));
         }
         response.push_header("M3-Samples-Dropped", counts);
     }

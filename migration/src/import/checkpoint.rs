@@ -68,6 +68,8 @@ impl Checkpoint {
             deduplicated: number("deduplicated")?,
             relabeled: number("relabeled")?,
             discarded: number("discarded").unwrap_or_default(),
+            hidden: number("hidden").unwrap_or_default(),
+            unaggregated: number("unaggregated").unwrap_or_default(),
         };
         Some(Position { part, samples: number("samples")?, counts })
     }
@@ -87,6 +89,8 @@ impl Checkpoint {
             "deduplicated": counts.deduplicated,
             "relabeled": counts.relabeled,
             "discarded": counts.discarded,
+            "hidden": counts.hidden,
+            "unaggregated": counts.unaggregated,
             "reason": counts.rejected.last,
         });
 

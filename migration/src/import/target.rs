@@ -196,13 +196,23 @@ impl Target {
             }
         };
 
-        let names = ["deduplicated=", "relabeled=", "discarded="];
-        let [deduplicated, relabeled, discarded] = names.map(|name| {
+        let names = ["deduplicated=", "relabeled=", "discarded=", "hidden=", "unaggregated="];
+        let [deduplicated, relabeled, discarded, hidden, unaggregated] = names.map(|name| {
             let mut counts = dropped.split(", ");
             counts.find_map(|count| count.strip_prefix(name)?.parse().ok()).unwrap_or(0)
         });
-        let stored = samples.saturating_sub(rejected.count + deduplicated + relabeled + discarded);
-        Ok(Counts { read: samples, stored, rejected, deduplicated, relabeled, discarded })
+        let unstored = rejected.count + deduplicated + relabeled + discarded + hidden;
+        let stored = samples.saturating_sub(unstored);
+        Ok(Counts {
+            read: samples,
+            stored,
+            rejected,
+            deduplicated,
+            relabeled,
+            discarded,
+            hidden,
+            unaggregated,
+        })
     }
 }
 

@@ -32,6 +32,8 @@ pub(super) struct Meta {
     pub(super) has_tombstones: bool,
     pub(super) is_deletable: bool,
     pub(super) is_downsampled: bool,
+    /// Whether it has only some of the samples of its time: late ones, or those of ended series.
+    pub(super) is_partial: bool,
     /// Changes with the file.
     pub(super) checksum: u32,
 }
@@ -97,6 +99,9 @@ impl Meta {
             has_tombstones: json["stats"]["numTombstones"].as_u64().is_some_and(|count| count > 0),
             is_deletable: compaction["deletable"] == true,
             is_downsampled: resolution > 0,
+            is_partial: list("hints")
+                .filter_map(Value::as_str)
+                .any(|hint| hint.starts_with("from-")),
             checksum,
         })
     }

@@ -193,3 +193,23 @@ fn a_series_without_a_label_is_not_merged_silently_with_one_that_has_it() {
     assert_contains(&import("--label").1, &["would merge it with another series"]);
     assert_contains(&import("--external-label").1, &["warning: --external-label merges"]);
 }
+
+#[test]
+fn samples_that_a_rule_hides_at_once_are_not_reported_as_stored() {
+    let rules = "retentionRules: [{selector: 'a{n=\"0\"}', keep: 7d}]";
+    let node = crate::limits::start_with(rules, &["--cores", "0"]);
+    wait_until("the rule is in force", || node.metric("m3ring_retention_change_pending") == 0.0);
+    let samples = [30, 20, 1, 0].map(|days| (now_ms() - days * DAY_MS, 1.0));
+    save(&node, "a", 2, &samples);
+
+    // The second time the series are known.
+    for _ in 0..2 {
+        let (code, text) = run(&node, &["import", "jsonl", "a"]);
+        assert_contains(&text, &["8 samples read, 6 stored, 0 rejected", "2 hidden at once"]);
+        assert_eq!((code, total(&node, "count", "a")), (Some(1), 6.0));
+    }
+
+    let body = std::fs::read(node.dir().path().join("a")).unwrap();
+    let response = node.client().send("POST", "/api/v1/import", &[], &body).expect(400);
+    assert_contains(&response.text(), &["2 samples are hidden at once", "other 6 samples"]);
+}

@@ -26,8 +26,8 @@ pub struct Sender {
 /// What was removed from a batch.
 #[derive(Debug, Default)]
 pub struct Removed {
-    /// Of an import: the samples that stay in the batch, and that downsampling rules will discard.
-    pub discarded: u64,
+    /// Of an import: what rules make of the samples that stay in the batch.
+    pub imported: crate::write::Imported,
     /// Samples of a replica that is not elected for their time.
     pub not_elected: u64,
     /// Samples of no HA pair, which are not removed for that.

@@ -3,13 +3,13 @@
 use super::table::ExportKind;
 use super::{Api, calls};
 use crate::api::options::{self, LimitParam};
-use crate::api::{ApiError, Call, ExportCall, ExportFormat, duration, time};
+use crate::api::{ApiError, Call, ExportCall, ExportFormat, duration, narrowing, time};
 use crate::message::Request;
 use crate::reply::export::LINE_SAMPLES_MAX;
 use m3_formats::export::csv::CsvWriter;
+use m3_metric::Timestamp;
 use m3_metric::quote::quote;
 use m3_metric::time::{NS_PER_MS, TIME_MS_MAX, TIME_MS_MIN};
-use m3_metric::{MatchOp, Matcher, Timestamp};
 
 /// What completes a date or a time that lacks its last parts.
 const FIRST_TIME: &str = "0000-01-01T00:00:00";
@@ -22,12 +22,15 @@ impl Api {
         now: Timestamp,
     ) -> Result<Call, ApiError> {
         // A proxy may restrict a client by parameters in the URL, which a form must not widen.
-        let of_url = texts(request, &["extra_filters", "extra_filters[]"])?;
-        let mut options = self.query_options(request, None, LimitParam::Fetch)?;
-        let filters = match of_url.is_empty() {
-            true => texts(request, &["extra_filters", "extra_filters[]"])?,
-            false => of_url,
-        };
+        let of_url = request.query.take(&narrowing::FILTERS);
+        self.read_form(request)?;
+        let of_form = request.query.take(&narrowing::FILTERS);
+        let filters = if of_url.is_empty() { of_form } else { of_url };
+        let checked =
+            |(name, text): (String, String)| calls::check_length(&name, &text).map(|()| text);
+        let filters = filters.into_iter().map(checked).collect::<Result<Vec<_>, _>>()?;
+
+        let options = self.fetch_options(request, None, LimitParam::Fetch)?;
         let selectors = texts(request, &["match[]", "match"])?;
         if selectors.is_empty() {
             return Err(ApiError::bad_data("no match[] parameter provided"));
@@ -35,15 +38,6 @@ impl Api {
         if selectors.len().saturating_mul(filters.len().max(1)) > calls::SELECTORS_MAX {
             let why = format!("at most {} selectors times filters", calls::SELECTORS_MAX);
             return Err(ApiError::bad_parameter("match[]", &why));
-        }
-
-        for label in texts(request, &["extra_label"])? {
-            let (name, value) = label.split_once('=').ok_or_else(|| {
-                let why = format!("{} is not name=value", quote(&label));
-                ApiError::bad_parameter("extra_label", &why)
-            })?;
-            let restriction = options.caller.restriction.get_or_insert_default();
-            restriction.matchers.push(Matcher::new(MatchOp::Equal, name, value));
         }
 
         let start_ms = time_param(request, "start", now)?.unwrap_or(TIME_MS_MIN);

@@ -43,6 +43,8 @@ pub(super) const FETCH: Params = &[
     param("rangeLimit", "string", "The longest range. Or the header M3-Limit-Max-Range."),
     param("requireExhaustive", "boolean", "Fail instead of truncating a result at a limit."),
     param("requireNoWait", "boolean", "Fail if the read has to wait."),
+    param("extra_label", "string", "A label that the series must have, as name=value."),
+    param("extra_filters[]", "string", "A selector that the series must match."),
 ];
 pub(super) const SEARCH: Params = &[
     param("search[]", "string", "A search term; may be given several times."),

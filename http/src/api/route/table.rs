@@ -568,7 +568,7 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
             &[RELABEL, MATCH],
         ),
         StatusEndpoint::RetentionDryRun => {
-            all_tenants("admin", "Shows what the retention rules in the body would hide.", &[])
+            all_tenants("admin", "Shows what the configuration in the body would hide.", &[])
         }
         StatusEndpoint::RetentionForce => {
             all_tenants("admin", "Confirms a change of retention that hides most data.", &[])

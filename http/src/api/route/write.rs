@@ -7,11 +7,12 @@ use crate::api::inflate::encoding_of;
 use crate::api::options::{metric_type, write_options};
 use crate::api::{AdminRoute, ApiError, Call, ErrorKind, Reply, WriteCall};
 use crate::ingest::{negotiate, tag_map::TagMap};
-use crate::message::{Method, Request};
+use crate::message::{Method, Params, Request};
 use crate::reply::{Family, JSON, ReplyFormat};
 use m3_formats::influx::Precision;
 use m3_formats::{Encoding, Format, json_write, prometheus_text};
 use m3_metric::Timestamp;
+use m3_metric::quote::quote;
 
 /// The response format of a write whose body has not arrived; `None` for other requests. Clients
 /// treat a 4xx as final, so a write must not get one for a temporary failure.
@@ -74,13 +75,30 @@ impl Api {
         write(Format::Json, Encoding::Identity, request, now)
     }
 
-    pub(super) fn influx_write(request: &Request, now: Timestamp) -> Result<Call, ApiError> {
+    pub(super) fn influx_write(
+        &self,
+        request: &mut Request,
+        now: Timestamp,
+    ) -> Result<Call, ApiError> {
         if request.body.is_empty() {
             return Err(ApiError::bad_data("empty request body"));
         }
         let precision = request.query.get("precision").unwrap_or_default();
         let precision = Precision::parse(precision)?;
-        write(Format::Influx(precision), encoding_of(&request.headers)?, request, now)
+
+        let named = |key| Some((key, request.query.filled(key)?.to_owned()));
+        let mut database = named("db").or_else(|| named("bucket"));
+        let label = &self.settings.influx_database_label;
+        if let Some((_, name)) = database.take_if(|_| !label.is_empty()) {
+            let mut first = Params::default();
+            first.push("extra_label".to_owned(), format!("{label}={name}"));
+            request.query.prepend(first);
+        }
+
+        let call =
+            write_call(Format::Influx(precision), encoding_of(&request.headers)?, request, now)?;
+        let database = database.map(|(key, name)| format!("{key}={}", quote(&name)));
+        Ok(Call::Write(Box::new(WriteCall { database, ..call })))
     }
 
     /// Handles the two InfluxQL statements that Influx clients send before they write.
@@ -214,13 +232,22 @@ fn time_of(request: &Request, now: Timestamp) -> Result<Timestamp, ApiError> {
     })
 }
 
-/// A write with the options that all formats share.
 fn write(
     format: Format,
     encoding: Encoding,
     request: &Request,
     now: Timestamp,
 ) -> Result<Call, ApiError> {
+    Ok(Call::Write(Box::new(write_call(format, encoding, request, now)?)))
+}
+
+/// A write with the options that all formats share.
+fn write_call(
+    format: Format,
+    encoding: Encoding,
+    request: &Request,
+    now: Timestamp,
+) -> Result<WriteCall, ApiError> {
     let options = write_options(request)?;
     let mut map = TagMap::of(&request.headers, &request.query)?;
     if let Some(user) = &request.user {
@@ -228,6 +255,5 @@ fn write(
     }
     let metric_type = metric_type(request)?;
     let user = request.user.clone();
-    let call = WriteCall { format, encoding, now, map, user, metric_type, options };
-    Ok(Call::Write(Box::new(call)))
+    Ok(WriteCall { format, encoding, now, map, user, metric_type, database: None, options })
 }

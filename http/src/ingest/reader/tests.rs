@@ -12,6 +12,7 @@ const NOW: Timestamp = Timestamp(1_700_000_000_987_654_321);
 
 fn call(format: Format) -> WriteCall {
     WriteCall {
+        database: None,
         format,
         encoding: Encoding::Identity,
         now: NOW,

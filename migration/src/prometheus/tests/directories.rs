@@ -108,6 +108,13 @@ fn samples_in_the_wal_are_pointed_out() {
     assert!(warning.contains("only in the WAL") && warning.contains("tsdb/snapshot"), "{warning}");
     assert!(warnings(0..=1).is_empty(), "the block has all that is wanted");
 
+    let later = write_one(dir.path(), &[("n", "ended")], &[9], 1.0);
+    assert!(warnings(0..=5).is_empty());
+    for hint in ["from-stale-series", "from-out-of-order"] {
+        edit_meta(&later, |meta| meta["compaction"]["hints"] = json!([hint]));
+        assert_eq!(warnings(0..=5).len(), 1, "the WAL has other samples of a block {hint}");
+    }
+
     fs::create_dir(dir.path().join("wbl")).unwrap();
     fs::write(dir.path().join("wbl/00000000"), "a record").unwrap();
     let [warning] = &warnings(0..=1)[..] else { panic!("one warning") };
