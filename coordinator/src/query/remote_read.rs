@@ -7,10 +7,11 @@ use crate::fan_out::RequestLimits;
 use crate::fetch::{ReadContext, ReadKind};
 use crate::read::owners::Owners;
 use crate::remote::fan_out::SiteFanOut;
-use crate::remote::merge::{DetailedSeries, merge};
+use crate::remote::merge::{DetailedSeries, RANGE_MIN_MS, merge, retain};
 use crate::remote::{SeriesQuery, details};
 use crate::request::{FetchOptions, Limited, Notes, ReadOutput, ReadRequest, Selection};
 use crate::usage::names_of_series;
+use m3_dbnode::read_range::range_ns;
 use m3_dbnode::request::{METRIC_NAMES_MAX, QueryRead, ReadSeries};
 use m3_io::time;
 use m3_metric::fetch::{FetchStats, MetricStats};
@@ -22,6 +23,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The series of one selector to read.
+#[derive(Clone)]
 pub(super) struct RawRead {
     pub query: SeriesQuery,
     /// What a query needs besides the samples of the range.
@@ -36,6 +38,25 @@ impl RawRead {
         let mut query = self.query.clone();
         query.matchers.push(details::marker(self.for_query));
         query
+    }
+
+    /// The read with an earlier start, if its range is too short to merge the series of sites.
+    fn extended(&self) -> Self {
+        let mut read = self.clone();
+        let SeriesQuery { start_ms, end_ms, .. } = &mut read.query;
+        *start_ms = end_ms.saturating_sub(RANGE_MIN_MS).min(*start_ms);
+        if let Some(for_query) = &mut read.for_query {
+            for_query.reach.range_ns.0 = range_ns(*start_ms, *end_ms).0;
+        }
+        read
+    }
+
+    /// Drops the samples that only the [extended](Self::extended) read has. Returns whether any
+    /// are left.
+    fn trim(&self, DetailedSeries { series, details }: &mut DetailedSeries) -> bool {
+        let (from_ms, _) = details::times_of(&self.query, details);
+        retain(series, |ms| ms >= from_ms);
+        !(series.points.is_empty() && series.histograms.is_empty())
     }
 }
 
@@ -127,9 +148,12 @@ impl QueryEngine {
         context: &ReadContext<'_>,
     ) -> Result<RawOutput, CoordinatorError> {
         let Some(sites) = sites else { return self.read_local(reads, None, context).await };
-        let queries: Vec<_> = reads.iter().map(RawRead::for_site).collect();
+        let extend =
+            |read: &RawRead| if sites.is_disjoint() { read.clone() } else { read.extended() };
+        let extended: Vec<_> = reads.iter().map(extend).collect();
+        let queries: Vec<_> = extended.iter().map(RawRead::for_site).collect();
         let gathered = Box::pin(sites.gather(
-            async |part| self.read_local(reads, part, context).await,
+            async |part| self.read_local(&extended, part, context).await,
             async |asked| sites.read(asked, &queries).await,
         ));
         let gathered = gathered.await?;
@@ -147,7 +171,7 @@ impl QueryEngine {
         }
 
         let mut different = None;
-        for (all, read) in found.iter_mut().zip(reads) {
+        for ((all, read), extended) in found.iter_mut().zip(reads).zip(&extended) {
             let mut turn = self.node.turns().begin_for(context.memory.owner()).await;
             // The sort is stable, so the sources of a series stay in their order.
             turn.run(sort(all)).await;
@@ -161,6 +185,15 @@ impl QueryEngine {
                     None => all.push(one),
                 }
                 turn.next_if_over().await;
+            }
+
+            if extended.query.start_ms < read.query.start_ms {
+                for mut one in std::mem::take(all) {
+                    if read.trim(&mut one) {
+                        all.push(one);
+                    }
+                    turn.next_if_over().await;
+                }
             }
         }
 

@@ -13,6 +13,9 @@ use std::ops::RangeInclusive;
 /// The shortest and the longest scrape interval that is assumed of a series, in milliseconds.
 const INTERVAL_MIN_MS: i64 = 500;
 const INTERVAL_MAX_MS: i64 = 120_000;
+/// The shortest range that is merged. With one sample of each site, two scrapes of a target look
+/// like one scrape that has moved to another site.
+pub(crate) const RANGE_MIN_MS: i64 = 2 * INTERVAL_MAX_MS;
 
 /// A series as queries need it.
 #[derive(Debug, Default)]

@@ -157,6 +157,27 @@ fn of_different_counters_with_equal_labels_one_counts_with_a_warning() {
 }
 
 #[test]
+fn a_short_range_counts_two_scrapes_once_and_a_moved_scrape_whole() {
+    let eu = Site::started(&json!({}));
+    let us = Site::started(&with_remotes(&[remote("eu", eu.addr, &json!({}))]));
+    let end_ms = now_ms();
+    let write = |site: &Site, name, seconds_ago: Vec<i64>, value: f64| {
+        let samples = Vec::from_iter(seconds_ago.iter().rev().map(|s| (end_ms - 1000 * s, value)));
+        site.client().remote_write(&write_body(&[(&[("__name__", name)], &samples)])).expect(200);
+    };
+    write(&us, "twice", (50..600).step_by(60).collect(), 100.0);
+    write(&eu, "twice", (20..600).step_by(60).collect(), 7.0);
+    write(&us, "moved", (50..600).step_by(30).collect(), 100.0);
+    write(&eu, "moved", vec![20], 7.0);
+
+    let result = |query: &str| us.client().instant(query, end_ms)["data"]["result"].take();
+    assert_eq!(result("sum_over_time(twice[1m])")[0]["value"][1], "100");
+    assert_eq!(result("sum_over_time(moved[1m])")[0]["value"][1], "107");
+    assert_eq!(result("twice[1m]")[0]["values"].as_array().unwrap().len(), 1);
+    assert_eq!(result("twice[30s]"), json!([]), "as at the local site alone");
+}
+
+#[test]
 fn a_remote_that_reads_only_its_own_remotes_says_so() {
     let leaf = Site::started(&json!({}));
     let only_remotes = json!({ "coordinator": { "filter": { "read": "remote_only" } } });
