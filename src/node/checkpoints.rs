@@ -84,8 +84,13 @@ impl Checkpoints {
     }
 
     /// Notes that the loss which `seen` showed is recorded, so that it is not reported again.
+    ///
+    /// The checkpoints of other nodes are forgotten. They were rolled back too, and may be of disks
+    /// that those nodes have replaced since.
     pub(super) fn accept(&self, seen: Checkpoint) {
-        let own = &mut self.saved.borrow_mut().own;
+        let Saved { own, others } = &mut *self.saved.borrow_mut();
+        others.clear();
+
         match own.last_mut().filter(|run| run.incarnation == seen.incarnation) {
             // A virtual machine was rolled back together with its memory.
             Some(run) => run.count = run.count.max(seen.count),

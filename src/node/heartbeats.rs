@@ -179,19 +179,23 @@ impl Core {
         heartbeats: &Heartbeats,
     ) -> Result<MetadataVersion, RpcError> {
         let before = heartbeats.change(node, |peer| *peer);
-        let seen = control_plane.checkpoints().and_then(|all| all.of(node));
-
-        let request = HeartbeatRequest {
-            has: before.received,
-            is_brief: true,
-            seen,
-            ..HeartbeatRequest::default()
+        let seen = || control_plane.checkpoints().and_then(|all| all.of(node));
+        let exchange = async |seen| {
+            let has = before.received;
+            let request = HeartbeatRequest { has, is_brief: true, seen, families: None };
+            let NodeResponse { result, trip, .. } = others.call(node, request).await;
+            let response = result?;
+            let checked = control_plane.check_checkpoint(response.seen, node, Some(&self.port));
+            checked.await.map_err(RpcError::handler)?;
+            Ok::<_, RpcError>((response, trip))
         };
 
-        let NodeResponse { result, trip, .. } = others.call(node, request).await;
-        let response = result?;
-        let checked = control_plane.check_checkpoint(response.seen, node, Some(&self.port)).await;
-        checked.map_err(RpcError::handler)?;
+        // What this node has seen of the other is outdated if its own directory was rolled back.
+        if before.responded.is_none() && seen().is_some() {
+            exchange(None).await?;
+        }
+
+        let (response, trip) = exchange(seen()).await?;
         if let Some((checkpoints, theirs)) = control_plane.checkpoints().zip(response.checkpoint) {
             checkpoints.set(node, theirs);
         }

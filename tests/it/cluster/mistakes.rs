@@ -140,3 +140,44 @@ fn a_disk_that_was_rolled_back_is_not_read() {
     [0, 2].into_iter().for_each(|at| three.kill(at));
     assert_eq!(mean(&three, 1, "one", "after", now), 7.0);
 }
+
+#[test]
+fn a_disk_that_was_rolled_back_reports_no_loss_of_a_peer_with_a_newer_disk() {
+    let Some(mut three) = TestCluster::start(3) else { return };
+    let [data, snapshot] = ["data", "snapshot"].map(|name| three.specs[1].dir.path().join(name));
+    let now = now_ms();
+    write(&three, 0, "kept", now, 7.0);
+
+    // The file of checkpoints names a node by the length and the text of its id.
+    let wait_until_seen = |three: &TestCluster, at: usize, id: u8| {
+        let path = three.specs[at].dir.path().join("data/replica/checkpoints-0000");
+        let read = || std::fs::read(&path).unwrap_or_default();
+        wait_until("a checkpoint is saved", || read().windows(2).any(|bytes| bytes == [1, id]));
+    };
+    wait_until_seen(&three, 1, b'a');
+    three.kill(1);
+    assert!(Command::new("cp").arg("-a").args([&data, &snapshot]).status().unwrap().success());
+
+    // The new disk of a learns of its last run only, and the snapshot has the one before.
+    three.revive(1);
+    three.restart(&[0]);
+    three.wait_until_linked();
+    three.kill(0);
+    three.specs[0].wipe();
+    three.revive(0);
+    three.wait_until_ready(0);
+    wait_until_seen(&three, 0, b'b');
+
+    let losses =
+        |three: &TestCluster, at| three.node(at).stderr().matches("was rolled back").count();
+    three.kill(1);
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&snapshot, &data).unwrap();
+    three.revive(1);
+    wait_until("b finds its loss", || losses(&three, 1) > 0);
+    three.wait_until_ready(1);
+    three.wait_until_linked();
+
+    assert_eq!(losses(&three, 0), 0, "{}", three.node(0).stderr());
+    assert_eq!(mean(&three, 0, "all", "kept", now), 7.0);
+}

@@ -286,9 +286,6 @@ impl Run<'_> {
             self.delete().await;
             if self.sim.chance(300) {
                 self.sim.lose_disk(&node);
-                // An older copy of a peer names a run that this disk lacks, so restoring it would
-                // look like the loss of two replicas.
-                self.saved = None;
             }
         }
         self.start_with(&self.model.rules).await;
