@@ -6,7 +6,7 @@
 //!
 //! Always holds: a connection is reused only after its response was read to the end. Dropping a
 //! request or a response before that closes the connection, which cancels the server's work. There
-//! is no task and no timer.
+//! is no timer, and a task only for a tunnel through a proxy with TLS.
 
 mod url;
 
@@ -104,7 +104,7 @@ impl Client {
     }
 
     /// Sends a request and reads the head of its response. A new connection must be established
-    /// within `connect_timeout`, and uses `tls` if the URL is `https`.
+    /// within `connect_timeout`, and uses `tls` if the URL or the proxy's is `https`.
     pub async fn send(
         &self,
         request: ClientRequest<'_>,
@@ -121,7 +121,7 @@ impl Client {
             }
         }
 
-        let stream = self.connect(tls.filter(|_| self.url.is_tls), connect_timeout).await?;
+        let stream = self.connect(tls, connect_timeout).await?;
         self.exchange(stream, self.encode(request)).await
     }
 
@@ -134,10 +134,9 @@ impl Client {
         let deadline = time::now().plus(within);
         let to = self.url.address();
         let mut rotation = self.rotation.take();
-        let connected = match &self.proxy {
-            None => rotation.connect(to, tls, within).await,
-            Some(proxy) => rotation.connect(proxy.url.address(), None, within).await,
-        };
+        let first = self.proxy.as_ref().map_or(&self.url, |proxy| &proxy.url);
+        let connected =
+            rotation.connect(first.address(), tls.filter(|_| first.is_tls), within).await;
         self.rotation.replace(rotation);
         let stream = connected.map_err(ClientError::Connect)?;
         let Some(proxy) = self.proxy.as_ref().filter(|_| self.url.is_tls) else {
@@ -152,6 +151,8 @@ impl Client {
         if !(200..300).contains(&status) {
             return Err(ClientError::Proxy { proxy: proxy.url.to_string(), status });
         }
+
+        let stream = stream.into_plain().map_err(ClientError::Connect)?;
         secure(&stream, to, tls, deadline).await.map_err(ClientError::Connect)?;
         Ok(stream)
     }

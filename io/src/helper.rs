@@ -21,11 +21,13 @@ use crate::oneshot::{PendingReply, oneshot};
 
 mod presence;
 mod private;
+mod runner;
 #[cfg(test)]
 mod tests;
 
 pub use presence::{ReadLock, has_exited, is_unlocked, pid_scope};
 pub use private::{create_dirs, create_top_dir, ensure_file};
+pub use runner::{Items, Runner};
 
 /// Bytes after which what was written is synced.
 const SYNCED_EVERY: u64 = 8 << 20;

@@ -1,4 +1,4 @@
-//! The blocking HTTP client: for S3-compatible storage and its credentials, and for commands.
+//! The blocking HTTP client: for the credentials of S3, and for commands.
 
 use crate::Env;
 use crate::error::RequestError;

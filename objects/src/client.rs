@@ -1,15 +1,18 @@
-//! The S3 client of a core. It shares settings, credentials and the storage's clock with the
-//! [`Bucket`] of the node, and has connections of its own.
+//! The S3 client. Each core has one, and so does a backup. They share settings, credentials and the
+//! storage's clock through a [`Bucket`], and have connections of their own.
 //!
 //! Requests are signed by the storage's clock, so a wrong local one does not matter. A request that
 //! has failed may still take effect later.
 
+mod blocking;
+mod download;
 mod exchange;
 mod multipart;
 mod stats;
 mod throttle;
 
 pub use crate::s3::{Listed, Operation};
+pub use blocking::{BlockingClient, BlockingUpload};
 pub use multipart::{Multipart, UnfinishedUpload};
 pub use stats::{OperationStats, RequestStats};
 
@@ -60,7 +63,9 @@ pub enum Urgency {
 pub struct Client {
     bucket: Arc<Bucket>,
     http: HttpClient,
-    tls: Option<Connector>,
+    tls: Connector,
+    /// For the requests that no query waits for.
+    patience: Patience,
     /// The credentials, and when to ask for newer ones.
     credentials: RefCell<Option<(Credentials, i64)>>,
     /// Held while credentials are fetched, which takes a thread that reads files too.
@@ -75,16 +80,13 @@ pub struct Client {
 impl Client {
     /// A client that has at most `reads_max` reads of ranges in flight.
     pub fn new(bucket: Arc<Bucket>, reads_max: usize) -> Result<Self, AwsConfigError> {
-        let origin = bucket.location.actions.base_url().origin().ascii_serialization();
+        let origin = bucket.endpoint();
         let url: Url = origin.parse().map_err(|_| AwsConfigError::BadEndpoint(origin.clone()))?;
-        if url.is_tls && bucket.tls.is_none() {
-            return Err(AwsConfigError::NoAuthorities(origin));
-        }
-
         let proxy = bucket.proxy.as_ref().map(proxy_of).transpose()?;
         Ok(Self {
             http: HttpClient::new(url, proxy).with_idle_connections(reads_max + HEDGES_MAX),
-            tls: bucket.tls.as_ref().map(|tls| tls.for_cores()),
+            tls: bucket.tls.for_cores(),
+            patience: Patience::BACKGROUND,
             credentials: RefCell::default(),
             fetching: Semaphore::new(1),
             reads: Semaphore::new(reads_max),
@@ -127,7 +129,7 @@ impl Client {
             Request { range: Some(range), ..Request::get(&self.bucket.location, name, len) };
         let read =
             async |patience| self.send_with(patience, &request, |response| Ok(response.body)).await;
-        let Urgency::Query { deadline } = urgency else { return read(Patience::BACKGROUND).await };
+        let Urgency::Query { deadline } = urgency else { return read(self.patience).await };
 
         let _turn = self.reads.acquire(1).await;
         let transfer = Duration::from_nanos(len * HEDGE_NANOS_PER_BYTE);
@@ -191,14 +193,11 @@ impl Client {
 }
 
 fn proxy_of(proxy: &ureq::Proxy) -> Result<Proxy, AwsConfigError> {
-    if proxy.protocol() != ProxyProtocol::Http {
-        return Err(AwsConfigError::ProxyWithTls);
-    }
-
+    let scheme = if proxy.protocol() == ProxyProtocol::Https { "https" } else { "http" };
     let login =
         proxy.username().map(|name| format!("{name}:{}@", proxy.password().unwrap_or_default()));
     let address = format!("{}:{}", proxy.host(), proxy.port());
-    let url: Url = format!("http://{}{address}", login.unwrap_or_default())
+    let url: Url = format!("{scheme}://{}{address}", login.unwrap_or_default())
         .parse()
         .map_err(|_| AwsConfigError::BadEndpoint(address))?;
     let basic = |login: &String| format!("Basic {}", BASE64_STANDARD.encode(login));

@@ -72,13 +72,6 @@ pub enum AwsConfigError {
          in https://s3.example.com:9000"
     )]
     BadBucketUrl { endpoint: String, bucket: String },
-    #[error(
-        "this machine has no trusted certificates to verify {0} with: install ca-certificates, or \
-         set AWS_CA_BUNDLE"
-    )]
-    NoAuthorities(String),
-    #[error("the bucket cannot be reached through a proxy with TLS: write it as http://HOST:PORT")]
-    ProxyWithTls,
     /// The message does not repeat the value, which may contain a password.
     #[error(
         "{variable} names no HTTP proxy: write it as http://HOST:PORT, or add {host} to NO_PROXY"

@@ -1,11 +1,11 @@
 //! A client of S3-compatible object storage, and the HTTP client below it, which the commands use
 //! for other servers too.
 //!
-//! Suggested reading order: `s3` (the API's requests), `bucket` and `upload` (sent by helper
-//! threads), `client` (sent by cores), `request` (retries and failures), `aws` (settings and
-//! credentials), `agent`, `proxy` and `tls` (connections).
+//! Suggested reading order: `s3` (the API's requests), `bucket` (where they go), `client` (how they
+//! are sent), `request` (failures), `aws` (settings and credentials), `agent`, `proxy` and `tls`
+//! (connections of blocking threads).
 //!
-//! Invariants: only `client` and `s3` never block. No message has a secret.
+//! Invariants: only `Client` and `s3` never block. No message has a secret.
 
 mod agent;
 mod aws;
@@ -16,7 +16,6 @@ mod proxy;
 mod request;
 mod s3;
 mod tls;
-mod upload;
 
 pub use agent::{SILENCE_MAX, agent, agent_for};
 pub use bucket::Bucket;
@@ -24,7 +23,6 @@ pub use error::{AwsConfigError, FailureCause, RequestError};
 pub use proxy::proxy_variable;
 pub use request::tls_error;
 pub use s3::S3_SCHEME;
-pub use upload::Upload;
 
 /// Looks up variables of the environment.
 pub type Env<'a> = &'a dyn Fn(&str) -> Option<String>;

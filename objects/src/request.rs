@@ -4,13 +4,12 @@
 use crate::error::{FailureCause, RequestError};
 use m3_io::{helper, time};
 use m3_metric::Timestamp;
+use std::fmt;
 use std::time::Duration;
 use ureq::http::{HeaderMap, Request, Response};
 use ureq::{Agent, Body};
 
-/// How often a request to the storage is retried, each time after twice the pause before.
-pub(crate) const RETRIES: u32 = 7;
-pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Bytes of a response that is read as a text.
 pub(crate) const TEXT_BYTES_MAX: u64 = 16 << 20;
@@ -26,6 +25,8 @@ pub(crate) struct Failure {
     pub(crate) why: String,
     /// Whether the server is up, and asks for fewer requests.
     pub(crate) is_throttled: bool,
+    /// Whether the server may have rejected the key. Each storage has codes of its own for that.
+    pub(crate) is_denied: bool,
 }
 
 impl Failure {
@@ -36,6 +37,7 @@ impl Failure {
             cause: FailureCause::Transient,
             why: error.to_string(),
             is_throttled: false,
+            is_denied: false,
         }
     }
 
@@ -54,17 +56,32 @@ impl Failure {
         let summary = if text.is_empty() { summary } else { format!("{summary}, {text}") };
         let advice = advice(cause, &code, &message, headers);
         let is_throttled = is_throttled(status, &code, &message);
-        Self { code, cause, why: format!("the server responds {summary}{advice}"), is_throttled }
+        let is_denied = [401, 403].contains(&status) || code == "InvalidArgument";
+        let why = format!("the server responds {summary}{advice}");
+        Self { code, cause, why, is_throttled, is_denied }
     }
 
     fn of_transport(error: &ureq::Error) -> Self {
         if !matches!(tls_error(error), Some(rustls::Error::InvalidCertificate(_))) {
             return Self::transient(error);
         }
+        Self::untrusted(error)
+    }
+
+    /// The failure of a connection whose server has a certificate that is not accepted.
+    pub(crate) fn untrusted(error: &impl fmt::Display) -> Self {
         Self::permanent(&format!(
             "{error}. If a private authority has signed the server's certificate, set \
              AWS_CA_BUNDLE to a file with that authority's"
         ))
+    }
+
+    /// Adds the number of attempts to the message, if there were `retries`.
+    pub(crate) fn after(self, retries: u32) -> Self {
+        match retries {
+            0 => self,
+            _ => Self { why: format!("{} (tried {} times)", self.why, retries + 1), ..self },
+        }
     }
 
     pub(crate) fn into_error(self, wanted: &str) -> RequestError {
@@ -200,26 +217,26 @@ fn advice(cause: FailureCause, code: &str, message: &str, headers: &HeaderMap) -
     text.to_owned()
 }
 
+/// The pause before a retry, after so many earlier `retries`.
+pub(crate) fn pause(retries: u32) -> Duration {
+    PAUSE_MAX.min(PAUSE_MIN * 2_u32.saturating_pow(retries))
+}
+
 /// Calls `once` until it succeeds or fails permanently, with at most `retries` retries.
 pub(crate) fn with_retries<T>(
     wanted: &str,
     retries: u32,
     mut once: impl FnMut() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let mut pause = PAUSE_MIN;
-    for _ in 0..retries {
+    for retry in 0..retries {
         match once() {
             Err(failure) if failure.cause == FailureCause::Transient => {
                 tracing::info!(why = failure.why, "cannot {wanted} yet: retrying");
             }
             done => return done,
         }
-        helper::sleep(pause);
-        pause = (2 * pause).min(PAUSE_MAX);
+        helper::sleep(pause(retry));
     }
 
-    once().map_err(|failure| Failure {
-        why: format!("{} (tried {} times)", failure.why, retries + 1),
-        ..failure
-    })
+    once().map_err(|failure| failure.after(retries))
 }

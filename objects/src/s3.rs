@@ -1,5 +1,4 @@
-//! The requests of the S3 API and their responses. Helper threads and cores each have a client
-//! that sends them.
+//! The requests of the S3 API and their responses.
 //!
 //! Every upload carries its MD5, so that the storage rejects what was corrupted on the way; a
 //! bucket with Object Lock takes no upload without.
@@ -157,14 +156,14 @@ impl<'a> Request<'a> {
         headers
     }
 
-    /// The origin of its URL, and the rest with a signature of `now_ns` and of [`Self::headers`].
+    /// Its path and query, with a signature of `now_ns` and of [`Self::headers`].
     pub(crate) fn sign(
         &self,
         location: &Location,
         md5: Option<&str>,
         by: &Credentials,
         now_ns: i64,
-    ) -> (String, String) {
+    ) -> String {
         let actions = &location.actions;
         let url = match &self.key {
             Some(key) => actions.object_url(key),
@@ -184,8 +183,7 @@ impl<'a> Request<'a> {
             self.query.iter().map(|(name, value)| (*name, value.as_str())),
             self.headers(location, md5).into_iter(),
         );
-        let path = format!("{}?{}", url.path(), url.query().unwrap_or_default());
-        (url.origin().ascii_serialization(), path)
+        format!("{}?{}", url.path(), url.query().unwrap_or_default())
     }
 }
 

@@ -19,7 +19,8 @@ use m3_bucket::directory::{DOCUMENT_BYTES_MAX, RECORD_FILE, Record};
 use m3_io::driver::Driver;
 use m3_io::{blocking, runtime};
 use m3_metric::NamespaceId;
-use m3_objects::{Bucket, Env, FailureCause, RequestError};
+use m3_objects::client::BlockingClient;
+use m3_objects::{Env, FailureCause, RequestError};
 use m3_shard::block::{self, BlockName, ObjectId, ObjectRef, RandomId, stub};
 use m3_shard::volumes::BLOCKS_DIR;
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,29 +91,59 @@ pub(crate) struct Survey {
     pub(crate) lost: BTreeMap<ObjectId, String>,
 }
 
+/// How the commands that manage backups reach the buckets of their objects.
+#[derive(Clone, Copy)]
+pub struct BucketAccess<'a> {
+    pub env: Env<'a>,
+    /// The URL of the configured bucket, to which objects may have been moved. May be empty.
+    pub configured: &'a str,
+}
+
+impl BucketAccess<'_> {
+    /// The configured bucket if it has `store`, and otherwise the one that a backup has `recorded`.
+    pub(crate) fn open(
+        self,
+        recorded: &str,
+        store: Option<RandomId>,
+    ) -> Result<ObjectBucket, BackupError> {
+        if let Some(store) = store.filter(|_| !["", recorded].contains(&self.configured)) {
+            let bucket = ObjectBucket::open(self.configured, self.env)?;
+            if bucket.has_store(store)? {
+                return Ok(bucket);
+            }
+        }
+        ObjectBucket::open(recorded, self.env)
+    }
+}
+
 /// The bucket in which a node has its old blocks.
 #[derive(Debug)]
 pub(crate) struct ObjectBucket {
     pub(crate) url: String,
-    bucket: Bucket,
+    bucket: BlockingClient,
 }
 
 impl ObjectBucket {
     pub(crate) fn open(url: &str, env: Env<'_>) -> Result<Self, BackupError> {
         let parsed: BucketUrl = url.parse()?;
-        let bucket = Bucket::new(&parsed.name, &parsed.prefix, env);
+        let bucket = BlockingClient::new(&parsed.name, &parsed.prefix, env);
         Ok(Self { url: url.to_owned(), bucket: bucket.map_err(BackupError::Bucket)? })
     }
 
     fn write_claim(&self, keys: &[ClaimKey], claim: &Claim) -> Result<(), BackupError> {
         let bytes = claim.encode();
-        let write = |key: &ClaimKey| self.bucket.put(&key.to_string(), &bytes);
+        let write = |key: &ClaimKey| self.bucket.put(&key.to_string(), bytes.clone());
         keys.iter().try_for_each(write).map_err(BackupError::Bucket)
     }
 
     fn delete_claim(&self, keys: &[ClaimKey]) -> Result<(), BackupError> {
         let delete = |key: &ClaimKey| self.bucket.remove(&key.to_string());
         keys.iter().try_for_each(delete).map_err(BackupError::Bucket)
+    }
+
+    fn has_store(&self, store: RandomId) -> Result<bool, BackupError> {
+        let has = |folder| self.list(&format!("{store}/{folder}")).map(|all| !all.is_empty());
+        Ok(has("claims")? || has("objects")?)
     }
 
     /// The names and lengths of what is in `folder`.

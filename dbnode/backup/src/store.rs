@@ -140,7 +140,7 @@ impl Store {
     fn put(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
         match &self.kind {
             Kind::Dir(dir) => dir.put(name, bytes),
-            Kind::S3(s3) => s3.put(name, bytes),
+            Kind::S3(s3) => s3.put(name, bytes.to_vec()),
         }
     }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::tls::Connector;
+use super::tls::connector::{HandshakeError, is_untrusted};
 use super::{TcpStream, resolve};
 use crate::time::{self, Monotonic};
 
@@ -101,7 +102,8 @@ pub async fn secure(
 
     let host = to.rsplit_once(':').map_or(to, |(host, _)| host);
     let context = |error: io::Error| {
-        io::Error::new(error.kind(), format!("the TLS handshake with {to} failed: {error}"))
+        let why = format!("the TLS handshake with {to} failed: {error}");
+        io::Error::new(error.kind(), HandshakeError { why, is_untrusted: is_untrusted(&error) })
     };
     match time::timeout(left(deadline), tls.handshake(stream, host)).await {
         Ok(handshake_done) => handshake_done.map_err(context),

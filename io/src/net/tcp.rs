@@ -1,6 +1,7 @@
 //! TCP listeners and streams.
 
 mod detached;
+mod relay;
 mod secured;
 
 use std::cell::{Cell, OnceCell, RefCell};

@@ -139,7 +139,8 @@ impl<'a> Settings<'a> {
     pub(crate) fn route(&self, url: &str) -> Result<(Option<Client>, Option<Proxy>), RequestError> {
         let url = parse_url(url)?;
         let proxy = proxy_for(&url, &|name| self.var(name))?;
-        Ok((self.tls_for(&url)?, proxy))
+        let secured = proxy.as_ref().map(Proxy::uri).filter(|_| url.scheme_str() != Some("https"));
+        Ok((self.tls_for(secured.unwrap_or(&url))?, proxy))
     }
 
     /// A client for requests to `url`, through the proxy that is configured for it.

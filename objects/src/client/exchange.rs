@@ -1,10 +1,12 @@
-//! One request of a core to the storage: signed, bounded in time and size, and retried.
+//! One request to the storage: signed, bounded in time and size, and retried.
 
 use super::Client;
+use crate::agent::SILENCE_MAX;
 use crate::error::{FailureCause, RequestError};
-use crate::request::{ERROR_BYTES_MAX, Failure, PAUSE_MIN};
+use crate::request::{ERROR_BYTES_MAX, Failure, pause};
 use crate::s3::{Request, Response, content_md5};
-use m3_http::client::{ClientRequest, ClientResponse};
+use m3_http::client::{ClientError, ClientRequest, ClientResponse};
+use m3_io::net::tls::connector::is_untrusted;
 use m3_io::run_blocking;
 use m3_io::time::{self, Monotonic};
 use rusty_s3::{Credentials, Method};
@@ -14,6 +16,8 @@ use ureq::http::{HeaderMap, HeaderValue};
 
 /// The response headers that are used.
 const HEADERS: [&str; 3] = ["date", "etag", "x-amz-bucket-region"];
+/// The longest wait for a connection, which the addresses of the storage share.
+const CONNECT_MAX: Duration = Duration::from_secs(15);
 /// The time that each byte of a request's body may take: 100 kB/s.
 const SEND_NANOS_PER_BYTE: u64 = 10_000;
 /// A request that the storage rejects is signed again if the clocks differed by more than this.
@@ -24,9 +28,11 @@ const HASHED_ON_CORE_MAX: usize = 64 << 10;
 /// How long a request is tried.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
-    retries: u32,
+    pub(super) retries: u32,
     /// How long the storage may be silent.
-    silence_max: Duration,
+    pub(super) silence_max: Duration,
+    /// Whether each retry is logged, for a person who waits.
+    is_logged: bool,
     /// Until when a throttled request is retried. Without it, throttling counts against `retries`.
     deadline: Option<Monotonic>,
 }
@@ -36,11 +42,16 @@ impl Patience {
     pub(super) const QUERY: Self = Self::new(2, Duration::from_secs(4));
     /// Background work is repeated as a whole later.
     pub(super) const BACKGROUND: Self = Self::new(3, Duration::from_secs(15));
-    /// Some storages are silent while they join the parts of an upload.
-    pub(super) const COMPLETION: Self = Self::new(3, Duration::from_secs(300));
+    /// A backup or restore fails with its first request that does.
+    pub(super) const BACKUP: Self = Self { is_logged: true, ..Self::new(7, SILENCE_MAX) };
 
     const fn new(retries: u32, silence_max: Duration) -> Self {
-        Self { retries, silence_max, deadline: None }
+        Self { retries, silence_max, is_logged: false, deadline: None }
+    }
+
+    /// Some storages are silent while they join the parts of an upload.
+    pub(super) const fn for_completion(self) -> Self {
+        Self { silence_max: Duration::from_secs(300), ..self }
     }
 
     pub(super) const fn until(self, deadline: Option<Monotonic>) -> Self {
@@ -48,14 +59,22 @@ impl Patience {
     }
 }
 
+/// What one attempt at a request is signed with.
+#[derive(Clone, Copy)]
+pub(super) struct Signing<'a> {
+    /// Of the request's body.
+    md5: Option<&'a str>,
+    credentials: &'a Credentials,
+}
+
 impl Client {
-    /// Sends a request of background work and has `read` interpret its response, with retries.
+    /// Sends a request that no query waits for, with retries. `read` interprets its response.
     pub(super) async fn send<T>(
         &self,
         request: &Request<'_>,
         read: impl FnMut(Response) -> Result<T, Failure>,
     ) -> Result<T, RequestError> {
-        self.send_with(Patience::BACKGROUND, request, read).await
+        self.send_with(self.patience, request, read).await
     }
 
     pub(super) async fn send_with<T>(
@@ -63,6 +82,22 @@ impl Client {
         patience: Patience,
         request: &Request<'_>,
         mut read: impl FnMut(Response) -> Result<T, Failure>,
+    ) -> Result<T, RequestError> {
+        let attempt = async |signing: Signing<'_>| {
+            let begun = time::now();
+            let response = Box::pin(self.exchange(request, signing, patience)).await;
+            self.count(request, &response, time::now().since(begun));
+            response.and_then(&mut read)
+        };
+        self.with_retries(patience, request, attempt).await
+    }
+
+    /// Makes `attempt`s at a request until one succeeds or another would be futile.
+    pub(super) async fn with_retries<T>(
+        &self,
+        patience: Patience,
+        request: &Request<'_>,
+        mut attempt: impl AsyncFnMut(Signing<'_>) -> Result<T, Failure>,
     ) -> Result<T, RequestError> {
         let md5 = match request.body.as_deref() {
             Some(body) if body.len() > HASHED_ON_CORE_MAX => {
@@ -77,11 +112,8 @@ impl Client {
         loop {
             let credentials = self.current_credentials().await?;
             let ahead_ns = self.bucket.now_ns().saturating_sub(time::wall_ns());
-            let exchange = self.exchange(request, md5.as_deref(), &credentials, patience);
-            let begun = time::now();
-            let response = Box::pin(exchange).await;
-            self.count(request, &response, time::now().since(begun));
-            let failure = match response.and_then(&mut read) {
+            let signing = Signing { md5: md5.as_deref(), credentials: &credentials };
+            let failure = match attempt(signing).await {
                 Ok(done) => return Ok(done),
                 Err(failure) => self.explain(failure, credentials).await,
             };
@@ -100,9 +132,13 @@ impl Client {
                     > SKEW_MAX_NS;
             let is_transient = failure.cause == FailureCause::Transient || was_skewed;
             if !is_transient || retries == patience.retries {
-                return Err(failure.into_error(&request.wanted));
+                return Err(failure.after(retries).into_error(&request.wanted));
             }
-            time::sleep(PAUSE_MIN * (1 << retries)).await;
+
+            if patience.is_logged {
+                tracing::info!(why = failure.why, "cannot {} yet: retrying", request.wanted);
+            }
+            time::sleep(pause(retries)).await;
             retries += 1;
         }
     }
@@ -153,31 +189,46 @@ impl Client {
         }
     }
 
-    /// Sends the request once.
-    async fn exchange(
+    /// Sends the request once, with this header `Range`, and reads the head of its response.
+    pub(super) async fn begin(
         &self,
         request: &Request<'_>,
-        md5: Option<&str>,
-        credentials: &Credentials,
-        Patience { silence_max, .. }: Patience,
-    ) -> Result<Response, Failure> {
-        let range = request.range.as_ref().map(|of| format!("bytes={}-{}", of.start, of.end - 1));
+        range: Option<&str>,
+        Signing { md5, credentials }: Signing<'_>,
+        silence_max: Duration,
+    ) -> Result<ClientResponse<'_>, Failure> {
         let mut headers = request.headers(&self.bucket.location, md5);
-        let (_, path) = request.sign(&self.bucket.location, md5, credentials, self.bucket.now_ns());
-        headers.extend(range.as_deref().map(|range| ("range", range)));
+        let path = request.sign(&self.bucket.location, md5, credentials, self.bucket.now_ns());
+        headers.extend(range.map(|range| ("range", range)));
 
         let body = request.body.as_deref().unwrap_or_default();
         let method = request.method.to_str();
         let within = silence_max + Duration::from_nanos(body.len() as u64 * SEND_NANOS_PER_BYTE);
-        let begun = time::now();
         let sent = ClientRequest { method, path: &path, headers: &headers, body };
-        let response = self.http.send(sent, self.tls.as_ref(), silence_max);
+        let response = self.http.send(sent, Some(&self.tls), silence_max.min(CONNECT_MAX));
         let response = time::timeout(within, response).await.map_err(|_| silent(within))?;
-        let mut response = response.map_err(|error| Failure::transient(&error))?;
+
+        let response = response.map_err(|error| match error {
+            ClientError::Connect(error) if is_untrusted(&error) => Failure::untrusted(&error),
+            error => Failure::transient(&error),
+        })?;
+        self.bucket.note_clock(response.head.headers.get("date"));
+        Ok(response)
+    }
+
+    /// Sends the request once, and reads its whole response.
+    async fn exchange(
+        &self,
+        request: &Request<'_>,
+        signing: Signing<'_>,
+        Patience { silence_max, .. }: Patience,
+    ) -> Result<Response, Failure> {
+        let range = request.range.as_ref().map(|of| format!("bytes={}-{}", of.start, of.end - 1));
+        let begun = time::now();
+        let mut response = self.begin(request, range.as_deref(), signing, silence_max).await?;
 
         let status = response.head.status;
         let headers = used_headers(&response);
-        self.bucket.note_clock(response.head.headers.get("date"));
         match (status, &request.range) {
             (200..300, _) | (404, _) if request.method == Method::Head => {
                 let missing = Failure::permanent(&"there is no such object");
@@ -202,13 +253,16 @@ impl Client {
                 Ok(Response { headers, body })
             }
             _ if request.method == Method::Head => Err(Failure::of_response(status, &headers, "")),
-            _ => {
-                let body = read_body(&mut response, ERROR_BYTES_MAX, silence_max).await;
-                let text = String::from_utf8_lossy(&body.unwrap_or_default()).into_owned();
-                Err(Failure::of_response(status, &headers, &text))
-            }
+            _ => Err(rejection(response, silence_max).await),
         }
     }
+}
+
+/// The failure that a response with a status other than 2xx describes.
+pub(super) async fn rejection(mut response: ClientResponse<'_>, silence_max: Duration) -> Failure {
+    let body = read_body(&mut response, ERROR_BYTES_MAX, silence_max).await.unwrap_or_default();
+    let text = String::from_utf8_lossy(&body);
+    Failure::of_response(response.head.status, &used_headers(&response), &text)
 }
 
 fn silent(span: Duration) -> Failure {
@@ -232,14 +286,20 @@ async fn read_body(
     silence_max: Duration,
 ) -> Result<Vec<u8>, Failure> {
     let mut body = Vec::new();
-    loop {
-        let piece = time::timeout(silence_max, response.read(&mut body)).await;
-        let piece = piece.map_err(|_| silent(silence_max))?;
-        if !piece.map_err(|error| Failure::transient(&error))? {
-            return Ok(body);
-        }
+    while read_piece(response, &mut body, silence_max).await? {
         if body.len() as u64 > bytes_max {
             return Err(Failure::permanent(&format!("the response exceeds {bytes_max} bytes")));
         }
     }
+    Ok(body)
+}
+
+/// Appends the next piece of a body. False at its end.
+pub(super) async fn read_piece(
+    response: &mut ClientResponse<'_>,
+    body: &mut Vec<u8>,
+    silence_max: Duration,
+) -> Result<bool, Failure> {
+    let piece = time::timeout(silence_max, response.read(body)).await;
+    piece.map_err(|_| silent(silence_max))?.map_err(|error| Failure::transient(&error))
 }

@@ -1,6 +1,5 @@
-//! Multipart uploads of a core.
+//! Multipart uploads.
 
-use super::exchange::Patience;
 use super::{Client, Operation};
 use crate::error::RequestError;
 use crate::request::xml_text;
@@ -9,8 +8,8 @@ use crate::s3::{Parts, Request, Response, parse_time};
 /// An upload in progress.
 #[derive(Debug)]
 pub struct Multipart<'a> {
-    client: &'a Client,
-    parts: Parts<'a>,
+    pub(super) client: &'a Client,
+    pub(super) parts: Parts,
 }
 
 /// An upload that was neither completed nor aborted. The storage bills its parts.
@@ -26,7 +25,7 @@ pub struct UnfinishedUpload {
 impl Client {
     pub async fn begin_upload(&self, name: &str) -> Result<Multipart<'_>, RequestError> {
         let request = Parts::begin(&self.bucket.location, name);
-        let read = |response: Response| Parts::begun(&self.bucket.location, name, &response);
+        let read = |response: Response| Parts::begun(name, &response);
         Ok(Multipart { client: self, parts: self.send(&request, read).await? })
     }
 
@@ -53,23 +52,27 @@ impl Client {
 
     /// Frees the parts of an upload.
     pub async fn abort_upload(&self, name: &str, id: &str) -> Result<(), RequestError> {
-        self.send(&Parts::new(&self.bucket.location, name, id).abort(), |_| Ok(())).await
+        self.send(&Parts::new(name, id).abort(&self.bucket.location), |_| Ok(())).await
     }
 }
 
 impl Multipart<'_> {
     /// Sends the next part. All but the last must have at least 5 MiB.
     pub async fn send(&mut self, part: &[u8]) -> Result<(), RequestError> {
-        self.client.send(&self.parts.send(part)?, |response| self.parts.sent(&response)).await
+        let request = self.parts.send(&self.client.bucket.location, part)?;
+        self.client.send(&request, |response| self.parts.sent(&response)).await
     }
 
     pub async fn complete(&self) -> Result<(), RequestError> {
         let read = |response: Response| Parts::completed(&response);
-        self.client.send_with(Patience::COMPLETION, &self.parts.complete(), read).await
+        let request = self.parts.complete(&self.client.bucket.location);
+        self.client.send_with(self.client.patience.for_completion(), &request, read).await
     }
 
-    /// Frees the parts that were sent. If that fails, garbage collection does it later.
+    /// Frees the parts that were sent. If that fails, garbage collection or the bucket's lifecycle
+    /// rules do it later.
     pub async fn abort(&self) {
-        let _ = self.client.send(&self.parts.abort(), |_| Ok(())).await;
+        let request = self.parts.abort(&self.client.bucket.location);
+        let _ = self.client.send(&request, |_| Ok(())).await;
     }
 }

@@ -9,18 +9,17 @@ use rusty_s3::Method;
 const PARTS_MAX: usize = 10_000;
 
 /// An upload in progress. Each step has a request, and a method that reads its response.
-#[derive(Debug)]
-pub(crate) struct Parts<'a> {
-    location: &'a Location,
+#[derive(Debug, Default)]
+pub(crate) struct Parts {
     name: String,
     id: String,
     /// The entity tags of the parts so far.
     tags: Vec<String>,
 }
 
-impl<'a> Parts<'a> {
-    pub(crate) fn new(location: &'a Location, name: &str, id: &str) -> Self {
-        Self { location, name: name.to_owned(), id: id.to_owned(), tags: Vec::new() }
+impl Parts {
+    pub(crate) fn new(name: &str, id: &str) -> Self {
+        Self { name: name.to_owned(), id: id.to_owned(), tags: Vec::new() }
     }
 
     pub(crate) fn begin(location: &Location, name: &str) -> Request<'static> {
@@ -28,21 +27,21 @@ impl<'a> Parts<'a> {
         Request { method: Method::Post, query, ..Request::put(location, name, Vec::new()) }
     }
 
-    pub(crate) fn begun(
-        location: &'a Location,
-        name: &str,
-        response: &Response,
-    ) -> Result<Self, Failure> {
+    pub(crate) fn begun(name: &str, response: &Response) -> Result<Self, Failure> {
         let id = xml_text(&response.text(), "UploadId");
         let id = id.ok_or_else(|| Failure::permanent(&"the storage gives the upload no id"))?;
-        Ok(Self::new(location, name, &id))
+        Ok(Self::new(name, &id))
     }
 
     /// All parts but the last must have at least 5 MiB.
-    pub(crate) fn send<'b>(&self, part: &'b [u8]) -> Result<Request<'b>, RequestError> {
+    pub(crate) fn send<'b>(
+        &self,
+        location: &Location,
+        part: &'b [u8],
+    ) -> Result<Request<'b>, RequestError> {
         let number = self.tags.len() + 1;
         let query = vec![("partNumber", number.to_string()), ("uploadId", self.id.clone())];
-        let request = Request { query, ..Request::put(self.location, &self.name, part) };
+        let request = Request { query, ..Request::put(location, &self.name, part) };
         if number > PARTS_MAX {
             let why = format!("it has more than {PARTS_MAX} parts");
             return Err(Failure::permanent(&why).into_error(&request.wanted));
@@ -56,15 +55,14 @@ impl<'a> Parts<'a> {
         Ok(())
     }
 
-    pub(crate) fn complete(&self) -> Request<'static> {
-        let key = self.location.key(&self.name);
+    pub(crate) fn complete(&self, location: &Location) -> Request<'static> {
+        let key = location.key(&self.name);
         let tags = self.tags.iter().map(String::as_str);
-        let body =
-            self.location.actions.complete_multipart_upload(None, &key, &self.id, tags).body();
+        let body = location.actions.complete_multipart_upload(None, &key, &self.id, tags).body();
         Request {
             method: Method::Post,
             query: vec![("uploadId", self.id.clone())],
-            ..Request::put(self.location, &self.name, body.into_bytes())
+            ..Request::put(location, &self.name, body.into_bytes())
         }
     }
 
@@ -82,8 +80,8 @@ impl<'a> Parts<'a> {
     }
 
     /// Frees the parts that were sent.
-    pub(crate) fn abort(&self) -> Request<'static> {
+    pub(crate) fn abort(&self, location: &Location) -> Request<'static> {
         let query = vec![("uploadId", self.id.clone())];
-        Request { query, ..Request::new(self.location, Operation::Delete, &self.name) }
+        Request { query, ..Request::new(location, Operation::Delete, &self.name) }
     }
 }

@@ -204,23 +204,26 @@ fn a_key_that_is_rotated_in_its_file_is_read_again() {
     let data = node.path().join("data");
     let profile =
         |key| format!("[default]\naws_access_key_id = {key}\naws_secret_access_key = b\n");
-    let file = save(&node, "credentials", &profile("old"));
 
-    let bucket = Bucket::start();
-    let rotated = file.clone();
-    let next = save(&node, "next", &profile("new"));
-    bucket.intercept(move |_, request| {
-        let is_revoked = signer(request).starts_with("old ") && request.is("PUT", "/files/");
-        is_revoked.then(|| {
-            // Only the first of several requests finds the file.
-            let _ = fs::rename(&next, &rotated);
-            Reply::error(403, "InvalidAccessKeyId", "")
-        })
-    });
+    for (status, code) in [(403, "InvalidAccessKeyId"), (401, "Unauthorized")] {
+        let file = save(&node, "credentials", &profile("old"));
 
-    let mut backup = bucket.command(&["backup", PLACE, "--data-dir", text(&data)]);
-    output(backup.env("AWS_SHARED_CREDENTIALS_FILE", &file)).good();
-    assert_eq!(fs::read_to_string(&file).unwrap(), profile("new"));
+        let bucket = Bucket::start();
+        let rotated = file.clone();
+        let next = save(&node, "next", &profile("new"));
+        bucket.intercept(move |_, request| {
+            let is_revoked = signer(request).starts_with("old ") && request.is("PUT", "/files/");
+            is_revoked.then(|| {
+                // Only the first of several requests finds the file.
+                let _ = fs::rename(&next, &rotated);
+                Reply::error(status, code, "")
+            })
+        });
+
+        let mut backup = bucket.command(&["backup", PLACE, "--data-dir", text(&data)]);
+        output(backup.env("AWS_SHARED_CREDENTIALS_FILE", &file)).good();
+        assert_eq!(fs::read_to_string(&file).unwrap(), profile("new"));
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::{CommandOutput, command, output};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
@@ -67,7 +67,7 @@ impl Reply {
     }
 
     /// `None` if the connection is to be closed.
-    fn write(self, mut to: &TcpStream) -> Option<()> {
+    pub fn write(self, mut to: impl Write) -> Option<()> {
         let (status, body, sent) = match &self {
             Self::Whole(status, body) => (status, body, body.len()),
             Self::Cut(status, body) => (status, body, body.len() / 2),

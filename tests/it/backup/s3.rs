@@ -1,12 +1,15 @@
 //! Backups in S3-compatible storage: a real server (SeaweedFS), and one of ours that fails as
 //! networks and servers do.
 
-use super::mock::{Bucket, PLACE, Reply};
+use super::mock::{Bucket, PLACE, Reply, Request};
 use super::{CommandOutput, FLUSHING, command, content, output, stopped, text};
 use crate::harness::{Client, Node, PATIENCE, Program, Random, TempDir, peer, until};
 use m3_testing::own_port;
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use std::collections::BTreeMap;
-use std::net::TcpStream;
+use std::io::{BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -292,4 +295,94 @@ fn only_the_proxy_of_the_scheme_is_used() {
         assert_eq!(outcome.is_good, is_direct, "{variables:?}: {outcome:?}");
         assert_eq!(requests.load(Ordering::Relaxed) == 0, is_direct, "{variables:?}");
     }
+}
+
+/// Each response is cut in half, or every other one if the server ignores the header `Range`.
+#[test]
+fn a_download_resumes_where_its_connection_broke() {
+    let (node, _) = stopped(100);
+    let data = node.path().join("data");
+    let mut random = Random::new("a_download_resumes");
+    let large: Vec<u8> = (0..1 << 17).flat_map(|_| random.next().to_le_bytes()).collect();
+    std::fs::write(data.join("large.bin"), &large).unwrap();
+    let bucket = Bucket::start();
+    bucket.run(&["backup", PLACE, "--data-dir", text(&data)]).good();
+
+    for ignores_range in [false, true] {
+        bucket.intercept(move |objects, request| {
+            let mut request = request.clone();
+            let is_resumed = ignores_range && request.headers.remove("range").is_some();
+            Some(match objects.act(&request) {
+                Reply::Whole(status, body) if body.len() > 1 << 15 && !is_resumed => {
+                    Reply::Cut(status, body)
+                }
+                reply => reply,
+            })
+        });
+
+        let restored = TempDir::new("restored");
+        let into = restored.path().join("data");
+        bucket.run(&["restore", PLACE, "--data-dir", text(&into)]).good();
+        assert!(std::fs::read(into.join("large.bin")).unwrap() == large, "{ignores_range}");
+    }
+}
+
+fn with_tls<S: Read + Write>(
+    config: &Arc<ServerConfig>,
+    stream: S,
+) -> BufReader<StreamOwned<ServerConnection, S>> {
+    BufReader::new(StreamOwned::new(ServerConnection::new(Arc::clone(config)).unwrap(), stream))
+}
+
+#[test]
+fn a_storage_with_tls_is_reached_through_a_proxy_with_tls() {
+    let (node, _) = stopped(100);
+    let data = node.path().join("data");
+    std::fs::write(data.join("large.bin"), vec![7; 9 << 20]).unwrap();
+
+    let names = ["127.0.0.1".to_owned(), "storage.test".to_owned()];
+    let rcgen::CertifiedKey { cert, signing_key } =
+        rcgen::generate_simple_self_signed(names).unwrap();
+    let trusted = node.path().join("cert.pem");
+    std::fs::write(&trusted, cert.pem()).unwrap();
+    let key = PrivatePkcs8KeyDer::from(signing_key.serialize_der());
+    #[expect(deprecated, reason = "its successor needs more to build than a C compiler")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config =
+        ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = config.unwrap().with_no_client_auth();
+    let config = Arc::new(config.with_single_cert(vec![cert.der().clone()], key.into()).unwrap());
+
+    // The proxy lets the client through, and then is the storage itself.
+    let bucket = Bucket::start();
+    let objects = Arc::clone(&bucket.objects);
+    let serve = move |stream: TcpStream| -> Option<()> {
+        let mut outer = with_tls(&config, stream);
+        Request::read(&mut outer).filter(|request| request.is("CONNECT", "storage.test:443"))?;
+        Reply::ok("").write(outer.get_mut())?;
+
+        let mut inner = with_tls(&config, outer.into_inner());
+        loop {
+            objects.act(&Request::read(&mut inner)?).write(inner.get_mut())?;
+            inner.get_mut().flush().ok()?;
+        }
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy = format!("https://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let serve = serve.clone();
+            std::thread::spawn(move || serve(stream));
+        }
+    });
+
+    let run = |words: &[&str]| {
+        let mut command = command(words);
+        command.envs([("AWS_ACCESS_KEY_ID", KEY), ("AWS_SECRET_ACCESS_KEY", SECRET)]);
+        command.envs([("AWS_ENDPOINT_URL", "https://storage.test"), ("HTTPS_PROXY", &proxy)]);
+        output(command.env("AWS_CA_BUNDLE", &trusted)).good()
+    };
+    run(&["backup", PLACE, "--data-dir", text(&data)]);
+    assert!(run(&["backup", "verify", PLACE]).ends_with(" 0 are corrupt\n"));
+    assert_eq!(bucket.objects.keys("/backups/").len(), 1);
 }

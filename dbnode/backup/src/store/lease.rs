@@ -12,8 +12,8 @@ use crate::origin::host_name;
 use m3_io::time::{self, Monotonic};
 use m3_io::{blocking, helper};
 use m3_metric::Hex;
-use m3_objects::Bucket;
 use m3_objects::FailureCause;
+use m3_objects::client::BlockingClient;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ impl Lease {
     /// # Errors
     /// `Busy` if another process holds a lease. This takes precedence over the error of a full
     /// bucket.
-    pub(super) fn take(bucket: &Bucket) -> Result<Self, BackupError> {
+    pub(super) fn take(bucket: &BlockingClient) -> Result<Self, BackupError> {
         let name = format!("{FOLDER}/{}", Hex(&blocking::random()?[..NAME_BYTES]));
         let lease = Self { name, written: Mutex::new(Instant::now()) };
         lease.look_for_others(bucket)?;
@@ -72,12 +72,12 @@ impl Lease {
         Err(error)
     }
 
-    fn write(&self, bucket: &Bucket, until_ns: i64) -> Result<(), BackupError> {
-        Ok(bucket.put(&self.name, note(until_ns).as_bytes())?)
+    fn write(&self, bucket: &BlockingClient, until_ns: i64) -> Result<(), BackupError> {
+        Ok(bucket.put(&self.name, note(until_ns).into_bytes())?)
     }
 
     /// Fails if another lease is held, and removes stale ones. Returns whether our own is listed.
-    fn look_for_others(&self, bucket: &Bucket) -> Result<bool, BackupError> {
+    fn look_for_others(&self, bucket: &BlockingClient) -> Result<bool, BackupError> {
         let mut is_listed = false;
         for object in bucket.list(FOLDER)? {
             let name = format!("{FOLDER}/{}", object.name);
@@ -106,7 +106,7 @@ impl Lease {
     }
 
     /// Renews the lease if that is due. Other threads wait meanwhile.
-    pub(super) fn keep(&self, bucket: &Bucket) -> Result<(), BackupError> {
+    pub(super) fn keep(&self, bucket: &BlockingClient) -> Result<(), BackupError> {
         let mut written = self.written.lock().expect("nothing panics meanwhile");
         if written.age() <= RENEWED_AFTER {
             return Ok(());
@@ -125,12 +125,12 @@ impl Lease {
     }
 
     /// Checks that the lease still exists and is valid.
-    pub(super) fn confirm(&self, bucket: &Bucket) -> Result<(), BackupError> {
+    pub(super) fn confirm(&self, bucket: &BlockingClient) -> Result<(), BackupError> {
         let written = *self.written.lock().expect("nothing panics meanwhile");
         self.check(bucket, written)
     }
 
-    fn check(&self, bucket: &Bucket, written: Instant) -> Result<(), BackupError> {
+    fn check(&self, bucket: &BlockingClient, written: Instant) -> Result<(), BackupError> {
         match bucket.get(&self.name, NOTE_BYTES_MAX) {
             Err(error) if !error.is(FailureCause::Missing) => Err(error.into()),
             Ok(_) if written.age() <= LOST_AFTER => Ok(()),
@@ -138,7 +138,7 @@ impl Lease {
         }
     }
 
-    pub(super) fn release(self, bucket: &Bucket) {
+    pub(super) fn release(self, bucket: &BlockingClient) {
         // A key that may not delete can still end its lease. If that fails too, it expires.
         if bucket.remove(&self.name).is_err_and(|error| error.is(FailureCause::Other)) {
             let _ = self.write(bucket, 0);

@@ -10,22 +10,21 @@ use crate::identity::Check;
 use crate::manifest::Entry;
 use crate::throttle::Throttle;
 use m3_io::helper;
-use m3_objects::Bucket;
 use m3_objects::Env;
 use m3_objects::FailureCause;
-use m3_objects::Upload;
+use m3_objects::client::BlockingClient;
 use std::sync::OnceLock;
 
-/// Files that are sent or fetched at once, each with a part in memory.
+/// Files that are sent or fetched at once, each with a part in memory, and its request.
 pub(super) const THREADS: usize = 4;
 /// Bytes of a part, unless the file has too many.
-const PART_BYTES: u64 = 16 << 20;
+const PART_BYTES: u64 = 8 << 20;
 /// Parts of a file.
 const PARTS_MAX: u64 = 10_000;
 
 #[derive(Debug)]
 pub(super) struct S3 {
-    bucket: Bucket,
+    bucket: BlockingClient,
     lease: OnceLock<Lease>,
 }
 
@@ -36,7 +35,7 @@ impl S3 {
         access: Access,
         env: Env<'_>,
     ) -> Result<Self, BackupError> {
-        let s3 = Self { bucket: Bucket::new(name, prefix, env)?, lease: OnceLock::new() };
+        let s3 = Self { bucket: BlockingClient::new(name, prefix, env)?, lease: OnceLock::new() };
         match access {
             Access::Read => {}
             Access::Change => s3.lock()?,
@@ -78,7 +77,7 @@ impl S3 {
         Ok(self.bucket.get(name, bytes_max)?)
     }
 
-    pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
+    pub(super) fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
         self.keep_lock()?;
         Ok(self.bucket.put(name, bytes)?)
     }
@@ -117,13 +116,13 @@ impl S3 {
     ) -> Result<(), BackupError> {
         let part_bytes = PART_BYTES.max(entry.bytes.div_ceil(PARTS_MAX));
         if entry.bytes <= part_bytes {
-            return self.put(name, &self.each_part(from, entry, u64::MAX, &mut |_| Ok(()))?);
+            return self.put(name, self.each_part(from, entry, u64::MAX, &mut |_| Ok(()))?);
         }
 
-        let mut upload = Upload::begin(&self.bucket, name)?;
+        let mut upload = self.bucket.begin_upload(name)?;
         let rest = self.each_part(from, entry, part_bytes, &mut |part| Ok(upload.send(part)?));
         let sent =
-            rest.and_then(|rest| if rest.is_empty() { Ok(()) } else { Ok(upload.send(&rest)?) });
+            rest.and_then(|rest| if rest.is_empty() { Ok(()) } else { Ok(upload.send(rest)?) });
 
         // An attempt whose response was lost may have succeeded. The length would not tell, since
         // this may be the repair of a corrupt object.
@@ -142,7 +141,7 @@ impl S3 {
         from: Feed<'_>,
         entry: &Entry,
         part_bytes: u64,
-        take: Sink<'_>,
+        take: &mut dyn FnMut(Vec<u8>) -> Result<(), BackupError>,
     ) -> Result<Vec<u8>, BackupError> {
         let mut check = Check::new(entry);
         let mut part = Vec::new();
@@ -151,8 +150,7 @@ impl S3 {
             check.push(piece)?;
             part.extend_from_slice(piece);
             if part.len() as u64 >= part_bytes {
-                take(&part)?;
-                part.clear();
+                take(std::mem::take(&mut part))?;
             }
             Ok(())
         })?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use rustls::{
     AlertDescription, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme, StreamOwned,
@@ -26,6 +26,12 @@ impl Client {
     /// signed by a certificate in the text.
     pub fn trusting(signers: &[u8]) -> Result<Self, TlsError> {
         config(ServerVerifier::signed_by(signers)?, None, vec![HTTP_1_1.to_vec()]).map(Self)
+    }
+
+    /// Accepts servers that match their host name and are signed by one of these authorities.
+    pub fn trusting_anchors(anchors: &[TrustAnchor<'static>]) -> Result<Self, TlsError> {
+        let roots = RootCertStore { roots: anchors.to_vec() };
+        config(ServerVerifier::of(roots, Vec::new())?, None, vec![HTTP_1_1.to_vec()]).map(Self)
     }
 
     /// A connector for cores that trusts the same servers.
@@ -164,13 +170,16 @@ impl ServerVerifier {
 
     /// Trusts certificates that are in this PEM text or signed by one that is.
     pub(super) fn signed_by(signers: &[u8]) -> Result<Self, TlsError> {
-        let provider = Arc::new(cryptography());
         let mut roots = RootCertStore::empty();
         let known = certificates_of("CA", signers)?;
         for signer in &known {
             roots.add(signer.clone()).map_err(|error| malformed("CA", &error))?;
         }
+        Self::of(roots, known)
+    }
 
+    fn of(roots: RootCertStore, known: Vec<CertificateDer<'static>>) -> Result<Self, TlsError> {
+        let provider = Arc::new(cryptography());
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
         let signed = verifier.build().map_err(|error| malformed("CA", &error))?;

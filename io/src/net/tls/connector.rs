@@ -13,6 +13,21 @@ use super::{TlsError, certificates_of};
 use crate::net::tcp::TcpStream;
 use crate::pool;
 
+/// Why a handshake with a server has failed, inside an [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
+pub(in crate::net) struct HandshakeError {
+    pub(in crate::net) why: String,
+    pub(in crate::net) is_untrusted: bool,
+}
+
+/// Whether a connection has failed because the server's certificate is not accepted.
+#[must_use]
+pub fn is_untrusted(error: &io::Error) -> bool {
+    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<HandshakeError>());
+    inner.is_some_and(|inner| inner.is_untrusted)
+}
+
 /// Connects to servers with TLS. Clones share it, and the tickets that servers have given.
 #[derive(Clone, Debug)]
 pub struct Connector {
@@ -82,7 +97,9 @@ impl Connector {
             if let Err(error) = stepped {
                 // An alert, if the socket has room for it.
                 let _ = session.flush(&stream.socket());
-                return Err(io::Error::new(io::ErrorKind::InvalidData, explain(&error)));
+                let is_untrusted = matches!(error, rustls::Error::InvalidCertificate(_));
+                let error = HandshakeError { why: explain(&error), is_untrusted };
+                return Err(io::Error::new(io::ErrorKind::InvalidData, error));
             }
 
             while !session.flush(&stream.socket())? {
