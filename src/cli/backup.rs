@@ -9,7 +9,9 @@ mod report;
 use super::args::Invocation;
 use super::{Outcome, client, env, inspect, show};
 use m3_backup::origin::DirectoryId;
-use m3_backup::{Access, BackupReport, Catalog, Pruned, RestoreRequest, Store, Throttle};
+use m3_backup::{
+    Access, BackupReport, BucketAccess, Catalog, Pruned, RestoreRequest, Store, Throttle,
+};
 use m3_client::Node;
 use m3_config::{Config, ConfigError};
 use m3_dbnode::snapshots::{MANIFEST_FILE, SNAPSHOTS_DIR};
@@ -37,8 +39,8 @@ struct NoData(PathBuf);
 struct NoSubcommand(String);
 
 /// The subcommands, and the words that people try instead of them.
-const VERBS: &str = "list verify prune remove check clean create delete help info ls new now \
-    restore rm run show start status take";
+const VERBS: &str = "list verify prune remove attach check clean cleanup create delete expire \
+    forget gc help info init ls make new now purge restore rm run show start status take";
 
 /// Rejects a destination that is more likely a mistyped subcommand.
 fn check_not_a_verb(to: &str) -> Result<(), NoSubcommand> {
@@ -75,9 +77,10 @@ pub(super) fn list(invocation: &Invocation) -> Outcome {
 }
 
 pub(super) fn verify(invocation: &Invocation) -> Outcome {
-    let (_, to) = prepare(invocation)?;
+    let (config, to) = prepare(invocation)?;
     let store = Store::open(to, Access::Read, &env)?;
-    let found = m3_backup::verify(&store, invocation.optional(1), &Throttle::default(), &env)?;
+    let name = invocation.optional(1);
+    let found = m3_backup::verify(&store, name, &Throttle::default(), buckets(&config))?;
     show(&report::verified(&found))?;
     Ok(found.corrupt.is_empty())
 }
@@ -92,13 +95,18 @@ pub(super) fn prune(invocation: &Invocation) -> Outcome {
     let own = own.map(|own| own.map(|own| catalog.directory_of(&own)));
     let directory = catalog.directory_to_prune(named, own.as_ref().map(Option::as_deref))?;
     let keep = keep(&config.backup);
-    show_pruned(&m3_backup::prune(&store, &catalog, &directory, keep, time::wall_ns(), &env)?)
+    let now_ns = time::wall_ns();
+    show_pruned(&m3_backup::prune(&store, &catalog, &directory, keep, now_ns, buckets(&config))?)
 }
 
 pub(super) fn remove(invocation: &Invocation) -> Outcome {
-    let (_, to) = prepare(invocation)?;
+    let (config, to) = prepare(invocation)?;
     let store = Store::open(to, Access::Remove, &env)?;
-    show_pruned(&m3_backup::remove(&store, &invocation.args[1], &env)?)
+    show_pruned(&m3_backup::remove(&store, &invocation.args[1], buckets(&config))?)
+}
+
+fn buckets(config: &Config) -> BucketAccess<'_> {
+    BucketAccess { env: &env, configured: &config.bucket.url }
 }
 
 fn show_pruned(done: &Pruned) -> Outcome {
@@ -151,10 +159,15 @@ fn take(config: &Config, to: &str) -> Result<(BackupReport, Vec<String>), Box<dy
     // A manual snapshot is backed up under the identity of the data directory that contains it.
     let above = path.parent().filter(|parent| parent.ends_with(SNAPSHOTS_DIR));
     let above = above.and_then(Path::parent).filter(|_| path.join(MANIFEST_FILE).is_file());
-    let missing = inspect::missing_files(dir).unwrap_or_else(|error| {
+    let mut missing = inspect::missing_files(dir).unwrap_or_else(|error| {
         tracing::warn!(%error, "it is not known whether files are missing");
         inspect::MissingFiles::default()
     });
+    // The list of a directory's files is in that folder too. Only a node that has run has `kv`.
+    let has = |name: &str| helper::metadata(&dir.join(name)).is_ok();
+    if has("kv") && !has("commitlog") {
+        missing.lines.push("all namespaces may lack samples: there is no commitlog/".to_owned());
+    }
     let mut info = backup_info(config, above.unwrap_or(dir), time::wall_ns());
     info.missing_blocks = missing.blocks;
 

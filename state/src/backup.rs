@@ -119,7 +119,8 @@ pub fn store_scheduled(
     let taken = store_snapshot(config, &store, name, env)?;
     let pruned = Catalog::read(&store).and_then(|catalog| {
         let keep = keep(&config.backup);
-        m3_backup::prune(&store, &catalog, &taken.directory, keep, time::wall_ns(), env)
+        let buckets = m3_backup::BucketAccess { env, configured: &config.bucket.url };
+        m3_backup::prune(&store, &catalog, &taken.directory, keep, time::wall_ns(), buckets)
     });
 
     for line in pruned.iter().flat_map(|done| &done.claims_left) {

@@ -412,3 +412,12 @@ fn mistakes_are_explained() {
 
     assert!(!inside.exists() && files(place.path()).len() == 1, "nothing was made there");
 }
+
+#[test]
+fn a_backup_names_a_missing_commit_log() {
+    let (dir, _) = stopped(100);
+    let [data, to] = ["data", "backups"].map(|name| dir.path().join(name));
+    fs::remove_dir_all(data.join("commitlog")).unwrap();
+    let made = output(&mut command(&["backup", text(&to), "--data-dir", text(&data)]));
+    assert!(made.bad().contains("there is no commitlog/"));
+}

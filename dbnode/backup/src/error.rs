@@ -10,6 +10,11 @@ use std::path::PathBuf;
 /// Why an operation on backups failed. `destination` is the directory or bucket with the backups.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
+    #[error(
+        "{0} does not have its store: check AWS_ENDPOINT_URL and --bucket. If the store is gone for \
+         good, remove the backup's file claims-NAME from the destination"
+    )]
+    NoStore(String),
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error(transparent)]

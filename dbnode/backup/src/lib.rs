@@ -34,6 +34,7 @@ pub use catalog::{Backup, Catalog, OTHER_DIRECTORIES};
 pub use destination::{check_apart, check_destination};
 pub use error::{BackupError, DestinationError};
 pub use manifest::{Entry, FileId, Kind, Manifest, Origin, is_name};
+pub use objects::BucketAccess;
 pub use objects::local::remove_registers;
 pub use prune::{BackupRetention, Pruned, prune, remove};
 pub use restore::{RESTORING, RestoreRequest, Restored, restore};

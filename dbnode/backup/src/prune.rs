@@ -2,15 +2,15 @@
 //!
 //! Manifests are removed first, so every file that a manifest lists exists even after a crash.
 //! Always holds: a backup that lacks files does not count as kept, and the last intact copy of a
-//! block file that is corrupt on the node stays.
+//! block file that is corrupt on the node stays, as does that of an object that the bucket lacks.
 
 use crate::catalog::{Backup, Catalog, OTHER_DIRECTORIES};
 use crate::error::BackupError;
-use crate::identity::corrupt_block;
+use crate::identity::{corrupt_block, object_of};
 use crate::manifest::{FileId, Kind, Manifest};
-use crate::objects::claims;
+use crate::objects::{BucketAccess, claims};
 use crate::store::Store;
-use m3_objects::Env;
+use m3_shard::block::ObjectRef;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,11 +48,12 @@ pub fn prune(
     directory: &str,
     keep: BackupRetention,
     now_ns: i64,
-    env: Env<'_>,
+    buckets: BucketAccess<'_>,
 ) -> Result<Pruned, BackupError> {
     let own = catalog.of(directory);
     let young_ns = now_ns.saturating_sub(i64::try_from(keep.age.as_nanos()).unwrap_or(i64::MAX));
     let mut lost = corrupt_blocks(store, own.last().copied())?;
+    let mut claimed = Claimed::of(store, own.last().copied())?;
     let mut removed = Vec::new();
     let mut notes = Vec::new();
     let mut complete = 0;
@@ -62,13 +63,17 @@ pub fn prune(
         let is_wanted = complete < keep.count.max(1) || is_young;
         complete += usize::from(backup.missing == 0);
 
-        let saved = take_intact(store, backup, &mut lost)?;
-        match saved {
-            _ if is_wanted => {}
-            Some(path) => notes.push(format!(
-                "{} stays: it has the last intact copy of {path}, which is corrupt on the node",
-                backup.name
-            )),
+        let block = take_intact(store, backup, &mut lost)?;
+        let copies = claimed.take_copies(store, backup)?;
+        if is_wanted {
+            continue;
+        }
+
+        let block = block.map(|path| format!("{path}, which is corrupt on the node"));
+        match block.or_else(|| claimed.find_lost(&copies, buckets)) {
+            Some(what) => {
+                notes.push(format!("{} stays: it has the last intact copy of {what}", backup.name));
+            }
             None => removed.push(backup.name.clone()),
         }
     }
@@ -80,22 +85,22 @@ pub fn prune(
     }
 
     notes.extend(catalog.unreadable.iter().map(|(name, why)| format!("{name} stays: {why}")));
-    remove_all(store, removed, notes, env)
+    remove_all(store, removed, notes, buckets)
 }
 
 /// Removes the backup `name`, of any data directory. `store` is open for changes.
 ///
 /// # Errors
 /// There is no such backup, or the destination cannot be changed.
-pub fn remove(store: &Store, name: &str, env: Env<'_>) -> Result<Pruned, BackupError> {
-    remove_all(store, vec![store.find(name)?], Vec::new(), env)
+pub fn remove(store: &Store, name: &str, buckets: BucketAccess<'_>) -> Result<Pruned, BackupError> {
+    remove_all(store, vec![store.find(name)?], Vec::new(), buckets)
 }
 
 fn remove_all(
     store: &Store,
     removed: Vec<String>,
     notes: Vec<String>,
-    env: Env<'_>,
+    buckets: BucketAccess<'_>,
 ) -> Result<Pruned, BackupError> {
     store.remove_backups(&removed)?;
     let (files, bytes) = sweep(store)?;
@@ -103,8 +108,52 @@ fn remove_all(
         store.end()?;
     }
 
-    let claims_left = claims::delete_unused(store, None, env)?;
+    let claims_left = claims::delete_unused(store, None, buckets)?;
     Ok(Pruned { removed, notes, claims_left, kept: store.backups()?.len(), files, bytes })
+}
+
+/// The objects that the newest backup leaves in their bucket.
+#[derive(Default)]
+struct Claimed {
+    url: String,
+    objects: BTreeSet<ObjectRef>,
+}
+
+impl Claimed {
+    fn of(store: &Store, newest: Option<&Backup>) -> Result<Self, BackupError> {
+        let Some(newest) = newest else { return Ok(Self::default()) };
+        let Manifest { bucket, objects, .. } = store.manifest(&newest.name)?;
+        Ok(bucket.map(|url| Self { url, objects }).unwrap_or_default())
+    }
+
+    /// Removes and returns the objects of which `backup` has a copy.
+    fn take_copies(
+        &mut self,
+        store: &Store,
+        backup: &Backup,
+    ) -> Result<BTreeSet<ObjectRef>, BackupError> {
+        if self.objects.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let files = store.manifest(&backup.name)?.files;
+        let copied: BTreeSet<_> = files.iter().filter_map(|file| object_of(&file.path)).collect();
+        Ok(self.objects.extract_if(.., |object| copied.contains(&object.id)).collect())
+    }
+
+    /// Describes one of `objects` that the bucket lacks, or may lack.
+    fn find_lost(
+        &self,
+        objects: &BTreeSet<ObjectRef>,
+        buckets: BucketAccess<'_>,
+    ) -> Option<String> {
+        let store = objects.first()?.id.store;
+        match buckets.open(&self.url, Some(store)).and_then(|bucket| bucket.survey(objects)) {
+            Ok(survey) => {
+                survey.lost.keys().next().map(|id| format!("{id}, which the bucket lacks"))
+            }
+            Err(error) => Some(format!("any object that the bucket has lost ({error})")),
+        }
+    }
 }
 
 /// The paths of the block files that are corrupt in `backup`.

@@ -11,7 +11,7 @@ use crate::catalog::Catalog;
 use crate::error::BackupError;
 use crate::identity::{QUARANTINED, corrupt_block, empty, identify, identify_bytes, object_of};
 use crate::manifest::{Entry, Kind, Manifest, Origin};
-use crate::objects::{Needed, claims};
+use crate::objects::{BucketAccess, Needed, claims};
 use crate::origin::{COPY, DirectoryId};
 use crate::prune;
 use crate::source::{Contents, epoch_holder};
@@ -97,7 +97,8 @@ pub fn take(
     }
 
     if is_left || taken.is_err() {
-        match claims::delete_unused(store, taken.is_err().then_some(&*name), env) {
+        let buckets = BucketAccess { env, configured: "" };
+        match claims::delete_unused(store, taken.is_err().then_some(&*name), buckets) {
             Ok(left) => left.iter().for_each(|line| tracing::warn!("{line}")),
             Err(error) => tracing::debug!(%error, "unused claims stay until the next prune"),
         }

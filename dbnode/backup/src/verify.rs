@@ -4,11 +4,11 @@
 use crate::error::BackupError;
 use crate::identity::{Check, QUARANTINED, corrupt_block, object_copy};
 use crate::manifest::{Entry, FileId, Manifest};
-use crate::objects::{ObjectBucket, claims};
+use crate::objects::{BucketAccess, claims};
 use crate::store::Store;
 use crate::throttle::Throttle;
 use m3_io::helper;
-use m3_objects::{Env, FailureCause};
+use m3_objects::FailureCause;
 use m3_shard::block::ObjectRef;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -42,7 +42,7 @@ pub fn verify(
     store: &Store,
     name: Option<&str>,
     throttle: &Throttle,
-    env: Env<'_>,
+    buckets: BucketAccess<'_>,
 ) -> Result<Verified, BackupError> {
     let names = match name {
         Some(name) => vec![store.find(name)?],
@@ -81,7 +81,7 @@ pub fn verify(
     }
 
     corrupt.extend(corrupt_files.into_iter().map(|(_, why)| why));
-    let objects = objects.check(store, &mut corrupt, env)?;
+    let objects = objects.check(store, &mut corrupt, buckets)?;
     corrupt.sort();
     let bytes = wanted.iter().map(|file| file.bytes).sum();
     Ok(Verified { backups: names.len(), files: wanted.len(), bytes, objects, corrupt })
@@ -113,13 +113,13 @@ impl Uncopied {
         &self,
         store: &Store,
         corrupt: &mut Vec<String>,
-        env: Env<'_>,
+        buckets: BucketAccess<'_>,
     ) -> Result<usize, BackupError> {
         let why = "was missing or corrupt when a backup was made";
         corrupt.extend(self.lost.iter().map(|object| format!("the object {} {why}", object.id)));
 
         for (url, (names, objects)) in &self.claimed {
-            let bucket = ObjectBucket::open(url, env)?;
+            let bucket = buckets.open(url, objects.first().map(|object| object.id.store))?;
             for name in names {
                 corrupt.append(&mut claims::find_missing(store, &bucket, name)?);
             }

@@ -359,8 +359,49 @@ fn a_restore_looks_for_the_objects_where_they_have_moved() {
     }
 
     let moved = format!("{URL}/moved");
-    assert_contains(&site.restore(&new_dir(), &[]).bad(), &["--partial"]);
+    assert_contains(&site.restore(&new_dir(), &[]).bad(), &["--partial", "check --bucket"]);
     let dir = new_dir();
     assert_contains(&site.restore(&dir, &["--bucket", &moved]).good(), &[&moved]);
     site.samples.assert_served(&mut site.storage.start(&dir, &["--bucket", &moved]).client());
+}
+
+#[test]
+fn verify_and_remove_follow_a_bucket_that_has_moved() {
+    let Some(mut site) = Site::start("verify_and_remove_follow_a_bucket") else { return };
+    site.node.terminate();
+    site.backup(&[]).good();
+    let claim = format!("moved/{}", site.claims("backup-")[0]);
+    for key in ["objects", "claims"].into_iter().flat_map(|of| site.storage.list(of).into_keys()) {
+        site.storage.put(&format!("moved/{key}"), &site.storage.get(&key));
+        site.storage.remove(&key);
+    }
+
+    let moved = format!("{URL}/moved");
+    site.manage("verify", &[]).bad();
+    site.manage("verify", &["--bucket", &moved]).good();
+
+    let list = site.manage("list", &[]).good();
+    let name = list.split(' ').next().unwrap();
+    let is_claimed =
+        || site.storage.with_client(async |client| client.exists(&claim).await.unwrap());
+    assert_contains(&site.manage("remove", &[name]).bad(), &["does not have its store"]);
+    assert!(is_claimed());
+    site.manage("prune", &["--bucket", &moved]).good();
+    assert!(!is_claimed());
+}
+
+#[test]
+fn a_prune_keeps_the_last_copy_of_an_object_that_the_bucket_lacks() {
+    let Some(mut site) = Site::start("a_prune_keeps_the_last_copy") else { return };
+    site.node.terminate();
+    site.backup(&["--with-objects"]).good();
+    site.backup(&[]).good();
+    let key = site.first_object();
+    let bytes = site.storage.get(&key);
+    let prune = || site.manage("prune", &["--backup.keep", "1"]).good();
+
+    site.storage.remove(&key);
+    assert_contains(&prune(), &[&key, "2 backups are left"]);
+    site.storage.put(&key, &bytes);
+    assert_contains(&prune(), &["1 backups are left"]);
 }

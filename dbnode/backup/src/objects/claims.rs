@@ -3,12 +3,12 @@
 //! Always holds: the destination lists a claim from before it is written until it is deleted, and
 //! it is deleted only while its backup has no manifest. So no crash leaves an unknown one.
 
-use super::{Needed, ObjectBucket, new_keys};
+use super::{BucketAccess, Needed, ObjectBucket, new_keys};
 use crate::error::BackupError;
 use crate::manifest::Origin;
 use crate::store::Store;
 use m3_bucket::claim::{Claim, ClaimKey, HolderKind};
-use m3_objects::{Env, S3_SCHEME};
+use m3_objects::S3_SCHEME;
 use std::collections::BTreeMap;
 
 /// The beginning of the holder in a backup's claims. Those of nodes have only an id.
@@ -77,12 +77,24 @@ pub(crate) fn find_missing(
     Ok(missing)
 }
 
+/// Fails if the bucket lacks their store, where a deletion would succeed and do nothing.
+fn delete(buckets: BucketAccess<'_>, url: &str, keys: &[ClaimKey]) -> Result<(), BackupError> {
+    let Some(first) = keys.first() else { return Ok(()) };
+    let bucket = buckets.open(url, Some(first.store))?;
+    for key in keys {
+        if bucket.has_store(key.store)? {
+            return bucket.delete_claim(keys);
+        }
+    }
+    Err(BackupError::NoStore(bucket.url))
+}
+
 /// Deletes the claims of backups that were removed or have failed, or `only` those of one. Returns
 /// a line for each that stays; the next call tries it again.
 pub(crate) fn delete_unused(
     store: &Store,
     only: Option<&str>,
-    env: Env<'_>,
+    buckets: BucketAccess<'_>,
 ) -> Result<Vec<String>, BackupError> {
     let mut names = store.claim_lists()?;
     names.retain(|name| only.is_none_or(|only| only == name));
@@ -106,7 +118,7 @@ pub(crate) fn delete_unused(
 
         store.confirm_lock()?;
         if !failures.contains_key(&url) {
-            match ObjectBucket::open(&url, env).and_then(|bucket| bucket.delete_claim(&keys)) {
+            match delete(buckets, &url, &keys) {
                 Ok(()) => store.remove_claim_list(name)?,
                 Err(error) => drop(failures.insert(url.clone(), error.to_string())),
             }

@@ -136,6 +136,9 @@ impl<'a> RestoredStubs<'a> {
 
         // These stubs stay: the node warns of them, and reads an object that comes back.
         lost.iter().for_each(|(stub, error)| self.note_loss(stub, error));
+        if let Some(last) = self.losses.last_mut().filter(|_| lost.len() == stubs.len()) {
+            last.push_str(". No object is there: check --bucket and AWS_ENDPOINT_URL");
+        }
         Ok(())
     }
 
