@@ -32,6 +32,9 @@ pub struct Record {
     version: u32,
     /// The bucket in which the objects were last found. Backups claim them there.
     pub url: String,
+    /// The storage that had that bucket; empty if that is not known.
+    #[serde(default)]
+    pub endpoint: String,
     /// Where new objects go.
     pub store: Text<RandomId>,
     /// The id of the data directory that has written the claims of `runs`.
@@ -63,6 +66,7 @@ impl Record {
         Self {
             version: RECORD_VERSION,
             url,
+            endpoint: String::new(),
             store: Text(store),
             directory: String::new(),
             runs: Vec::new(),

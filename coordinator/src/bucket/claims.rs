@@ -5,6 +5,7 @@ use super::{Backoff, BucketManager};
 use crate::message::bucket::CoreTask;
 use m3_bucket::claim::{self, StoredClaim};
 use m3_bucket::collect::{self, Survey};
+use m3_bucket::directory::Record;
 use m3_bucket::inventory::{Inventory, ObjectState, fingerprint};
 use m3_bucket::status::ClaimStatus;
 use m3_bucket::{BucketError, Text, Timing};
@@ -194,11 +195,21 @@ impl BucketManager {
             }
         }
 
+        // Another place that lacks only some objects may be an outdated copy of the bucket.
+        let is_there = |object: &ObjectRef| {
+            surveys.values().any(|survey| survey.objects.contains_key(&object.id))
+        };
+        let is_found = match self.former_place() {
+            Some(_) => objects.iter().all(is_there),
+            None => objects.is_empty() || objects.iter().any(is_there),
+        };
+
         let url = self.store.setup.url.to_string();
-        let is_there = |id| surveys.values().any(|survey| survey.objects.contains_key(&id));
-        let is_found = objects.is_empty() || objects.iter().any(|object| is_there(object.id));
-        if is_found && self.claimant.record().url != url {
-            self.claimant.update(|record| record.url = url).await?;
+        let endpoint = self.store.client().bucket().endpoint();
+        let is_recorded =
+            self.former_place().is_none() && self.claimant.record().endpoint == endpoint;
+        if is_found && !is_recorded {
+            self.claimant.update(|record| (record.url, record.endpoint) = (url, endpoint)).await?;
         }
 
         let mut claims = self.claims.borrow_mut();
@@ -303,21 +314,32 @@ impl BucketManager {
         (count > 0).then(|| {
             format!(
                 "this node lacks {count} objects that it had before it lost its disk or commit \
-                 log, or was restored, and queries do not warn of that. Recover them with m3ring \
-                 bucket attach {key}, or forget that claim if they are not needed"
+                 log, or was restored, and queries do not warn of that. Recover them into an empty \
+                 data directory with m3ring bucket attach {key}, or forget that claim if they are \
+                 not needed"
             )
         })
+    }
+
+    /// Where the objects were last found, if the node is configured for another place.
+    fn former_place(&self) -> Option<String> {
+        let Record { url, endpoint, .. } = &*self.claimant.record();
+        if !endpoint.is_empty() && *endpoint != self.store.client().bucket().endpoint() {
+            return Some(format!("{url} at {endpoint}"));
+        }
+        (*url != self.store.setup.url.to_string()).then(|| url.clone())
     }
 
     /// Says so if the node seems to look for its objects in the wrong place. Uploads would then
     /// divide the only copy of the samples between two places.
     pub(super) fn misplacement(&self) -> Option<String> {
         let url = self.store.setup.url.to_string();
-        let before = self.claimant.record().url.clone();
-        if before != url {
+        if let Some(before) = self.former_place() {
             return Some(format!(
-                "none of this node's objects is found in {url}. They were in {before}: correct \
-                 --bucket, or copy them"
+                "objects of this node are missing in {url} at {}. They were in {before}: correct \
+                 --bucket and AWS_ENDPOINT_URL, or copy them, or give them up with m3ring bucket \
+                 forget KEY",
+                self.store.client().bucket().endpoint()
             ));
         }
 

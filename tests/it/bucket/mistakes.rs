@@ -70,7 +70,7 @@ fn a_node_that_has_lost_its_commit_log_and_a_stub_says_so() {
 fn another_storage_with_the_same_url_gets_no_object() {
     let Some((right, wrong)) = Storage::minio().zip(Storage::minio()) else { return };
     let mut random = Random::new("another_storage");
-    let (mut node, mut samples) = uploaded(&right, &[], &mut random);
+    let (mut node, mut samples) = uploaded(&right, &["--cores", "0,1"], &mut random);
 
     restart(&wrong, &mut node, &[]);
     samples.write(&mut node.client(), 0, &[samples.first_ms() + 20 * DAY_MS], &mut random);
@@ -79,6 +79,19 @@ fn another_storage_with_the_same_url_gets_no_object() {
         problems.contains("nothing is uploaded") && problems.contains("AWS_ENDPOINT_URL")
     });
     assert!(wrong.list("objects").is_empty());
+
+    // An outdated copy of the bucket, which lacks one object.
+    for key in right.list("objects").into_keys().skip(1) {
+        wrong.put(&key, &right.get(&key));
+    }
+    let copied = wrong.list("objects");
+    assert!(!copied.is_empty());
+    restart(&wrong, &mut node, &[]);
+    wait_until("the node has checked its objects, and waits", || {
+        let problems = problems(&node);
+        problems.contains("nothing is uploaded") && problems.contains("missing or corrupt")
+    });
+    assert_eq!(wrong.list("objects"), copied);
 
     restart(&right, &mut node, &[]);
     samples.assert_served(&mut node.client());
