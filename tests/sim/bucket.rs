@@ -24,6 +24,7 @@ fn objects_stay_among_late_requests_crashes_clones_restores_and_moves() {
         Event::Clone,
         Event::RestoredBackup,
         Event::Attach,
+        Event::CandidateChosen,
     ] {
         assert!(report.count(event) > 0, "no {event:?}: {report:?}");
     }

@@ -74,6 +74,8 @@ pub enum Event {
     Downloaded,
     /// A data directory that was rebuilt from the bucket.
     Attach,
+    /// Attaching has listed several candidates, and the operator has named the original.
+    CandidateChosen,
     Clone,
     SlowRequest,
     FailedRequest,

@@ -3,15 +3,16 @@
 //! and wrong clocks, while requests are slow, lost or late. Days of the protocol take seconds.
 //!
 //! Suggested reading order: `server` (the faults, and what must hold at each request), `database`
-//! (the clients), this file (the steps), `copies`, `settle` (what must hold in the end), `races`
-//! (schedules that chance would not find), `damage`, `throttling`, `storage`, `request` and
-//! `disks`.
+//! (the clients), this file (the steps), `copies`, `settle` (what must hold in the end),
+//! `recovery`, `races` (schedules that chance would not find), `damage`, `throttling`, `storage`,
+//! `request` and `disks`.
 
 mod copies;
 mod damage;
 mod database;
 mod disks;
 mod races;
+mod recovery;
 mod request;
 mod server;
 mod settle;
@@ -259,18 +260,9 @@ impl<'a> Run<'a> {
             }
             if sim.chance(300) && !sim.is_moving() {
                 sim.lose_disk(&node);
-                self.prune_saved();
             }
         }
         self.start_all().await;
-    }
-
-    /// An older copy of a peer names a run that a new disk lacks, so restoring it would look like
-    /// the loss of two replicas.
-    fn prune_saved(&mut self) {
-        if let Some((_, claim)) = self.saved.take() {
-            claim.prune(self.sim);
-        }
     }
 
     /// Starts a twin. In half of the cases the original is off meanwhile, for less than a day.

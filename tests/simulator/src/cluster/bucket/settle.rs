@@ -1,30 +1,25 @@
 //! The end of a run with a bucket: nothing fails any more, and the nodes must come to rest.
 //!
 //! Then every old sample is in the bucket once and on no disk, and the bucket has no garbage. Some
-//! runs go on to lose all disks and recover from the bucket alone, and some to download everything.
+//! runs go on to download everything, and all end with a recovery.
 
 use super::database::Database;
 use super::server::Faults;
-use super::{CLEAN, DOWNLOAD, HOUR, Run, SNAPSHOT, copies, disks, set_day, soon, status};
+use super::{CLEAN, DOWNLOAD, HOUR, Run, SNAPSHOT, copies, disks, recovery, soon, status};
 use crate::cluster::machine::{Machine, name_of};
 use crate::cluster::{EPOCH_MS, Event, Simulation};
-use m3_bucket::attach::attach;
 use m3_bucket::status::Phase;
-use m3_bucket::store::ObjectStore;
-use m3_io::sim::End;
-use m3_io::{blocking, file};
+use m3_io::blocking;
 use m3_metric::ShardSet;
-use m3_shard::ShardMap;
 use m3_shard::block::Stub;
-use m3_shard::owner::LOCAL_SHARDS;
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::rc::Rc;
 
 /// Blocks that end before this are old enough to be uploaded.
 const OLD_BEFORE_NS: i64 = EPOCH_MS * 1_000_000 - 2 * HOUR.as_nanos() as i64;
 /// By then an idle node has asked for a flush of old samples, and its cores have noticed that.
 const FLUSHED_WITHIN_MS: u64 = 3200;
+/// By then the last replica has taken over the upload of a file that has settled.
+const UPLOADED_WITHIN_MS: u64 = 3000;
 
 pub(super) async fn check(mut run: Run<'_>) {
     let sim = run.sim;
@@ -46,7 +41,7 @@ pub(super) async fn check(mut run: Run<'_>) {
         })
         .await;
     }
-    run.prune_saved();
+    run.saved.take().into_iter().for_each(|(_, claim)| claim.prune(sim));
     run.restored.drain(..).for_each(|(_, claim)| claim.prune(sim));
 
     // A file that has only deleted samples is not uploaded, and stays as on any node.
@@ -60,11 +55,12 @@ pub(super) async fn check(mut run: Run<'_>) {
     let node = database.any_member();
     soon("a node does not serve", async || database.check(&node).await).await;
 
-    match sim.below(8) {
-        0 | 1 => Box::pin(recover(sim, database)).await,
-        2 => Box::pin(download(&run)).await,
-        _ => {}
+    if sim.chance(125) {
+        Box::pin(download(&run)).await;
     }
+    Box::pin(upload_the_rest(sim, database)).await;
+    Box::pin(recovery::check(run)).await;
+
     sim.machines.iter().for_each(|node| node.begin_end(None));
     for node in &sim.machines {
         node.ended().await;
@@ -177,50 +173,24 @@ fn is_collected(sim: &Simulation) -> Result<(), String> {
     left.next().map_or(Ok(()), |key| Err(format!("{key} stays")))
 }
 
-/// Loses all disks, and has a standalone node read all old samples from the bucket.
-async fn recover(sim: &Simulation, database: &Database<'_>) {
-    // Only then does an empty disk show that no late sample waits for its upload.
-    if sim.plan.free_after.is_none() && !sim.plan.is_standalone() {
-        return;
-    }
-
-    // Late samples that are only in memory do not show on a disk yet.
+/// Waits until the bucket has every old sample, also those that were only in memory.
+async fn upload_the_rest(sim: &Simulation, database: &Database<'_>) {
     sim.bucket.ends_silence.notify_waiters();
     sim.pause(FLUSHED_WITHIN_MS, FLUSHED_WITHIN_MS + 100).await;
     come_to_rest(sim, database).await;
 
-    let store = soon("there is no status", async || status(&database.any_member()).await).await;
-    for node in &sim.machines {
-        sim.end_somehow(node).await;
+    // Without freeing, a disk does not show whether a late sample waits for its upload.
+    if sim.plan.free_after.is_none() && !sim.plan.is_standalone() {
+        let uploads = || sim.report.borrow().count(Event::ObjectUploaded);
+        let mut before = None;
+        while before.replace(uploads()) != Some(uploads()) {
+            sim.pause(UPLOADED_WITHIN_MS, UPLOADED_WITHIN_MS + 100).await;
+        }
+        come_to_rest(sim, database).await;
     }
-    sim.machines.iter().for_each(|node| sim.lose_disk(node));
-
-    let node = &sim.machines[0];
-    sim.log_fault(Event::Attach, node);
-    let settings = sim.plan.standalone_settings(node.id, &mut sim.rng.borrow_mut());
-    let setup = settings.bucket.clone().expect("the node has a bucket");
-    let cores = ShardMap { num_shards: LOCAL_SHARDS, core_count: 1, hash_seed: 0 };
-    node.settings.replace(settings);
-    set_day(node, HOUR);
-
-    sim.world.start_program(node.id, async move {
-        let data_dir = Path::new("/data");
-        file::create_dir_all(data_dir).await.expect("the disk works");
-        let attached = attach(&ObjectStore::uncached(setup), &store.store, data_dir, cores).await;
-        let lost = attached.expect("the claims are attached").lost;
-        assert!(lost.is_empty(), "{lost:?}");
-    });
-    let end = Rc::clone(&sim.world).ended(node.id).await;
-    assert_eq!(end, End::Returned, "attaching fails");
-
-    sim.start(node);
-    let recovered = Database::new(sim, Some(Rc::clone(node)), database.contents.clone());
-    soon("the attached node is not ready", async || node.ready().await).await;
-    recovered.write_recent().await;
-    soon("the attached node does not serve", async || recovered.check(node).await).await;
 }
 
-/// Has all nodes download their objects, and read their samples without a bucket.
+/// Has all nodes download their objects, read their samples without a bucket, and use it again.
 async fn download(run: &Run<'_>) {
     let sim = run.sim;
     let members = run.database.members();
@@ -235,9 +205,10 @@ async fn download(run: &Run<'_>) {
         })
         .await;
     }
+    let mut setups = Vec::new();
     for node in &members {
         sim.end_somehow(node).await;
-        node.settings.borrow_mut().bucket = None;
+        setups.push(node.settings.borrow_mut().bucket.take());
     }
 
     sim.count(Event::Downloaded, 1);
@@ -247,4 +218,13 @@ async fn download(run: &Run<'_>) {
         run.database.check(&members[0]).await
     })
     .await;
+
+    for (node, setup) in members.iter().zip(setups) {
+        sim.end_somehow(node).await;
+        node.settings.borrow_mut().bucket = setup;
+    }
+    run.start_all().await;
+    for node in &members {
+        soon("a download goes on", async || node.delete(DOWNLOAD).await).await;
+    }
 }
