@@ -49,6 +49,13 @@ fn request_of(call: AdminCall, own: Scope) -> Result<AdminRequest, ApiError> {
     let route = route_of(call.route, call.method).ok_or_else(|| {
         ApiError::new(ErrorKind::Method, "this endpoint does not take this method")
     })?;
+    let ignores_dry_run = matches!(
+        call.route,
+        AdminRoute::DatabaseCreate | AdminRoute::Namespace | AdminRoute::NamespaceNamed
+    );
+    if call.dry_run && ignores_dry_run && call.method != Method::Get {
+        return Err(ApiError::no_dry_run());
+    }
     let params = call.params.iter().map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
 
     Ok(AdminRequest {

@@ -81,7 +81,8 @@ impl CallHandler {
                 let second = database.max(other);
                 let text = format!(
                     "InfluxDB clients write {} with {first} and with {second}, so its samples mix \
-                     and overwrite each other: set influx.databaseLabel to keep databases apart",
+                     and overwrite each other: set influx.databaseLabel to keep databases apart, \
+                     and give each retention policy an extra_label",
                     labels.quoted_id()
                 );
                 self.problems.note(Topic::Relabeling, &format!("{first} {second}"), text);

@@ -87,11 +87,12 @@ impl CallHandler {
         let request =
             ExportRequest { selectors, filters, start_ms, end_ms, keeps_days_apart, fetch };
         let export = self.coordinator.export(request).map_err(reject)?;
+        let warnings = Vec::from_iter(export.warning());
         let encoder = ExportEncoder::new(format, call.line_samples_max, call.skips_histograms);
         let content_type = encoder.content_type();
         let mut first = Vec::new();
         let mut body = Box::new(ExportBody { export, encoder, listed: Rc::clone(listed) });
         let has_more = body.fill(&mut first).await?;
-        Ok(Reply::Stream { content_type, first, rest: has_more.then_some(body) })
+        Ok(Reply::Stream { content_type, warnings, first, rest: has_more.then_some(body) })
     }
 }

@@ -149,6 +149,13 @@ impl CallHandler {
             change.before.namespaces.clone_from(&change.after.namespaces);
             self.measure(&change, Precision::Estimate).await?.report.needs_force(&policy)
         };
+        if needs_force && base < raw.options.retention {
+            warnings.push(format!(
+                "the retention of {} takes effect at once, while the rules wait for confirmation. \
+                 Until then it also hides samples that these rules keep: confirm the rules first",
+                duration_text(base)
+            ));
+        }
 
         let rules = policy.rules.iter().enumerate().map(|(index, rule)| {
             with_usage(json!(rule), report.rules.get(&index).copied().unwrap_or_default())

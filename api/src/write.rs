@@ -116,7 +116,7 @@ impl CallHandler {
         let rewrite = rewrite.as_ref();
 
         let sampled = call.database.as_deref().filter(|name| self.databases.take_turn(name));
-        let needs_labels = sampled.is_some() || call.options.is_import && ingest.has_rules();
+        let needs_labels = sampled.is_some() || is_examined(call) && ingest.has_rules();
         let needs_metadata = call.format == Format::RemoteWrite2 && self.forwarded.wants_renewal();
 
         if !needs_labels
@@ -244,7 +244,7 @@ impl CallHandler {
 
         removed.rejected.bad += deleted.check(batch, &self.problems);
         ingest.limit(batch).await;
-        if call.options.is_import {
+        if is_examined(call) {
             let tier_accepts = self.shared.settings.config.input_retention;
             removed.imported = ingest.examine_import(batch, tier_accepts);
         }
@@ -444,4 +444,10 @@ impl DecodeQueue {
         m3_io::yield_now().await;
         Turn { permit: Cell::new(Some(permit)), _pass: pass }
     }
+}
+
+/// Whether the response counts the samples that rules hide or discard. The text format is the one
+/// of `/api/v1/import/prometheus`.
+fn is_examined(call: &WriteCall) -> bool {
+    call.options.is_import || call.format == Format::PrometheusText
 }

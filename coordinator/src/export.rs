@@ -6,7 +6,7 @@
 //! storage holds nothing between two of them.
 //!
 //! Invariants: every sample is returned once, and those of a series in order of time. An export
-//! that would lack samples fails.
+//! that would lack samples fails, and one that lacks downsampled ones has a warning.
 
 mod pieces;
 
@@ -83,6 +83,28 @@ impl Export {
         let reader = PieceReader { fetcher, fetch, selectors };
         let left_ms = reader.narrow((start_ms, end_ms))?;
         Ok(Self { reader, matchers, left_ms, keeps_days_apart, pieces: Pieces::default(), held })
+    }
+
+    /// Warns if a retention rule has moved a part of the range to an aggregated namespace. Call it
+    /// before [`Self::next`].
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        let PieceReader { fetcher, fetch, selectors } = &self.reader;
+        let is_raw = fetch.storage.contains(&StorageRestriction::Unaggregated);
+        let catalog = fetcher.node.catalog();
+        let first_ns = Timestamp::from_ms_saturating(self.left_ms.0).0;
+        let cutoffs =
+            catalog.cutoffs(catalog.unaggregated().id, first_ns, || fetcher.node.now_ns());
+        let cutoffs = cutoffs.filter(|_| is_raw)?;
+
+        let each = selectors.iter().filter_map(|one| cutoffs.downsampled_before(one));
+        let until_ns = each.max().filter(|until_ns| first_ns < *until_ns)?;
+        Some(format!(
+            "a retention rule downsamples series that this export may match, so it lacks their \
+             floats before {}. Export the rule's aggregated namespace too, after m3ring \
+             downsample backfill",
+            Timestamp(until_ns).second()
+        ))
     }
 
     /// Waits for a turn in which to encode series, if the export is that of a tenant.

@@ -242,8 +242,9 @@ impl ReplyFormat {
                 push_warnings(&mut response, &notes);
                 response
             }
-            Reply::Stream { content_type, first, rest } => {
+            Reply::Stream { content_type, warnings, first, rest } => {
                 let mut response = Response::with_body(200, content_type, first);
+                push_warnings(&mut response, &Notes { warnings, ..Notes::default() });
                 // Labels come from users, and must not make a browser see a page in a response.
                 response.push_header("X-Content-Type-Options", "nosniff");
                 Response { rest, ..response }

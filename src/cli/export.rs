@@ -30,8 +30,10 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         let form = format!("format={format}{parameters}");
         let headers = &[("Content-Type", "application/x-www-form-urlencoded")];
         let request = NodeRequest::new("POST", ROUTE, Permission::Read, "export from the node");
-        let body = node.stream(NodeRequest { headers, body: form.as_bytes(), ..request });
-        body.map_err(|error| MigrationError::Request(error.to_string()))
+        let sent = node.stream(NodeRequest { headers, body: form.as_bytes(), ..request });
+        let (body, warnings) = sent.map_err(|error| MigrationError::Request(error.to_string()))?;
+        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        Ok(body)
     };
 
     let mut view = View::new();

@@ -163,6 +163,9 @@ pub(super) fn summary(counts: &Counts, is_dry_run: bool, is_complete: bool) -> S
         "{state}{read} samples read, {stored} {would}stored, {} {would}rejected\n",
         rejected.count
     );
+    if is_dry_run {
+        text.push_str("the node's rules and tenants are not checked, and may drop or hide more\n");
+    }
     if let Some(why) = &rejected.last {
         text.push_str(&format!("last rejection: {why}\n"));
     }

@@ -82,6 +82,34 @@ fn what_cannot_be_honored_is_rejected() {
     client.post_form(&format!("/api/v1/admin/tsdb/snapshot?{own}"), &[]).expect(400);
 }
 
+#[test]
+fn a_request_that_was_meant_to_destroy_less_destroys_nothing() {
+    let node = Node::start(&["--cores", "0"]);
+    let client = &mut node.client();
+    write_teams(client);
+    let delete = "/api/v1/admin/tsdb/delete_series?match[]=revenue";
+
+    for name in ["extra_label[]", "extra_labels", "extra_filter", "namespace"] {
+        let response = client.send("POST", &format!("{delete}&{name}=team=own_team"), &[], b"");
+        assert_contains(&response.expect(400).text(), &[name]);
+    }
+    let plain = [("Content-Type", "text/plain")];
+    let response = client.send("POST", delete, &plain, b"extra_label=team=own_team").expect(400);
+    assert_contains(&response.text(), &["the body is not read"]);
+
+    let create = r#"{"type":"local","namespaceName":"default","retentionTime":"1m"}"#;
+    for (method, path, body) in [
+        ("POST", delete, ""),
+        ("POST", "/api/v1/retention/force", ""),
+        ("POST", "/api/v1/database/create", create),
+        ("DELETE", "/api/v1/services/m3db/namespace/default", ""),
+    ] {
+        let response = client.send(method, path, &[("Dry-Run", "true")], body.as_bytes());
+        assert_contains(&response.expect(400).text(), &["has no dry run"]);
+    }
+    assert_eq!(client.number("count(revenue)", now_ms()), 2.0);
+}
+
 fn write_influx(node: &Node, path: &str, line: &str) {
     let line = format!("{line} {}", (now_ms() / 1000 - 60) * 1_000_000_000);
     node.client().send("POST", path, &[], line.as_bytes()).expect(204);
@@ -100,6 +128,12 @@ fn influx_databases_that_share_a_series_are_reported() {
     let problems = problems();
     assert_eq!(problems.as_array().unwrap().len(), 1, "{problems}");
     assert_contains(&problems.to_string(), &["queue_length", "prod", "influx.databaseLabel"]);
+
+    write_influx(&node, "/write?db=apart&rp=autogen", "queue,name=print length=5");
+    write_influx(&node, "/write?db=apart&rp=weekly", "queue,name=print length=6");
+    let problems = || node.client().get("/api/v1/status/node").json()["data"]["problems"].take();
+    wait_until("retention policies collide", || problems().to_string().contains("weekly"));
+    assert_eq!(problems().as_array().unwrap().len(), 2);
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! Changes of retention, by whichever way: the dry run predicts them, and they are a problem for as
 //! long as they can be undone.
 
+use crate::blocks::{flushing, write_until_flushed};
 use crate::cluster::machines::{TestCluster, prepare};
 use crate::harness::{
-    Client, DAY_MS, HOUR_MS, NAMESPACE, Node, Random, assert_contains, now_ms, numbered_body,
-    program, wait_until,
+    Client, DAY_MS, HOUR_MS, NAMESPACE, Node, Random, TempDir, assert_contains, now_ms,
+    numbered_body, peer, program, wait_until,
 };
 use crate::resolutions::add_namespace_of;
 use m3_formats::remote_write::WriteRequestWriter;
@@ -12,6 +13,7 @@ use m3_metric::Histogram;
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
+use std::sync::Arc;
 
 const DRY_RUN: &str = "/api/v1/retention/dry-run";
 const PENDING: &str = "m3ring_retention_change_pending";
@@ -103,6 +105,12 @@ fn a_shorter_retention_of_any_namespace_is_a_problem_until_it_is_undone() {
     write(client, "load", [20, 10, 0]);
     add_namespace_of(client, "raw", (15 * 24, "24h"), None);
     wait_for_problem(&node, &[HIDES, "34% of", "namespace raw: 15d instead of"]);
+    set_retention(&node, "raw", "30d");
+    wait_for_no_problem(&node);
+
+    client.send("DELETE", &format!("{NAMESPACE}/raw"), &[], b"").expect(200);
+    add_namespace_of(client, "raw", (5 * 24, "24h"), None);
+    wait_for_problem(&node, &[HIDES, "67% of", "namespace raw: 5d instead of 30d"]);
     set_retention(&node, "raw", "30d");
     wait_for_no_problem(&node);
 
@@ -230,8 +238,7 @@ fn the_dry_run_says_what_a_start_with_the_configuration_hides() {
         }
 
         // A dry run does not read an overrides file that the node does not have yet.
-        if run["warnings"] != json!([]) {
-            assert_contains(&run["warnings"].to_string(), &["overrides.yml is not read"]);
+        if run["warnings"].to_string().contains("overrides.yml is not read") {
             continue;
         }
         let pairs = || before.iter().copied().zip(counts(&node));
@@ -245,6 +252,31 @@ fn the_dry_run_says_what_a_start_with_the_configuration_hides() {
         let found = json!([hidden, restored, has_waited]);
         assert_eq!(predicted, found, "{config}, {run}, SEED={}", random.seed());
     }
+}
+
+#[test]
+fn a_dry_run_warns_of_a_retention_that_does_not_wait_for_its_rules() {
+    let node = Node::start(&["--cores", "0"]);
+    for name in ["kept", "short", "short_too"] {
+        write(&mut node.client(), name, (0..9).map(|tens| 10 * tens));
+    }
+
+    let rules = json!([{ "selector": "kept", "keep": "1y" },
+        { "selector": "{__name__=~'short.*'}", "keep": "5d" }]);
+    let run = dry_run(&node, &json!({ "retention": "75d", "retentionRules": rules }));
+    assert_contains(&run["warnings"].to_string(), &["75d takes effect at once"]);
+    assert_eq!(dry_run(&node, &json!({ "retentionRules": rules }))["warnings"], json!([]));
+}
+
+#[test]
+fn a_text_import_counts_the_samples_that_a_rule_hides() {
+    let mut node = Node::start(&["--cores", "0"]);
+    restart(&mut node, &json!({ "retentionRules": [{ "selector": "load", "keep": "7d" }] }), &[]);
+    wait_until("the rule is in force", || node.metric(PENDING) == 0.0);
+
+    let body = [20, 10, 0].map(|days| format!("load 1 {}\n", now_ms() - days * DAY_MS)).concat();
+    let response = node.client().send("POST", "/api/v1/import/prometheus", &[], body.as_bytes());
+    assert_contains(response.header("m3-samples-dropped").unwrap(), &["hidden=2"]);
 }
 
 #[test]
@@ -267,7 +299,7 @@ fn windows_stay_visible_after_their_rule_is_extended_or_removed() {
 
     write(&mut node.client(), "load", [3]);
     node.client().remote_write(&numbered_body("load", 4, &[(now_ms(), 1.0)])).expect(200);
-    crate::blocks::write_until_flushed(&node, &[0], 4.0);
+    write_until_flushed(&node, &[0], 4.0);
     let raw = "/api/v1/query?query=sum(count_over_time(load[20d]))";
     let raw_count = |node: &Node| {
         let headers = [("M3-Metrics-Type", "unaggregated")];
@@ -287,7 +319,7 @@ fn windows_stay_visible_after_their_rule_is_extended_or_removed() {
 }
 
 #[test]
-fn an_export_has_the_histograms_that_a_downsampling_rule_keeps() {
+fn an_export_has_the_histograms_that_a_rule_keeps_and_warns_of_downsampled_floats() {
     let mut node = Node::start(&["--cores", "0,1"]);
     let client = &mut node.client();
     add_namespace_of(client, "year", (365 * 24, "48h"), Some(("1h", false)));
@@ -309,6 +341,81 @@ fn an_export_has_the_histograms_that_a_downsampling_rule_keeps() {
         lines.map(|line| line["timestamps"].as_array().unwrap().len()).sum::<usize>()
     };
     assert_eq!([exported("native"), exported("0")], [2, 1]);
+
+    let warns = |parameters: &str| {
+        let response = node.client().get(&format!("/api/v1/export?{parameters}")).expect(200);
+        response.header("m3-warnings").is_some()
+    };
+    let recent = format!("match[]=load&start={}", (now_ms() - 6 * DAY_MS) / 1000);
+    let each = ["match[]=load", "match[]=other", "match[]=load&namespace=year", &recent];
+    assert_eq!(each.map(warns), [true, false, false, false]);
+
+    let mut command = Command::new(program());
+    command.args(["export", "jsonl", "--http.listen", &node.api.to_string()]);
+    let output = command.env_clear().output().unwrap();
+    assert_contains(&String::from_utf8_lossy(&output.stderr), &["lacks their floats before"]);
+}
+
+/// The expressions of the alerts about retention and about problems.
+fn alerts_of_retention() -> Vec<&'static str> {
+    let groups = include_str!("../../deploy/alerts/m3ring.yml").split("  - name: ");
+    let is_wanted =
+        |group: &&str| group.starts_with("m3ring-retention") || group.starts_with("m3ring-setup");
+    let lines = groups.filter(is_wanted).flat_map(str::lines);
+    lines.filter_map(|line| line.trim().strip_prefix("expr: ")).collect()
+}
+
+/// The node restarts once a day, by a clock that is ahead.
+#[test]
+fn samples_that_expire_every_day_are_no_problem_and_fire_no_alert() {
+    const LAST_DAY: i64 = 5;
+    let Some(faketime) = peer("faketime") else { return };
+    let printed =
+        Command::new(faketime).args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
+    let library =
+        format!("LD_PRELOAD={}", String::from_utf8_lossy(&printed.unwrap().stdout).trim());
+
+    let dir = Arc::new(TempDir::new("days"));
+    let [file, overrides] = ["m3ring.yml", "overrides.yml"].map(|name| dir.path().join(name));
+    fs::write(&overrides, json!({ "overrides": { "1": { PERIOD: "2d" } } }).to_string()).unwrap();
+    let config = json!({ "retention": "3d", "tenants": { "label": "n", "file": overrides },
+        "retentionRules": [{ "selector": "load{n='0'}", "keep": "1d" }] });
+    fs::write(&file, config.to_string()).unwrap();
+    let alerts = alerts_of_retention();
+    assert!(alerts.len() >= 3, "{alerts:?}");
+
+    for day in 0..=LAST_DAY {
+        let clock = ["env", &library, "DONT_FAKE_MONOTONIC=1", &format!("FAKETIME=+{day}d")];
+        let free_after = if day == LAST_DAY { "0s" } else { "24h" };
+        let flags = ["-f", file.to_str().unwrap(), "--blocks.freeAfter", free_after];
+        let node = Node::try_start_through(&clock, &dir, &[&flushing("0,1"), &flags[..]].concat());
+        let node = node.unwrap();
+        let client = &mut node.client();
+        wait_until("the retentions are in force", || node.metric(PENDING) == 0.0);
+
+        write(client, "load", [-day]);
+        write_until_flushed(&node, &[-day], 2.0);
+        let now = || now_ms() + day * DAY_MS;
+        let kept = [0, 1, 2]
+            .map(|n| client.number(&format!("count_over_time(load{{n='{n}'}}[9d])"), now()));
+        assert_eq!(kept, [1, 2, 3].map(|days| days.min(day + 1) as f64), "day {day}");
+        if day == LAST_DAY {
+            wait_until("samples are freed", || node.metric("m3ring_expired_bytes_total") > 0.0);
+        }
+
+        let metrics = Client::new(node.metrics).get("/metrics").expect(200).text();
+        let import = "/api/v1/import/prometheus?extra_label=job=m3ring&extra_label=instance=a";
+        assert!(client.send("POST", import, &[], metrics.as_bytes()).status < 300);
+        assert_eq!(client.number("m3ring_retention_rules", now()), 1.0);
+        for alert in &alerts {
+            assert_eq!(
+                client.instant(alert, now())["data"]["result"],
+                json!([]),
+                "day {day}: {alert}"
+            );
+        }
+        assert_eq!(problems(&node), "[]", "day {day}");
+    }
 }
 
 #[test]

@@ -171,13 +171,19 @@ impl Node {
     }
 
     /// The body of a successful response, of any size, as it arrives; otherwise the node's error.
-    /// Reading fails if the body breaks off.
-    pub fn stream(&self, request: NodeRequest<'_>) -> Result<impl Read + use<>, RequestError> {
+    /// Reading fails if the body breaks off. Also returns the node's warnings.
+    pub fn stream(
+        &self,
+        request: NodeRequest<'_>,
+    ) -> Result<(impl Read + use<>, Vec<String>), RequestError> {
         let mut retries = RETRIES_MAX;
         loop {
             let response = self.send(request)?;
             if response.status() == 200 {
-                return Ok(response.into_body().into_reader());
+                let headers = response.headers().get_all("m3-warnings").iter();
+                let warnings = headers.map(|text| String::from_utf8_lossy(text.as_bytes()).into());
+                let warnings = warnings.collect();
+                return Ok((response.into_body().into_reader(), warnings));
             }
 
             let response = self.read_text(request, response, 0)?;

@@ -74,6 +74,18 @@ impl Cutoffs {
         self.of_class(self.retentions.policy.class_of(labels))
     }
 
+    /// The latest cutoff of the rules that downsample, and that may match a series of `selector`.
+    #[must_use]
+    pub fn downsampled_before(&self, selector: &[Matcher]) -> Option<i64> {
+        let value_of = |name: &str| {
+            let is_equality = |one: &&Matcher| one.name == name && one.op == MatchOp::Equal;
+            selector.iter().find(is_equality).map(|one| one.value.as_str())
+        };
+        let rules = self.retentions.policy.rules.iter().zip(&self.retentions.targets).enumerate();
+        let matching = rules.filter(|(_, (rule, to))| !to.is_empty() && rule.may_match(value_of));
+        matching.map(|(index, _)| self.of_class(Class::Rule(index))).max()
+    }
+
     /// Nothing is hidden from this instant on.
     #[must_use]
     pub fn latest(&self) -> i64 {

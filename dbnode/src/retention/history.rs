@@ -70,7 +70,16 @@ pub struct History {
 impl History {
     /// Records the settings in force. Returns whether they are new. Unless the node `has_samples`,
     /// the earlier ones are forgotten.
-    pub fn note(&mut self, after: RetentionSettings, uptime_ms: u64, has_samples: bool) -> bool {
+    pub fn note(
+        &mut self,
+        mut after: RetentionSettings,
+        uptime_ms: u64,
+        has_samples: bool,
+    ) -> bool {
+        // A deleted namespace may be created again with its samples, and with another retention.
+        for (number, retention_ns) in self.current.iter().flat_map(|of| &of.namespaces) {
+            after.namespaces.entry(*number).or_insert(*retention_ns);
+        }
         if self.current.as_ref() == Some(&after) {
             return false;
         }

@@ -114,6 +114,15 @@ impl ApiError {
         Self::new(ErrorKind::BadData, message)
     }
 
+    /// For a request with the header `Dry-Run` that would take effect nevertheless.
+    #[must_use]
+    pub fn no_dry_run() -> Self {
+        Self::bad_data(
+            "this endpoint has no dry run, and nothing was changed: remove the header Dry-Run to \
+             make the change",
+        )
+    }
+
     /// An invalid parameter, with Prometheus' text.
     #[must_use]
     pub fn bad_parameter(name: &str, why: &str) -> Self {

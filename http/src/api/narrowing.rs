@@ -3,7 +3,7 @@
 //!
 //! Invariant: an endpoint honors them or rejects them. Nothing else in a request widens them.
 
-use super::ApiError;
+use super::{ApiError, form};
 use crate::message::Request;
 use m3_metric::quote::quote;
 use m3_metric::{MatchOp, Matcher};
@@ -53,6 +53,33 @@ pub(super) fn reject(request: &Request) -> Result<(), ApiError> {
     let why = "this endpoint cannot be restricted to some series: leave the parameter out, or give \
                the client a user with labels";
     first_given(request).map_or(Ok(()), |name| Err(ApiError::bad_parameter(name, why)))
+}
+
+/// Rejects a misspelled parameter, which would restrict nothing.
+pub(super) fn check_spelling(request: &Request) -> Result<(), ApiError> {
+    let is_similar = |name: &str| name.starts_with(LABEL) || name.starts_with("extra_filter");
+    let mut names = request.query.iter().map(|(name, _)| name);
+    match names.find(|name| is_similar(name) && !is_narrowing(name)) {
+        Some(name) => Err(ApiError::bad_data(format!(
+            "there is no parameter {}: write {LABEL} or {}",
+            quote(name),
+            FILTERS[0]
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Rejects what was meant to limit a deletion, and would not.
+pub(super) fn check_deletion(request: &Request) -> Result<(), ApiError> {
+    if request.query.get("namespace").is_some() {
+        let why = "a deletion covers all namespaces, unless the headers M3-Metrics-Type and \
+                   M3-Storage-Policy choose one";
+        return Err(ApiError::bad_parameter("namespace", why));
+    }
+
+    // Some clients send an empty document with every POST.
+    let is_blank = [&b""[..], b"{}", b"null"].contains(&request.body.trim_ascii());
+    form::unread(request).filter(|_| !is_blank).map_or(Ok(()), |why| Err(ApiError::bad_data(why)))
 }
 
 fn first_given(request: &Request) -> Option<&str> {

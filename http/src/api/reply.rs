@@ -111,6 +111,8 @@ pub enum Reply {
     /// A body of any size.
     Stream {
         content_type: &'static str,
+        /// For the header `M3-Warnings`.
+        warnings: Vec<String>,
         first: Vec<u8>,
         /// `None` if `first` is all of it.
         rest: Option<Box<dyn BodyStream>>,

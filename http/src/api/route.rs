@@ -15,7 +15,7 @@ use super::{
 use crate::message::{Method, Request};
 use crate::reply::{JSON, ReplyFormat};
 use m3_metric::limits::{ADMIN_BODY_BYTES_MAX, FORM_BYTES_MAX, READ_REQUEST_BYTES_MAX};
-use m3_metric::{Caller, Timestamp};
+use m3_metric::{Caller, Permission, Timestamp};
 
 mod admin;
 mod admission;
@@ -42,7 +42,7 @@ use lookup::Target;
 pub use lookup::routes;
 pub use origin::{AllowedOrigins, OriginCheck};
 pub use table::ImportKind;
-use table::{Kind, about};
+use table::{Kind, StatusEndpoint, about};
 pub use tenant::{TENANT_HEADER, identify_tenants};
 pub use write::{import_kind, write_format};
 
@@ -94,10 +94,11 @@ impl Api {
                 let mut shape = ReplyFormat::new(target.template, about(kind).family, request);
                 let call = Admission::of(kind, &target)
                     .check(request)
-                    .and_then(|()| check_narrowing(kind, request))
+                    .and_then(|()| check_narrowing(kind, &target, request))
+                    .and_then(|()| check_dry_run(kind, request))
                     .and_then(|()| self.call(kind, &target, request, now, &mut shape))
                     // The parameters of a form are known only now.
-                    .and_then(|call| check_narrowing(kind, request).map(|()| call));
+                    .and_then(|call| check_narrowing(kind, &target, request).map(|()| call));
                 Routed { shape, call }
             }
             Err(error) => Routed { shape: ReplyFormat::plain(request), call: Err(error) },
@@ -355,8 +356,26 @@ impl Api {
 }
 
 /// Rejects extra labels and filters at the endpoints that cover all series.
-fn check_narrowing(kind: Kind, request: &Request) -> Result<(), ApiError> {
+fn check_narrowing(kind: Kind, target: &Target<'_>, request: &Request) -> Result<(), ApiError> {
+    // Nothing is restricted at a write, and its sender would drop rejected samples.
+    if target.permission != Some(Permission::Write) {
+        narrowing::check_spelling(request)?;
+    }
+    if kind == Kind::DeleteSeries {
+        narrowing::check_deletion(request)?;
+    }
     if about(kind).allows_tenants { Ok(()) } else { narrowing::reject(request) }
+}
+
+/// Rejects the header `Dry-Run` at the endpoints that destroy data and would ignore it.
+fn check_dry_run(kind: Kind, request: &Request) -> Result<(), ApiError> {
+    let destroys = matches!(
+        kind,
+        Kind::DeleteSeries
+            | Kind::SnapshotNamed
+            | Kind::Status(StatusEndpoint::RetentionForce | StatusEndpoint::BucketForget)
+    );
+    if destroys && admin::is_dry_run(request) { Err(ApiError::no_dry_run()) } else { Ok(()) }
 }
 
 /// The requested file of the web UI; a path without a file name is the index page.

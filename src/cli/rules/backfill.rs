@@ -213,7 +213,8 @@ impl Backfill {
         let body = query.encode();
         let request =
             NodeRequest::new("POST", "/api/v1/fragment", Permission::Read, "query the node");
-        let stream = self.node.stream(NodeRequest { headers: HEADERS, body: &body, ..request })?;
+        let (stream, _) =
+            self.node.stream(NodeRequest { headers: HEADERS, body: &body, ..request })?;
         let mut bytes = Vec::new();
         stream.take(RESPONSE_BYTES_MAX as u64).read_to_end(&mut bytes)?;
 

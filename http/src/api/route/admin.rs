@@ -21,7 +21,7 @@ pub(super) fn admin(
     let environment = request.headers.filled("cluster-environment-name").map(str::to_owned);
     let zone = request.headers.filled("cluster-zone-name").map(str::to_owned);
     let topic = text("topic-name", "aggregated_metrics");
-    let dry_run = truth(request.headers.get("dry-run"));
+    let dry_run = is_dry_run(request);
     let force = truth(request.headers.get("force")) || truth(request.query.get("force"));
 
     AdminCall {
@@ -38,4 +38,8 @@ pub(super) fn admin(
         force,
         body: std::mem::take(&mut request.body),
     }
+}
+
+pub(super) fn is_dry_run(request: &Request) -> bool {
+    request.headers.get("dry-run").is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }

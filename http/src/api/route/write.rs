@@ -97,6 +97,12 @@ impl Api {
 
         let call =
             write_call(Format::Influx(precision), encoding_of(&request.headers)?, request, now)?;
+        // Version 2 of the API names a retention policy in the same way.
+        let policy = request.query.filled("rp").filter(|name| *name != "autogen");
+        let database = match (database, policy) {
+            (Some((key, name)), Some(policy)) => Some((key, format!("{name}/{policy}"))),
+            (database, policy) => database.or(policy.map(|name| ("rp", name.to_owned()))),
+        };
         let database = database.map(|(key, name)| format!("{key}={}", quote(&name)));
         Ok(Call::Write(Box::new(WriteCall { database, ..call })))
     }
