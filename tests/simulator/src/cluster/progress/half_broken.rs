@@ -29,6 +29,8 @@ async fn use_all(load: &Load, nodes: &[Rc<Machine>], seconds: u32) -> Duration {
 
     for node in nodes.iter().cycle().take_while(|_| time::now() < end) {
         load.write(node).await;
+        // With three nodes up, a replica may still be storing that write, which delays a query.
+        time::sleep(SECOND / 50).await;
         match load.query(node, 1).await {
             Outcome::Served(took) => times.push(took),
             other => panic!("a query at {node:?}: {other:?}"),
