@@ -5,8 +5,6 @@
 {{- if ne .role "storage" }}{{ $config = omit $config "blocks" }}{{ end }}
 {{- if ($values.cluster).enabled }}
   {{- $config = merge $config (include "m3ring.memberConfig" .root | fromYaml) }}
-  {{- /* Without the key, a cluster would keep the rules that it has. */}}
-  {{- if not (hasKey $config "retentionRules") }}{{ $_ := set $config "retentionRules" list }}{{ end }}
 {{- end }}
 {{- if $config }}
   {{- $config = mustMergeOverwrite $config (deepCopy ($values.config | default dict)) }}
