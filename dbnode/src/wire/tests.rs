@@ -532,12 +532,23 @@ fn every_truncated_message_is_rejected() {
         let cut = random.below(request.len());
         assert!(again(&request[..cut], &result, MEMORY_MAX).is_err(), "{name}");
 
-        let cut = random.below(result.len());
-        if let Ok((_, written)) = again(&request, &result[..cut], MEMORY_MAX) {
+        // Optional fields are at the end, where a random cut would seldom meet them.
+        let last_cuts = result.len().saturating_sub(24)..result.len();
+        for cut in last_cuts.chain([random.below(result.len())]) {
+            let Ok((_, written)) = again(&request, &result[..cut], MEMORY_MAX) else { continue };
+
             // Without exactly its trailing fields it is the whole response of an earlier release.
-            assert!(name.ends_with("::StoreSamples") || name.ends_with("::ReadSeries"), "{name}");
             let added = written.strip_prefix(&result[..cut]).unwrap();
-            assert!(added == [0] || added == [0, 0] && name.ends_with("::ReadSeries"), "{name}");
+            match name.rsplit("::").next().unwrap() {
+                "StoreSamples" => assert_eq!(added, [0]),
+                "ReadSeries" => assert!(added == [0] || added == [0, 0], "{added:?}"),
+                "EvaluateFragment" => {
+                    let mut removed = Reader::new(&result[cut..], 0);
+                    let (bucket_requests, _bytes) = <(u64, u64)>::read(&mut removed).unwrap();
+                    assert!(added.is_empty() && bucket_requests > 0 && removed.is_empty());
+                }
+                _ => panic!("{name} was accepted with {cut} of {} bytes", result.len()),
+            }
         }
     }
 }
