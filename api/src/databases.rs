@@ -4,6 +4,7 @@
 //! least hashes, so two databases that have the same series are represented by the same ones.
 
 use super::CallHandler;
+use m3_http::api::InfluxDatabase;
 use m3_io::CoreId;
 use m3_io::time::{self, Monotonic};
 use m3_metric::murmur3::murmur3_32;
@@ -30,21 +31,21 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(super) struct Databases {
     /// When this core has last sampled each database.
-    sampled_at: RefCell<BTreeMap<String, Monotonic>>,
+    sampled_at: RefCell<BTreeMap<InfluxDatabase, Monotonic>>,
     /// On core 0: by their label bytes, the last database of the series, and when that was.
-    written_to: RefCell<BTreeMap<Vec<u8>, (String, Monotonic)>>,
+    written_to: RefCell<BTreeMap<Vec<u8>, (InfluxDatabase, Monotonic)>>,
 }
 
 impl Databases {
     /// Whether a write to `database` is to be sampled. If so, the next ones are not.
-    pub(super) fn take_turn(&self, database: &str) -> bool {
+    pub(super) fn take_turn(&self, database: &InfluxDatabase) -> bool {
         let now = time::now();
         let mut sampled_at = self.sampled_at.borrow_mut();
         sampled_at.retain(|_, at| now.since(*at) < SAMPLED_EVERY);
 
         let is_due = !sampled_at.contains_key(database) && sampled_at.len() < DATABASES_MAX;
         if is_due {
-            sampled_at.insert(database.to_owned(), now);
+            sampled_at.insert(database.clone(), now);
         }
         is_due
     }
@@ -52,7 +53,7 @@ impl Databases {
 
 impl CallHandler {
     /// Sends core 0 some series of a batch with labels.
-    pub(super) async fn sample_database(&self, database: &str, batch: &WriteBatch) {
+    pub(super) async fn sample_database(&self, database: &InfluxDatabase, batch: &WriteBatch) {
         let mut chosen = BTreeMap::new();
         for (sample, _) in batch.samples.iter().take(EXAMINED_MAX) {
             let labels = batch.labels_of(&sample);
@@ -62,40 +63,36 @@ impl CallHandler {
         }
 
         let series = chosen.into_values().take(CHOSEN_MAX).map(<[u8]>::to_vec).collect();
+        let message = NodeMessage::Database(Box::new(database.clone()), series);
         // This fails only while the node stops.
-        let _ = self.port.send(CoreId::FIRST, NodeMessage::Database(database.into(), series)).await;
+        let _ = self.port.send(CoreId::FIRST, message).await;
     }
 
     /// On core 0: notes a problem if one of these series was recently written to another database.
-    pub fn compare_database(&self, database: &str, series: Vec<Vec<u8>>) {
+    pub fn compare_database(&self, database: &InfluxDatabase, series: Vec<Vec<u8>>) {
         let now = time::now();
         let mut written_to = self.databases.written_to.borrow_mut();
         written_to.retain(|_, (_, at)| now.since(*at) < REMEMBERED_FOR);
 
         for labels in series {
             if let Some((other, _)) = written_to.get(&labels)
-                && name_of(other) != name_of(database)
+                && other.is_distinct_from(database)
                 && let Ok(labels) = Labels::parse(&labels)
             {
                 let first = database.min(other);
                 let second = database.max(other);
                 let text = format!(
-                    "InfluxDB clients write {} with {first} and with {second}, so its samples mix \
+                    "InfluxDB clients write {} to {first} and to {second}, so its samples mix \
                      and overwrite each other: set influx.databaseLabel to keep databases apart, \
-                     and give each retention policy an extra_label",
+                     and give each retention policy or organization an extra_label",
                     labels.quoted_id()
                 );
                 self.problems.note(Topic::Relabeling, &format!("{first} {second}"), text);
             }
 
             if written_to.len() < REMEMBERED_MAX || written_to.contains_key(&labels) {
-                written_to.insert(labels, (database.to_owned(), now));
+                written_to.insert(labels, (database.clone(), now));
             }
         }
     }
-}
-
-/// The value of the parameter: `db=a` and `bucket=a` are one database.
-fn name_of(database: &str) -> &str {
-    database.split_once('=').map_or(database, |(_, name)| name)
 }

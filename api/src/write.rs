@@ -115,7 +115,7 @@ impl CallHandler {
         let rewrite = ingest.rewrite();
         let rewrite = rewrite.as_ref();
 
-        let sampled = call.database.as_deref().filter(|name| self.databases.take_turn(name));
+        let sampled = call.database.as_ref().filter(|name| self.databases.take_turn(name));
         let needs_labels = sampled.is_some() || is_examined(call) && ingest.has_rules();
         let needs_metadata = call.format == Format::RemoteWrite2 && self.forwarded.wants_renewal();
 

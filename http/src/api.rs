@@ -9,6 +9,7 @@
 
 pub mod build;
 pub mod call;
+mod database;
 pub mod duration;
 pub mod error;
 pub mod form;
@@ -29,6 +30,7 @@ pub use call::{
     RuleKind, RulesRoute, SearchCall, Selection, Service, SnapshotCall, StatsLevel, StatusCall,
     SyntaxCall, SyntaxView, UsageCall, WebUiCall, WriteCall, WriteOptions,
 };
+pub use database::InfluxDatabase;
 pub use error::{ApiError, ErrorKind, NO_MEMORY_RETRY_S};
 pub use reply::{
     DroppedSamples, HeldMemory, Notes, QueryStats, ReadResult, Readiness, ReadyNamespace, Reply,

@@ -18,6 +18,7 @@ use m3_dbnode::storage::SnapshotJob;
 use m3_formats::statsd::Values;
 use m3_ha::arbiter::{Decision, Request};
 use m3_ha::election::Election;
+use m3_http::api::InfluxDatabase;
 use m3_io::ReplyTo;
 use m3_metric::NamespaceId;
 use m3_metric::family::{FamilyFilter, FamilyMetadata};
@@ -49,7 +50,7 @@ pub enum NodeMessage {
     /// Store metric metadata. To core 0.
     Families(Vec<FamilyMetadata>),
     /// The label bytes of some series that were written to an Influx database. To core 0.
-    Database(Box<str>, Vec<Vec<u8>>),
+    Database(Box<InfluxDatabase>, Vec<Vec<u8>>),
     /// Return metric metadata, as JSON. To core 0.
     FindFamilies(FamilyFilter, ReplyTo<String>),
     /// Aggregate values of StatsD metrics that the receiving core owns.

@@ -97,6 +97,9 @@ fn a_request_that_was_meant_to_destroy_less_destroys_nothing() {
     let response = client.send("POST", delete, &plain, b"extra_label=team=own_team").expect(400);
     assert_contains(&response.text(), &["the body is not read"]);
 
+    let response = client.send("POST", "/api/v1/retention/force?tenant=a", &[], b"").expect(400);
+    assert_contains(&response.text(), &["tenant", "the whole waiting change"]);
+
     let create = r#"{"type":"local","namespaceName":"default","retentionTime":"1m"}"#;
     for (method, path, body) in [
         ("POST", delete, ""),
@@ -134,6 +137,12 @@ fn influx_databases_that_share_a_series_are_reported() {
     let problems = || node.client().get("/api/v1/status/node").json()["data"]["problems"].take();
     wait_until("retention policies collide", || problems().to_string().contains("weekly"));
     assert_eq!(problems().as_array().unwrap().len(), 2);
+
+    write_influx(&node, "/write?db=iot", "pump speed=1");
+    write_influx(&node, "/api/v2/write?bucket=iot&org=north", "pump speed=1");
+    write_influx(&node, "/api/v2/write?bucket=iot&org=south", "pump speed=2");
+    wait_until("organizations collide", || problems().to_string().contains("south"));
+    assert_eq!(problems().as_array().unwrap().len(), 3);
 }
 
 #[test]

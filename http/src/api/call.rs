@@ -4,6 +4,7 @@
 //! between [`m3_metric::time::TIME_MS_MIN`] and [`m3_metric::time::TIME_MS_MAX`], so they convert
 //! to nanoseconds and can be added without overflow. No type here refers to a socket.
 
+use super::database::InfluxDatabase;
 use super::reply::Reply;
 use super::ruler::RulerCall;
 use crate::ingest::tag_map::TagMap;
@@ -192,8 +193,7 @@ pub struct WriteCall {
     pub user: Option<Arc<User>>,
     /// The type of the metrics, where the body names none.
     pub metric_type: Option<MetricType>,
-    /// The parameter that names an Influx database, as in `db=prod`, unless that becomes a label.
-    pub database: Option<String>,
+    pub database: Option<InfluxDatabase>,
     pub options: WriteOptions,
 }
 

@@ -124,6 +124,14 @@ impl Api {
             }
             StatusEndpoint::RetentionDryRun => self.retention_dry_run(request),
             StatusEndpoint::RetentionForce => {
+                self.read_form(request)?;
+                if let Some((name, _)) = request.query.iter().find(|(_, value)| !value.is_empty()) {
+                    return Err(ApiError::bad_data(format!(
+                        "there is no parameter {}: this endpoint confirms the whole waiting change. \
+                         To confirm one rule, add force: true to it",
+                        quote(name)
+                    )));
+                }
                 Ok(Call::Retention(RetentionCall::Force, self.caller(request)))
             }
             StatusEndpoint::Backfill => self.backfill(request, now),

@@ -5,14 +5,13 @@ use super::table::{ImportKind, Kind, about};
 use super::{Api, Listener, admin};
 use crate::api::inflate::encoding_of;
 use crate::api::options::{metric_type, write_options};
-use crate::api::{AdminRoute, ApiError, Call, ErrorKind, Reply, WriteCall};
+use crate::api::{AdminRoute, ApiError, Call, ErrorKind, InfluxDatabase, Reply, WriteCall};
 use crate::ingest::{negotiate, tag_map::TagMap};
 use crate::message::{Method, Params, Request};
 use crate::reply::{Family, JSON, ReplyFormat};
 use m3_formats::influx::Precision;
 use m3_formats::{Encoding, Format, json_write, prometheus_text};
 use m3_metric::Timestamp;
-use m3_metric::quote::quote;
 
 /// The response format of a write whose body has not arrived; `None` for other requests. Clients
 /// treat a 4xx as final, so a write must not get one for a temporary failure.
@@ -86,10 +85,10 @@ impl Api {
         let precision = request.query.get("precision").unwrap_or_default();
         let precision = Precision::parse(precision)?;
 
-        let named = |key| Some((key, request.query.filled(key)?.to_owned()));
+        let named = |key| request.query.filled(key).map(str::to_owned);
         let mut database = named("db").or_else(|| named("bucket"));
         let label = &self.settings.influx_database_label;
-        if let Some((_, name)) = database.take_if(|_| !label.is_empty()) {
+        if let Some(name) = database.take_if(|_| !label.is_empty()) {
             let mut first = Params::default();
             first.push("extra_label".to_owned(), format!("{label}={name}"));
             request.query.prepend(first);
@@ -97,13 +96,8 @@ impl Api {
 
         let call =
             write_call(Format::Influx(precision), encoding_of(&request.headers)?, request, now)?;
-        // Version 2 of the API names a retention policy in the same way.
-        let policy = request.query.filled("rp").filter(|name| *name != "autogen");
-        let database = match (database, policy) {
-            (Some((key, name)), Some(policy)) => Some((key, format!("{name}/{policy}"))),
-            (database, policy) => database.or(policy.map(|name| ("rp", name.to_owned()))),
-        };
-        let database = database.map(|(key, name)| format!("{key}={}", quote(&name)));
+        let [policy, organization] = ["rp", "org"].map(|key| request.query.filled(key));
+        let database = InfluxDatabase::new(database.as_deref(), policy, organization);
         Ok(Call::Write(Box::new(WriteCall { database, ..call })))
     }
 
