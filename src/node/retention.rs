@@ -174,7 +174,9 @@ impl Core {
                     hidden.losses.join(", ")
                 )
             });
-            self.calls.noted_problems().set(Topic::Retention, "hidden", problem);
+            let problems = self.calls.noted_problems();
+            problems.set(Topic::Retention, "hidden", problem);
+            problems.set(Topic::Retention, "deleted", describe_deleted(control_plane));
             time::tick(CHECK_EVERY).await;
         }
     }
@@ -215,4 +217,19 @@ impl Core {
             self.node.retention.waiting_bytes.set(blocks.waiting_bytes());
         }
     }
+}
+
+/// Names the deleted namespaces whose samples can still be recovered, if there are any.
+fn describe_deleted(control_plane: &ControlPlane) -> Option<String> {
+    let mut deleted = control_plane.deleted();
+    deleted.retain(|one| one.left_ms > 0 && control_plane.has_samples(one.id));
+    let left_ms = deleted.iter().map(|one| one.left_ms).min()?;
+
+    let names = Vec::from_iter(deleted.iter().take(NAMED_LOSSES_MAX).map(|one| &*one.name));
+    Some(format!(
+        "the deletion of namespace {} hides its samples. They are freed in {} (blocks.freeAfter). \
+         If that is a mistake, create it again with the same name before then, and they come back",
+        names.join(", "),
+        duration_text(Span::from_s((left_ms / 1000) as i64))
+    ))
 }

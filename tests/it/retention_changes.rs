@@ -109,6 +109,7 @@ fn a_shorter_retention_of_any_namespace_is_a_problem_until_it_is_undone() {
     wait_for_no_problem(&node);
 
     client.send("DELETE", &format!("{NAMESPACE}/raw"), &[], b"").expect(200);
+    wait_for_problem(&node, &["the deletion of namespace raw hides", "create it again"]);
     add_namespace_of(client, "raw", (5 * 24, "24h"), None);
     wait_for_problem(&node, &[HIDES, "67% of", "namespace raw: 5d instead of 30d"]);
     set_retention(&node, "raw", "30d");

@@ -40,6 +40,11 @@ impl ControlPlane {
         deleted.collect()
     }
 
+    /// Whether this node has samples of a namespace, which may be deleted.
+    pub(in crate::node) fn has_samples(&self, id: NamespaceId) -> bool {
+        self.extents.borrow().get(&id).is_some_and(|extent| !extent.is_empty())
+    }
+
     /// Records that a namespace hides data before `limit_ns`, and returns the time before which
     /// data may be freed. The grace period is at most `most_ns`.
     pub(in crate::node) fn note_limit(
@@ -157,15 +162,11 @@ impl ControlPlane {
             numbers.deleted.remove(0);
         }
 
-        let is_empty = |number| {
-            let extents = self.extents.borrow();
-            extents.get(&NamespaceId(number)).is_none_or(|extent| extent.is_empty())
-        };
-
         // In a cluster another node may have samples of it.
         let is_standalone = self.cluster_store.is_none();
         let has_other = is_standalone && numbers.kinds.values().any(|kind| !kind.is_aggregated);
-        numbers.implicit = numbers.implicit.filter(|number| !has_other || !is_empty(*number));
+        numbers.implicit =
+            numbers.implicit.filter(|number| !has_other || self.has_samples(NamespaceId(*number)));
         (numbers != *self.numbers.borrow()).then_some(numbers)
     }
 
