@@ -2,12 +2,13 @@
 //! inspect verify`. The usual causes are a copy of a running node's directory, or files removed by
 //! hand.
 
+use m3_backup::origin::ID_FILE;
 use m3_dbnode::catalog::Catalog;
 use m3_io::{file, time};
 use m3_metric::{NamespaceId, Timestamp};
 use m3_shard::Extent;
 use m3_shard::block::{self, BlockName};
-use m3_shard::register::missing::{self, MissingData};
+use m3_shard::register::missing::{self, LOST_LOG_FILE, MissingData};
 use m3_shard::volumes::BLOCKS_DIR;
 use std::collections::BTreeMap;
 use std::io;
@@ -71,4 +72,21 @@ pub async fn mark(dir: &Path, missing: &[MissingData]) -> io::Result<()> {
         missing::mark(&dir, name).await?;
     }
     Ok(())
+}
+
+/// Whether a part of the commit log is among the missing files.
+#[must_use]
+pub fn includes_log(missing: &[MissingData]) -> bool {
+    missing.iter().any(|one| matches!(one, MissingData::Log { .. }))
+}
+
+/// Records that commit logs are gone, so that a prune keeps the last backup that has them.
+pub async fn mark_lost_log(dir: &Path) -> io::Result<()> {
+    // A directory without an id is new, or has no backups.
+    if !file::exists(dir.join(ID_FILE)).await? {
+        return Ok(());
+    }
+
+    let now = format!("{}\n", Timestamp(time::wall_ns()));
+    file::replace_file(dir.join(LOST_LOG_FILE), now.into_bytes()).await.map_err(io::Error::other)
 }

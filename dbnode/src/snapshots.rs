@@ -10,6 +10,7 @@
 use m3_io::file::{self, DirEntry};
 use m3_metric::{NamespaceId, Timestamp};
 use m3_shard::block;
+use m3_shard::register::missing::LOST_LOG_FILE;
 use m3_shard::tombstones;
 use m3_shard::volumes::{BLOCKS_DIR, NAMESPACE_FILE};
 use serde::{Deserialize, Serialize};
@@ -188,6 +189,7 @@ impl PendingSnapshot {
     /// Links the tombstones and namespace documents, which are also replaced atomically.
     pub async fn add_documents(&self) -> io::Result<()> {
         self.link(Path::new(m3_bucket::directory::RECORD_FILE)).await?;
+        self.link(Path::new(LOST_LOG_FILE)).await?;
         for namespace in &self.namespaces {
             let dir = block::directory(Path::new(BLOCKS_DIR), *namespace);
             for name in [tombstones::FILE_NAME, NAMESPACE_FILE] {

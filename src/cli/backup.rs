@@ -167,9 +167,11 @@ fn take(config: &Config, to: &str) -> Result<(BackupReport, Vec<String>), Box<dy
     let has = |name: &str| helper::metadata(&dir.join(name)).is_ok();
     if has("kv") && !has("commitlog") {
         missing.lines.push("all namespaces may lack samples: there is no commitlog/".to_owned());
+        missing.includes_log = true;
     }
     let mut info = backup_info(config, above.unwrap_or(dir), time::wall_ns());
     info.missing_blocks = missing.blocks;
+    info.lacks_log = missing.includes_log;
 
     Ok((m3_backup::take(&store, dir, info, &Throttle::default(), &env)?, missing.lines))
 }

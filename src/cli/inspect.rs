@@ -71,6 +71,7 @@ pub(super) struct MissingFiles {
     /// A description of all of it.
     pub lines: Vec<String>,
     pub blocks: Vec<NamespaceFile>,
+    pub includes_log: bool,
 }
 
 pub(super) fn missing_files(dir: &Path) -> Result<MissingFiles, Box<dyn Error>> {
@@ -82,7 +83,8 @@ pub(super) fn missing_files(dir: &Path) -> Result<MissingFiles, Box<dyn Error>> 
             MissingData::Log { .. } => None,
         });
         let lines = missing::describe(&found, &catalog);
-        Ok::<_, InspectError>(MissingFiles { lines, blocks: blocks.collect() })
+        let includes_log = missing::includes_log(&found);
+        Ok::<_, InspectError>(MissingFiles { lines, blocks: blocks.collect(), includes_log })
     };
     Ok(runtime::run_here(Driver::Epoll, find)??)
 }

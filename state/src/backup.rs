@@ -92,7 +92,15 @@ pub fn backup_info(config: &Config, data_dir: &Path, taken_ns: i64) -> BackupInf
     let origin = Origin::of(&id, data_dir, &config.host.id);
     let program = env!("CARGO_PKG_VERSION").to_owned();
     let with_objects = config.backup.with_objects;
-    BackupInfo { taken_ns, program, id, origin, with_objects, missing_blocks: Vec::new() }
+    BackupInfo {
+        taken_ns,
+        program,
+        id,
+        origin,
+        with_objects,
+        missing_blocks: Vec::new(),
+        lacks_log: false,
+    }
 }
 
 /// The time of this data directory's newest backup at the configured destination, if there is

@@ -421,3 +421,39 @@ fn a_backup_names_a_missing_commit_log() {
     let made = output(&mut command(&["backup", text(&to), "--data-dir", text(&data)]));
     assert!(made.bad().contains("there is no commitlog/"));
 }
+
+#[test]
+fn a_prune_keeps_the_last_backup_of_a_lost_commit_log() {
+    for (is_whole_folder, is_started) in
+        [(true, false), (true, true), (false, false), (false, true)]
+    {
+        let (dir, before) = stopped(100);
+        let [data, to] = ["data", "backups"].map(|name| dir.path().join(name));
+        let to = text(&to);
+        back_up(to, &dir).good();
+        back_up(to, &dir).good();
+
+        let log_dir = data.join("commitlog");
+        let is_segment = |path: &PathBuf| path.extension().is_some_and(|end| end == "log");
+        for segment in files(&log_dir).into_iter().filter(is_segment) {
+            fs::remove_file(segment).unwrap();
+        }
+        if is_whole_folder {
+            fs::remove_dir_all(&log_dir).unwrap();
+        }
+        if is_started {
+            assert!(Node::start_in(&dir, &FLUSHING).terminate().0.success());
+        }
+        for _ in 0..2 {
+            let made = back_up(to, &dir);
+            drop(if is_started { made.good() } else { made.bad() });
+        }
+
+        let all = names(to);
+        let pruned = m3ring(&["backup", "prune", to, "--backup.keep", "1"]).good();
+        assert!(pruned.contains("the last intact copy of the commit log"), "{pruned}");
+        assert_eq!(names(to), [&*all[1], &*all[3]]);
+        assert_eq!(restored_content(&[to, &all[1]]), before);
+        assert_eq!(restore(&[to]).1.good().contains("is partial"), !is_started);
+    }
+}

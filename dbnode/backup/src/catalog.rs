@@ -11,6 +11,7 @@ use crate::manifest::{FileId, Kind, Manifest, Origin};
 use crate::origin::{DirectoryId, derived_id};
 use crate::store::Store;
 use m3_objects::FailureCause;
+use m3_shard::register::missing::LOST_LOG_FILE;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
@@ -39,6 +40,8 @@ pub struct Backup {
     bucket: Option<String>,
     /// Files that are missing or have the wrong length.
     pub(crate) missing: usize,
+    /// Changes whenever the directory loses commit logs.
+    pub(crate) lost_log: Option<FileId>,
 }
 
 impl Backup {
@@ -124,6 +127,7 @@ impl Catalog {
                 bytes,
                 bucket: manifest.bucket,
                 missing: missing.count(),
+                lost_log: files.iter().find(|file| file.path == LOST_LOG_FILE).map(|file| file.id),
             });
         }
 

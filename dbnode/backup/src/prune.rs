@@ -2,7 +2,8 @@
 //!
 //! Manifests are removed first, so every file that a manifest lists exists even after a crash.
 //! Always holds: a backup that lacks files does not count as kept, and the last intact copy of a
-//! block file that is corrupt on the node stays, as does that of an object that the bucket lacks.
+//! block file that is corrupt on the node stays, as does that of an object that the bucket lacks
+//! and that of a lost commit log.
 
 use crate::catalog::{Backup, Catalog, OTHER_DIRECTORIES};
 use crate::error::BackupError;
@@ -57,6 +58,7 @@ pub fn prune(
     let mut removed = Vec::new();
     let mut notes = Vec::new();
     let mut complete = 0;
+    let mut next_lost_log = None;
 
     for backup in own.iter().rev() {
         let is_young = !keep.age.is_zero() && backup.taken_ns >= young_ns;
@@ -65,12 +67,15 @@ pub fn prune(
 
         let block = take_intact(store, backup, &mut lost)?;
         let copies = claimed.take_copies(store, backup)?;
+        let precedes_loss = next_lost_log.is_some() && next_lost_log != backup.lost_log;
+        next_lost_log = backup.lost_log;
         if is_wanted {
             continue;
         }
 
         let block = block.map(|path| format!("{path}, which is corrupt on the node"));
-        match block.or_else(|| claimed.find_lost(&copies, buckets)) {
+        let log = precedes_loss.then(|| "the commit log, of which the node has lost files".into());
+        match block.or(log).or_else(|| claimed.find_lost(&copies, buckets)) {
             Some(what) => {
                 notes.push(format!("{} stays: it has the last intact copy of {what}", backup.name));
             }

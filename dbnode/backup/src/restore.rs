@@ -19,6 +19,7 @@ use m3_bucket::directory::RECORD_FILE;
 use m3_io::blocking::{self, LOCK_FILE};
 use m3_io::helper::{self, NewFile, sync_dir};
 use m3_objects::Env;
+use m3_shard::register::missing::LOST_LOG_FILE;
 use m3_shard::volumes::BLOCKS_DIR;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -29,6 +30,8 @@ use std::path::Path;
 pub const RESTORING: &str = "restoring";
 /// Bytes of [`RESTORING`].
 const NOTE_BYTES_MAX: u64 = 4096;
+const LOST_LOG: &str = "commit logs were missing on the node; recent samples may be missing, unless \
+    an older backup has them";
 
 /// The options of a restore.
 #[derive(Clone, Copy, Debug, Default)]
@@ -92,7 +95,8 @@ pub fn restore(
     helper::write_file(&dir.join(RESTORING), note.as_bytes())?;
     sync_dir(dir)?;
 
-    let files = manifest.files.iter().filter(|file| !is_left_out(&file.path)).cloned();
+    let files = manifest.files.iter().filter(|file| !is_left_out(&file.path));
+    let files = files.filter(|file| file.path != LOST_LOG_FILE).cloned();
     let (blocks, others): (Vec<_>, Vec<_>) =
         files.partition(|file| file.path.starts_with(&format!("{BLOCKS_DIR}/")));
     let mut corrupt = fetch(store, &there, &others, dir)?;
@@ -135,6 +139,9 @@ pub fn restore(
             consequence(path)
         )
     }));
+    if manifest.files.iter().any(|file| file.path == LOST_LOG_FILE && file.bytes == 0) {
+        losses.push(LOST_LOG.to_owned());
+    }
     let original = manifest.origin.as_ref().map_or(UNKNOWN, |origin| &origin.directory);
     let is_whole = losses.is_empty() && !wanted.is_selective;
     let parent = if is_whole { format!("{original}/{name}") } else { "partial".to_owned() };

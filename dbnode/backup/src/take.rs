@@ -23,6 +23,7 @@ use m3_metric::Timestamp;
 use m3_objects::Env;
 use m3_shard::block;
 use m3_shard::register::NamespaceFile;
+use m3_shard::register::missing::LOST_LOG_FILE;
 use m3_shard::volumes::BLOCKS_DIR;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -44,6 +45,8 @@ pub struct BackupInfo {
     /// The block files that the directory should have and lacks. The backup marks them as a node
     /// does, so that a prune keeps their last copy and a restored node warns of them.
     pub missing_blocks: Vec<NamespaceFile>,
+    /// Whether commit logs are missing that no start has recorded as lost yet.
+    pub lacks_log: bool,
 }
 
 /// The result of a backup.
@@ -115,10 +118,7 @@ fn take_as(
 ) -> Result<BackupReport, BackupError> {
     let contents = Contents::of(dir)?;
     let mut files = identify_all(store, dir, &contents, throttle)?;
-    files.extend(moment.missing_blocks.iter().map(|(namespace, name)| {
-        let path = block::directory(Path::new(BLOCKS_DIR), *namespace).join(name.corrupt_name());
-        empty(path.display().to_string())
-    }));
+    mark_missing(&mut files, &moment);
 
     let catalog = Catalog::read(store)?;
     if catalog.backups.is_empty() {
@@ -211,6 +211,19 @@ fn identify_all(
 
     files.extend(epoch_holder(dir));
     Ok(files)
+}
+
+/// Adds an empty file for each loss that a start would record.
+fn mark_missing(files: &mut Vec<Entry>, moment: &BackupInfo) {
+    files.extend(moment.missing_blocks.iter().map(|(namespace, name)| {
+        let path = block::directory(Path::new(BLOCKS_DIR), *namespace).join(name.corrupt_name());
+        empty(path.display().to_string())
+    }));
+
+    if moment.lacks_log {
+        files.retain(|file| file.path != LOST_LOG_FILE);
+        files.push(empty(LOST_LOG_FILE.to_owned()));
+    }
 }
 
 /// What a report says about the files of a backup.

@@ -19,6 +19,9 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
+/// The file in a data directory that has the last time at which a start found commit logs missing.
+pub const LOST_LOG_FILE: &str = "kv/lost-log";
+
 /// Data that is missing from a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MissingData {
