@@ -85,15 +85,15 @@ impl Bucket {
         }
     }
 
-    /// Whether newer credentials may help: the session has expired, or a key in a file was rotated.
+    /// Whether newer credentials may help: the session has expired, or a key was rotated.
     pub(super) fn may_renew(&self, failure: &Failure) -> bool {
-        failure.cause == FailureCause::Expired
-            || failure.is_denied && self.credentials.is_from_file()
+        failure.cause == FailureCause::Expired || failure.is_denied && self.credentials.may_rotate()
     }
 
     /// Renews outdated credentials, and adds the source of rejected ones to the message.
     pub(super) fn explain(&self, mut failure: Failure, used: &Credentials) -> Failure {
-        if self.may_renew(&failure) && self.credentials.replace(used) {
+        let is_expired = failure.cause == FailureCause::Expired;
+        if self.may_renew(&failure) && self.credentials.replace(used, is_expired) {
             return Failure::transient(&"the credentials were outdated");
         }
 
@@ -104,7 +104,7 @@ impl Bucket {
         }
 
         let codes = ["AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch"];
-        if failure.cause == FailureCause::Expired || codes.contains(&failure.code.as_str()) {
+        if is_expired || codes.contains(&failure.code.as_str()) {
             failure.why.push_str(&format!(" (credentials from {})", self.credentials.source()));
         }
         failure

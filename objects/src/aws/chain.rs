@@ -54,7 +54,13 @@ impl Source {
     pub(super) fn choose(settings: &Settings<'_>) -> Result<Self, RequestError> {
         let links = [environment, web_identity, selected_profile, container, instance];
         let found = links.iter().find_map(|link| link(settings).transpose());
-        found.unwrap_or_else(|| Err(AwsConfigError::NoCredentials.into()))
+        let source = found.unwrap_or_else(|| Err(AwsConfigError::NoCredentials.into()))?;
+
+        if settings.profile != "default" && settings.selected().is_none() {
+            let unknown = AwsConfigError::UnknownProfile(settings.profile.clone());
+            tracing::warn!("no settings of a profile apply, such as encryption: {unknown}");
+        }
+        Ok(source)
     }
 
     /// A description for messages.

@@ -53,11 +53,13 @@ struct Session {
     credentials: Credentials,
     renew_ns: i64,
     expires_ns: i64,
+    /// When a rejection has last caused a fetch; 0 if none has.
+    replaced_ns: i64,
 }
 
 impl Session {
     fn lasting(credentials: Credentials) -> Self {
-        Self { credentials, renew_ns: i64::MAX, expires_ns: i64::MAX }
+        Self { credentials, renew_ns: i64::MAX, expires_ns: i64::MAX, replaced_ns: 0 }
     }
 
     /// Parses a document in which `field` looks up the fields.
@@ -80,7 +82,7 @@ impl Session {
             ..=0 => now_ns.saturating_add(RENEW_AGAIN_NS),
             left_ns => expires_ns - RENEW_BEFORE_NS.min(left_ns / 2),
         };
-        Ok(Self { credentials, renew_ns, expires_ns })
+        Ok(Self { credentials, renew_ns, expires_ns, replaced_ns: 0 })
     }
 
     fn of_json(text: &str) -> Result<Self, Failure> {
@@ -122,8 +124,9 @@ impl Provider {
         self.source.name()
     }
 
-    pub(crate) const fn is_from_file(&self) -> bool {
-        matches!(self.source, Source::Profile(..))
+    /// Whether the source may have another key before the present one expires.
+    pub(crate) const fn may_rotate(&self) -> bool {
+        matches!(self.source, Source::Profile(..) | Source::Process(_) | Source::AssumedRole(..))
     }
 
     fn session(&self) -> MutexGuard<'_, Option<Session>> {
@@ -153,15 +156,22 @@ impl Provider {
     }
 
     /// Replaces credentials that the storage has rejected. Returns whether there are others.
-    pub(crate) fn replace(&self, expired: &Credentials) -> bool {
+    pub(crate) fn replace(&self, rejected: &Credentials, is_expired: bool) -> bool {
         let mut session = self.session();
         let Some(session) = session.as_mut() else { return false };
-        if session.credentials == *expired
-            && let Ok(new) = self.fetcher.fetch(&self.source)
-        {
-            *session = new;
+
+        // A missing permission must not cause a process or a request to STS for each request.
+        let now_ns = time::wall_ns();
+        let is_due = is_expired
+            || matches!(self.source, Source::Profile(..))
+            || now_ns >= session.replaced_ns.saturating_add(RENEW_AGAIN_NS);
+        if session.credentials == *rejected && is_due {
+            if let Ok(new) = self.fetcher.fetch(&self.source) {
+                *session = new;
+            }
+            session.replaced_ns = time::wall_ns();
         }
-        session.credentials != *expired
+        session.credentials != *rejected
     }
 }
 

@@ -72,6 +72,12 @@ impl<'a> Settings<'a> {
         self.var(&format!("AWS_{}", key.to_uppercase())).or_else(in_profile)
     }
 
+    /// A variable, or the setting `key` of the profile, which may stand under `s3`.
+    fn s3_setting(&self, variable: &str, key: &str) -> Option<String> {
+        let in_profile = |key: &str| self.selected()?.get(key).cloned();
+        self.var(variable).or_else(|| in_profile(&format!("s3.{key}"))).or_else(|| in_profile(key))
+    }
+
     pub(crate) fn region(&self) -> String {
         let named = self.var("AWS_REGION").or_else(|| self.var("AWS_DEFAULT_REGION"));
         named.or_else(|| self.setting("region")).unwrap_or_else(|| "us-east-1".to_owned())
@@ -100,8 +106,7 @@ impl<'a> Settings<'a> {
 
     /// Where the bucket's name goes in a URL; `None` if that is not configured.
     pub(crate) fn addressing_style(&self) -> Result<Option<UrlStyle>, AwsConfigError> {
-        let in_profile = || self.selected()?.get("s3.addressing_style").cloned();
-        match self.var("AWS_S3_ADDRESSING_STYLE").or_else(in_profile).as_deref() {
+        match self.s3_setting("AWS_S3_ADDRESSING_STYLE", "addressing_style").as_deref() {
             None | Some("auto") => Ok(None),
             Some("path") => Ok(Some(UrlStyle::Path)),
             Some("virtual") => Ok(Some(UrlStyle::VirtualHost)),
@@ -115,9 +120,11 @@ impl<'a> Settings<'a> {
 
     /// The headers that ask for server-side encryption, in the order of their names.
     pub(crate) fn encryption_headers(&self) -> Result<Vec<(&'static str, String)>, AwsConfigError> {
-        let key = self.setting("sse_kms_key_id");
+        let key = self.s3_setting("AWS_SSE_KMS_KEY_ID", "sse_kms_key_id");
         let kms = key.as_ref().map(|_| "aws:kms".to_owned());
-        let Some(kind) = self.setting("server_side_encryption").or(kms) else {
+        let Some(kind) =
+            self.s3_setting("AWS_SERVER_SIDE_ENCRYPTION", "server_side_encryption").or(kms)
+        else {
             return Ok(Vec::new());
         };
 

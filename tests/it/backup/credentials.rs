@@ -252,4 +252,30 @@ fn new_objects_get_the_signed_headers_of_server_side_encryption() {
     assert!(backup(&[]).bad().contains("an explicit deny"));
     assert!(backup(&[("AWS_SERVER_SIDE_ENCRYPTION", "kms")]).bad().contains("expected aws:kms"));
     backup(&[("AWS_SSE_KMS_KEY_ID", "alias/metrics")]).good();
+
+    for nesting in ["", "s3 =\n  "] {
+        let file =
+            save(&node, "config", &format!("[default]\n{nesting}sse_kms_key_id = alias/metrics\n"));
+        backup(&[("AWS_CONFIG_FILE", &file)]).good();
+    }
+    assert!(backup(&[("AWS_PROFILE", "typo")]).bad().contains("there is no profile typo"));
+}
+
+#[test]
+fn a_credential_process_runs_again_when_its_key_is_rejected() {
+    let (node, _) = stopped(100);
+    let data = node.path().join("data");
+    let document = |key| format!(r#"{{"Version":1,"AccessKeyId":"{key}","SecretAccessKey":"b"}}"#);
+    let [file, next] = ["old", "new"].map(|key| save(&node, key, &document(key)));
+    let config = save(&node, "config", &format!("[default]\ncredential_process = cat {file}\n"));
+
+    let bucket = Bucket::start();
+    bucket.intercept(move |_, request| {
+        signer(request).starts_with("old ").then(|| {
+            let _ = fs::rename(&next, &file);
+            Reply::error(403, "InvalidAccessKeyId", "")
+        })
+    });
+    let mut backup = bucket.command(&["backup", PLACE, "--data-dir", text(&data)]);
+    output(backup.env("AWS_CONFIG_FILE", config)).good();
 }
