@@ -80,10 +80,14 @@ pub fn includes_log(missing: &[MissingData]) -> bool {
     missing.iter().any(|one| matches!(one, MissingData::Log { .. }))
 }
 
-/// Records that commit logs are gone, so that a prune keeps the last backup that has them.
-pub async fn mark_lost_log(dir: &Path) -> io::Result<()> {
+/// If commit logs are gone, records that, so that a prune keeps the last backup that has them. Must
+/// run before the cores write new registers.
+pub async fn mark_lost_log(dir: &Path, missing: &[MissingData]) -> io::Result<()> {
     // A directory without an id is new, or has no backups.
     if !file::exists(dir.join(ID_FILE)).await? {
+        return Ok(());
+    }
+    if !includes_log(missing) && !file::list_dir(dir.join("commitlog")).await?.is_empty() {
         return Ok(());
     }
 

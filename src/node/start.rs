@@ -31,6 +31,7 @@ use m3_state::message::NodeMessage;
 use m3_state::shared::Shared;
 use m3_status::ClusterView;
 use std::cell::RefCell;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +88,7 @@ async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> 
 
     let catalog = Arc::new(control_plane.catalog());
     control_plane.remove_deleted(&catalog);
-    let missing = report_missing(plan, &catalog).await;
+    let missing = report_missing(&settings.config.data_dir, &catalog).await;
     if let Some(marker) = marker.filter(|_| missing > 0) {
         marker.remove().await?;
     }
@@ -184,8 +185,7 @@ async fn next(plan: &CorePlan) -> NodeMessage {
 }
 
 /// Logs the files that the data directory lacks, and returns their number.
-async fn report_missing(plan: &CorePlan, catalog: &Catalog) -> u64 {
-    let dir = &plan.shared.settings.config.data_dir;
+async fn report_missing(dir: &Path, catalog: &Catalog) -> u64 {
     let missing = match missing::find(dir, catalog).await {
         Ok(missing) => missing,
         Err(error) => {
@@ -204,10 +204,8 @@ async fn report_missing(plan: &CorePlan, catalog: &Catalog) -> u64 {
     if let Err(error) = missing::mark(dir, &missing).await {
         tracing::warn!(%error, "responses will not warn of the missing samples");
     }
-    if (plan.listing.last_epoch == 0 || missing::includes_log(&missing))
-        && let Err(error) = missing::mark_lost_log(dir).await
-    {
-        tracing::warn!(%error, "a prune may remove the last backup that has the lost commit log");
+    if let Err(error) = missing::mark_lost_log(dir, &missing).await {
+        tracing::warn!(%error, "a prune may remove the last backup that has a lost commit log");
     }
     missing.len() as u64
 }

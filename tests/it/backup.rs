@@ -430,6 +430,8 @@ fn a_prune_keeps_the_last_backup_of_a_lost_commit_log() {
         let (dir, before) = stopped(100);
         let [data, to] = ["data", "backups"].map(|name| dir.path().join(name));
         let to = text(&to);
+        // A start lists the segments that it finds.
+        assert!(Node::start_in(&dir, &["--cores", "0,1"]).terminate().0.success());
         back_up(to, &dir).good();
         back_up(to, &dir).good();
 
@@ -456,4 +458,17 @@ fn a_prune_keeps_the_last_backup_of_a_lost_commit_log() {
         assert_eq!(restored_content(&[to, &all[1]]), before);
         assert_eq!(restore(&[to]).1.good().contains("is partial"), !is_started);
     }
+}
+
+#[test]
+fn a_prune_removes_nothing_from_a_copy_that_lacks_its_manifests() {
+    let (dir, before) = stopped(100);
+    let [to, aside] = ["backups", "aside"].map(|name| dir.path().join(name));
+    back_up(text(&to), &dir).good();
+    let manifest = files(&to.join("backups")).remove(0);
+
+    fs::rename(&manifest, &aside).unwrap();
+    assert!(m3ring(&["backup", "prune", text(&to)]).bad().contains("lists no manifest"));
+    fs::rename(&aside, &manifest).unwrap();
+    assert_eq!(restored_content(&[text(&to)]), before);
 }

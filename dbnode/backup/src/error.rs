@@ -38,6 +38,11 @@ pub enum BackupError {
     #[error("there is no backup in {0}")]
     NoBackup(String),
     #[error(
+        "{0} has the files of backups but lists no manifest, as an incomplete copy would, so nothing \
+         was removed. If its backups are gone, delete the destination"
+    )]
+    NoManifests(String),
+    #[error(
         "there is no backup {name:?} in {destination}; m3ring backup list {destination} shows all, \
          the newest one is {newest}"
     )]

@@ -7,7 +7,7 @@
 
 use crate::catalog::{Backup, Catalog, OTHER_DIRECTORIES};
 use crate::error::BackupError;
-use crate::identity::{corrupt_block, object_of};
+use crate::identity::{Check, corrupt_block, object_copy, object_of};
 use crate::manifest::{FileId, Kind, Manifest};
 use crate::objects::{BucketAccess, claims};
 use crate::store::Store;
@@ -51,6 +51,11 @@ pub fn prune(
     now_ns: i64,
     buckets: BucketAccess<'_>,
 ) -> Result<Pruned, BackupError> {
+    let has_manifests = !catalog.backups.is_empty() || !catalog.unreadable.is_empty();
+    if !has_manifests && !store.is_unfinished()? && !store.files()?.is_empty() {
+        return Err(BackupError::NoManifests(store.place().to_owned()));
+    }
+
     let own = catalog.of(directory);
     let young_ns = now_ns.saturating_sub(i64::try_from(keep.age.as_nanos()).unwrap_or(i64::MAX));
     let mut lost = corrupt_blocks(store, own.last().copied())?;
@@ -75,7 +80,7 @@ pub fn prune(
 
         let block = block.map(|path| format!("{path}, which is corrupt on the node"));
         let log = precedes_loss.then(|| "the commit log, of which the node has lost files".into());
-        match block.or(log).or_else(|| claimed.find_lost(&copies, buckets)) {
+        match block.or(log).or_else(|| claimed.find_lost(store, &copies, buckets)) {
             Some(what) => {
                 notes.push(format!("{} stays: it has the last intact copy of {what}", backup.name));
             }
@@ -117,10 +122,11 @@ fn remove_all(
     Ok(Pruned { removed, notes, claims_left, kept: store.backups()?.len(), files, bytes })
 }
 
-/// The objects that the newest backup leaves in their bucket.
+/// The objects of the newest backup whose samples no backup that was examined so far has.
 #[derive(Default)]
 struct Claimed {
-    url: String,
+    /// `None` if that backup is self-contained, so that it lacks only objects that were lost.
+    url: Option<String>,
     objects: BTreeSet<ObjectRef>,
 }
 
@@ -128,10 +134,11 @@ impl Claimed {
     fn of(store: &Store, newest: Option<&Backup>) -> Result<Self, BackupError> {
         let Some(newest) = newest else { return Ok(Self::default()) };
         let Manifest { bucket, objects, .. } = store.manifest(&newest.name)?;
-        Ok(bucket.map(|url| Self { url, objects }).unwrap_or_default())
+        Ok(Self { url: bucket, objects })
     }
 
-    /// Removes and returns the objects of which `backup` has a copy.
+    /// Removes and returns the objects whose samples `backup` may have: in a copy, or in the files
+    /// that it has from before their upload.
     fn take_copies(
         &mut self,
         store: &Store,
@@ -140,24 +147,34 @@ impl Claimed {
         if self.objects.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let files = store.manifest(&backup.name)?.files;
+
+        let Manifest { files, objects, .. } = store.manifest(&backup.name)?;
         let copied: BTreeSet<_> = files.iter().filter_map(|file| object_of(&file.path)).collect();
-        Ok(self.objects.extract_if(.., |object| copied.contains(&object.id)).collect())
+        let has_samples = |one: &ObjectRef| copied.contains(&one.id) || !objects.contains(one);
+        Ok(self.objects.extract_if(.., has_samples).collect())
     }
 
-    /// Describes one of `objects` that the bucket lacks, or may lack.
+    /// Reads `objects`, and describes one that the bucket does not have intact, or may not.
     fn find_lost(
         &self,
+        store: &Store,
         objects: &BTreeSet<ObjectRef>,
         buckets: BucketAccess<'_>,
     ) -> Option<String> {
-        let store = objects.first()?.id.store;
-        match buckets.open(&self.url, Some(store)).and_then(|bucket| bucket.survey(objects)) {
-            Ok(survey) => {
-                survey.lost.keys().next().map(|id| format!("{id}, which the bucket lacks"))
-            }
-            Err(error) => Some(format!("any object that the bucket has lost ({error})")),
-        }
+        let first = objects.first()?.id;
+        let Some(url) = &self.url else {
+            return Some(format!("the samples of {first}, which later backups lack"));
+        };
+
+        let read = buckets.open(url, Some(first.store)).and_then(|bucket| {
+            objects.iter().try_for_each(|object| {
+                let copy = object_copy(*object);
+                let mut check = Check::new(&copy);
+                bucket.read(*object, &mut |piece| store.keep_lock().and(check.push(piece)))?;
+                check.finish()
+            })
+        });
+        read.err().map(|error| format!("samples that cannot be read from the bucket ({error})"))
     }
 }
 

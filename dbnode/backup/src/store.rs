@@ -227,9 +227,14 @@ impl Store {
     /// Marks the start of a backup. Returns whether an earlier one was interrupted, and may have
     /// left unreferenced files.
     pub(crate) fn begin(&self) -> Result<bool, BackupError> {
-        let is_left = self.has(UNFINISHED)?;
+        let is_left = self.is_unfinished()?;
         self.put(UNFINISHED, b"A backup is being made, or one has not ended.\n")?;
         Ok(is_left)
+    }
+
+    /// Whether a backup has begun and not ended.
+    pub(crate) fn is_unfinished(&self) -> Result<bool, BackupError> {
+        self.has(UNFINISHED)
     }
 
     /// Marks that no unreferenced files are left.

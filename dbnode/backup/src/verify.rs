@@ -119,7 +119,9 @@ impl Uncopied {
         corrupt.extend(self.lost.iter().map(|object| format!("the object {} {why}", object.id)));
 
         for (url, (names, objects)) in &self.claimed {
-            let bucket = buckets.open(url, objects.first().map(|object| object.id.store))?;
+            // A restore with the same settings looks nowhere else.
+            let url = if buckets.configured.is_empty() { url } else { buckets.configured };
+            let bucket = buckets.open(url, None)?;
             for name in names {
                 corrupt.append(&mut claims::find_missing(store, &bucket, name)?);
             }

@@ -45,13 +45,13 @@ impl fmt::Display for MissingData {
                 write!(f, "namespace number {number} lacks samples from {from} to {to}: no {name}")
             }
             Self::Log { log: (epoch, core), segments: (first, last), since_ns } => {
-                write!(f, "all namespaces may lack samples that arrived ")?;
+                write!(f, "all namespaces may lack samples")?;
                 if *since_ns != 0 {
-                    write!(f, "after {}: ", Timestamp(*since_ns).second())?;
+                    write!(f, " that arrived after {}", Timestamp(*since_ns).second())?;
                 }
                 write!(
                     f,
-                    "the commit log of core {core} in run {epoch} has no segments {first} to \
+                    ": the commit log of core {core} in run {epoch} has no segments {first} to \
                      {last}"
                 )
             }

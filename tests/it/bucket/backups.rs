@@ -1,10 +1,10 @@
 //! Backups and restores of a node whose old blocks are in a bucket.
 
-use super::standalone::uploaded;
+use super::standalone::{restart, uploaded};
 use super::storage::{Storage, URL};
 use super::{Samples, status, total};
 use crate::backup::{CommandOutput, command, output, text};
-use crate::harness::{Node, Random, TempDir, assert_contains, wait_until};
+use crate::harness::{DAY_MS, Node, Random, TempDir, assert_contains, wait_until};
 use m3_bucket::claim::ClaimKey;
 use m3_bucket::directory::RECORD_FILE;
 use m3_io::driver::Driver;
@@ -370,6 +370,7 @@ fn verify_and_remove_follow_a_bucket_that_has_moved() {
     let Some(mut site) = Site::start("verify_and_remove_follow_a_bucket") else { return };
     site.node.terminate();
     site.backup(&[]).good();
+    site.manage("verify", &["--bucket", &format!("{URL}/moved")]).bad();
     let claim = format!("moved/{}", site.claims("backup-")[0]);
     for key in ["objects", "claims"].into_iter().flat_map(|of| site.storage.list(of).into_keys()) {
         site.storage.put(&format!("moved/{key}"), &site.storage.get(&key));
@@ -402,6 +403,34 @@ fn a_prune_keeps_the_last_copy_of_an_object_that_the_bucket_lacks() {
 
     site.storage.remove(&key);
     assert_contains(&prune(), &[&key, "2 backups are left"]);
+    site.storage.put(&key, &vec![0; bytes.len()]);
+    assert_contains(&prune(), &[&key, "wrong checksum", "2 backups are left"]);
     site.storage.put(&key, &bytes);
     assert_contains(&prune(), &["1 backups are left"]);
+}
+
+#[test]
+fn a_prune_keeps_the_last_backup_from_before_the_upload_of_a_lost_object() {
+    let Some(mut site) = Site::start("a_prune_keeps_the_last_backup") else { return };
+    let objects = site.storage.list("objects");
+    restart(&site.storage, &mut site.node, &["--blocks.bucket.after", "100d"]);
+    let time_ms = site.samples.first_ms() - 30 * DAY_MS;
+    site.samples.write(&mut site.node.client(), 0, &[time_ms], &mut site.random);
+    site.backup(&[]).good();
+    let list = site.manage("list", &[]).good();
+    let first = list.split(' ').next().unwrap();
+
+    restart(&site.storage, &mut site.node, &[]);
+    wait_until("an upload", || total(&mut site.node.client(), "objects") > objects.len() as u64);
+    let key = site.storage.list("objects").into_keys().find(|key| !objects.contains_key(key));
+    site.storage.remove(&key.unwrap());
+    for flags in [&[][..], &["--with-objects"]] {
+        site.backup(flags).bad();
+        let pruned = site.manage("prune", &["--backup.keep", "1"]).good();
+        assert_contains(&pruned, &[&format!("{first} stays"), "2 backups are left"]);
+    }
+
+    let dir = new_dir();
+    site.restore(&dir, &[first]).good();
+    site.samples.assert_served(&mut site.storage.start(&dir, &[]).client());
 }
