@@ -5,7 +5,7 @@
 
 mod choice;
 
-use crate::claim::{ClaimKey, ClaimedNamespace, HolderKind};
+use crate::claim::{ClaimKey, ClaimedNamespace, HolderKind, is_named};
 use crate::directory::Record;
 use crate::error::BucketError;
 use crate::store::ObjectStore;
@@ -32,6 +32,8 @@ const EPOCH: u32 = 1;
 pub struct Attached {
     /// The keys of the claims that it has used.
     pub claims: Vec<String>,
+    /// Whether one replica was named, which may have only some shards of its cluster.
+    pub is_one_replica: bool,
     pub objects: u64,
     pub bytes: u64,
     /// Why objects were left out.
@@ -49,6 +51,7 @@ pub async fn attach(
     let newest = claims.last().expect("a claim was found");
     let mut attached = Attached {
         claims: claims.iter().map(|one| one.key.clone()).collect(),
+        is_one_replica: newest.claim.kind == HolderKind::Replica && is_named(&newest.key, id),
         ..Attached::default()
     };
 

@@ -45,6 +45,9 @@ pub struct Record {
     /// empty, since no other node may know them.
     #[serde(default)]
     pub used_stores: BTreeSet<Text<RandomId>>,
+    /// Whether the node has found objects that it had before a loss, and lacks.
+    #[serde(default)]
+    pub lacks_history: bool,
     /// Whether `m3ring bucket download` has ended the uploads.
     pub is_downloading: bool,
     /// The objects that were downloaded since, which peers may still offer.
@@ -71,6 +74,7 @@ impl Record {
             directory: String::new(),
             runs: Vec::new(),
             used_stores: BTreeSet::new(),
+            lacks_history: false,
             is_downloading: false,
             downloaded: BTreeSet::new(),
         }

@@ -11,13 +11,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// After a store, it stands for the replicas of the cluster with that id.
 const CLUSTER_SUFFIX: &str = "/cluster";
+/// After a cluster, it precedes the claim that is chosen for a replica with a clone.
+const WITH: char = '+';
 
 /// The last claim of each data directory that `id` stands for, the newest one last.
 pub(super) async fn find_claims(
     client: &Client,
     id: &str,
 ) -> Result<Vec<StoredClaim>, BucketError> {
-    let named_store = id.strip_suffix(CLUSTER_SUFFIX).unwrap_or(id);
+    let named_store = id.split_once(CLUSTER_SUFFIX).map_or(id, |(store, _)| store);
     let mut claims = Vec::new();
 
     for store in claim::list_stores(client).await? {
@@ -42,10 +44,22 @@ fn choose(mut claims: Vec<StoredClaim>, id: &str) -> Result<Vec<StoredClaim>, Bu
         last.push(one.clone());
     }
 
+    let (id, choices) = id.split_at(id.find(WITH).unwrap_or(id.len()));
+    for name in choices.split(WITH).skip(1) {
+        let chosen = last.iter().find(|one| claim::name_of(&one.key) == name).cloned();
+        let chosen = chosen.ok_or_else(|| BucketError::NoSuchClaim(name.to_owned()))?;
+        last.retain(|one| one.holder() != chosen.holder() || one.key == chosen.key);
+    }
+
     let mut candidates: BTreeMap<String, Vec<StoredClaim>> = BTreeMap::new();
+    let mut undecided = BTreeSet::new();
     for one in &last {
         let has_clone = last.iter().filter(|other| other.holder() == one.holder()).count() > 1;
         let name = match one.claim.kind {
+            HolderKind::Replica if has_clone && !claim::is_named(&one.key, id) => {
+                undecided.insert(cluster_of(one));
+                format!("{}{choices}{WITH}{}", cluster_of(one), claim::name_of(&one.key))
+            }
             _ if has_clone => claim::name_of(&one.key).to_owned(),
             HolderKind::Replica if !claim::is_named(&one.key, id) => cluster_of(one),
             _ => one.holder().to_owned(),
@@ -53,11 +67,8 @@ fn choose(mut claims: Vec<StoredClaim>, id: &str) -> Result<Vec<StoredClaim>, Bu
         candidates.entry(name).or_default().push(one.clone());
     }
 
-    let is_replica = |one: &&StoredClaim| one.claim.kind == HolderKind::Replica;
-    let is_in_named_cluster = |one: &&StoredClaim| is_replica(one) && cluster_of(one) == id;
-    let replica_count = last.iter().filter(is_in_named_cluster).count();
-    // A replica that has a clone is not among the candidate's claims.
-    if id.ends_with(CLUSTER_SUFFIX) && candidates.get(id).map_or(0, Vec::len) == replica_count {
+    candidates.retain(|name, _| !undecided.contains(name));
+    if id.ends_with(CLUSTER_SUFFIX) && !undecided.contains(id) {
         return candidates.remove(id).ok_or_else(|| BucketError::NoSuchClaim(id.to_owned()));
     }
 
@@ -147,6 +158,23 @@ mod tests {
         let both = [standalone(("a", 1, 7), &[]), standalone(("a", 2, 9), &[(1, 5)])];
         let error = chosen(&both, "").unwrap_err();
         assert!(both.iter().all(|one| error.contains(claim::name_of(&one.key))), "{error}");
+    }
+
+    #[test]
+    fn a_cluster_is_attached_whole_after_a_choice_for_each_replica_with_a_clone() {
+        let runs = [("a", 1, 1), ("b", 2, 2), ("b", 3, 3), ("c", 4, 4), ("c", 5, 5)];
+        let claims = runs.map(|run| replica(STORE, run));
+        let with_b = format!("{CLUSTER_SUFFIX}+{}", claim::name_of(&claims[1].key));
+        let with_both = format!("{with_b}+{}", claim::name_of(&claims[4].key));
+
+        for (suffix, offered) in [("", &with_b), (CLUSTER_SUFFIX, &with_b), (&with_b, &with_both)] {
+            let error = chosen(&claims, suffix).unwrap_err();
+            assert!(
+                error.contains(&format!("{offered}: ")) && !error.contains("cluster: "),
+                "{error}"
+            );
+        }
+        assert_eq!(chosen(&claims, &with_both), Ok(vec![1, 2, 5]));
     }
 
     #[test]

@@ -20,6 +20,8 @@ use std::time::Duration;
 
 /// Until the bucket has been reached, it is tried N times as often as other work.
 const STARTING_FACTOR: u32 = 4;
+/// How far the known time of the bucket may be behind its clock.
+const CLOCK_ERROR_NS: i64 = 5_000_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct ClaimsState {
@@ -33,6 +35,8 @@ pub(super) struct ClaimsState {
     pub(super) all: Vec<ClaimStatus>,
     /// The problem of objects that this node had before it lost its disk or its commit log.
     pub(super) history: Option<String>,
+    /// When this run has first looked for such objects, by the clock of the bucket.
+    first_search_ns: Option<i64>,
     /// Whether the bucket listed none of the `objects` at the last check.
     pub(super) is_none_found: bool,
     pub(super) failure: Option<String>,
@@ -173,6 +177,19 @@ impl BucketManager {
         claims.collect_failure = failure;
     }
 
+    /// Fails if the endpoint has come to lead to another storage since the objects were checked.
+    pub(super) async fn check_place(&self) -> Result<(), BucketError> {
+        let is_lost = |id: &ObjectId| self.states.borrow().get(id) == Some(&ObjectState::Lost);
+        let probed = self.claims.borrow().objects.iter().map(|one| one.id).min_by_key(is_lost);
+        let Some(probed) = probed else { return Ok(()) };
+        if self.store.client().exists(&probed.to_string()).await? {
+            return Ok(());
+        }
+
+        self.check_objects().await?;
+        self.misplacement().map_or(Ok(()), |why| Err(BucketError::Blocked(why)))
+    }
+
     /// Finds out which objects of the last claim are marked or lost.
     async fn check_objects(&self) -> Result<BTreeMap<RandomId, Survey>, BucketError> {
         let objects = self.claims.borrow().objects.clone();
@@ -236,6 +253,12 @@ impl BucketManager {
             all.append(&mut self.collect_former_stores(surveys).await?);
         }
         let history = self.find_history(&mut all).await;
+        if let Some(problem) = &history {
+            tracing::warn!("{problem}");
+        }
+        if self.claimant.record().lacks_history != history.is_some() {
+            self.claimant.update(|record| record.lacks_history = history.is_some()).await?;
+        }
 
         let mut claims = self.claims.borrow_mut();
         claims.collected_at = Some(time::now());
@@ -276,11 +299,11 @@ impl BucketManager {
         Ok(())
     }
 
-    /// The problem of a standalone node that lacks objects which it claimed before a loss. A
-    /// node without stubs looks for such claims in all stores, and adds them to the `known` ones.
+    /// The problem of a node that lacks objects which it claimed before a loss. A node without
+    /// stubs looks for such claims in all stores, and adds them to the `known` ones.
     async fn find_history(&self, known: &mut Vec<StoredClaim>) -> Option<String> {
         let holder = &self.claimant.holder;
-        if holder.cluster.is_some() || self.is_downloading() {
+        if self.is_downloading() {
             return None;
         }
         let is_former = |one: &StoredClaim| {
@@ -289,19 +312,10 @@ impl BucketManager {
                 && !self.claimant.has_recorded(&one.key)
         };
 
-        let looks_everywhere = {
-            let claims = self.claims.borrow();
-            claims.has_no_stubs() || claims.history.is_some()
-        };
-        if looks_everywhere {
-            let client = self.store.client();
-            let own = self.claimant.record().used_stores.clone();
-            // The stores of others may be unreadable, which is their problem.
-            let stores = claim::list_stores(client).await.unwrap_or_default();
-            for store in stores.into_iter().filter(|store| !own.contains(&Text(*store))) {
-                let claims = claim::read_all(client, store).await.unwrap_or_default();
-                known.extend(claims.into_iter().filter(is_former));
-            }
+        // In the stores of its cluster, a replica gets the objects of its shards from its peers.
+        let skipped = if holder.cluster.is_some() { known.len() } else { 0 };
+        if self.claims.borrow().has_no_stubs() || self.claimant.record().lacks_history {
+            known.extend(self.abandoned_claims().await.into_iter().filter(is_former));
         }
 
         let own: BTreeSet<_> = self.claims.borrow().objects.iter().map(|one| one.id).collect();
@@ -309,7 +323,7 @@ impl BucketManager {
             let stubs = one.claim.namespaces.iter().flat_map(|namespace| &namespace.stubs);
             stubs.filter(|stub| !own.contains(&stub.object.0)).count()
         };
-        let former = known.iter().filter(|one| is_former(one));
+        let former = known[skipped..].iter().filter(|one| is_former(one));
         let (count, key) = former.map(|one| (count_lacking(one), &one.key)).max()?;
         (count > 0).then(|| {
             format!(
@@ -319,6 +333,33 @@ impl BucketManager {
                  not needed"
             )
         })
+    }
+
+    /// The claims in the stores that neither this node nor its cluster uses, except those that
+    /// were renewed during this run: they belong to running nodes, which may have the same names.
+    async fn abandoned_claims(&self) -> Vec<StoredClaim> {
+        let client = self.store.client();
+        let cluster = self.claimant.holder.cluster;
+        let own = self.claimant.record().used_stores.clone();
+        let is_of_cluster = |one: &StoredClaim| {
+            one.claim.lineage.as_ref().is_some_and(|of| Some(of.store.0) == cluster)
+        };
+
+        // The stores of others may be unreadable, which is their problem.
+        let mut stores = claim::list_stores(client).await.unwrap_or_default();
+        stores.retain(|store| !own.contains(&Text(*store)) && Some(*store) != cluster);
+        let mut all = Vec::new();
+        for store in stores {
+            let mut claims = claim::read_all(client, store).await.unwrap_or_default();
+            if !claims.iter().any(is_of_cluster) {
+                all.append(&mut claims);
+            }
+        }
+
+        let now_ns = client.bucket().now_ns().saturating_add(CLOCK_ERROR_NS);
+        let first_ns = *self.claims.borrow_mut().first_search_ns.get_or_insert(now_ns);
+        all.retain(|one| one.written_ns.is_none_or(|ns| ns <= first_ns));
+        all
     }
 
     /// Where the objects were last found, if the node is configured for another place.

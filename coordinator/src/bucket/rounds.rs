@@ -218,6 +218,9 @@ impl BucketManager {
         if has_objects {
             self.renew().await?;
         }
+        if assignments.iter().any(|one| matches!(one.job, Job::Upload(_))) {
+            Box::pin(self.check_place()).await?;
+        }
 
         let mut by_core: BTreeMap<CoreId, Vec<&Arc<Assignment>>> = BTreeMap::new();
         for assignment in assignments {

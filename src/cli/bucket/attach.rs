@@ -27,27 +27,31 @@ pub(in crate::cli) fn attach(invocation: &Invocation) -> Outcome {
     let is_ignored = |name: &str| {
         name.starts_with('.') || [LOCK_FILE, STAGING_DIR, "lost+found"].contains(&name)
     };
-    let Attached { claims, objects, bytes, lost } = with_store(&config, async |store| {
-        file::create_dir_all(dir).await?;
-        if !file::list_dir(dir).await?.iter().all(|entry| is_ignored(&entry.name)) {
-            return Err(CommandError::NotEmpty(dir.clone()).into());
-        }
-        let _lock = blocking::lock_dir(dir)?;
-        let staging = dir.join(STAGING_DIR);
-        if file::exists(&staging).await? {
-            file::remove_all(&staging).await?;
-        }
+    let Attached { claims, is_one_replica, objects, bytes, lost } =
+        with_store(&config, async |store| {
+            file::create_dir_all(dir).await?;
+            if !file::list_dir(dir).await?.iter().all(|entry| is_ignored(&entry.name)) {
+                return Err(CommandError::NotEmpty(dir.clone()).into());
+            }
+            let _lock = blocking::lock_dir(dir)?;
+            let staging = dir.join(STAGING_DIR);
+            if file::exists(&staging).await? {
+                file::remove_all(&staging).await?;
+            }
 
-        let cores = ShardMap { num_shards: LOCAL_SHARDS, core_count: 1, hash_seed: 0 };
-        let attached = attach::attach(store, id, &staging, cores).await?;
-        file::rename(staging.join(BLOCKS_DIR), dir.join(BLOCKS_DIR)).await?;
-        file::remove_dir(&staging).await?;
-        file::sync_dir(dir).await?;
-        Ok(attached)
-    })?;
+            let cores = ShardMap { num_shards: LOCAL_SHARDS, core_count: 1, hash_seed: 0 };
+            let attached = attach::attach(store, id, &staging, cores).await?;
+            file::rename(staging.join(BLOCKS_DIR), dir.join(BLOCKS_DIR)).await?;
+            file::remove_dir(&staging).await?;
+            file::sync_dir(dir).await?;
+            Ok(attached)
+        })?;
 
     for key in claims {
         print(&format!("used the claim {key}\n"));
+    }
+    if is_one_replica {
+        print("warning: that claim has only the shards of one node; attach its store to get all\n");
     }
     for error in &lost {
         print(&format!("left out: {error}\n"));

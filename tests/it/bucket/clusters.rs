@@ -6,6 +6,7 @@ use crate::backup::text;
 use crate::cluster::machines::{NodeSpec, TestCluster, prepare, prepare_many};
 use crate::cluster::placement_commands::{named, succeeds};
 use crate::harness::{Random, assert_contains, wait_until};
+use std::sync::Arc;
 
 fn use_bucket(spec: &mut NodeSpec, storage: &Storage) {
     spec.variables = storage.variables();
@@ -75,4 +76,29 @@ fn replicas_share_one_copy_which_outlives_all_disks_and_etcd() {
     let add = format!("placement add {}", named(&cluster.specs[1]));
     succeeds(&cluster.specs[0], &add, &[]);
     samples.assert_served(&mut cluster.client(1));
+}
+
+#[test]
+fn a_cluster_that_comes_back_empty_tells_of_its_history() {
+    let Some((etcd, mut specs)) = prepare_many::<1>() else { return };
+    let Some(storage) = Storage::minio() else { return };
+    use_bucket(&mut specs[0], &storage);
+    let mut cluster = TestCluster::start_some(etcd, specs, 1, 1, 4);
+    Samples::write_old(&mut cluster.client(0), &mut Random::new("a_cluster_comes_back_empty"));
+    wait_until_uploaded(cluster.node(0));
+    cluster.restart(&[0]);
+    wait_until("the claim is renewed", || status(&mut cluster.client(0))["state"] == "active");
+
+    cluster.kill(0);
+    let dir = Arc::clone(&cluster.specs[0].dir);
+    cluster.specs[0].wipe();
+    drop(cluster);
+
+    let Some((etcd, mut specs)) = prepare_many::<1>() else { return };
+    specs[0] = NodeSpec::in_dir("a", &etcd, dir);
+    use_bucket(&mut specs[0], &storage);
+    let cluster = TestCluster::start_some(etcd, specs, 1, 1, 4);
+    wait_until("the node reports its objects", || {
+        status(&mut cluster.client(0))["problems"].to_string().contains("bucket attach")
+    });
 }

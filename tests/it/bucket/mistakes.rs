@@ -44,6 +44,11 @@ fn a_node_that_comes_back_empty_tells_of_its_history() {
         problems(&node).contains(&format!("lacks {objects} objects"))
     });
 
+    Samples::write_old(&mut node.client(), &mut Random::from_seed(0));
+    wait_until_uploaded(&node);
+    restart(&storage, &mut node, &[]);
+    wait_until("the problem outlasts uploads", || problems(&node).contains("bucket attach"));
+
     let problem = problems(&node);
     let claim = problem.split_once("bucket attach ").unwrap().1.split(',').next().unwrap();
     samples.assert_served(&mut attached(&storage, claim).client());
@@ -95,6 +100,18 @@ fn another_storage_with_the_same_url_gets_no_object() {
 
     restart(&right, &mut node, &[]);
     samples.assert_served(&mut node.client());
+}
+
+#[test]
+fn a_running_node_uploads_nothing_once_its_endpoint_leads_to_an_empty_storage() {
+    let Some(storage) = Storage::minio() else { return };
+    let mut random = Random::new("an_empty_storage");
+    let (node, mut samples) = uploaded(&storage, &[], &mut random);
+    storage.list("objects").keys().for_each(|key| storage.remove(key));
+
+    samples.write(&mut node.client(), 0, &[samples.first_ms() - 30 * DAY_MS], &mut random);
+    wait_until("the node says why it waits", || problems(&node).contains("nothing is uploaded"));
+    assert!(storage.list("objects").is_empty());
 }
 
 #[test]
