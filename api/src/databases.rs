@@ -1,13 +1,15 @@
 //! Finds series that InfluxDB clients write to several databases, where their samples mix.
 //!
 //! Now and then each core sends core 0 some series of each database. It chooses those with the
-//! least hashes, so two databases that have the same series are represented by the same ones.
+//! least hashes, so two databases that have the same series are represented by the same ones. The
+//! hash changes with the time, so that a few shared series among many are found too.
 
 use super::CallHandler;
 use m3_http::api::InfluxDatabase;
 use m3_io::CoreId;
 use m3_io::time::{self, Monotonic};
 use m3_metric::murmur3::murmur3_32;
+use m3_metric::time::NS_PER_S;
 use m3_metric::{Labels, WriteBatch};
 use m3_state::message::NodeMessage;
 use m3_status::problems::Topic;
@@ -17,6 +19,8 @@ use std::time::Duration;
 
 /// How often a core samples the series of one database.
 const SAMPLED_EVERY: Duration = Duration::from_secs(30);
+/// For how long all cores choose the same series, in nanoseconds.
+const SAME_HASH_FOR_NS: i64 = 120 * NS_PER_S;
 /// The most databases that a core samples in that time.
 const DATABASES_MAX: usize = 64;
 /// The samples of a request that are examined, and the series that are chosen of them.
@@ -25,7 +29,7 @@ const CHOSEN_MAX: usize = 32;
 /// Series with longer labels are not chosen.
 const LABEL_BYTES_MAX: usize = 1024;
 /// The most series that core 0 remembers, and for how long.
-const REMEMBERED_MAX: usize = 4096;
+const REMEMBERED_MAX: usize = 8192;
 const REMEMBERED_FOR: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
@@ -54,11 +58,12 @@ impl Databases {
 impl CallHandler {
     /// Sends core 0 some series of a batch with labels.
     pub(super) async fn sample_database(&self, database: &InfluxDatabase, batch: &WriteBatch) {
+        let seed = (time::wall_ns() / SAME_HASH_FOR_NS) as u32;
         let mut chosen = BTreeMap::new();
         for (sample, _) in batch.samples.iter().take(EXAMINED_MAX) {
             let labels = batch.labels_of(&sample);
             if labels.len() <= LABEL_BYTES_MAX {
-                chosen.insert(murmur3_32(0, labels), labels);
+                chosen.insert(murmur3_32(seed, labels), labels);
             }
         }
 

@@ -89,7 +89,7 @@ fn a_request_that_was_meant_to_destroy_less_destroys_nothing() {
     write_teams(client);
     let delete = "/api/v1/admin/tsdb/delete_series?match[]=revenue";
 
-    for name in ["extra_label[]", "extra_labels", "extra_filter", "namespace"] {
+    for name in ["extra_label[]", "extra_labels", "extra_filter", "namespace", "stop", "dry_run"] {
         let response = client.send("POST", &format!("{delete}&{name}=team=own_team"), &[], b"");
         assert_contains(&response.expect(400).text(), &[name]);
     }
@@ -98,7 +98,11 @@ fn a_request_that_was_meant_to_destroy_less_destroys_nothing() {
     assert_contains(&response.text(), &["the body is not read"]);
 
     let response = client.send("POST", "/api/v1/retention/force?tenant=a", &[], b"").expect(400);
-    assert_contains(&response.text(), &["tenant", "the whole waiting change"]);
+    assert_contains(&response.text(), &["tenant", "it takes no parameters"]);
+    let response = client.post_form("/api/v1/downsample/backfill", &[("match[]", "revenue")]);
+    assert_contains(&response.expect(400).text(), &["it takes start, end"]);
+    let form = [("Content-Type", "application/x-www-form-urlencoded")];
+    client.send("POST", delete, &form, br#"{"end":"1"}"#).expect(400);
 
     let create = r#"{"type":"local","namespaceName":"default","retentionTime":"1m"}"#;
     for (method, path, body) in [
@@ -155,4 +159,9 @@ fn a_setting_makes_the_influx_database_a_label() {
     let values = ["prod", "staging", ""]
         .map(|db| node.client().number(&format!("queue_length{{db='{db}'}}"), now_ms()));
     assert_eq!(values, [900.0, 1.0, 20.0]);
+
+    write_influx(&node, "/write?db=prod", "postgres,db=users size=1");
+    write_influx(&node, "/api/v2/write?bucket=prod/autogen", "postgres,db=orders size=2");
+    let size = |db| format!("postgres_size{{db='prod',exported_db='{db}'}}");
+    assert_eq!(["users", "orders"].map(|db| node.client().number(&size(db), now_ms())), [1.0, 2.0]);
 }

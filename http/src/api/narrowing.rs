@@ -13,6 +13,11 @@ const LABEL: &str = "extra_label";
 pub(super) const FILTERS: [&str; 2] = ["extra_filters[]", "extra_filters"];
 /// The most bytes of all these parameters of a request.
 const BYTES_MAX: usize = 64 << 10;
+/// Parameters that clients and proxies add to any request, and that are not meant to limit it.
+const NEUTRAL: [&str; 8] =
+    ["_", "authKey", "dedup", "engine", "nocache", "partial_response", "timeout", "trace"];
+/// How much of an unknown parameter an error shows.
+const SHOWN_BYTES_MAX: usize = 100;
 
 /// The matchers that the parameters add to every selector of a request.
 pub(super) fn matchers(request: &Request) -> Result<Vec<Matcher>, ApiError> {
@@ -77,9 +82,31 @@ pub(super) fn check_deletion(request: &Request) -> Result<(), ApiError> {
         return Err(ApiError::bad_parameter("namespace", why));
     }
 
+    allow_only(request, &["match[]", "start", "end", LABEL, FILTERS[0]])
+}
+
+/// Rejects the parameters and the body that a request to change data would otherwise ignore.
+pub(super) fn allow_only(request: &Request, known: &[&str]) -> Result<(), ApiError> {
     // Some clients send an empty document with every POST.
-    let is_blank = [&b""[..], b"{}", b"null"].contains(&request.body.trim_ascii());
-    form::unread(request).filter(|_| !is_blank).map_or(Ok(()), |why| Err(ApiError::bad_data(why)))
+    let is_blank = |text: &[u8]| [&b""[..], b"{}", b"null"].contains(&text.trim_ascii());
+    if let Some(why) = form::unread(request).filter(|_| !is_blank(&request.body)) {
+        return Err(ApiError::bad_data(why));
+    }
+
+    let is_unknown = |name: &&str| {
+        !(known.contains(name)
+            || NEUTRAL.contains(name)
+            || is_narrowing(name)
+            || is_blank(name.as_bytes()))
+    };
+    let Some(name) = request.query.iter().map(|(name, _)| name).find(is_unknown) else {
+        return Ok(());
+    };
+    let name = quote(&name[..name.floor_char_boundary(SHOWN_BYTES_MAX)]);
+    let known = if known.is_empty() { "no parameters".to_owned() } else { known.join(", ") };
+    Err(ApiError::bad_data(format!(
+        "the parameter {name} would not limit this request, so nothing was changed: it takes {known}"
+    )))
 }
 
 fn first_given(request: &Request) -> Option<&str> {

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 /// Labels that one header may set.
 const MAPPERS_MAX: usize = 64;
+/// The prefix of a label that makes way for another, as in Prometheus.
+const EXPORTED: &str = "exported_";
 
 /// M3's operations. Those with a name are not implemented in M3 either.
 const OPERATIONS: [(&str, Option<&str>); 4] = [
@@ -20,8 +22,12 @@ const OPERATIONS: [(&str, Option<&str>); 4] = [
 ];
 
 /// Labels to set on every series of a write.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TagMap(Vec<(String, String)>);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TagMap {
+    pairs: Vec<(String, String)>,
+    /// A label whose value in a series is not lost, but moves to `exported_NAME`.
+    exported: Option<String>,
+}
 
 impl TagMap {
     /// Reads the header and the parameters `extra_label=name=value`, if there are any.
@@ -34,7 +40,7 @@ impl TagMap {
                 return Err(ApiError::bad_parameter("extra_label", &why));
             };
 
-            let Self(pairs) = map.get_or_insert_with(|| Self(Vec::new()));
+            let pairs = &mut map.get_or_insert_default().pairs;
             if pairs.len() >= MAPPERS_MAX {
                 let why = format!("more than {MAPPERS_MAX} labels for every series");
                 return Err(ApiError::bad_parameter("extra_label", &why));
@@ -89,7 +95,7 @@ impl TagMap {
             pairs.push((field("tag").to_owned(), field("value").to_owned()));
         }
 
-        Ok((!pairs.is_empty()).then_some(Self(pairs)))
+        Ok((!pairs.is_empty()).then_some(Self { pairs, exported: None }))
     }
 
     /// Appends the tenant labels of `user` to `map`, so that they override any in the request.
@@ -98,26 +104,33 @@ impl TagMap {
         if !user.is_tenant_restricted() {
             return map;
         }
-        let Self(mut pairs) = map.unwrap_or(Self(Vec::new()));
-        pairs.extend_from_slice(&user.labels);
-        Some(Self(pairs))
+        let mut map = map.unwrap_or_default();
+        map.pairs.extend_from_slice(&user.labels);
+        Some(map)
+    }
+
+    /// Sets a label before all others. A series that has it keeps its own value as `exported_NAME`.
+    pub fn prepend_exporting(&mut self, name: &str, value: &str) {
+        self.pairs.insert(0, (name.to_owned(), value.to_owned()));
+        self.exported = Some(name.to_owned());
     }
 
     /// Whether the map sets only the tenant labels of `user`.
     #[must_use]
     pub fn is_of(&self, user: &User) -> bool {
-        self.0 == user.labels
+        self.pairs == user.labels
     }
 
     /// The map as a validated label set.
     pub fn labels(&self) -> Result<Labels, LabelError> {
-        Labels::from_pairs(self.0.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+        Labels::from_pairs(self.pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())))
     }
 
     /// The most bytes that [`TagMap::apply`] adds to `batch`.
     #[must_use]
     pub fn bytes_for(&self, batch: &WriteBatch) -> u64 {
-        let own: usize = self.0.iter().map(|(name, value)| name.len() + value.len() + 12).sum();
+        let own: usize = self.pairs.iter().map(|(name, value)| name.len() + value.len() + 12).sum();
+        let own = own + self.exported.as_ref().map_or(0, |_| EXPORTED.len());
         let all = batch.samples.as_slice().iter();
         all.map(|sample| u64::from(sample.series.labels_len()) + own as u64).sum()
     }
@@ -171,7 +184,7 @@ impl TagMap {
         // Series merge only if one has a label that is replaced, which nearly no batch has.
         let is_replaced = |mut bytes: &[u8]| {
             let mut names = std::iter::from_fn(|| Some(read_label(&mut bytes).ok()?.0));
-            names.any(|own| self.0.iter().any(|(name, _)| name.as_bytes() == own))
+            names.any(|own| self.pairs.iter().any(|(name, _)| name.as_bytes() == own))
         };
         if !sent.clone().any(is_replaced) {
             return None;
@@ -188,7 +201,7 @@ impl TagMap {
     /// How often [`Self::apply`] sets a label.
     pub(super) fn work_for(&self, batch: &WriteBatch) -> usize {
         let series = batch.samples.as_slice().chunk_by(|a, b| a.series == b.series).count();
-        (series + batch.exemplars.as_slice().len()) * self.0.len()
+        (series + batch.exemplars.as_slice().len()) * self.pairs.len()
     }
 
     /// Sets the labels on the exemplars of `batch`.
@@ -200,7 +213,12 @@ impl TagMap {
 
     fn set_on(&self, labels: &Labels) -> Labels {
         let mut builder = labels.to_builder();
-        for (name, value) in &self.0 {
+        if let Some(name) = &self.exported
+            && let Some(value) = labels.get(name)
+        {
+            builder.set(&format!("{EXPORTED}{name}"), value);
+        }
+        for (name, value) in &self.pairs {
             builder.set(name, value);
         }
         builder.finish()

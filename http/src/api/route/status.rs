@@ -6,7 +6,7 @@ use super::{ADMIN_BODY_BYTES_MAX, Api, calls};
 use crate::api::options::{LimitParam, TIMEOUT_MAX, is_set};
 use crate::api::{
     ApiError, BucketCall, Call, QueriesCall, RelabelCall, Reply, RetentionCall, StatusCall,
-    UsageCall, duration,
+    UsageCall, duration, narrowing,
 };
 use crate::message::{Method, Request};
 use m3_formats::time::parse_exact;
@@ -85,6 +85,7 @@ impl Api {
 
     fn backfill(&self, request: &mut Request, now: Timestamp) -> Result<Call, ApiError> {
         self.read_form(request)?;
+        narrowing::allow_only(request, &["start", "end"])?;
         let range_ms = (request.method == Method::Post).then_some(calls::bounds(request, now)?);
         Ok(Call::Retention(RetentionCall::Backfill(range_ms), self.caller(request)))
     }
@@ -125,13 +126,7 @@ impl Api {
             StatusEndpoint::RetentionDryRun => self.retention_dry_run(request),
             StatusEndpoint::RetentionForce => {
                 self.read_form(request)?;
-                if let Some((name, _)) = request.query.iter().find(|(_, value)| !value.is_empty()) {
-                    return Err(ApiError::bad_data(format!(
-                        "there is no parameter {}: this endpoint confirms the whole waiting change. \
-                         To confirm one rule, add force: true to it",
-                        quote(name)
-                    )));
-                }
+                narrowing::allow_only(request, &[])?;
                 Ok(Call::Retention(RetentionCall::Force, self.caller(request)))
             }
             StatusEndpoint::Backfill => self.backfill(request, now),

@@ -7,7 +7,7 @@ use crate::api::inflate::encoding_of;
 use crate::api::options::{metric_type, write_options};
 use crate::api::{AdminRoute, ApiError, Call, ErrorKind, InfluxDatabase, Reply, WriteCall};
 use crate::ingest::{negotiate, tag_map::TagMap};
-use crate::message::{Method, Params, Request};
+use crate::message::{Method, Request};
 use crate::reply::{Family, JSON, ReplyFormat};
 use m3_formats::influx::Precision;
 use m3_formats::{Encoding, Format, json_write, prometheus_text};
@@ -74,31 +74,26 @@ impl Api {
         write(Format::Json, Encoding::Identity, request, now)
     }
 
-    pub(super) fn influx_write(
-        &self,
-        request: &mut Request,
-        now: Timestamp,
-    ) -> Result<Call, ApiError> {
+    pub(super) fn influx_write(&self, request: &Request, now: Timestamp) -> Result<Call, ApiError> {
         if request.body.is_empty() {
             return Err(ApiError::bad_data("empty request body"));
         }
         let precision = request.query.get("precision").unwrap_or_default();
         let precision = Precision::parse(precision)?;
 
-        let named = |key| request.query.filled(key).map(str::to_owned);
-        let mut database = named("db").or_else(|| named("bucket"));
+        let mut call =
+            write_call(Format::Influx(precision), encoding_of(&request.headers)?, request, now)?;
+
+        let [db, bucket, policy, organization] =
+            ["db", "bucket", "rp", "org"].map(|key| request.query.filled(key));
+        let mut name = db.or(bucket.map(|name| name.strip_suffix("/autogen").unwrap_or(name)));
         let label = &self.settings.influx_database_label;
-        if let Some(name) = database.take_if(|_| !label.is_empty()) {
-            let mut first = Params::default();
-            first.push("extra_label".to_owned(), format!("{label}={name}"));
-            request.query.prepend(first);
+        if let Some(name) = name.take_if(|_| !label.is_empty()) {
+            call.map.get_or_insert_default().prepend_exporting(label, name);
         }
 
-        let call =
-            write_call(Format::Influx(precision), encoding_of(&request.headers)?, request, now)?;
-        let [policy, organization] = ["rp", "org"].map(|key| request.query.filled(key));
-        let database = InfluxDatabase::new(database.as_deref(), policy, organization);
-        Ok(Call::Write(Box::new(WriteCall { database, ..call })))
+        call.database = InfluxDatabase::new(name, policy, organization);
+        Ok(Call::Write(Box::new(call)))
     }
 
     /// Handles the two InfluxQL statements that Influx clients send before they write.
