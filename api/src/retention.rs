@@ -24,6 +24,12 @@ const NO_SAMPLES: &str = "this node stores no samples: send the request to a sto
 const HAS_TIER: &str = "an aggregator tier computes the windows, and it has no old samples: a \
     backfill works only in a cluster without one";
 const NO_TENANTS: &str = "the body is an overrides file, but the node has no tenants.label";
+const IS_IDLE: &str = "retentions count back from the newest sample, which is old. The first \
+    current sample will also hide soonHiddenBytes";
+const UNCHANGED_RULES: &str = "this node has started with these retentionRules before, so its \
+    restart leaves the cluster's rules as they are. To try them anyway, send only their list";
+const SEVERAL_FILES: &str = "this node has several configuration files, and the body stands for \
+    all of them: send their settings of retention and of tenants together";
 
 /// The retentions that a node would have after a start with a [`RetentionProposal`].
 struct Proposed {
@@ -75,8 +81,15 @@ impl Proposed {
 
         // What the file of a cluster's node leaves out stays as the other nodes have it.
         let is_cluster = running.discovery.is_cluster();
-        if config.retention_rules.is_some() || !is_cluster {
-            self.policy.rules = config.retention_rules.unwrap_or_default();
+        let is_changed = config.retention_rules != running.retention_rules;
+        match config.retention_rules {
+            rules if !is_cluster => self.policy.rules = rules.unwrap_or_default(),
+            Some(rules) if is_changed => self.policy.rules = rules,
+            Some(rules) if rules != self.policy.rules => self.warnings.push(UNCHANGED_RULES.into()),
+            _ => {}
+        }
+        if running.files.len() > 1 {
+            self.warnings.push(SEVERAL_FILES.to_owned());
         }
 
         let tenants = config.tenants;
@@ -140,6 +153,7 @@ impl CallHandler {
         let Measurement { report, failures } = self.measure(&change, Precision::Series).await?;
         let retentions = Retentions::new(Arc::new(policy.clone()), base, &catalog.namespaces);
         warnings.extend(failures.into_iter().chain(retentions.warnings()));
+        warnings.extend((report.total().soon_hidden_bytes > 0).then(|| IS_IDLE.to_owned()));
 
         // The namespace's retention takes effect at once, and the policy is checked after that.
         let is_in_force = change.before == change.after;

@@ -185,6 +185,10 @@ impl CallHandler {
             batch.map(|batch| (batch.exemplars.as_slice().len() as u64, Families::default(), batch))
         };
         let Some((exemplars_sent, families, mut batch)) = read else { return Ok(None) };
+        if is_influx_history(ingest, call, &batch) {
+            self.reader.recycle(batch);
+            return Ok(None);
+        }
 
         let removed = match rewrite.map(|rewrite| (rewrite, rewrite.known(&mut batch))) {
             None => Some(Removed::default()),
@@ -244,7 +248,7 @@ impl CallHandler {
 
         removed.rejected.bad += deleted.check(batch, &self.problems);
         ingest.limit(batch).await;
-        if is_examined(call) {
+        if is_examined(call) || is_influx_history(ingest, call, batch) {
             let tier_accepts = self.shared.settings.config.input_retention;
             removed.imported = ingest.examine_import(batch, tier_accepts);
         }
@@ -450,4 +454,9 @@ impl DecodeQueue {
 /// of `/api/v1/import/prometheus`.
 fn is_examined(call: &WriteCall) -> bool {
     call.options.is_import || call.format == Format::PrometheusText
+}
+
+/// Whether line protocol brings samples that rules may hide. It has no endpoint for imports.
+fn is_influx_history(ingest: &Ingest<'_>, call: &WriteCall, batch: &WriteBatch) -> bool {
+    matches!(call.format, Format::Influx(_)) && ingest.may_hide(batch)
 }

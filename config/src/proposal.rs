@@ -1,5 +1,6 @@
 //! The body of a dry run of retention.
 
+use super::findings::bad_value;
 use super::retention::{KEY, read};
 use super::tenants::OverridesFile;
 use super::yaml::{self, Entry, Node, Tree};
@@ -7,6 +8,9 @@ use super::{Config, ConfigError, schema};
 use m3_cluster::tenants::Overrides;
 use m3_dbnode::retention::Rule;
 use std::path::Path;
+
+const MORE_THAN_COMMENTS: &str =
+    "more than a comment: curl -d joins the lines of a file, so send it with --data-binary";
 
 /// What a dry run is to try.
 #[derive(Debug)]
@@ -27,6 +31,9 @@ impl Proposal {
         let is_overrides = |entry: &Entry| ["defaults", "overrides"].contains(&entry.key.as_str());
 
         match &tree.node {
+            Node::Null if text.trim_start().starts_with('#') => {
+                Err(bad_value(&tree, "the body", MORE_THAN_COMMENTS))
+            }
             Node::Null => Ok(Self::Configured),
             Node::Map(entries) if entries.is_empty() => Ok(Self::Configured),
             Node::Map(entries) if entries.iter().any(is_overrides) => {
@@ -43,11 +50,17 @@ fn read_config(tree: &Tree, running: &Config) -> Result<Config, ConfigError> {
     let mut config = Config::default();
 
     // Other settings may have variables, which only the node's environment defines.
-    let mut relevant = tree.entries().iter().filter(|entry| is_relevant(&entry.key)).peekable();
-    if relevant.peek().is_none() {
-        schema::apply(&mut config, tree)?;
+    schema::check_top_keys(tree)?;
+    for entry in tree.entries().iter().filter(|entry| is_relevant(&entry.key)) {
+        schema::apply_in(&mut config, "", entry).map_err(|mut error| {
+            if let ConfigError::BadValue { value, expected, .. } = &mut error
+                && value.contains("${")
+            {
+                expected.push_str("; a dry run does not replace variables");
+            }
+            error
+        })?;
     }
-    relevant.try_for_each(|entry| schema::apply_in(&mut config, "", entry))?;
 
     for key in &running.flag_keys {
         match *key {

@@ -79,6 +79,16 @@ pub(super) fn apply(config: &mut Config, tree: &Tree) -> Result<(), ConfigError>
     Section { default_prefix: default_prefix(tree), prefix: String::new() }.apply(config, tree)
 }
 
+/// Rejects the unknown keys at the top of a file, whatever the values of the others are.
+pub(super) fn check_top_keys(tree: &Tree) -> Result<(), ConfigError> {
+    let top = Section { default_prefix: default_prefix(tree), prefix: String::new() };
+    let is_unknown = |entry: &&Entry| {
+        !is_known(&entry.key) && !is_known(&format!("{}{}", top.default_prefix, entry.key))
+    };
+    let mut unknown = tree.entries().iter().filter(is_unknown);
+    unknown.try_for_each(|entry| top.apply_entry(&mut Config::default(), entry))
+}
+
 /// Applies `entry` as if it were in the section `prefix`, which ends in a dot.
 pub(super) fn apply_in(
     config: &mut Config,

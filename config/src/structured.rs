@@ -43,7 +43,10 @@ pub static STRUCTURED: &[Structured] = &[
                 to. The first rule that matches a series applies.",
         expected: "a list of {selector, keep, then, force}",
         read: |config, key, tree| {
-            retention::read(key, tree).map(|rules| config.retention_rules = Some(rules))
+            // An empty template leaves a key without a value. Only `[]` removes a cluster's rules.
+            let has_value = !matches!(tree.node, Node::Null);
+            config.retention_rules = has_value.then(|| retention::read(key, tree)).transpose()?;
+            Ok(())
         },
         print: |config| config.retention_rules.as_ref().map(json),
     },

@@ -26,11 +26,13 @@ use m3_index::Matchers;
 use m3_io::time;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::labels::METRIC_NAME;
+use m3_metric::quote::quote;
 use m3_metric::value::Series;
 use m3_metric::{Matcher, Timestamp, slices};
 use m3_query::{QueryError, promql};
 use pieces::{Excess, Piece, PieceLimits, Pieces};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -48,6 +50,7 @@ pub struct Export {
     reader: PieceReader,
     /// The selectors, compiled. A series belongs to the first one that matches it.
     matchers: Vec<Matchers>,
+    requested_ms: RangeInclusive<i64>,
     /// The milliseconds after the current day.
     left_ms: (i64, i64),
     keeps_days_apart: bool,
@@ -82,29 +85,53 @@ impl Export {
         let held = fetcher.memory(&fetch).hold();
         let reader = PieceReader { fetcher, fetch, selectors };
         let left_ms = reader.narrow((start_ms, end_ms))?;
-        Ok(Self { reader, matchers, left_ms, keeps_days_apart, pieces: Pieces::default(), held })
+        Ok(Self {
+            reader,
+            matchers,
+            requested_ms: start_ms..=end_ms,
+            left_ms,
+            keeps_days_apart,
+            pieces: Pieces::default(),
+            held,
+        })
     }
 
-    /// Warns if a retention rule has moved a part of the range to an aggregated namespace. Call it
-    /// before [`Self::next`].
+    /// Warns if only aggregated namespaces have a part of the range. Call it before [`Self::next`].
     #[must_use]
     pub fn warning(&self) -> Option<String> {
         let PieceReader { fetcher, fetch, selectors } = &self.reader;
-        let is_raw = fetch.storage.contains(&StorageRestriction::Unaggregated);
-        let catalog = fetcher.node.catalog();
-        let first_ns = Timestamp::from_ms_saturating(self.left_ms.0).0;
-        let cutoffs =
-            catalog.cutoffs(catalog.unaggregated().id, first_ns, || fetcher.node.now_ns());
-        let cutoffs = cutoffs.filter(|_| is_raw)?;
+        if !fetch.storage.contains(&StorageRestriction::Unaggregated) {
+            return None;
+        }
 
-        let each = selectors.iter().filter_map(|one| cutoffs.downsampled_before(one));
-        let until_ns = each.max().filter(|until_ns| first_ns < *until_ns)?;
-        Some(format!(
-            "a retention rule downsamples series that this export may match, so it lacks their \
-             floats before {}. Export the rule's aggregated namespace too, after m3ring \
-             downsample backfill",
-            Timestamp(until_ns).second()
-        ))
+        let catalog = fetcher.node.catalog();
+        let raw = catalog.unaggregated();
+        let clock_ns = fetcher.node.now_ns();
+        let downsampled_ns = catalog.cutoffs(raw.id, i64::MIN, || clock_ns).and_then(|cutoffs| {
+            selectors.iter().filter_map(|one| cutoffs.downsampled_before(one)).max()
+        });
+
+        let first_ns = Timestamp::from_ms_saturating(self.left_ms.0).0;
+        if let Some(until_ns) = downsampled_ns.filter(|until_ns| first_ns < *until_ns) {
+            return Some(format!(
+                "a retention rule downsamples series that this export may match, so it lacks their \
+                 floats before {}. Export the rule's aggregated namespace too, after m3ring \
+                 downsample backfill",
+                Timestamp(until_ns).second()
+            ));
+        }
+
+        let kept_ns = catalog.retention_now_ns(clock_ns).saturating_sub(raw.options.retention.0);
+        let kept_ns = downsampled_ns.map_or(kept_ns, |ns| ns.max(kept_ns));
+        let tenants = catalog.tenants_read(&fetch.caller, &[]);
+        let older = catalog.with_older_samples(&tenants, self.requested_ms.clone(), kept_ns);
+        let names = Vec::from_iter(older.iter().map(|one| quote(&one.name))).join(", ");
+        (!older.is_empty()).then(|| {
+            format!(
+                "this export has only raw samples, and those of a part of its range may have \
+                 expired. Export these aggregated namespaces too: {names}"
+            )
+        })
     }
 
     /// Waits for a turn in which to encode series, if the export is that of a tenant.

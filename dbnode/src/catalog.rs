@@ -13,7 +13,7 @@
 
 use crate::downsample::{CarbonRules, Downsampling, WindowProgress};
 use crate::namespace::Namespace;
-use crate::retention::{Policy, Retentions};
+use crate::retention::{FreedUntil, Policy, Retentions};
 use m3_cluster::QueryLimits;
 use m3_cluster::namespace::NamespaceMetadata;
 use m3_cluster::rules::CompiledRules;
@@ -63,6 +63,7 @@ pub struct Catalog {
     /// For aggregated namespaces by number: the instant before which former retention rules may
     /// have left only their windows.
     pub downsampled_until_ns: BTreeMap<u32, i64>,
+    pub freed_until: FreedUntil,
     /// `None` without an aggregator tier.
     pub tier: Option<TierRouting>,
     /// The node-wide query limits from the KV store.

@@ -10,6 +10,7 @@
 mod cutoffs;
 mod history;
 mod holds;
+mod raised;
 mod report;
 mod rule;
 #[cfg(test)]
@@ -18,6 +19,7 @@ mod tests;
 pub use cutoffs::Cutoffs;
 pub use history::{Change, History, RetentionSettings};
 pub use holds::Holds;
+pub use raised::FreedUntil;
 pub use report::{Precision, Report, Usage};
 pub use rule::{RULES_MAX, Rule, RuleError, duration_text};
 

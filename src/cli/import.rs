@@ -185,7 +185,7 @@ pub(super) fn summary(counts: &Counts, is_dry_run: bool, is_complete: bool) -> S
     if *hidden > 0 {
         text.push_str(&format!(
             "{hidden} hidden at once, since they are past the retention of their tenant or of a \
-             retention rule; extend it before blocks.freeAfter has passed, or they are freed\n"
+             retention rule; they may be freed at any time, so extend it and import them again\n"
         ));
     }
     if *unaggregated > 0 {

@@ -272,12 +272,90 @@ fn a_dry_run_warns_of_a_retention_that_does_not_wait_for_its_rules() {
 #[test]
 fn a_text_import_counts_the_samples_that_a_rule_hides() {
     let mut node = Node::start(&["--cores", "0"]);
-    restart(&mut node, &json!({ "retentionRules": [{ "selector": "load", "keep": "7d" }] }), &[]);
+    restart(
+        &mut node,
+        &json!({ "retentionRules": [{ "selector": "{__name__=~'load.*'}", "keep": "7d" }] }),
+        &[],
+    );
     wait_until("the rule is in force", || node.metric(PENDING) == 0.0);
 
     let body = [20, 10, 0].map(|days| format!("load 1 {}\n", now_ms() - days * DAY_MS)).concat();
     let response = node.client().send("POST", "/api/v1/import/prometheus", &[], body.as_bytes());
     assert_contains(response.header("m3-samples-dropped").unwrap(), &["hidden=2"]);
+
+    // From the second request on, the series is known.
+    for days in [20, 19, 18] {
+        let line = format!("load one=1 {}", now_ms() - days * DAY_MS);
+        let response = node.client().send("POST", "/write?precision=ms", &[], line.as_bytes());
+        assert_contains(response.header("m3-samples-dropped").unwrap(), &["hidden=1"]);
+    }
+}
+
+#[test]
+fn what_the_first_current_sample_will_hide_is_predicted_and_is_a_problem() {
+    let rules = json!({ "retentionRules": [{ "selector": "load", "keep": "7d" }] });
+    for config in [json!({ "retention": "7d" }), rules] {
+        let mut node = Node::start(&["--cores", "0,1"]);
+        write(&mut node.client(), "load", [22, 21, 20]);
+        let run = dry_run(&node, &config);
+        assert_eq!(run["total"]["newlyHiddenBytes"], 0);
+        assert_eq!(run["total"]["soonHiddenBytes"], run["total"]["bytes"]);
+        assert_contains(&run["warnings"].to_string(), &["first current sample"]);
+
+        restart(&mut node, &config, &[]);
+        wait_for_problem(&node, &[HIDES, "100% of", "once current samples arrive"]);
+        assert_eq!(count(&node, "load"), 12);
+        node.client().write("fresh", &[(now_ms(), 1.0)]).expect(200);
+        assert_eq!(count(&node, "load"), 0);
+    }
+}
+
+#[test]
+fn a_dry_run_rejects_a_body_that_it_would_misread() {
+    let node = Node::start(&["--cores", "0"]);
+    for (body, words) in [
+        ("# m3ring.ymlretention: 1d", "--data-binary"),
+        ("retension: 1d\nretentionRules: []", "unknown key retension"),
+        ("retention: ${KEEP:1d}", "does not replace variables"),
+    ] {
+        assert_contains(&node.client().post_json(DRY_RUN, body).expect(400).text(), &[words]);
+    }
+}
+
+#[test]
+fn aggregates_stay_visible_after_the_retention_of_a_tenant_or_the_namespace_is_raised() {
+    let mut node = Node::start(&["--cores", "0,1"]);
+    let file = restart_with_tenants(&mut node, "30d");
+    let client = &mut node.client();
+    add_namespace_of(client, "long", (90 * 24, "24h"), Some(("1h", true)));
+    client.write("fresh", &[(now_ms(), 1.0)]).expect(200);
+
+    // As if the raw samples of these windows were freed.
+    let headers = [
+        ("Content-Encoding", "snappy"),
+        ("M3-Metrics-Type", "aggregated"),
+        ("M3-Storage-Policy", "1h:90d"),
+    ];
+    let body = numbered_body("load", 2, &[35, 10].map(|days| (now_ms() - days * DAY_MS, 1.0)));
+    client.send("POST", "/api/v1/prom/remote/write", &headers, &body).expect(200);
+    let windows = |node: &Node, range: &str| {
+        node.client().number(&format!("sum(count_over_time(load{range})) or vector(0)"), now_ms())
+    };
+
+    for keep in ["7d", "25d"] {
+        let overrides = json!({ "overrides": { "0": { PERIOD: keep } } });
+        fs::write(&file, overrides.to_string()).unwrap();
+        wait_until("the retention is in force", || dry_run(&node, &overrides)["inForce"] == true);
+        assert_eq!(windows(&node, "{n='0'}[20d]"), 1.0, "{keep}");
+        assert_eq!(windows(&node, "{n='1'}[20d]"), 0.0, "another tenant reads only raw samples");
+    }
+
+    for _ in 0..2 {
+        restart_with_tenants(&mut node, "60d");
+        assert_eq!(windows(&node, "{n='1'}[40d]"), 2.0);
+    }
+    let export = node.client().get("/api/v1/export?match[]=load").expect(200);
+    assert_contains(export.header("m3-warnings").unwrap(), &["only raw samples", "long"]);
 }
 
 #[test]
@@ -316,6 +394,7 @@ fn windows_stay_visible_after_their_rule_is_extended_or_removed() {
         wait_until("the change is in force", || node.metric(PENDING) == 0.0);
         assert_eq!(raw_count(&node), "4");
         assert_eq!(node.client().number("sum(count_over_time(load[20d]))", now_ms()), 8.0);
+        assert!(node.client().get("/api/v1/export?match[]=load").header("m3-warnings").is_some());
     }
 }
 
@@ -439,6 +518,10 @@ fn only_a_changed_file_changes_the_rules_of_a_cluster() {
     cluster.restart(&[0]);
     wait_for_rules(&cluster, 2);
     wait_for_problem(cluster.node(1), &["node b has other retentionRules"]);
+    let run = dry_run(cluster.node(1), &rules(1).parse().unwrap());
+    assert_eq!(run["inForce"], true, "a restart with an unchanged file changes nothing");
+    assert_contains(&run["warnings"].to_string(), &["leaves the cluster's rules"]);
+    assert_eq!(dry_run(cluster.node(1), &json!({ "retentionRules": null }))["inForce"], true);
 
     // An old file, a new disk with an old file, and no rules on the node that has written them.
     cluster.kill(2);

@@ -165,6 +165,16 @@ impl<'a> Ingest<'a> {
         catalog.downsampling.is_used() || catalog.retentions.is_some()
     }
 
+    /// Whether a batch has a sample that is past the shortest retention of a rule or a tenant.
+    #[must_use]
+    pub fn may_hide(&self, batch: &WriteBatch) -> bool {
+        let node = &self.writer.node;
+        let cutoffs = node.catalog().cutoffs(self.to.namespace, i64::MIN, || node.now_ns());
+        cutoffs.map(|cutoffs| cutoffs.latest()).is_some_and(|latest_ns| {
+            batch.samples.as_slice().iter().any(|sample| sample.timestamp.0 < latest_ns)
+        })
+    }
+
     /// What rules make of the valid samples of a batch with labels. An aggregator tier is taken to
     /// accept samples that are `tier_accepts` old.
     #[must_use]

@@ -11,8 +11,7 @@
 //! With retention rules, the shortest one decides whether aggregated namespaces are needed. The
 //! unaggregated one then serves the whole range, since other series may be kept for longer.
 //! A read of some tenants considers only the rules and retentions that can apply to them. After a
-//! rule has changed, its aggregated namespaces still serve the times whose raw samples it has
-//! freed.
+//! retention is raised, aggregated namespaces still serve the times whose raw samples it has freed.
 //!
 //! `storage/merge.rs` combines the samples of a series from several namespaces.
 
@@ -20,6 +19,7 @@ use super::{Catalog, Namespace};
 use crate::retention::Class;
 use m3_metric::caller::ANONYMOUS;
 use m3_metric::{Caller, MatchOp, Matcher, NamespaceId, Span, Timestamp};
+use std::ops::RangeInclusive;
 
 /// How long after a window's end its value may still be missing: M3 accepts late samples of long
 /// windows for 2 minutes, and then they are aggregated, stored and indexed.
@@ -79,15 +79,23 @@ impl Catalog {
         now_ms: i64,
     ) -> Vec<Source> {
         let mut sources = self.by_retentions(tenants, start_ms, end_ms, now_ms);
-        if self.downsampled_until_ns.is_empty()
+        let freed_ms = self.freed_until.of(tenants).map(|ns| Timestamp(ns).to_ms());
+        let freed_ms = freed_ms.filter(|until_ms| start_ms < *until_ms);
+        if self.downsampled_until_ns.is_empty() && freed_ms.is_none()
             || !sources.contains(&Source::whole(self.unaggregated()))
         {
             return sources;
         }
 
+        let former = freed_ms.map(|until_ms| {
+            let mut raw = self.unaggregated().clone();
+            raw.options.retention = Span::from_ms(now_ms.saturating_sub(until_ms).max(0));
+            self.choose(&raw, start_ms, end_ms, now_ms)
+        });
         for namespace in &self.namespaces {
             let until_ns = self.downsampled_until_ns.get(&namespace.id.0);
-            let is_needed = until_ns.is_some_and(|ns| start_ms < Timestamp(*ns).to_ms());
+            let is_needed = until_ns.is_some_and(|ns| start_ms < Timestamp(*ns).to_ms())
+                || former.iter().flatten().any(|source| source.namespace == namespace.id);
             if is_needed && sources.iter().all(|source| source.namespace != namespace.id) {
                 sources.push(Source::whole(namespace));
             }
@@ -200,6 +208,26 @@ impl Catalog {
         }
 
         self.sources(tenants, start_ms, end_ms, Timestamp(clock_ns).to_ms())
+    }
+
+    /// The aggregated namespaces that have samples of a range from before `raw_from_ns`, or from a
+    /// time whose raw samples a former retention has freed.
+    #[must_use]
+    pub fn with_older_samples(
+        &self,
+        tenants: &[&str],
+        range_ms: RangeInclusive<i64>,
+        raw_from_ns: i64,
+    ) -> Vec<&Namespace> {
+        let raw_from_ns =
+            self.freed_until.of(tenants).map_or(raw_from_ns, |ns| ns.max(raw_from_ns));
+        let has_older = |namespace: &&Namespace| {
+            let downsampled_ns = self.downsampled_until_ns.get(&namespace.id.0).copied();
+            let until_ns = downsampled_ns.map_or(raw_from_ns, |ns| ns.max(raw_from_ns));
+            let end_ms = Timestamp(until_ns).to_ms().min(*range_ms.end());
+            *range_ms.start() < end_ms && self.has_samples(namespace.id, *range_ms.start(), end_ms)
+        };
+        self.namespaces.iter().filter(|n| n.resolution.is_some()).filter(has_older).collect()
     }
 
     fn has_samples(&self, namespace: NamespaceId, start_ms: i64, end_ms: i64) -> bool {

@@ -65,9 +65,27 @@ pub struct History {
     current: Option<RetentionSettings>,
     /// The oldest first.
     replaced: Vec<Replaced>,
+    /// By namespace number: how far a retention that was raised since may have freed samples.
+    #[serde(default)]
+    freed_until_ns: BTreeMap<u32, i64>,
 }
 
 impl History {
+    /// Records the namespaces whose retention `after` raises. Call it before [`Self::note`].
+    pub fn note_raised(&mut self, after: &RetentionSettings, clock_ns: i64) {
+        for (number, before_ns) in self.current.iter().flat_map(|of| &of.namespaces) {
+            if after.namespaces.get(number).is_some_and(|after_ns| after_ns > before_ns) {
+                let until_ns = self.freed_until_ns.entry(*number).or_insert(i64::MIN);
+                *until_ns = clock_ns.saturating_sub(*before_ns).max(*until_ns);
+            }
+        }
+    }
+
+    #[must_use]
+    pub fn freed_until_ns(&self, namespace: NamespaceId) -> Option<i64> {
+        self.freed_until_ns.get(&namespace.0).copied()
+    }
+
     /// Records the settings in force. Returns whether they are new. Unless the node `has_samples`,
     /// the earlier ones are forgotten.
     pub fn note(

@@ -28,6 +28,10 @@ pub struct Usage {
     pub newly_hidden_bytes: u64,
     /// What is hidden now, and visible under the policy.
     pub restored_bytes: u64,
+    /// What the policy will hide in addition once a current sample arrives. Until then, retentions
+    /// count back from the newest one.
+    #[serde(default)]
+    pub soon_hidden_bytes: u64,
 }
 
 impl Usage {
@@ -37,12 +41,17 @@ impl Usage {
         self.hidden_bytes = self.hidden_bytes.saturating_add(other.hidden_bytes);
         self.newly_hidden_bytes = self.newly_hidden_bytes.saturating_add(other.newly_hidden_bytes);
         self.restored_bytes = self.restored_bytes.saturating_add(other.restored_bytes);
+        self.soon_hidden_bytes = self.soon_hidden_bytes.saturating_add(other.soon_hidden_bytes);
     }
 
     /// The part of the visible bytes that the policy hides.
     #[must_use]
     pub fn newly_hidden_percent(&self) -> u64 {
-        self.newly_hidden_bytes.saturating_mul(100).div_ceil(self.visible_bytes().max(1))
+        self.percent(self.newly_hidden_bytes)
+    }
+
+    fn percent(&self, bytes: u64) -> u64 {
+        bytes.saturating_mul(100).div_ceil(self.visible_bytes().max(1))
     }
 
     /// What the policy in force shows.
@@ -112,9 +121,17 @@ impl Report {
         let aggregated = self.aggregated.iter().map(|(name, of)| (format!("namespace {name}"), of));
 
         let mut all = Vec::from_iter(rules.chain(tenants).chain([others]).chain(aggregated));
-        all.retain(|(_, usage)| usage.newly_hidden_bytes > 0);
-        all.sort_by_key(|(_, usage)| Reverse(usage.newly_hidden_percent()));
-        all.iter().map(|(name, of)| format!("{}% of {name}", of.newly_hidden_percent())).collect()
+        let lost =
+            |of: &Usage| of.percent(of.newly_hidden_bytes.saturating_add(of.soon_hidden_bytes));
+        all.retain(|(_, usage)| lost(usage) > 0);
+        all.sort_by_key(|(_, usage)| Reverse(lost(usage)));
+
+        let describe = |(name, usage): (String, &Usage)| {
+            let when =
+                if usage.soon_hidden_bytes > 0 { " once current samples arrive" } else { "" };
+            format!("{}% of {name}{when}", lost(usage))
+        };
+        all.into_iter().map(describe).collect()
     }
 
     /// Whether `policy` hides over half of the visible bytes, not counting its rules with `force`.

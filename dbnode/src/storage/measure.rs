@@ -12,7 +12,7 @@ use crate::retention::{
 };
 use m3_index::Matchers;
 use m3_io::time::Monotonic;
-use m3_metric::{NamespaceId, SeriesOrdinal};
+use m3_metric::{NamespaceId, SeriesOrdinal, Span};
 use m3_shard::ReadBuffer;
 use m3_shard::block::BlockFile;
 use m3_shard::volumes::VolumeFile;
@@ -35,15 +35,20 @@ struct Stored<'a> {
 
 impl Stored<'_> {
     /// What becomes of the samples if their cutoff moves from the first instant to the second.
-    fn usage(&self, cutoffs_ns: [i64; 2]) -> Usage {
-        let [was_hidden, hidden_bytes] =
-            cutoffs_ns.map(|ns| (self.bytes as f64 * (self.share_before)(ns)).round() as u64);
+    /// Both will advance by `idle_ns` with the next current sample.
+    fn usage(&self, cutoffs_ns: [i64; 2], idle_ns: i64) -> Usage {
+        let bytes_before = |ns: i64| (self.bytes as f64 * (self.share_before)(ns)).round() as u64;
+        let [was_hidden, hidden_bytes] = cutoffs_ns.map(bytes_before);
+        let [will_expire, will_be_hidden] =
+            cutoffs_ns.map(|ns| bytes_before(ns.saturating_add(idle_ns)));
+
         Usage {
             series: 0,
             bytes: self.bytes,
             hidden_bytes,
             newly_hidden_bytes: hidden_bytes.saturating_sub(was_hidden),
             restored_bytes: was_hidden.saturating_sub(hidden_bytes),
+            soon_hidden_bytes: will_be_hidden.saturating_sub(will_expire.max(hidden_bytes)),
         }
     }
 }
@@ -114,10 +119,11 @@ impl Reads {
         let catalog = self.state.catalog();
         let clock_ns = self.state.now_ns();
         let raw = catalog.unaggregated();
+        let now_ns = catalog.retention_now_ns(clock_ns);
         let cutoffs = |settings: &RetentionSettings| {
             let base = settings.of_namespace(raw.id).unwrap_or(raw.options.retention);
             let all = Retentions::new(Arc::new(settings.policy.clone()), base, &catalog.namespaces);
-            Cutoffs::new(Arc::new(all), catalog.retention_now_ns(clock_ns))
+            Cutoffs::new(Arc::new(all), now_ns)
         };
         let [before, after] = [&change.before, &change.after].map(cutoffs);
         let is_estimate = precision == Precision::Estimate;
@@ -129,7 +135,8 @@ impl Reads {
             let mut seen = HashSet::new();
             let mut add = |one: Stored<'_>| {
                 let class = after.retentions.policy.class_of(one.labels);
-                let usage = one.usage([before.of(one.labels), after.of_class(class)]);
+                let cutoffs_ns = [before.of(one.labels), after.of_class(class)];
+                let usage = one.usage(cutoffs_ns, clock_ns.saturating_sub(now_ns));
                 let is_new = precision == Precision::Series
                     && seen.insert(twox_hash::XxHash64::oneshot(0, one.labels));
                 report.add(class, &Usage { series: u64::from(is_new), ..usage });
@@ -143,8 +150,9 @@ impl Reads {
                 let Some(extent) = catalog.extents.get(&namespace.id) else { continue };
                 let cutoffs_ns =
                     <[_; 2]>::from(retentions).map(|of| extent.kept_from(clock_ns, of));
+                let idle_ns = clock_ns.saturating_sub(extent.kept_from(clock_ns, Span(0)));
                 let usage = report.aggregated.entry(namespace.name.clone()).or_default();
-                let mut add = |one: Stored<'_>| usage.add(&one.usage(cutoffs_ns));
+                let mut add = |one: Stored<'_>| usage.add(&one.usage(cutoffs_ns, idle_ns));
                 self.each_stored(namespace.id, is_estimate, &mut budget, &mut add).await?;
             }
             Ok(report)

@@ -6,6 +6,7 @@
 use super::ControlPlane;
 use m3_cluster::{Error, Kv};
 use m3_dbnode::retention::{Change, History, RetentionSettings};
+use m3_metric::NamespaceId;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -41,10 +42,16 @@ impl ControlPlane {
         // that those have hidden all along.
         let has_samples = was_stored.get() == Some(true)
             || self.extents.borrow().values().any(|extent| !extent.is_empty());
+        history.borrow_mut().note_raised(&settings, self.time().now_ns());
         if history.borrow_mut().note(settings, self.exact_uptime_ms(), has_samples) {
             self.save_history().await;
         }
         Ok(())
+    }
+
+    /// How far a shorter retention that the namespace had may have freed its samples.
+    pub(super) fn freed_until_ns(&self, namespace: NamespaceId) -> Option<i64> {
+        self.retention_changes.history.borrow().freed_until_ns(namespace)
     }
 
     /// Forgets the changes that hide nothing or cannot be undone any more, and returns one that has

@@ -6,7 +6,7 @@
 use super::{ControlError, ControlPlane};
 use m3_cluster::{Error, Kv, Scope};
 use m3_dbnode::catalog::Catalog;
-use m3_dbnode::retention::{Class, Holds, Policy, TenantRetentions};
+use m3_dbnode::retention::{Class, FreedUntil, Holds, Policy, TenantRetentions};
 use m3_dbnode::storage::Expiry;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
@@ -30,6 +30,7 @@ pub(super) struct RetentionRules {
     in_force: RefCell<Arc<Policy>>,
     /// See [`Catalog::downsampled_until_ns`].
     downsampled_until_ns: RefCell<BTreeMap<u32, i64>>,
+    freed_until: RefCell<FreedUntil>,
     /// `None` until they are loaded.
     holds: RefCell<Option<Holds>>,
     /// The earliest time from which the rules have counted back in the grace period.
@@ -45,13 +46,17 @@ struct PolicyDocument {
     policy: Policy,
     #[serde(default)]
     downsampled: BTreeMap<u32, i64>,
+    #[serde(default)]
+    freed: FreedUntil,
 }
 
 /// The document that puts `policy` into force. It records how far the rules that end may have freed
 /// raw samples, since queries of those times need the windows from now on.
 fn policy_document(catalog: &Catalog, policy: &Policy, clock_ns: i64) -> Vec<u8> {
     let mut downsampled = catalog.downsampled_until_ns.clone();
+    let mut freed = catalog.freed_until.clone();
     if let Some(retentions) = &catalog.retentions {
+        freed.note_change(retentions, policy, clock_ns);
         let rules = retentions.policy.rules.iter().enumerate();
         for (index, rule) in rules.filter(|(_, rule)| !policy.rules.contains(rule)) {
             for target in retentions.targets_of(Class::Rule(index)) {
@@ -65,6 +70,9 @@ fn policy_document(catalog: &Catalog, policy: &Policy, clock_ns: i64) -> Vec<u8>
     if !downsampled.is_empty() {
         document["downsampled"] = json!(downsampled);
     }
+    if freed != FreedUntil::default() {
+        document["freed"] = json!(freed);
+    }
     document.to_string().into_bytes()
 }
 
@@ -75,6 +83,11 @@ impl ControlPlane {
         let tenants = TenantRetentions::of_limits(catalog.tenants.as_deref(), base);
 
         catalog.downsampled_until_ns = self.retention_rules.downsampled_until_ns.borrow().clone();
+        catalog.freed_until = self.retention_rules.freed_until.borrow().clone();
+        if let Some(until_ns) = self.freed_until_ns(catalog.unaggregated().id) {
+            catalog.freed_until.note(until_ns);
+        }
+
         let in_force = Arc::clone(&self.retention_rules.in_force.borrow());
         catalog.with_retention_policy(in_force, Policy { rules, tenants })
     }
@@ -88,11 +101,12 @@ impl ControlPlane {
         let stored = stored
             .transpose()
             .map_err(|error| Error::BadDocument { key, reason: error.to_string() })?;
-        let PolicyDocument { policy, downsampled } = stored.unwrap_or_default();
+        let PolicyDocument { policy, downsampled, freed } = stored.unwrap_or_default();
         self.note_retention(catalog.retention_settings(policy.clone())).await?;
 
         let RetentionRules { in_force, downsampled_until_ns, holds, .. } = &*self.retention_rules;
         downsampled_until_ns.replace(downsampled);
+        self.retention_rules.freed_until.replace(freed);
         if holds.borrow().is_none() {
             let saved = self.kv.get(HOLDS_KEY).await?;
             holds.replace(saved.and_then(|found| serde_json::from_slice(&found.value).ok()));
