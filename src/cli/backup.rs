@@ -68,7 +68,7 @@ pub(super) fn create(invocation: &Invocation) -> Outcome {
     config.backup.with_objects |= invocation.has("with-objects");
     let (taken, missing) = take(&config, to)?;
     show(&report::taken(&taken, &missing, to))?;
-    Ok(taken.corrupt.is_empty() && taken.lost_objects.is_empty() && missing.is_empty())
+    Ok(taken.is_intact() && missing.is_empty())
 }
 
 pub(super) fn list(invocation: &Invocation) -> Outcome {
@@ -163,9 +163,9 @@ fn take(config: &Config, to: &str) -> Result<(BackupReport, Vec<String>), Box<dy
         tracing::warn!(%error, "it is not known whether files are missing");
         inspect::MissingFiles::default()
     });
-    // The list of a directory's files is in that folder too. Only a node that has run has `kv`.
+    // The list of a directory's files is in that folder too. Only a node that has run has a KV.
     let has = |name: &str| helper::metadata(&dir.join(name)).is_ok();
-    if has("kv") && !has("commitlog") {
+    if has("kv/store.kv") && !has("commitlog") {
         missing.lines.push("all namespaces may lack samples: there is no commitlog/".to_owned());
         missing.includes_log = true;
     }

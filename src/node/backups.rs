@@ -79,6 +79,9 @@ impl Core {
                         tracing::warn!("{warning}");
                     }
 
+                    // A retry would not help, so the schedule goes on.
+                    stats.failures += u64::from(!taken.is_intact());
+
                     let BackupReport { name, files, new_bytes, .. } = taken;
                     let to = &config.backup.to;
                     let took = time::now().since(begun);

@@ -9,6 +9,7 @@
 use crate::error::BackupError;
 use crate::manifest::{FileId, Kind, Manifest, Origin};
 use crate::origin::{DirectoryId, derived_id};
+use crate::source::LOG_DIR;
 use crate::store::Store;
 use m3_objects::FailureCause;
 use m3_shard::register::missing::LOST_LOG_FILE;
@@ -40,6 +41,8 @@ pub struct Backup {
     bucket: Option<String>,
     /// Files that are missing or have the wrong length.
     pub(crate) missing: usize,
+    /// Whether a node had run on the directory, unlike one that was just attached.
+    pub(crate) has_run: bool,
     /// Changes whenever the directory loses commit logs.
     pub(crate) lost_log: Option<FileId>,
 }
@@ -127,6 +130,9 @@ impl Catalog {
                 bytes,
                 bucket: manifest.bucket,
                 missing: missing.count(),
+                has_run: files
+                    .iter()
+                    .any(|file| file.path.starts_with(LOG_DIR) || file.path == LOST_LOG_FILE),
                 lost_log: files.iter().find(|file| file.path == LOST_LOG_FILE).map(|file| file.id),
             });
         }

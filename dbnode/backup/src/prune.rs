@@ -71,8 +71,13 @@ pub fn prune(
         complete += usize::from(backup.missing == 0);
 
         let block = take_intact(store, backup, &mut lost)?;
+        if block.is_some() {
+            // The file may be a stub, which is of no use without its object.
+            claimed.add(Claimed::of(store, Some(backup))?);
+        }
         let copies = claimed.take_copies(store, backup)?;
-        let precedes_loss = next_lost_log.is_some() && next_lost_log != backup.lost_log;
+        let precedes_loss =
+            backup.has_run && next_lost_log.is_some() && next_lost_log != backup.lost_log;
         next_lost_log = backup.lost_log;
         if is_wanted {
             continue;
@@ -135,6 +140,11 @@ impl Claimed {
         let Some(newest) = newest else { return Ok(Self::default()) };
         let Manifest { bucket, objects, .. } = store.manifest(&newest.name)?;
         Ok(Self { url: bucket, objects })
+    }
+
+    fn add(&mut self, older: Self) {
+        self.url = self.url.take().or(older.url);
+        self.objects.extend(older.objects);
     }
 
     /// Removes and returns the objects whose samples `backup` may have: in a copy, or in the files

@@ -78,6 +78,14 @@ pub struct BackupReport {
     pub foreign_backups: usize,
 }
 
+impl BackupReport {
+    /// Whether the backup has met no corrupt file and no lost object.
+    #[must_use]
+    pub const fn is_intact(&self) -> bool {
+        self.corrupt.is_empty() && self.lost_objects.is_empty()
+    }
+}
+
 /// Makes a backup of `dir` in `store`, which is open for changes. `env` has the variables for the
 /// bucket of its stubs.
 ///
