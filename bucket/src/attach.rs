@@ -70,7 +70,9 @@ pub async fn attach(
 
     let bad_key = || BucketError::NoSuchClaim(id.to_owned());
     let folder = ClaimKey::parse(&newest.key).ok_or_else(bad_key)?.store;
-    Record::new(store.setup.url.to_string(), folder).write(data_dir).await?;
+    let mut record = Record::new(store.setup.url.to_string(), folder);
+    record.attached = claims.iter().map(|one| one.holder().to_owned()).collect();
+    record.write(data_dir).await?;
     Ok(attached)
 }
 

@@ -45,6 +45,9 @@ pub struct Record {
     /// empty, since no other node may know them.
     #[serde(default)]
     pub used_stores: BTreeSet<Text<RandomId>>,
+    /// The holders of the claims from which `m3ring bucket attach` has made this directory.
+    #[serde(default)]
+    pub attached: BTreeSet<String>,
     /// Whether the node has found objects that it had before a loss, and lacks.
     #[serde(default)]
     pub lacks_history: bool,
@@ -74,6 +77,7 @@ impl Record {
             directory: String::new(),
             runs: Vec::new(),
             used_stores: BTreeSet::new(),
+            attached: BTreeSet::new(),
             lacks_history: false,
             is_downloading: false,
             downloaded: BTreeSet::new(),

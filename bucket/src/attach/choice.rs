@@ -7,6 +7,7 @@ use crate::claim::{self, ClaimKey, HolderKind, StoredClaim};
 use crate::error::BucketError;
 use m3_metric::Timestamp;
 use m3_objects::client::Client;
+use m3_shard::block::RandomId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// After a store, it stands for the replicas of the cluster with that id.
@@ -22,13 +23,34 @@ pub(super) async fn find_claims(
     let named_store = id.split_once(CLUSTER_SUFFIX).map_or(id, |(store, _)| store);
     let mut claims = Vec::new();
 
-    for store in claim::list_stores(client).await? {
+    let stores = claim::list_stores(client).await?;
+    for &store in &stores {
         let is_store = store.to_string() == named_store;
         let is_named = |(key, _): &(String, _)| claim::is_named(key, id);
         if is_store || claim::list(client, store).await?.iter().any(is_named) {
             let all = claim::read_all(client, store).await?.into_iter();
             claims.extend(all.filter(|one| is_store || claim::is_named(&one.key, id)));
         }
+    }
+
+    // A node that was restored without stubs, or came back empty, goes on in a new store.
+    let is_store = |store: &RandomId| store.to_string() == id;
+    if stores.iter().any(is_store) {
+        let is_successor = |one: &StoredClaim| {
+            let precedes = |own: &StoredClaim| {
+                own.claim.name == one.claim.name && own.written_ns <= one.written_ns
+            };
+            let is_known = claims.iter().any(|own| own.holder() == one.holder());
+            !is_known && !one.claim.objects.is_empty() && claims.iter().any(precedes)
+        };
+
+        let mut successors = Vec::new();
+        for store in stores.into_iter().filter(|store| !is_store(store)) {
+            // The stores of others may be unreadable.
+            let all = claim::read_all(client, store).await.unwrap_or_default();
+            successors.extend(all.into_iter().filter(is_successor));
+        }
+        claims.append(&mut successors);
     }
     choose(claims, id)
 }
@@ -104,7 +126,6 @@ mod tests {
     use super::*;
     use crate::claim::{Claim, Lineage};
     use crate::text::Text;
-    use m3_shard::block::RandomId;
 
     const STORE: u8 = 1;
 

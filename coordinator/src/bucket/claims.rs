@@ -3,7 +3,7 @@
 use super::rounds::period_of;
 use super::{Backoff, BucketManager};
 use crate::message::bucket::CoreTask;
-use m3_bucket::claim::{self, StoredClaim};
+use m3_bucket::claim::{self, ClaimedNamespace, StoredClaim};
 use m3_bucket::collect::{self, Survey};
 use m3_bucket::directory::Record;
 use m3_bucket::inventory::{Inventory, ObjectState, fingerprint};
@@ -11,6 +11,7 @@ use m3_bucket::status::ClaimStatus;
 use m3_bucket::{BucketError, Text, Timing};
 use m3_dbnode::snapshots::SNAPSHOTS_DIR;
 use m3_io::time::{self, Monotonic};
+use m3_metric::NamespaceId;
 use m3_shard::block::{BlockName, ObjectId, ObjectRef, RandomId, stub};
 use m3_shard::register::NamespaceFile;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +61,10 @@ impl BucketManager {
         let scan = async || {
             // A stub that is being replaced might be missed under both its names.
             let _no_removal = self.node.files.hold_snapshots().await;
-            let contents = self.stubs.scan(SNAPSHOTS_DIR, &self.listed_stubs().await?).await?;
+            let contents = self
+                .stubs
+                .scan(SNAPSHOTS_DIR, &self.listed_files(BlockName::is_stub).await?)
+                .await?;
             let stubs = contents.namespaces.iter().flat_map(|namespace| &namespace.stubs);
             objects.extend(stubs.map(|one| ObjectRef { id: one.object.0, bytes: one.bytes }));
             missing.clone_from(&contents.missing);
@@ -76,15 +80,19 @@ impl BucketManager {
         Ok(())
     }
 
-    /// The stubs that the cores serve or have quarantined.
-    async fn listed_stubs(&self) -> Result<BTreeSet<NamespaceFile>, BucketError> {
+    /// The wanted ones of the files that the cores serve, and of the stubs in quarantine.
+    async fn listed_files(
+        &self,
+        is_wanted: fn(&BlockName) -> bool,
+    ) -> Result<BTreeSet<NamespaceFile>, BucketError> {
         let mut listed = BTreeSet::new();
         for namespace in self.namespaces() {
             let list = |back| CoreTask::ListFiles(namespace, back).into();
             for core in self.port.call_all(list).await? {
-                let served = core.kept.iter().map(|one| one.file.name).filter(BlockName::is_stub);
+                let served = core.kept.iter().map(|one| one.file.name);
                 let corrupt = core.corrupt_stubs.iter().map(|file| file.name);
-                listed.extend(served.chain(corrupt).map(|name| (namespace, name)));
+                listed
+                    .extend(served.chain(corrupt).filter(is_wanted).map(|name| (namespace, name)));
             }
         }
         Ok(listed)
@@ -310,6 +318,7 @@ impl BucketManager {
             one.claim.name == holder.node
                 && !self.claimant.has_written(&one.key)
                 && !self.claimant.has_recorded(&one.key)
+                && !self.claimant.record().attached.contains(one.holder())
         };
 
         // In the stores of its cluster, a replica gets the objects of its shards from its peers.
@@ -319,9 +328,18 @@ impl BucketManager {
         }
 
         let own: BTreeSet<_> = self.claims.borrow().objects.iter().map(|one| one.id).collect();
-        let count_lacking = |one: &StoredClaim| {
-            let stubs = one.claim.namespaces.iter().flat_map(|namespace| &namespace.stubs);
-            stubs.filter(|stub| !own.contains(&stub.object.0)).count()
+        // A restore from a backup with objects makes local files of their stubs.
+        let local = self.listed_files(|name| !name.is_stub()).await.unwrap_or_default();
+        let count_lacking = |one: &StoredClaim| -> usize {
+            let count_in = |namespace: &ClaimedNamespace| {
+                let is_local = |name: BlockName| {
+                    name.is_stub()
+                        && local.contains(&(NamespaceId(namespace.number), name.downloaded()))
+                };
+                let foreign = namespace.stubs.iter().filter(|stub| !own.contains(&stub.object.0));
+                foreign.filter(|stub| !BlockName::parse(&stub.file).is_some_and(is_local)).count()
+            };
+            one.claim.namespaces.iter().map(count_in).sum()
         };
         let former = known[skipped..].iter().filter(|one| is_former(one));
         let (count, key) = former.map(|one| (count_lacking(one), &one.key)).max()?;

@@ -4,7 +4,7 @@ use super::standalone::{restart, uploaded};
 use super::storage::{Storage, URL};
 use super::{Samples, status, total};
 use crate::backup::{CommandOutput, command, output, text};
-use crate::harness::{DAY_MS, Node, Random, TempDir, assert_contains, wait_until};
+use crate::harness::{DAY_MS, Node, Random, TempDir, assert_contains, now_ms, wait_until};
 use m3_bucket::claim::ClaimKey;
 use m3_bucket::directory::RECORD_FILE;
 use m3_io::driver::Driver;
@@ -349,6 +349,42 @@ fn scheduled_backups_claim_or_copy() {
 }
 
 #[test]
+fn a_scheduled_backup_that_lacks_an_object_counts_as_a_failure() {
+    let Some(mut site) = Site::start("a_scheduled_backup_lacks_an_object") else { return };
+    site.storage.remove(&site.first_object());
+    restart(&site.storage, &mut site.node, &["--backup.to", &site.to]);
+    site.node.wait_for_log("a backup is made");
+    wait_until("a failure", || site.node.metric("m3ring_backup_failures_total") == 1.0);
+}
+
+#[test]
+fn a_node_restored_with_its_objects_lacks_nothing_and_is_a_candidate_for_a_recovery() {
+    let Some(mut site) = Site::start("a_node_restored_with_its_objects") else { return };
+    let store = status(&mut site.node.client())["store"].take();
+    site.node.terminate();
+    site.backup(&["--with-objects"]).good();
+    fs::remove_dir_all(&site.data).unwrap();
+    site.restore(site.node.dir(), &[]).good();
+
+    restart(&site.storage, &mut site.node, &[]);
+    wait_until("an upload", || total(&mut site.node.client(), "objects") > 0);
+    let status = status(&mut site.node.client());
+    assert!(!status["problems"].to_string().contains("lacks"), "{status}");
+
+    let dir = new_dir();
+    let attach = [
+        "bucket",
+        "attach",
+        store.as_str().unwrap(),
+        "--bucket",
+        URL,
+        "--data-dir",
+        text(dir.path()),
+    ];
+    assert_contains(&site.storage.run(&attach).bad(), &[status["directory"].as_str().unwrap()]);
+}
+
+#[test]
 fn a_restore_looks_for_the_objects_where_they_have_moved() {
     let Some(mut site) = Site::start("a_restore_looks_for_the_objects") else { return };
     site.backup(&[]).good();
@@ -430,7 +466,16 @@ fn a_prune_keeps_the_last_backup_from_before_the_upload_of_a_lost_object() {
         assert_contains(&pruned, &[&format!("{first} stays"), "2 backups are left"]);
     }
 
+    // Without its stub, the newest backup does not know of the lost object.
+    site.node.terminate();
+    let stubs = blocks(site.node.dir()).into_iter().filter(|(_, name)| name.is_stub());
+    fs::remove_file(stubs.min().unwrap().0).unwrap();
+    site.backup(&[]);
+    site.manage("prune", &["--backup.keep", "1"]).good();
+
     let dir = new_dir();
     site.restore(&dir, &[first]).good();
-    site.samples.assert_served(&mut site.storage.start(&dir, &[]).client());
+    let node = site.storage.start(&dir, &[]);
+    let count = node.client().number("sum(count_over_time(old[90d]))", now_ms());
+    assert_eq!(count, site.samples.0.len() as f64);
 }
