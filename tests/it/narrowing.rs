@@ -68,6 +68,7 @@ fn what_cannot_be_honored_is_rejected() {
     for (path, words) in [
         ("/api/v1/query?query=up&extra_label=team", "is not name=value"),
         ("/api/v1/query?query=up&extra_filters[]=rate(a)", "extra_filters[]"),
+        ("/config/v1/rules?extra_label=a=b", "cannot be restricted"),
         ("/api/v1/status/tsdb?extra_label=a=b", "cannot be restricted"),
         ("/api/v1/status/top_queries?extra_label=a=b", "cannot be restricted"),
         ("/api/v1/services/m3db/namespace?extra_label=a=b", "cannot be restricted"),
@@ -164,4 +165,7 @@ fn a_setting_makes_the_influx_database_a_label() {
     write_influx(&node, "/api/v2/write?bucket=prod/autogen", "postgres,db=orders size=2");
     let size = |db| format!("postgres_size{{db='prod',exported_db='{db}'}}");
     assert_eq!(["users", "orders"].map(|db| node.client().number(&size(db), now_ms())), [1.0, 2.0]);
+
+    write_influx(&node, "/write?db=prod", "postgres,db=users,exported_db=own size=3");
+    assert_eq!(node.client().number(&size("own"), now_ms()), 3.0);
 }

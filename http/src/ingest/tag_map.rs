@@ -109,6 +109,11 @@ impl TagMap {
         Some(map)
     }
 
+    #[must_use]
+    pub fn sets(&self, name: &str) -> bool {
+        self.pairs.iter().any(|(own, _)| own == name)
+    }
+
     /// Sets a label before all others. A series that has it keeps its own value as `exported_NAME`.
     pub fn prepend_exporting(&mut self, name: &str, value: &str) {
         self.pairs.insert(0, (name.to_owned(), value.to_owned()));
@@ -216,7 +221,11 @@ impl TagMap {
         if let Some(name) = &self.exported
             && let Some(value) = labels.get(name)
         {
-            builder.set(&format!("{EXPORTED}{name}"), value);
+            let mut free_name = name.clone();
+            while labels.get(&free_name).is_some() {
+                free_name.insert_str(0, EXPORTED);
+            }
+            builder.set(&free_name, value);
         }
         for (name, value) in &self.pairs {
             builder.set(name, value);

@@ -4,7 +4,7 @@ use super::lookup::Target;
 use super::table::RulerEndpoint;
 use super::{Api, calls};
 use crate::api::ruler::{RulerAction, RulerCall, RulesFilter};
-use crate::api::{ApiError, Call, ErrorKind, Reply, options};
+use crate::api::{ApiError, Call, ErrorKind, Reply, narrowing, options};
 use crate::message::{Method, Request};
 use crate::wire::target::decode;
 use m3_metric::Labels;
@@ -17,14 +17,16 @@ impl Api {
         target: &Target<'_>,
         request: &mut Request,
     ) -> Result<Call, ApiError> {
-        // A proxy that restricts its clients by this header names no tenant, so they own no rules.
-        let is_restricted = request.headers.filled("m3-restrict-by-tags-json").is_some();
+        // A proxy that restricts its clients in these ways names no tenant, so they own no rules.
+        let is_restricted = request.headers.filled("m3-restrict-by-tags-json").is_some()
+            || !narrowing::matchers(request)?.is_empty();
         let empty = |list: &str| Ok(Call::Immediate(Reply::Data(format!("{{\"{list}\":[]}}"))));
 
         let action = match endpoint {
             RulerEndpoint::Rules if is_restricted => return empty("groups"),
             RulerEndpoint::Alerts if is_restricted => return empty("alerts"),
             RulerEndpoint::Config if is_restricted => {
+                narrowing::reject(request)?;
                 return Err(ApiError::new(
                     ErrorKind::Forbidden,
                     "M3-Restrict-By-Tags-JSON cannot restrict rules: log in as a user with labels",

@@ -88,7 +88,8 @@ impl Api {
             ["db", "bucket", "rp", "org"].map(|key| request.query.filled(key));
         let mut name = db.or(bucket.map(|name| name.strip_suffix("/autogen").unwrap_or(name)));
         let label = &self.settings.influx_database_label;
-        if let Some(name) = name.take_if(|_| !label.is_empty()) {
+        let is_replaced = call.map.as_ref().is_some_and(|map| map.sets(label));
+        if let Some(name) = name.take_if(|_| !label.is_empty() && !is_replaced) {
             call.map.get_or_insert_default().prepend_exporting(label, name);
         }
 
