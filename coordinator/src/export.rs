@@ -107,7 +107,8 @@ impl Export {
         let catalog = fetcher.node.catalog();
         let raw = catalog.unaggregated();
         let clock_ns = fetcher.node.now_ns();
-        let downsampled_ns = catalog.cutoffs(raw.id, i64::MIN, || clock_ns).and_then(|cutoffs| {
+        let cutoffs = catalog.cutoffs(raw.id, i64::MIN, || clock_ns);
+        let downsampled_ns = cutoffs.as_ref().and_then(|cutoffs| {
             selectors.iter().filter_map(|one| cutoffs.downsampled_before(one)).max()
         });
 
@@ -122,7 +123,8 @@ impl Export {
         }
 
         let kept_ns = catalog.retention_now_ns(clock_ns).saturating_sub(raw.options.retention.0);
-        let kept_ns = downsampled_ns.map_or(kept_ns, |ns| ns.max(kept_ns));
+        let by_policy = selectors.iter().filter_map(|one| cutoffs.as_ref()?.latest_of(one));
+        let kept_ns = by_policy.fold(kept_ns, i64::max);
         let tenants = catalog.tenants_read(&fetch.caller, &[]);
         let older = catalog.with_older_samples(&tenants, self.requested_ms.clone(), kept_ns);
         let names = Vec::from_iter(older.iter().map(|one| quote(&one.name))).join(", ");

@@ -348,6 +348,9 @@ fn aggregates_stay_visible_after_the_retention_of_a_tenant_or_the_namespace_is_r
         wait_until("the retention is in force", || dry_run(&node, &overrides)["inForce"] == true);
         assert_eq!(windows(&node, "{n='0'}[20d]"), 1.0, "{keep}");
         assert_eq!(windows(&node, "{n='1'}[20d]"), 0.0, "another tenant reads only raw samples");
+        let start = (now_ms() - 20 * DAY_MS) / 1000;
+        let export = node.client().get(&format!("/api/v1/export?match[]=load&start={start}"));
+        assert!(export.header("m3-warnings").is_some(), "{keep}");
     }
 
     for _ in 0..2 {
@@ -356,6 +359,31 @@ fn aggregates_stay_visible_after_the_retention_of_a_tenant_or_the_namespace_is_r
     }
     let export = node.client().get("/api/v1/export?match[]=load").expect(200);
     assert_contains(export.header("m3-warnings").unwrap(), &["only raw samples", "long"]);
+
+    // A node that is recovered from the bucket has no KV either.
+    node.kill();
+    fs::remove_dir_all(node.dir().path().join("data/kv")).unwrap();
+    restart_with_tenants(&mut node, "60d");
+    assert_eq!(windows(&node, "{n='1'}[40d]"), 2.0);
+}
+
+#[test]
+fn coarser_aggregates_stay_visible_after_the_retention_of_finer_ones_is_raised() {
+    let node = Node::start(&["--cores", "0", "--retention", "2d"]);
+    let client = &mut node.client();
+    add_namespace_of(client, "fine", (10 * 24, "24h"), Some(("5m", true)));
+    add_namespace_of(client, "long", (90 * 24, "24h"), Some(("1h", true)));
+    client.write("fresh", &[(now_ms(), 1.0)]).expect(200);
+
+    let headers = [
+        ("Content-Encoding", "snappy"),
+        ("M3-Metrics-Type", "aggregated"),
+        ("M3-Storage-Policy", "1h:90d"),
+    ];
+    let body = numbered_body("load", 1, &[(now_ms() - 15 * DAY_MS, 1.0)]);
+    client.send("POST", "/api/v1/prom/remote/write", &headers, &body).expect(200);
+    set_retention(&node, "fine", "30d");
+    assert_eq!(client.number("count_over_time(load[20d])", now_ms()), 1.0);
 }
 
 #[test]

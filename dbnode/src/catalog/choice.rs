@@ -16,7 +16,7 @@
 //! `storage/merge.rs` combines the samples of a series from several namespaces.
 
 use super::{Catalog, Namespace};
-use crate::retention::Class;
+use crate::retention::{Class, FreedUntil};
 use m3_metric::caller::ANONYMOUS;
 use m3_metric::{Caller, MatchOp, Matcher, NamespaceId, Span, Timestamp};
 use std::ops::RangeInclusive;
@@ -79,21 +79,20 @@ impl Catalog {
         now_ms: i64,
     ) -> Vec<Source> {
         let mut sources = self.by_retentions(tenants, start_ms, end_ms, now_ms);
-        let freed_ms = self.freed_until.of(tenants).map(|ns| Timestamp(ns).to_ms());
-        let freed_ms = freed_ms.filter(|until_ms| start_ms < *until_ms);
-        if self.downsampled_until_ns.is_empty() && freed_ms.is_none()
-            || !sources.contains(&Source::whole(self.unaggregated()))
-        {
+        if self.downsampled_until_ns.is_empty() && self.freed_until == FreedUntil::default() {
             return sources;
         }
 
-        let former = freed_ms.map(|until_ms| {
-            let mut raw = self.unaggregated().clone();
-            raw.options.retention = Span::from_ms(now_ms.saturating_sub(until_ms).max(0));
-            self.choose(&raw, start_ms, end_ms, now_ms)
-        });
-        for namespace in &self.namespaces {
-            let until_ns = self.downsampled_until_ns.get(&namespace.id.0);
+        let is_freed =
+            |n| self.freed_ns(n, tenants).is_some_and(|ns| start_ms < Timestamp(ns).to_ms());
+        let former =
+            self.namespaces.iter().any(is_freed).then(|| {
+                self.choose(&|n| self.reach(n, tenants, now_ms), start_ms, end_ms, now_ms)
+            });
+
+        let reads_raw = sources.contains(&Source::whole(self.unaggregated()));
+        for namespace in self.namespaces.iter().filter(|n| n.resolution.is_some()) {
+            let until_ns = self.downsampled_until_ns.get(&namespace.id.0).filter(|_| reads_raw);
             let is_needed = until_ns.is_some_and(|ns| start_ms < Timestamp(*ns).to_ms())
                 || former.iter().flatten().any(|source| source.namespace == namespace.id);
             if is_needed && sources.iter().all(|source| source.namespace != namespace.id) {
@@ -102,6 +101,21 @@ impl Catalog {
         }
         sources.sort_by_key(|source| source.resolution_ms);
         sources
+    }
+
+    /// The instant before which a former retention may have freed these tenants' samples.
+    fn freed_ns(&self, namespace: &Namespace, tenants: &[&str]) -> Option<i64> {
+        let by_policy =
+            namespace.resolution.is_none().then(|| self.freed_until.of_tenants(tenants));
+        self.freed_until.of_namespace(namespace.id).max(by_policy.flatten())
+    }
+
+    /// How far back a namespace is complete: its retention, unless that was raised recently.
+    fn reach(&self, namespace: &Namespace, tenants: &[&str], now_ms: i64) -> Span {
+        let retention = namespace.options.retention;
+        let now_ns = Timestamp::from_ms_saturating(now_ms).0;
+        let since = |until_ns| Span(now_ns.saturating_sub(until_ns).max(0)).min(retention);
+        self.freed_ns(namespace, tenants).map_or(retention, since)
     }
 
     /// The sources that the present retentions call for.
@@ -119,7 +133,8 @@ impl Catalog {
         }));
         let applies = tenants.is_empty() || classes.iter().any(|of| *of != Class::Namespace);
         let Some(retentions) = self.retentions.as_ref().filter(|_| applies) else {
-            return self.with_others(self.choose(raw, start_ms, end_ms, now_ms), start_ms, end_ms);
+            let chosen = self.choose(&|n| n.options.retention, start_ms, end_ms, now_ms);
+            return self.with_others(chosen, start_ms, end_ms);
         };
 
         let (keep, targets) = if tenants.is_empty() {
@@ -133,8 +148,7 @@ impl Catalog {
 
         let mut sources = vec![Source::whole(raw)];
         if start_ms < now_ms.saturating_sub(keep.to_ms()) {
-            let mut shortest = raw.clone();
-            shortest.options.retention = keep;
+            let shortest = |n: &Namespace| if n.id == raw.id { keep } else { n.options.retention };
             let chosen = self.choose(&shortest, start_ms, end_ms, now_ms);
             let serves = |n: &&Namespace| {
                 chosen.iter().any(|source| source.namespace == n.id && n.id != raw.id)
@@ -146,9 +160,16 @@ impl Catalog {
         self.with_others(sources, start_ms, end_ms)
     }
 
-    /// M3's choice, with `raw` as the unaggregated namespace.
-    fn choose(&self, raw: &Namespace, start_ms: i64, end_ms: i64, now_ms: i64) -> Vec<Source> {
-        let kept_from_ms = |n: &Namespace| now_ms.saturating_sub(n.options.retention.to_ms());
+    /// M3's choice among namespaces with this `retention`.
+    fn choose(
+        &self,
+        retention: &dyn Fn(&Namespace) -> Span,
+        start_ms: i64,
+        end_ms: i64,
+        now_ms: i64,
+    ) -> Vec<Source> {
+        let raw = self.unaggregated();
+        let kept_from_ms = |n: &Namespace| now_ms.saturating_sub(retention(n).to_ms());
         let covers = |n: &&Namespace| kept_from_ms(n) <= start_ms;
         if covers(&raw) {
             return vec![Source::whole(raw)];
@@ -156,7 +177,6 @@ impl Catalog {
         let aggregated = || self.namespaces.iter().filter(|n| n.resolution.is_some());
         let complete = || aggregated().filter(|n| n.holds_all);
         let partial = || aggregated().filter(|n| !n.holds_all);
-        let retention = |n: &Namespace| n.options.retention;
 
         let covering = complete().filter(covers).min_by_key(|n| resolution(n));
         let longest = complete()
@@ -219,8 +239,9 @@ impl Catalog {
         range_ms: RangeInclusive<i64>,
         raw_from_ns: i64,
     ) -> Vec<&Namespace> {
-        let raw_from_ns =
-            self.freed_until.of(tenants).map_or(raw_from_ns, |ns| ns.max(raw_from_ns));
+        let raw_from_ns = self
+            .freed_ns(self.unaggregated(), tenants)
+            .map_or(raw_from_ns, |ns| ns.max(raw_from_ns));
         let has_older = |namespace: &&Namespace| {
             let downsampled_ns = self.downsampled_until_ns.get(&namespace.id.0).copied();
             let until_ns = downsampled_ns.map_or(raw_from_ns, |ns| ns.max(raw_from_ns));
@@ -244,8 +265,9 @@ impl Catalog {
     /// `all_data` says that those with all metrics have them all.
     #[must_use]
     pub fn graphite_order(&self, start_ms: i64, now_ms: i64, all_data: bool) -> Vec<&Namespace> {
-        let covers = |n: &Namespace| now_ms.saturating_sub(n.options.retention.to_ms()) <= start_ms;
-        let longest_first = |n: &&Namespace| (-n.options.retention, resolution(n));
+        let reach = |n: &Namespace| self.reach(n, &[], now_ms);
+        let covers = |n: &Namespace| now_ms.saturating_sub(reach(n).to_ms()) <= start_ms;
+        let longest_first = |n: &&Namespace| (-reach(n), resolution(n));
         let mut all: Vec<_> = self.namespaces.iter().filter(|n| n.resolution.is_some()).collect();
         let is_complete = |n: &Namespace| all_data && n.holds_all;
         if all.iter().any(|n| is_complete(n) && covers(n)) {

@@ -1,7 +1,7 @@
 //! The oldest instant that each series keeps at some time: for one series by its labels, and for
 //! many by searches of their index.
 
-use super::{Class, Retentions};
+use super::{Class, Policy, Retentions};
 use m3_aggregator::quote;
 use m3_index::{IndexError, LabelTable, Matchers, Postings};
 use m3_metric::murmur3::murmur3_32;
@@ -77,13 +77,23 @@ impl Cutoffs {
     /// The latest cutoff of the rules that downsample, and that may match a series of `selector`.
     #[must_use]
     pub fn downsampled_before(&self, selector: &[Matcher]) -> Option<i64> {
-        let value_of = |name: &str| {
-            let is_equality = |one: &&Matcher| one.name == name && one.op == MatchOp::Equal;
-            selector.iter().find(is_equality).map(|one| one.value.as_str())
-        };
+        let value_of = |name: &str| required_value(selector, name);
         let rules = self.retentions.policy.rules.iter().zip(&self.retentions.targets).enumerate();
         let matching = rules.filter(|(_, (rule, to))| !to.is_empty() && rule.may_match(value_of));
         matching.map(|(index, _)| self.of_class(Class::Rule(index))).max()
+    }
+
+    /// The latest cutoff of the rules and tenants that may match a series of `selector`.
+    #[must_use]
+    pub fn latest_of(&self, selector: &[Matcher]) -> Option<i64> {
+        let Policy { rules, tenants } = &*self.retentions.policy;
+        let of_tenant = match required_value(selector, &tenants.label) {
+            Some(value) => Some(self.of_class(tenants.class_of(value))),
+            None => tenants.spans().min().map(|keep| self.of_span(keep)),
+        };
+        let matching =
+            rules.iter().filter(|rule| rule.may_match(|name| required_value(selector, name)));
+        matching.map(|rule| self.of_span(rule.keep)).chain(of_tenant).max()
     }
 
     /// Nothing is hidden from this instant on.
@@ -194,6 +204,12 @@ impl Cutoffs {
         take(usual, rest.clone(), &mut rest);
         Ok(groups)
     }
+}
+
+/// The value of a label in all series of `selector`, if that has only one.
+fn required_value<'a>(selector: &'a [Matcher], name: &str) -> Option<&'a str> {
+    let is_equality = |one: &&Matcher| one.name == name && one.op == MatchOp::Equal;
+    selector.iter().find(is_equality).map(|one| one.value.as_str())
 }
 
 fn add_alternative(patterns: &mut Vec<String>, value: &str) {

@@ -74,6 +74,9 @@ impl History {
     /// Records the namespaces whose retention `after` raises. Call it before [`Self::note`].
     pub fn note_raised(&mut self, after: &RetentionSettings, clock_ns: i64) {
         for (number, before_ns) in self.current.iter().flat_map(|of| &of.namespaces) {
+            // A shorter retention that can still be undone has freed nothing.
+            let held = self.replaced.iter().filter_map(|one| one.settings.namespaces.get(number));
+            let before_ns = held.fold(before_ns, Ord::max);
             if after.namespaces.get(number).is_some_and(|after_ns| after_ns > before_ns) {
                 let until_ns = self.freed_until_ns.entry(*number).or_insert(i64::MIN);
                 *until_ns = clock_ns.saturating_sub(*before_ns).max(*until_ns);
@@ -82,8 +85,8 @@ impl History {
     }
 
     #[must_use]
-    pub fn freed_until_ns(&self, namespace: NamespaceId) -> Option<i64> {
-        self.freed_until_ns.get(&namespace.0).copied()
+    pub const fn freed_until_ns(&self) -> &BTreeMap<u32, i64> {
+        &self.freed_until_ns
     }
 
     /// Records the settings in force. Returns whether they are new. Unless the node `has_samples`,

@@ -1,32 +1,40 @@
-//! How far retentions that were raised since may have freed raw samples.
+//! How far retentions that were raised since may have freed samples.
 //!
-//! Queries of earlier times must go on reading the aggregated namespaces, although the present
+//! Queries of earlier times must go on reading coarser namespaces, although the present
 //! retention covers them.
 
 use super::{Policy, Retentions};
-use m3_metric::Span;
+use m3_metric::{NamespaceId, Span};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The instants before which raw samples may be gone, in nanoseconds.
+/// The instants before which samples may be gone, in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreedUntil {
-    /// For series of any tenant.
+    /// For raw samples of any tenant.
     all: Option<i64>,
     tenants: BTreeMap<String, i64>,
+    /// By number, for the samples of a namespace, raw or aggregated.
+    namespaces: BTreeMap<u32, i64>,
 }
 
 impl FreedUntil {
-    /// Records that any series may lack its raw samples before `until_ns`.
-    pub fn note(&mut self, until_ns: i64) {
-        self.all = self.all.max(Some(until_ns));
+    /// Records that a namespace may lack its samples before `until_ns`.
+    pub fn note_namespace(&mut self, number: u32, until_ns: i64) {
+        let known_ns = self.namespaces.entry(number).or_insert(until_ns);
+        *known_ns = until_ns.max(*known_ns);
+    }
+
+    #[must_use]
+    pub fn of_namespace(&self, id: NamespaceId) -> Option<i64> {
+        self.namespaces.get(&id.0).copied()
     }
 
     /// Records the retentions that may rise if `next` replaces those `in_force` at `clock_ns`.
     pub fn note_change(&mut self, in_force: &Retentions, next: &Policy, clock_ns: i64) {
         let Policy { rules, tenants } = &*in_force.policy;
         for rule in rules.iter().filter(|rule| !next.rules.contains(rule)) {
-            self.note(clock_ns.saturating_sub(rule.keep.0));
+            self.all = self.all.max(Some(clock_ns.saturating_sub(rule.keep.0)));
         }
 
         // Queries consider the namespace's retention in any case.
@@ -47,7 +55,7 @@ impl FreedUntil {
 
     /// The latest instant of these tenants, or of all if there are none.
     #[must_use]
-    pub fn of(&self, tenants: &[&str]) -> Option<i64> {
+    pub fn of_tenants(&self, tenants: &[&str]) -> Option<i64> {
         let own_ns = match tenants {
             [] => self.tenants.values().max(),
             _ => tenants.iter().filter_map(|name| self.tenants.get(*name)).max(),

@@ -4,6 +4,7 @@
 //! namespaces are created next, and months be taken for years. So a node that finds documents and
 //! no KV restores the namespaces from them (shard/BLOCKS.md, "The namespace's document").
 
+use super::retention_rules::assume_downsampled;
 use super::{ControlPlane, NUMBERS_KEY};
 use m3_cluster::admin::restore_registry;
 use m3_cluster::{Error, Kv, NamespaceMetadata, Registry};
@@ -128,6 +129,7 @@ pub(super) async fn restore(kv: &dyn Kv, blocks: &Path) -> Result<(), Error> {
     // Numbers first: without them the registry would give the directories to others.
     kv.set(NUMBERS_KEY, numbers.encode()).await?;
     restore_registry(kv, &registry).await?;
+    assume_downsampled(kv, numbers.by_name.values().copied()).await?;
     tracing::warn!(
         namespaces = names.join(", "),
         "the KV (kv/store.kv) is missing: the namespaces are restored from the documents beside \

@@ -5,8 +5,7 @@
 
 use super::ControlPlane;
 use m3_cluster::{Error, Kv};
-use m3_dbnode::retention::{Change, History, RetentionSettings};
-use m3_metric::NamespaceId;
+use m3_dbnode::retention::{Change, FreedUntil, History, RetentionSettings};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -49,9 +48,11 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// How far a shorter retention that the namespace had may have freed its samples.
-    pub(super) fn freed_until_ns(&self, namespace: NamespaceId) -> Option<i64> {
-        self.retention_changes.history.borrow().freed_until_ns(namespace)
+    /// Adds how far the shorter retentions that namespaces had may have freed their samples.
+    pub(super) fn add_raised_namespaces(&self, freed: &mut FreedUntil) {
+        for (number, until_ns) in self.retention_changes.history.borrow().freed_until_ns() {
+            freed.note_namespace(*number, *until_ns);
+        }
     }
 
     /// Forgets the changes that hide nothing or cannot be undone any more, and returns one that has

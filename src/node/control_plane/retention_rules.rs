@@ -76,6 +76,20 @@ fn policy_document(catalog: &Catalog, policy: &Policy, clock_ns: i64) -> Vec<u8>
     document.to_string().into_bytes()
 }
 
+/// Has queries of the past read these namespaces, on a node that has lost its KV. It is not known
+/// any more whether former rules have left only their windows.
+pub(super) async fn assume_downsampled(
+    kv: &dyn Kv,
+    numbers: impl Iterator<Item = u32>,
+) -> Result<(), Error> {
+    let downsampled = BTreeMap::from_iter(numbers.map(|number| (number, time::wall_ns())));
+    let mut document = json!(Policy::default());
+    document["downsampled"] = json!(downsampled);
+
+    let key = Scope::default().setting_key(POLICY_SETTING);
+    kv.set(&key, document.to_string().into_bytes()).await.map(drop)
+}
+
 impl ControlPlane {
     pub(super) fn with_retention_rules(&self, mut catalog: Catalog) -> Catalog {
         let rules = self.configured.retention.in_force().unwrap_or_default();
@@ -84,9 +98,7 @@ impl ControlPlane {
 
         catalog.downsampled_until_ns = self.retention_rules.downsampled_until_ns.borrow().clone();
         catalog.freed_until = self.retention_rules.freed_until.borrow().clone();
-        if let Some(until_ns) = self.freed_until_ns(catalog.unaggregated().id) {
-            catalog.freed_until.note(until_ns);
-        }
+        self.add_raised_namespaces(&mut catalog.freed_until);
 
         let in_force = Arc::clone(&self.retention_rules.in_force.borrow());
         catalog.with_retention_policy(in_force, Policy { rules, tenants })
