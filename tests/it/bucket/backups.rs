@@ -352,7 +352,9 @@ fn scheduled_backups_claim_or_copy() {
 fn a_scheduled_backup_that_lacks_an_object_counts_as_a_failure() {
     let Some(mut site) = Site::start("a_scheduled_backup_lacks_an_object") else { return };
     site.storage.remove(&site.first_object());
-    restart(&site.storage, &mut site.node, &["--backup.to", &site.to]);
+    let schedule = format!("backup: {{to: {}}}", site.to);
+    fs::write(site.node.dir().path().join("schedule.yml"), schedule).unwrap();
+    restart(&site.storage, &mut site.node, &["-f", "schedule.yml"]);
     site.node.wait_for_log("a backup is made");
     wait_until("a failure", || site.node.metric("m3ring_backup_failures_total") == 1.0);
 }
