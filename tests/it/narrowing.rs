@@ -148,6 +148,9 @@ fn influx_databases_that_share_a_series_are_reported() {
     write_influx(&node, "/api/v2/write?bucket=iot&org=south", "pump speed=2");
     wait_until("organizations collide", || problems().to_string().contains("south"));
     assert_eq!(problems().as_array().unwrap().len(), 3);
+
+    write_influx(&node, "/api/v2/write?bucket=staging", "queue,name=print length=1");
+    wait_until("each version of the API is sampled", || problems().as_array().unwrap().len() == 4);
 }
 
 #[test]

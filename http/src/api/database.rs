@@ -9,6 +9,8 @@ const NAME_BYTES_MAX: usize = 256;
 /// The parts of a database's identity that do not become labels. Names are quoted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InfluxDatabase {
+    /// `database` or `bucket`, by which an operator recognizes the clients.
+    term: &'static str,
     /// The database or bucket, with its retention policy as in `prod/weekly`.
     name: Option<String>,
     organization: Option<String>,
@@ -17,6 +19,7 @@ pub struct InfluxDatabase {
 impl InfluxDatabase {
     /// Returns `None` if the write names nothing.
     pub(super) fn new(
+        term: &'static str,
         name: Option<&str>,
         policy: Option<&str>,
         organization: Option<&str>,
@@ -27,7 +30,7 @@ impl InfluxDatabase {
         let parts = Vec::from_iter(name.into_iter().chain(policy.filter(|rp| *rp != "autogen")));
         let name = (!parts.is_empty()).then(|| shorten(&parts.join("/")));
         let organization = organization.map(shorten);
-        (name.is_some() || organization.is_some()).then_some(Self { name, organization })
+        (name.is_some() || organization.is_some()).then_some(Self { term, name, organization })
     }
 
     /// Whether InfluxDB would keep the two apart. Clients of version 1 name no organization.
@@ -40,7 +43,10 @@ impl InfluxDatabase {
 
 impl fmt::Display for InfluxDatabase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name.as_deref().unwrap_or("a database"))?;
+        match &self.name {
+            Some(name) => write!(f, "{} {name}", self.term)?,
+            None => write!(f, "a {}", self.term)?,
+        }
         self.organization.iter().try_for_each(|name| write!(f, " of organization {name}"))
     }
 }

@@ -85,7 +85,9 @@ impl Api {
 
     fn backfill(&self, request: &mut Request, now: Timestamp) -> Result<Call, ApiError> {
         self.read_form(request)?;
-        narrowing::allow_only(request, &["start", "end"])?;
+        if request.method == Method::Post {
+            narrowing::allow_only(request, &["start", "end"])?;
+        }
         let range_ms = (request.method == Method::Post).then_some(calls::bounds(request, now)?);
         Ok(Call::Retention(RetentionCall::Backfill(range_ms), self.caller(request)))
     }

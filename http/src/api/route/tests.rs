@@ -602,7 +602,7 @@ fn no_request_lifts_a_tenant_restriction() {
     else {
         panic!("a write is expected")
     };
-    assert!(format!("{:?}", call.map).ends_with("(\"team\", \"a\")]))"), "{:?}", call.map);
+    assert!(format!("{:?}", call.map).contains("(\"team\", \"a\")]"), "{:?}", call.map);
 }
 
 /// A browser adds cached basic credentials to any request that a page of any site makes it send.

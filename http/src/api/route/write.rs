@@ -93,7 +93,8 @@ impl Api {
             call.map.get_or_insert_default().prepend_exporting(label, name);
         }
 
-        call.database = InfluxDatabase::new(name, policy, organization);
+        let term = if db.is_some() { "database" } else { "bucket" };
+        call.database = InfluxDatabase::new(term, name, policy, organization);
         Ok(Call::Write(Box::new(call)))
     }
 
