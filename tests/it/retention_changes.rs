@@ -8,8 +8,10 @@ use crate::harness::{
     numbered_body, peer, program, wait_until,
 };
 use crate::resolutions::add_namespace_of;
+use m3_bucket::directory::{RECORD_FILE, Record};
 use m3_formats::remote_write::WriteRequestWriter;
 use m3_metric::Histogram;
+use m3_shard::block::RandomId;
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
@@ -360,9 +362,13 @@ fn aggregates_stay_visible_after_the_retention_of_a_tenant_or_the_namespace_is_r
     let export = node.client().get("/api/v1/export?match[]=load").expect(200);
     assert_contains(export.header("m3-warnings").unwrap(), &["only raw samples", "long"]);
 
-    // A node that is recovered from the bucket has no KV either.
+    // The directory as `bucket attach` leaves it: without a KV, and with a record.
     node.kill();
     fs::remove_dir_all(node.dir().path().join("data/kv")).unwrap();
+    let mut record = Record::new("s3://metrics".to_owned(), RandomId([1; 16]));
+    record.attached.insert("lost".to_owned());
+    let record_file = node.dir().path().join("data").join(RECORD_FILE);
+    fs::write(record_file, json!(record).to_string()).unwrap();
     restart_with_tenants(&mut node, "60d");
     assert_eq!(windows(&node, "{n='1'}[40d]"), 2.0);
 }

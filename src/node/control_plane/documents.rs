@@ -6,6 +6,7 @@
 
 use super::retention_rules::assume_downsampled;
 use super::{ControlPlane, NUMBERS_KEY};
+use m3_bucket::directory::Record;
 use m3_cluster::admin::restore_registry;
 use m3_cluster::{Error, Kv, NamespaceMetadata, Registry};
 use m3_dbnode::catalog::{DeletionRecord, NamespaceKind, NamespaceNumbers};
@@ -129,7 +130,9 @@ pub(super) async fn restore(kv: &dyn Kv, blocks: &Path) -> Result<(), Error> {
     // Numbers first: without them the registry would give the directories to others.
     kv.set(NUMBERS_KEY, numbers.encode()).await?;
     restore_registry(kv, &registry).await?;
-    assume_downsampled(kv, numbers.by_name.values().copied()).await?;
+    if is_attached(blocks).await {
+        assume_downsampled(kv, numbers.by_name.values().copied()).await?;
+    }
     tracing::warn!(
         namespaces = names.join(", "),
         "the KV (kv/store.kv) is missing: the namespaces are restored from the documents beside \
@@ -137,6 +140,12 @@ pub(super) async fn restore(kv: &dyn Kv, blocks: &Path) -> Result<(), Error> {
          again, with other options, and keeps its data"
     );
     Ok(())
+}
+
+/// Whether `m3ring bucket attach` has made the data directory with these `blocks`.
+async fn is_attached(blocks: &Path) -> bool {
+    let Some(data_dir) = blocks.parent() else { return false };
+    matches!(Record::read(data_dir).await, Ok(Some(record)) if !record.attached.is_empty())
 }
 
 fn unreadable(path: &Path, reason: std::io::Error) -> Error {

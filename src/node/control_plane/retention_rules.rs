@@ -76,8 +76,8 @@ fn policy_document(catalog: &Catalog, policy: &Policy, clock_ns: i64) -> Vec<u8>
     document.to_string().into_bytes()
 }
 
-/// Has queries of the past read these namespaces, on a node that has lost its KV. It is not known
-/// any more whether former rules have left only their windows.
+/// Has queries of the past read these namespaces, after a recovery from the bucket. It is not
+/// known whether former rules have left only their windows.
 pub(super) async fn assume_downsampled(
     kv: &dyn Kv,
     numbers: impl Iterator<Item = u32>,
