@@ -14,11 +14,13 @@ use base64::prelude::BASE64_STANDARD;
 use m3_io::{file, try_join_all};
 use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::ShardMap;
-use m3_shard::block::{self, BlockError, BlockName, Descriptor, ObjectRef, Stub, Volume, stub};
+use m3_shard::block::{
+    self, BlockError, BlockName, Descriptor, ObjectId, ObjectRef, Stub, Volume, stub,
+};
 use m3_shard::tombstones::{self, FileNumber, Tombstone};
 use m3_shard::volumes::{BLOCKS_DIR, NAMESPACE_FILE};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 
@@ -155,15 +157,18 @@ impl Namespace<'_> {
         let distinct: BTreeMap<ObjectRef, BlockName> = stubs.into_iter().collect();
         let describe = async |(object, name): (ObjectRef, BlockName)| {
             let index = stub::fetch_index(&self.store.reader(), object, self.cores).await?;
-            let Descriptor { uploaded_ns, deletion_stamps, .. } = index.descriptor;
+            let deletion_stamps = &index.descriptor.deletion_stamps;
             let is_unapplied = |one: &&Tombstone| {
                 name.overlaps(one.from_ns, one.to_ns) && !deletion_stamps.contains(&one.stamp_ms)
             };
             let unapplied: Vec<_> = deletions.iter().filter(is_unapplied).collect();
-            Ok((unapplied, uploaded_ns, object, name))
+            Ok((unapplied, index.descriptor, object, name))
         };
         let mut found = for_intact(distinct.into_iter().map(&describe), attached).await?;
-        found.sort_by_key(|(unapplied, uploaded_ns, ..)| (Reverse(unapplied.len()), *uploaded_ns));
+        let uploaded_ns = found.iter().map(|(_, of, ..)| (of.id, of.uploaded_ns)).collect();
+        found.sort_by_cached_key(|(unapplied, descriptor, ..)| {
+            (Reverse(unapplied.len()), upload_order(descriptor, &uploaded_ns))
+        });
 
         // One for each deletion and period, since only that period's objects are in this order.
         let mut tombstones: Vec<Tombstone> = Vec::new();
@@ -187,6 +192,14 @@ impl Namespace<'_> {
         };
         Ok(((1..).zip(found).map(rename).collect(), tombstones))
     }
+}
+
+/// A key by which an object sorts after those that were merged into it, even if a clock that was
+/// ahead has dated them. `uploaded_ns` has the times of all objects that are sorted.
+fn upload_order(object: &Descriptor, uploaded_ns: &BTreeMap<ObjectId, i64>) -> (i64, usize) {
+    let inputs = BTreeSet::from_iter(object.inputs.iter().map(|input| input.object));
+    let inputs_ns = inputs.iter().filter_map(|id| uploaded_ns.get(id).copied());
+    (inputs_ns.clone().fold(object.uploaded_ns, i64::max), inputs_ns.count())
 }
 
 /// The results of `reads`, without those of missing or corrupt objects.

@@ -46,3 +46,13 @@ fn a_seed_with_a_bucket_gives_the_same_run_each_time() {
     let [first, second] = [0, 0].map(|seed| run_bucket(seed).unwrap_or_else(|it| panic!("{it}")));
     assert_eq!(first, second);
 }
+
+#[test]
+fn a_recovery_puts_a_rewrite_after_an_object_that_a_wrong_clock_has_dated() {
+    run_bucket(2371).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
+fn an_object_of_fewer_cores_is_rewritten_for_all_shards_after_moves() {
+    run_bucket(20347).unwrap_or_else(|failure| panic!("{failure}"));
+}

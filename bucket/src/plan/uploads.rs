@@ -211,12 +211,11 @@ impl Cell<'_> {
             }
 
             // An object of another number of cores goes only when all its parts are rewritten.
-            let has_begun = |newer: &&StubFile| {
-                !newer.name().part.overlaps(self.part)
-                    && names(newer, one)
-                    && !newer.shards.and(shards).is_empty()
-            };
-            let is_named_here = self.stubs.iter().any(|newer| names(newer, one));
+            let continues =
+                |newer: &&StubFile| names(newer, one) && !newer.shards.and(shards).is_empty();
+            let has_begun =
+                |newer: &&StubFile| !newer.name().part.overlaps(self.part) && continues(newer);
+            let is_named_here = self.stubs.iter().any(continues);
             if !is_named_here && self.period.stubs.iter().any(has_begun) {
                 return Some(Reason::Due);
             }

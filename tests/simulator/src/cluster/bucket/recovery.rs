@@ -31,7 +31,10 @@ impl Original {
     /// The operator's choice among the lines of `candidates`.
     fn choose(&self, candidates: &str) -> String {
         let is_original = |id: &&str| match &self.claim {
-            Some(key) => claim::is_named(key, id),
+            // A claim that was on its way at the loss has the same run and a higher counter.
+            Some(key) => {
+                claim::is_named(key, id) || key.rsplit('-').next() == id.rsplit('-').next()
+            }
             None => *id == format!("{}/cluster", self.store),
         };
         let mut ids = candidates.lines().filter_map(|line| Some(line.trim().split_once(": ")?.0));
