@@ -76,9 +76,13 @@ impl BucketManager {
                 .get(namespace)
                 .is_some_and(|of| of.status.objects == 0 && !of.has_corrupt_stubs)
         };
-        let is_claim_current = self.claims.borrow().has_no_stubs();
+        let claims = self.claims.borrow();
+        let is_claim_current = claims.has_no_stubs();
+        // Until the first collection ends, the status lacks the claims and the problem of history.
+        let has_collected = claims.collected_at.is_some() || claims.collect_failure.is_some();
         match self.is_downloading() {
             _ if !self.is_verified.get() => Phase::Verifying,
+            false if !has_collected => Phase::Verifying,
             false => Phase::Active,
             true if self.namespaces().iter().all(is_local) && is_claim_current => Phase::Downloaded,
             true => Phase::Downloading,
