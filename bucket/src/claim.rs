@@ -6,8 +6,8 @@
 use crate::error::BucketError;
 use crate::text::Text;
 use m3_io::try_join_all;
-use m3_objects::FailureCause;
-use m3_objects::client::Client;
+use m3_s3::FailureCause;
+use m3_s3::client::Client;
 use m3_shard::block::{ObjectId, RandomId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

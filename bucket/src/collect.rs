@@ -7,7 +7,7 @@
 use crate::claim::{StoredClaim, mark_key};
 use crate::error::BucketError;
 use crate::store::ObjectStore;
-use m3_objects::client::{Client, Listed};
+use m3_s3::client::{Client, Listed};
 use m3_shard::block::{ObjectId, RandomId};
 use std::collections::{BTreeMap, BTreeSet};
 

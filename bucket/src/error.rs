@@ -1,7 +1,7 @@
 //! Why work on the bucket has failed.
 
 use m3_io::file::ReplaceError;
-use m3_objects::RequestError;
+use m3_s3::RequestError;
 use m3_shard::block::{BlockError, ObjectId};
 use std::io;
 use std::path::PathBuf;

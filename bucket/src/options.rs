@@ -1,8 +1,8 @@
 //! The settings of a node's bucket.
 
 use crate::error::BucketError;
-use m3_objects::client::Client;
-use m3_objects::{Bucket, Env, RequestError, S3_SCHEME};
+use m3_s3::client::Client;
+use m3_s3::{Bucket, Env, RequestError, S3_SCHEME};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;

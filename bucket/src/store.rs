@@ -15,8 +15,8 @@ use crate::in_flight::InFlight;
 use crate::options::BucketSetup;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Semaphore, try_join_all};
-use m3_objects::client::{Client, Multipart, RequestStats, Urgency};
-use m3_objects::{FailureCause, RequestError};
+use m3_s3::client::{Client, Multipart, RequestStats, Urgency};
+use m3_s3::{FailureCause, RequestError};
 use m3_shard::block::{
     Access, BlockError, BucketUsage, ObjectId, ObjectReader, ObjectRef, PagesRead,
 };

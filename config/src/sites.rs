@@ -182,7 +182,7 @@ impl SitesConfig {
     }
 
     /// Chooses the proxy of each URL by the environment, as backups do.
-    pub(super) fn choose_proxies(&mut self, env: m3_objects::Env<'_>) -> Result<(), ConfigError> {
+    pub(super) fn choose_proxies(&mut self, env: m3_s3::Env<'_>) -> Result<(), ConfigError> {
         for remote in &mut self.remotes {
             remote.connection.choose_proxies(remote.urls.iter().chain(&remote.read_url), env)?;
         }

@@ -18,7 +18,7 @@ use m3_dbnode::snapshots::{MANIFEST_FILE, SNAPSHOTS_DIR};
 use m3_io::blocking::LOCK_FILE;
 use m3_io::helper::{self, ReadLock};
 use m3_io::time;
-use m3_objects::RequestError;
+use m3_s3::RequestError;
 use m3_state::backup::{abandoned, backup_info, keep, store_snapshot};
 use serde_json::Value;
 use std::error::Error;

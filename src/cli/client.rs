@@ -9,7 +9,7 @@ use m3_config::Config;
 use m3_io::blocking;
 use m3_io::net::tls::client::Client;
 use m3_io::net::tls::{Options, TlsError};
-use m3_objects::RequestError;
+use m3_s3::RequestError;
 use m3_state::message::AcceptedLoss;
 use m3_status::sites::Sites;
 use m3_status::status::Status;

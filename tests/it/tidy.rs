@@ -23,12 +23,12 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("index", &["metric"]),
     ("query", &["metric"]),
     ("graphite", &["metric"]),
-    ("coordinator/formats", &["metric"]),
+    ("protocols/formats", &["metric"]),
     ("ruler", &["metric", "query", "formats"]),
     ("http", &["metric", "io", "formats", "query"]),
     ("shard", &["metric", "io", "index"]),
-    ("coordinator/lines", &["metric", "io", "formats"]),
-    ("cluster/peer", &["io"]),
+    ("protocols/lines", &["metric", "io", "formats"]),
+    ("peer", &["io"]),
     ("aggregator", &["metric"]),
     ("cluster", &["metric", "io", "aggregator"]),
     ("objects", &["metric", "io", "http"]),
@@ -42,8 +42,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "bucket",
         ],
     ),
-    ("api/client", &["metric", "io", "objects"]),
-    ("dbnode/backup", &["metric", "io", "objects", "shard", "bucket"]),
+    ("tools/client", &["metric", "io", "objects"]),
+    ("backup", &["metric", "io", "objects", "shard", "bucket"]),
     ("migration", &["metric", "io", "formats", "client"]),
     ("tests/support", &[]),
 ];
@@ -52,13 +52,13 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 /// may use all of [`DEPENDENCIES`].
 const NODE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("config", &[]),
-    ("cluster/status", &[]),
-    ("coordinator/ha", &["config"]),
-    ("coordinator/remotes", &["config", "status"]),
-    ("api/access", &["config"]),
+    ("services/status", &[]),
+    ("services/ha", &["config"]),
+    ("services/remotes", &["config", "status"]),
+    ("services/access", &["config"]),
     ("state", &["config", "status", "ha", "remotes", "access"]),
-    ("coordinator/listeners", &["config", "status", "state"]),
-    ("ruler/service", &["config", "status", "remotes", "state"]),
+    ("services/listeners", &["config", "status", "state"]),
+    ("services/ruler", &["config", "status", "remotes", "state"]),
     ("api", &["config", "status", "ha", "remotes", "access", "state"]),
 ];
 
@@ -439,7 +439,7 @@ fn no_test_skips_silently() {
 #[test]
 fn every_dependency_has_its_reason() {
     // A separate workspace cannot take its dependencies from ours.
-    let apart = ["tests/fuzz/libfuzzer/Cargo.toml", "benches/runtimes/Cargo.toml"].map(Path::new);
+    let apart = ["tests/libfuzzer/Cargo.toml", "benches/runtimes/Cargo.toml"].map(Path::new);
     let mut broken = Vec::new();
 
     for (path, section) in [(Path::new("Cargo.toml"), "[workspace.dependencies]")]

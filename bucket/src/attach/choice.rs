@@ -6,7 +6,7 @@
 use crate::claim::{self, ClaimKey, HolderKind, StoredClaim};
 use crate::error::BucketError;
 use m3_metric::Timestamp;
-use m3_objects::client::Client;
+use m3_s3::client::Client;
 use m3_shard::block::RandomId;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -138,11 +138,10 @@ impl Connection {
     pub(super) fn choose_proxies<'a>(
         &mut self,
         urls: impl Iterator<Item = &'a Url>,
-        env: m3_objects::Env<'_>,
+        env: m3_s3::Env<'_>,
     ) -> Result<(), ConfigError> {
         for url in urls {
-            let Some((variable, address)) = m3_objects::proxy_variable(&url.to_string(), env)
-            else {
+            let Some((variable, address)) = m3_s3::proxy_variable(&url.to_string(), env) else {
                 continue;
             };
             let scheme = if address.contains("://") { "" } else { "http://" };

@@ -9,7 +9,7 @@ use m3_bucket::claim::{self, HolderKind};
 use m3_bucket::status::Phase;
 use m3_bucket::store::ObjectStore;
 use m3_io::try_join_all;
-use m3_objects::client::{Client, Urgency};
+use m3_s3::client::{Client, Urgency};
 use m3_shard::block::{ObjectId, ObjectRef, RandomId, stub};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -8,8 +8,8 @@ use m3_metric::{Timestamp, promql_duration};
 use m3_migration::{
     M3Source, RemoteReadOptions, RemoteReadSource, Source, WhisperOptions, WhisperSource,
 };
-use m3_objects::agent_for;
 use m3_remotes::Profile;
+use m3_s3::agent_for;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

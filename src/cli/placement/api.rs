@@ -6,7 +6,7 @@ use m3_client::{Node, NodeRequest, NodeResponse};
 use m3_cluster::Service;
 use m3_cluster::placement::Placement;
 use m3_metric::ErrorCode;
-use m3_objects::RequestError;
+use m3_s3::RequestError;
 use m3_status::status::Status;
 use serde_json::Value;
 use std::error::Error;

@@ -13,7 +13,7 @@ use m3_cluster::placement::{Instance, REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use m3_io::helper;
 use m3_io::time::{self, Monotonic};
 use m3_metric::{ErrorCode, go_duration};
-use m3_objects::{FailureCause, RequestError};
+use m3_s3::{FailureCause, RequestError};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;

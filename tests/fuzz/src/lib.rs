@@ -3,7 +3,7 @@
 //! A target is a module with `run(data)`. It reads `data` as untrusted input and asserts what must
 //! hold for all bytes: the result does not depend on how they were cut, two ways to read them
 //! agree, what was read can be written and read again, limits are kept. A panic is a finding.
-//! `tests/fuzz/libfuzzer` runs the targets under libFuzzer; `tests/it/fuzz.rs` runs them on the
+//! `tests/libfuzzer` runs the targets under libFuzzer; `tests/it/fuzz.rs` runs them on the
 //! corpus and on mutations of it, with the stable compiler.
 //!
 //! Always holds: a target depends only on `data`: no clock, no random numbers, no state between

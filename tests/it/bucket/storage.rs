@@ -6,7 +6,7 @@ use crate::harness::{Node, PATIENCE, Program, TempDir, peer, until};
 use m3_bucket::store::ObjectStore;
 use m3_bucket::{BucketOptions, BucketSetup};
 use m3_io::driver::Driver;
-use m3_objects::client::Client;
+use m3_s3::client::Client;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
