@@ -2,6 +2,7 @@
 //!
 //! Suggested reading order: [`cli`] (the commands), [`node`] (start, background tasks, shutdown).
 
+mod backup;
 pub mod banner;
 pub mod cli;
 pub mod data_dir;

@@ -7,7 +7,7 @@ use m3_http::reply::{admin_json, pprof, zip};
 use m3_io::profile::{self, ProfileError};
 use m3_io::{process, time};
 use m3_state::message::NodeMessage;
-use m3_state::telemetry::CoreStats;
+use m3_telemetry::CoreStats;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

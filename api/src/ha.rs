@@ -10,8 +10,8 @@ use m3_ha::{Admission, HaStats, Pairs, Verdicts, status};
 use m3_http::api::{ApiError, WriteCall};
 use m3_metric::{Caller, MatchOp, Matcher, Timestamp, WriteBatch};
 use m3_state::message::{HaRequest, NodeMessage};
-use m3_state::telemetry::problems_of;
 use m3_status::problems::{Topic, texts};
+use m3_telemetry::problems_of;
 
 /// Removes the samples of a rewritten batch that are not to be stored.
 pub(super) fn retain(

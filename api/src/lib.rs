@@ -42,8 +42,10 @@ mod write;
 use audit::Audit;
 use error::reject;
 use m3_config::LogLevel;
+use m3_config::relabel_file::Relabeling;
 use m3_coordinator::Coordinator;
 use m3_coordinator::admission::{Admission, Fingerprint};
+use m3_coordinator::metadata::ForwardedMetadata;
 use m3_coordinator::queries::{Canceled, QueryDetails, QueryGuard};
 use m3_ha::{PairLabels, Pairs};
 use m3_http::api::ruler::RulerCall;
@@ -55,17 +57,15 @@ use m3_io::panics::Panicked;
 use m3_io::{CoreId, Notify, ReplyTo, Semaphore, time};
 use m3_metric::{Caller, Timestamp};
 use m3_remotes::{Relay, SiteId};
-use m3_state::families::ForwardedMetadata;
-use m3_state::log;
 use m3_state::message::NodeMessage;
-use m3_state::rejections::{Rejections, RejectionsByCause};
-use m3_state::relabeling::Relabeling;
 use m3_state::ruler::{RulerMessage, RulerReply};
 use m3_state::shared::Shared;
-use m3_state::telemetry::CoreStats;
 use m3_status::others::OtherNodes;
 use m3_status::problems::Problems;
 use m3_status::progress::Meter;
+use m3_telemetry::log;
+use m3_telemetry::rejections::{Rejections, RejectionsByCause};
+use m3_telemetry::{CoreStats, NodeStats};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -398,8 +398,9 @@ impl CallHandler {
     async fn metrics(&self) -> Result<Reply, ApiError> {
         let all = self.core_stats().await?;
         let space = self.coordinator.disk_space().await;
-        let text =
-            m3_state::telemetry::render(&self.shared, &self.coordinator.catalog(), &all, space);
+        let Shared { started, driver, storage, queries, .. } = &*self.shared;
+        let node = NodeStats::gather(*started, driver, storage, queries);
+        let text = m3_telemetry::render(node, &self.coordinator.catalog(), &all, space);
         Ok(Reply::Metrics(text))
     }
 }

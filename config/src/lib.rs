@@ -23,6 +23,7 @@ mod m3msg;
 mod proposal;
 mod quoting;
 mod relabel;
+pub mod relabel_file;
 mod repair;
 mod retention;
 mod role;

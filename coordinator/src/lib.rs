@@ -23,6 +23,7 @@ pub mod inventory;
 pub mod jobs;
 pub mod journal_activity;
 pub mod message;
+pub mod metadata;
 pub mod queries;
 mod query;
 mod read;

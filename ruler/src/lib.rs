@@ -6,6 +6,7 @@ pub mod backend;
 pub mod compiled;
 pub mod file;
 pub mod group;
+pub mod id;
 pub mod limits;
 pub mod memory;
 pub mod schedule;

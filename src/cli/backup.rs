@@ -8,6 +8,7 @@ mod report;
 
 use super::args::Invocation;
 use super::{Outcome, client, env, inspect, show};
+use crate::backup::{abandoned, backup_info, keep, store_snapshot};
 use m3_backup::origin::DirectoryId;
 use m3_backup::{
     Access, BackupReport, BucketAccess, Catalog, Pruned, RestoreRequest, Store, Throttle,
@@ -19,7 +20,6 @@ use m3_io::blocking::LOCK_FILE;
 use m3_io::helper::{self, ReadLock};
 use m3_io::time;
 use m3_s3::RequestError;
-use m3_state::backup::{abandoned, backup_info, keep, store_snapshot};
 use serde_json::Value;
 use std::error::Error;
 use std::io::ErrorKind;
@@ -58,7 +58,7 @@ fn check_not_a_verb(to: &str) -> Result<(), NoSubcommand> {
 /// the first argument of every command here.
 fn prepare(invocation: &Invocation) -> Result<(Config, &str), ConfigError> {
     let config = invocation.config()?;
-    m3_state::log::start(&config);
+    m3_telemetry::log::start(&config);
     Ok((config, &invocation.args[0]))
 }
 

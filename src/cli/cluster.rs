@@ -8,10 +8,10 @@ use super::{Outcome, client, print, show};
 use crate::node::{FoundStep, found_cluster};
 use m3_cluster::placement::SHARDS_DEFAULT;
 use m3_config::LogLevel;
-use m3_state::log;
 use m3_state::message::AcceptedLoss;
 use m3_state::settings::Settings;
 use m3_status::status::{Coverage, Downsampling, NodeStatus, ShardCounts, Side, State, Status};
+use m3_telemetry::log;
 use std::fmt::Write as _;
 
 const COLUMNS: [&str; 12] = [

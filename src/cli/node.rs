@@ -5,8 +5,8 @@ use super::{Outcome, show};
 use crate::{banner, data_dir, node, start_warnings};
 use m3_io::rlimits::rings_are_locked_memory;
 use m3_io::{IoError, runtime};
-use m3_state::log;
 use m3_state::settings::Settings;
+use m3_telemetry::log;
 
 #[derive(Debug, thiserror::Error)]
 enum StartError {

@@ -4,12 +4,13 @@
 //! Invariant: no failure of a backup stops the node.
 
 use super::core::Core;
+use crate::backup;
 use m3_backup::BackupReport;
 use m3_config::Config;
 use m3_io::{Either, helper, oneshot, race, time};
-use m3_state::backup::{self, BackupStats};
 use m3_state::message::SnapshotFailure;
 use m3_state::shared::Shared;
+use m3_telemetry::BackupStats;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;

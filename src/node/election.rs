@@ -18,7 +18,7 @@ use m3_coordinator::jobs::Standing;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, Gate, ReplyTo, race, spawn};
 use m3_metric::Span;
-use m3_state::telemetry::ElectionStats;
+use m3_telemetry::ElectionStats;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

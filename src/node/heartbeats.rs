@@ -14,16 +14,16 @@ use super::control_plane::ControlPlane;
 use super::core::Core;
 use m3_coordinator::cluster::Heartbeat;
 use m3_coordinator::health::Health;
+use m3_coordinator::metadata::Families;
 use m3_coordinator::rpc::{
     GetEtcdCopy, HeartbeatRequest, HeartbeatResponse, MetadataVersion, PutEtcdCopy, RpcError,
 };
 use m3_io::time::{self, Monotonic};
 use m3_io::{race, spawn};
-use m3_state::families::Families;
 use m3_state::message::NodeMessage;
-use m3_state::telemetry::HeartbeatStats;
 use m3_status::others::{NodeResponse, OtherNodes};
 use m3_status::status::CLOCK_OFFSET_S_MAX;
+use m3_telemetry::HeartbeatStats;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -7,8 +7,9 @@ use m3_cluster::Kv;
 use m3_cluster::kv::cache::CachedKv;
 use m3_io::spawn;
 use m3_ruler_service::{Context, Manager, Node, Scheduler};
-use m3_state::ruler::{RulerMessage, RulerStats};
+use m3_state::ruler::RulerMessage;
 use m3_status::others::OtherNodes;
+use m3_telemetry::RulerStats;
 use std::rc::Rc;
 use std::sync::Arc;
 

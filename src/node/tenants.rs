@@ -2,11 +2,11 @@
 
 use super::core::Core;
 use m3_cluster::tenants::Limit;
+use m3_coordinator::metadata::{BYTES_MAX, Families, tenant_of};
 use m3_io::time;
 use m3_metric::family::FamilyMetadata;
-use m3_state::families::{BYTES_MAX, Families, tenant_of};
-use m3_state::telemetry::TenantStats;
 use m3_status::problems::Topic;
+use m3_telemetry::TenantStats;
 
 impl Core {
     pub(super) fn set_time_of(&self, families: &mut Families) {

@@ -12,7 +12,7 @@ use m3_metric::{Caller, NamespaceId};
 use m3_shard::block::{BlockFile, directory};
 use m3_shard::volumes::BLOCKS_DIR;
 use m3_state::message::{DeletedNamespace, NodeMessage};
-use m3_state::telemetry::{CoreStats, NamespaceStats, problems_of};
+use m3_telemetry::{CoreStats, NamespaceStats, problems_of};
 use std::path::Path;
 
 impl CallHandler {

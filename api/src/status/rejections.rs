@@ -7,8 +7,8 @@ use m3_http::reply::json::{Object, push_list};
 use m3_io::time;
 use m3_metric::BadTimestamp;
 use m3_metric::Timestamp;
-use m3_state::rejections::{RejectedWrite, RejectionsByCause};
-use m3_state::telemetry::CoreStats;
+use m3_telemetry::CoreStats;
+use m3_telemetry::rejections::{RejectedWrite, RejectionsByCause};
 use std::collections::BTreeMap;
 
 /// Error messages are cut to this many characters.

@@ -5,11 +5,11 @@ use m3_coordinator::rpc::GetReport;
 use m3_http::api::ApiError;
 use m3_io::time;
 use m3_metric::Caller;
-use m3_state::telemetry::problems_of;
 use m3_status::others::NodeResponse;
 use m3_status::problems::{Topic, merged, texts};
 use m3_status::sites::Sites;
 use m3_status::status::Report;
+use m3_telemetry::problems_of;
 
 impl CallHandler {
     /// The status as JSON. In a cluster every replica forwards its own shards and sees its own

@@ -21,7 +21,7 @@ use m3_lines::server::{self, Framing, Handler, LineLimits, LineStats, Responder}
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::{RejectedSamples, WriteBatch, WriteOutcome};
 use m3_state::message::NodeMessage;
-use m3_state::telemetry::LinesStats;
+use m3_telemetry::LinesStats;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;

@@ -10,7 +10,7 @@ use m3_io::time::Monotonic;
 use m3_lines::server::{LineStats, Responder};
 use m3_metric::StoragePolicy;
 use m3_metric::fetch::StorageRestriction;
-use m3_state::telemetry::M3msgStats;
+use m3_telemetry::M3msgStats;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

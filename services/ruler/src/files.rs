@@ -11,7 +11,7 @@ use crate::memory::Part;
 use crate::store::{Document, FILES, StoreError, base_name, digest_of_texts};
 use m3_config::watch::{SETTLED_AFTER, poll_file};
 use m3_io::{race, run_blocking, time};
-use m3_state::ruler::{Namespace, RuleFilesError, check_complete, read_files};
+use m3_state::settings::rule_files::{Namespace, RuleFilesError, check_complete, read_files};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use crate::notifier::Entries;
 use crate::runner::backlog_wait_ms;
 use m3_coordinator::rpc::{CallRuler, Document, RpcError};
 use m3_io::time;
-use m3_state::ruler::GroupId;
+use m3_ruler::id::GroupId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -9,8 +9,9 @@ use crate::memory::owner_of;
 use crate::store::{Document, FILES, StoreError, digest_of_texts, named_groups};
 use m3_ruler::compiled::{Accounts, CompiledGroup};
 use m3_ruler::file::{Group, parse_group_within, write_group};
+use m3_ruler::id::{GroupId, Tenant, to_labels};
 use m3_ruler::memory::NoMemory;
-use m3_state::ruler::{GroupId, RuleFilesError, Tenant, to_labels};
+use m3_state::settings::rule_files::RuleFilesError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

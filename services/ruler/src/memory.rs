@@ -3,8 +3,8 @@
 use m3_http::api::ApiError;
 use m3_io::budget::Budget;
 use m3_ruler::compiled::Accounts;
+use m3_ruler::id::Tenant;
 use m3_ruler::memory::{Account, Charge, NoMemory, Owner, Pool};
-use m3_state::ruler::Tenant;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,17 +1,11 @@
-//! What the parts of a node have in common: its [`settings`], the state that is [`shared`] by its
-//! cores, the [`message`]s between those, and the counters of its [`telemetry`].
+//! What the cores of a node have in common: its [`settings`], the state that is [`shared`], and the
+//! [`message`]s between them.
 //!
-//! The API, the listeners and the node's own tasks build on this crate, and meet only through it.
+//! The API, the listeners, the ruler and the node's own tasks meet only through this crate.
 
-pub mod backup;
-pub mod families;
-pub mod log;
 pub mod message;
 pub mod quarantine;
-pub mod rejections;
-pub mod relabeling;
 pub mod ruler;
 pub mod settings;
 pub mod shared;
-pub mod telemetry;
 pub mod transfers;

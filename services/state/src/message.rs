@@ -1,11 +1,10 @@
 //! Messages between cores about the node itself: its lifecycle, settings and counters. Requests on
 //! data are `m3_coordinator::message::Message`.
 
-use crate::relabeling::RelabelingChange;
 use crate::ruler::RulerMessage;
-use crate::telemetry::CoreStats;
 use m3_access::Rules;
 use m3_cluster::admin::{AdminReply, AdminRequest};
+use m3_config::relabel_file::RelabelingChange;
 use m3_coordinator::cluster::Heartbeat;
 use m3_coordinator::rpc::{
     AggregateStatsd, GetStatsdStatus, RpcError, StatsdRejections, StatsdStatus,
@@ -25,6 +24,7 @@ use m3_metric::family::{FamilyFilter, FamilyMetadata};
 use m3_peer::HandedConnection;
 use m3_shard::commitlog::SegmentId;
 use m3_status::ClusterView;
+use m3_telemetry::CoreStats;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

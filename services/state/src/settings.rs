@@ -1,9 +1,10 @@
 //! What a node starts with: its configuration, resolved for this machine.
 
-use crate::relabeling::{LoadedRules, RelabelFileError};
-use crate::ruler::{Namespace, RuleFilesError, read_files};
+pub mod rule_files;
+
 use m3_access::{WebError, WebFile};
 use m3_bucket::{BucketError, BucketSetup};
+use m3_config::relabel_file::{LoadedRules, RelabelFileError};
 use m3_config::{Config, RestrictTags};
 use m3_dbnode::storage::FlushOptions;
 use m3_io::cgroup::cpu_quota;
@@ -12,6 +13,7 @@ use m3_io::{rlimits, runtime};
 use m3_metric::fetch::TagRestriction;
 use m3_metric::{MatchOp, Matcher};
 use m3_remotes::SiteError;
+use rule_files::{Namespace, RuleFilesError, read_files};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;

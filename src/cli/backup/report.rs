@@ -1,8 +1,8 @@
 //! What the backup commands print.
 
+use crate::backup::warnings;
 use m3_backup::{BackupReport, Catalog, Pruned, Restored, Verified};
 use m3_metric::Timestamp;
-use m3_state::backup::warnings;
 use std::path::Path;
 
 fn text(lines: impl IntoIterator<Item = String>, summary: &str) -> String {

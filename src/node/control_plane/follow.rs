@@ -12,8 +12,8 @@ use m3_dbnode::catalog::NamespaceNumbers;
 use m3_io::mesh::Port;
 use m3_io::{Either, race, time};
 use m3_state::message::{ADOPTED_WITHIN, NodeMessage, NotAdopted};
-use m3_state::telemetry::ClusterState;
 use m3_status::{ClusterView, Documents, loss_problem};
+use m3_telemetry::ClusterState;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -9,7 +9,7 @@
 
 use m3_io::time::Monotonic;
 use m3_metric::Labels;
-use m3_state::ruler::QueueStats;
+use m3_telemetry::QueueStats;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 

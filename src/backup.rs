@@ -14,13 +14,12 @@ use m3_io::{blocking, time};
 use m3_s3::Env;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 20;
 
 /// Why a snapshot was not backed up.
 #[derive(Debug, thiserror::Error)]
-pub enum SnapshotBackupError {
+pub(crate) enum SnapshotBackupError {
     #[error(transparent)]
     Backup(#[from] BackupError),
     #[error(transparent)]
@@ -35,26 +34,14 @@ pub enum SnapshotBackupError {
     Manifest { name: String, source: serde_json::Error },
 }
 
-/// The counters of scheduled backups since the start.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct BackupStats {
-    /// The time of the last backup, in nanoseconds since the epoch; 0 if there is none.
-    pub last_ns: i64,
-    pub failures: u64,
-    /// Bytes that were stored.
-    pub bytes: u64,
-    /// The total duration of all backups.
-    pub took: Duration,
-}
-
 /// Which backups pruning keeps.
-pub const fn keep(config: &BackupConfig) -> BackupRetention {
+pub(crate) const fn keep(config: &BackupConfig) -> BackupRetention {
     BackupRetention { count: config.keep, age: config.keep_for }
 }
 
 /// The snapshots that interrupted backups have left behind. They hold on to disk space.
 #[must_use]
-pub fn abandoned(config: &Config) -> Vec<String> {
+pub(crate) fn abandoned(config: &Config) -> Vec<String> {
     let dir = config.data_dir.join(SNAPSHOTS_DIR);
     let is_abandoned = |name: &String| {
         let snapshot = dir.join(name);
@@ -65,7 +52,7 @@ pub fn abandoned(config: &Config) -> Vec<String> {
 }
 
 /// Stores the snapshot `name` of the node's data directory.
-pub fn store_snapshot(
+pub(crate) fn store_snapshot(
     config: &Config,
     store: &Store,
     name: &str,
@@ -87,7 +74,7 @@ pub fn store_snapshot(
     Ok(m3_backup::take(store, &dir, info, &Throttle::new(config.backup.bytes_per_second), env)?)
 }
 
-pub fn backup_info(config: &Config, data_dir: &Path, taken_ns: i64) -> BackupInfo {
+pub(crate) fn backup_info(config: &Config, data_dir: &Path, taken_ns: i64) -> BackupInfo {
     let id = DirectoryId::of(data_dir, &config.host.id);
     let origin = Origin::of(&id, data_dir, &config.host.id);
     let program = env!("CARGO_PKG_VERSION").to_owned();
@@ -106,7 +93,7 @@ pub fn backup_info(config: &Config, data_dir: &Path, taken_ns: i64) -> BackupInf
 /// The time of this data directory's newest backup at the configured destination, if there is
 /// one that can be read.
 #[must_use]
-pub fn last(config: &Config, env: Env<'_>) -> Option<i64> {
+pub(crate) fn last(config: &Config, env: Env<'_>) -> Option<i64> {
     let own = DirectoryId::read(&config.data_dir).ok()??;
     let store = Store::open(&config.backup.to, Access::Read, env).ok()?;
     let catalog = Catalog::read(&store).ok()?;
@@ -115,7 +102,7 @@ pub fn last(config: &Config, env: Env<'_>) -> Option<i64> {
 
 /// Stores the snapshot `name` at the configured destination, and removes this data directory's old
 /// backups there. A failure to remove them is only logged.
-pub fn store_scheduled(
+pub(crate) fn store_scheduled(
     config: &Config,
     name: &str,
     env: Env<'_>,
@@ -147,7 +134,7 @@ pub fn store_scheduled(
 }
 
 /// The warnings about a new backup.
-pub fn warnings(taken: &BackupReport) -> Vec<String> {
+pub(crate) fn warnings(taken: &BackupReport) -> Vec<String> {
     let about = |files: &[String], what: &str| -> Vec<String> {
         files.iter().map(|file| format!("{file} {what}")).collect()
     };

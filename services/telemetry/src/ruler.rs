@@ -3,8 +3,45 @@
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::families::Scrape;
-use crate::ruler::{GroupId, GroupStats, QueueStats, to_labels};
+use m3_ruler::id::{GroupId, to_labels};
 use std::collections::BTreeMap;
+
+/// The counters of one core.
+#[derive(Clone, Debug, Default)]
+pub struct RulerStats {
+    /// The groups that the core evaluates.
+    pub groups: Vec<(GroupId, GroupStats)>,
+    /// By the URL of the Alertmanager.
+    pub queues: BTreeMap<String, QueueStats>,
+    /// Alerts that could not be relabeled.
+    pub invalid_alerts: u64,
+    /// Whether the last reload of the rule files failed; core 0 has it.
+    pub are_files_bad: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GroupStats {
+    pub rules: u64,
+    pub interval_ms: i64,
+    pub evaluations: u64,
+    pub failures: u64,
+    pub partial: u64,
+    pub iterations: u64,
+    pub missed: u64,
+    pub filled: u64,
+    pub last_ms: i64,
+    pub last_duration_ms: i64,
+    pub last_samples: u64,
+}
+
+/// Counts of alerts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct QueueStats {
+    pub sent: u64,
+    pub errors: u64,
+    pub dropped: u64,
+    pub length: u64,
+}
 
 /// A family's type, name and help text, and how to get its value.
 type Family<T> = (&'static str, &'static str, &'static str, fn(&T) -> f64);

@@ -4,15 +4,16 @@
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::{CoreStats, LinesStats, NamespaceStats, cluster, ha, m3msg, relabel, sites};
-use crate::shared::Shared;
 use m3_coordinator::tenants::registry::Tenant;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::downsample::DownsampleStats;
 use m3_dbnode::recent::ReadTotal;
 use m3_http::server::StatsSnapshot;
+use m3_io::driver::DriverReport;
 use m3_io::file::DiskSpace;
 use m3_io::latency::{LATENCY_BOUNDS_S, Latency};
 use m3_io::net::tls::{HandshakeCounts, HandshakeFailure};
+use m3_io::time::Monotonic;
 use m3_metric::time::NS_PER_MS;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ pub(super) struct Scrape<'a> {
 
 /// The values that belong to no single core.
 #[derive(Default)]
-pub(super) struct NodeStats {
+pub struct NodeStats {
     uptime_s: f64,
     /// The I/O driver, and the reason if it is not io_uring.
     driver: [String; 2],
@@ -44,6 +45,32 @@ pub(super) struct NodeStats {
     pub(super) tenants: Vec<Arc<Tenant>>,
     /// The samples that `tenants.max` has rejected.
     pub(super) beyond_tenants_max: u64,
+}
+
+impl NodeStats {
+    #[must_use]
+    pub fn gather(
+        started: Monotonic,
+        driver: &DriverReport,
+        storage: &m3_dbnode::Shared,
+        queries: &m3_coordinator::shared::Shared,
+    ) -> Self {
+        let cache = queries.results.stats();
+        Self {
+            uptime_s: m3_io::time::now().since(started).as_secs_f64(),
+            driver: [driver.driver.to_string(), driver.reason.clone().unwrap_or_default()],
+            memory_limit: storage.memory.limit(),
+            memory_rejected: storage.memory.rejected(),
+            reservations_rejected: storage.memory.budget().rejected(),
+            queries_bytes: storage.queries_memory.bytes(),
+            reads: storage.recent.totals().collect(),
+            cache_bytes: cache.bytes as f64,
+            cache_hits: cache.found,
+            cache_misses: cache.missed,
+            tenants: queries.tenants.all(),
+            beyond_tenants_max: queries.tenants.beyond_max.load(Ordering::Relaxed),
+        }
+    }
 }
 
 impl Scrape<'_> {
@@ -89,30 +116,11 @@ pub(super) const SECTIONS: &[Section] = &[
 
 #[must_use]
 pub fn render(
-    shared: &Shared,
+    node: NodeStats,
     catalog: &Catalog,
     cores: &[CoreStats],
     space: Option<DiskSpace>,
 ) -> Vec<u8> {
-    let cache = shared.queries.results.stats();
-    let node = NodeStats {
-        uptime_s: m3_io::time::now().since(shared.started).as_secs_f64(),
-        driver: [
-            shared.driver.driver.to_string(),
-            shared.driver.reason.clone().unwrap_or_default(),
-        ],
-        memory_limit: shared.storage.memory.limit(),
-        memory_rejected: shared.storage.memory.rejected(),
-        reservations_rejected: shared.storage.memory.budget().rejected(),
-        queries_bytes: shared.storage.queries_memory.bytes(),
-        reads: shared.storage.recent.totals().collect(),
-        cache_bytes: cache.bytes as f64,
-        cache_hits: cache.found,
-        cache_misses: cache.missed,
-        tenants: shared.queries.tenants.all(),
-        beyond_tenants_max: shared.queries.tenants.beyond_max.load(Ordering::Relaxed),
-    };
-
     let mut text = Exposition::default();
     let scrape = Scrape { cores, catalog, space, node };
     SECTIONS.iter().for_each(|(_, write)| write(&mut text, &scrape));

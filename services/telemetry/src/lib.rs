@@ -8,9 +8,11 @@ mod cluster;
 mod exposition;
 mod families;
 mod ha;
+pub mod log;
 mod m3msg;
 #[cfg(test)]
 mod reference;
+pub mod rejections;
 mod relabel;
 mod ruler;
 mod setup;
@@ -18,11 +20,11 @@ mod sites;
 mod tenants;
 
 pub use cluster::lost_files;
+pub use families::{NodeStats, render};
+pub use ruler::{GroupStats, QueueStats, RulerStats};
 pub use tenants::TenantStats;
 
-use crate::backup::BackupStats;
 use crate::rejections::RejectionsByCause;
-use crate::ruler::RulerStats;
 use m3_access::AccessStats;
 use m3_bucket::status::BucketStatus;
 use m3_bucket::store::StoreStats;
@@ -54,7 +56,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use families::render;
+/// The counters of scheduled backups since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct BackupStats {
+    /// The time of the last backup, in nanoseconds since the epoch; 0 if there is none.
+    pub last_ns: i64,
+    pub failures: u64,
+    /// Bytes that were stored.
+    pub bytes: u64,
+    /// The total duration of all backups.
+    pub took: Duration,
+}
 
 /// The counters of one namespace on one core.
 #[derive(Clone, Debug)]

@@ -4,8 +4,8 @@
 //! written must not take effect: a change has to last for [`SETTLED_AFTER`], and an empty file does
 //! not remove the rules.
 
-use m3_config::watch::{SETTLED_AFTER, poll_file};
-use m3_config::{ConfigError, FILE_BYTES_MAX, read_relabeling};
+use crate::watch::{SETTLED_AFTER, poll_file};
+use crate::{ConfigError, FILE_BYTES_MAX, read_relabeling};
 use m3_coordinator::relabel::Rules;
 use m3_io::{Gate, blocking, file, time};
 use std::path::{Path, PathBuf};
