@@ -372,7 +372,6 @@ impl PieceReader {
                     Err(FetchError::Query(QueryError::TooManySamples)) => {
                         return Ok(Err(Excess::Samples));
                     }
-                    // 07baa8a has one error for both limits.
                     Err(FetchError::Limit(_)) if piece.can_be_divided() => {
                         return Ok(Err(Excess::Series));
                     }

@@ -27,7 +27,7 @@ mod pull;
 mod repair;
 mod serve;
 
-pub(crate) use files::{VERSION_MIN as FILES_VERSION_MIN, peer_of};
+pub(crate) use files::peer_of;
 pub use join::{MovePhase, MoveStatus};
 pub use repair::RepairOptions;
 

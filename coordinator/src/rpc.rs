@@ -1,14 +1,12 @@
 //! The RPCs between nodes: their table, the client's [`call`] and the server's [`Dispatcher`].
 //!
-//! `m3_peer` carries the bodies and agrees on a protocol version for each connection. `messages`
-//! defines requests and responses, and `legacy` their encoding in version 1 (decision 0039).
+//! `m3_peer` carries the bodies, and `messages` defines them (decision 0039).
 //!
 //! Invariant: a kind never changes and is never reused.
 
 mod cause;
 mod class;
 mod job;
-mod legacy;
 mod messages;
 mod statsd;
 mod tenants;
@@ -20,8 +18,6 @@ pub use messages::*;
 pub use statsd::*;
 pub use tenants::*;
 
-use cause::STALE_PLACEMENT;
-use legacy::V1;
 use m3_dbnode::forward::BacklogRequest;
 use m3_dbnode::replica::BlockList;
 use m3_dbnode::replica::files::FileOffer;
@@ -29,11 +25,11 @@ use m3_dbnode::request::{
     EvaluateFragment, FindExemplars, ForwardSamples, LateSamplesRequest, ReadRaw, ReadSeries,
     SearchLabels, StoreExemplars, SumWindows,
 };
-use m3_dbnode::wire::{DataRequest, StoreSamples, read_results, write_results};
+use m3_dbnode::wire::{DataRequest, read_results, write_results};
 use m3_io::{Gone, in_slices, spawn};
 use m3_metric::slices;
 use m3_metric::wire::{Reader, Wire, WireError};
-use m3_peer::{IncomingRequest, LinkError, Links, To};
+use m3_peer::{IncomingRequest, LinkError, Links, OutdatedRelease, To};
 use m3_shard::PackedSeries;
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -43,6 +39,8 @@ use std::time::Duration;
 
 /// The most memory that a decoded request or response may take.
 const DECODED_BYTES_MAX: usize = 1 << 30;
+/// The kind by which only outdated releases write. Their coordinators show by nothing else.
+const OUTDATED_WRITE_KIND: u8 = 21;
 
 /// A request that one node sends to another.
 pub trait Rpc: Body<()> + 'static {
@@ -66,7 +64,7 @@ pub trait Visitor {
 }
 
 /// A data request that reads. It is sent behind a [`ReadHeader`], and served by all cores.
-pub trait ReadRpc: DataRequest + V1 {
+pub trait ReadRpc: DataRequest {
     const KIND: u8;
     const CLASS: Class;
 }
@@ -119,11 +117,6 @@ table! {
     }
     // Writes and deletions.
     20 Write: StoreExemplars => ExemplarsStored;
-    21 Write: (WriteHeader, StoreSamples) => WriteAck {
-        fn release(&mut self) {
-            (self.1.samples, self.1.buffer) = Default::default();
-        }
-    };
     23 Write: AdmitSeries => SeriesAdmitted;
     24 Write: NodeWrite => NodeWriteAcks {
         fn release(&mut self) {
@@ -182,9 +175,8 @@ pub enum RpcError {
     Link(#[from] LinkError),
     #[error(transparent)]
     Malformed(#[from] WireError),
-    /// The text of an error that another node sent inside a response.
-    #[error("{0}")]
-    Remote(String),
+    #[error(transparent)]
+    Outdated(#[from] OutdatedRelease),
     #[error("the response of node {node} cannot be read: {error}")]
     BadDocument { node: Arc<str>, error: serde_json::Error },
     #[error("this release does not know requests of kind {0}")]
@@ -193,7 +185,7 @@ pub enum RpcError {
     Stopping,
     #[error("the request was canceled")]
     Canceled,
-    #[error("{STALE_PLACEMENT}: node {node} has another one; see that all nodes reach etcd")]
+    #[error("stale placement: node {node} has another one; see that all nodes reach etcd")]
     StalePlacement { node: Arc<str> },
     #[error("the node has other cores than before")]
     CoreCountChanged,
@@ -219,9 +211,7 @@ impl RpcError {
     pub fn cause(&self) -> Cause {
         match self {
             Self::StalePlacement { .. } => Cause::StalePlacement,
-            Self::Link(LinkError::Rejected { code, text, .. }) => {
-                Cause::of_code(*code).received_with(text)
-            }
+            Self::Link(LinkError::Rejected { code, .. }) => Cause::of_code(*code),
             _ => Cause::Other,
         }
     }
@@ -237,64 +227,49 @@ impl From<Gone> for RpcError {
 /// The body of a request, or of the response to a request of type `R`.
 #[expect(async_fn_in_trait, reason = "the futures stay on their core")]
 pub trait Body<R>: Sized {
-    /// Encodes the body for a connection that speaks protocol `version`.
-    fn encode(&self, version: u8) -> Vec<u8>;
+    fn encode(&self) -> Vec<u8>;
 
     /// Decodes what [`Self::encode`] returned.
     ///
     /// # Errors
     /// The bytes are no such body, or it would take too much memory.
-    fn decode(request: &R, version: u8, from: &mut Reader<'_>) -> Result<Self, RpcError>;
+    fn decode(request: &R, from: &mut Reader<'_>) -> Result<Self, RpcError>;
 
     /// Encodes and frees a response. One that may be large does so in [`slices`].
-    async fn encode_in_slices(self, version: u8) -> Vec<u8> {
-        self.encode(version)
+    async fn encode_in_slices(self) -> Vec<u8> {
+        self.encode()
     }
 
     /// Decodes a response. One that may be large does so in [`slices`].
-    async fn decode_in_slices(
-        request: &R,
-        version: u8,
-        from: &mut Reader<'_>,
-    ) -> Result<Self, RpcError> {
-        Self::decode(request, version, from)
+    async fn decode_in_slices(request: &R, from: &mut Reader<'_>) -> Result<Self, RpcError> {
+        Self::decode(request, from)
     }
 }
 
-impl<R, T: Wire + V1> Body<R> for T {
-    fn encode(&self, version: u8) -> Vec<u8> {
+impl<R, T: Wire> Body<R> for T {
+    fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        match version {
-            legacy::VERSION => self.write_v1(&mut out),
-            _ => self.write(&mut out),
-        }
+        self.write(&mut out);
         out
     }
 
-    fn decode(_: &R, version: u8, from: &mut Reader<'_>) -> Result<Self, RpcError> {
-        match version {
-            legacy::VERSION => Self::read_v1(from),
-            _ => Ok(Self::read(from)?),
-        }
+    fn decode(_: &R, from: &mut Reader<'_>) -> Result<Self, RpcError> {
+        Ok(Self::read(from)?)
     }
 }
 
 /// The results follow the status, since a partial can only be decoded with its fragment.
 impl<R: DataRequest> Body<(ReadHeader, R)> for ReadResponse<R> {
-    fn encode(&self, version: u8) -> Vec<u8> {
-        slices::complete(encode_read(self, version))
+    fn encode(&self) -> Vec<u8> {
+        slices::complete(encode_read(self))
     }
 
-    fn decode(
-        request: &(ReadHeader, R),
-        version: u8,
-        from: &mut Reader<'_>,
-    ) -> Result<Self, RpcError> {
-        slices::complete(Self::decode_in_slices(request, version, from))
+    fn decode(request: &(ReadHeader, R), from: &mut Reader<'_>) -> Result<Self, RpcError> {
+        slices::complete(Self::decode_in_slices(request, from))
     }
 
-    async fn encode_in_slices(self, version: u8) -> Vec<u8> {
-        let out = encode_read(&self, version).await;
+    async fn encode_in_slices(self) -> Vec<u8> {
+        let out = encode_read(&self).await;
         for result in self.results {
             R::free_result(result).await;
         }
@@ -303,18 +278,17 @@ impl<R: DataRequest> Body<(ReadHeader, R)> for ReadResponse<R> {
 
     async fn decode_in_slices(
         (_, request): &(ReadHeader, R),
-        version: u8,
         from: &mut Reader<'_>,
     ) -> Result<Self, RpcError> {
-        let status = ReadStatus::decode(&(), version, from)?;
+        let status = ReadStatus::decode(&(), from)?;
         let results =
             if status.error.is_none() { read_results(request, from).await? } else { vec![] };
         Ok(Self { status, results })
     }
 }
 
-async fn encode_read<R: DataRequest>(response: &ReadResponse<R>, version: u8) -> Vec<u8> {
-    let mut out = Body::<()>::encode(&response.status, version);
+async fn encode_read<R: DataRequest>(response: &ReadResponse<R>) -> Vec<u8> {
+    let mut out = Body::<()>::encode(&response.status);
     if response.status.error.is_none() {
         write_results::<R>(&response.results, &mut out).await;
     }
@@ -332,16 +306,14 @@ pub async fn call<R: Rpc>(
     timeout: Duration,
 ) -> Result<R::Response, RpcError> {
     let to = To { lane: request.class().lane(), ..to };
-    let mut version = 0;
-    let encode = |agreed| {
-        version = agreed;
-        let body = request.encode(version);
+    let encode = || {
+        let body = request.encode();
         request.release();
         body
     };
     let body = links.call(to, R::KIND, encode, timeout).await?;
     let mut from = Reader::new(&body, DECODED_BYTES_MAX);
-    in_slices(Box::pin(R::Response::decode_in_slices(&request, version, &mut from))).await
+    in_slices(Box::pin(R::Response::decode_in_slices(&request, &mut from))).await
 }
 
 /// Passes each request of another node to the handler of its kind.
@@ -365,8 +337,7 @@ impl Dispatcher {
             let server = server.upgrade();
             spawn(async move {
                 let body = incoming.take_body();
-                let version = incoming.version;
-                let request = R::decode(&(), version, &mut Reader::new(&body, DECODED_BYTES_MAX));
+                let request = R::decode(&(), &mut Reader::new(&body, DECODED_BYTES_MAX));
                 drop(body);
 
                 let response = match (server, request) {
@@ -377,9 +348,7 @@ impl Dispatcher {
                     (None, _) => Err(RpcError::Stopping),
                 };
                 match response {
-                    Ok(response) => {
-                        incoming.respond(in_slices(response.encode_in_slices(version)).await)
-                    }
+                    Ok(response) => incoming.respond(in_slices(response.encode_in_slices()).await),
                     Err(error) => incoming.reject_with(error.cause() as u8, error.to_string()),
                 }
             });
@@ -394,6 +363,10 @@ impl Dispatcher {
         let kind = incoming.kind;
         match self.handlers.get(&kind) {
             Some(start) => start(incoming),
+            None if kind == OUTDATED_WRITE_KIND => {
+                let error = OutdatedRelease(Arc::clone(&incoming.from));
+                incoming.reject(error.to_string());
+            }
             None => incoming.reject(RpcError::UnknownKind(kind).to_string()),
         }
     }

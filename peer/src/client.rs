@@ -15,8 +15,8 @@ use m3_io::{Either, ReplyTo, oneshot, race};
 
 use crate::connection::{Connection, EndReason, reason_of};
 use crate::counts::update;
-use crate::error::HandshakeError;
-use crate::frame::{FrameError, Kind, Message};
+use crate::error::{HandshakeError, OutdatedRelease};
+use crate::frame::{FrameError, Kind, Message, VERSIONS};
 use crate::greeting::{Hello, NodeIdentity, TargetCore, Ticket, Welcome};
 use crate::incoming::Incoming;
 use crate::lanes::{LanePermit, Lanes};
@@ -94,7 +94,8 @@ impl Handshake<'_> {
         let mut unfinished = EndOnDrop { connection: &connection, is_finished: false };
         let hello = Hello {
             me: self.me.clone(),
-            versions: self.options.versions(),
+            // With version 1 an outdated server responds, and is rejected with the upgrade steps.
+            versions: 1..=*VERSIONS.end(),
             wanted: self.wanted,
             response_bytes_max: self.options.response_bytes_max as u64,
         };
@@ -148,7 +149,10 @@ impl Handshake<'_> {
             });
         }
 
-        if !self.options.versions().contains(&welcome.version) {
+        if welcome.version < *VERSIONS.start() {
+            return Err(OutdatedRelease(welcome.me.node).into());
+        }
+        if !VERSIONS.contains(&welcome.version) {
             return Err(HandshakeError::UnknownVersion(welcome.version));
         }
 
@@ -174,10 +178,6 @@ impl ClientLink {
     /// The identity of the server.
     pub(crate) fn other(&self) -> &NodeIdentity {
         &self.welcome.me
-    }
-
-    pub(crate) fn version(&self) -> u8 {
-        self.welcome.version
     }
 
     /// When the last request began, if none is in progress.

@@ -81,7 +81,17 @@ pub(crate) enum HandshakeError {
     },
     #[error("it chose version {0} of frames")]
     UnknownVersion(u8),
+    #[error(transparent)]
+    Outdated(#[from] OutdatedRelease),
 }
+
+/// The node with this id runs a release from before the previous one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "node {0} runs a release that is too old to work beside this one: upgrade all nodes through \
+     release 4205cfd, or stop all nodes and upgrade them together"
+)]
+pub struct OutdatedRelease(pub Arc<str>);
 
 /// The reason for which this end closes the connection; the other end is sent its text.
 impl From<HandshakeError> for EndReason {

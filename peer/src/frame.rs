@@ -25,9 +25,8 @@ pub const FRAME_BYTES_MAX: usize = 16 << 20;
 pub const CONTINUED: u16 = 1;
 /// The version of [`Kind::HELLO`] and [`Kind::WELCOME`], whose beginning never changes.
 pub const GREETING_VERSION: u8 = 0;
-/// The protocol versions that this release speaks. They differ only in the bodies of requests and
-/// responses.
-pub const VERSIONS: std::ops::RangeInclusive<u8> = 1..=2;
+/// The protocol versions that this release speaks.
+pub const VERSIONS: std::ops::RangeInclusive<u8> = 2..=2;
 /// The code of a rejection that has no more specific one. The server's handler defines the others.
 pub const REJECTED: u8 = 1;
 
@@ -202,7 +201,7 @@ impl Message {
         Self { time_left_ms: code.into(), ..Self::about(number, Kind::REJECTION, text.into()) }
     }
 
-    /// The code of a rejection; 0 from release 2a93945 and earlier.
+    /// The code of a rejection.
     pub(crate) fn rejection_code(&self) -> u8 {
         u8::try_from(self.time_left_ms).unwrap_or(REJECTED)
     }

@@ -28,7 +28,7 @@ mod server;
 mod tests;
 
 pub use counts::{EndCounts, LinkCounts, ListenerCounts};
-pub use error::LinkError;
+pub use error::{LinkError, OutdatedRelease};
 pub use greeting::{ClusterId, NodeIdentity};
 pub use lanes::LANES;
 pub use links::{Links, PeerInfo, To};

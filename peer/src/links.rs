@@ -60,8 +60,6 @@ pub struct PeerInfo {
     pub incarnation: u64,
     /// The number of cores in that incarnation.
     pub cores: u16,
-    /// The protocol version of the links to that incarnation.
-    pub version: u8,
     pub is_up: bool,
     /// When `is_up` last changed.
     pub since: Monotonic,
@@ -90,8 +88,8 @@ struct Node {
     shared: Rc<Shared>,
     main: Link,
     cores: RefCell<BTreeMap<u16, Rc<Link>>>,
-    /// The incarnation, the number of cores and the protocol version from the last handshake.
-    known: Cell<Option<(u64, u16, u8)>>,
+    /// The incarnation and the number of cores from the last handshake.
+    known: Cell<Option<(u64, u16)>>,
     /// Closes when the node is not wanted any more.
     wanted: Gate,
 }
@@ -209,7 +207,7 @@ impl Links {
     }
 
     /// Sends a request and waits for the response. `kind` is 16 or higher, and `encode` returns the
-    /// body for the link's protocol version. Dropping the future cancels the request, also on the
+    /// body once there is a link to the node. Dropping the future cancels the request, also on the
     /// other node.
     ///
     /// # Errors
@@ -218,7 +216,7 @@ impl Links {
         &self,
         to: To<'_>,
         kind: u8,
-        encode: impl FnOnce(u8) -> Vec<u8>,
+        encode: impl FnOnce() -> Vec<u8>,
         time_left: Duration,
     ) -> Result<Vec<u8>, LinkError> {
         debug_assert!(Kind(kind).is_request(), "kind {kind} is not one of a request");
@@ -232,7 +230,7 @@ impl Links {
             if to.incarnation.is_some_and(|wanted| wanted != incarnation) {
                 return Err(LinkError::Restarted { node: Arc::clone(&node.name), incarnation });
             }
-            let response = client.call(to.lane, Kind(kind), encode(client.version()), until).await;
+            let response = client.call(to.lane, Kind(kind), encode(), until).await;
             response.map_err(|failure| node.error(failure, time_left))
         };
 
@@ -270,9 +268,8 @@ impl Links {
             Ok(met) => met.map(|client| {
                 let incarnation = client.other().incarnation;
                 let cores = client.other().cores;
-                let version = client.version();
                 let since = node.main.since.get();
-                PeerInfo { incarnation, cores, version, is_up: true, since }
+                PeerInfo { incarnation, cores, is_up: true, since }
             }),
             Err(_) => Err(LinkError::Timeout { node: Arc::clone(&node.name), after: time_left }),
         }
@@ -353,9 +350,9 @@ impl Node {
     }
 
     fn info(&self) -> Option<PeerInfo> {
-        let (incarnation, cores, version) = self.known.get()?;
+        let (incarnation, cores) = self.known.get()?;
         let is_up = self.main.client().is_some();
-        Some(PeerInfo { incarnation, cores, version, is_up, since: self.main.since.get() })
+        Some(PeerInfo { incarnation, cores, is_up, since: self.main.since.get() })
     }
 
     fn error(&self, failure: CallError, time_left: Duration) -> LinkError {
@@ -497,7 +494,7 @@ impl Node {
             return Err(EndReason::Stopped("it is not needed any more".into()).into());
         }
 
-        self.known.set(Some((client.other().incarnation, client.other().cores, client.version())));
+        self.known.set(Some((client.other().incarnation, client.other().cores)));
         Ok((client, incoming))
     }
 }

@@ -20,8 +20,8 @@ use m3_io::{Either, Gate, race, runtime, spawn, time};
 
 use crate::connection::{Connection, EndReason};
 use crate::counts::update;
-use crate::error::HandshakeError;
-use crate::frame::{FrameError, Kind, Message};
+use crate::error::{HandshakeError, OutdatedRelease};
+use crate::frame::{FrameError, Kind, Message, VERSIONS};
 use crate::greeting::{Hello, NodeIdentity, TICKET_BYTES, TargetCore, Ticket, Welcome, common};
 use crate::incoming::Incoming;
 use crate::server::{IncomingRequest, ServerLink};
@@ -264,7 +264,10 @@ impl PeerListener {
             return Err(HandshakeError::NoSuchCore { me: me.clone(), core });
         }
 
-        let ours = self.options.versions();
+        if hello.versions.end() < VERSIONS.start() {
+            return Err(OutdatedRelease(hello.me.node).into());
+        }
+        let ours = VERSIONS;
         let theirs = hello.versions.clone();
         let Some(version) = common(&ours, &theirs) else {
             let me = Arc::clone(&me.node);

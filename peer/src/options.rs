@@ -1,9 +1,6 @@
 //! The limits of links.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
-
-use crate::frame::VERSIONS;
 
 /// The limits of links. Each side announces in the handshake what it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,14 +31,6 @@ pub struct Options {
     pub retry_min: Duration,
     /// The longest pause before a node that is down is tried again.
     pub retry_max: Duration,
-    /// The highest protocol version to offer. Tests lower it to act as an older release.
-    pub version_max: u8,
-}
-
-impl Options {
-    pub(crate) fn versions(&self) -> RangeInclusive<u8> {
-        *VERSIONS.start()..=self.version_max
-    }
 }
 
 impl Default for Options {
@@ -59,7 +48,6 @@ impl Default for Options {
             silence_max: Duration::from_secs(3),
             retry_min: Duration::from_millis(20),
             retry_max: Duration::from_secs(1),
-            version_max: *VERSIONS.end(),
         }
     }
 }

@@ -31,8 +31,6 @@ pub struct IncomingRequest {
     pub time_left: Duration,
     /// The node that sent the request.
     pub from: Arc<str>,
-    /// The protocol version of the body, and of the response.
-    pub version: u8,
     reply: ReplyHandle,
 }
 
@@ -68,7 +66,7 @@ impl IncomingRequest {
 
     /// Like [`Self::reject`], with a code that the client can act on.
     pub fn reject_with(mut self, code: u8, text: impl Into<String>) {
-        debug_assert_ne!(code, 0, "only earlier releases send no code");
+        debug_assert_ne!(code, 0, "a rejection has a cause");
         self.reply.end(Outcome::Rejection { code, text: text.into() });
     }
 
@@ -127,7 +125,6 @@ impl Drop for ReplyHandle {
 pub(crate) struct ServerLink {
     pub(crate) connection: Rc<Connection>,
     pub(crate) from: Arc<str>,
-    version: u8,
     has_lanes: bool,
     pub(crate) options: Rc<Options>,
     /// Most bytes of a response that the client takes.
@@ -161,7 +158,6 @@ impl ServerLink {
         Rc::new(Self {
             connection,
             from,
-            version: welcome.version,
             has_lanes: welcome.has_lanes,
             options,
             response_bytes_max,
@@ -245,8 +241,7 @@ impl ServerLink {
         let until = time::now().plus(time_left);
         let reply = ReplyHandle { link: Rc::clone(self), number, until, is_ended: false };
         let from = Arc::clone(&self.from);
-        let version = self.version;
-        Ok(IncomingRequest { kind: kind.0, body, time_left, from, version, reply })
+        Ok(IncomingRequest { kind: kind.0, body, time_left, from, reply })
     }
 
     /// Whether the client may have `count` requests in progress, of which the last has `bytes`.

@@ -35,7 +35,7 @@ fn concurrent_requests_get_their_own_responses() {
                 spawn_join(async move {
                     let body = vec![number as u8; length];
                     let to = To { core, ..To::node("b") };
-                    let response = links.call(to, ECHO, |_| body.clone(), LONG).await.unwrap();
+                    let response = links.call(to, ECHO, || body.clone(), LONG).await.unwrap();
                     assert!(response == body, "request {number} has another response");
                 })
             })
@@ -60,10 +60,10 @@ fn a_quick_response_overtakes_slow_ones() {
         let links = links_to(&[&peer]);
         let slow = Rc::clone(&links);
         let slow = spawn_join(async move {
-            slow.call(To::node("b"), STUCK, |_| Vec::new(), Duration::from_secs(2)).await
+            slow.call(To::node("b"), STUCK, || Vec::new(), Duration::from_secs(2)).await
         });
         peer.until(|counts| counts.in_progress == 1).await;
-        links.call(To::node("b"), ECHO, |_| b"quick".into(), LONG).await.unwrap();
+        links.call(To::node("b"), ECHO, || b"quick".into(), LONG).await.unwrap();
         assert!(!slow.is_finished());
         assert!(matches!(slow.await, Err(LinkError::Timeout { .. })));
     });
@@ -77,7 +77,7 @@ fn bodies_longer_than_a_frame_pass_both_ways() {
         let links = links_to(&[&peer]);
         // 251 is prime, so that no two parts of a body are the same.
         let body = (0..251).collect::<Vec<u8>>().repeat((20 << 20) / 251);
-        let response = links.call(To::node("b"), ECHO, |_| body.clone(), LONG).await.unwrap();
+        let response = links.call(To::node("b"), ECHO, || body.clone(), LONG).await.unwrap();
         assert!(response == body, "it was changed on the way");
     });
 }
@@ -87,19 +87,19 @@ fn a_large_response_does_not_delay_acknowledgments() {
     everywhere(|_| async {
         let peer = TestNode::start("b", Options::default());
         let links = links_to(&[&peer]);
-        links.call(To { core: Some(0), ..To::node("b") }, ECHO, |_| vec![], LONG).await.unwrap();
+        links.call(To { core: Some(0), ..To::node("b") }, ECHO, || vec![], LONG).await.unwrap();
 
         let large = Rc::clone(&links);
         let size = (128_u64 << 20).to_le_bytes().to_vec();
         let large =
             spawn_join(
-                async move { large.call(To::node("b"), SIZED, |_| size, LONG).await.unwrap() },
+                async move { large.call(To::node("b"), SIZED, || size, LONG).await.unwrap() },
             );
         peer.until(|counts| counts.held_bytes > 64 << 20).await;
 
         for _ in 0..3 {
             let to = To { core: Some(0), ..To::node("b") };
-            links.call(to, ECHO, |_| vec![1; 1000], LONG).await.unwrap();
+            links.call(to, ECHO, || vec![1; 1000], LONG).await.unwrap();
         }
 
         assert!(!large.is_finished(), "the acknowledgements waited for it");
@@ -112,7 +112,7 @@ fn canceling_a_request_ends_its_work_on_the_server() {
     everywhere(|_| async {
         let peer = TestNode::start("b", Options::default());
         let links = links_to(&[&peer]);
-        let call = links.call(To::node("b"), STUCK, |_| vec![0; 100_000], LONG);
+        let call = links.call(To::node("b"), STUCK, || vec![0; 100_000], LONG);
         let begun = peer.until(|counts| counts.in_progress == 1);
         // Dropping the request cancels it.
         assert!(matches!(m3_io::race(call, begun).await, m3_io::Either::Right(())));
@@ -130,13 +130,13 @@ fn the_timeout_is_sent_with_a_request() {
         let peer = TestNode::start("b", Options::default());
         let links = links_to(&[&peer]);
         let time = Duration::from_secs(40);
-        let response = links.call(To::node("b"), TIME_LEFT, |_| vec![], time).await.unwrap();
+        let response = links.call(To::node("b"), TIME_LEFT, || vec![], time).await.unwrap();
         let left = Duration::from_millis(u64::from_le_bytes(response.try_into().unwrap()));
         assert!(left <= time && left > Duration::from_secs(10), "{left:?}");
 
         let begun = time::now();
         let short = Duration::from_millis(300);
-        let error = links.call(To::node("b"), STUCK, |_| vec![], short).await.unwrap_err();
+        let error = links.call(To::node("b"), STUCK, || vec![], short).await.unwrap_err();
         assert!(time::now().since(begun) >= short);
         assert_eq!(error.to_string(), "node b did not respond within 0.3 s");
         assert!(!error.is_without_effect());
@@ -154,7 +154,7 @@ fn the_identity_of_a_node_is_known_once_it_was_reached() {
         assert_eq!((info.incarnation, info.cores, info.is_up), (peer.incarnation, 1, true));
         assert_eq!(links.peer("b"), Some(info));
 
-        let error = links.call(To::node("c"), ECHO, |_| vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("c"), ECHO, || vec![], LONG).await.unwrap_err();
         assert_eq!(error.to_string(), "no node has the name c");
         let error = links.meet("c", LONG).await.unwrap_err();
         assert_eq!(error.to_string(), "no node has the name c");
@@ -174,7 +174,7 @@ fn links_that_are_not_wanted_any_more_end() {
         let gone = peer.until(|counts| counts.up == 0 && counts.ended.dismissed == 1);
         timeout(harness::at_once(), gone).await.unwrap();
 
-        let error = links.call(To::node("b"), ECHO, |_| vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), ECHO, || vec![], LONG).await.unwrap_err();
         assert!(matches!(error, LinkError::Unknown { .. }));
         links.set_nodes(harness::nodes(&[&peer]));
         links.meet("b", LONG).await.unwrap();
@@ -195,13 +195,13 @@ fn a_node_that_stops_finishes_what_it_has_begun() {
         let body = vec![5; 1000];
         let requests =
             spawn_join(
-                async move { client.call(To::node("b"), harness::SLOW, |_| body, LONG).await },
+                async move { client.call(To::node("b"), harness::SLOW, || body, LONG).await },
             );
         peer.until(|counts| counts.in_progress == 1).await;
         peer.stop.close();
 
         let error = loop {
-            if let Err(error) = links.call(To::node("b"), ECHO, |_| vec![], LONG).await {
+            if let Err(error) = links.call(To::node("b"), ECHO, || vec![], LONG).await {
                 break error;
             }
         };
@@ -218,11 +218,10 @@ fn a_dropped_or_rejected_request_fails_with_the_reason() {
     everywhere(|_| async {
         let peer = TestNode::start("b", Options::default());
         let links = links_to(&[&peer]);
-        let error =
-            links.call(To::node("b"), harness::DROPPED, |_| vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), harness::DROPPED, || vec![], LONG).await.unwrap_err();
         assert!(error.to_string().contains("dropped without a response"), "{error}");
         let error =
-            links.call(To::node("b"), harness::REJECTED, |_| vec![], LONG).await.unwrap_err();
+            links.call(To::node("b"), harness::REJECTED, || vec![], LONG).await.unwrap_err();
         assert_eq!(error.to_string(), "node b rejected the request: no kind 99");
         assert_eq!(links.counts().rejected, 2);
     });
@@ -237,12 +236,12 @@ fn a_connection_is_handed_to_the_core_that_is_wanted() {
         links.set_nodes([("b".into(), cores.addr.to_string())].into());
         for core in [1, 0, 2, 1] {
             let to = To { core: Some(core), ..To::node("b") };
-            let response = links.call(to, ECHO, |_| vec![], LONG).await.unwrap();
+            let response = links.call(to, ECHO, || vec![], LONG).await.unwrap();
             assert_eq!(response, [core as u8]);
         }
 
         let to = To { core: Some(3), ..To::node("b") };
-        let error = links.call(to, ECHO, |_| vec![], LONG).await.unwrap_err();
+        let error = links.call(to, ECHO, || vec![], LONG).await.unwrap_err();
         assert!(error.to_string().contains("node b has 3 cores and no core 3"), "{error}");
         assert_eq!(cores.handed(), 2);
     });

@@ -29,24 +29,23 @@ pub(super) struct LinkProbe {
 
 impl LinkProbe {
     async fn report_of(&self, links: &Links, id: &str) -> Result<NodeReport, String> {
-        let of = |version, report: Report| NodeReport {
-            version,
+        let of = |report: Report| NodeReport {
             is_aggregator: report.is_aggregator,
             has_samples: !report.is_empty,
         };
         if *id == *self.me {
             let stopping = || RpcError::Stopping.to_string();
             let report = self.calls.upgrade().ok_or_else(stopping)?.report().await;
-            return Ok(of(*m3_peer::frame::VERSIONS.end(), report.map_err(|_| stopping())?));
+            return Ok(of(report.map_err(|_| stopping())?));
         }
 
-        let peer = links.meet(id, RESPONDS_WITHIN).await.map_err(|error| match error {
+        links.meet(id, RESPONDS_WITHIN).await.map_err(|error| match error {
             LinkError::Down { why, .. } => why.to_string(),
             error => error.to_string(),
         })?;
         let document = rpc::call(links, To::node(id), GetReport {}, RESPONDS_WITHIN).await;
         let report = document.and_then(|document| Report::decode(id, &document.bytes));
-        Ok(of(peer.version, report.map_err(|error| error.to_string())?))
+        Ok(of(report.map_err(|error| error.to_string())?))
     }
 }
 

@@ -20,8 +20,10 @@ use m3_coordinator::rpc::{
 };
 use m3_io::time::{self, Monotonic};
 use m3_io::{race, spawn};
+use m3_peer::OutdatedRelease;
 use m3_state::message::NodeMessage;
 use m3_status::others::{NodeResponse, OtherNodes};
+use m3_status::problems::Topic;
 use m3_status::status::CLOCK_OFFSET_S_MAX;
 use m3_telemetry::HeartbeatStats;
 use std::cell::RefCell;
@@ -156,7 +158,11 @@ impl Core {
         };
 
         let heartbeats = &member.heartbeats;
-        match Box::pin(self.send_heartbeat(control_plane, &others, &node, heartbeats)).await {
+        let sent = Box::pin(self.send_heartbeat(control_plane, &others, &node, heartbeats)).await;
+        let outdated = sent.as_ref().err().filter(|why| matches!(why, RpcError::Outdated(_)));
+        self.calls.noted_problems().set(Topic::Upgrade, &node, outdated.map(ToString::to_string));
+
+        match sent {
             Ok(version) => self.exchange_families(&others, &node, version, heartbeats).await,
             Err(why) => {
                 tracing::debug!(%node, %why, "a heartbeat failed");
@@ -185,6 +191,9 @@ impl Core {
             let request = HeartbeatRequest { has, is_brief: true, seen, families: None };
             let NodeResponse { result, trip, .. } = others.call(node, request).await;
             let response = result?;
+            if !response.is_supported_release {
+                return Err(OutdatedRelease(Arc::clone(node)).into());
+            }
             let checked = control_plane.check_checkpoint(response.seen, node, Some(&self.port));
             checked.await.map_err(RpcError::handler)?;
             Ok::<_, RpcError>((response, trip))
@@ -225,12 +234,8 @@ impl Core {
 
         let has_other_settings =
             differs_since.is_some_and(|since| time::now().since(since) > DIFFERS_FOR_MAX);
-        let heartbeat = Heartbeat {
-            incarnation,
-            clock: trip.reading(response.clock_ns),
-            has_other_settings,
-            takes_node_writes: response.takes_node_writes,
-        };
+        let heartbeat =
+            Heartbeat { incarnation, clock: trip.reading(response.clock_ns), has_other_settings };
 
         for core in self.port.peers() {
             // Only a core that has stopped takes no messages.
@@ -297,7 +302,7 @@ impl Core {
             checkpoint: checkpoints.and_then(super::checkpoints::Checkpoints::own),
             settings: Some(self.node.catalog().settings_digest),
             change_count: control_plane.change_count(),
-            takes_node_writes: true,
+            is_supported_release: true,
             health: self.coordinator.cluster()?.health_report(),
         })
     }

@@ -56,7 +56,7 @@ async fn send_requests(rounds: u64, bytes: usize, at_once: u64) -> Duration {
         served.expect("the listener works");
     });
     let to = To::core("b", 0, 2);
-    links.call(to, KIND, |_| Vec::new(), TIME_LEFT).await.expect("a response");
+    links.call(to, KIND, || Vec::new(), TIME_LEFT).await.expect("a response");
 
     let done = Gate::new();
     let begun = time::now();
@@ -66,7 +66,7 @@ async fn send_requests(rounds: u64, bytes: usize, at_once: u64) -> Duration {
         let pass = done.enter();
         spawn(async move {
             for _ in (first..rounds).step_by(at_once as usize) {
-                let response = links.call(to, KIND, |_| vec![7; bytes], TIME_LEFT).await;
+                let response = links.call(to, KIND, || vec![7; bytes], TIME_LEFT).await;
                 response.expect("a response");
             }
             drop(pass);

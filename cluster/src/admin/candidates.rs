@@ -13,14 +13,9 @@ use m3_metric::{Span, Timestamp};
 use super::{Admin, AdminError, Service};
 use crate::placement::{Instance, Placement};
 
-/// The first protocol version whose requests carry the epoch.
-const VERSION_MIN: u8 = 2;
-
 /// What a node says about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeReport {
-    /// The protocol version that it speaks.
-    pub version: u8,
     pub is_aggregator: bool,
     /// Whether it may have stored a sample.
     pub has_samples: bool,
@@ -79,21 +74,11 @@ enum BadCandidate {
     )]
     DownBeforeTier { id: String, endpoint: String, why: String },
     #[error(
-        "instance {id} at {endpoint} runs an older release, which cannot work with an aggregator \
-         tier (protocol version {version}, expected {VERSION_MIN}): upgrade it first"
-    )]
-    OldForTier { id: String, endpoint: String, version: u8 },
-    #[error(
         "instance {id} does not respond at {endpoint}: {why}. Before shards move for the first \
          time, every instance that stays must be up, to show that its release can move shards. \
          Start it, or replace it first"
     )]
     Down { id: String, endpoint: String, why: String },
-    #[error(
-        "instance {id} at {endpoint} runs an older release, which cannot move shards (protocol \
-         version {version}, expected {VERSION_MIN}): upgrade it first"
-    )]
-    OldRelease { id: String, endpoint: String, version: u8 },
 }
 
 impl Admin {
@@ -150,12 +135,9 @@ impl Admin {
                         AdminError::bad_request(BadCandidate::IsAggregator { id, endpoint });
                     return Err(error.with_code(ErrorCode::IsAggregator));
                 }
-                Ok(NodeReport { version: VERSION_MIN.., .. }) => {
+                Ok(_) => {
                     probed.insert(id);
                     continue;
-                }
-                Ok(NodeReport { version, .. }) => {
-                    BadCandidate::OldRelease { id, endpoint, version }
                 }
                 Err(why) if is_tier => BadCandidate::NoAggregator { id, endpoint, why },
                 Err(why) if is_new(one) => BadCandidate::Unreachable { id, endpoint, why },
@@ -177,11 +159,7 @@ impl Admin {
             let endpoint = one.endpoint.clone();
 
             match result {
-                Ok(node) if node.version >= VERSION_MIN => has_samples |= node.has_samples,
-                Ok(NodeReport { version, .. }) => {
-                    let old = BadCandidate::OldForTier { id, endpoint, version };
-                    return Err(AdminError::bad_request(old));
-                }
+                Ok(node) => has_samples |= node.has_samples,
                 // All nodes have shown their release before the first epoch.
                 Err(_) if storage.cutover_ns != 0 || id == self.host_id => has_samples = true,
                 Err(why) => {

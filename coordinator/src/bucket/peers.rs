@@ -7,7 +7,7 @@ use super::BucketManager;
 use crate::cluster::Cluster;
 use crate::cluster::peers::PeerCore;
 use crate::message::bucket::Adoption;
-use crate::replica::{FILES_VERSION_MIN, peer_of};
+use crate::replica::peer_of;
 use crate::rpc::{ListFiles, ObjectList};
 use m3_bucket::inventory::{Inventory, ObjectState, Offer};
 use m3_bucket::job::Job;
@@ -99,21 +99,15 @@ impl BucketManager {
     ) -> Result<Option<Rc<ObjectList>>, BucketError> {
         let id = &peer.node.id;
         let known = self.peers.borrow().lists.get(id).cloned().flatten();
-        let version = cluster.links.peer(id).map(|peer| peer.version);
-        let listed = match version.filter(|_| peer.node.cores > 0) {
-            None => return Err(BucketError::Peer(format!("node {id} is down").into())),
-            Some(..FILES_VERSION_MIN) => None,
-            Some(_) => {
-                let first = PeerCore {
-                    part: ShardRange::of_core(CoreId::FIRST, peer.node.cores),
-                    ..peer.clone()
-                };
-                let request =
-                    ListFiles { objects_unless: Some(known.as_ref().map_or(0, |of| of.digest)) };
-                let response = cluster.call_core(&first, request, TIMEOUT).await;
-                response.map_err(|error| BucketError::Peer(error.into()))?.objects
-            }
-        };
+        if cluster.links.peer(id).is_none() || peer.node.cores == 0 {
+            return Err(BucketError::Peer(format!("node {id} is down").into()));
+        }
+
+        let first =
+            PeerCore { part: ShardRange::of_core(CoreId::FIRST, peer.node.cores), ..peer.clone() };
+        let request = ListFiles { objects_unless: Some(known.as_ref().map_or(0, |of| of.digest)) };
+        let response = cluster.call_core(&first, request, TIMEOUT).await;
+        let listed = response.map_err(|error| BucketError::Peer(error.into()))?.objects;
 
         let mut peers = self.peers.borrow_mut();
         let list = listed.map(|list| match known.filter(|known| known.digest == list.digest) {

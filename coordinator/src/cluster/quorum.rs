@@ -55,8 +55,6 @@ pub struct Heartbeat {
     pub clock: ClockReading,
     /// Whether its namespaces or rules have differed from this node's for some time.
     pub has_other_settings: bool,
-    /// Whether it takes one request for all its cores. Release 2a93945 needs one for each.
-    pub takes_node_writes: bool,
 }
 
 /// The retries of one request.
@@ -211,20 +209,15 @@ impl Cluster {
         }
     }
 
-    /// As in the node's last [`Heartbeat`].
-    pub(crate) fn takes_node_writes(&self, node: &str) -> bool {
-        self.heartbeats.borrow().get(node).is_some_and(|last| last.takes_node_writes)
+    /// The link for writes to another node.
+    pub(crate) fn write_link<'a>(&self, node: &'a Member) -> To<'a> {
+        To::core(&node.id, self.receiving_core(node.cores).0, node.incarnation)
     }
 
-    /// The link for a write to a core of another node.
-    pub(crate) fn write_link<'a>(&self, node: &'a Member, core: CoreId) -> To<'a> {
-        To::core(&node.id, self.receiving_core(&node.id, node.cores, core).0, node.incarnation)
-    }
-
-    /// Which of a node's `cores` gets this core's writes for `core`. This core has one link for all
-    /// cores of a node that hands writes on, and this node's cores use different ones.
-    pub fn receiving_core(&self, node: &str, cores: u16, core: CoreId) -> CoreId {
-        if self.takes_node_writes(node) { CoreId(self.port.core().0 % cores) } else { core }
+    /// Which of a node's `cores` gets this core's writes and hands them on. The cores of this node
+    /// use different ones.
+    pub fn receiving_core(&self, cores: u16) -> CoreId {
+        CoreId(self.port.core().0 % cores)
     }
 
     pub(crate) fn is_usable(&self, node: &str) -> bool {
@@ -319,9 +312,9 @@ impl Cluster {
     }
 
     /// Rejects a request of a node with other namespaces or rules: this replica would drop or hide
-    /// samples that the other takes for stored. Earlier releases send no digest.
+    /// samples that the other takes for stored.
     pub(crate) fn check_settings(&self, theirs: Option<u32>) -> Result<(), OtherSettings> {
-        let is_same = theirs.is_none() || theirs == self.settings();
+        let is_same = theirs == self.settings();
         is_same.then_some(()).ok_or_else(|| OtherSettings { node: Arc::clone(&self.me.id) })
     }
 }

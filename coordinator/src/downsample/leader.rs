@@ -30,9 +30,6 @@ const PARTS_AT_ONCE: usize = 1 << 17;
 const BACKOFF_PER_FAILURE: u32 = 8;
 const BACKOFF_MAX: u32 = 6 * BACKOFF_PER_FAILURE;
 
-/// The first protocol version with [`Lookback::Both`].
-const BOTH_VERSION_MIN: u8 = 2;
-
 impl ToOwner for SumWindows {
     fn into_message(request: CoreRequest<Self>) -> Message {
         WindowsMessage::Sum(request).into()
@@ -208,7 +205,7 @@ impl<'a> Leader<'a> {
             }
         }
 
-        let shares = self.sum(&window_job, &[self.first_look(), Lookback::Far], stamp_ms).await?;
+        let shares = self.sum(&window_job, &[Lookback::Both, Lookback::Far], stamp_ms).await?;
         let combined = self.combine(shares, &window_job, stamp_ms).await;
         if window_job.is_recompute && !matches!(combined, Err(WindowsError::Superseded)) {
             self.evaluator.statuses.note_recomputation(combined.is_ok());
@@ -255,15 +252,6 @@ impl<'a> Leader<'a> {
         }
 
         Ok(shares)
-    }
-
-    /// Nodes of the first release know only `Near`, and do not wait for their journals.
-    fn first_look(&self) -> Lookback {
-        let knows_both = |node: &Arc<str>| {
-            let peer = self.evaluator.cluster.get().and_then(|cluster| cluster.links.peer(node));
-            *node == self.turn.poll.me || peer.is_some_and(|peer| peer.version >= BOTH_VERSION_MIN)
-        };
-        if self.turn.poll.nodes.keys().all(knows_both) { Lookback::Both } else { Lookback::Near }
     }
 
     /// Has each core combine and store some of the rollups.

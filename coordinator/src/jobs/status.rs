@@ -25,8 +25,7 @@ const HUNG_CHECKED_EVERY: Duration = Duration::from_secs(2);
 /// What a failed job adds to a rank: more than any standing does, so a failing leader hands over.
 const RANK_PER_FAILURE: u32 = 4;
 
-/// A node's place in the leader election, and with that its rank while no job has failed. Nodes of
-/// release 07baa8a hold no election, and have the rank of the leader.
+/// A node's place in the leader election, and with that its rank while no job has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u32)]
 pub enum Standing {

@@ -19,9 +19,6 @@ use m3_shard::ShardRange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Nodes with an earlier protocol version may not know the request for their late windows.
-const LATE_WINDOWS_VERSION_MIN: u8 = 2;
-
 impl Replica {
     /// Has all cores of the node pull from all other owners, and sync what they got. Returns
     /// whether that has surely restored all of `scope`.
@@ -131,10 +128,7 @@ impl Replica {
         }
         // A job recomputes the series of all cores, whichever core has recorded it.
         if backlog.is_everything && cluster.port.core() == CoreId::FIRST {
-            let exports = |node: &&Arc<str>| {
-                cluster.links.peer(node).is_none_or(|peer| peer.version >= LATE_WINDOWS_VERSION_MIN)
-            };
-            let sources = owners.iter().map(|(node, _)| &node.id).filter(exports).collect();
+            let sources = owners.iter().map(|(node, _)| &node.id).collect();
             self.import_late(sources).await?;
         }
 

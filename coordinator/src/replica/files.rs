@@ -28,8 +28,6 @@ use std::sync::Arc;
 const PIECES_IN_FLIGHT: usize = 8;
 /// The most groups that a core fetches at a time, each from another peer.
 const GROUPS_AT_ONCE: usize = 4;
-/// The first protocol version with requests for files.
-pub(crate) const VERSION_MIN: u8 = 2;
 
 /// A core's transfers of block files.
 pub(super) struct Fetches {
@@ -92,12 +90,9 @@ impl Replica {
         };
         let mut plan = Vec::new();
         for (at, from) in peers.iter().enumerate() {
-            let version = self.cluster.links.peer(&from.node.id).map(|peer| peer.version);
-            if version >= Some(VERSION_MIN) {
-                self.cluster.take_deletions(&from.node.id).await?;
-                let groups = self.list_groups(from).await?;
-                plan.extend(self.plan_groups(from, &peers[..at], groups));
-            }
+            self.cluster.take_deletions(&from.node.id).await?;
+            let groups = self.list_groups(from).await?;
+            plan.extend(self.plan_groups(from, &peers[..at], groups));
         }
 
         for planned in plan {

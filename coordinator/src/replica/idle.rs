@@ -49,9 +49,7 @@ impl Replica {
     async fn other_journal_states(&self) -> Option<Vec<JournalState>> {
         let layout = self.cluster.layout().filter(|layout| layout.topology.is_replicated())?;
         let others = || layout.members.iter().filter(|member| !member.is_local);
-        // Release 2a93945 knows neither request.
-        let can_respond = |id| self.cluster.is_up(id) && self.cluster.takes_node_writes(id);
-        if !others().all(|member| can_respond(&member.id)) {
+        if !others().all(|member| self.cluster.is_up(&member.id)) {
             return None;
         }
 

@@ -13,11 +13,10 @@ use crate::message::windows::WindowsMessage;
 use crate::message::{DeleteJob, Message, StaleOrdinals};
 use crate::read::{Reader, Sharded};
 use crate::rpc::{
-    AdmitSeries, CleanTombstones, CoreShare, DeleteSeries, Dispatcher, Empty, ForgetOrdinals,
-    GetChanges, GetJournalState, GetLateWindows, GetTargetStatus, GetWindowStatus, LastChanges,
-    LateSampleSets, LateWindows, ListDeletions, NodeWrite, NodeWriteAcks, ProbeTarget, ReadDigest,
-    ReadError, ReadHeader, ReadResponse, ReadStatus, Recompute, RpcError, SeriesAdmitted, WriteAck,
-    WriteHeader,
+    AdmitSeries, CleanTombstones, DeleteSeries, Dispatcher, Empty, ForgetOrdinals, GetChanges,
+    GetJournalState, GetLateWindows, GetTargetStatus, GetWindowStatus, LastChanges, LateSampleSets,
+    LateWindows, ListDeletions, NodeWrite, NodeWriteAcks, ProbeTarget, ReadDigest, ReadError,
+    ReadHeader, ReadResponse, ReadStatus, Recompute, RpcError, SeriesAdmitted,
 };
 use crate::tenants::reads::RequestTenants;
 use m3_dbnode::forward::BacklogRequest;
@@ -26,7 +25,6 @@ use m3_dbnode::request::{
     Request, SearchLabels, SumWindows,
 };
 use m3_dbnode::tenant::QueryOwner;
-use m3_dbnode::wire::StoreSamples;
 use m3_io::{CoreId, Either, race, time};
 use m3_metric::wire::WireError;
 use m3_peer::IncomingRequest;
@@ -39,7 +37,6 @@ impl Replica {
         rpcs.on(self, async |this, NodeWrite { shares }, _| {
             Ok(NodeWriteAcks { acks: this.writer.store_for_peer(shares).await? })
         });
-        rpcs.on(self, Self::write_to_core);
         rpcs.on(self, async |this, request: AdmitSeries, _| {
             let port = &this.cluster.port;
             let core = request.core.map_or(Ok(port.core()), core_id)?;
@@ -117,17 +114,6 @@ impl Replica {
 
     pub(super) async fn admit_series(&self, request: AdmitSeries) -> SeriesAdmitted {
         SeriesAdmitted { admissions: self.node.admit(request.namespace, &request.series).await }
-    }
-
-    /// Stores samples of series that this core owns, for a node of release 2a93945 or earlier.
-    async fn write_to_core(
-        self: Rc<Self>,
-        (header, samples): (WriteHeader, StoreSamples),
-        _: &IncomingRequest,
-    ) -> Result<WriteAck, RpcError> {
-        let share = CoreShare { core: self.cluster.port.core().0.into(), header, samples };
-        let acks = self.writer.store_for_peer(vec![share]).await?;
-        Ok(acks.into_iter().next().expect("every share has an acknowledgment"))
     }
 
     /// Serves a read of some shards, as their primary.

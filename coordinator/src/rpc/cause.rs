@@ -1,19 +1,15 @@
 //! The cause of a replica's failure, as far as its coordinator acts on it.
 //!
-//! It travels beside the text of the error, which is only for people. Release 2a93945 and earlier
-//! ones send the text alone, and only then is that inspected.
+//! It travels beside the text of the error, which is only for people.
 
 use m3_metric::wire::{Reader, Wire, WireError};
 use m3_peer::frame::REJECTED;
-
-/// How earlier releases recognize [`Cause::StalePlacement`], and how theirs is recognized.
-pub(super) const STALE_PLACEMENT: &str = "stale placement";
 
 /// Why a replica has failed a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Cause {
-    /// Nothing has failed, or the replica's release states no causes.
+    /// Nothing has failed.
     #[default]
     Unstated = 0,
     Other = REJECTED,
@@ -44,14 +40,6 @@ impl Cause {
     pub(crate) const fn stale_if(is_stale: bool) -> Self {
         if is_stale { Self::StalePlacement } else { Self::Other }
     }
-
-    /// The cause of a failure that has arrived with this one and `text`.
-    pub(crate) fn received_with(self, text: &str) -> Self {
-        match self {
-            Self::Unstated => Self::stale_if(text.contains(STALE_PLACEMENT)),
-            stated => stated,
-        }
-    }
 }
 
 /// Only for the field of a message, which is left out if it is empty.
@@ -76,7 +64,7 @@ mod tests {
     const STALE_TEXT: &str = "stale placement: node a has another one";
 
     #[test]
-    fn the_text_of_a_rejection_counts_only_if_it_has_no_code() {
+    fn the_code_of_a_rejection_counts_and_not_its_text() {
         let cause = |code, text: &str| {
             let text = text.to_owned();
             RpcError::Link(LinkError::Rejected { node: "a".into(), code, text }).cause()
@@ -85,8 +73,6 @@ mod tests {
         assert_eq!(cause(2, "in other words"), Cause::StalePlacement);
         assert_eq!(cause(REJECTED, STALE_TEXT), Cause::Other);
         assert_eq!(cause(200, STALE_TEXT), Cause::Other);
-        assert_eq!(cause(0, STALE_TEXT), Cause::StalePlacement);
-        assert_eq!(cause(0, "the disk is full"), Cause::Other);
     }
 
     #[test]

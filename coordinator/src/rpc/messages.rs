@@ -416,9 +416,8 @@ messages! {
         settings: Option<u32> = 6,
         /// How many changes the node's copy of etcd includes.
         change_count: Option<u64> = 7,
-        /// Whether the node knows [`NodeWrite`], and the `core` of [`AdmitSeries`] and of StatsD
-        /// requests.
-        takes_node_writes: bool = 8,
+        /// Set by release 4205cfd and later ones. A node without it is rejected.
+        is_supported_release: bool = 8,
         health: HealthReport = 9,
     }
 
@@ -483,8 +482,7 @@ impl ReadStatus {
         match self.error {
             None => Ok(self.changes),
             Some(ReadError::Node { node, why, .. }) => {
-                let cause = self.cause.received_with(&why);
-                Err(ReadError::Node { node, why, cause })
+                Err(ReadError::Node { node, why, cause: self.cause })
             }
             Some(error) => Err(error),
         }
@@ -502,8 +500,7 @@ impl WriteAck {
     /// The result of an acknowledgment that another node has sent.
     pub(crate) fn into_result(self) -> Option<WriteResponse> {
         let result = self.result?;
-        let why = result.counts.retryable.last.as_deref().unwrap_or_default();
-        let has_stale_placement = self.cause.received_with(why) == Cause::StalePlacement;
+        let has_stale_placement = self.cause == Cause::StalePlacement;
         Some(WriteResponse { has_stale_placement, ..result })
     }
 }

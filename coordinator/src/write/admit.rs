@@ -3,7 +3,7 @@
 //! If each replica decided for itself, equal batch ids would no longer prove equal samples. So the
 //! coordinator asks the owners about the series that it does not know, and sends each series to all
 //! replicas or to none. A series passes if a replica has it, or if most have room for it. Replicas
-//! that do not respond, such as those of earlier releases, have no vote.
+//! that do not respond have no vote.
 
 use super::Writer;
 use super::router::Split;
@@ -166,7 +166,7 @@ impl Writer {
                 let message = |reply| Message::Replica(ReplicaMessage::Admit(request, reply));
                 writer.port.call(core, message).await.ok()
             } else {
-                let peer = cluster.write_link(&member, core);
+                let peer = cluster.write_link(&member);
                 rpc::call(&cluster.links, peer, request, cluster.levels().write_timeout).await.ok()
             };
             let admissions = match response.map(|response| response.admissions) {

@@ -10,11 +10,11 @@ use super::router::{Share, Split, Unresolved};
 use super::{Routed, STOPPING, Writer};
 use crate::cluster::Cluster;
 use crate::cluster::layout::{Layout, Member};
-use crate::rpc::{self, Cause, CoreShare, NodeWrite, RpcError, WriteAck, WriteHeader};
+use crate::rpc::{self, Cause, CoreShare, NodeWrite, NodeWriteAcks, WriteHeader};
 use m3_cluster::topology::{Acks, Verdict, WriteLevel};
 use m3_dbnode::request::{Destination, Origin, WriteJob, WriteResponse};
 use m3_dbnode::wire::StoreSamples;
-use m3_io::{CoreId, Either, Gate, all_settled, oneshot, race, spawn, spawn_join, time};
+use m3_io::{Either, Gate, all_settled, oneshot, race, spawn, spawn_join, time};
 use m3_metric::Sample;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -247,8 +247,7 @@ impl Writer {
         total
     }
 
-    /// Sends a peer its shares: in one request, unless they are large or the peer needs one for
-    /// each core.
+    /// Sends a peer its shares: in one request, unless they are large.
     async fn write_remote(
         self: &Rc<Self>,
         cluster: &Rc<Cluster>,
@@ -256,7 +255,7 @@ impl Writer {
     ) -> WriteResponse {
         let samples: usize = write.shares.iter().map(|(_, share, _)| share.samples.len()).sum();
         let is_small = samples * size_of::<Sample>() + write.buffer.len() <= REQUEST_BYTES_MAX;
-        if is_small && cluster.takes_node_writes(&write.member().id) {
+        if is_small {
             return self.write_request(cluster, write).await;
         }
 
@@ -313,14 +312,17 @@ impl Writer {
         }
         drop(buffer);
 
-        let acks = match call_replica(cluster, &member, request).await {
-            Ok(acks) if acks.len() == sent.len() => acks,
-            Ok(_) => return failure("its response does not have all shares"),
-            Err(error) => {
-                let has_stale_placement = error.cause() == Cause::StalePlacement;
-                return WriteResponse { has_stale_placement, ..failure(error.to_string()) };
-            }
-        };
+        let link = cluster.write_link(&member);
+        let request = NodeWrite { shares: request };
+        let acks =
+            match rpc::call(&cluster.links, link, request, cluster.levels().write_timeout).await {
+                Ok(NodeWriteAcks { acks }) if acks.len() == sent.len() => acks,
+                Ok(_) => return failure("its response does not have all shares"),
+                Err(error) => {
+                    let has_stale_placement = error.cause() == Cause::StalePlacement;
+                    return WriteResponse { has_stale_placement, ..failure(error.to_string()) };
+                }
+            };
 
         let mut total = WriteResponse::default();
         for ((slot, unresolved, _epoch), ack) in sent.into_iter().zip(acks) {
@@ -359,23 +361,6 @@ impl Writer {
             router.learn(layout, slot, unresolved, &response.learned);
         }
     }
-}
-
-/// Sends a replica one request with `shares`, which must be one if it takes no [`NodeWrite`].
-async fn call_replica(
-    cluster: &Cluster,
-    member: &Member,
-    mut shares: Vec<CoreShare>,
-) -> Result<Vec<WriteAck>, RpcError> {
-    let timeout = cluster.levels().write_timeout;
-    let to = cluster.write_link(member, CoreId(shares[0].core as u16));
-    if cluster.takes_node_writes(&member.id) {
-        return Ok(rpc::call(&cluster.links, to, NodeWrite { shares }, timeout).await?.acks);
-    }
-
-    assert_eq!(shares.len(), 1, "the node takes a request for each share");
-    let CoreShare { header, samples, .. } = shares.swap_remove(0);
-    Ok(vec![rpc::call(&cluster.links, to, (header, samples), timeout).await?])
 }
 
 /// Groups the shares by member. `headers` has one for each slot, or none at all.

@@ -55,7 +55,6 @@ pub(crate) struct Node {
     name: &'static str,
     core: Core,
     addr: SocketAddr,
-    options: Cell<Options>,
     process: RefCell<Option<Process>>,
 }
 
@@ -145,13 +144,7 @@ impl Nodes {
         for name in NAMES {
             let core = Core::start(SHARDS, 0, &catalog).await;
             let addr = SocketAddr::from(([127, 0, 0, 1], m3_testing::own_port()));
-            nodes.push(Node {
-                name,
-                core,
-                addr,
-                options: Cell::default(),
-                process: RefCell::default(),
-            });
+            nodes.push(Node { name, core, addr, process: RefCell::default() });
         }
 
         let nodes = Self { nodes, topology, incarnations: Cell::new(1) };
@@ -193,7 +186,7 @@ impl Nodes {
         let node = self.node(name);
         let incarnation = self.incarnations.replace(self.incarnations.get() + 1);
         let me = NodeIdentity { cluster: "c".into(), node: name.into(), incarnation, cores: 1 };
-        let links = Links::new(me.clone(), node.options.get());
+        let links = Links::new(me.clone(), Options::default());
         let port: Rc<Port<Message>> = Rc::new(mesh(1, 64).remove(0));
         let shares = mesh(1, 64).remove(0);
         let shared = Arc::new(shared());
@@ -219,7 +212,7 @@ impl Nodes {
         let rpcs = coordinator.dispatcher();
         let peer_listener = PeerListener::new(
             me,
-            node.options.get(),
+            Options::default(),
             move |request| rpcs.dispatch(request),
             |_, _| panic!("it has one core"),
         );
@@ -265,7 +258,6 @@ impl Nodes {
                         incarnation: peer.incarnation,
                         clock,
                         has_other_settings: false,
-                        takes_node_writes: peer.version > 1,
                     };
                     cluster.set_heartbeat(&Arc::from(*name), heartbeat);
                 }
@@ -290,12 +282,9 @@ impl Nodes {
         process.ended.closed().await;
     }
 
-    /// Restarts a node as a release whose highest protocol version is `version_max`.
-    pub(crate) async fn restart_speaking(&self, name: &str, version_max: u8) {
-        self.kill(name).await;
-        self.settle().await;
-        self.node(name).options.set(Options { version_max, ..Options::default() });
-        self.restart(name).await;
+    /// The links of a running node.
+    pub(crate) fn links(&self, name: &str) -> Rc<Links> {
+        Rc::clone(&self.node(name).process.borrow().as_ref().expect("it runs").links)
     }
 
     /// Starts a node again, and waits until all know it.

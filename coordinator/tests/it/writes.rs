@@ -191,22 +191,15 @@ fn a_coordinator_with_another_placement_is_rejected() {
 }
 
 #[test]
-fn nodes_of_different_protocol_versions_work_together() {
+fn the_write_of_an_outdated_release_is_rejected_with_the_upgrade_steps() {
     run(async {
         let nodes = Nodes::start(3).await;
-        let now_ms = now_ms();
+        let links = nodes.links("a");
+        let sent =
+            links.call(m3_peer::To::node("b"), 21, Vec::new, std::time::Duration::from_secs(60));
 
-        // A rolling downgrade, then a rolling upgrade.
-        let steps = [1, 2].into_iter().flat_map(|version| NAMES.map(|name| (name, version)));
-        for (step, (name, version)) in (1..).zip(steps) {
-            nodes.restart_speaking(name, version).await;
-            for through in NAMES {
-                let point = (now_ms - 60_000 + i64::from(step), f64::from(step));
-                assert_eq!(nodes.write(through, 0..100, point).await.accepted, 100);
-                let at = (now_ms, ReadLevel::All);
-                let (sum, _) = nodes.query(through, "sum(up)", at).await.unwrap();
-                assert_eq!(sum, format!(" {}", 100 * step));
-            }
-        }
+        let text = sent.await.unwrap_err().to_string();
+        assert!(text.contains("node a runs a release that is too old"), "{text}");
+        assert!(text.contains("through release 4205cfd, or stop all nodes"), "{text}");
     });
 }

@@ -38,7 +38,7 @@ fn a_link_survives_a_slow_handshake() {
         let links = links_at(proxy.addr);
         time::sleep(Options::default().ping_every + Duration::from_millis(200)).await;
         proxy.faults.is_stalled.set(false);
-        links.call(To::node("b"), SLOW, |_| vec![], SOON).await.unwrap();
+        links.call(To::node("b"), SLOW, || vec![], SOON).await.unwrap();
     });
 }
 
@@ -53,14 +53,14 @@ fn a_node_that_dies_during_a_response_fails_it_at_once() {
 
         let size = (4_u64 << 20).to_le_bytes().to_vec();
         let begun = time::now();
-        let error = links.call(To::node("b"), SIZED, |_| size, LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), SIZED, || size, LONG).await.unwrap_err();
         assert!(matches!(error, LinkError::Lost { .. }), "{error}");
         assert!(!error.is_without_effect());
         assert!(time::now().since(begun) < LONG / 2, "it was waited for");
 
         // The node is there, so the next request finds it.
         until(|| links.peer("b").is_some_and(|info| info.is_up)).await;
-        links.call(To::node("b"), ECHO, |_| vec![], SOON).await.unwrap();
+        links.call(To::node("b"), ECHO, || vec![], SOON).await.unwrap();
     });
 }
 
@@ -73,13 +73,13 @@ fn a_node_that_is_down_is_not_waited_for_and_returns_as_a_new_incarnation() {
         let links = links_to(&[&peer]);
         let first = links.meet("b", SOON).await.unwrap();
         let ordinals = To::core("b", 0, first.incarnation);
-        links.call(ordinals, ECHO, |_| vec![], SOON).await.unwrap();
+        links.call(ordinals, ECHO, || vec![], SOON).await.unwrap();
         peer.end().await;
         until(|| links.peer("b").is_some_and(|info| !info.is_up)).await;
         time::sleep(Duration::from_millis(300)).await;
 
         let begun = time::now();
-        let error = links.call(ordinals, ECHO, |_| vec![], LONG).await.unwrap_err();
+        let error = links.call(ordinals, ECHO, || vec![], LONG).await.unwrap_err();
         assert!(time::now().since(begun) < at_once(), "it was waited for");
 
         let LinkError::Down { since, down_for, .. } = &error else { panic!("{error}") };
@@ -98,9 +98,9 @@ fn a_node_that_is_down_is_not_waited_for_and_returns_as_a_new_incarnation() {
 
         let second = links.peer("b").unwrap();
         assert_eq!((second.incarnation, second.cores), (8, 2));
-        let error = links.call(ordinals, ECHO, |_| vec![], SOON).await.unwrap_err();
+        let error = links.call(ordinals, ECHO, || vec![], SOON).await.unwrap_err();
         assert_eq!(error.to_string(), "node b has been restarted");
-        links.call(To::core("b", 0, 8), ECHO, |_| vec![], SOON).await.unwrap();
+        links.call(To::core("b", 0, 8), ECHO, || vec![], SOON).await.unwrap();
         drop(peer);
     });
 }
@@ -112,14 +112,14 @@ fn nodes_that_are_not_the_ones_that_were_meant_are_named() {
         let any = "127.0.0.1:0".parse().unwrap();
         let foreign = TestNode::start_at(any, other, "b", Options::default());
         let error =
-            links_to(&[&foreign]).call(To::node("b"), ECHO, |_| vec![], SOON).await.unwrap_err();
+            links_to(&[&foreign]).call(To::node("b"), ECHO, || vec![], SOON).await.unwrap_err();
         let text = "node a belongs to cluster c1, node b to cluster c2";
         assert!(error.to_string().ends_with(text), "{error}");
         assert!(foreign.server.counts().handshake_failures >= 1);
 
         let wrong = TestNode::start("x", Options::default());
         let error =
-            links_at(wrong.addr).call(To::node("b"), ECHO, |_| vec![], SOON).await.unwrap_err();
+            links_at(wrong.addr).call(To::node("b"), ECHO, || vec![], SOON).await.unwrap_err();
         let text = "the node at that address has the id x, not b";
         assert!(error.to_string().ends_with(text), "{error}");
     });
@@ -148,21 +148,26 @@ fn a_release_without_a_common_version_gets_upgrade_advice() {
     everywhere(|_| async {
         let peer = TestNode::start("b", Options::default());
         let wanted = TargetCore::Any(0);
-        let later = Hello { me: me("z", 5), versions: 7..=8, wanted, response_bytes_max: 1 };
-        let mut outgoing = Outgoing::new();
-        outgoing.push(Message::about(0, Kind::HELLO, later.encode()));
+        for (versions, advice) in [
+            (7..=8, "node z versions 7 to 8: upgrade one release at a time"),
+            (1..=1, "upgrade all nodes through release 4205cfd, or stop all nodes"),
+        ] {
+            let hello = Hello { me: me("z", 5), versions, wanted, response_bytes_max: 1 };
+            let mut outgoing = Outgoing::new();
+            outgoing.push(Message::about(0, Kind::HELLO, hello.encode()));
 
-        let mut first = Ticket(wanted).encode().to_vec();
-        outgoing.fill(&mut first);
-        let reply = timeout(SOON, knock(peer.addr, first)).await.unwrap().unwrap();
-        assert_eq!(reply.kind, Kind::BYE);
-        let text = String::from_utf8(reply.body).unwrap();
-        assert!(text.contains("node z versions 7 to 8: upgrade one release at a time"), "{text}");
+            let mut first = Ticket(wanted).encode().to_vec();
+            outgoing.fill(&mut first);
+            let reply = timeout(SOON, knock(peer.addr, first)).await.unwrap().unwrap();
+            assert_eq!(reply.kind, Kind::BYE);
+            let text = String::from_utf8(reply.body).unwrap();
+            assert!(text.contains(advice), "{text}");
+        }
 
         // A browser is no node.
         let request = b"GET / HTTP/1.1\r\n\r\n".to_vec();
         assert_eq!(timeout(SOON, knock(peer.addr, request)).await.unwrap(), None);
-        assert_eq!(peer.server.counts().handshake_failures, 2);
+        assert_eq!(peer.server.counts().handshake_failures, 3);
     });
 }
 
@@ -178,7 +183,7 @@ fn bits_that_are_flipped_on_the_way_are_noticed() {
             until(|| links.peer("b").is_some_and(|info| info.is_up)).await;
             proxy.faults.flip_after.set(Some(random.below(50_000_usize)));
             let body = vec![round; 50_000];
-            let error = links.call(To::node("b"), ECHO, |_| body, LONG).await.unwrap_err();
+            let error = links.call(To::node("b"), ECHO, || body, LONG).await.unwrap_err();
             assert!(matches!(error, LinkError::Lost { .. }), "{error}");
             assert_eq!(links.counts().ended.broken, u64::from(round), "{error}");
         }
@@ -201,14 +206,14 @@ fn a_node_that_stalls_is_down_after_three_seconds() {
         proxy.faults.is_stalled.set(true);
 
         let begun = time::now();
-        let error = links.call(To::node("b"), STUCK, |_| vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), STUCK, || vec![], LONG).await.unwrap_err();
         let took = time::now().since(begun);
         assert!(took > Duration::from_secs(1) && took < Duration::from_secs(20), "{took:?}");
         assert!(error.to_string().contains("nothing came from it for 3."), "{error}");
         assert_eq!(links.counts().ended.silent, 1);
 
         let begun = time::now();
-        let error = links.call(To::node("b"), ECHO, |_| vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), ECHO, || vec![], LONG).await.unwrap_err();
         assert!(matches!(error, LinkError::Down { .. }), "{error}");
         assert!(time::now().since(begun) < at_once(), "it was waited for");
 
@@ -227,7 +232,7 @@ fn a_silent_port_does_not_block_the_client() {
         let listener = TcpListener::bind(any, net::Options::default()).unwrap();
         let links = links_at(listener.local_addr());
         let held = spawn_join(async move { listener.accept().await.unwrap() });
-        let error = links.call(To::node("b"), ECHO, |_| vec![], SOON).await.unwrap_err();
+        let error = links.call(To::node("b"), ECHO, || vec![], SOON).await.unwrap_err();
         assert!(error.to_string().contains("did not respond within 2.0 s"), "{error}");
         drop(held.await);
     });

@@ -22,7 +22,7 @@ fn requests_above_the_limits_wait() {
                 .map(|_| {
                     let links = Rc::clone(&links);
                     let body = vec![1; bytes];
-                    spawn_join(async move { links.call(To::node("b"), SLOW, |_| body, LONG).await })
+                    spawn_join(async move { links.call(To::node("b"), SLOW, || body, LONG).await })
                 })
                 .collect();
             peer.until(|counts| counts.in_progress == at_once).await;
@@ -54,11 +54,11 @@ fn full_lanes_delay_no_other_lane() {
             for lane in (1..LANES).flat_map(|lane| [lane; 3]) {
                 let links = Rc::clone(&links);
                 let to = To { lane, ..To::node("b") };
-                spawn_join(async move { links.call(to, STUCK, |_| vec![1; bytes], LONG).await });
+                spawn_join(async move { links.call(to, STUCK, || vec![1; bytes], LONG).await });
             }
             peer.until(|counts| counts.in_progress == at_once * (LANES - 1)).await;
 
-            let echo = links.call(To::node("b"), ECHO, |_| vec![7; bytes], LONG).await;
+            let echo = links.call(To::node("b"), ECHO, || vec![7; bytes], LONG).await;
             assert_eq!(echo, Ok(vec![7; bytes]));
             links.set_nodes([].into());
         }
@@ -74,7 +74,7 @@ fn a_waiting_request_fails_when_the_link_ends() {
         let links = links_to(&[&peer]);
         let call = |kind| {
             let links = Rc::clone(&links);
-            spawn_join(async move { links.call(To::node("b"), kind, |_| vec![], LONG).await })
+            spawn_join(async move { links.call(To::node("b"), kind, || vec![], LONG).await })
         };
         let first = call(STUCK);
         peer.until(|counts| counts.in_progress == 1).await;
@@ -94,16 +94,16 @@ fn bodies_over_a_limit_are_rejected_with_the_limit() {
         let small = Options { request_bytes_max: 1000, ..Options::default() };
         let peer = TestNode::start("b", small);
         let links = links_to(&[&peer]);
-        let error = links.call(To::node("b"), ECHO, |_| vec![0; 1001], LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), ECHO, || vec![0; 1001], LONG).await.unwrap_err();
         assert_eq!(
             error.to_string(),
             "a request of 1001 bytes is more than the 1000 that node b accepts"
         );
 
         let size = (300_u64 << 20).to_le_bytes().to_vec();
-        let error = links.call(To::node("b"), SIZED, |_| size, LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), SIZED, || size, LONG).await.unwrap_err();
         assert!(error.to_string().contains("the response has 314572800 bytes"), "{error}");
-        links.call(To::node("b"), ECHO, |_| vec![0; 1000], LONG).await.unwrap();
+        links.call(To::node("b"), ECHO, || vec![0; 1000], LONG).await.unwrap();
         until(|| links.counts().in_progress == 0).await;
     });
 }

@@ -39,7 +39,7 @@ fn links_with_tls_carry_the_same_requests() {
             both(&peer, &links, &theirs, &ours);
             for length in [0, 1000, 3 << 20] {
                 let to = To { core: Some(0), ..To::node("b") };
-                let response = links.call(to, ECHO, |_| vec![9; length], LONG).await.unwrap();
+                let response = links.call(to, ECHO, || vec![9; length], LONG).await.unwrap();
                 assert!(response == vec![9; length]);
             }
         }
@@ -63,13 +63,13 @@ fn a_node_without_the_right_certificate_gets_no_request() {
             let other = Connector::new(ours.0.as_bytes(), None, &[]).unwrap();
             links.set_tls(Some(other));
 
-            let error = links.call(To::node("b"), ECHO, |_| vec![], LONG).await.unwrap_err();
+            let error = links.call(To::node("b"), ECHO, || vec![], LONG).await.unwrap_err();
             assert!(
                 error.to_string().contains("the TLS handshake with 127.0.0.1 failed"),
                 "{error}"
             );
 
-            plain.call(To::node("b"), ECHO, |_| vec![], LONG).await.unwrap_err();
+            plain.call(To::node("b"), ECHO, || vec![], LONG).await.unwrap_err();
             assert_eq!(peer.server.counts().requests, 0);
         }
     });

@@ -25,14 +25,23 @@ pub enum Topic {
     Rules,
     Tenants,
     Retention,
+    /// A peer runs a release that is too old.
+    Upgrade,
     /// One that a later release reports.
     #[serde(other)]
     Other,
 }
 
 impl Topic {
-    pub const ALL: [Self; 6] =
-        [Self::Sites, Self::Ha, Self::Relabeling, Self::Rules, Self::Tenants, Self::Retention];
+    pub const ALL: [Self; 7] = [
+        Self::Sites,
+        Self::Ha,
+        Self::Relabeling,
+        Self::Rules,
+        Self::Tenants,
+        Self::Retention,
+        Self::Upgrade,
+    ];
 
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -43,6 +52,7 @@ impl Topic {
             Self::Rules => "rules",
             Self::Tenants => "tenants",
             Self::Retention => "retention",
+            Self::Upgrade => "upgrade",
             Self::Other => "other",
         }
     }

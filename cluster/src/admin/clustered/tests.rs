@@ -20,8 +20,8 @@ use crate::placement::{Instance, Placement, ShardState};
 #[derive(Default)]
 struct Cluster {
     kv: MemoryKv,
-    /// The instances that are down or speak another version than 2.
-    odd: RefCell<BTreeMap<&'static str, Result<u8, String>>>,
+    /// The instances that are down.
+    odd: RefCell<BTreeMap<&'static str, Result<(), String>>>,
     /// A placement that another node writes during the next probe.
     racing: RefCell<Option<Placement>>,
     /// Whether no node has stored a sample.
@@ -39,9 +39,9 @@ impl Probe for Cluster {
     ) -> Probed<'a, Vec<Result<NodeReport, String>>> {
         self.racing.take().inspect(|placement| self.store(placement));
         let report = |one: &&Instance| {
-            let version = self.odd.borrow().get(&*one.id).cloned().unwrap_or(Ok(2))?;
+            self.odd.borrow().get(&*one.id).cloned().unwrap_or(Ok(()))?;
             let is_aggregator = one.id.starts_with(char::is_uppercase);
-            Ok(NodeReport { version, is_aggregator, has_samples: !self.is_empty.get() })
+            Ok(NodeReport { is_aggregator, has_samples: !self.is_empty.get() })
         };
         Box::pin(std::future::ready(instances.iter().map(report).collect()))
     }
@@ -156,8 +156,6 @@ fn instances_must_respond_before_shards_move() {
     let down = || Err("connection refused".to_owned());
     for (id, found, text) in [
         ("d", down(), "instance d does not respond at d:9000: connection refused. The id"),
-        ("d", Ok(1), "instance d at d:9000 runs an older release"),
-        ("c", Ok(1), "instance c at c:9000 runs an older release"),
         ("c", down(), "every instance that stays must be up"),
     ] {
         cluster.odd.replace([(id, found)].into());

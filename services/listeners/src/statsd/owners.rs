@@ -26,8 +26,6 @@ use std::sync::Arc;
 pub(super) const PARTITIONS: usize = 256;
 /// How long a former owner is remembered: more than the longest interval.
 const REMEMBERED_FOR: Span = Span::from_s(25 * 3600);
-/// The first protocol version in which nodes aggregate values for each other.
-const VERSION_MIN: u8 = 2;
 
 /// The partition of the metric with these labels.
 pub(super) fn partition_of(id: &[u8]) -> usize {
@@ -103,15 +101,11 @@ impl Owners {
         self.changes.set(self.changes.get() + 1);
     }
 
-    /// A number that changes with the owners and their cores; `None` if there are no owners, or if
-    /// one is too old to aggregate for others.
+    /// A number that changes with the owners and their cores; `None` if there are no owners.
     pub(super) fn edition(&self) -> Option<u64> {
         let mut nodes = self.nodes.borrow_mut();
         for (node, cores) in nodes.iter_mut() {
             let Some(peer) = self.links.peer(node) else { continue };
-            if peer.version < VERSION_MIN {
-                return None;
-            }
             if std::mem::replace(cores, peer.cores) != peer.cores {
                 self.changes.set(self.changes.get() + 1);
             }
@@ -149,8 +143,7 @@ impl Owners {
     pub(super) fn address<'a>(&self, slot: &'a Slot) -> Option<To<'a>> {
         let is_same = |peer: &PeerInfo| peer.is_up && peer.cores == slot.cores;
         let peer = self.links.peer(&slot.node).filter(is_same)?;
-        let core =
-            self.coordinator.cluster()?.receiving_core(&slot.node, slot.cores, CoreId(slot.core));
+        let core = self.coordinator.cluster()?.receiving_core(slot.cores);
         Some(To::core(&slot.node, core.0, peer.incarnation))
     }
 

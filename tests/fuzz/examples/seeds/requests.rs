@@ -2,8 +2,8 @@
 
 use super::{TS, put};
 use m3_coordinator::rpc::{
-    BatchHeader, BatchId, ExemplarsStored, ReadHeader, ReadResponse, ReadRpc, ReadStatus, Rpc,
-    WriteAck, WriteHeader,
+    BatchHeader, BatchId, CoreShare, ExemplarsStored, NodeWrite, NodeWriteAcks, ReadHeader,
+    ReadResponse, ReadRpc, ReadStatus, Rpc, WriteAck, WriteHeader,
 };
 use m3_dbnode::catalog::Source;
 use m3_dbnode::error::FetchError;
@@ -28,7 +28,7 @@ use m3_shard::{LearnedSeries, PackedSeries};
 use std::sync::Arc;
 
 fn input<R: Rpc>(request: &R, response: &R::Response) -> Vec<u8> {
-    Exchange::new(*m3_peer::frame::VERSIONS.end(), request, response).to_input()
+    Exchange::new(request, response).to_input()
 }
 
 fn read_input<R: ReadRpc>(request: &R, result: R::Response) -> Vec<u8> {
@@ -116,19 +116,18 @@ pub(super) fn put_all() {
     let store = StoreExemplars { namespace, late: LateExemplarPolicy::Accept, exemplars, epoch: 0 };
     put("requests", "store_exemplars", &input(&store, &ExemplarsStored { count: 1 }));
     let batch = BatchHeader { id: BatchId { writer: 1, number: 2 }, others: Vec::new() };
-    let write = (
-        WriteHeader {
-            round: 1,
-            batch,
-            owners: 3,
-            settings: None,
-            epoch: 7,
-            is_forwarded: true,
-            is_only_copy: false,
-        },
-        samples(namespace, &series),
-    );
-    put("requests", "store_samples", &input(&write, &WriteAck::new(1, Some(stored()))));
+    let header = WriteHeader {
+        round: 1,
+        batch,
+        owners: 3,
+        settings: None,
+        epoch: 7,
+        is_forwarded: true,
+        is_only_copy: false,
+    };
+    let share = CoreShare { core: 0, header, samples: samples(namespace, &series) };
+    let acks = NodeWriteAcks { acks: vec![WriteAck::new(1, Some(stored()))] };
+    put("requests", "store_samples", &input(&NodeWrite { shares: vec![share] }, &acks));
     for (number, query) in fragment::QUERIES.iter().enumerate() {
         let fragment = fragment::plan(query).fragments()[0].clone();
         put("requests", &format!("evaluate_{number}"), &evaluation(source, fragment));

@@ -12,10 +12,6 @@ pub fn restart(rig: &mut Rig, members: &[usize], program: Option<&str>) {
             rig.cluster.specs[at].program = program.map(str::to_owned);
             rig.cluster.revive(at);
             rig.cluster.wait_until_ready(at);
-            if rig.cluster.specs.iter().any(|spec| spec.program.is_some()) {
-                // The last release rejects a write if it has not linked to the node yet.
-                rig.settle();
-            }
         }
     });
     if rig.shape.replicas >= 3 {
@@ -28,7 +24,7 @@ pub fn restart(rig: &mut Rig, members: &[usize], program: Option<&str>) {
 /// Building the last release takes minutes, so `.ci/release` runs this and the gate does not.
 #[test]
 #[ignore = "needs the program of the last release in M3RING_RELEASED_BIN"]
-fn releases_are_mixed_both_ways_and_no_shard_moves_until_all_are_upgraded() {
+fn releases_are_mixed_both_ways_and_shards_move_between_them() {
     let released = std::env::var("M3RING_RELEASED_BIN").expect("M3RING_RELEASED_BIN is set");
     for shape in Shape::ALL {
         let rig = Rig::start_with("moves_upgrade", shape, 1, "", Some(&released));
@@ -41,13 +37,6 @@ fn releases_are_mixed_both_ways_and_no_shard_moves_until_all_are_upgraded() {
 
         restart(&mut rig, &members[1..], None);
         let change = rig.add();
-        let before = rig.placement();
-        let rejected = rig.cluster.change(COORDINATOR, change.endpoint, &change.body);
-        assert!(rejected.status >= 400, "{}", rejected.text());
-        assert!(rejected.text().contains("upgrade"), "{}", rejected.text());
-        assert_eq!(rig.placement(), before);
-
-        restart(&mut rig, &members[..1], None);
         rig.round(None, |rig, _| rig.submit(&change)).assert_available();
         rig.conclude(&change);
     }

@@ -61,7 +61,6 @@ fn a_tier_needs_aggregators_and_storage_nodes_of_this_release() {
     for (id, found, text) in [
         ("B", Err("refused".to_owned()), "instance B does not respond"),
         ("c", Err("refused".to_owned()), "storage node c does not respond"),
-        ("c", Ok(1), "cannot work with an aggregator tier"),
     ] {
         cluster.odd.replace([(id, found)].into());
         assert_rejected(cluster.init_tier("AB", ""), text);
