@@ -47,12 +47,12 @@ const IDLE_LOOKS: u32 = 30;
 
 /// Pauses that double while the occasions for them follow each other closely.
 #[derive(Clone, Copy, Debug, Default)]
-struct Backoff {
+struct Cooldown {
     /// When the last pause began, and its length.
     last: Option<(Monotonic, Duration)>,
 }
 
-impl Backoff {
+impl Cooldown {
     fn is_over(self) -> bool {
         self.last.is_none_or(|(begun, pause)| time::now().since(begun) >= pause)
     }
@@ -106,9 +106,9 @@ pub struct BucketManager {
     claims: RefCell<claims::ClaimsState>,
     peers: RefCell<peers::Peers>,
     /// Between requests for a flush.
-    flushes: Cell<Backoff>,
+    flushes: Cell<Cooldown>,
     /// After an upload that was in vain, since each leaves an object behind for days.
-    uploads: Cell<Backoff>,
+    uploads: Cell<Cooldown>,
 }
 
 impl Coordinator {
@@ -231,7 +231,7 @@ impl BucketManager {
             let Timing { retry_after, takeover, .. } = self.timing;
             // Long enough that the time of the next upload does not end the series of pauses.
             self.uploads
-                .update(|backoff| backoff.next(retry_after.max(takeover / 12), 4 * takeover));
+                .update(|cooldown| cooldown.next(retry_after.max(takeover / 12), 4 * takeover));
         }
         self.with_summary(namespace, |summary| summary.failure.take_if(|_| done.is_ok()));
         done
@@ -342,7 +342,7 @@ impl BucketManager {
             return Ok(());
         }
 
-        self.flushes.update(|backoff| backoff.next(settle / 2, takeover));
+        self.flushes.update(|cooldown| cooldown.next(settle / 2, takeover));
         self.port.call_all(|back| CoreTask::Flush(back).into()).await?;
         Ok(())
     }

@@ -23,7 +23,7 @@ pub(crate) use backlog::change_backlogs;
 pub use batch::Encoding;
 pub use send::NAMELESS;
 pub use target::{
-    Backoff, ForwardSettings, ForwardTarget, Receiver, SendError, Sending, Shadow, ShadowHash,
+    ForwardSettings, ForwardTarget, Receiver, SendError, Sending, Shadow, ShadowHash,
     TargetSettings, TargetStats,
 };
 

@@ -16,6 +16,7 @@
 //! it, so that there is one such build, and no released program can have it.
 
 mod affinity;
+mod backoff;
 pub mod blocking;
 pub mod budget;
 pub mod cgroup;
@@ -50,6 +51,7 @@ mod testing;
 pub mod time;
 mod uring;
 
+pub use backoff::Backoff;
 pub use epoch::{Drained, Epoch};
 pub use error::{Gone, IoError, PathError, os_code, without_path};
 pub use failpoint::failpoint;

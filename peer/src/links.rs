@@ -12,9 +12,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use m3_io::net;
 use m3_io::net::tls::Connector;
 use m3_io::time::{self, Monotonic};
+use m3_io::{Backoff, net};
 use m3_io::{Gate, Notify, race, runtime, spawn};
 
 use crate::client::{CallError, ClientLink, Handshake};
@@ -394,7 +394,7 @@ impl Node {
     /// Keeps the main link up.
     async fn keep(self: Rc<Self>) {
         let options = self.shared.options;
-        let mut pause = options.retry_min;
+        let mut backoff = Backoff::new(options.retry_min, options.retry_max);
 
         while !self.wanted.is_closed() {
             // By default a core's requests go to the core with its own number.
@@ -410,7 +410,7 @@ impl Node {
 
                     let was_short = time::now().since(begun) < options.retry_max;
                     if !was_short {
-                        pause = options.retry_min;
+                        backoff.reset();
                     }
                     if matches!(end, EndReason::Closed | EndReason::Failed(_)) && !was_short {
                         // Perhaps only the connection has ended. One attempt tells.
@@ -426,8 +426,7 @@ impl Node {
                 }
             }
 
-            race(self.wanted.closed(), time::sleep(pause)).await;
-            pause = (pause * 2).min(options.retry_max);
+            race(self.wanted.closed(), time::sleep(backoff.next_pause())).await;
         }
 
         self.main.set(State::Down("it is no node of this cluster any more".into()));

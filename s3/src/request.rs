@@ -2,15 +2,16 @@
 //! otherwise explained.
 
 use crate::error::{FailureCause, RequestError};
-use m3_io::{helper, time};
+use m3_io::{Backoff, helper, time};
 use m3_metric::Timestamp;
 use std::fmt;
 use std::time::Duration;
 use ureq::http::{HeaderMap, Request, Response};
 use ureq::{Agent, Body};
 
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The pauses between the attempts of a request.
+pub(crate) const BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 /// Bytes of a response that is read as a text.
 pub(crate) const TEXT_BYTES_MAX: u64 = 16 << 20;
 /// Bytes of a response that says what is wrong.
@@ -217,11 +218,6 @@ fn advice(cause: FailureCause, code: &str, message: &str, headers: &HeaderMap) -
     text.to_owned()
 }
 
-/// The pause before a retry, after so many earlier `retries`.
-pub(crate) fn pause(retries: u32) -> Duration {
-    PAUSE_MAX.min(PAUSE_MIN * 2_u32.saturating_pow(retries))
-}
-
 /// Calls `once` until it succeeds or fails permanently, with at most `retries` retries.
 pub(crate) fn with_retries<T>(
     wanted: &str,
@@ -235,7 +231,7 @@ pub(crate) fn with_retries<T>(
             }
             done => return done,
         }
-        helper::sleep(pause(retry));
+        helper::sleep(BACKOFF.pause_after(retry));
     }
 
     once().map_err(|failure| failure.after(retries))

@@ -9,8 +9,8 @@ use m3_cluster::placement::Placement;
 use m3_cluster::topology::{Move, Topology};
 use m3_coordinator::message::replica::ReplicaError;
 use m3_coordinator::replica::Replica;
-use m3_io::race;
 use m3_io::time::{self, Monotonic};
+use m3_io::{Backoff, race};
 use m3_metric::ShardSet;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -78,7 +78,7 @@ impl Core {
         let next_freeze = time::now();
         let mut joining =
             Joining { core: self, control_plane, replica, id, frozen_since: None, next_freeze };
-        let mut pause = RETRY_AFTER;
+        let mut backoff = Backoff::new(RETRY_AFTER, CHECK_EVERY);
         let mut logged = None;
 
         loop {
@@ -91,7 +91,7 @@ impl Core {
             let is_current =
                 control_plane.view().is_some_and(|now| now.own_epoch() == topology.epoch());
             let problem = result.as_ref().err().filter(|_| is_current).map(ToString::to_string);
-            let is_lasting = pause == CHECK_EVERY;
+            let is_lasting = backoff.is_at_max();
             if let Some(why) = problem.as_ref().filter(|_| is_lasting && problem != logged) {
                 tracing::warn!(why, "shards cannot move to this node yet");
                 logged.clone_from(&problem);
@@ -100,15 +100,14 @@ impl Core {
             replica.update_moves(|status| status.problem = problem.filter(|_| is_lasting));
             match result {
                 Err(_) if is_current => {
-                    control_plane.wait_for_change(pause).await;
-                    pause = CHECK_EVERY.min(pause * 2);
+                    control_plane.wait_for_change(backoff.next_pause()).await;
                     continue;
                 }
                 Ok(false) if is_current => control_plane.wait_for_change(CHECK_EVERY).await,
                 _ => {}
             }
 
-            pause = RETRY_AFTER;
+            backoff.reset();
             logged = None;
         }
     }

@@ -1,7 +1,7 @@
 //! Renews the node's claim, checks its objects, and collects garbage.
 
 use super::rounds::period_of;
-use super::{Backoff, BucketManager};
+use super::{BucketManager, Cooldown};
 use crate::message::bucket::CoreTask;
 use m3_bucket::claim::{self, ClaimedNamespace, StoredClaim};
 use m3_bucket::collect::{self, Survey};
@@ -43,7 +43,7 @@ pub(super) struct ClaimsState {
     pub(super) failure: Option<String>,
     /// Why the last garbage collection has failed.
     pub(super) collect_failure: Option<String>,
-    collections: Backoff,
+    collections: Cooldown,
 }
 
 impl ClaimsState {

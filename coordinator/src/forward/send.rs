@@ -6,10 +6,10 @@
 
 use super::batch::{Chain, Encoding, Request};
 use super::deferred::Deferred;
-use super::target::{Backoff, ForwardTarget, Receiver, SendError, TargetSettings, TargetStats};
+use super::target::{ForwardTarget, Receiver, SendError, TargetSettings, TargetStats};
 use m3_dbnode::error::FetchError;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Either, Gate, Semaphore, race, spawn_join};
+use m3_io::{Backoff, Either, Gate, Semaphore, race, spawn_join};
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 use std::cell::{Cell, RefCell};
@@ -23,7 +23,7 @@ const RETRY_FOR: Duration = Duration::from_secs(300);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// The first and the longest pause of a throttled request. Tokens beyond the target's burst would
 /// go unused during a long one.
-const THROTTLED_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(2)];
+const THROTTLED_PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// Sending halves may take half of the time, and this long at a stretch. Beyond that a rejected
 /// request is skipped as a whole, or a target that rejects much would never be caught up with.
 const SPLIT_FOR: Duration = Duration::from_secs(120);
@@ -307,7 +307,7 @@ impl Sender {
         is_half: bool,
         deferred: Option<&Deferred>,
     ) -> Result<(), SendError> {
-        let [mut pause, pause_max] = THROTTLED_PAUSES;
+        let mut backoff = THROTTLED_PAUSES;
         loop {
             let result = self.send(request, is_half).await;
             let Err(error @ SendError::Throttled { tenants, stored, rejected, .. }) = &result
@@ -325,8 +325,7 @@ impl Sender {
             }
 
             self.stats.borrow_mut().retries += 1;
-            time::sleep(pause_after(error, pause)).await;
-            pause = pause_max.min(pause * 2);
+            time::sleep(pause_after(error, backoff.next_pause())).await;
         }
     }
 
@@ -334,7 +333,7 @@ impl Sender {
     async fn send(&self, request: &Request, is_half: bool) -> Result<(), SendError> {
         let _slot = self.slots.acquire(1).await;
         let first_at = time::now();
-        let mut pause = self.backoff.initial;
+        let mut backoff = self.backoff;
 
         loop {
             let begun = time::now();
@@ -362,20 +361,16 @@ impl Sender {
 
             self.stats.borrow_mut().retries += 1;
             self.warn(&error, "a request to a forwarding target failed and will be retried");
-            time::sleep(pause_after(&error, pause)).await;
-            let longer = Duration::try_from_secs_f64(pause.as_secs_f64() * self.backoff.factor);
-            pause = longer.unwrap_or(self.backoff.max).min(self.backoff.max).max(pause);
+            time::sleep(pause_after(&error, backoff.next_pause())).await;
         }
     }
 }
 
-/// From half of `pause` to all of it, so that cores and nodes do not retry in step; or as long as
-/// the target has asked for.
+/// The `pause` of a backoff, or as long as the target has asked for.
 fn pause_after(error: &SendError, pause: Duration) -> Duration {
-    let thousandths = 500 + (time::wall_ns() / 1000).rem_euclid(500) as u32;
     let asked = match error {
         SendError::Status { retry_after: Some(asked), .. } => RETRY_AFTER_MAX.min(*asked),
         _ => Duration::ZERO,
     };
-    (pause.min(RETRY_FOR) * thousandths / 1000).max(asked).max(Duration::from_millis(1))
+    pause.min(RETRY_FOR).max(asked).max(Duration::from_millis(1))
 }

@@ -1,6 +1,7 @@
 //! A target of write forwarding: its settings, how a request reaches it, and its counters.
 
 use m3_dbnode::forward::{TenantSpan, ThrottledTenant};
+use m3_io::Backoff;
 use m3_metric::Matcher;
 use std::pin::Pin;
 use std::time::Duration;
@@ -59,17 +60,9 @@ impl Default for ForwardSettings {
     fn default() -> Self {
         let initial = Duration::from_millis(500);
         let max = Duration::from_secs(15);
-        let backoff = Backoff { initial, factor: 2.0, max };
+        let backoff = Backoff::new(initial, max);
         Self { interval: Duration::from_secs(10), concurrency_max: 0, backoff, targets: Vec::new() }
     }
-}
-
-/// The pauses between the attempts to send a request.
-#[derive(Clone, Copy, Debug)]
-pub struct Backoff {
-    pub initial: Duration,
-    pub factor: f64,
-    pub max: Duration,
 }
 
 #[derive(Clone, Debug, Default)]

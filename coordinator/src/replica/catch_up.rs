@@ -13,14 +13,13 @@ use crate::cluster::peers::{Backlog, Peer};
 use crate::message::replica::ReplicaError;
 use crate::rpc::{JournalEntry, JournalPage, ReadJournal, Recipient};
 use m3_dbnode::replica::Period;
-use m3_io::time;
+use m3_io::{Backoff, time};
 use std::time::Duration;
 
 /// How long a comparison of everything waits for a peer that is catching up itself. Until it has,
 /// all its series differ, and would be transferred for nothing.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The longest pause after a pull has failed.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(8);
+const PULL_RETRIES: Backoff = Backoff::new(POLL_EVERY, Duration::from_secs(8));
 
 impl Replica {
     /// Adds the writes that this core missed to the backlog of a peer; never returns.
@@ -103,11 +102,10 @@ impl Replica {
 
             if !backlog.is_empty() {
                 peer.fall_behind();
-                let mut pause = POLL_EVERY;
+                let mut backoff = PULL_RETRIES;
                 while let Err(error) = self.catch_up_on(peer, &backlog).await {
                     tracing::debug!(node = %peer.core.node.id, %error, "catch-up is postponed");
-                    time::sleep(pause).await;
-                    pause = RETRY_AFTER_MAX.min(2 * pause);
+                    time::sleep(backoff.next_pause()).await;
                     peer.polled.notified().await;
                 }
             }

@@ -3,7 +3,7 @@
 use super::Client;
 use super::exchange::{Signing, read_piece, rejection};
 use crate::error::RequestError;
-use crate::request::{Failure, pause};
+use crate::request::{BACKOFF, Failure};
 use crate::s3::Request;
 use m3_http::client::ClientResponse;
 use m3_io::time;
@@ -51,7 +51,7 @@ impl Client {
                 if retries == self.patience.retries {
                     return Err(failure.after(retries).into_error(&request.wanted));
                 }
-                time::sleep(pause(retries)).await;
+                time::sleep(BACKOFF.pause_after(retries)).await;
                 retries += 1;
             }
         }

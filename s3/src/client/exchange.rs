@@ -3,7 +3,7 @@
 use super::Client;
 use crate::agent::SILENCE_MAX;
 use crate::error::{FailureCause, RequestError};
-use crate::request::{ERROR_BYTES_MAX, Failure, pause};
+use crate::request::{BACKOFF, ERROR_BYTES_MAX, Failure};
 use crate::s3::{Request, Response, content_md5};
 use m3_http::client::{ClientError, ClientRequest, ClientResponse};
 use m3_io::net::tls::connector::is_untrusted;
@@ -138,7 +138,7 @@ impl Client {
             if patience.is_logged {
                 tracing::info!(why = failure.why, "cannot {} yet: retrying", request.wanted);
             }
-            time::sleep(pause(retries)).await;
+            time::sleep(BACKOFF.pause_after(retries)).await;
             retries += 1;
         }
     }

@@ -3,13 +3,12 @@
 //! Always holds: however many reads wait, they are retried once for each read that succeeds, and
 //! otherwise once in [`PROBE_EVERY`].
 
-use m3_io::{Notify, Semaphore, race, time};
+use m3_io::{Backoff, Notify, Semaphore, race, time};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// The first and the longest pause of one read.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The pauses of one read.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 const PROBE_EVERY: Duration = Duration::from_millis(200);
 /// The retries that successful reads can save up.
 const TOKENS_MAX: u32 = 8;
@@ -47,7 +46,7 @@ impl RetryBudget {
     /// Waits until a throttled read may be sent again, after so many earlier `retries`.
     pub(super) async fn wait(&self, retries: u32) {
         self.is_throttled.set(true);
-        time::sleep(BACKOFF_MAX.min(BACKOFF_MIN * 2_u32.saturating_pow(retries))).await;
+        time::sleep(BACKOFF.pause_after(retries)).await;
 
         let _next = self.next.acquire(1).await;
         if self.tokens.get() == 0 {

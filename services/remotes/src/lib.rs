@@ -28,10 +28,9 @@ pub use throttled::throttled_header;
 use m3_config::{
     Config, ForwardingConfig, HaConfig, RemoteConfig, ShadowConfig, SitesConfig, TargetConfig,
 };
-use m3_coordinator::forward::{
-    Backoff, ForwardSettings, ForwardTarget, Shadow, ShadowHash, TargetSettings,
-};
+use m3_coordinator::forward::{ForwardSettings, ForwardTarget, Shadow, ShadowHash, TargetSettings};
 use m3_coordinator::remote::{Filters, Remote, RemoteOptions, Remotes};
+use m3_io::Backoff;
 use sha2::{Digest, Sha256};
 use site::HttpSite;
 use std::cell::Cell;
@@ -130,11 +129,8 @@ pub fn forward_settings(config: &ForwardingConfig) -> ForwardSettings {
     ForwardSettings {
         interval: config.interval,
         concurrency_max: config.concurrency_max,
-        backoff: Backoff {
-            initial: config.backoff_initial,
-            factor: config.backoff_factor,
-            max: config.backoff_max,
-        },
+        backoff: Backoff::new(config.backoff_initial, config.backoff_max)
+            .with_factor(config.backoff_factor),
         targets: config.targets.iter().map(target).collect(),
     }
 }

@@ -8,7 +8,7 @@ use m3_config::ruler::AlertmanagerConfig;
 use m3_coordinator::relabel::{RuleConfig, Rules};
 use m3_http::client::{ClientRequest, Url};
 use m3_io::budget::Budget;
-use m3_io::{Gate, Notify, race, spawn, spawn_join, time};
+use m3_io::{Backoff, Gate, Notify, race, spawn, spawn_join, time};
 use m3_metric::Labels;
 use m3_remotes::endpoint::{Endpoint, EndpointError, error_message, short_body};
 use m3_ruler::backend::Notification;
@@ -25,9 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 const PATH: &str = "/api/v2/alerts";
-/// The first and the longest pause after a failed request.
-const BACKOFF_MIN: Duration = Duration::from_millis(250);
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 /// For how long the delivery of a resolved alert is retried. Its group repeats it anyway, and a
 /// late one could end the alert that another leader has fired since.
 const RESOLVED_KEPT_FOR: Duration = Duration::from_secs(60);
@@ -256,7 +254,7 @@ impl Alertmanager {
 
     async fn run(&self, problems: &Problems, has_failed: &AtomicBool) {
         let url = alerts_url(&self.id.1);
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = BACKOFF;
 
         loop {
             let Some(batch) = self.queue.borrow_mut().batch(time::now()) else {
@@ -281,12 +279,11 @@ impl Alertmanager {
                 Some(_) => {
                     self.queue.borrow_mut().failed(&batch);
                     has_failed.store(true, Relaxed);
-                    time::sleep(backoff).await;
-                    backoff = BACKOFF_MAX.min(2 * backoff);
+                    time::sleep(backoff.next_pause()).await;
                     continue;
                 }
             }
-            backoff = BACKOFF_MIN;
+            backoff.reset();
             self.changed.notify_waiters();
         }
     }

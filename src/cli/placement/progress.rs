@@ -9,15 +9,15 @@ use crate::cli::client::ClientError;
 use crate::cli::format::{age, progress, wrap};
 use crate::cli::print;
 use m3_cluster::placement::Placement;
-use m3_io::helper;
 use m3_io::time::{self, Monotonic};
+use m3_io::{Backoff, helper};
 use m3_status::status::MoveReport;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-/// The pause between requests doubles from the first value to the second.
-const POLL_EVERY: [Duration; 2] = [Duration::from_millis(125), Duration::from_secs(1)];
+/// The pauses between requests.
+const POLLS: Backoff = Backoff::new(Duration::from_millis(125), Duration::from_secs(1));
 /// How long the node or etcd may be unavailable before the command gives up.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(600);
 /// Without a terminal, how often a move is printed while its phase stays the same.
@@ -50,7 +50,7 @@ pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize)
     let mut view = View::new();
     let mut canceled = 0;
     let mut responded = begun;
-    let mut pause = POLL_EVERY[0];
+    let mut backoff = POLLS;
 
     loop {
         match api.placement().and_then(|placement| Ok((placement, api.status()?))) {
@@ -79,8 +79,7 @@ pub(super) fn follow(api: &Api, mut pending: Moves) -> Result<(Placement, usize)
             Err(error) => view.show(vec![(String::new(), format!("retrying: {error}"))]),
         }
 
-        helper::sleep(pause);
-        pause = POLL_EVERY[1].min(pause * 2);
+        helper::sleep(backoff.next_pause());
     }
 }
 

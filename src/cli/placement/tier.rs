@@ -7,7 +7,7 @@ use crate::cli::args::{Invocation, UsageError};
 use crate::cli::{Outcome, print, show};
 use m3_cluster::admin::SWITCH_AFTER_DEFAULT;
 use m3_cluster::placement::{Instance, Placement, SHARDS_DEFAULT};
-use m3_io::{helper, time};
+use m3_io::{Backoff, helper, time};
 use m3_metric::go_duration;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -176,10 +176,9 @@ pub(in crate::cli) fn delete(invocation: &Invocation) -> Outcome {
         }
     }
 
-    let mut pause = POLL_EVERY;
+    let mut backoff = Backoff::new(POLL_EVERY, POLL_EVERY * 8);
     while has_aggregators()? {
-        helper::sleep(pause);
-        pause = (POLL_EVERY * 8).min(pause * 2);
+        helper::sleep(backoff.next_pause());
     }
 
     show("the tier is deleted, and its aggregators can be stopped\n")

@@ -18,7 +18,7 @@ use crate::error::MigrationError;
 use crate::source::{Part, Selection, Sink, Source};
 use failure::{Cause, Failure, one_line};
 use m3_formats::remote_read::{Query, encode_request, encode_streamed_request};
-use m3_io::helper;
+use m3_io::{Backoff, helper};
 use m3_metric::time::TIME_MS_MIN;
 use m3_metric::{ErrorCode, Hex, MatchOp, Matcher, Span, Timestamp};
 use response::ReadError;
@@ -183,7 +183,9 @@ impl RemoteReadSource {
                     if cause == Cause::Slow {
                         self.set_range(half_ms);
                     }
-                    helper::sleep(self.options.pause * (1 << retries));
+                    helper::sleep(
+                        Backoff::new(self.options.pause, Duration::MAX).pause_after(retries),
+                    );
                     retries += 1;
                     continue;
                 }

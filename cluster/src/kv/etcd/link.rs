@@ -12,7 +12,7 @@ use std::time::Duration;
 use http::HeaderValue;
 use m3_io::net::Rotation;
 use m3_io::time::{self, Monotonic, sleep, timeout};
-use m3_io::{Either, Gate, Notify, race};
+use m3_io::{Backoff, Either, Gate, Notify, race};
 use m3_metric::Timestamp;
 use prost::Message;
 
@@ -95,12 +95,11 @@ impl Link {
 
     async fn connect_forever(self: Rc<Self>) {
         let endpoints = &self.options.endpoints;
-        let mut chance = time::wall_ns().unsigned_abs();
 
         // Nodes begin at different endpoints.
-        let mut next = chance as usize % endpoints.len();
+        let mut next = time::wall_ns().unsigned_abs() as usize % endpoints.len();
         let mut failed = 0;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut rotations: Vec<_> = endpoints.iter().map(|_| Rotation::default()).collect();
 
         loop {
@@ -121,7 +120,7 @@ impl Link {
                     self.channel.take();
                     if time::now().since(begun) > PAUSE_MIN {
                         failed = 0;
-                        pause = PAUSE_MIN;
+                        backoff.reset();
                         continue;
                     }
                     // Accepting and hanging up is no better than not accepting.
@@ -137,10 +136,7 @@ impl Link {
                 self.rounds.set(self.rounds.get() + 1);
                 self.changed.notify_waiters();
                 sleep(PAUSE_MIN).await;
-                chance = mix(chance);
-                let varied = pause / 2 + pause.mul_f64((chance % 1000) as f64 / 1000.0);
-                race(wanted, sleep(varied)).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                race(wanted, sleep(backoff.next_pause())).await;
             }
         }
     }
@@ -314,12 +310,6 @@ fn is_among(text: &str, known: &[&str]) -> bool {
 fn is_transient(status: u32) -> bool {
     [code::CANCELLED, code::DEADLINE_EXCEEDED, code::UNAVAILABLE, code::UNAUTHENTICATED]
         .contains(&status)
-}
-
-/// The next pseudo-random number.
-fn mix(number: u64) -> u64 {
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    (number ^ (number >> 27)).wrapping_add(0x9e37_79b9_7f4a_7c15)
 }
 
 /// The result of `future`, unless `gate` closes before.

@@ -4,7 +4,7 @@ use super::{AddedLabels, Counts};
 use crate::MigrationError;
 use m3_client::{Node, NodeRequest, NodeResponse};
 use m3_formats::remote_write::forward::split;
-use m3_io::{helper, time};
+use m3_io::{Backoff, helper, time};
 use m3_metric::time::NS_PER_MS;
 use m3_metric::{ErrorCode, Permission, RejectedSamples, Timestamp};
 use serde_json::Value;
@@ -18,8 +18,7 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
 /// How long a write is retried while the node lacks memory, disk space or a quorum.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(300);
-/// The pause between attempts doubles from the first value to the second.
-const RETRY_AFTER: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(2)];
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// A namespace of a running node or cluster.
 #[derive(Debug)]
@@ -162,7 +161,7 @@ impl Target {
         let request = NodeRequest::new("POST", &self.route, Permission::Write, wanted);
         let request = NodeRequest { headers: &headers, body, ..request };
         let begun = time::now();
-        let [mut pause, pause_max] = RETRY_AFTER;
+        let mut backoff = BACKOFF;
 
         let response = loop {
             let response = self.node.exchange(request);
@@ -175,8 +174,7 @@ impl Target {
                 break response.map_err(failed)?;
             }
 
-            helper::sleep(pause);
-            pause = pause_max.min(pause * 2);
+            helper::sleep(backoff.next_pause());
         };
 
         if let Some((halves, _)) = (response.status == 413).then(|| split(body)).flatten() {
