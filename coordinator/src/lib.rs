@@ -24,6 +24,7 @@ pub mod jobs;
 pub mod journal_activity;
 pub mod message;
 pub mod metadata;
+pub mod owner;
 pub mod queries;
 mod query;
 mod read;

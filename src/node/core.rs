@@ -17,6 +17,7 @@ use m3_config::Config;
 use m3_config::relabel_file::RelabelingChange;
 use m3_coordinator::Coordinator;
 use m3_coordinator::metadata::Families;
+use m3_coordinator::owner::Work;
 use m3_dbnode::snapshots::SnapshotUsage;
 use m3_dbnode::storage::DbNode;
 use m3_formats::otlp::Options as OtlpOptions;
@@ -246,6 +247,12 @@ pub(super) struct Core {
 }
 
 impl Core {
+    /// Whether this node does `work` for its cluster. A standalone node does all work.
+    pub(super) fn owns(&self, work: Work<'_>) -> bool {
+        let is_standalone = !self.shared.settings.config.discovery.is_cluster();
+        self.coordinator.cluster().map_or(is_standalone, |cluster| work.is_owned_in(cluster))
+    }
+
     fn listen(
         self: &Rc<Self>,
         addr: SocketAddr,

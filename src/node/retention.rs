@@ -3,6 +3,7 @@
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
+use m3_coordinator::owner::Work;
 use m3_coordinator::{CoordinatorError, ExpiredBlocks, Measurement};
 use m3_dbnode::retention::{Change, Policy, Precision, duration_text};
 use m3_io::{ReplyTo, spawn, time};
@@ -63,7 +64,6 @@ impl Core {
     }
 
     async fn check_retention_changes(&self, control_plane: &ControlPlane) {
-        let is_standalone = !self.shared.settings.config.discovery.is_cluster();
         let problems = self.calls.noted_problems();
         let mut checked = None;
         let mut outcome = Ok(());
@@ -71,8 +71,7 @@ impl Core {
         while !self.stop.is_closed() {
             let catalog = self.node.catalog();
             let wanted = catalog.wanted_retention.clone();
-            let wanted =
-                wanted.filter(|_| is_standalone || self.coordinator.deleter.checks_retention());
+            let wanted = wanted.filter(|_| self.owns(Work::RetentionCheck));
 
             let begun = time::now();
             if wanted.is_none() {

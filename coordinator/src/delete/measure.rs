@@ -23,15 +23,6 @@ pub struct Measurement {
 }
 
 impl Deleter {
-    /// Whether this node checks changes of the policy: the first storage node that is up does.
-    #[must_use]
-    pub fn checks_retention(&self) -> bool {
-        let Some(cluster) = self.cluster.get() else { return false };
-        let Some(layout) = cluster.layout_of(Side::Storage) else { return false };
-        let first = layout.topology.storing().filter(|node| cluster.is_up(node)).min();
-        first.is_some_and(|node| cluster.is_me(node))
-    }
-
     /// Measures a change on all nodes. In a cluster it must change only the policy in force.
     pub async fn measure_retention(
         &self,

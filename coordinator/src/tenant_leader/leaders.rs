@@ -7,6 +7,7 @@
 use crate::cluster::Cluster;
 use crate::cluster::layout::Side;
 use crate::message::{Message, TenantMessage};
+use crate::owner::Work;
 use crate::rpc::{self, ReportTenants, TenantReport, TenantResponse};
 use crate::tenants::registry::Tenant;
 use m3_io::mesh::Port;
@@ -30,11 +31,6 @@ pub(crate) struct Leaders {
     pub cluster: Option<Rc<Cluster>>,
 }
 
-/// Never zero.
-fn rank(node: &str, tenant: &str) -> u64 {
-    XxHash64::oneshot(XxHash64::oneshot(0, node.as_bytes()), tenant.as_bytes()).max(1)
-}
-
 impl Leaders {
     pub(super) fn storage_nodes(&self) -> Vec<Arc<str>> {
         let layout = self.cluster.as_ref().and_then(|cluster| cluster.layout_of(Side::Storage));
@@ -54,7 +50,7 @@ impl Leaders {
         while !left.is_empty() {
             let mut by_leader = BTreeMap::<_, Vec<usize>>::new();
             for at in left.drain(..) {
-                let leader = candidates.iter().max_by_key(|node| rank(node, reports[at].0.name()));
+                let leader = Work::Named(reports[at].0.name()).owner_among(&candidates);
                 by_leader.entry(leader.cloned()).or_default().push(at);
             }
 
@@ -83,7 +79,8 @@ impl Leaders {
         let node = leader.as_deref().unwrap_or_default();
         let (tenants, mut reports): (Vec<_>, Vec<_>) = reports.into_iter().unzip();
         for (tenant, report) in tenants.iter().zip(&mut reports) {
-            let is_same = [0, rank(node, tenant.name())].contains(&tenant.leader.load(Relaxed));
+            let is_same =
+                [0, Work::Named(tenant.name()).rank(node)].contains(&tenant.leader.load(Relaxed));
             let ago = || time::now().since(Monotonic(tenant.reported_ns.load(Relaxed)));
             report.other_leader_ago = (!is_same).then(ago);
             tenant.name().clone_into(&mut report.name);
@@ -101,7 +98,7 @@ impl Leaders {
         };
 
         for (tenant, response) in tenants.iter().zip(&reported.responses) {
-            tenant.leader.store(rank(node, tenant.name()), Relaxed);
+            tenant.leader.store(Work::Named(tenant.name()).rank(node), Relaxed);
             tenant.reported_ns.store(time::now().0, Relaxed);
             tenant.active_series.store(response.active_series, Relaxed);
             if let Some(metric) = &response.full_metric {

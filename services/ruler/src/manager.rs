@@ -8,6 +8,7 @@ use crate::scheduler::Scheduler;
 use crate::store::{self, Document, FILES, StoreError};
 use m3_cluster::Kv;
 use m3_cluster::kv::cache::CachedKv;
+use m3_coordinator::owner::Work;
 use m3_http::client::Url;
 use m3_io::mesh::Port;
 use m3_io::time::Monotonic;
@@ -350,8 +351,6 @@ impl Manager {
         all.flat_map(|(entry, urls)| urls.iter().map(move |url| (entry, url.clone()))).collect()
     }
 
-    /// A group's leader is the candidate with the highest hash of both. So when a node comes or
-    /// goes, only its own groups move.
     fn assignment(&self) -> Assignment {
         let groups = Arc::clone(&self.groups.borrow());
         let candidates = self.candidates.borrow();
@@ -360,8 +359,7 @@ impl Manager {
 
         for id in groups.keys() {
             let hash = id.hash();
-            let leader =
-                candidates.iter().max_by_key(|node| XxHash64::oneshot(hash, node.as_bytes()));
+            let leader = Work::RuleGroup(hash).owner_among(&candidates);
             if leader.is_some_and(|leader| **leader == *self.me()) {
                 by_core[(hash >> 32) as usize % cores].insert(id.clone());
             }
