@@ -20,6 +20,7 @@ use crate::Coordinator;
 use crate::cluster::ClusterCell;
 use crate::message::Message;
 use crate::message::bucket::CoreTask;
+use crate::polls::Subject;
 use crate::shared::Shared;
 use m3_bucket::claimant::{Claimant, Holder};
 use m3_bucket::directory::Stubs;
@@ -140,7 +141,7 @@ impl Coordinator {
 
         assert!(self.deleter.bucket.set(Rc::clone(&manager)).is_ok(), "a node has one bucket");
         spawn(Rc::clone(&manager).keep_claim());
-        spawn(Rc::clone(&manager).poll_peers());
+        self.polls.add(Subject::Objects, &manager);
         manager.work().await
     }
 }

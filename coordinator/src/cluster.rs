@@ -26,9 +26,9 @@ use layout::{Layout, Member, Side};
 use m3_cluster::topology::{ReadLevel, Topology, WriteLevel};
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Catalog;
-use m3_io::Notify;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
+use m3_io::{Notify, Semaphore};
 use m3_metric::NamespaceId;
 use m3_peer::Links;
 use peers::Peers;
@@ -105,6 +105,8 @@ pub struct Cluster {
     placed_at: Cell<Monotonic>,
     pub(crate) hedges: Hedges,
     retry_budget: quorum::Budget,
+    /// Held while this core carries out deletions that the node has missed.
+    taking_deletions: Semaphore,
     pub(crate) node: Rc<DbNode>,
     pub(crate) port: Rc<Port<Message>>,
     pub(crate) shared: Arc<Shared>,
@@ -146,6 +148,7 @@ impl Cluster {
             last_start: Cell::new(time::now()),
             placed_at: Cell::new(time::now()),
             hedges: Hedges::default(),
+            taking_deletions: Semaphore::new(1),
             retry_budget: quorum::Budget::default(),
             node,
             port,

@@ -17,7 +17,6 @@ pub use measure::Measurement;
 use crate::CoordinatorError;
 use crate::bucket::BucketManager;
 use crate::cluster::ClusterCell;
-use crate::cluster::delete::exchange::POLL_EVERY;
 use crate::fetch::Fetcher;
 use crate::message::{DeleteJob, Message};
 use crate::request::{SearchRequest, Selectors};
@@ -441,15 +440,5 @@ impl Deleter {
     pub async fn take_deletions(&self, peer: &Arc<str>) -> Result<(), CoordinatorError> {
         let Some(cluster) = self.cluster.get() else { return Ok(()) };
         cluster.take_deletions(peer).await
-    }
-
-    /// Takes over missed deletions as long as the node runs. One core does so.
-    pub async fn take_deletions_always(&self) {
-        loop {
-            time::sleep(POLL_EVERY).await;
-            if let Some(cluster) = self.cluster.get() {
-                cluster.take_all_deletions().await;
-            }
-        }
     }
 }

@@ -25,6 +25,7 @@ pub mod journal_activity;
 pub mod message;
 pub mod metadata;
 pub mod owner;
+pub mod polls;
 pub mod queries;
 mod query;
 mod read;
@@ -68,6 +69,7 @@ use m3_io::mesh::Port;
 use m3_io::{CoreId, ReplyTo};
 use m3_metric::TenantScope;
 use message::Message;
+use polls::{Polls, Subject};
 use queries::Queries;
 use remote::{RemoteStats, Remotes};
 use replica::Replica;
@@ -90,6 +92,7 @@ pub struct Coordinator {
     pub deleter: Deleter,
     pub windows: Rc<WindowEvaluator>,
     pub tenants: Rc<TenantService>,
+    pub polls: Rc<Polls>,
     fetcher: Rc<Fetcher>,
     pub forwarder: Rc<Forwarder>,
     node: Rc<DbNode>,
@@ -141,6 +144,7 @@ impl Coordinator {
             tenants: Rc::new(TenantService::new(fetcher.clone())),
             windows,
             queries: Rc::new(Queries::new(port.core(), shared.query.logged_after)),
+            polls: Rc::default(),
             replica: OnceCell::new(),
             writer,
             engine,
@@ -188,6 +192,8 @@ impl Coordinator {
         let own = (Rc::clone(&self.node), Rc::clone(&self.port));
         let new = || Rc::new(Cluster::new(membership, own, Arc::clone(&self.shared)));
         let cluster = self.cluster.get_or_init(new);
+        self.polls.add(Subject::Deletions, cluster);
+
         let writer = Rc::clone(&self.writer);
         let windows = Rc::clone(&self.windows);
         let new = || Replica::new(Rc::clone(cluster), writer, windows, Rc::clone(&self.forwarder));

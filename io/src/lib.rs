@@ -59,8 +59,8 @@ pub use local::{Gate, Notify, Pass, Permit, Semaphore};
 pub use oneshot::{PendingReply, ReplyTo, all_settled, oneshot};
 pub use pool::run as run_blocking;
 pub use task::{
-    Either, JoinHandle, give_way, in_slices, race, spawn, spawn_join, try_join_all, try_spawn,
-    yield_now,
+    BoxFuture, Either, JoinHandle, give_way, in_slices, join_all, race, spawn, spawn_join,
+    try_join_all, try_spawn, yield_now,
 };
 
 /// One pinned thread with its ring, counted from 0. Neither a CPU number nor a shard.

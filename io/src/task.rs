@@ -11,6 +11,7 @@ mod tests;
 pub use stretch::longest_stretch;
 
 use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -20,6 +21,10 @@ use std::time::Duration;
 
 use crate::runtime::core;
 use crate::time::{self, Monotonic};
+
+/// A future that is compiled once, in the crate that creates it. That of an `async fn` is compiled
+/// in every crate that awaits it.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Starts a task that runs by itself. If the node must wait for it before it stops, use a
 /// [`crate::Gate`].
@@ -280,4 +285,11 @@ pub async fn try_join_all<T, E, F: Future<Output = Result<T, E>>>(
 
     all_done.await?;
     Ok(results.into_iter().flatten().collect())
+}
+
+/// Runs all futures at the same time, in the calling task, and returns their results in order.
+pub async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
+    let futures = futures.into_iter().map(|future| async { Ok::<_, Infallible>(future.await) });
+    let Ok(results) = try_join_all(usize::MAX, futures).await;
+    results
 }

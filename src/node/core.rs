@@ -425,8 +425,6 @@ impl Core {
         spawn(Rc::clone(&self.coordinator.tenants).run());
 
         if self.shared.settings.config.discovery.is_cluster() {
-            let coordinator = Rc::clone(&self.coordinator);
-            spawn(async move { coordinator.deleter.take_deletions_always().await });
             let core = Rc::clone(self);
             let plane = Rc::clone(control_plane);
             spawn(async move { core.run_moves(&plane).await });

@@ -4,7 +4,7 @@ use super::core::Core;
 use m3_coordinator::rpc::{ClaimHaTerm, Document, RpcError};
 use m3_ha::HaStats;
 use m3_ha::arbiter::{Arbiter, Decision, RETRY_EVERY, Request};
-use m3_io::{spawn, spawn_join, time};
+use m3_io::{join_all, spawn, time};
 use m3_state::message::HaRequest;
 use std::rc::Rc;
 
@@ -61,14 +61,9 @@ impl Core {
 
         let bytes = serde_json::to_vec(request).expect("texts and numbers are JSON");
         let up = others.view.addresses.keys().filter(|id| **id != others.me && cluster.is_up(id));
-        let call = |node| spawn_join(others.call(node, ClaimHaTerm { bytes: bytes.clone() }));
-        let mut decisions = Vec::new();
-        for pending in up.take(OTHERS_ASKED_MAX).map(call).collect::<Vec<_>>() {
-            let document = pending.await.result.ok();
-            decisions.extend(document.and_then(|document| Decision::decode(&document.bytes)));
-        }
-
-        decisions
+        let call = |node| others.call(node, ClaimHaTerm { bytes: bytes.clone() });
+        let responses = join_all(up.take(OTHERS_ASKED_MAX).map(call)).await.into_iter();
+        responses.filter_map(|response| Decision::decode(&response.result.ok()?.bytes)).collect()
     }
 
     /// Decides the claim of another node.

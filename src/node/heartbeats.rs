@@ -5,7 +5,8 @@
 //! ([`super::checkpoints`]), and compares namespaces and rules. A node with older documents takes
 //! the newer ones, so nodes agree also without etcd. A node outside the placement gets no
 //! heartbeats, so it sends its documents if they are the newer ones.
-//! The response also says how healthy the node is, so that reads can avoid it.
+//! The response also says how healthy the node is, so that reads can avoid it, and has the digests
+//! of [`m3_coordinator::polls`].
 //!
 //! Metric metadata travel in a second request, whole, but only after a change. A
 //! coordinator gets no requests, so it sends its own metadata along.
@@ -137,11 +138,15 @@ impl Core {
         let sides = [&others.view.topology, &others.view.tier];
         let is_moving = sides.into_iter().flatten().any(|of| !of.moves().is_empty());
 
+        // Replicas must learn of each other's uploads as often as they plan their own.
+        let bucket = self.shared.settings.bucket.as_ref();
+        let longest = bucket.map_or(HEARTBEAT_EVERY, |bucket| bucket.timing.look_every);
+
         let mut is_urgent = false;
         for node in nodes.keys().filter(|node| **node != others.me) {
             let up = others.links.peer(node).filter(|link| link.is_up);
             let peer = all.change(node, |peer| *peer);
-            let interval = peer.interval(up.map(|link| link.incarnation), is_moving);
+            let interval = peer.interval(up.map(|link| link.incarnation), is_moving).min(longest);
             is_urgent |= interval < HEARTBEAT_EVERY;
             if peer.is_due(interval) {
                 all.change(node, |peer| peer.is_in_flight = true);
@@ -166,6 +171,7 @@ impl Core {
             Ok(version) => self.exchange_families(&others, &node, version, heartbeats).await,
             Err(why) => {
                 tracing::debug!(%node, %why, "a heartbeat failed");
+                self.coordinator.polls.note_unreachable(&node);
                 heartbeats
                     .change(&node, |peer| (peer.responded, peer.differs_since) = (None, None));
             }
@@ -242,6 +248,7 @@ impl Core {
             let _ = self.port.send(core, NodeMessage::Heartbeat(Arc::clone(node), heartbeat)).await;
         }
 
+        self.coordinator.polls.fetch_changed(node, &response.digests);
         if let Some(theirs) = response.change_count {
             exchange_documents(control_plane, others, node, theirs).await;
         }
@@ -304,6 +311,7 @@ impl Core {
             change_count: control_plane.change_count(),
             is_supported_release: true,
             health: self.coordinator.cluster()?.health_report(),
+            digests: self.coordinator.polls.own_digests(),
         })
     }
 

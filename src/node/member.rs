@@ -19,7 +19,7 @@ use m3_coordinator::rpc::{
 };
 use m3_io::net::tls::CurrentTls;
 use m3_io::net::{Options as SocketOptions, TcpListener};
-use m3_io::{CoreId, spawn, time};
+use m3_io::{CoreId, join_all, spawn, time};
 use m3_peer::{
     ClusterId, LinkCounts, LinkError, Links, ListenerCounts, NodeIdentity, PeerListener, To,
 };
@@ -269,11 +269,14 @@ impl Core {
         let view = self.control_plane.as_ref().and_then(|control_plane| control_plane.view());
         let Some((member, view)) = self.member.get().zip(view) else { return Ok(()) };
         let own = &self.shared.settings.config.host.id;
-        let mut down = Vec::new();
+        let nodes = view.addresses.keys().filter(|node| ***node != **own);
+        let calls = nodes.clone().map(|node| {
+            rpc::call(&member.links, To::node(node), AwaitRevision { revision }, REVISION_WITHIN)
+        });
 
-        for node in view.addresses.keys().filter(|node| ***node != **own) {
-            let request = AwaitRevision { revision };
-            match rpc::call(&member.links, To::node(node), request, REVISION_WITHIN).await {
+        let mut down = Vec::new();
+        for (node, response) in nodes.zip(join_all(calls).await) {
+            match response {
                 Ok(Empty {}) => {}
                 Err(error @ RpcError::Link(LinkError::Rejected { .. })) => {
                     return Err(NotReady(vec![error]));

@@ -7,6 +7,7 @@ use super::BucketManager;
 use crate::cluster::Cluster;
 use crate::cluster::peers::PeerCore;
 use crate::message::bucket::Adoption;
+use crate::polls::Polled;
 use crate::replica::peer_of;
 use crate::rpc::{ListFiles, ObjectList};
 use m3_bucket::inventory::{Inventory, ObjectState, Offer};
@@ -14,8 +15,8 @@ use m3_bucket::job::Job;
 use m3_bucket::plan::ShardGroup;
 use m3_bucket::{BucketError, Text};
 use m3_dbnode::replica::Period;
-use m3_io::CoreId;
 use m3_io::time::{self, Monotonic};
+use m3_io::{BoxFuture, CoreId};
 use m3_metric::ShardSet;
 use m3_metric::wire::Wire;
 use m3_shard::ShardRange;
@@ -42,6 +43,48 @@ impl Peers {
     }
 }
 
+/// A digest of a list with its flags. Its own digest stands for its offers.
+fn digest_of(list: &ObjectList) -> u64 {
+    let mut bytes = Vec::new();
+    ObjectList { offers: Vec::new(), url: list.url.clone(), ..*list }.write(&mut bytes);
+    twox_hash::XxHash64::oneshot(0, &bytes)
+}
+
+impl Polled for BucketManager {
+    fn own_digest(&self) -> Option<u64> {
+        self.object_list(0).ok().as_ref().map(digest_of)
+    }
+
+    fn is_current(&self, peer: &str, digest: u64) -> bool {
+        let peers = self.peers.borrow();
+        peers.lists.get(peer).and_then(Option::as_deref).map(digest_of) == Some(digest)
+    }
+
+    fn fetch<'a>(&'a self, id: &'a Arc<str>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(cluster) = self.cluster.get() else { return };
+            let Some(layout) = cluster.layout() else { return };
+            let topology = &layout.topology;
+            let has_shards = |id: &Arc<str>| topology.storing().any(|node| node == id);
+            self.peers.borrow_mut().lists.retain(|id, _| has_shards(id));
+            if !has_shards(id) {
+                return;
+            }
+
+            let peer = PeerCore {
+                node: cluster.member(id),
+                part: ShardRange::ALL,
+                shards: Arc::new(ShardSet::new(topology.shard_count())),
+                epoch: Cell::new(topology.epoch()),
+                is_move: false,
+            };
+            if let Err(error) = self.fetch_list(cluster, &peer).await {
+                tracing::debug!(node = %id, %error, "the objects of a node are not known");
+            }
+        })
+    }
+}
+
 impl BucketManager {
     /// This node's objects, for a peer that has the list with the digest `known`.
     pub(super) fn object_list(&self, known: u64) -> Result<ObjectList, BucketError> {
@@ -64,31 +107,6 @@ impl BucketManager {
             digest,
             offers: if digest == known { Vec::new() } else { offers },
         })
-    }
-
-    /// Asks the other storage nodes for their objects; never returns in a cluster.
-    pub(super) async fn poll_peers(self: Rc<Self>) {
-        while self.claimant.holder.cluster.is_some() {
-            if let Some((cluster, layout)) =
-                self.cluster.get().and_then(|of| Some((of, of.layout()?)))
-            {
-                let topology = &layout.topology;
-                self.peers.borrow_mut().lists.retain(|id, _| topology.storing().any(|of| of == id));
-                for id in topology.storing().filter(|id| !cluster.is_me(id) && cluster.is_up(id)) {
-                    let peer = PeerCore {
-                        node: cluster.member(id),
-                        part: ShardRange::ALL,
-                        shards: Arc::new(ShardSet::new(topology.shard_count())),
-                        epoch: Cell::new(topology.epoch()),
-                        is_move: false,
-                    };
-                    if let Err(error) = self.fetch_list(cluster, &peer).await {
-                        tracing::debug!(node = %id, %error, "the objects of a node are not known");
-                    }
-                }
-            }
-            time::tick(self.timing.look_every).await;
-        }
     }
 
     /// The objects that the node of `peer` has now; `None` if it has no bucket.

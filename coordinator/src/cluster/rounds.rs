@@ -7,7 +7,7 @@
 use super::Cluster;
 use super::layout::Layout;
 use crate::rpc::{self, ForgetOrdinals};
-use m3_io::{Drained, Epoch, spawn_join};
+use m3_io::{Drained, Epoch, join_all};
 use m3_metric::NamespaceId;
 use m3_peer::To;
 use std::rc::Rc;
@@ -77,24 +77,15 @@ impl Cluster {
         let round = self.rounds.borrow_mut().entry(namespace).or_default().begin();
         let core = self.port.core().0.into();
 
-        let calls: Vec<_> = self
-            .layouts()
-            .flat_map(|layout| self.others_in(&layout))
-            .map(|node| {
-                let cluster = Rc::clone(self);
-                let request = ForgetOrdinals { core, namespace, round };
-                spawn_join(async move {
-                    let call = rpc::call(&cluster.links, To::node(&node), request, FORGET_WITHIN);
-                    if let Err(error) = call.await {
-                        tracing::debug!(%node, %error, "a node may have old ordinals");
-                    }
-                })
-            })
-            .collect();
-
-        for one in calls {
-            one.await;
-        }
+        let forget = async |node: Arc<str>| {
+            let request = ForgetOrdinals { core, namespace, round };
+            if let Err(error) =
+                rpc::call(&self.links, To::node(&node), request, FORGET_WITHIN).await
+            {
+                tracing::debug!(%node, %error, "a node may have old ordinals");
+            }
+        };
+        join_all(self.layouts().flat_map(|layout| self.others_in(&layout)).map(forget)).await;
 
         let drained = self.rounds.borrow_mut().entry(namespace).or_default().end_before(round);
         for one in drained {

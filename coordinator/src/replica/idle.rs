@@ -4,13 +4,11 @@
 //! grow with its nodes, and not with their cores (decision 0057).
 
 use super::{POLL_EVERY, Replica};
-use crate::cluster::layout::Member;
 use crate::journal_activity::VISIBLE_AFTER;
 use crate::rpc::{self, GetJournalState, JournalState};
-use m3_io::{spawn_join, time};
+use m3_io::{join_all, time};
 use m3_peer::To;
 use std::rc::Rc;
-use std::sync::Arc;
 
 impl Replica {
     /// On core 0: keeps the node's journal activity current; never returns.
@@ -53,18 +51,10 @@ impl Replica {
             return None;
         }
 
-        let request = |member: &Member| {
-            let links = Rc::clone(&self.cluster.links);
-            let id = Arc::clone(&member.id);
-            spawn_join(async move {
-                rpc::call(&links, To::node(&id), GetJournalState {}, VISIBLE_AFTER).await
-            })
-        };
-        let pending: Vec<_> = others().map(request).collect();
-        let mut states = Vec::with_capacity(pending.len());
-        for response in pending {
-            states.push(response.await.ok()?);
-        }
-        Some(states)
+        let links = &self.cluster.links;
+        let calls = others().map(|member| {
+            rpc::call(links, To::node(&member.id), GetJournalState {}, VISIBLE_AFTER)
+        });
+        join_all(calls).await.into_iter().map(Result::ok).collect()
     }
 }

@@ -419,6 +419,8 @@ messages! {
         /// Set by release 4205cfd and later ones. A node without it is rejected.
         is_supported_release: bool = 8,
         health: HealthReport = 9,
+        /// By the number of each [`crate::polls::Subject`].
+        digests: Vec<(u8, u64)> = 10,
     }
 
     /// What a node knows of its own faults.

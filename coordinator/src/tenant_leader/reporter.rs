@@ -10,7 +10,7 @@ use crate::search::Searcher;
 use crate::tenants::registry::Tenant;
 use m3_cluster::tenants::{Limit, Tenancy};
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, race, spawn_join};
+use m3_io::{CoreId, join_all, race, spawn_join};
 use m3_metric::Timestamp;
 use m3_peer::To;
 use std::cell::{Cell, RefCell};
@@ -212,19 +212,15 @@ impl Reporter {
         }
 
         if let Some(cluster) = self.fetcher.cluster.get() {
-            let ask = |node: Arc<str>| {
-                let links = Rc::clone(&cluster.links);
-                let request = request.clone();
-                spawn_join(async move {
-                    let response = rpc::call(&links, To::node(&node), request, TIMEOUT).await;
-                    response.map_err(|_| node)
-                })
-            };
-            let peers = self.leaders().storage_nodes().into_iter().filter(|of| !cluster.is_me(of));
-            for response in Vec::from_iter(peers.map(ask)) {
-                match response.await {
+            let mut peers = self.leaders().storage_nodes();
+            peers.retain(|node| !cluster.is_me(node));
+            let calls = peers
+                .iter()
+                .map(|node| rpc::call(&cluster.links, To::node(node), request.clone(), TIMEOUT));
+            for (response, node) in join_all(calls).await.into_iter().zip(&peers) {
+                match response {
                     Ok(list) => usage.add(list),
-                    Err(node) => usage.missing.push(node),
+                    Err(_) => usage.missing.push(Arc::clone(node)),
                 }
             }
         }

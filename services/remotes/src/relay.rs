@@ -8,7 +8,7 @@ use super::SiteId;
 use super::target::HttpTarget;
 use m3_config::ForwardingConfig;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Gate, spawn, spawn_join};
+use m3_io::{Gate, join_all, spawn, spawn_join};
 use m3_status::problems::{Problems, Topic};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
@@ -149,20 +149,12 @@ impl Relay {
     }
 
     async fn ask_all(self: Rc<Self>, responded: Gate) {
-        let ask = |at: usize| {
-            let relay = Rc::clone(&self);
-            spawn_join(async move {
-                let target = &relay.targets[at];
-                if let Some(header) = target.client.forwards_to().await {
-                    target.reach.replace(serde_json::from_str(&header).unwrap_or_default());
-                }
-            })
-        };
-        let pending: Vec<_> = (0..self.targets.len()).map(ask).collect();
-        for one in pending {
-            one.await;
-        }
-
+        let asked = self.targets.iter().map(|target| async {
+            if let Some(header) = target.client.forwards_to().await {
+                target.reach.replace(serde_json::from_str(&header).unwrap_or_default());
+            }
+        });
+        join_all(asked).await;
         responded.close();
     }
 }

@@ -1,5 +1,5 @@
-//! Finds the nodes among which the groups are divided, by asking them. That works without etcd, and
-//! leaves out nodes of releases without rules.
+//! Finds the nodes among which the groups are divided, by polling their candidacies. That works
+//! without etcd.
 //!
 //! A storage node that is cut off takes all groups, and reports that they fail: it cannot know
 //! whether any other node is left to do so. If the others can still call it, they tell it.
@@ -7,17 +7,20 @@
 use crate::manager::Manager;
 use crate::notifier::Entries;
 use crate::runner::backlog_wait_ms;
+use m3_coordinator::polls::Polled;
 use m3_coordinator::rpc::{CallRuler, Document, RpcError};
-use m3_io::time;
+use m3_io::time::Monotonic;
+use m3_io::{BoxFuture, join_all, race, time};
 use m3_ruler::id::GroupId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use twox_hash::XxHash64;
 
 pub(crate) const POLL_EVERY: Duration = Duration::from_secs(2);
-/// A node that has other groups in more polls than this is not merely adopting a change.
-const DIFFERING_POLLS_MAX: u32 = 3;
+/// A node that has other groups for longer than this is not merely adopting a change.
+const DIFFERS_FOR_MAX: Duration = Duration::from_secs(6);
 /// How long an Alertmanager may take for a probe. For a peer's probe it has half of that, so that
 /// one that is slow for all moves no groups.
 pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
@@ -41,9 +44,9 @@ pub(crate) enum PeerRequest {
     Relieve,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Candidacy {
+pub(crate) struct Candidacy {
     can_lead: bool,
     /// Whether it leads if no node `can_lead`.
     is_impaired: bool,
@@ -52,7 +55,62 @@ struct Candidacy {
     groups_digest: u64,
 }
 
+impl Candidacy {
+    fn digest(self) -> u64 {
+        XxHash64::oneshot(0, &serde_json::to_vec(&self).expect("flags and numbers are JSON"))
+    }
+}
+
+impl Polled for Manager {
+    fn own_digest(&self) -> Option<u64> {
+        Some(self.candidacy().digest())
+    }
+
+    fn is_current(&self, peer: &str, digest: u64) -> bool {
+        self.candidacies.borrow().get(peer).copied().flatten().map(Candidacy::digest)
+            == Some(digest)
+    }
+
+    fn fetch<'a>(&'a self, peer: &'a Arc<str>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(others) = self.node.others() else { return };
+            let bytes = serde_json::to_vec(&PeerRequest::Poll).expect("texts are JSON");
+            let response = others.call(peer, CallRuler { bytes }).await.result.ok();
+            let candidacy = response.and_then(|json| serde_json::from_slice(&json.bytes).ok());
+            self.set_candidacy(peer, candidacy);
+        })
+    }
+
+    fn note_unreachable(&self, peer: &Arc<str>) {
+        self.set_candidacy(peer, None);
+    }
+}
+
 impl Manager {
+    fn set_candidacy(&self, peer: &Arc<str>, candidacy: Option<Candidacy>) {
+        let before = self.candidacies.borrow_mut().insert(Arc::clone(peer), candidacy).flatten();
+        if before.map(Candidacy::digest) != candidacy.map(Candidacy::digest) {
+            self.candidacy_changed.notify_waiters();
+        }
+    }
+
+    /// The candidacies of the peers that respond. It waits for those that were never asked, since
+    /// this node would otherwise take their groups.
+    async fn peer_candidacies(&self) -> Vec<(Arc<str>, Candidacy)> {
+        let Some(others) = self.node.others() else { return Vec::new() };
+        let nodes = &others.view.addresses;
+        let is_new = |node: &&Arc<str>| {
+            **node != others.me && !self.candidacies.borrow().contains_key(*node)
+        };
+        join_all(nodes.keys().filter(is_new).map(|node| self.fetch(node))).await;
+
+        let mut all = self.candidacies.borrow_mut();
+        all.retain(|node, _| nodes.contains_key(node));
+        let up =
+            all.iter().filter(|(node, _)| others.links.peer(node).is_some_and(|link| link.is_up));
+        up.filter_map(|(node, candidacy)| Some((Arc::clone(node), (*candidacy)?))).collect()
+    }
+
     /// Responds to the request of another node.
     pub async fn serve_peer(&self, CallRuler { bytes }: CallRuler) -> Result<Document, RpcError> {
         let bytes = match serde_json::from_slice(&bytes).map_err(RpcError::handler)? {
@@ -121,26 +179,27 @@ impl Manager {
             return self.set_candidates(vec![self.me().into()]);
         }
 
-        let mut differing_polls = BTreeMap::new();
+        let mut differs_since = BTreeMap::new();
         loop {
-            self.wait_until(|| !self.groups.borrow().is_empty()).await;
+            if self.groups.borrow().is_empty() {
+                self.wait_until(|| !self.groups.borrow().is_empty()).await;
+                // The first division must not rest on what the peers had before the groups came.
+                self.candidacies.take();
+            }
+
             let mut candidates = Vec::new();
             if self.is_storage_node() {
-                candidates = self.poll(&mut differing_polls).await;
+                candidates = self.poll(&mut differs_since).await;
             }
 
             self.set_candidates(candidates);
-            time::sleep(POLL_EVERY).await;
+            race(self.candidacy_changed.notified(), time::sleep(POLL_EVERY)).await;
         }
     }
 
-    /// The nodes that are to lead. `differing_polls` counts since when each has other groups.
-    async fn poll(&self, differing_polls: &mut BTreeMap<Arc<str>, u32>) -> Vec<Arc<str>> {
-        let responses = self.ask_peers(&PeerRequest::Poll).await.into_iter();
-        let mut peers: Vec<(_, Candidacy)> = responses
-            .filter_map(|(node, json)| Some((node, serde_json::from_slice(&json).ok()?)))
-            .collect();
-
+    /// The nodes that are to lead. `differs_since` has since when each has other groups.
+    async fn poll(&self, differs_since: &mut BTreeMap<Arc<str>, Monotonic>) -> Vec<Arc<str>> {
+        let mut peers = self.peer_candidacies().await;
         let own = self.candidacy();
         if own.can_lead && peers.iter().any(|(_, peer)| peer.lacks_quorum) {
             self.ask_peers(&PeerRequest::Relieve).await;
@@ -153,15 +212,17 @@ impl Manager {
             self.end_backlog_wait();
         }
 
-        let before = std::mem::take(differing_polls);
+        let before = std::mem::take(differs_since);
+        let now = time::now();
+        let mut candidates = Vec::new();
         for (node, peer) in peers {
-            let is_same = peer.groups_digest == self.groups_digest.get();
-            let count = if is_same { 0 } else { before.get(&node).map_or(1, |count| count + 1) };
-            differing_polls.insert(node, count);
+            if peer.groups_digest != self.groups_digest.get() {
+                differs_since.insert(Arc::clone(&node), before.get(&node).copied().unwrap_or(now));
+            }
+            if differs_since.get(&node).is_none_or(|since| now.since(*since) < DIFFERS_FOR_MAX) {
+                candidates.push(node);
+            }
         }
-
-        let agreeing = differing_polls.iter().filter(|(_, count)| **count <= DIFFERING_POLLS_MAX);
-        let mut candidates = Vec::from_iter(agreeing.map(|(node, _)| Arc::clone(node)));
 
         let is_relieved =
             self.relieved_at.get().is_some_and(|at| time::now().since(at) < RELIEVED_FOR);

@@ -2,6 +2,7 @@
 
 use crate::backend::Environment;
 use crate::discovery::look_up;
+use crate::leaders::Candidacy;
 use crate::load::{Documents, Loaded, Loader, room_for};
 use crate::memory::{Part, Pools};
 use crate::scheduler::Scheduler;
@@ -9,6 +10,7 @@ use crate::store::{self, Document, FILES, StoreError};
 use m3_cluster::Kv;
 use m3_cluster::kv::cache::CachedKv;
 use m3_coordinator::owner::Work;
+use m3_coordinator::polls::Subject;
 use m3_http::client::Url;
 use m3_io::mesh::Port;
 use m3_io::time::Monotonic;
@@ -71,6 +73,9 @@ pub struct Manager {
     pub(crate) groups_digest: Cell<u64>,
     /// The nodes among which the groups are divided.
     pub(crate) candidates: RefCell<Vec<Arc<str>>>,
+    /// What each peer has last reported; `None` if it does not respond.
+    pub(crate) candidacies: RefCell<BTreeMap<Arc<str>, Option<Candidacy>>>,
+    pub(crate) candidacy_changed: Notify,
     /// See [`Assignment::awaits_backlog`].
     pub(crate) awaits_backlog: Cell<bool>,
     /// Whether this node leads only if no healthy one can: see [`crate::impairment`].
@@ -102,6 +107,8 @@ impl Manager {
             groups: RefCell::default(),
             groups_digest: Cell::new(0),
             candidates: RefCell::default(),
+            candidacies: RefCell::default(),
+            candidacy_changed: Notify::new(),
             awaits_backlog: Cell::new(false),
             is_impaired: Cell::new(false),
             relieved_at: Cell::new(None),
@@ -125,6 +132,7 @@ impl Manager {
         self.load_first_files().await;
         let backlog_wait = self.backlog_wait().await;
         self.awaits_backlog.set(!backlog_wait.is_zero());
+        self.env.core.coordinator.polls.add(Subject::RulerCandidacy, &self);
 
         self.spawn(async move |manager| manager.record_uptime(backlog_wait).await);
         self.spawn(async |manager| manager.follow_store().await);

@@ -8,7 +8,7 @@ use m3_config::ruler::AlertmanagerConfig;
 use m3_coordinator::relabel::{RuleConfig, Rules};
 use m3_http::client::{ClientRequest, Url};
 use m3_io::budget::Budget;
-use m3_io::{Backoff, Gate, Notify, race, spawn, spawn_join, time};
+use m3_io::{Backoff, Gate, Notify, join_all, race, spawn, spawn_join, time};
 use m3_metric::Labels;
 use m3_remotes::endpoint::{Endpoint, EndpointError, error_message, short_body};
 use m3_ruler::backend::Notification;
@@ -202,19 +202,12 @@ impl Notifier {
 
     /// The entries of which some Alertmanager accepts an empty list of alerts in time.
     pub(crate) async fn probe(&self, within: Duration) -> Entries {
-        let start = |to: Rc<Alertmanager>| {
-            spawn_join(async move {
-                let sent = time::timeout(within, Box::pin(to.post("[]"))).await;
-                matches!(sent, Ok(Ok(()))).then_some(to.id.0)
-            })
+        let probe = |to: Rc<Alertmanager>| async move {
+            let sent = time::timeout(within, Box::pin(to.post("[]"))).await;
+            matches!(sent, Ok(Ok(()))).then_some(to.id.0)
         };
-        let probes = Vec::from_iter(self.alertmanagers.borrow().iter().cloned().map(start));
-
-        let mut reached = Entries::new();
-        for probe in probes {
-            reached.extend(probe.await);
-        }
-        reached
+        let all = self.alertmanagers.borrow().clone();
+        join_all(all.into_iter().map(probe)).await.into_iter().flatten().collect()
     }
 
     /// Waits until the queues are empty.

@@ -3,7 +3,7 @@
 use super::ClusterView;
 use m3_coordinator::rpc::{self, Rpc, RpcError};
 use m3_dbnode::cluster_time::ClockReading;
-use m3_io::spawn_join;
+use m3_io::join_all;
 use m3_io::time::{self, Monotonic};
 use m3_peer::{Links, To};
 use std::rc::Rc;
@@ -72,11 +72,6 @@ impl OtherNodes {
         request: impl Fn() -> R,
     ) -> Vec<NodeResponse<R::Response>> {
         let nodes = self.view.addresses.keys().filter(|node| **node != self.me);
-        let pending: Vec<_> = nodes.map(|node| spawn_join(self.call(node, request()))).collect();
-        let mut all = Vec::with_capacity(pending.len());
-        for one in pending {
-            all.push(one.await);
-        }
-        all
+        join_all(nodes.map(|node| self.call(node, request()))).await
     }
 }

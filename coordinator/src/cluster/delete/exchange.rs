@@ -7,16 +7,15 @@
 use crate::CoordinatorError;
 use crate::cluster::Cluster;
 use crate::message::DeleteJob;
+use crate::polls::Polled;
 use crate::rpc::{DeletionList, ListDeletions};
-use m3_io::time;
+use m3_io::{BoxFuture, join_all, time};
 use m3_metric::Timestamp;
 use m3_shard::tombstones::Deletion;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a node polls the others.
-pub(crate) const POLL_EVERY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A digest that ignores the order. Releases that hash differently only exchange more.
@@ -56,6 +55,13 @@ impl Cluster {
         let request = ListDeletions { digest: digest(&self.deletions()) };
         let mut missed = self.call(peer, request, time::now().plus(TIMEOUT)).await?.deletions;
         missed.retain(|one| self.has_missed(one));
+        if missed.is_empty() {
+            return Ok(());
+        }
+
+        // Several peers may report the same deletion at once.
+        let _one = self.taking_deletions.acquire(1).await;
+        missed.retain(|one| self.has_missed(one));
 
         // Those of one request are carried out together.
         for same in missed.chunk_by(|a, b| (a.namespace, a.cover) == (b.namespace, b.cover)) {
@@ -73,20 +79,35 @@ impl Cluster {
         Ok(())
     }
 
-    /// Calls [`Self::take_deletions`] for every node that is up, if this one has shards.
+    /// Takes the deletions of all nodes that are up, at the same time.
     pub(crate) async fn take_all_deletions(&self) {
-        let Some(layout) = self.layout() else { return };
-        let ids = || layout.topology.storing();
-        if !ids().any(|id| self.is_me(id)) {
-            return;
-        }
+        let peers = self.others();
+        join_all(peers.iter().map(|peer| self.fetch(peer))).await;
+    }
+}
 
-        for peer in ids().filter(|id| !self.is_me(id) && self.is_up(id)) {
+impl Polled for Cluster {
+    fn own_digest(&self) -> Option<u64> {
+        Some(digest(&self.deletions()))
+    }
+
+    fn is_current(&self, _: &str, digest: u64) -> bool {
+        self.own_digest() == Some(digest)
+    }
+
+    fn fetch<'a>(&'a self, peer: &'a Arc<str>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(layout) = self.layout() else { return };
+            let has_shards = |node| layout.topology.storing().any(|id| id == node);
+            if !has_shards(&self.me.id) || !has_shards(peer) {
+                return;
+            }
+
             match self.take_deletions(peer).await {
                 // The links log nodes that fail.
                 Ok(()) | Err(CoordinatorError::NodeFailed { .. }) => {}
                 Err(error) => tracing::warn!(%peer, %error, "a missed deletion is not carried out"),
             }
-        }
+        })
     }
 }
