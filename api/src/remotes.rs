@@ -78,8 +78,10 @@ impl CallHandler {
         so_far: &mut Checks,
     ) -> Option<()> {
         let name = &remote.name;
-        let set =
-            |kind: &str, text| self.problems.set(Topic::Sites, &format!("{kind} {name}"), text);
+        let set = |kind: &str, text| match text {
+            Some(text) => self.problems.note(Topic::Sites, &format!("{kind} {name}"), text),
+            None => self.problems.clear(Topic::Sites, &format!("{kind} {name}")),
+        };
         let profile = check.profile().await?;
         let is_own = profile.site == Some(self.site.get());
         set(

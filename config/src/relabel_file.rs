@@ -1,10 +1,10 @@
 //! The file of relabeling rules: read at the start, and again by core 0 while the node runs.
 //!
 //! Series that are stored under the wrong labels cannot be renamed. So a file that is being
-//! written must not take effect: a change has to last for [`SETTLED_AFTER`], and an empty file does
-//! not remove the rules.
+//! written must not take effect: a change has to settle, and an empty file does not remove the
+//! rules.
 
-use crate::watch::{SETTLED_AFTER, poll_file};
+use crate::watch::{Rejection, WatchedFile, poll_file};
 use crate::{ConfigError, FILE_BYTES_MAX, read_relabeling};
 use m3_coordinator::relabel::Rules;
 use m3_io::{Gate, blocking, file, time};
@@ -75,37 +75,18 @@ impl LoadedRules {
             bytes.map_err(|error| RelabelFileError::from(error).to_string())
         };
 
-        // The result is kept, since compiling a large file takes long even if it fails in the end.
-        let mut seen = self.text.clone().into_bytes();
-        let mut result = Ok(());
+        let watched = WatchedFile::new(self.text.clone().into_bytes());
+        let mut apply = async |bytes: &Vec<u8>| {
+            let loaded = Self::parse(path, bytes, &self.rules);
+            self = Arc::new(loaded.map_err(|error| Rejection::Invalid(error.to_string()))?);
+            send(RelabelingChange::Loaded(Arc::clone(&self))).await;
 
-        let reload = async || {
-            let bytes = read().await?;
-            if bytes == seen {
-                return result.clone();
-            }
-
-            time::sleep(SETTLED_AFTER).await;
-            if read().await? != bytes {
-                return result.clone();
-            }
-
-            result = match Self::parse(path, &bytes, &self.rules) {
-                Ok(loaded) => {
-                    let file = path.display();
-                    let rules = loaded.rules.configs().len();
-                    self = Arc::new(loaded);
-                    send(RelabelingChange::Loaded(Arc::clone(&self))).await;
-                    tracing::info!(%file, rules, "new relabeling rules are in force");
-                    Ok(())
-                }
-                Err(error) => Err(error.to_string()),
-            };
-
-            seen = bytes;
-            result.clone()
+            let rules = self.rules.configs().len();
+            tracing::info!(file = %path.display(), rules, "new relabeling rules are in force");
+            Ok(())
         };
 
+        let reload = async || watched.reload(&read, &mut apply).await;
         let report = async |error: Option<&str>| {
             send(RelabelingChange::Error(error.map(str::to_owned))).await;
         };

@@ -1,15 +1,70 @@
 //! Polls a file that the node reloads while it runs: a change takes effect within seconds.
 //!
-//! Callers compare contents, because Kubernetes replaces files without a newer modification time.
+//! Contents are compared, because Kubernetes replaces files without a newer modification time.
 //! A file that is rejected gets one log line per change, and what was loaded before stays in force.
 
 use m3_io::{Gate, race, time};
+use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// A change must last this long, so that a file which is being written has no effect.
-pub const SETTLED_AFTER: Duration = Duration::from_millis(200);
+const SETTLED_AFTER: Duration = Duration::from_millis(200);
+
+/// Why the changed contents of a file are not in force.
+pub enum Rejection {
+    /// They are not tried again, since parsing may take long.
+    Invalid(String),
+    /// The cause may end by itself, so the next reload tries again.
+    Transient(String),
+}
+
+/// The contents of a file as they were last seen, and what became of them.
+#[derive(Default)]
+pub struct WatchedFile<C> {
+    seen: RefCell<Option<C>>,
+    error: RefCell<Option<String>>,
+}
+
+impl<C: PartialEq> WatchedFile<C> {
+    /// A file whose `contents` are in force.
+    pub const fn new(contents: C) -> Self {
+        Self { seen: RefCell::new(Some(contents)), error: RefCell::new(None) }
+    }
+
+    /// Reads the file, and has a change applied once it has settled. Returns why the file is not in
+    /// force. Calls must not overlap.
+    pub async fn reload(
+        &self,
+        read: impl AsyncFn() -> Result<C, String>,
+        apply: impl AsyncFnOnce(&C) -> Result<(), Rejection>,
+    ) -> Result<(), String> {
+        let mut contents = read().await?;
+        while self.seen.borrow().as_ref() != Some(&contents) {
+            time::sleep(SETTLED_AFTER).await;
+            let earlier = std::mem::replace(&mut contents, read().await?);
+            if earlier != contents {
+                continue;
+            }
+
+            let error = match apply(&contents).await {
+                Ok(()) => None,
+                Err(Rejection::Invalid(why)) => Some(why),
+                Err(Rejection::Transient(why)) => return Err(why),
+            };
+            self.error.replace(error);
+            self.seen.replace(Some(contents));
+            break;
+        }
+        self.error.borrow().clone().map_or(Ok(()), Err)
+    }
+
+    /// Whether any contents were applied or found invalid.
+    pub fn has_been_read(&self) -> bool {
+        self.seen.borrow().is_some()
+    }
+}
 
 /// Calls `reload` until `stop` closes. `report` gets its error whenever that changes.
 pub async fn poll_file(

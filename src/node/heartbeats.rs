@@ -164,8 +164,11 @@ impl Core {
 
         let heartbeats = &member.heartbeats;
         let sent = Box::pin(self.send_heartbeat(control_plane, &others, &node, heartbeats)).await;
-        let outdated = sent.as_ref().err().filter(|why| matches!(why, RpcError::Outdated(_)));
-        self.calls.noted_problems().set(Topic::Upgrade, &node, outdated.map(ToString::to_string));
+        let problems = self.calls.noted_problems();
+        match &sent {
+            Err(RpcError::Outdated(why)) => problems.note(Topic::Upgrade, &node, why.to_string()),
+            _ => problems.clear(Topic::Upgrade, &node),
+        }
 
         match sent {
             Ok(version) => self.exchange_families(&others, &node, version, heartbeats).await,

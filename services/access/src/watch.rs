@@ -5,12 +5,13 @@
 
 use super::reload::{self, ReloadError};
 use super::{Access, Rules};
-use m3_config::watch::poll_file;
+use m3_config::watch::{Rejection, WatchedFile, poll_file};
 use m3_config::web::WebConfig;
 use m3_config::web::tls::{TlsConfig, TlsSectionError};
 use m3_config::{ConfigError, FILE_BYTES_MAX};
 use m3_io::net::tls::CurrentTls;
 use m3_io::{Gate, blocking, file};
+use std::cell::RefCell;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,11 +40,16 @@ pub struct WebFile {
     tls: CurrentTls,
 }
 
-/// The contents of the file and of the files that it names, and the rules built from them.
+/// The contents of the file, and of the files that it names.
+#[derive(Clone, Debug, PartialEq)]
+struct Contents {
+    text: Vec<u8>,
+    named: Vec<Vec<u8>>,
+}
+
 #[derive(Clone, Debug)]
 struct Loaded {
-    text: Vec<u8>,
-    contents: Vec<Vec<u8>>,
+    contents: Contents,
     rules: Arc<Rules>,
 }
 
@@ -63,11 +69,13 @@ impl WebFile {
         let read = |path: &Path| blocking::read_file(path, FILE_BYTES_MAX as u64);
         let text = read(path)?;
         let config = parse(path, &text)?;
-        let contents = files(&config).map(read).collect::<Result<Vec<_>, _>>()?;
-        let rules = Rules::new(config, &contents, None)?;
+        let named = files(&config).map(read).collect::<Result<Vec<_>, _>>()?;
+        let rules = Rules::new(config, &named, None)?;
+        let contents = Contents { text, named };
+
         let key = Key(blocking::random()?);
         let tls = CurrentTls::new(rules.acceptor());
-        Ok(Self { path: path.to_owned(), loaded: Loaded { text, contents, rules }, key, tls })
+        Ok(Self { path: path.to_owned(), loaded: Loaded { contents, rules }, key, tls })
     }
 
     /// The rules at startup.
@@ -88,50 +96,57 @@ impl WebFile {
     }
 
     /// Polls the files until `stop` closes, and passes new rules to `set`.
-    pub async fn watch(mut self, access: &Access, stop: &Gate, set: impl AsyncFn(Arc<Rules>)) {
-        let path = self.path.clone();
-        let reload = async || {
-            let changed = self.reload_if_changed().await.map_err(|error| error.to_string())?;
-            let Some(loaded) = changed else { return Ok(()) };
-            let file = path.display();
-            tracing::info!(%file, access = %loaded.rules.config, "new rules are in force");
+    pub async fn watch(self, access: &Access, stop: &Gate, set: impl AsyncFn(Arc<Rules>)) {
+        let watched = WatchedFile::new(self.loaded.contents.clone());
+        let current = RefCell::new(self.loaded.clone());
+        let read = async || {
+            let before = current.borrow().clone();
+            before.read_again(&self.path).await.map_err(|error| error.to_string())
+        };
 
-            let warning = loaded.rules.config.warning();
-            let before = self.loaded.rules.config.warning();
-            if let Some(line) = warning.filter(|line| Some(line) != before.as_ref()) {
+        let apply = async |contents: &Contents| {
+            let rules = current.borrow().next_rules(&self.path, contents);
+            let rules = rules.map_err(|error| Rejection::Transient(error.to_string()))?;
+            let before =
+                current.replace(Loaded { contents: contents.clone(), rules: Arc::clone(&rules) });
+
+            let file = self.path.display();
+            tracing::info!(%file, access = %rules.config, "new rules are in force");
+            let warned = before.rules.config.warning();
+            if let Some(line) = rules.config.warning().filter(|line| Some(line) != warned.as_ref())
+            {
                 tracing::warn!(%file, "{line}");
             }
 
-            self.tls.set(loaded.rules.acceptor());
-            set(Arc::clone(&loaded.rules)).await;
-            self.loaded = loaded;
+            self.tls.set(rules.acceptor());
+            set(rules).await;
             Ok(())
         };
 
         let report =
             async |error: Option<&str>| access.count(|stats| stats.is_file_bad = error.is_some());
-        poll_file(&path, stop, reload, report).await;
+        poll_file(&self.path, stop, async || watched.reload(&read, &apply).await, report).await;
+    }
+}
+
+impl Loaded {
+    async fn read_again(&self, path: &Path) -> Result<Contents, WebError> {
+        let read = async |path: &Path| file::read_file(path, FILE_BYTES_MAX as u64).await;
+        let text = read(path).await?;
+        let changed = (text != self.contents.text).then(|| parse(path, &text)).transpose()?;
+
+        let mut named = Vec::new();
+        for path in files(changed.as_ref().unwrap_or(&self.rules.config)) {
+            named.push(read(path).await?);
+        }
+        Ok(Contents { text, named })
     }
 
-    /// Reads all files; `None` if nothing has changed.
-    async fn reload_if_changed(&self) -> Result<Option<Loaded>, WebError> {
-        let read = async |path: &Path| file::read_file(path, FILE_BYTES_MAX as u64).await;
-        let text = read(&self.path).await?;
-        let before = &self.loaded;
-        let changed = (text != before.text).then(|| parse(&self.path, &text)).transpose()?;
-        let mut contents = Vec::new();
-        for path in files(changed.as_ref().unwrap_or(&before.rules.config)) {
-            contents.push(read(path).await?);
-        }
-
-        if changed.is_none() && contents == before.contents {
-            return Ok(None);
-        }
-
-        let config = changed.unwrap_or_else(|| before.rules.config.clone());
-        reload::check(&before.rules.config, &config)?;
-        let rules = Rules::new(config, &contents, Some(&before.rules))?;
-        Ok(Some(Loaded { text, contents, rules }))
+    /// The rules of changed files, unless they would remove a protection.
+    fn next_rules(&self, path: &Path, contents: &Contents) -> Result<Arc<Rules>, WebError> {
+        let config = parse(path, &contents.text)?;
+        reload::check(&self.rules.config, &config)?;
+        Ok(Rules::new(config, &contents.named, Some(&self.rules))?)
     }
 }
 

@@ -9,7 +9,7 @@
 use crate::manager::Manager;
 use crate::memory::Part;
 use crate::store::{Document, FILES, StoreError, base_name, digest_of_texts};
-use m3_config::watch::{SETTLED_AFTER, poll_file};
+use m3_config::watch::{Rejection, poll_file};
 use m3_io::{race, run_blocking, time};
 use m3_state::settings::rule_files::{Namespace, RuleFilesError, check_complete, read_files};
 use std::collections::BTreeSet;
@@ -40,47 +40,29 @@ impl Manager {
     /// Reads the files. After an error, which is returned as its text, the rules in force stay.
     pub(crate) async fn reload(&self) -> Result<(), String> {
         let _turn = self.editing.acquire(1).await;
-        let error = match self.read_settled().await {
-            Err(error) => {
-                self.files.borrow_mut().rejected = None;
-                Some(error.to_string())
-            }
-            Ok(texts) if self.files.borrow().rejected.as_ref() == Some(&texts) => {
-                self.files.borrow().error.clone()
-            }
-            Ok(texts) => {
-                let is_new = texts != self.files.borrow().texts;
-                let error =
-                    if is_new { self.adopt_files(Arc::clone(&texts)).await.err() } else { None };
-                // Parsing is too slow to repeat at every poll. Other errors may end by themselves.
-                let is_invalid =
-                    matches!(error, Some(StoreError::Rules(RuleFilesError::Invalid { .. })));
-                self.files.borrow_mut().rejected = is_invalid.then_some(texts);
-                error.map(|error| error.to_string())
-            }
+        let read = async || {
+            let patterns = self.env.config().ruler.files();
+            let texts = run_blocking(move || read_files(&patterns)).await;
+            texts.map(Arc::from).map_err(|error| error.to_string())
         };
+
+        let apply = async |texts: &Arc<[Namespace]>| {
+            if *texts == self.files.borrow().texts {
+                return Ok(());
+            }
+            self.adopt_files(Arc::clone(texts)).await.map_err(|error| match error {
+                StoreError::Rules(RuleFilesError::Invalid { .. }) => {
+                    Rejection::Invalid(error.to_string())
+                }
+                _ => Rejection::Transient(error.to_string()),
+            })
+        };
+        let error = self.watched.reload(read, apply).await.err();
 
         let problem = |why| format!("node {} keeps its previous rules: {why}", self.me());
         self.set_problem("reload", error.as_ref().map(problem));
         self.files.borrow_mut().error.clone_from(&error);
         error.map_or(Ok(()), Err)
-    }
-
-    async fn read_settled(&self) -> Result<Arc<[Namespace]>, StoreError> {
-        let mut previous = {
-            let files = self.files.borrow();
-            Arc::clone(files.rejected.as_ref().unwrap_or(&files.texts))
-        };
-
-        loop {
-            let patterns = self.env.config().ruler.files();
-            let texts = run_blocking(move || read_files(&patterns)).await?;
-            if *texts == *previous {
-                return Ok(previous);
-            }
-            previous = texts.into();
-            time::sleep(SETTLED_AFTER).await;
-        }
     }
 
     async fn adopt_files(&self, texts: Arc<[Namespace]>) -> Result<(), StoreError> {

@@ -9,6 +9,7 @@ use crate::scheduler::Scheduler;
 use crate::store::{self, Document, FILES, StoreError};
 use m3_cluster::Kv;
 use m3_cluster::kv::cache::CachedKv;
+use m3_config::watch::WatchedFile;
 use m3_coordinator::owner::Work;
 use m3_coordinator::polls::Subject;
 use m3_http::client::Url;
@@ -29,8 +30,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use twox_hash::XxHash64;
 
-/// How often a lasting problem is noted again, so that it stays in the status.
-const PROBLEMS_NOTED_EVERY: Duration = Duration::from_secs(60);
 const RESPONDING_THREADS: usize = 2;
 
 /// What the manager needs of core 0.
@@ -54,8 +53,6 @@ pub(crate) struct OwnFiles {
     pub(crate) are_published: bool,
     /// Whether the node has published them, or has been outside the placement since it read them.
     pub(crate) may_be_outdated: bool,
-    /// The files as they were last read, if they are invalid.
-    pub(crate) rejected: Option<Arc<[Namespace]>>,
     /// Why the last reload failed.
     pub(crate) error: Option<String>,
 }
@@ -68,6 +65,7 @@ pub struct Manager {
     /// `None` until the KV store has been read.
     pub(crate) documents: RefCell<Option<Documents>>,
     pub(crate) files: RefCell<OwnFiles>,
+    pub(crate) watched: WatchedFile<Arc<[Namespace]>>,
     /// The groups in force, and a digest of their names.
     pub(crate) groups: RefCell<Arc<Groups>>,
     pub(crate) groups_digest: Cell<u64>,
@@ -84,8 +82,6 @@ pub struct Manager {
     pub(crate) relieved_at: Cell<Option<Monotonic>>,
     /// What DNS has, by the indexes of the Alertmanager's entry and of the name in it.
     discovered: RefCell<BTreeMap<(usize, usize), Vec<Url>>>,
-    /// Lasting problems by their subjects.
-    pub(crate) problems: RefCell<BTreeMap<String, String>>,
     /// Notified when something has changed that the assignment depends on.
     pub(crate) changed: Notify,
     /// Admits one reload or edit at a time.
@@ -104,6 +100,7 @@ impl Manager {
             port,
             documents: RefCell::default(),
             files: RefCell::default(),
+            watched: WatchedFile::new(Arc::clone(&scheduler.env.core.shared.settings.rule_files)),
             groups: RefCell::default(),
             groups_digest: Cell::new(0),
             candidates: RefCell::default(),
@@ -113,7 +110,6 @@ impl Manager {
             is_impaired: Cell::new(false),
             relieved_at: Cell::new(None),
             discovered: RefCell::default(),
-            problems: RefCell::default(),
             changed: Notify::new(),
             editing: Semaphore::new(1),
             responding: Semaphore::new(RESPONDING_THREADS),
@@ -173,11 +169,7 @@ impl Manager {
     /// Sets or clears a problem that shows in the log, the status and the list of rules.
     pub(crate) fn set_problem(&self, subject: &str, text: Option<String>) {
         let subject = format!("{subject} on {}", self.me());
-        self.env.core.problems.set(Topic::Rules, &subject, text.clone());
-        match text {
-            Some(text) => self.problems.borrow_mut().insert(subject, text),
-            None => self.problems.borrow_mut().remove(&subject),
-        };
+        self.env.core.problems.set(Topic::Rules, &subject, text);
     }
 
     pub(crate) async fn wait_until(&self, holds: impl Fn() -> bool) {
@@ -384,10 +376,7 @@ impl Manager {
         loop {
             let assignment = self.assignment();
             if assignment == *sent {
-                race(self.changed.notified(), time::tick(PROBLEMS_NOTED_EVERY)).await;
-                for (subject, text) in self.problems.borrow().iter() {
-                    self.env.core.problems.note(Topic::Rules, subject, text.clone());
-                }
+                self.changed.notified().await;
                 continue;
             }
 

@@ -113,7 +113,7 @@ impl Notifier {
         let mut all = self.alertmanagers.borrow_mut();
         for gone in all.extract_if(.., |one| !wanted.contains(&one.id)) {
             gone.removed.close();
-            self.problems.set(Topic::Rules, &alerts_url(&gone.id.1), None);
+            self.problems.clear(Topic::Rules, &alerts_url(&gone.id.1));
         }
 
         for id in wanted {
@@ -258,7 +258,10 @@ impl Alertmanager {
             let sent = time::timeout(self.timeout, Box::pin(self.post(&batch.body))).await;
             let error = sent.unwrap_or(Err(SendError::Timeout(self.timeout))).err();
             let text = error.as_ref().map(|error| format!("cannot send alerts to {url}: {error}"));
-            problems.set(Topic::Rules, &url, text);
+            match text {
+                Some(text) => problems.note(Topic::Rules, &url, text),
+                None => problems.clear(Topic::Rules, &url),
+            }
 
             match error {
                 None => self.queue.borrow_mut().delivered(&batch),

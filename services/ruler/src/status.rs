@@ -20,6 +20,7 @@ use m3_ruler::memory::Charge;
 use m3_ruler::status::{Filter, GroupStatus, Health, Selector};
 use m3_state::message::NodeMessage;
 use m3_state::ruler::{RulerMessage, RulerReply, StatusRequest};
+use m3_status::problems::{Topic, texts};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,7 +215,7 @@ impl Manager {
         let by_core = self.port.call_all(message).await;
         let by_core = by_core.map_err(|Gone| ApiError::unavailable("the node is stopping", 1))?;
 
-        let problems = self.problems.borrow().values().cloned().collect();
+        let problems = texts(&self.env.core.problems.lasting(), Topic::Rules);
         let mut status = NodeStatus { problems, ..NodeStatus::default() };
         for (id, listing) in by_core.into_iter().flatten() {
             status.groups.push((id, listing.status));

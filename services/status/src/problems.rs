@@ -70,44 +70,76 @@ pub struct Problem {
 /// The problems that one core has detected.
 #[derive(Debug, Default)]
 pub struct Problems {
-    /// By topic and subject: the text, and when it was last noted.
-    all: RefCell<BTreeMap<(Topic, String), (String, Monotonic)>>,
+    all: RefCell<BTreeMap<(Topic, String), Entry>>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    text: String,
+    /// `None` if it lasts until it is cleared.
+    expires_at: Option<Monotonic>,
+}
+
+impl Entry {
+    fn is_current(&self) -> bool {
+        self.expires_at.is_none_or(|at| time::now() < at)
+    }
 }
 
 impl Problems {
-    /// Notes that a problem exists, and logs it if it is new.
+    /// Notes a problem whose end may go unnoticed. It expires unless it is noted again.
     pub fn note(&self, topic: Topic, subject: &str, text: String) {
-        let now = time::now();
+        self.insert(topic, subject, Entry { text, expires_at: Some(time::now().plus(SHOWN_FOR)) });
+    }
+
+    /// Sets a problem that lasts until it is cleared, or without a `text` clears it.
+    pub fn set(&self, topic: Topic, subject: &str, text: Option<String>) {
+        match text {
+            Some(text) => self.insert(topic, subject, Entry { text, expires_at: None }),
+            None => self.clear(topic, subject),
+        }
+    }
+
+    pub fn clear(&self, topic: Topic, subject: &str) {
+        self.all.borrow_mut().remove(&(topic, subject.to_owned()));
+    }
+
+    /// Logs the problem if it is new.
+    fn insert(&self, topic: Topic, subject: &str, entry: Entry) {
         let mut all = self.all.borrow_mut();
-        all.retain(|_, (_, noted)| now.since(*noted) < SHOWN_FOR);
+        all.retain(|_, entry| entry.is_current());
 
         let key = (topic, subject.to_owned());
         if !all.contains_key(&key) {
-            if all.keys().filter(|(of, _)| *of == topic).count() == PROBLEMS_MAX {
+            // A lasting problem is set only once, so it must not be dropped.
+            let is_full = all.keys().filter(|(of, _)| *of == topic).count() >= PROBLEMS_MAX;
+            if is_full && entry.expires_at.is_some() {
                 return;
             }
-            tracing::warn!("{text}");
+            tracing::warn!("{}", entry.text);
         }
-        all.insert(key, (text, now));
-    }
-
-    /// Notes a problem, or without a `text` that it has ended.
-    pub fn set(&self, topic: Topic, subject: &str, text: Option<String>) {
-        match text {
-            Some(text) => self.note(topic, subject, text),
-            None => drop(self.all.borrow_mut().remove(&(topic, subject.to_owned()))),
-        }
+        all.insert(key, entry);
     }
 
     #[must_use]
     pub fn current(&self) -> Vec<Problem> {
-        let now = time::now();
+        self.select(Entry::is_current)
+    }
+
+    /// The problems that were set, without those that were noted.
+    #[must_use]
+    pub fn lasting(&self) -> Vec<Problem> {
+        self.select(|entry| entry.expires_at.is_none())
+    }
+
+    fn select(&self, is_wanted: fn(&Entry) -> bool) -> Vec<Problem> {
         let all = self.all.borrow();
-        let current = all.iter().filter(|(_, (_, noted))| now.since(*noted) < SHOWN_FOR);
-        let problem = |((topic, subject), (text, _)): (&(Topic, String), &(String, Monotonic))| {
-            Problem { topic: *topic, subject: subject.clone(), text: text.clone() }
+        let problem = |((topic, subject), entry): (&(Topic, String), &Entry)| Problem {
+            topic: *topic,
+            subject: subject.clone(),
+            text: entry.text.clone(),
         };
-        current.map(problem).collect()
+        all.iter().filter(|(_, entry)| is_wanted(entry)).map(problem).collect()
     }
 }
 

@@ -8,15 +8,15 @@ use super::ControlPlane;
 use m3_cluster::Kv;
 use m3_cluster::tenants::{Overrides, Tenancy};
 use m3_config::tenants::{OverridesFile, TenantsConfig};
-use m3_config::watch::{SETTLED_AFTER, poll_file};
+use m3_config::watch::{Rejection, WatchedFile, poll_file};
 use m3_config::{Config, ConfigError, FILE_BYTES_MAX};
 use m3_io::mesh::Port;
-use m3_io::{Gate, blocking, file, run_blocking, time};
+use m3_io::{Gate, blocking, file, run_blocking};
 use m3_state::message::NodeMessage;
 use m3_status::problems::{Problems, Topic};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 /// The key of the [`LastValid`] file.
@@ -57,10 +57,7 @@ struct LastValid {
 /// The state of the node's file.
 pub(super) struct TenantsFile {
     config: TenantsConfig,
-    /// The contents that were parsed last.
-    seen: RefCell<Option<Vec<u8>>>,
-    /// Why those are not used.
-    error: RefCell<Option<String>>,
+    watched: WatchedFile<Vec<u8>>,
     is_bad: Cell<bool>,
     /// [`LastValid::is_shared`] as it is stored; `None` if the file is not stored yet.
     is_saved_as_shared: Cell<Option<bool>>,
@@ -70,8 +67,7 @@ impl TenantsFile {
     pub(super) fn new(config: &Config) -> Self {
         Self {
             config: config.tenants.clone(),
-            seen: RefCell::default(),
-            error: RefCell::default(),
+            watched: WatchedFile::default(),
             is_bad: Cell::default(),
             is_saved_as_shared: Cell::default(),
         }
@@ -158,7 +154,7 @@ impl ControlPlane {
         let file = json!(Overrides { label, ..parsed.content.unwrap_or_default() });
         let section = &self.configured.overrides;
         // Any edit applies a file that is not in force, also that of a comment.
-        let is_edited = self.tenants.seen.borrow().is_some();
+        let is_edited = self.tenants.watched.has_been_read();
         let is_reapplied = is_edited && section.is_overridden();
         if section.own.borrow().as_ref() == Some(&file) && !is_reapplied {
             return Ok(false);
@@ -194,28 +190,18 @@ impl ControlPlane {
             let bytes = file::read_file(path, FILE_BYTES_MAX as u64).await;
             bytes.map_err(|error| OverridesError::from(error).to_string())
         };
-        let last_result = || self.tenants.error.borrow().clone().map_or(Ok(()), Err);
 
-        let bytes = read().await?;
-        if self.tenants.seen.borrow().as_ref() == Some(&bytes) {
-            return last_result();
-        }
-        time::sleep(SETTLED_AFTER).await;
-        if read().await? != bytes {
-            return last_result();
-        }
-
-        let adopted = self.adopt_overrides(path, bytes.clone()).await;
-        // In a cluster the limits come back from etcd, to all nodes alike.
-        if self.cluster_store.is_none() {
-            let _turn = self.turn.acquire(1).await;
-            self.is_behind.update(|is_behind| is_behind || matches!(adopted, Ok(true)));
-            self.follow(port).await.map_err(|error| error.to_string())?;
-        }
-
-        self.tenants.seen.replace(Some(bytes));
-        self.tenants.error.replace(adopted.err().map(|error| error.to_string()));
-        last_result()
+        let apply = async |bytes: &Vec<u8>| {
+            let adopted = self.adopt_overrides(path, bytes.clone()).await;
+            // In a cluster the limits come back from etcd, to all nodes alike.
+            if self.cluster_store.is_none() {
+                let _turn = self.turn.acquire(1).await;
+                self.is_behind.update(|is_behind| is_behind || matches!(adopted, Ok(true)));
+                self.follow(port).await.map_err(|error| Rejection::Transient(error.to_string()))?;
+            }
+            adopted.map(drop).map_err(|error| Rejection::Invalid(error.to_string()))
+        };
+        self.tenants.watched.reload(read, apply).await
     }
 
     /// Reloads the file until `stop` closes, and notes why it is not in force.
