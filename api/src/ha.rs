@@ -8,7 +8,7 @@ use m3_dbnode::request::Destination;
 use m3_ha::arbiter::Request;
 use m3_ha::{Admission, HaStats, Pairs, Verdicts, status};
 use m3_http::api::{ApiError, WriteCall};
-use m3_metric::{Caller, MatchOp, Matcher, Timestamp, WriteBatch};
+use m3_metric::{Caller, MatchOp, Matcher, Tenant, Timestamp, WriteBatch};
 use m3_state::message::{HaRequest, NodeMessage};
 use m3_status::problems::{Topic, texts};
 use m3_telemetry::problems_of;
@@ -46,7 +46,7 @@ impl CallHandler {
         let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace);
         let namespace = namespace.ok_or_else(|| not_ready("the namespace was just deleted"))?;
         let admission = Admission {
-            tenant: call.user.as_deref().map_or(&[][..], |user| &user.labels),
+            tenant: call.user.as_deref().map_or(Tenant::OPERATOR, |user| &user.tenant),
             now,
             accepted: namespace.options.accepted(now.0),
         };

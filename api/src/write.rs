@@ -15,7 +15,7 @@ use m3_http::ingest::{Body, BodyReader};
 use m3_io::budget::WAIT_MAX;
 use m3_io::time::Monotonic;
 use m3_io::{CoreId, Gate, Pass, Permit, Semaphore, time};
-use m3_metric::{BadTimestamp, User, WriteBatch};
+use m3_metric::{BadTimestamp, Tenant, User, WriteBatch};
 use m3_remotes::{SiteId, throttled_header};
 use m3_state::message::NodeMessage;
 use m3_status::problems::Topic;
@@ -73,10 +73,10 @@ impl CallHandler {
 
     async fn admit_write<'a>(&'a self, call: &'a WriteCall) -> Result<Ingest<'a>, ApiError> {
         let options = &call.options;
-        let tenant = call.user.as_deref().map_or(&[][..], |user| &user.labels);
+        let tenant = call.user.as_deref().map_or(Tenant::OPERATOR, |user| &user.tenant);
         // Another site has stored these series, and they must have the same labels here. The header
         // is no way around the rules for a tenant.
-        let skips_rules = options.is_forwarded && tenant.is_empty();
+        let skips_rules = options.is_forwarded && tenant.is_operator();
         let is_forwarded = options.is_forwarded
             && !Box::pin(self.relay.passes_on(options.forwarded_by.map(SiteId))).await;
 
@@ -339,7 +339,7 @@ impl CallHandler {
         if families.is_empty() {
             return;
         }
-        let labels = user.map_or(&[][..], |user| &user.labels);
+        let labels = user.map_or(&[][..], |user| user.tenant.pairs());
         let limits_changed = self.shared.queries.tenants.limits_changed();
         self.forwarded.expire(time::now(), self.shared.settings.config.tenants.active_window);
         let new = self.forwarded.filter(families.as_slice(), labels, limits_changed);

@@ -120,7 +120,10 @@ fn secrets_tenants_and_pasted_rules_are_read_as_written() {
         format!("users: {{010: {{rights: [read], labels: {{y: no}}, tokens: ['{token}']}}}}");
     let web = WebConfig::read(Path::new("web.yml"), &text).unwrap();
     let user = &web.accounts[0].user;
-    assert_eq!((&*user.name, &*user.labels), ("010", &[("y".to_owned(), "no".to_owned())][..]));
+    assert_eq!(
+        (&*user.name, user.tenant.pairs()),
+        ("010", &[("y".to_owned(), "no".to_owned())][..])
+    );
 
     let rules = read_rules("{name: 1.10, filter: 'a:b', drop: yes}").unwrap();
     assert!(format!("{rules:?}").contains("\"1.10\""), "{rules:?}");

@@ -22,7 +22,7 @@ use super::values::read_duration;
 use super::yaml::{self, Entry, Node, Tree};
 use super::{ConfigError, Location};
 use bcrypt::HashParts;
-use m3_metric::{Hex, Permissions, User};
+use m3_metric::{Hex, Permissions, Tenant, User};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -210,7 +210,7 @@ fn join(
         user: Arc::new(User {
             name,
             permissions: Permissions::ALL,
-            labels: Vec::new(),
+            tenant: Tenant::default(),
             tenants: None,
         }),
         password: Some(hash),
@@ -275,13 +275,13 @@ fn read_users(tree: &Tree) -> Result<Vec<Named<Account>>, ConfigError> {
 
 fn read_user(user: &Entry, key: &str) -> Result<Account, ConfigError> {
     let mut permissions = None;
-    let mut labels = Vec::new();
+    let mut tenant = Tenant::default();
     let mut tokens = Vec::new();
     for entry in entries(&user.value, key, "the keys rights, labels and tokens")? {
         let inner = format!("{key}.{}", entry.key);
         match entry.key.as_str() {
             "rights" => permissions = Some(read_permissions(&entry.value, &inner)?),
-            "labels" => labels = read_labels(entry, &inner)?,
+            "labels" => tenant = Tenant::from_iter(read_labels(entry, &inner)?),
             "tokens" if is_unset(&entry.value) => {}
             "tokens" => tokens = read_tokens(&entry.value, &inner)?,
             _ => return Err(unknown(&format!("{key}."), entry, &["rights", "labels", "tokens"])),
@@ -292,7 +292,7 @@ fn read_user(user: &Entry, key: &str) -> Result<Account, ConfigError> {
         let words = "does not say what the user may do, as in rights: [read, write, admin]";
         return Err(wrong(user.location(), key, words));
     };
-    let user = Arc::new(User { name: user.key.clone(), permissions, labels, tenants: None });
+    let user = Arc::new(User { name: user.key.clone(), permissions, tenant, tenants: None });
     Ok(Account { user, password: None, tokens, is_listed: true })
 }
 

@@ -67,7 +67,7 @@ use m3_dbnode::turn::QueryTurn;
 use m3_io::file::{self, DiskSpace};
 use m3_io::mesh::Port;
 use m3_io::{CoreId, ReplyTo};
-use m3_metric::TenantScope;
+use m3_metric::{Tenant, TenantScope};
 use message::Message;
 use polls::{Polls, Subject};
 use queries::Queries;
@@ -168,15 +168,12 @@ impl Coordinator {
         self.node.turns().begin_for(self.limits_of(names).owner(false).as_ref()).await
     }
 
-    /// The tenant that the labels of a user or of a rule group name, if any.
-    pub fn tenant_in<'a>(
-        &self,
-        labels: impl IntoIterator<Item = (&'a String, &'a String)>,
-    ) -> Option<TenantScope> {
+    /// The scope whose limits apply to `tenant`, if it has the label `tenants.label`.
+    #[must_use]
+    pub fn scope_of(&self, tenant: &Tenant) -> Option<TenantScope> {
         let catalog = self.catalog();
         let label = &catalog.tenants.as_ref()?.label;
-        let (_, name) = labels.into_iter().find(|(name, _)| *name == label)?;
-        Some(TenantScope::of_one(label, name))
+        Some(TenantScope::of_one(label, tenant.get(label)?))
     }
 
     /// Begins an export.

@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn only_changes_are_fetched_and_a_slow_peer_delays_no_other() {
-        RUN(async {
+        m3_io::runtime::run_here(m3_io::driver::Driver::Epoll, async {
             let polls = Rc::new(Polls::default());
             let fetches = Rc::new(Fetches::default());
             polls.add(Subject::Deletions, &fetches);
@@ -125,6 +125,7 @@ mod tests {
 
             fetches.0.borrow_mut().sort();
             assert_eq!(fetches.0.take(), ["changed", "changed", "older", "older", "slow"]);
-        });
+        })
+        .unwrap();
     }
 }

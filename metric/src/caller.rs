@@ -4,7 +4,7 @@
 //! So a cached result is served only to callers who may see it.
 
 use crate::fetch::TagRestriction;
-use crate::{MatchOp, Matcher};
+use crate::{MatchOp, Matcher, Tenant};
 use std::fmt;
 
 /// A permission that a caller may have.
@@ -117,21 +117,19 @@ pub struct User {
     /// The login name.
     pub name: String,
     pub permissions: Permissions,
-    /// The tenant restriction, sorted by label name. These labels are added to the user's writes,
-    /// and the user sees only series that have them. Empty means unrestricted.
-    pub labels: Vec<(String, String)>,
-    /// The tenants of the present request, by those labels or by `X-Scope-OrgID`.
+    pub tenant: Tenant,
+    /// The tenants of the present request, by its `tenant` or by `X-Scope-OrgID`.
     pub tenants: Option<TenantScope>,
 }
 
 impl User {
     /// The anonymous user, who may only use public endpoints.
     #[must_use]
-    pub const fn nobody() -> Self {
+    pub fn nobody() -> Self {
         Self {
             name: String::new(),
             permissions: Permissions::NONE,
-            labels: Vec::new(),
+            tenant: Tenant::default(),
             tenants: None,
         }
     }
@@ -139,14 +137,14 @@ impl User {
     /// Whether the user may see only some series.
     #[must_use]
     pub const fn is_tenant_restricted(&self) -> bool {
-        !self.labels.is_empty() || self.tenants.is_some()
+        !self.tenant.is_operator() || self.tenants.is_some()
     }
 
     /// The matchers that are added to each of the user's selectors.
     pub fn matchers(&self) -> impl Iterator<Item = Matcher> {
-        let own = self.labels.iter().map(|(name, value)| Matcher::new(MatchOp::Equal, name, value));
-        let of_header = self.tenants.iter().filter(|tenants| !tenants.is_named_by(&self.labels));
-        own.chain(of_header.map(TenantScope::matcher))
+        let of_header =
+            self.tenants.iter().filter(|tenants| !tenants.is_named_by(self.tenant.pairs()));
+        self.tenant.matchers().chain(of_header.map(TenantScope::matcher))
     }
 }
 

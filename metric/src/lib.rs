@@ -34,6 +34,7 @@ pub mod sample;
 pub mod samples;
 pub mod shard_set;
 pub mod slices;
+mod tenant;
 pub mod time;
 pub mod trace;
 pub mod value;
@@ -53,6 +54,7 @@ pub use policy::StoragePolicy;
 pub use sample::{STALE_NAN_BITS, ValueKind, is_stale};
 pub use samples::{Details, Extra, HistogramRef, Sample, Samples, SeriesRef};
 pub use shard_set::ShardSet;
+pub use tenant::Tenant;
 pub use time::{Span, Timestamp};
 
 /// M3's virtual shard: a hash slot of series, the unit of placement. Never a core.

@@ -4,7 +4,7 @@ use m3_config::Config;
 use m3_http::api::ruler::{RulerAction, RulerCall};
 use m3_io::mesh::Port;
 use m3_io::{CoreId, spawn};
-use m3_metric::Labels;
+use m3_metric::Tenant;
 use m3_state::message::NodeMessage;
 use m3_state::ruler::RulerMessage;
 use std::rc::Rc;
@@ -45,7 +45,7 @@ pub(super) fn reload_on_hangups(port: Rc<Port<NodeMessage>>, config: &Config) {
         while hangups.next().await.is_ok() {
             if has_rules {
                 tracing::info!("SIGHUP: reading the rule files; other settings need a restart");
-                let call = RulerCall { tenant: Labels::default(), action: RulerAction::Reload };
+                let call = RulerCall { tenant: Tenant::default(), action: RulerAction::Reload };
                 let message = |reply| NodeMessage::Ruler(Box::new(RulerMessage::Call(call, reply)));
                 // A reload logs its own errors.
                 let _ = port.call(CoreId::FIRST, message).await;

@@ -44,7 +44,7 @@ fn the_users_section_sets_permissions_and_tenants() {
     let of_team =
         config.accounts.iter().find(|account| account.user.is_tenant_restricted()).unwrap();
     let labels = [("env", "1.10"), ("team", "a")].map(|(n, v)| (n.to_owned(), v.to_owned()));
-    assert_eq!(of_team.user.labels, labels);
+    assert_eq!(of_team.user.tenant.pairs(), labels);
     assert_eq!(print_token(&of_team.tokens[0]), TOKEN.to_ascii_lowercase());
     assert_eq!(config.to_string(), "2 users, 1 of them restricted to a tenant");
 }

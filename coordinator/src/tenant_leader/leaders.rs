@@ -9,7 +9,7 @@ use crate::cluster::layout::Side;
 use crate::message::{Message, TenantMessage};
 use crate::owner::Work;
 use crate::rpc::{self, ReportTenants, TenantReport, TenantResponse};
-use crate::tenants::registry::Tenant;
+use crate::tenants::registry::TenantState;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, spawn_join};
@@ -40,7 +40,7 @@ impl Leaders {
     /// The response to each report. It is empty if the node is stopping.
     pub(crate) async fn report(
         &self,
-        reports: &[(Arc<Tenant>, TenantReport)],
+        reports: &[(Arc<TenantState>, TenantReport)],
     ) -> Vec<TenantResponse> {
         let mut candidates = self.storage_nodes();
         candidates.retain(|node| self.cluster.iter().all(|cluster| cluster.is_up(node)));
@@ -74,7 +74,7 @@ impl Leaders {
     async fn report_to(
         self,
         leader: Option<Arc<str>>,
-        reports: Vec<(Arc<Tenant>, TenantReport)>,
+        reports: Vec<(Arc<TenantState>, TenantReport)>,
     ) -> Option<Vec<TenantResponse>> {
         let node = leader.as_deref().unwrap_or_default();
         let (tenants, mut reports): (Vec<_>, Vec<_>) = reports.into_iter().unzip();

@@ -7,10 +7,10 @@ use crate::message::{Message, TenantMessage};
 use crate::request::{FetchOptions, SearchRequest, Selectors};
 use crate::rpc::{self, GetTenantUsage, TenantReport, TenantTraffic, TenantUsage, TenantUsageList};
 use crate::search::Searcher;
-use crate::tenants::registry::Tenant;
+use crate::tenants::registry::TenantState;
 use m3_cluster::tenants::{Limit, Tenancy};
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, join_all, race, spawn_join};
+use m3_io::{CoreId, join_all, race};
 use m3_metric::Timestamp;
 use m3_peer::To;
 use std::cell::{Cell, RefCell};
@@ -250,7 +250,7 @@ impl Reported {
     /// What is to be reported of a tenant `now`, which then counts as reported.
     fn take_traffic(
         &mut self,
-        tenant: &Tenant,
+        tenant: &TenantState,
         tenancy: &Tenancy,
         now: Monotonic,
         is_all: bool,

@@ -2,7 +2,7 @@
 //!
 //! A read of several tenants is within the limits of each, so naming another one gains nothing.
 
-use super::registry::{Registry, Tenant};
+use super::registry::{Registry, TenantState};
 use super::slots::QuerySlot;
 use crate::CoordinatorError;
 use m3_cluster::tenants::{Limit, TenantLimits};
@@ -28,7 +28,7 @@ impl From<LimitExceeded> for CoordinatorError {
 /// The tenants of a request with their limits; none for an operator.
 #[derive(Clone, Default)]
 pub struct RequestTenants {
-    all: Vec<(Arc<Tenant>, TenantLimits)>,
+    all: Vec<(Arc<TenantState>, TenantLimits)>,
     /// Whether the request has one tenant, which has an account of its own.
     is_exclusive: bool,
 }

@@ -28,7 +28,7 @@ const COUNTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// A tenant, as one node knows it.
 #[derive(Default)]
-pub struct Tenant {
+pub struct TenantState {
     pub account: Arc<TenantAccount>,
     pub slots: QuerySlots,
     /// The samples that this node has admitted.
@@ -55,7 +55,7 @@ pub struct Tenant {
     used_ns: AtomicU64,
 }
 
-impl Tenant {
+impl TenantState {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.account.name
@@ -86,8 +86,8 @@ impl Tenant {
 
 #[derive(Clone, Default)]
 struct Known {
-    by_name: BTreeMap<Arc<str>, Arc<Tenant>>,
-    by_number: HashMap<u32, Arc<Tenant>>,
+    by_name: BTreeMap<Arc<str>, Arc<TenantState>>,
+    by_number: HashMap<u32, Arc<TenantState>>,
     last_number: u32,
 }
 
@@ -143,23 +143,23 @@ impl Registry {
 
     /// Sorted by name.
     #[must_use]
-    pub fn all(&self) -> Vec<Arc<Tenant>> {
+    pub fn all(&self) -> Vec<Arc<TenantState>> {
         self.known.load().by_name.values().cloned().collect()
     }
 
     #[must_use]
-    pub fn named(&self, name: &str) -> Option<Arc<Tenant>> {
+    pub fn named(&self, name: &str) -> Option<Arc<TenantState>> {
         self.known.load().by_name.get(name).cloned()
     }
 
-    pub(crate) fn numbered(&self, number: u32) -> Option<Arc<Tenant>> {
+    pub(crate) fn numbered(&self, number: u32) -> Option<Arc<TenantState>> {
         self.known.load().by_number.get(&number).cloned()
     }
 
     /// The tenant of a request that writes no series. While there are too many tenants without
     /// series, further ones are charged to `anonymous`.
     #[must_use]
-    pub fn for_request(&self, tenancy: &Tenancy, name: &str) -> Arc<Tenant> {
+    pub fn for_request(&self, tenancy: &Tenancy, name: &str) -> Arc<TenantState> {
         let known = self.known.load();
         let has_room = known.by_name.contains_key(name)
             || tenancy.overrides.contains_key(name)
@@ -172,7 +172,7 @@ impl Registry {
         &self,
         tenancy: &Tenancy,
         name: &str,
-    ) -> Result<Arc<Tenant>, TooManyTenants> {
+    ) -> Result<Arc<TenantState>, TooManyTenants> {
         let count = self.with_series.load(Relaxed);
         let has_room = count < self.max
             || name == ANONYMOUS
@@ -193,14 +193,14 @@ impl Registry {
     }
 
     /// Frees the place of a tenant whose series have all ended.
-    pub(crate) fn note_no_series(&self, tenant: &Tenant, now: Monotonic) {
+    pub(crate) fn note_no_series(&self, tenant: &TenantState, now: Monotonic) {
         let is_new = now.since(Monotonic(tenant.admitted_ns.load(Relaxed))) < COUNTED_WITHIN;
         if !is_new && tenant.has_series.swap(false, Relaxed) {
             self.with_series.fetch_sub(1, Relaxed);
         }
     }
 
-    fn find_or_add(&self, name: &str) -> Arc<Tenant> {
+    fn find_or_add(&self, name: &str) -> Arc<TenantState> {
         let now_ns = time::now().0;
         loop {
             if let Some(tenant) = self.named(name) {
@@ -215,7 +215,11 @@ impl Registry {
                 known.last_number = number.expect("the tenants are bounded");
 
                 let account = Arc::new(TenantAccount::new(name, known.last_number));
-                let new = Arc::new(Tenant { account, used_ns: now_ns.into(), ..Tenant::default() });
+                let new = Arc::new(TenantState {
+                    account,
+                    used_ns: now_ns.into(),
+                    ..TenantState::default()
+                });
                 let tenant = known.by_name.entry(name.into()).or_insert(new);
                 known.by_number.insert(tenant.account.number, Arc::clone(tenant));
                 known
@@ -225,7 +229,7 @@ impl Registry {
 
     /// Forgets the tenants that have had no series and no request for an active window.
     pub(crate) fn forget_idle(&self, now: Monotonic) {
-        let is_idle = |tenant: &Arc<Tenant>| {
+        let is_idle = |tenant: &Arc<TenantState>| {
             now.since(Monotonic(tenant.used_ns.load(Relaxed))) > self.window
                 && !tenant.has_series()
                 && tenant.stored_bytes.load(Relaxed) == 0

@@ -16,7 +16,7 @@ use crate::cluster::layout::Side;
 use crate::routes::{REJECTED_MAX, RouteTable};
 use crate::rpc::{SeriesLimits, SeriesVerdict, TenantReport};
 use crate::tenant_leader::leaders::{Leaders, series_id};
-use crate::tenants::registry::Tenant;
+use crate::tenants::registry::TenantState;
 use m3_cluster::tenants::{Limit, Tenancy};
 use m3_dbnode::forward::ThrottledTenant;
 use m3_dbnode::request::Destination;
@@ -205,7 +205,7 @@ impl TenantWrite {
         self.report_later(reports.collect());
     }
 
-    fn report_later(&self, reports: Vec<(Arc<Tenant>, TenantReport)>) {
+    fn report_later(&self, reports: Vec<(Arc<TenantState>, TenantReport)>) {
         if !reports.is_empty() {
             let leaders = self.leaders();
             spawn(async move { drop(leaders.report(&reports).await) });

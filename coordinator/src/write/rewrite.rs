@@ -22,7 +22,7 @@ use m3_io::time::{self, Monotonic};
 use m3_io::yield_now;
 use m3_metric::limits::BODY_DECODED_BYTES_MAX;
 use m3_metric::{
-    Fingerprint, FingerprintKey, LabelError, Labels, Relabeled, SeriesRef, WriteBatch,
+    Fingerprint, FingerprintKey, LabelError, Labels, Relabeled, SeriesRef, Tenant, WriteBatch,
 };
 use marks::Marks;
 use outcomes::{Outcome, Outcomes};
@@ -59,7 +59,7 @@ pub type FindReplica = Rc<dyn Fn(&Labels, &Labels) -> Option<(Replica, Labels)>>
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Source<'a> {
     /// The tenant labels of the user, which the series have already.
-    pub tenant: &'a [(String, String)],
+    pub tenant: &'a Tenant,
     /// Whether the protocol is one of HA pairs.
     pub has_pairs: bool,
     /// Whether the rules are left out, since another site has stored the series as they are.
@@ -154,12 +154,7 @@ impl Rewriter {
         }
 
         version.outcomes.borrow_mut().forget_if_unused(time::now());
-        let mut tenant = Labels::default().to_builder();
-        for (name, value) in source.tenant {
-            tenant.set(name, value);
-        }
-
-        let tenant = tenant.finish();
+        let tenant = source.tenant.to_labels();
         // Label bytes begin with none of these.
         let first = [1 + u8::from(has_pairs) + 2 * u8::from(source.skips_rules)];
         let context = [&first, &version.rules.id().to_le_bytes()[..], tenant.as_bytes()].concat();

@@ -1,11 +1,11 @@
 //! Requests about recording and alerting rules: Prometheus' lists, and Mimir's configuration API.
 
-use m3_metric::Labels;
+use m3_metric::Tenant;
 
 #[derive(Debug)]
 pub struct RulerCall {
     /// The labels of the user, or of the tenant that an unrestricted user has named.
-    pub tenant: Labels,
+    pub tenant: Tenant,
     pub action: RulerAction,
 }
 

@@ -105,7 +105,7 @@ impl TagMap {
             return map;
         }
         let mut map = map.unwrap_or_default();
-        map.pairs.extend_from_slice(&user.labels);
+        map.pairs.extend_from_slice(user.tenant.pairs());
         Some(map)
     }
 
@@ -123,7 +123,7 @@ impl TagMap {
     /// Whether the map sets only the tenant labels of `user`.
     #[must_use]
     pub fn is_of(&self, user: &User) -> bool {
-        self.pairs == user.labels
+        self.pairs == user.tenant.pairs()
     }
 
     /// The map as a validated label set.

@@ -17,7 +17,7 @@ use arbiter::{Decision, PAIRS_MAX, Request};
 use election::{CLOCK_ERROR_MS_MAX, Claim, Election, Lags, Timing};
 use m3_config::HaConfig;
 use m3_coordinator::rewrite::{Removed, Replica, Sender};
-use m3_metric::{Labels, RejectedSamples, Span, Timestamp};
+use m3_metric::{Labels, RejectedSamples, Span, Tenant, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::ops::Range;
@@ -94,7 +94,7 @@ pub type SampleTime = (usize, Timestamp, bool);
 #[derive(Debug)]
 pub struct Admission<'a> {
     /// The labels that confine its user.
-    pub tenant: &'a [(String, String)],
+    pub tenant: &'a Tenant,
     pub now: Timestamp,
     /// The sample times that its namespace accepts.
     pub accepted: Range<Timestamp>,
@@ -276,7 +276,8 @@ impl Pairs {
         }
 
         let labels = pair.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let request = Request { pair: labels.collect(), tenant: admission.tenant.to_vec(), claim };
+        let request =
+            Request { pair: labels.collect(), tenant: admission.tenant.pairs().to_vec(), claim };
 
         let limit = match ask(request).await.ok_or(Undecided::Stopping)? {
             Decision::Recorded(election) => {

@@ -12,14 +12,15 @@ use m3_io::budget::Budget;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Gate, Semaphore, panics, run_blocking, yield_now};
 use m3_metric::fetch::{QuerySource, TagRestriction};
-use m3_metric::{Caller, MatchOp, Matcher, Timestamp, WriteBatch};
+use m3_metric::{Caller, LabelsBuilder, MatchOp, Matcher, Timestamp, WriteBatch};
 use m3_ruler::backend::{Backend, BackendError, Notification, QueryResult, Sample};
 use m3_ruler::group::Settings;
-use m3_ruler::id::{GroupId, to_labels};
+use m3_ruler::id::GroupId;
 use m3_ruler::limits::ERROR_CHARS_MAX;
 use m3_state::shared::Shared;
 use m3_status::problems::Problems;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -60,6 +61,14 @@ pub(crate) struct Environment {
     /// The node's start by the cluster's time, as of the last read from a majority whose clocks
     /// agreed.
     agreed_start_ms: Cell<Option<i64>>,
+}
+
+pub(crate) fn to_labels(pairs: &BTreeMap<String, String>) -> Labels {
+    let mut labels = LabelsBuilder::default();
+    for (name, value) in pairs {
+        labels.set(name, value);
+    }
+    labels.finish()
 }
 
 impl Environment {
@@ -202,11 +211,10 @@ impl<'a> GroupBackend<'a> {
     }
 
     fn request(&self, expr: &str, time_ms: i64) -> QueryRequest {
-        let matcher = |(name, value)| Matcher::new(MatchOp::Equal, name, value);
-        let matchers: Vec<_> = self.id.tenant.iter().map(matcher).collect();
+        let matchers: Vec<_> = self.id.tenant.matchers().collect();
         let restriction =
             (!matchers.is_empty()).then(|| TagRestriction { matchers, strip: Vec::new() });
-        let tenants = self.env.core.coordinator.tenant_in(&self.id.tenant);
+        let tenants = self.env.core.coordinator.scope_of(&self.id.tenant);
         let fetch = FetchOptions {
             timeout: self.env.config().query.timeout,
             caller: Caller { restriction, tenants, ..Caller::default() },
@@ -234,8 +242,7 @@ impl<'a> GroupBackend<'a> {
     async fn write_batch(&self, samples: &[Sample]) -> Result<(), BackendError> {
         let too_large = || BackendError::Rejected("the result has over 4 GiB".to_owned());
         let mut batch = to_batch(samples).ok_or_else(too_large)?;
-        let tenant = Vec::from_iter(self.id.tenant.clone());
-        let source = Source { tenant: &tenant, has_pairs: false, skips_rules: true };
+        let source = Source { tenant: &self.id.tenant, has_pairs: false, skips_rules: true };
         let request = IngestRequest { source, ..IngestRequest::default() };
 
         // A write that is half stored must end the process, although a group's other panics do not.

@@ -10,8 +10,9 @@ use m3_http::api::ApiError;
 use m3_http::api::ruler::{RulerAction, RulerCall};
 use m3_http::reply::JSON;
 use m3_io::{run_blocking, time};
+use m3_metric::Tenant;
 use m3_ruler::file::{Group, Parsed, parse_group_within, write_namespaces};
-use m3_ruler::id::{GroupId, Tenant};
+use m3_ruler::id::GroupId;
 use m3_ruler::limits::{FILE_BYTES_MAX, FILE_EXPANDED_BYTES_MAX};
 use m3_state::message::ADOPTED_WITHIN;
 use m3_state::ruler::{Groups, RulerReply};
@@ -72,8 +73,6 @@ impl Manager {
         let unknown = |_| ApiError::unavailable("the node has not read the rules from etcd yet", 1);
         time::timeout(ADOPTED_WITHIN, loaded).await.map_err(unknown)?;
 
-        let tenant: Tenant =
-            tenant.iter().map(|(name, value)| (name.into(), value.into())).collect();
         match action {
             RulerAction::Rules(filter) => self.list_rules(&tenant, filter).await,
             RulerAction::Alerts => self.list_alerts(&tenant).await,
@@ -223,7 +222,7 @@ impl Manager {
         name: String,
         edit: impl Fn(&mut Vec<(String, String)>) + Clone + Send + 'static,
     ) -> Result<bool, ApiError> {
-        if tenant.is_empty() && self.files_in_force().groups.keys().any(|id| id.file == name) {
+        if tenant.is_operator() && self.files_in_force().groups.keys().any(|id| id.file == name) {
             let why = format!("{name} is a rule file: edit the file, or use another namespace");
             return Err(ApiError::conflict(why));
         }
@@ -248,7 +247,7 @@ impl Manager {
 
     fn check_tenant_limits(&self, id: &GroupId, group: &Group) -> Result<(), LimitExceeded> {
         let coordinator = &self.env.core.coordinator;
-        let Some(scope) = coordinator.tenant_in(&id.tenant) else { return Ok(()) };
+        let Some(scope) = coordinator.scope_of(&id.tenant) else { return Ok(()) };
         let limits = coordinator.limits_of(&scope.names);
         let rules = group.rules.len();
         let present = || format!("the group has {rules} rules; divide it");

@@ -7,9 +7,10 @@
 
 use crate::memory::owner_of;
 use crate::store::{Document, FILES, StoreError, digest_of_texts, named_groups};
+use m3_metric::Tenant;
 use m3_ruler::compiled::{Accounts, CompiledGroup};
 use m3_ruler::file::{Group, parse_group_within, write_group};
-use m3_ruler::id::{GroupId, Tenant, to_labels};
+use m3_ruler::id::GroupId;
 use m3_ruler::memory::NoMemory;
 use m3_state::settings::rule_files::RuleFilesError;
 use std::collections::BTreeMap;
@@ -173,7 +174,7 @@ impl Loader {
     /// `None` if the group needs more than `bytes_max`.
     pub(crate) fn compile(&self, group: &Group, bytes_max: usize) -> Option<LoadedGroup> {
         let compiled =
-            CompiledGroup::new(group, &to_labels(&self.tenant), &self.accounts, bytes_max)?;
+            CompiledGroup::new(group, &self.tenant.to_labels(), &self.accounts, bytes_max)?;
         let text = write_group(group);
         let bytes = compiled.bytes + TEXT_COPIES * text.len();
         (bytes <= bytes_max).then(|| LoadedGroup {
@@ -189,7 +190,7 @@ impl Loader {
 
     fn failed(&self, name: &str, text: &str) -> LoadedGroup {
         let compiled =
-            CompiledGroup::failed(name, &to_labels(&self.tenant), &self.accounts, self.failure());
+            CompiledGroup::failed(name, &self.tenant.to_labels(), &self.accounts, self.failure());
         LoadedGroup { compiled: Arc::new(compiled), text: text.into(), bytes: 0 }
     }
 

@@ -2,8 +2,8 @@
 
 use m3_http::api::ApiError;
 use m3_io::budget::Budget;
+use m3_metric::Tenant;
 use m3_ruler::compiled::Accounts;
-use m3_ruler::id::Tenant;
 use m3_ruler::memory::{Account, Charge, NoMemory, Owner, Pool};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ impl Part {
 }
 
 pub(crate) fn owner_of(tenant: &Tenant) -> Owner {
-    if tenant.is_empty() { Owner::Operator } else { Owner::Tenant }
+    if tenant.is_operator() { Owner::Operator } else { Owner::Tenant }
 }
 
 pub(crate) fn reject(why: NoMemory) -> ApiError {

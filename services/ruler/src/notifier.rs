@@ -3,16 +3,17 @@
 
 mod queue;
 
+use crate::backend::to_labels;
 use crate::memory::Part;
 use m3_config::ruler::AlertmanagerConfig;
 use m3_coordinator::relabel::{RuleConfig, Rules};
 use m3_http::client::{ClientRequest, Url};
 use m3_io::budget::Budget;
-use m3_io::{Backoff, Gate, Notify, join_all, race, spawn, spawn_join, time};
+use m3_io::{Backoff, Gate, Notify, join_all, race, spawn, time};
 use m3_metric::Labels;
 use m3_remotes::endpoint::{Endpoint, EndpointError, error_message, short_body};
 use m3_ruler::backend::Notification;
-use m3_ruler::id::{GroupId, to_labels};
+use m3_ruler::id::GroupId;
 use m3_state::shared::Shared;
 use m3_status::problems::{Problems, Topic};
 use m3_telemetry::RulerStats;
@@ -132,7 +133,7 @@ impl Notifier {
     /// Adds the external labels, relabels, and queues the alerts.
     pub(crate) fn send(&self, group: &GroupId, alerts: Vec<Notification>, now_ms: i64) {
         let alertmanagers = self.alertmanagers.borrow();
-        let tenant = to_labels(&group.tenant);
+        let tenant = group.tenant.to_labels();
         let hash = group.hash();
         let share = QUEUE_BYTES_MAX.min(self.bytes_max / alertmanagers.len().max(1));
         let is_full = self.budget.is_full();

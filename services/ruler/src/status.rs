@@ -13,9 +13,10 @@ use m3_http::api::ApiError;
 use m3_http::api::ruler::RulesFilter;
 use m3_http::reply::JSON;
 use m3_io::Gone;
+use m3_metric::Tenant;
 use m3_query::promql::parse_selector;
 use m3_ruler::file::RuleKind;
-use m3_ruler::id::{GroupId, Tenant};
+use m3_ruler::id::GroupId;
 use m3_ruler::memory::Charge;
 use m3_ruler::status::{Filter, GroupStatus, Health, Selector};
 use m3_state::message::NodeMessage;
@@ -74,7 +75,7 @@ struct Listed {
     /// Only in a cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<String>,
-    #[serde(skip_serializing_if = "Tenant::is_empty")]
+    #[serde(skip_serializing_if = "Tenant::is_operator")]
     tenant: Tenant,
 }
 
@@ -165,7 +166,7 @@ impl Manager {
 
     /// A tenant sees none, since their URLs may name other tenants.
     pub(crate) fn list_alertmanagers(&self, tenant: &Tenant) -> RulerReply {
-        let known = if tenant.is_empty() { self.alertmanagers() } else { Vec::new() };
+        let known = if tenant.is_operator() { self.alertmanagers() } else { Vec::new() };
         let urls: BTreeSet<_> = known.iter().map(|(_, base)| alerts_url(base)).collect();
         let active: Vec<_> = urls.iter().map(|url| json!({ "url": url })).collect();
         let data = json!({ "activeAlertmanagers": active, "droppedAlertmanagers": [] });
@@ -249,7 +250,7 @@ impl Manager {
     fn select(&self, tenant: &Tenant, filter: &RulesFilter) -> Result<BTreeSet<GroupId>, ApiError> {
         let allows = |names: &[String], name| names.is_empty() || names.contains(name);
         let groups = self.groups.borrow();
-        let own = groups.keys().filter(|id| tenant.is_empty() || id.tenant == *tenant);
+        let own = groups.keys().filter(|id| tenant.is_operator() || id.tenant == *tenant);
         let named =
             own.filter(|id| allows(&filter.files, &id.file) && allows(&filter.groups, &id.name));
 
@@ -287,7 +288,7 @@ impl Manager {
 
         let mut groups = BTreeMap::<GroupId, Listed>::new();
         for (node, NodeStatus { groups: led, problems, .. }) in nodes {
-            warnings.extend(problems.into_iter().filter(|_| tenant.is_empty()));
+            warnings.extend(problems.into_iter().filter(|_| tenant.is_operator()));
             for (id, status) in led {
                 // Of two leaders, one may be cut off or may have just begun.
                 if groups.get(&id).is_none_or(|other| rank(&other.status) < rank(&status)) {

@@ -4,7 +4,7 @@
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::{CoreStats, LinesStats, NamespaceStats, cluster, ha, m3msg, relabel, sites};
-use m3_coordinator::tenants::registry::Tenant;
+use m3_coordinator::tenants::registry::TenantState;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::downsample::DownsampleStats;
 use m3_dbnode::recent::ReadTotal;
@@ -42,7 +42,7 @@ pub struct NodeStats {
     cache_bytes: f64,
     cache_hits: u64,
     cache_misses: u64,
-    pub(super) tenants: Vec<Arc<Tenant>>,
+    pub(super) tenants: Vec<Arc<TenantState>>,
     /// The samples that `tenants.max` has rejected.
     pub(super) beyond_tenants_max: u64,
 }

@@ -3,7 +3,7 @@
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::families::Scrape;
-use m3_ruler::id::{GroupId, to_labels};
+use m3_ruler::id::GroupId;
 use std::collections::BTreeMap;
 
 /// The counters of one core.
@@ -165,6 +165,6 @@ pub(super) fn rules(text: &mut Exposition, s: &Scrape<'_>) {
 
 /// `FILE;GROUP` as in Prometheus, after the labels of a tenant.
 fn label_of(GroupId { tenant, file, name }: &GroupId) -> String {
-    let tenant = if tenant.is_empty() { String::new() } else { to_labels(tenant).quoted_id() };
+    let tenant = if tenant.is_operator() { String::new() } else { tenant.to_labels().quoted_id() };
     format!("{tenant}{file};{name}")
 }

@@ -4,7 +4,7 @@
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::families::Scrape;
 use m3_cluster::tenants::Limit;
-use m3_coordinator::tenants::registry::Tenant;
+use m3_coordinator::tenants::registry::TenantState;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -61,7 +61,7 @@ impl TenantStats {
 }
 
 /// The tenants of a scrape, each with its value of the label `tenant`.
-struct Labeled<'a>(Vec<(&'a str, &'a Tenant)>);
+struct Labeled<'a>(Vec<(&'a str, &'a TenantState)>);
 
 impl<'a> Labeled<'a> {
     fn new(s: &'a Scrape<'_>) -> Self {
@@ -72,7 +72,7 @@ impl<'a> Labeled<'a> {
         Self(all)
     }
 
-    fn sums(&self, of: impl Fn(&Tenant) -> f64) -> BTreeMap<[&'a str; 1], f64> {
+    fn sums(&self, of: impl Fn(&TenantState) -> f64) -> BTreeMap<[&'a str; 1], f64> {
         let mut sums = BTreeMap::new();
         for (label, tenant) in &self.0 {
             *sums.entry([*label]).or_default() += of(tenant);
@@ -100,7 +100,7 @@ impl<'a> Labeled<'a> {
     }
 }
 
-fn value_of(s: &Scrape<'_>, tenant: &Tenant, limit: Limit) -> Option<f64> {
+fn value_of(s: &Scrape<'_>, tenant: &TenantState, limit: Limit) -> Option<f64> {
     s.catalog.tenants.as_ref()?.limits_of(tenant.name()).value(limit)
 }
 
@@ -121,7 +121,7 @@ pub(super) fn tenants(text: &mut Exposition, s: &Scrape<'_>) {
 }
 
 fn usage(text: &mut Exposition, all: &Labeled<'_>) {
-    let mut family = |kind, name, help, of: fn(&Tenant) -> f64| {
+    let mut family = |kind, name, help, of: fn(&TenantState) -> f64| {
         text.family(kind, name, ["tenant"], help, all.sums(of));
     };
 

@@ -7,7 +7,7 @@ use super::decision::{Cutoffs, Decision, Validity};
 use crate::routes::{NONE, RouteTable};
 use crate::rpc::SeriesVerdict;
 use crate::tenant_leader::leaders::series_id;
-use crate::tenants::registry::{Registry, Tenant, TooManyTenants};
+use crate::tenants::registry::{Registry, TenantState, TooManyTenants};
 use hashbrown::HashMap;
 use m3_cluster::tenants::Tenancy;
 use m3_io::time::Monotonic;
@@ -43,7 +43,7 @@ pub(super) struct NewSeries {
 
 /// A tenant that has samples in the batch.
 pub(super) struct Sender {
-    pub tenant: Arc<Tenant>,
+    pub tenant: Arc<TenantState>,
     /// By metric name.
     pub new: Vec<(String, Vec<NewSeries>)>,
     pub renewed: Vec<u64>,

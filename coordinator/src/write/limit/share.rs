@@ -2,7 +2,7 @@
 
 use crate::rpc::SeriesVerdict;
 use crate::tenants::rate::{RateBucket, cost_ns};
-use crate::tenants::registry::Tenant;
+use crate::tenants::registry::TenantState;
 use crate::write::Traffic;
 use m3_cluster::tenants::{Limit, TenantLimits};
 use m3_io::time::{self, Monotonic};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The samples of one tenant in a write.
 pub(super) struct Share {
-    pub tenant: Arc<Tenant>,
+    pub tenant: Arc<TenantState>,
     pub limits: TenantLimits,
     /// The samples that count for the rate; `None` if they are beyond it.
     pub charged: Option<u64>,

@@ -98,7 +98,7 @@ fn batches_get_what_the_rules_give_however_little_is_kept() {
         for _ in 0..60 {
             let numbers: Vec<u32> = (0..random.below(40)).map(|_| random.below(400)).collect();
             let rewrite = rewriter
-                .begin(Source { tenant: &[], has_pairs: true, skips_rules: false })
+                .begin(Source { tenant: Tenant::OPERATOR, has_pairs: true, skips_rules: false })
                 .unwrap();
             let before = batch(&numbers);
             let mut after = batch(&numbers);
@@ -137,11 +137,13 @@ fn batches_get_what_the_rules_give_however_little_is_kept() {
 #[test]
 fn outcomes_are_not_shared_by_tenants_protocols_or_versions() {
     let rewriter = rewriter(usize::MAX);
-    let tenant = [("job".to_owned(), "j".to_owned())];
+    let tenant = Tenant::from_iter([("job", "j")]);
     let mut prints = Vec::new();
 
     for _ in 0..2 {
-        for (tenant, has_pairs) in [(&[][..], true), (&tenant, true), (&[], false)] {
+        for (tenant, has_pairs) in
+            [(Tenant::OPERATOR, true), (&tenant, true), (Tenant::OPERATOR, false)]
+        {
             let rewrite = rewriter.begin(Source { tenant, has_pairs, skips_rules: false }).unwrap();
             assert!(
                 rewrite.known(&mut without_labels(batch(&[1]), &rewriter.key).unwrap()).is_none()
@@ -150,7 +152,7 @@ fn outcomes_are_not_shared_by_tenants_protocols_or_versions() {
             run_here(Driver::Epoll, rewrite.labeled(&mut batch)).unwrap();
 
             let labels = Labels::parse(batch.labels_of(&batch.samples.as_slice()[0])).unwrap();
-            assert_eq!(labels.get("job").is_some(), !tenant.is_empty());
+            assert_eq!(labels.get("job").is_some(), !tenant.is_operator());
             assert_eq!(labels.get("r").is_none(), has_pairs);
             assert!(!prints.contains(&batch.fingerprints));
             prints.push(batch.fingerprints);
@@ -186,8 +188,9 @@ fn a_full_memory_keeps_the_outcomes_that_it_has() {
     let rewriter = rewriter(40_000);
     let evaluated = [(); 2].map(|()| {
         let before = rewriter.stats().evaluated;
-        let rewrite =
-            rewriter.begin(Source { tenant: &[], has_pairs: true, skips_rules: false }).unwrap();
+        let rewrite = rewriter
+            .begin(Source { tenant: Tenant::OPERATOR, has_pairs: true, skips_rules: false })
+            .unwrap();
         let mut batch = WriteBatch::default();
         for n in 0..600 {
             let labels = Labels::from_pairs([("__name__", "m"), ("other", &*n.to_string())]);

@@ -77,7 +77,7 @@ impl Admission {
 
         if user.is_tenant_restricted() && !about(self.kind).allows_tenants {
             let name =
-                if user.labels.is_empty() { "a request with X-Scope-OrgID" } else { &user.name };
+                if user.tenant.is_operator() { "a request with X-Scope-OrgID" } else { &user.name };
             return reject(format!(
                 "this endpoint covers the data of all tenants, and {name} is restricted to one"
             ));

@@ -7,8 +7,8 @@ use crate::api::ruler::{RulerAction, RulerCall, RulesFilter};
 use crate::api::{ApiError, Call, ErrorKind, Reply, narrowing, options};
 use crate::message::{Method, Request};
 use crate::wire::target::decode;
-use m3_metric::Labels;
 use m3_metric::limits::ADMIN_BODY_BYTES_MAX;
+use m3_metric::{Labels, Tenant};
 
 impl Api {
     pub(super) fn ruler(
@@ -68,18 +68,17 @@ impl Api {
 }
 
 /// The user's labels. A user without any may name a tenant with `tenant=LABEL=VALUE`.
-fn tenant(request: &Request) -> Result<Labels, ApiError> {
-    let invalid = || ApiError::bad_parameter("tenant", "expected a label, as in tenant=team=a");
-    let pairs: Option<Vec<_>> = match &request.user {
-        Some(user) if user.is_tenant_restricted() => {
-            Some(user.labels.iter().map(|(name, value)| (&**name, &**value)).collect())
-        }
-        _ => request.query.all("tenant").map(|label| label.split_once('=')).collect(),
-    };
+fn tenant(request: &Request) -> Result<Tenant, ApiError> {
+    if let Some(user) = request.user.as_ref().filter(|user| user.is_tenant_restricted()) {
+        return Ok(user.tenant.clone());
+    }
 
+    let invalid = || ApiError::bad_parameter("tenant", "expected a label, as in tenant=team=a");
+    let pairs: Option<Vec<_>> =
+        request.query.all("tenant").map(|label| label.split_once('=')).collect();
     match pairs.ok_or_else(invalid)? {
-        pairs if pairs.is_empty() => Ok(Labels::default()),
-        pairs => Labels::from_pairs(pairs).map_err(|_| invalid()),
+        pairs if pairs.is_empty() => Ok(Tenant::default()),
+        pairs => Ok(Labels::from_pairs(pairs).map_err(|_| invalid())?.iter().collect()),
     }
 }
 

@@ -31,7 +31,7 @@ pub fn identify_tenants(
     let wanted = Admission::wanted(listener, request);
     let Some(admission) = wanted.filter(|admission| !admission.is_open()) else { return Ok(()) };
     let named = if uses_header { names_in_header(request)? } else { None };
-    let labels = request.user.iter().flat_map(|user| &user.labels);
+    let labels = request.user.iter().flat_map(|user| user.tenant.pairs());
     let own = labels.filter(|(name, _)| name == label).map(|(_, value)| value).next();
 
     let names = match (own, named) {
@@ -59,8 +59,7 @@ pub fn identify_tenants(
         || User { name: names.join("|"), permissions: Permissions::ALL, ..User::nobody() };
     let mut user = request.user.as_deref().cloned().unwrap_or_else(without_login);
     if sets_label && own.is_none() {
-        user.labels.push((label.to_owned(), names[0].clone()));
-        user.labels.sort();
+        user.tenant.set(label, &names[0]);
     }
 
     user.tenants = Some(TenantScope { label: label.to_owned(), names });

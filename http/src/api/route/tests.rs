@@ -556,7 +556,7 @@ fn route_as(
 ) -> Routed {
     let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let user =
-        User { name: "anna".to_owned(), permissions, labels: labels.collect(), tenants: None };
+        User { name: "anna".to_owned(), permissions, tenant: labels.collect(), tenants: None };
     let (method, path) = path.split_once(' ').unwrap();
     let method = Method::from_name(method).unwrap();
     let mut request = Request { method, user: Some(Arc::new(user)), ..Request::default() };

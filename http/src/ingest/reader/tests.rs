@@ -247,11 +247,10 @@ fn samples_that_overwrite_each_other_are_counted() {
 fn series_of_a_tenant_are_looked_up_by_the_labels_sent() {
     let reader = reader_of_a_node_with_cores();
     let of = |team: &str, format| {
-        let labels = vec![("team".to_owned(), team.to_owned())];
         let user = Arc::new(User {
             name: "u".to_owned(),
             permissions: Permissions::ALL,
-            labels,
+            tenant: m3_metric::Tenant::from_iter([("team", team)]),
             tenants: None,
         });
         WriteCall { map: TagMap::with_tenant_labels(None, &user), user: Some(user), ..call(format) }
