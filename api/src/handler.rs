@@ -89,7 +89,7 @@ impl HttpHandler {
 
         let user = match access.cached_user(request) {
             Some(user) => user,
-            None => Box::pin(access.log_in(request)).await.map_err(|denied| match denied {
+            None => access.log_in(request).await.map_err(|denied| match denied {
                 Denied::Unknown => ApiError::new(
                     ErrorKind::Unauthorized,
                     "a user's name and password are needed (Authorization: Basic), or a token \

@@ -251,7 +251,7 @@ impl CallHandler {
             Call::Series(call) => Box::pin(self.series(call)).await,
             Call::DeleteSeries(call) => Box::pin(self.delete_series(call)).await,
             Call::CleanTombstones => {
-                Box::pin(self.coordinator.deleter.clean_tombstones()).await.map_err(reject)?;
+                self.coordinator.deleter.clean_tombstones().await.map_err(reject)?;
                 Ok(Reply::Done)
             }
             Call::AcceptLoss => Box::pin(self.accept_loss()).await,

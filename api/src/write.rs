@@ -77,8 +77,8 @@ impl CallHandler {
         // Another site has stored these series, and they must have the same labels here. The header
         // is no way around the rules for a tenant.
         let skips_rules = options.is_forwarded && tenant.is_operator();
-        let is_forwarded = options.is_forwarded
-            && !Box::pin(self.relay.passes_on(options.forwarded_by.map(SiteId))).await;
+        let is_forwarded =
+            options.is_forwarded && !self.relay.passes_on(options.forwarded_by.map(SiteId)).await;
 
         let request = IngestRequest {
             storage: options.storage.as_ref(),
@@ -240,7 +240,7 @@ impl CallHandler {
         let to = ingest.destination();
         let mut removed = Removed::default();
         if let Some(rewrite) = rewrite {
-            let rewritten = Box::pin(rewrite.labeled(batch)).await;
+            let rewritten = rewrite.labeled(batch).await;
             let elected = Box::pin(self.elect(to, call, &rewritten, batch, || ())).await?;
             self.audit.pick((to, rewrite), &rewritten, batch, elected.as_ref());
             removed = retain(rewritten, batch, elected);

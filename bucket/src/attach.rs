@@ -11,7 +11,7 @@ use crate::error::BucketError;
 use crate::store::ObjectStore;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use m3_io::{file, try_join_all};
+use m3_io::{boxed, file, try_join_all};
 use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::ShardMap;
 use m3_shard::block::{
@@ -43,6 +43,7 @@ pub struct Attached {
 }
 
 /// Gives the empty `data_dir` what the store, directory or claim `id` has in the bucket.
+#[boxed]
 pub async fn attach(
     store: &Rc<ObjectStore>,
     id: &str,

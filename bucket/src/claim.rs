@@ -5,7 +5,7 @@
 
 use crate::error::BucketError;
 use crate::text::Text;
-use m3_io::try_join_all;
+use m3_io::{boxed, try_join_all};
 use m3_s3::FailureCause;
 use m3_s3::client::Client;
 use m3_shard::block::{ObjectId, RandomId};
@@ -197,6 +197,7 @@ pub fn is_named(key: &str, id: &str) -> bool {
 }
 
 /// The keys of the claims of a store, each with the time when it was written.
+#[boxed]
 pub async fn list(
     client: &Client,
     store: RandomId,
@@ -209,6 +210,7 @@ pub async fn list(
 
 /// Lists and reads all claims of a store. Every object that was claimed all the while is in one of
 /// them: if a listed claim is gone, its successor may not have been listed, so it begins again.
+#[boxed]
 pub async fn read_all(client: &Client, store: RandomId) -> Result<Vec<StoredClaim>, BucketError> {
     let read = async |(key, written_ns): (String, Option<i64>)| {
         let claim = Claim::decode(&key, &client.get(&key, BYTES_MAX).await?)?;
@@ -226,6 +228,7 @@ pub async fn read_all(client: &Client, store: RandomId) -> Result<Vec<StoredClai
 }
 
 /// The stores below the prefix of the bucket.
+#[boxed]
 pub async fn list_stores(client: &Client) -> Result<Vec<RandomId>, BucketError> {
     Ok(client.list_folders().await?.iter().filter_map(|name| name.parse().ok()).collect())
 }

@@ -10,7 +10,7 @@ use crate::error::BucketError;
 use crate::store::ObjectStore;
 use crate::text::Text;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Semaphore, file};
+use m3_io::{Semaphore, boxed, file};
 use m3_shard::block::{ObjectId, RandomId};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeSet;
@@ -51,6 +51,7 @@ pub struct Claimant {
 
 impl Claimant {
     /// Begins a run. Sends no request.
+    #[boxed]
     pub async fn start(
         store: Rc<ObjectStore>,
         data_dir: &Path,
@@ -217,6 +218,7 @@ impl Claimant {
 
     /// Checks that `claims`, which are all of a store, have one of this run. Deletes those of this
     /// run that the storage has written after they were deleted.
+    #[boxed]
     pub async fn review(&self, store: RandomId, claims: &[StoredClaim]) -> Result<(), BucketError> {
         let own = claims.iter().filter_map(|one| ClaimKey::parse(&one.key));
         let own: Vec<_> = own.filter(|key| key.run == self.run).collect();
@@ -245,6 +247,7 @@ impl Claimant {
     }
 
     /// Deletes the claims that the directory records of its earlier runs.
+    #[boxed]
     pub async fn delete_earlier_runs(&self) -> Result<(), BucketError> {
         let runs = self.record().runs.clone();
         let stores: BTreeSet<_> = runs.iter().flat_map(|run| &run.stores).collect();

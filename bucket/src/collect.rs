@@ -7,6 +7,7 @@
 use crate::claim::{StoredClaim, mark_key};
 use crate::error::BucketError;
 use crate::store::ObjectStore;
+use m3_io::boxed;
 use m3_s3::client::{Client, Listed};
 use m3_shard::block::{ObjectId, RandomId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ pub struct Survey {
 impl Survey {
     /// Lists the marks, and then the objects: a mark is deleted only after its object. So an object
     /// that was claimed before, and is listed without a mark, will stay.
+    #[boxed]
     pub async fn of(client: &Client, store: RandomId) -> Result<Self, BucketError> {
         let id_of = |one: &Listed| Some(ObjectId { store, id: one.name.parse().ok()? });
         let marks = client.list(&format!("{store}/marks")).await?;
@@ -47,6 +49,7 @@ pub struct Collected {
 
 /// Marks the unclaimed objects of a store, and deletes those that were marked long enough ago.
 /// `claims` are all claims of the store, and were listed after the `survey`.
+#[boxed]
 pub async fn collect(
     store: &ObjectStore,
     survey: &Survey,

@@ -5,7 +5,7 @@ use crate::error::BucketError;
 use crate::text::Text;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use m3_io::file;
+use m3_io::{boxed, file};
 use m3_metric::NamespaceId;
 use m3_shard::block::{self, BlockError, BlockName, ObjectId, RandomId, Stub, stub};
 use m3_shard::register::NamespaceFile;
@@ -94,11 +94,13 @@ impl Record {
     }
 
     /// `None` if no node has run there with a bucket.
+    #[boxed]
     pub async fn read(data_dir: &Path) -> Result<Option<Self>, BucketError> {
         let path = data_dir.join(RECORD_FILE);
         read_if_there(&path).await?.map(|bytes| Self::decode(&path, &bytes)).transpose()
     }
 
+    #[boxed]
     pub async fn write(&self, data_dir: &Path) -> Result<(), BucketError> {
         let bytes = serde_json::to_vec_pretty(self).expect("it has only texts and numbers");
         file::create_dir_all(data_dir.join(BLOCKS_DIR)).await?;
@@ -144,6 +146,7 @@ impl Stubs {
     }
 
     /// The record of a stub that the node serves.
+    #[boxed]
     pub async fn get(&self, file: NamespaceFile) -> Result<Arc<Stub>, BlockError> {
         self.get_in(&block::directory(&self.data_dir.join(BLOCKS_DIR), file.0), file).await
     }
@@ -161,6 +164,7 @@ impl Stubs {
     /// find is durably gone. The caller keeps stubs from being replaced meanwhile.
     ///
     /// The stubs that the cores have `listed` count even if someone has removed their files.
+    #[boxed]
     pub async fn scan(
         &self,
         snapshots: &str,

@@ -10,8 +10,8 @@ use crate::claim::mark_key;
 use crate::error::BucketError;
 use crate::inventory::{Inventory, Offer, StubFile};
 use crate::store::{ObjectStore, ObjectUpload};
-use m3_io::file;
 use m3_io::idle::Helper;
+use m3_io::{boxed, file};
 use m3_metric::ShardSet;
 use m3_shard::ShardRange;
 use m3_shard::block::{
@@ -141,6 +141,7 @@ pub struct Worker<'a> {
 
 impl Worker<'_> {
     /// Carries out a job. After an error no local file has changed.
+    #[boxed]
     pub async fn run(&self, assignment: &Assignment) -> Result<Outcome, BucketError> {
         let inventory = &*assignment.inventory;
         let namespace = inventory.namespace;

@@ -14,7 +14,7 @@ use crate::error::BucketError;
 use crate::in_flight::InFlight;
 use crate::options::BucketSetup;
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, Semaphore, try_join_all};
+use m3_io::{CoreId, Semaphore, boxed, try_join_all};
 use m3_s3::client::{Client, Multipart, RequestStats, Urgency};
 use m3_s3::{FailureCause, RequestError};
 use m3_shard::block::{
@@ -143,6 +143,7 @@ impl ObjectStore {
     }
 
     /// Lets the cache grow by `spare_bytes` within its limit, or shrinks it if they are negative.
+    #[boxed]
     pub async fn fit_cache(&self, spare_bytes: i64) {
         self.cache.fit(spare_bytes).await;
     }

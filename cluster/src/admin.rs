@@ -29,6 +29,7 @@ pub use rules::{RuleKind, RulesRoute};
 pub use store::read_placement;
 pub use tier::{SWITCH_AFTER_DEFAULT, TierSwitch};
 
+use m3_io::boxed;
 use m3_metric::ErrorCode;
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -304,6 +305,7 @@ impl Default for Admin {
 
 impl Admin {
     /// Handles `request`; `now_ns` is the time in Unix nanoseconds.
+    #[boxed]
     pub async fn handle(&self, kv: &dyn Kv, request: AdminRequest, now_ns: i64) -> AdminReply {
         let route = request.route;
         let before = changes::namespaces(kv, &self.scope, route).await;
@@ -382,6 +384,7 @@ impl Admin {
 }
 
 /// Handles `request` as a node with M3's default name and port; see [`Admin::handle`].
+#[boxed]
 pub async fn handle(kv: &dyn Kv, request: AdminRequest, now_ns: i64) -> AdminReply {
     Admin::default().handle(kv, request, now_ns).await
 }

@@ -15,6 +15,7 @@ pub use create::{CreateRequest, DatabaseType, Host, block_size_for};
 pub(crate) use messages::REGISTRY;
 pub use messages::{ADD_REQUEST, CREATE_REQUEST, NAMESPACE_OPTIONS, READY_REQUEST, UPDATE_REQUEST};
 
+use m3_io::boxed;
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
@@ -453,10 +454,12 @@ pub struct Registry {
 
 impl Registry {
     /// The namespaces of the default environment, which the node applies to its storage.
+    #[boxed]
     pub async fn load(kv: &dyn Kv) -> Result<Vec<NamespaceMetadata>, Error> {
         Self::load_in(kv, &Scope::default()).await
     }
 
+    #[boxed]
     pub async fn load_in(kv: &dyn Kv, scope: &Scope) -> Result<Vec<NamespaceMetadata>, Error> {
         Ok(Self::load_versioned(kv, scope).await?.0.into_list())
     }

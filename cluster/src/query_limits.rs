@@ -3,6 +3,7 @@
 //! Invariant: a stored document was validated when it was set. One that is invalid anyway sets no
 //! limit, so that it never keeps a node from starting.
 
+use m3_io::boxed;
 use serde_json::{Map, Value};
 
 use m3_metric::Span;
@@ -70,6 +71,7 @@ impl QueryLimits {
     }
 
     /// Loads the limits of the environment that the node serves.
+    #[boxed]
     pub async fn load(kv: &dyn Kv) -> Result<Self, Error> {
         let key = Scope::default().setting_key(QUERY_LIMITS_SETTING);
         let Some(found) = kv.get(&key).await? else { return Ok(Self::default()) };

@@ -18,6 +18,7 @@ pub mod report;
 pub(crate) mod store;
 pub mod view;
 
+use m3_io::boxed;
 use m3_metric::StoragePolicy;
 
 use crate::documents::Scope;
@@ -77,6 +78,7 @@ impl Policies {
 
 impl CurrentRules {
     /// Loads the rules of the environment that the node serves.
+    #[boxed]
     pub async fn load(kv: &dyn Kv) -> Result<Self, Error> {
         let scope = Scope::default();
         let store = store::RuleStore { kv, scope: &scope };

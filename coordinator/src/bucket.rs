@@ -33,7 +33,7 @@ use m3_bucket::{BucketError, Text, Timing};
 use m3_dbnode::DbNode;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Semaphore, spawn};
+use m3_io::{Semaphore, boxed, spawn};
 use m3_metric::NamespaceId;
 use m3_shard::block::ObjectId;
 use rounds::Listing;
@@ -114,6 +114,7 @@ pub struct BucketManager {
 
 impl Coordinator {
     /// On core 0: uses the node's bucket as long as the node runs. Returns only if it cannot begin.
+    #[boxed]
     pub async fn run_bucket(&self, holder: Holder) -> Result<(), BucketError> {
         let store = Rc::clone(self.node.bucket().ok_or(BucketError::NoBucket)?);
         let data_dir = self.node.data_dir();

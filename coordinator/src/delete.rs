@@ -26,7 +26,7 @@ use m3_dbnode::request::EraseJob;
 use m3_dbnode::storage::PurgeResult;
 use m3_index::Matchers;
 use m3_io::mesh::Port;
-use m3_io::{CoreId, Semaphore, oneshot, time};
+use m3_io::{CoreId, Semaphore, boxed, oneshot, time};
 use m3_metric::go_regex::Budget;
 use m3_metric::{Matcher, NamespaceId};
 use m3_query::promql;
@@ -88,6 +88,7 @@ impl Deleter {
     ///
     /// # Errors
     /// Why it failed; some samples may be deleted.
+    #[boxed]
     pub async fn delete_series(&self, request: SearchRequest) -> Result<(), CoordinatorError> {
         let selectors = self.selectors_to_delete(&request)?;
         let storage = &request.fetch.storage;
@@ -132,6 +133,7 @@ impl Deleter {
     ///
     /// # Errors
     /// Why it failed. It can be tried again.
+    #[boxed]
     pub async fn clean_tombstones(&self) -> Result<(), CoordinatorError> {
         match self.cluster.get() {
             Some(cluster) => cluster.clean(self.clean_here()).await,
@@ -182,6 +184,7 @@ impl Deleter {
     }
 
     /// Carries out a [`DeleteJob`], on core 0.
+    #[boxed]
     pub async fn lead_deletion(&self, job: DeleteJob) -> Result<(), CoordinatorError> {
         let _turn = self.turn.acquire(1).await;
         for namespace in &job.namespaces {
@@ -300,6 +303,7 @@ impl Deleter {
     }
 
     /// Removes deleted samples from the disk in all namespaces, on core 0.
+    #[boxed]
     pub async fn lead_cleaning(&self) -> Result<(), CoordinatorError> {
         let mut cleaned = Ok(());
         for (namespace, _) in self.node.catalog().storage() {
@@ -381,6 +385,7 @@ impl Deleter {
 
     /// Removes deleted samples from the disk whenever a namespace has many tombstones, since every
     /// query of a file has to look at them. Never returns.
+    #[boxed]
     pub async fn clean_always(&self) {
         let flushing = &self.node.flusher;
         let tombstones_max = flushing.tombstones_max();
@@ -437,6 +442,7 @@ impl Deleter {
     ///
     /// # Errors
     /// The peer does not respond, or a deletion fails.
+    #[boxed]
     pub async fn take_deletions(&self, peer: &Arc<str>) -> Result<(), CoordinatorError> {
         let Some(cluster) = self.cluster.get() else { return Ok(()) };
         cluster.take_deletions(peer).await

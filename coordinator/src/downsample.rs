@@ -28,8 +28,8 @@ use crate::write::Writer;
 use m3_dbnode::DbNode;
 use m3_dbnode::replica_merge::SecondReplica;
 use m3_dbnode::request::ReadRaw;
-use m3_io::Gone;
 use m3_io::mesh::Port;
+use m3_io::{Gone, boxed};
 use m3_metric::Span;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -83,6 +83,7 @@ impl WindowEvaluator {
     }
 
     /// Has all cores close the windows of `resolution` that end by `until_ns`.
+    #[boxed]
     pub async fn close(&self, resolution: Span, until_ns: i64) -> Result<(), Gone> {
         let message = |back| WindowsMessage::Close(resolution, until_ns, back).into();
         self.port.call_all(message).await.map(drop)

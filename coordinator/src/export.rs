@@ -23,7 +23,7 @@ use m3_dbnode::request::{MetadataQuery, MetadataResponse, QueryRead, ReadSeries,
 use m3_dbnode::storage::range_ns;
 use m3_dbnode::turn::QueryTurn;
 use m3_index::Matchers;
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::quote::quote;
@@ -145,6 +145,7 @@ impl Export {
 
     /// The next series, sorted by labels; none at the end. Their memory counts as that of a query
     /// until the next call.
+    #[boxed]
     pub async fn next(&mut self) -> Result<Vec<Series>, CoordinatorError> {
         self.held.shrink_to(0);
         let mut batch = Vec::new();

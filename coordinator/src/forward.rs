@@ -41,7 +41,7 @@ use m3_dbnode::error::FetchError;
 use m3_dbnode::forward::{TargetId, target_id};
 use m3_dbnode::request::{CoreRequest, ForwardSamples, NotForwarded};
 use m3_io::time::{self, Monotonic};
-use m3_io::{Either, Gone, race};
+use m3_io::{Either, Gone, boxed, race};
 use m3_metric::{Span, Timestamp};
 use probe::ProbeError;
 use send::Sender;
@@ -115,6 +115,7 @@ impl Forwarder {
     }
 
     /// Sets the targets, once and before the first write. `clients` has one for each of them.
+    #[boxed]
     pub async fn set_targets(
         &self,
         settings: &ForwardSettings,
@@ -177,6 +178,7 @@ impl Forwarder {
     }
 
     /// Has all cores close the windows that end by `until_ns`.
+    #[boxed]
     pub async fn close(&self, until_ns: i64) -> Result<(), Gone> {
         let message = |back| ForwardMessage::Close(until_ns, back).into();
         self.fetcher.port.call_all(message).await.map(drop)

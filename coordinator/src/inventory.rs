@@ -14,8 +14,8 @@ use m3_dbnode::DbNode;
 use m3_dbnode::storage::inventory::{
     CountJob, CountScope, FileSummary, InventoryJob, LabelCounts, Pair, PairsJob,
 };
-use m3_io::in_slices;
 use m3_io::mesh::Port;
+use m3_io::{boxed, in_slices};
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::{ShardSet, slices};
 use m3_query::promql;
@@ -76,6 +76,7 @@ pub struct Inventory {
 
 impl Inventory {
     /// Counts the series in memory by their labels; the largest come first.
+    #[boxed]
     pub async fn cardinality(
         &self,
         request: CardinalityRequest,
@@ -233,6 +234,7 @@ impl Inventory {
     }
 
     /// The block files of a namespace, by time.
+    #[boxed]
     pub async fn block_files(
         &self,
         storage: Option<&StorageRestriction>,

@@ -28,8 +28,8 @@ use m3_dbnode::catalog::Source;
 use m3_dbnode::query_memory::Reservation;
 use m3_dbnode::request::{EvaluateFragment, FragmentResponse};
 use m3_io::budget::MemoryReservation;
-use m3_io::failpoint;
 use m3_io::time;
+use m3_io::{boxed, failpoint};
 use m3_metric::fetch::{FetchStats, MetricStats};
 use m3_metric::value::Value;
 use m3_metric::{Histogram, Span, slices};
@@ -87,6 +87,7 @@ impl QueryEngine {
     }
 
     /// Evaluates a query.
+    #[boxed]
     pub async fn query(&self, request: &QueryRequest) -> Result<QueryOutput, CoordinatorError> {
         self.run(&request.fetch, async |permit| self.evaluate_new(request, permit).await).await
     }

@@ -40,7 +40,7 @@ use crate::write::Writer;
 use m3_dbnode::DbNode;
 use m3_dbnode::storage::CorruptFile;
 use m3_io::time::Monotonic;
-use m3_io::{CoreId, Semaphore, race, spawn, time};
+use m3_io::{CoreId, Semaphore, boxed, race, spawn, time};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -139,6 +139,7 @@ impl Replica {
     }
 
     /// Keeps this core's samples equal to those of the other replicas; never returns.
+    #[boxed]
     pub async fn run_anti_entropy(self: Rc<Self>, repair: RepairOptions) {
         self.rate_max.set(repair.rate_max);
         self.node.digests.restore().await;

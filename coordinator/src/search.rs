@@ -18,6 +18,7 @@ use m3_dbnode::catalog::Source;
 use m3_dbnode::error::FetchError;
 use m3_dbnode::request::{MetadataQuery, MetadataResponse, SearchLabels, SearchLimit};
 use m3_index::Matchers;
+use m3_io::boxed;
 use m3_io::time::{self, Monotonic};
 use m3_metric::fetch::FetchStats;
 use m3_metric::go_regex::{Budget, compile_cost_of_all};
@@ -41,6 +42,7 @@ impl Searcher {
     }
 
     /// The names of labels.
+    #[boxed]
     pub async fn label_names(
         &self,
         request: SearchRequest,
@@ -50,6 +52,7 @@ impl Searcher {
     }
 
     /// The values of one label.
+    #[boxed]
     pub async fn label_values(
         &self,
         name: String,
@@ -61,6 +64,7 @@ impl Searcher {
     }
 
     /// The series that match.
+    #[boxed]
     pub async fn series(&self, request: SearchRequest) -> Result<SeriesOutput, CoordinatorError> {
         let most = request.fetch.series_max.filter(|limit| *limit > 0).unwrap_or(u64::MAX);
         let most = most.min(self.fetcher.tenants(&request.fetch).series_read_max());
@@ -69,6 +73,7 @@ impl Searcher {
     }
 
     /// Labels with their values: only those in `names`, unless that is empty.
+    #[boxed]
     pub async fn tags(
         &self,
         names: Vec<String>,

@@ -5,7 +5,7 @@ use crate::jobs::Job;
 use crate::message::{Message, TenantMessage};
 use crate::rpc::{Dispatcher, ExemplarsStored};
 use m3_dbnode::request::StoreExemplars;
-use m3_io::{CoreId, spawn, time};
+use m3_io::{CoreId, boxed, spawn, time};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ const BATCH: usize = 64;
 
 impl Coordinator {
     /// Handles messages; never returns.
+    #[boxed]
     pub async fn serve(self: Rc<Self>) {
         spawn(Rc::clone(&self.writer).serve_shares());
         let mut inbox = Vec::new();
@@ -45,6 +46,7 @@ impl Coordinator {
     }
 
     /// Clears the query result cache whenever memory is scarce; never returns.
+    #[boxed]
     pub async fn free_results(&self, every: Duration) {
         loop {
             time::tick(every).await;

@@ -36,9 +36,9 @@ use crate::stats::CallStats;
 use m3_dbnode::DbNode;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
-use m3_io::Drained;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
+use m3_io::{Drained, boxed};
 use m3_metric::{NamespaceId, Sample, Span, Timestamp, WriteBatch, WriteOutcome};
 use m3_shard::SampleValidator;
 use rewrite::Rewriter;
@@ -408,6 +408,7 @@ impl Writer {
     }
 
     /// Has all cores of all nodes forget the ordinals of this core's series in a namespace.
+    #[boxed]
     pub async fn invalidate_ordinals(
         &self,
         namespace: NamespaceId,

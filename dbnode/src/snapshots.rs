@@ -7,6 +7,7 @@
 //! Invariant: a directory with a snapshot's name is complete and durable. It has another name while
 //! it is created or removed, and startup deletes such leftovers.
 
+use m3_io::boxed;
 use m3_io::file::{self, DirEntry};
 use m3_metric::{NamespaceId, Timestamp};
 use m3_shard::block;
@@ -78,6 +79,7 @@ async fn entries(dir: &Path) -> io::Result<Vec<DirEntry>> {
 }
 
 /// The names of all snapshots, oldest first.
+#[boxed]
 pub async fn names(data_dir: &Path) -> io::Result<Vec<String>> {
     let all = entries(&data_dir.join(SNAPSHOTS_DIR)).await?;
     let all = all.into_iter().filter(|entry| entry.is_dir && is_name(&entry.name));
@@ -86,6 +88,7 @@ pub async fn names(data_dir: &Path) -> io::Result<Vec<String>> {
 
 /// Removes a snapshot; false if it does not exist. After an error it is either intact, or the next
 /// startup removes the rest.
+#[boxed]
 pub async fn remove(data_dir: &Path, name: &str) -> io::Result<bool> {
     if !names(data_dir).await?.iter().any(|known| known == name) {
         return Ok(false);
@@ -99,6 +102,7 @@ pub async fn remove(data_dir: &Path, name: &str) -> io::Result<bool> {
 }
 
 /// Removes the snapshots that earlier runs left half created or half removed.
+#[boxed]
 pub async fn remove_unfinished(data_dir: &Path) -> io::Result<()> {
     let dir = data_dir.join(SNAPSHOTS_DIR);
     for entry in entries(&dir).await? {
@@ -110,6 +114,7 @@ pub async fn remove_unfinished(data_dir: &Path) -> io::Result<()> {
 }
 
 /// Measures the disk space that only snapshots use.
+#[boxed]
 pub async fn usage(data_dir: &Path) -> io::Result<SnapshotUsage> {
     let names = names(data_dir).await?;
     // By inode: links in snapshots, all links, and size.
@@ -139,6 +144,7 @@ pub struct PendingSnapshot {
 
 impl PendingSnapshot {
     /// Creates the directories of a snapshot requested at `begun_ns`.
+    #[boxed]
     pub async fn begin(
         data_dir: &Path,
         begun_ns: i64,
@@ -179,6 +185,7 @@ impl PendingSnapshot {
     }
 
     /// Links the current KV files, which are replaced atomically and never modified.
+    #[boxed]
     pub async fn add_kv(&self) -> io::Result<()> {
         for file in KV_FILES {
             self.link(Path::new(file)).await?;
@@ -187,6 +194,7 @@ impl PendingSnapshot {
     }
 
     /// Links the tombstones and namespace documents, which are also replaced atomically.
+    #[boxed]
     pub async fn add_documents(&self) -> io::Result<()> {
         self.link(Path::new(m3_bucket::directory::RECORD_FILE)).await?;
         self.link(Path::new(LOST_LOG_FILE)).await?;
@@ -200,6 +208,7 @@ impl PendingSnapshot {
     }
 
     /// Makes everything durable, gives the snapshot its final name and returns that name.
+    #[boxed]
     pub async fn finish(&self, manifest: Manifest) -> io::Result<String> {
         let name = self.name.clone();
         let dir = self.dir();
@@ -224,6 +233,7 @@ impl PendingSnapshot {
     }
 
     /// Removes the partial snapshot. Whatever remains is removed at the next startup.
+    #[boxed]
     pub async fn abort(&self) {
         if let Err(error) = file::remove_all(self.dir()).await {
             tracing::warn!(%error, "cannot remove a partial snapshot; the next startup removes it");

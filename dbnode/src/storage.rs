@@ -79,7 +79,7 @@ use find::Scanner;
 use m3_io::budget::WAIT_MAX;
 use m3_io::panics::{self, Panicked, abort_on_panic_future};
 use m3_io::time::Monotonic;
-use m3_io::{failpoint, time};
+use m3_io::{boxed, failpoint, time};
 use m3_metric::samples::SampleRange;
 use m3_metric::{Extra, Labels, NamespaceId, Sample, Samples, SeriesOrdinal, Span};
 use m3_shard::commitlog::{CommitLog, LogFailed, LogRejection, Payload};
@@ -247,6 +247,7 @@ impl DbNode {
     }
 
     /// Frees the memory of evicted series. Call it only when no core knows an old ordinal.
+    #[boxed]
     pub async fn end_eviction(&self, namespace: NamespaceId) {
         if let Some(queries) = self.state.with(namespace, |store| store.volumes_mut().queries()) {
             queries.await;
@@ -519,6 +520,7 @@ impl DbNode {
 
     /// Says for each series whether it is within the series limit; `None` if there is no limit.
     /// The list ends early if the namespace is missing.
+    #[boxed]
     pub async fn admit(&self, namespace: NamespaceId, series: &[Labels]) -> Option<Vec<Admission>> {
         if self.state.with(namespace, |store| store.has_series_limit()) == Some(false) {
             return None;

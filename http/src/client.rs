@@ -13,6 +13,7 @@ mod url;
 pub use url::{Url, UrlError, escape};
 
 use crate::wire::response::{Progress, ResponseError, ResponseHead, ResponseReader};
+use m3_io::boxed;
 use m3_io::net::tls::Connector;
 use m3_io::net::{Rotation, TcpStream, secure};
 use m3_io::time::{self, Monotonic};
@@ -227,6 +228,7 @@ pub struct ClientResponse<'a> {
 impl ClientResponse<'_> {
     /// Appends the next piece of the body to `out`, decompressed if it is gzip. Returns `false`,
     /// and appends nothing, once the body is complete.
+    #[boxed]
     pub async fn read(&mut self, out: &mut Vec<u8>) -> Result<bool, ClientError> {
         loop {
             match self.reader.body(out)? {

@@ -15,6 +15,9 @@
 //! The simulated backend depends on `debug_assertions`, not on a feature: every build for tests has
 //! it, so that there is one such build, and no released program can have it.
 
+// For the code that `boxed` generates.
+extern crate self as m3_io;
+
 mod affinity;
 mod backoff;
 pub mod blocking;
@@ -56,6 +59,7 @@ pub use epoch::{Drained, Epoch};
 pub use error::{Gone, IoError, PathError, os_code, without_path};
 pub use failpoint::failpoint;
 pub use local::{Gate, Notify, Pass, Permit, Semaphore};
+pub use m3_macros::boxed;
 pub use oneshot::{PendingReply, ReplyTo, all_settled, oneshot};
 pub use pool::run as run_blocking;
 pub use task::{

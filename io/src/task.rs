@@ -22,8 +22,7 @@ use std::time::Duration;
 use crate::runtime::core;
 use crate::time::{self, Monotonic};
 
-/// A future that is compiled once, in the crate that creates it. That of an `async fn` is compiled
-/// in every crate that awaits it.
+/// The future of a [`macro@crate::boxed`] function, or of the method of a trait object.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Starts a task that runs by itself. If the node must wait for it before it stops, use a

@@ -16,7 +16,7 @@ use std::time::Duration;
 use m3_io::net::accept::{self, Admission, ConnectionCounter, ListenerTimeouts, Server};
 use m3_io::net::tls::CurrentTls;
 use m3_io::net::{self, AcceptError, Detached, TcpListener, TcpStream};
-use m3_io::{Either, Gate, race, runtime, spawn, time};
+use m3_io::{Either, Gate, boxed, race, runtime, spawn, time};
 
 use crate::connection::{Connection, EndReason};
 use crate::counts::update;
@@ -116,6 +116,7 @@ impl PeerListener {
     ///
     /// # Errors
     /// Nothing listens there.
+    #[boxed]
     pub async fn probe(&self, address: &str) -> std::io::Result<()> {
         let stream = net::connect(address, None, self.options.connect_timeout).await?;
         stream.write_all(self.me.incarnation.to_le_bytes().to_vec()).await.0
@@ -126,6 +127,7 @@ impl PeerListener {
     ///
     /// # Errors
     /// The listener broke.
+    #[boxed]
     pub async fn listen(
         self: &Rc<Self>,
         listener: TcpListener,

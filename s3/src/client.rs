@@ -25,7 +25,7 @@ use exchange::Patience;
 use m3_http::client::{Client as HttpClient, Proxy, Url};
 use m3_io::net::tls::Connector;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Either, Semaphore, race};
+use m3_io::{Either, Semaphore, boxed, race};
 use rusty_s3::Credentials;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -110,6 +110,7 @@ impl Client {
     }
 
     /// Reads a whole object.
+    #[boxed]
     pub async fn get(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, RequestError> {
         self.send(&Request::get(&self.bucket.location, name, bytes_max), |response| {
             Ok(response.body)
@@ -118,6 +119,7 @@ impl Client {
     }
 
     /// Reads a range of an object. The result is shorter if the object is.
+    #[boxed]
     pub async fn get_range(
         &self,
         name: &str,
@@ -159,27 +161,32 @@ impl Client {
     }
 
     /// Whether there is an object of that name.
+    #[boxed]
     pub async fn exists(&self, name: &str) -> Result<bool, RequestError> {
         let request = Request::new(&self.bucket.location, Operation::Head, name);
         was_found(self.send(&request, |_| Ok(())).await)
     }
 
+    #[boxed]
     pub async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), RequestError> {
         self.send(&Request::put(&self.bucket.location, name, bytes), |_| Ok(())).await
     }
 
     /// Removes an object, if it is there.
+    #[boxed]
     pub async fn remove(&self, name: &str) -> Result<(), RequestError> {
         let request = Request::new(&self.bucket.location, Operation::Delete, name);
         was_found(self.send(&request, |_| Ok(())).await).map(drop)
     }
 
     /// All objects below `folder`, at any depth, in the order of their names.
+    #[boxed]
     pub async fn list(&self, folder: &str) -> Result<Vec<Listed>, RequestError> {
         Ok(self.read_pages(Listing::deep(&self.bucket.location, folder)).await?.objects)
     }
 
     /// The folders directly below the prefix.
+    #[boxed]
     pub async fn list_folders(&self) -> Result<Vec<String>, RequestError> {
         Ok(self.read_pages(Listing::shallow(&self.bucket.location, "")).await?.folders)
     }

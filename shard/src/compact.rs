@@ -20,6 +20,7 @@ pub use trim::trim;
 use crate::block::{BlockBuilder, BlockError, BlockName, Files, FinishedFile, Output, Volume};
 use crate::owner::{ShardMap, ShardRange};
 use crate::volumes::{VolumeFile, VolumeList};
+use m3_io::boxed;
 use m3_io::file::File;
 use m3_io::idle::Helper;
 use m3_metric::{NamespaceId, ShardSet};
@@ -32,6 +33,7 @@ use std::rc::Rc;
 ///
 /// # Errors
 /// If a file cannot be read or written. Then nothing has changed.
+#[boxed]
 pub async fn merge(
     helper: &Helper,
     shards: ShardMap,
@@ -73,6 +75,7 @@ pub struct CopyTarget<'a> {
 ///
 /// # Errors
 /// If a file cannot be read or written. Then nothing has changed.
+#[boxed]
 pub async fn copy(
     helper: &Helper,
     shards: ShardMap,
@@ -102,6 +105,7 @@ pub async fn copy(
 ///
 /// # Errors
 /// If a file cannot be read or written.
+#[boxed]
 pub async fn export(
     helper: &Helper,
     shards: ShardMap,

@@ -18,8 +18,8 @@ use crate::namespace::FrozenBatch;
 use crate::owner::{ShardMap, ShardRange};
 use crate::store::CoreStore;
 use encode::{Encoded, Encoder};
-use m3_io::CoreId;
 use m3_io::idle::Helper;
+use m3_io::{CoreId, boxed};
 use m3_io::{file, yield_now};
 use m3_metric::NamespaceId;
 use std::cell::RefCell;
@@ -66,6 +66,7 @@ impl Flusher {
     ///
     /// # Errors
     /// No file of the flush is left.
+    #[boxed]
     pub async fn flush(
         &self,
         store: &RefCell<CoreStore>,

@@ -29,6 +29,7 @@ use crate::series::SeriesSample;
 use crate::store::CoreStore;
 use definitions::{Definition, Definitions};
 use hashbrown::HashMap;
+use m3_io::boxed;
 use m3_io::file::{self, File};
 use m3_metric::labels::QUOTED_ID_VERSION;
 use m3_metric::{NamespaceId, SeriesExemplar, ShardId};
@@ -118,6 +119,7 @@ pub struct ReplayOptions {
 ///
 /// # Errors
 /// If a file cannot be read or written. Corruption is not an error; it is part of the result.
+#[boxed]
 pub async fn replay(
     options: &ReplayOptions,
     listing: &Listing,
@@ -153,6 +155,7 @@ pub async fn replay(
 ///
 /// # Errors
 /// If a log has another format version, or cannot be read.
+#[boxed]
 pub async fn check_versions(dir: &Path, listing: &Listing) -> io::Result<()> {
     for log in listing.segments.chunk_by(|a, b| (a.epoch, a.core) == (b.epoch, b.core)) {
         if let Err(BadHeader::Version(found)) = read_header(dir, log[0]).await? {

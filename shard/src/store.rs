@@ -8,8 +8,8 @@ use crate::owner::ShardMap;
 use crate::register::NamespaceFile;
 use crate::tombstones::{self, Tombstones};
 use crate::volumes::VolumeFile;
-use m3_io::CoreId;
 use m3_io::file;
+use m3_io::{CoreId, boxed};
 use m3_metric::NamespaceId;
 use m3_metric::labels::LabelLimits;
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,6 +154,7 @@ impl CoreStore {
     ///
     /// # Errors
     /// If a directory or the tombstones cannot be read, or a file cannot be removed.
+    #[boxed]
     pub async fn find_volumes(&mut self) -> io::Result<u32> {
         let core = self.core;
         let shards = self.shards;

@@ -121,7 +121,7 @@ impl Core {
 
         loop {
             target.has_backlog().await;
-            let forwarded = Box::pin(self.coordinator.forwarder.forward_backlog(target)).await;
+            let forwarded = self.coordinator.forwarder.forward_backlog(target).await;
             if !failures.note(forwarded, &failed) {
                 time::sleep(2 * CHECK_EVERY).await;
             }

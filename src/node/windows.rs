@@ -121,7 +121,7 @@ impl Core {
         while !self.stop.is_closed() {
             let mut has_worked = false;
             for resolution in self.coordinator.catalog().downsampling.resolutions() {
-                let computed = Box::pin(windows.compute_windows(resolution)).await;
+                let computed = windows.compute_windows(resolution).await;
                 has_worked |=
                     failures.note(computed, "computing windows failed and will be retried");
                 if let Some(progress) = windows.statuses.progress(resolution) {

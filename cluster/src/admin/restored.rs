@@ -7,12 +7,14 @@ use crate::Error;
 use crate::documents::{Scope, unreadable};
 use crate::kv::Kv;
 use crate::namespace::Registry;
+use m3_io::boxed;
 use std::collections::BTreeSet;
 
 /// The key of the restored names, a JSON array.
 const KEY: &str = "_m3ring/restored-namespaces";
 
 /// Stores `registry` as that of the default environment. The store must be empty.
+#[boxed]
 pub async fn restore_registry(kv: &dyn Kv, registry: &Registry) -> Result<(), Error> {
     let names = registry.namespaces.keys().cloned().collect();
     // Saved first, so that a restored namespace can always be replaced.

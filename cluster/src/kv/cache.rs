@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use m3_io::file::{create_dir_all, read_file, replace_file};
-use m3_io::{Semaphore, spawn, time};
+use m3_io::{Semaphore, boxed, spawn, time};
 
 use super::change::{Change, Compare, Txn};
 use super::etcd::{EtcdKv, Options};
@@ -96,6 +96,7 @@ impl CachedKv {
     }
 
     /// Writes the copy to disk now, including everything that watches have reported.
+    #[boxed]
     pub async fn save(&self) -> Result<(), Error> {
         if self.content().is_some() {
             self.saved.write().await?;

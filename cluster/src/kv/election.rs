@@ -6,6 +6,7 @@
 //! Invariant: two candidates never lead at the same time, as long as each stops when
 //! [`Lease::lost`] closes.
 
+use m3_io::boxed;
 use std::collections::BTreeMap;
 
 use super::{Change, Compare, Kv, Lease};
@@ -34,12 +35,14 @@ impl Leader {
     }
 
     /// Waits until the leader's key is gone, for example because an operator has deleted it.
+    #[boxed]
     pub async fn deposed(&self, kv: &dyn Kv) -> Result<(), Error> {
         kv.changed(&self.key, Some(self.created)).await.map(drop)
     }
 }
 
 /// Waits until the election `name` has a candidate whose value is not `value`.
+#[boxed]
 pub async fn other_candidate(kv: &dyn Kv, name: &str, value: &[u8]) {
     let mut watch = kv.watch(&format!("{name}/"));
     loop {
@@ -52,6 +55,7 @@ pub async fn other_candidate(kv: &dyn Kv, name: &str, value: &[u8]) {
 
 /// Waits until this candidate leads the election `name`; others see `value`. If the future is
 /// dropped, the candidacy lasts until the lease ends.
+#[boxed]
 pub async fn campaign(
     kv: &dyn Kv,
     name: &str,

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use m3_io::net::tls::Connector;
 use m3_io::time::{self, timeout};
-use m3_io::{Gate, Notify, spawn};
+use m3_io::{Gate, Notify, boxed, spawn};
 
 use super::change::{Change, Compare, Condition, Txn};
 use super::history::{self, History};
@@ -262,6 +262,7 @@ impl EtcdKv {
 
     /// Rejects an etcd that was emptied or rolled back, also before the watch has noticed it. A
     /// change there would start a second history, and its documents are outdated.
+    #[boxed]
     pub async fn check_history(&self) -> Result<(), Error> {
         let environment = &self.client.environment;
         let own = self.history();

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use m3_io::{blocking, time};
+use m3_io::{blocking, boxed, time};
 use m3_metric::Timestamp;
 use serde_json::{Value, json};
 
@@ -56,6 +56,7 @@ pub(super) fn parse(key: &str, stored: &Versioned) -> Result<ClusterId, Error> {
 
 /// The cluster id in the store; `None` if no cluster was founded yet. Fails with
 /// [`Error::OtherCluster`] if it differs from `known`.
+#[boxed]
 pub async fn find(
     kv: &dyn Kv,
     environment: &str,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use m3_io::{Gate, Pass};
+use m3_io::{Gate, Pass, boxed};
 
 /// The number of a lease, written as etcd writes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -46,6 +46,7 @@ impl Lease {
 
     /// Revokes the lease and waits for the store to confirm, if it is reachable. In a clean
     /// shutdown this spares others the wait for the TTL.
+    #[boxed]
     pub async fn end(self) {
         self.lost.close();
         self.lost.drained().await;

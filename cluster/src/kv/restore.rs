@@ -3,6 +3,7 @@
 //! Invariant: no node follows etcd while it is half restored. The identity of the cluster is
 //! withdrawn first and written last, so a restore that fails can be repeated.
 
+use m3_io::boxed;
 use std::path::Path;
 
 use m3_io::file::read_file;
@@ -22,6 +23,7 @@ pub struct RestoreSource(Table);
 
 impl RestoreSource {
     /// Reads the copy of etcd in the file at `path`.
+    #[boxed]
     pub async fn read(path: &Path) -> Result<Self, Error> {
         let bytes = read_file(path, STORE_BYTES_MAX as u64).await;
         let bytes = bytes.map_err(|error| Error::io(path, "read", error))?;
@@ -42,6 +44,7 @@ impl RestoreSource {
 /// # Errors
 /// [`Error::OtherCluster`] if etcd holds another cluster with a placement, or this cluster with all
 /// its changes.
+#[boxed]
 pub async fn restore(source: RestoreSource, options: Options) -> Result<usize, Error> {
     let RestoreSource(copy) = source;
     let environment = options.environment.clone();

@@ -9,8 +9,8 @@ use std::fmt;
 use std::ops::Bound;
 use std::rc::Rc;
 
-use m3_io::Notify;
 use m3_io::time::Monotonic;
+use m3_io::{Notify, boxed};
 
 use super::Versioned;
 use super::table::Table;
@@ -62,6 +62,7 @@ impl Watch {
     }
 
     /// Waits for the next event. The first arrives as soon as the content is known. Cancel-safe.
+    #[boxed]
     pub async fn next(&mut self) -> Event {
         loop {
             let changed = self.content.changes.notified();

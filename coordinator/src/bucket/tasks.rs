@@ -5,7 +5,7 @@ use crate::{Coordinator, CoordinatorError};
 use m3_bucket::BucketError;
 use m3_bucket::status::{BucketStatus, Phase};
 use m3_dbnode::DbNode;
-use m3_io::CoreId;
+use m3_io::{CoreId, boxed};
 
 pub(crate) async fn run_task(node: &DbNode, task: CoreTask) {
     match task {
@@ -35,7 +35,7 @@ pub(crate) async fn run_task(node: &DbNode, task: CoreTask) {
             back.send(());
         }
         CoreTask::Scrub(period, back) => {
-            Box::pin(node.scrubber.scrub_now(period)).await;
+            node.scrubber.scrub_now(period).await;
             back.send(());
         }
         CoreTask::Flush(back) => {
@@ -50,6 +50,7 @@ pub(crate) async fn run_task(node: &DbNode, task: CoreTask) {
 
 impl Coordinator {
     /// The state of the node's bucket. Sends no request to it.
+    #[boxed]
     pub async fn bucket_status(&self) -> Result<BucketStatus, CoordinatorError> {
         Ok(self.port.call(CoreId::FIRST, |back| BucketRequest::Status(back).into()).await?)
     }
@@ -60,6 +61,7 @@ impl Coordinator {
         self.deleter.bucket.get().map(|manager| manager.status())
     }
 
+    #[boxed]
     pub async fn command_bucket(&self, command: BucketCommand) -> Result<(), BucketError> {
         self.port.call(CoreId::FIRST, |back| BucketRequest::Command(command, back).into()).await?
     }

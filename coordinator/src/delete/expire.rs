@@ -9,6 +9,7 @@ use crate::message::retention::RetentionMessage;
 use m3_dbnode::replica::Period;
 use m3_dbnode::storage::{Expiry, SCAN_WITHIN};
 use m3_index::Postings;
+use m3_io::boxed;
 use m3_io::time::{self, Monotonic};
 use m3_metric::Timestamp;
 use std::collections::BTreeMap;
@@ -61,6 +62,7 @@ impl ExpiredBlocks {
 impl Deleter {
     /// Examines the blocks that have changed since the last call, and frees their expired series.
     /// Returns early if the catalog changes. A block that fails does not hold up the others.
+    #[boxed]
     pub async fn free_expired(
         &self,
         expiry: &Expiry,

@@ -11,7 +11,7 @@ use super::Deleter;
 use crate::CoordinatorError;
 use crate::message::{FreeMessage, Message};
 use m3_dbnode::error::DeleteError;
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::tombstones::{self, FileNumber, Tombstone};
 use std::sync::Arc;
@@ -25,6 +25,7 @@ impl Deleter {
     ///
     /// # Errors
     /// Some of the data may be left. It can be repeated.
+    #[boxed]
     pub async fn free_shards(&self, shards: ShardSet) -> Result<bool, CoordinatorError> {
         let Some(_turn) = self.turn.try_acquire(1) else { return Ok(false) };
         self.align_file_numbers().await?;
@@ -56,6 +57,7 @@ impl Deleter {
     }
 
     /// Whether no core has series or exemplars of freed shards in memory or in its commit log.
+    #[boxed]
     pub async fn is_cleaned_up(&self) -> bool {
         let cores = self.port.call_all(|back| Message::Free(FreeMessage::IsCleanedUp(back))).await;
         cores.is_ok_and(|cores| cores.into_iter().all(|is_done| is_done))
@@ -67,6 +69,7 @@ impl Deleter {
     ///
     /// # Errors
     /// The node is stopping.
+    #[boxed]
     pub async fn align_file_numbers(&self) -> Result<(), CoordinatorError> {
         let skip_to = |number| move |back| Message::Free(FreeMessage::SkipFiles(number, back));
         let last = self.port.call_all(skip_to(0)).await?.into_iter().max().unwrap_or_default();
@@ -75,6 +78,7 @@ impl Deleter {
     }
 
     /// Rewrites the block files that have freed shards; never returns.
+    #[boxed]
     pub async fn rewrite_freed_always(&self) {
         let mut logged = None;
         loop {

@@ -7,7 +7,7 @@ use crate::message::retention::RetentionMessage;
 use crate::rpc::{self, Document, MeasureRetention, RpcError};
 use m3_dbnode::retention::{Change, Precision, Report};
 use m3_dbnode::storage::SCAN_WITHIN;
-use m3_io::spawn_join;
+use m3_io::{boxed, spawn_join};
 use m3_peer::To;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -24,6 +24,7 @@ pub struct Measurement {
 
 impl Deleter {
     /// Measures a change on all nodes. In a cluster it must change only the policy in force.
+    #[boxed]
     pub async fn measure_retention(
         &self,
         change: &Arc<Change>,
@@ -71,6 +72,7 @@ impl Deleter {
     }
 
     /// Measures a change on this node alone.
+    #[boxed]
     pub async fn measure_node(
         &self,
         change: &Arc<Change>,

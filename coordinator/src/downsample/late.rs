@@ -8,6 +8,7 @@ use crate::message::windows::WindowsError;
 use crate::rpc::{self, Recompute, Recomputed};
 use m3_dbnode::downsample::{ChangedSeries, DirtyChanges, WINDOWS_AT_ONCE, WindowJob};
 use m3_dbnode::request::LateRequest;
+use m3_io::boxed;
 use m3_metric::Span;
 use m3_peer::To;
 use std::time::Duration;
@@ -20,6 +21,7 @@ const RECOMPUTE_WITHIN: Duration = Duration::from_secs(3600);
 impl WindowEvaluator {
     /// Has the changed windows recomputed in the range that begins at `start_ns`. Returns false
     /// while samples are being deleted. On core 0.
+    #[boxed]
     pub async fn recompute_changed(
         &self,
         start_ns: i64,

@@ -14,7 +14,7 @@ use m3_dbnode::catalog::{Catalog, Source};
 use m3_dbnode::downsample::{Cover, Lookback, RollupShare, WINDOWS_AT_ONCE, WindowJob};
 use m3_dbnode::replica::Period;
 use m3_dbnode::request::{CoreRequest, ReadRaw, SumWindows};
-use m3_io::oneshot;
+use m3_io::{boxed, oneshot};
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::{Matcher, ShardSet, Span, Timestamp};
 use std::sync::Arc;
@@ -62,6 +62,7 @@ impl Sharded for SumWindows {
 impl WindowEvaluator {
     /// Has the next windows of a resolution computed, if some are due and this node leads.
     /// Returns whether it did. On core 0.
+    #[boxed]
     pub async fn compute_windows(&self, resolution: Span) -> Result<bool, WindowsError> {
         let poll = self.schedule(resolution).poll_if_due().await?;
         if poll.is_none_or(|poll| poll.leader() != *poll.me) {

@@ -11,6 +11,7 @@ use crate::jobs::joint_progress;
 use crate::message::windows::WindowsError;
 use m3_dbnode::catalog::last_window_end;
 use m3_dbnode::downsample::WindowJob;
+use m3_io::boxed;
 use m3_metric::Span;
 
 impl WindowEvaluator {
@@ -39,6 +40,7 @@ impl WindowEvaluator {
 
     /// The longest resolution for which the storage nodes may not have stored all windows that
     /// begin before `at_ns`, with the end of the last of those. On core 0.
+    #[boxed]
     pub async fn unfinished_on_storage(&self, at_ns: i64) -> Option<(Span, i64)> {
         let cluster = self.cluster.get()?;
         for resolution in self.node.catalog().downsampling.resolutions().into_iter().rev() {
@@ -72,6 +74,7 @@ impl WindowEvaluator {
 
     /// On an aggregator of a tier that ends at `at_ns`: whether the storage nodes need no more of
     /// its inputs. They take them over with their first window.
+    #[boxed]
     pub async fn is_handed_over(&self, resolution: Span, at_ns: i64) -> bool {
         let is_needed = self.node.catalog().downsampling.needs_handover();
         let Some(cluster) = self.cluster.get().filter(|_| is_needed) else { return true };

@@ -5,6 +5,7 @@ use crate::cluster::layout::Side;
 use crate::fetch::namespace;
 use crate::message::windows::WindowsError;
 use m3_cluster::topology::ReadLevel;
+use m3_io::boxed;
 use m3_metric::Labels;
 use m3_metric::fetch::StorageRestriction;
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use std::collections::BTreeMap;
 impl WindowEvaluator {
     /// The samples (milliseconds and value) that a majority has of these series, and perhaps of
     /// others. Those that a rule drops are among the inputs of downsampling.
+    #[boxed]
     pub async fn written_values(
         &self,
         storage: Option<&StorageRestriction>,

@@ -13,7 +13,7 @@ use crate::rpc::TenantBacklogs;
 use m3_dbnode::forward::{BacklogRequest, SampleSet, TenantSpan, ThrottledTenant};
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Gone, Notify};
+use m3_io::{Gone, Notify, boxed};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -109,6 +109,7 @@ impl Target {
 impl Forwarder {
     /// Sends the first windows of one tenant's backlog, and returns whether it did. On core 0. It
     /// may be canceled only when the node stops.
+    #[boxed]
     pub async fn forward_backlog(&self, target: &Target) -> Result<bool, WindowsError> {
         let Some(((tenant, (from_ns, to_ns)), windows)) = target.backlogs.begin_turn() else {
             return Ok(false);

@@ -13,7 +13,7 @@ use crate::rpc::{self, Rpc, RpcError};
 use m3_dbnode::catalog::Source;
 use m3_dbnode::forward::{BacklogRequest, LateNotes, SampleSet};
 use m3_dbnode::request::{CoreRequest, ForwardSamples, LateSamplesRequest, NotForwarded, ReadRaw};
-use m3_io::{spawn_join, time};
+use m3_io::{boxed, spawn_join, time};
 use m3_metric::{ShardSet, Span};
 use m3_peer::To;
 use std::rc::Rc;
@@ -62,6 +62,7 @@ impl Sharded for ForwardSamples {
 impl Forwarder {
     /// Has the next windows of a target sent, if some are due and this node leads. Returns whether
     /// it did. A node that has no shards only learns the progress. On core 0.
+    #[boxed]
     pub async fn forward_next(
         &self,
         target: &Target,

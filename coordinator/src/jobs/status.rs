@@ -8,7 +8,7 @@ use crate::message::windows::WindowsError;
 use crate::rpc::WindowStatus;
 use m3_dbnode::downsample::Progress;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Semaphore, spawn_join};
+use m3_io::{Semaphore, boxed, spawn_join};
 use m3_metric::Span;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -149,6 +149,7 @@ impl WindowStatuses {
     }
 
     /// Waits for the job that this node is running.
+    #[boxed]
     pub async fn finish_job(&self) {
         drop(self.turn.acquire(1).await);
     }

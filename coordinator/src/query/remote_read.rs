@@ -13,7 +13,7 @@ use crate::request::{FetchOptions, Limited, Notes, ReadOutput, ReadRequest, Sele
 use crate::usage::names_of_series;
 use m3_dbnode::read_range::range_ns;
 use m3_dbnode::request::{METRIC_NAMES_MAX, QueryRead, ReadSeries};
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::fetch::{FetchStats, MetricStats};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Series;
@@ -69,6 +69,7 @@ type RawOutput = (Vec<Vec<DetailedSeries>>, Notes);
 
 impl QueryEngine {
     /// Reads the series of each request; the outputs have the same order.
+    #[boxed]
     pub async fn read(
         &self,
         requests: &[ReadRequest],

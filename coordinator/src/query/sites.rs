@@ -16,7 +16,7 @@ use crate::request::{FetchOptions, Limited, Notes};
 use crate::restriction::restrict;
 use m3_dbnode::read_range::ReadRange;
 use m3_dbnode::request::QueryRead;
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::Matcher;
 use m3_metric::wire::{Reader, WireError};
 use m3_query::{Fragment, FragmentEval, Partial, Samples};
@@ -29,6 +29,7 @@ const PARTIALS_BYTES_MAX: usize = 1 << 30;
 impl QueryEngine {
     /// Serves a [`FragmentsRequest`] from this site's series. The notes hold the memory of the
     /// response.
+    #[boxed]
     pub async fn evaluate_fragments(
         &self,
         request: &[u8],

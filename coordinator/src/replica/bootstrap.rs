@@ -13,7 +13,7 @@ use crate::message::replica::{BootstrapScope, ReplicaError, ReplicaMessage, Unre
 use crate::rpc::ListBlocks;
 use m3_cluster::topology::Replica as ShardReplica;
 use m3_dbnode::replica::{DigestRange, Period, SampleDigest, ShardDigests};
-use m3_io::CoreId;
+use m3_io::{CoreId, boxed};
 use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::ShardRange;
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ use std::sync::Arc;
 impl Replica {
     /// Has all cores of the node pull from all other owners, and sync what they got. Returns
     /// whether that has surely restored all of `scope`.
+    #[boxed]
     pub async fn bootstrap(&self, scope: &BootstrapScope) -> Result<bool, ReplicaError> {
         let port = &self.cluster.port;
         let message = |reply| Message::Replica(ReplicaMessage::Bootstrap(scope.clone(), reply));
@@ -47,6 +48,7 @@ impl Replica {
     }
 
     /// The checksums of all samples that the node serves of a namespace, by shard.
+    #[boxed]
     pub async fn checksums(
         &self,
         namespace: NamespaceId,

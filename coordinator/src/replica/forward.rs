@@ -127,7 +127,7 @@ impl Replica {
                 if is_complete {
                     // Without a bootstrap, only the cores that have read the file know of it.
                     node.files.exclude_corrupt(file);
-                    Box::pin(node.files.remove_repaired(file)).await;
+                    node.files.remove_repaired(file).await;
                     self.beyond_repair.borrow_mut().remove(&file);
                 } else {
                     self.beyond_repair.borrow_mut().insert(file);
@@ -168,7 +168,7 @@ impl Replica {
             }
             FileRequest::Offer(forwarded) => {
                 self.reply(forwarded, async |OfferFiles { block, part, shards }| {
-                    Box::pin(transfers.offer(block, part, &shards)).await.map_err(failed)
+                    transfers.offer(block, part, &shards).await.map_err(failed)
                 })
                 .await;
             }

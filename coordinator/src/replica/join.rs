@@ -16,7 +16,7 @@ use crate::message::Message;
 use crate::message::replica::{JoinStep, ReplicaError, ReplicaMessage};
 use m3_cluster::topology::Move;
 use m3_io::time::Monotonic;
-use m3_io::{spawn_join, time};
+use m3_io::{boxed, spawn_join, time};
 use m3_metric::ShardSet;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,6 +119,7 @@ impl Replica {
 
     /// Copies the shards that are not frozen, for one round, if `epoch` is the present one. Returns
     /// those that may be frozen now.
+    #[boxed]
     pub async fn copy_shards(self: &Rc<Self>, epoch: i64) -> Result<Vec<u32>, ReplicaError> {
         self.cluster.check_epoch(epoch)?;
         let layout = self.cluster.placed_layout()?;
@@ -152,6 +153,7 @@ impl Replica {
 
     /// Runs the last round of the frozen shards, if `epoch` is the present one. Returns those that
     /// may be finished, each with the epoch of its freeze.
+    #[boxed]
     pub async fn pull_frozen(self: &Rc<Self>, epoch: i64) -> Result<Vec<(u32, i64)>, ReplicaError> {
         self.cluster.check_epoch(epoch)?;
         let layout = self.cluster.placed_layout()?;

@@ -11,7 +11,7 @@ use crate::rpc::ListBlocks;
 use m3_cluster::topology::{Topology, WriteLevel};
 use m3_dbnode::replica::{BlockList, Period};
 use m3_dbnode::storage::CorruptFile;
-use m3_io::Gone;
+use m3_io::{Gone, boxed};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -76,6 +76,7 @@ impl Replica {
     }
 
     /// Deletes the node's corrupt files that no replica can restore. Returns how many there were.
+    #[boxed]
     pub async fn remove_lost_files(&self) -> Result<usize, Gone> {
         let port = &self.cluster.port;
         let list = |reply| Message::Replica(ReplicaMessage::LostFiles(reply));

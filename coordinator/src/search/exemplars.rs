@@ -6,11 +6,13 @@ use crate::fetch::namespace;
 use crate::request::{ExemplarsOutput, ExemplarsRequest, Notes};
 use m3_dbnode::catalog::Source;
 use m3_dbnode::request::FindExemplars;
+use m3_io::boxed;
 use m3_metric::{Matcher, SeriesExemplars, slices};
 use m3_query::{QueryError, promql};
 
 impl Searcher {
     /// The exemplars of all series that a selector of a query matches.
+    #[boxed]
     pub async fn exemplars(
         &self,
         request: &ExemplarsRequest,

@@ -3,7 +3,7 @@
 use super::Searcher;
 use crate::CoordinatorError;
 use crate::request::{NamesOutput, Notes, SearchRequest};
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::fuzzy::{FuzzyQuery, Order};
 use m3_metric::slices;
 
@@ -33,6 +33,7 @@ pub struct FuzzyMatches {
 
 impl Searcher {
     /// Finds names of labels, or values of one.
+    #[boxed]
     pub async fn find(&self, request: FindRequest) -> Result<FuzzyMatches, CoordinatorError> {
         let FindRequest { label, sought, order, most, search } = request;
         let deadline = search.fetch.deadline();

@@ -16,7 +16,7 @@ use crate::message::TenantMessage;
 use crate::request::{ExportRequest, FetchOptions};
 use crate::rpc::{GetTenantUsage, ReportTenants, TenantReport, TenantUsageList, TenantsReported};
 use m3_io::time::{self, Monotonic};
-use m3_io::{Gate, Notify, Semaphore, race, spawn, yield_now};
+use m3_io::{Gate, Notify, Semaphore, boxed, race, spawn, yield_now};
 use m3_metric::fetch::TagRestriction;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::{Caller, TenantScope, Timestamp};
@@ -64,12 +64,14 @@ impl TenantService {
     }
 
     /// Runs on core 0 once all samples are in memory; never returns.
+    #[boxed]
     pub async fn run(self: Rc<Self>) {
         self.starting.close();
         race(self.reporter.run(), race(self.expire_series(), stored::run(&self.fetcher))).await;
     }
 
     /// The usage of some tenants in the whole cluster, or else of all.
+    #[boxed]
     pub async fn usage(&self, request: GetTenantUsage) -> ClusterUsage {
         self.reporter.poll(request).await
     }
@@ -80,7 +82,7 @@ impl TenantService {
             TenantMessage::StoredBytes(label, reply) => {
                 let deadline = time::now().plus(stored::MEASURED_WITHIN);
                 let reads = &self.fetcher.node.reads;
-                reply.send(Box::pin(reads.stored_bytes_by_label(&label, deadline)).await);
+                reply.send(reads.stored_bytes_by_label(&label, deadline).await);
             }
             TenantMessage::Usage(request, reply) => {
                 self.reporter.report_traffic(true).await;

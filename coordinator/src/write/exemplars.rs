@@ -7,7 +7,7 @@ use crate::fan_out::send_each;
 use crate::rpc::RpcError;
 use m3_dbnode::request::StoreExemplars;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Notify, spawn};
+use m3_io::{Notify, boxed, spawn};
 use m3_metric::{NamespaceId, SeriesExemplar};
 use m3_shard::exemplars::LateExemplarPolicy;
 use std::cell::Cell;
@@ -21,6 +21,7 @@ const STORE_WITHIN: Duration = Duration::from_secs(60);
 
 impl Writer {
     /// Stores the exemplars of a write, and returns how many of them are durable.
+    #[boxed]
     pub async fn write_exemplars(
         &self,
         namespace: NamespaceId,

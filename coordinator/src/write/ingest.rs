@@ -88,7 +88,7 @@ impl Writer {
         let ingest = self.admit(request).await.inspect_err(|_| batch.clear())?;
 
         let removed = match ingest.rewrite() {
-            Some(rewrite) => Box::pin(rewrite.labeled(batch)).await.retain(batch, None),
+            Some(rewrite) => rewrite.labeled(batch).await.retain(batch, None),
             None => Removed::default(),
         };
 

@@ -19,7 +19,7 @@ pub use marks::{Removed, Rewritten, Sender};
 use super::known::NONE;
 use crate::relabel::{RelabelError, Rules};
 use m3_io::time::{self, Monotonic};
-use m3_io::yield_now;
+use m3_io::{boxed, yield_now};
 use m3_metric::limits::BODY_DECODED_BYTES_MAX;
 use m3_metric::{
     Fingerprint, FingerprintKey, LabelError, Labels, Relabeled, SeriesRef, Tenant, WriteBatch,
@@ -288,6 +288,7 @@ impl Rewrite<'_> {
 
     /// Rewrites a batch that has labels, which may be unchecked. It gets the fingerprints by which
     /// [`Self::known`] will find its series, if all have one.
+    #[boxed]
     pub async fn labeled(&self, batch: &mut WriteBatch) -> Rewritten {
         let count = batch.samples.len();
         let given = std::mem::replace(&mut batch.fingerprints, Vec::with_capacity(count));

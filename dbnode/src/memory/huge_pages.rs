@@ -4,7 +4,7 @@
 //! of it is used, which adds half to the memory of a small node. So they are off until the node is
 //! large or busy, and then stay on.
 
-use m3_io::{process, time};
+use m3_io::{boxed, process, time};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -44,6 +44,7 @@ impl HugePages {
     }
 
     /// Checks the node's size until huge pages are on.
+    #[boxed]
     pub async fn watch(&self) {
         while self.is_deferred.load(Relaxed) {
             self.samples.store(0, Relaxed);

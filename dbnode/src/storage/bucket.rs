@@ -8,7 +8,7 @@ use crate::replica::Period;
 use m3_bucket::BucketError;
 use m3_bucket::job::{Assignment, Job, Outcome, Worker};
 use m3_bucket::store::ObjectStore;
-use m3_io::{file, time};
+use m3_io::{boxed, file, time};
 use m3_metric::NamespaceId;
 use m3_shard::block::{FinishedFile, Volume};
 use m3_shard::register::RegisterChange;
@@ -69,6 +69,7 @@ impl DbNode {
     }
 
     /// Keeps the cache of the bucket from taking the disk's reserve; never returns.
+    #[boxed]
     pub async fn fit_cache_always(&self) {
         let Some(objects) = self.bucket() else { return };
         let cores = i64::from(self.state.shared.shards.core_count);
@@ -108,6 +109,7 @@ impl DbNode {
     }
 
     /// Keeps the files of a period from being compacted, or none.
+    #[boxed]
     pub async fn pin_files(&self, period: Option<Period>) {
         self.compactor.pinned.set(period);
         if period.is_some() {
@@ -138,6 +140,7 @@ impl DbNode {
     }
 
     /// Carries out a job on files that this core keeps, and registers a new stub.
+    #[boxed]
     pub async fn run_job(&self, assignment: &Assignment) -> Result<Outcome, BucketError> {
         let blocks = self.state.store.borrow().blocks_dir().to_owned();
         let worker = Worker {
@@ -176,6 +179,7 @@ impl DbNode {
     }
 
     /// Switches to the files that a job has written, and returns once no query reads the old ones.
+    #[boxed]
     pub async fn replace_files(&self, namespace: NamespaceId, files: &[RewrittenFile]) {
         // Samples have moved between local files and objects.
         let moved = files

@@ -9,7 +9,7 @@ use m3_index::Postings;
 use m3_io::budget::MemoryReservation;
 use m3_io::idle::Helper;
 use m3_io::time::Monotonic;
-use m3_io::{Semaphore, file, time};
+use m3_io::{Semaphore, boxed, file, time};
 use m3_metric::{NamespaceId, SeriesOrdinal};
 use m3_shard::block::{BlockError, BlockFile, FinishedFile, Stub, stub};
 use m3_shard::compact;
@@ -63,6 +63,7 @@ impl Compactor {
     }
 
     /// Compacts block files whenever there is work; never returns.
+    #[boxed]
     pub async fn run(&self) {
         loop {
             time::tick(self.flusher.look_every() * LOOKS_OF_FLUSHES).await;

@@ -10,7 +10,7 @@ use super::peer_series::{Scope, too_long};
 use crate::error::FetchError;
 use crate::replica::{DigestRange, Period, SampleDigest};
 use crate::retention::Cutoffs;
-use m3_io::{time, yield_now};
+use m3_io::{boxed, time, yield_now};
 use m3_metric::{Details, Histogram, Timestamp, WriteBatch};
 use m3_shard::PackedSeries;
 use m3_shard::packed::PackedEntry;
@@ -116,6 +116,7 @@ impl Digests {
     }
 
     /// The digest of each series in a range, sorted.
+    #[boxed]
     pub async fn series_digests(&self, range: &DigestRange) -> Result<Vec<u64>, FetchError> {
         self.doubt_cached(range);
         let digests = self.scan(range, ObjectUse::Skipped, |digests: &mut Vec<u64>, series| {
@@ -128,6 +129,7 @@ impl Digests {
     }
 
     /// The series in a range whose digests are not in the sorted list `theirs`.
+    #[boxed]
     pub async fn differing_series(
         &self,
         range: &DigestRange,
@@ -144,6 +146,7 @@ impl Digests {
     }
 
     /// The samples of another replica that this core lacks, or that win over its own.
+    #[boxed]
     pub async fn missing_samples(
         &self,
         range: &DigestRange,

@@ -17,7 +17,7 @@ use crate::request::EraseJob;
 use m3_index::{Matchers, Postings};
 use m3_io::panics::abort_on_panic_future;
 use m3_io::time::Monotonic;
-use m3_io::{Drained, file, time, yield_now};
+use m3_io::{Drained, boxed, file, time, yield_now};
 use m3_metric::{NamespaceId, SeriesOrdinal};
 use m3_shard::block::{self, BlockError, BlockFile, BlockName, FinishedFile};
 use m3_shard::commitlog::Payload;
@@ -100,6 +100,7 @@ impl Deleter {
     }
 
     /// Runs an [`EraseJob`]. Windows that lose samples are recomputed afterwards.
+    #[boxed]
     pub async fn erase(&self, job: EraseJob) {
         let range_ns = range_ns(job.start_ms, job.end_ms);
         let is_held = self.windows.note_losses(job.namespace, &job.selectors, range_ns).await;
@@ -241,6 +242,7 @@ impl Deleter {
     }
 
     /// Rewrites this core's block files that contain deleted samples.
+    #[boxed]
     pub async fn purge(&self, namespace: NamespaceId) -> Result<PurgeResult, BlockError> {
         let begun = time::now();
         while self.flusher.is_writing() && time::now().since(begun) < FLUSH_WAIT {
@@ -390,6 +392,7 @@ impl Deleter {
 
     /// Switches to the new files of `rewritten`, and returns once no query reads the old ones.
     /// `purged` is the last tombstone that the rewrite applied.
+    #[boxed]
     pub async fn replace_rewritten(
         &self,
         namespace: NamespaceId,
@@ -435,6 +438,7 @@ impl Deleter {
     }
 
     /// Removes the files from the disk that [`Self::replace_rewritten`] replaced on all cores.
+    #[boxed]
     pub async fn remove_rewritten(&self, namespace: NamespaceId, rewritten: &[RewrittenFile]) {
         let _no_snapshot = self.files.hold_snapshots().await;
         let dir = block::directory(self.state.store.borrow().blocks_dir(), namespace);

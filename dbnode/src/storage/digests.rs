@@ -10,7 +10,7 @@ use crate::replica::cache::DigestKey;
 use crate::replica::state_file::StateFile;
 use crate::replica::{DigestRange, Period, SampleDigest, ShardDigests};
 use m3_index::Matchers;
-use m3_io::{Semaphore, time, yield_now};
+use m3_io::{Semaphore, boxed, time, yield_now};
 use m3_metric::ShardSet;
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::wire::{Wire, record};
@@ -56,6 +56,7 @@ impl Digests {
     }
 
     /// The per-shard digests of a range. Those of a closed block are cached.
+    #[boxed]
     pub async fn by_shard(&self, range: &DigestRange) -> Result<ShardDigests, FetchError> {
         let hidden = self.hidden_signature(range.period);
         if !self.is_closed_block(range.period) || range.with_hidden && hidden != 0 {
@@ -83,6 +84,7 @@ impl Digests {
     }
 
     /// The per-shard digests of all samples in a range, those in the bucket too.
+    #[boxed]
     pub async fn of_everything(&self, range: &DigestRange) -> Result<ShardDigests, FetchError> {
         self.compute(range, ObjectUse::Required).await
     }
@@ -122,6 +124,7 @@ impl Digests {
     }
 
     /// Drops the digests of earlier runs, also on disk, after a loss of unknown samples.
+    #[boxed]
     pub async fn clear(&self) -> Result<(), SaveError> {
         self.state.digests.borrow_mut().is_restored = true;
         let has_restored = std::mem::take(&mut self.state.digests.borrow_mut().has_restored);
@@ -187,6 +190,7 @@ impl Digests {
 
     /// Writes the cached digests to disk if they have changed. After an error, outdated ones may
     /// still be there.
+    #[boxed]
     pub async fn save(&self) -> Result<(), SaveError> {
         let _turn = self.saving.acquire(1).await;
         self.state.digests.borrow_mut().forget(|block| !self.is_closed_block(block));
@@ -214,6 +218,7 @@ impl Digests {
 
     /// Loads the saved digests of blocks whose files are unchanged and that have no samples in
     /// memory.
+    #[boxed]
     pub async fn restore(&self) {
         let all: Vec<SavedDigests> = self.state_file("sums").read().await.unwrap_or_default();
         let mut cache = self.state.digests.borrow_mut();

@@ -7,7 +7,7 @@ use crate::error::FetchError;
 use crate::read_range::range_ns;
 use crate::request::{CoreRequest, FindExemplars, StoreExemplars};
 use m3_index::Matchers;
-use m3_io::{time, yield_now};
+use m3_io::{boxed, time, yield_now};
 use m3_metric::go_regex::Budget;
 use m3_metric::{NamespaceId, SeriesExemplar, SeriesExemplars, Span, Timestamp};
 use m3_shard::exemplars::{ExemplarOutcome, LateExemplarPolicy, log_bytes_max};
@@ -33,6 +33,7 @@ impl Exemplars {
 
     /// Stores exemplars of series that this core owns, and returns how many are durable. Failures
     /// are not worth a retry, so no reason is reported.
+    #[boxed]
     pub async fn write(&self, request: StoreExemplars) -> u64 {
         let StoreExemplars { namespace, late, exemplars, .. } = request;
         let mut stored = 0;
@@ -83,6 +84,7 @@ impl Exemplars {
         stored
     }
 
+    #[boxed]
     pub async fn query(&self, pending: CoreRequest<FindExemplars>) {
         let found = self.find_exemplars(&pending).await;
         pending.reply.send(found);

@@ -13,7 +13,7 @@ use crate::error::FetchError;
 use crate::replica::Period;
 use crate::retention::{Cutoffs, Retentions};
 use m3_index::Postings;
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::{SeriesOrdinal, Span};
 use m3_shard::block::{BlockError, BlockName};
@@ -88,6 +88,7 @@ impl Deleter {
     }
 
     /// Finds this core's expired series in the files of a block.
+    #[boxed]
     pub async fn find_expired(
         &self,
         expiry: &Expiry,
@@ -174,6 +175,7 @@ impl Deleter {
 
     /// Rewrites a file that this core keeps without some rows. The result is not clean if the file
     /// or the retentions have changed since the rows were found.
+    #[boxed]
     pub async fn free_expired(
         &self,
         expiry: &Expiry,

@@ -2,7 +2,7 @@
 
 use super::state::CoreState;
 use crate::replica::{BlockList, Period};
-use m3_io::{Permit, Semaphore, file};
+use m3_io::{Permit, Semaphore, boxed, file};
 use m3_metric::NamespaceId;
 use m3_shard::block::{self, BlockName, FinishedFile};
 use m3_shard::register::{RegisterChange, RegisterFile, missing};
@@ -117,6 +117,7 @@ impl BlockFiles {
     }
 
     /// Removes a corrupt file after its samples were restored from peers or the bucket.
+    #[boxed]
     pub async fn remove_repaired(&self, CorruptFile { namespace, name }: CorruptFile) {
         if self.state.store.borrow().keeps(&name) {
             let _no_snapshot = self.hold_snapshots().await;
@@ -217,6 +218,7 @@ impl BlockFiles {
 
     /// Waits for a snapshot in progress, and blocks new ones until the permit is dropped. Required
     /// before removing a file that startup would read.
+    #[boxed]
     pub async fn hold_snapshots(&self) -> Permit {
         self.removing.acquire(1).await
     }

@@ -13,7 +13,7 @@ use crate::memory;
 use m3_io::budget::PendingRelease;
 use m3_io::idle::Helper;
 use m3_io::time::Monotonic;
-use m3_io::{Semaphore, file, time, yield_now};
+use m3_io::{Semaphore, boxed, file, time, yield_now};
 use m3_metric::NamespaceId;
 use m3_shard::NamespaceStore;
 use m3_shard::block::{self, FinishedFile, Volume};
@@ -282,6 +282,7 @@ impl FlushManager {
     }
 
     /// Waits until a flush is due, and flushes. Fails if the commit log fails or is closed.
+    #[boxed]
     pub async fn flush_when_due(&self) -> Result<(), LogFailed> {
         let mut logged_bytes = None;
         loop {
@@ -330,6 +331,7 @@ impl FlushManager {
 
     /// Before shutdown, waits for a long commit log to be flushed. The node keeps serving during a
     /// flush, which it cannot do while it replays the log at the next startup.
+    #[boxed]
     pub async fn shorten_log(&self) {
         let before = self.stats.get();
         let until = time::now().plus(STOP_WAIT_MAX);
@@ -483,6 +485,7 @@ impl FlushManager {
 
     /// Writes all samples stored before this call to block files, and releases their part of the
     /// commit log. Fails if the log fails or is closed.
+    #[boxed]
     pub async fn flush(&self) -> Result<(), LogFailed> {
         debug_assert!(!self.is_writing.get(), "one flush ends before the next begins");
         debug_assert!(!self.state.replaying.get(), "the replay ends before the first flush");
@@ -581,6 +584,7 @@ impl FlushManager {
     }
 
     /// Records that this core no longer needs the commit logs of earlier runs.
+    #[boxed]
     pub async fn forget_old_logs(&self) {
         let logs = self.files.register.logs().into_iter();
         let old = logs.filter(|(epoch, _)| *epoch < self.state.log.options().epoch);

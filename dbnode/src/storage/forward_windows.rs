@@ -8,7 +8,7 @@ use crate::forward::{
 };
 use crate::request::{CoreRequest, Destination, ForwardSamples, LateSamplesRequest, Origin};
 use hashbrown::HashMap;
-use m3_io::CoreId;
+use m3_io::{CoreId, boxed};
 use m3_metric::{Histogram, Sample, SeriesOrdinal, ShardSet, Span, Timestamp};
 use m3_query::Samples;
 use m3_shard::{LabelPicker, LearnedSeries, NamespaceStore, ReadBuffer};
@@ -76,6 +76,7 @@ impl Chosen {
 impl WindowManager {
     /// Notes late samples for these targets from now on, and loads those of an earlier run.
     /// `heirs` also get the notes of targets that are gone.
+    #[boxed]
     pub async fn set_targets(&self, ids: &[TargetId], heirs: &[TargetId], interval: Span) {
         if !ids.is_empty() && !self.is_restored.get() {
             self.restore_late().await;
@@ -141,6 +142,7 @@ impl WindowManager {
     }
 
     /// Handles the leader's request about this core's late samples.
+    #[boxed]
     pub async fn handle_late_samples(&self, request: LateSamplesRequest) -> Vec<SampleSet> {
         let LateSamplesRequest { target, job, end_ns, are_sent } = request;
         if !are_sent {
@@ -159,6 +161,7 @@ impl WindowManager {
 
     /// Changes the backlogs of a target, and returns [`Self::backlogs`]. `None` if the target is
     /// unknown, or if what was added is not on disk.
+    #[boxed]
     pub async fn change_backlogs(&self, mut request: BacklogRequest) -> Option<Vec<TenantSpan>> {
         // Other cores have only the backlogs that they have copied in a shard move or a bootstrap.
         if self.state.core != CoreId::FIRST {

@@ -11,7 +11,7 @@ use super::delete::{Deleter, Postponed, PurgeResult, SERIES_AT_ONCE};
 use super::retention::lacking_bytes;
 use crate::error::DeleteError;
 use m3_index::Matchers;
-use m3_io::{file, time, yield_now};
+use m3_io::{boxed, file, time, yield_now};
 use m3_metric::{Labels, NamespaceId, SeriesOrdinal, ShardSet, Span};
 use m3_shard::NamespaceStore;
 use m3_shard::series::SampleRoute;
@@ -125,6 +125,7 @@ impl Deleter {
 
     /// Rewrites some files without the freed shards. The result is clean if no file of the core has
     /// any. The newest files come first: until then a query has to hash all labels of a file.
+    #[boxed]
     pub async fn rewrite_freed(&self, namespace: NamespaceId) -> PurgeResult {
         let space = file::disk_space(&self.state.log.options().dir).await;
         let soon_ns = match space.is_ok_and(|space| lacking_bytes(space) > 0) {

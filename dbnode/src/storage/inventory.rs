@@ -7,10 +7,10 @@ use super::budget::ReadBudget;
 use super::read::Reads;
 use crate::error::FetchError;
 use m3_index::{Index, Matchers, PairCount, Postings, search_work_max};
-use m3_io::ReplyTo;
 use m3_io::budget::MemoryReservation;
 use m3_io::panics;
 use m3_io::time::{self, Monotonic};
+use m3_io::{ReplyTo, boxed};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::limits::MATCH_WORK_MAX;
 use m3_metric::{Matcher, NamespaceId, ShardSet};
@@ -189,6 +189,7 @@ impl LabelCounts {
 }
 
 impl Reads {
+    #[boxed]
     pub async fn inventory(&self, job: InventoryJob) {
         match job {
             InventoryJob::Count(job) => {

@@ -5,7 +5,7 @@ use super::windows::WindowManager;
 use crate::downsample::DirtyRecord;
 use crate::error::FetchError;
 use crate::request::{Destination, LateRequest, LateResponse, Origin};
-use m3_io::{Pass, file, time};
+use m3_io::{Pass, boxed, file, time};
 use m3_metric::{Matcher, NamespaceId, Samples, SeriesOrdinal, Span};
 use m3_shard::ReadBuffer;
 use std::io::ErrorKind;
@@ -23,6 +23,7 @@ const READ_MAX: Duration = Duration::from_secs(3600);
 
 impl WindowManager {
     /// Handles a request of core 0 about dirty windows.
+    #[boxed]
     pub async fn handle_late(&self, request: LateRequest) -> LateResponse {
         let now_ns = self.state.now_ns();
         let mut taken = None;
@@ -179,6 +180,7 @@ impl WindowManager {
     }
 
     /// Persists exactly what is left to recompute. Call it when the commit log is closed.
+    #[boxed]
     pub async fn save_late_at_exit(&self) {
         self.downsampler.borrow_mut().name_changed_series();
         self.save_late().await;
@@ -215,6 +217,7 @@ impl WindowManager {
     }
 
     /// Takes over the dirty windows of another node. Returns whether they are on disk.
+    #[boxed]
     pub async fn import_late(&self, record: &DirtyRecord) -> bool {
         self.add_record(record);
         self.save_late().await;
@@ -297,6 +300,7 @@ impl WindowManager {
     }
 
     /// Loads the dirty windows of an earlier run.
+    #[boxed]
     pub async fn restore_late(&self) {
         for other in self.own_late_files().await.unwrap_or_default() {
             let path = self.late_file(other);

@@ -11,6 +11,7 @@ use crate::retention::{
     Change, Cutoffs, Precision, Report, RetentionSettings, Retentions, Usage, label_value,
 };
 use m3_index::Matchers;
+use m3_io::boxed;
 use m3_io::time::Monotonic;
 use m3_metric::{NamespaceId, SeriesOrdinal, Span};
 use m3_shard::ReadBuffer;
@@ -87,6 +88,7 @@ impl Scanner {
 impl Reads {
     /// The bytes of this core's series in the block files of all namespaces, by the value of a
     /// label. Series without it have the empty value.
+    #[boxed]
     pub async fn stored_bytes_by_label(
         &self,
         label: &str,
@@ -110,6 +112,7 @@ impl Reads {
     }
 
     /// What a change of retention does to this core's samples.
+    #[boxed]
     pub async fn measure_retention(
         &self,
         change: &Change,

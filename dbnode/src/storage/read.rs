@@ -15,7 +15,7 @@ use crate::request::{
     ReadSeries, SeriesDetails, SeriesRead,
 };
 use crate::trace::Trace;
-use m3_io::CoreId;
+use m3_io::{CoreId, boxed};
 use m3_metric::fetch::MetricStats;
 use m3_metric::labels::{METRIC_NAME, fields};
 use m3_metric::sample::histogram_weight;
@@ -100,6 +100,7 @@ impl Reads {
         responses
     }
 
+    #[boxed]
     pub async fn fragment(&self, pending: Box<CoreRequest<EvaluateFragment>>) {
         let mut response =
             FragmentResponse::new(self.state.last_change(), Err(FetchError::Timeout));
@@ -194,6 +195,7 @@ impl Reads {
         Ok(evaluation.finish())
     }
 
+    #[boxed]
     pub async fn series(&self, pending: CoreRequest<ReadSeries>) {
         let namespaces = pending.request.sources.iter().map(|source| source.namespace);
         let read =
@@ -297,6 +299,7 @@ impl Reads {
     }
 
     /// Reads series for a replica that merges them with its own.
+    #[boxed]
     pub async fn raw(&self, pending: CoreRequest<ReadRaw>) {
         let namespaces = pending.request.sources.iter().map(|source| source.namespace);
         let read = self.scanner.retrying(namespaces, async || self.read_raw(&pending).await).await;

@@ -5,7 +5,7 @@
 
 use super::DbNode;
 use crate::memory::release_all;
-use m3_io::{run_blocking, spawn, time};
+use m3_io::{boxed, run_blocking, spawn, time};
 use std::time::Duration;
 
 /// How often a core checks whether memory is scarce.
@@ -24,6 +24,7 @@ fn release_with_pool() {
 
 impl DbNode {
     /// Releases open block files and the free memory of the core's threads; never returns.
+    #[boxed]
     pub async fn release_free_memory(&self) {
         let memory = &self.state.shared.memory;
         let mut closed_at = time::now();

@@ -1,7 +1,7 @@
 //! Replays the commit logs of earlier runs while the core accepts writes (decision 0047).
 
 use super::DbNode;
-use m3_io::yield_now;
+use m3_io::{boxed, yield_now};
 use m3_metric::NamespaceId;
 use m3_shard::NamespaceStore;
 use m3_shard::commitlog::segment::Listing;
@@ -27,6 +27,7 @@ impl DbNode {
     ///
     /// # Errors
     /// If a file cannot be read or written.
+    #[boxed]
     pub async fn replay(
         &self,
         options: &ReplayOptions,
@@ -40,6 +41,7 @@ impl DbNode {
 
     /// Stores the writes that were deferred, and later ones directly. Call this when all cores have
     /// replayed: a duplicate is not logged, so what it repeats must have been synced again.
+    #[boxed]
     pub async fn store_deferred(&self) {
         for namespace in self.state.namespaces() {
             let store_some =
@@ -78,6 +80,7 @@ impl DbNode {
     ///
     /// # Errors
     /// If a file cannot be renamed or removed.
+    #[boxed]
     pub async fn recycle(&self, listing: &Listing, recyclable: &[SegmentId]) -> io::Result<()> {
         let kept = listing.segments.iter().filter(|segment| !recyclable.contains(segment));
         let needed = register::all_of(&kept.copied().collect::<Vec<_>>());

@@ -9,7 +9,7 @@ use super::state::CoreState;
 use crate::snapshots;
 use m3_bucket::plan::PERIOD_MAX;
 use m3_io::file::{self, DiskSpace};
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::{NamespaceId, Timestamp};
 use m3_shard::block::{self, BlockName};
 use m3_shard::register::NamespaceFile;
@@ -88,6 +88,7 @@ impl Retention {
     }
 
     /// Frees expired data once per `every`; never returns.
+    #[boxed]
     pub async fn run(&self, every: Duration) {
         loop {
             time::sleep(every).await;
@@ -108,6 +109,7 @@ impl Retention {
     }
 
     /// Frees hidden files whenever the disk has little space; never returns.
+    #[boxed]
     pub async fn free_when_short(&self) {
         loop {
             time::tick(SPACE_EVERY).await;

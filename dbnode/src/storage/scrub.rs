@@ -7,7 +7,7 @@
 use super::files::BlockFiles;
 use super::state::CoreState;
 use crate::replica::Period;
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::NamespaceId;
 use m3_shard::block::BlockName;
 use m3_shard::volumes::VolumeFile;
@@ -35,6 +35,7 @@ impl Scrubber {
     }
 
     /// Reads all block files of this core once per `every`. Returns only if `every` is zero.
+    #[boxed]
     pub async fn run(&self, every: Duration) {
         if every.is_zero() {
             return;
@@ -77,6 +78,7 @@ impl Scrubber {
     }
 
     /// Reads at once the local files and stubs of a period, in one of which corruption was found.
+    #[boxed]
     pub async fn scrub_now(&self, period: Period) {
         for (namespace, name, _) in self.own_files() {
             if namespace == period.namespace && name.overlaps(period.first_ns, period.last_ns) {

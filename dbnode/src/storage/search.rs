@@ -12,7 +12,7 @@ use crate::read_range::range_ns;
 use crate::recent::ReadKind;
 use crate::request::{CoreRequest, MetadataQuery, MetadataResponse, SearchLabels};
 use m3_index::ValueCursor;
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::slices::{self, ITEMS_PER_SLICE, Keyed};
 use m3_metric::{Labels, Matcher};
 
@@ -20,6 +20,7 @@ use m3_metric::{Labels, Matcher};
 const NAME_BYTES: u64 = 96;
 
 impl Reads {
+    #[boxed]
     pub async fn metadata(&self, pending: CoreRequest<SearchLabels>) {
         let find = async || self.find_metadata(&pending).await;
         let found = self.scanner.retrying([pending.request.namespace], find).await;

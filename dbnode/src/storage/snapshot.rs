@@ -13,7 +13,7 @@ use super::state::CoreState;
 use super::windows::WindowManager;
 use crate::error::SnapshotError;
 use m3_io::file::{self, DirEntry};
-use m3_io::{CoreId, PendingReply, ReplyTo, time};
+use m3_io::{CoreId, PendingReply, ReplyTo, boxed, time};
 use m3_metric::NamespaceId;
 use m3_shard::block::{self, BlockName};
 use m3_shard::commitlog::segment::{self, Listing};
@@ -63,6 +63,7 @@ impl Snapshotter {
     }
 
     /// Runs this core's part of a snapshot.
+    #[boxed]
     pub async fn join(&self, job: SnapshotJob) {
         let SnapshotJob { dir, has_log, held, go, linked, end } = job;
         let hold = async {

@@ -5,7 +5,7 @@ use super::find::Scanner;
 use super::state::CoreState;
 use crate::downsample::Downsampler;
 use crate::forward::LateSamples;
-use m3_io::{Gate, Semaphore, time, yield_now};
+use m3_io::{Gate, Semaphore, boxed, time, yield_now};
 use m3_metric::{NamespaceId, SeriesOrdinal, Span};
 use m3_shard::ReadBuffer;
 use std::cell::{Cell, Ref, RefCell};
@@ -63,6 +63,7 @@ impl WindowManager {
 
     /// After a start, or if the rules have changed: makes every series match them again, and puts
     /// the windows in doubt that have samples already.
+    #[boxed]
     pub async fn review_series(&self) {
         let Some(version) = self.downsampler.borrow().pending_review() else { return };
         let namespace = self.state.catalog().unaggregated().id;
@@ -120,6 +121,7 @@ impl WindowManager {
 
     /// Closes the windows of `resolution` that end by `until_ns`, and frees what is not needed any
     /// more.
+    #[boxed]
     pub async fn close(&self, resolution: Span, until_ns: i64) {
         let newest_ns = self.stored_until_ns();
         self.downsampler.borrow_mut().close(resolution, until_ns, newest_ns);

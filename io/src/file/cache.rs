@@ -3,6 +3,7 @@
 //! A query may need thousands of block files, while the process may be limited to a thousand
 //! descriptors. So a core keeps the most recently used files open, and reopens others on demand.
 
+use crate::boxed;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -129,6 +130,7 @@ impl Drop for InUse {
 
 impl KeptFile {
     /// Opens an existing file.
+    #[boxed]
     pub async fn open(path: PathBuf) -> io::Result<KeptFile> {
         let file = KeptFile { path, slot: Rc::default() };
         drop(file.begin().await?);
@@ -182,6 +184,7 @@ impl KeptFile {
     }
 
     /// Length in bytes.
+    #[boxed]
     pub async fn len(&self) -> io::Result<u64> {
         self.begin().await?.file.file.len().await
     }

@@ -19,7 +19,7 @@ use super::blocks::{BLOCK_BYTES, Blocks};
 use super::open::{File, OpenMode, advance};
 use super::space;
 use crate::kernel::{self, Release};
-use crate::{JoinHandle, error, give_way, pool, spawn_join, time, yield_now};
+use crate::{JoinHandle, boxed, error, give_way, pool, spawn_join, time, yield_now};
 
 /// File systems that are known to make such writes durable, by their number in `statfs(2)`.
 const TRUSTED: [u32; 4] = [
@@ -62,6 +62,7 @@ impl File {
     /// `blocks`. On return the read is submitted, and proceeds while the core works.
     ///
     /// The result is `None` after any failure; the file must then be read normally.
+    #[boxed]
     pub async fn read_ahead(
         path: &Path,
         max_bytes: u64,
@@ -96,6 +97,7 @@ impl File {
     ///
     /// # Errors
     /// The operating system's error; how much was written is then unknown. See [`is_unsupported`].
+    #[boxed]
     pub async fn write_blocks_at(&self, blocks: Blocks, offset: u64) -> (io::Result<()>, Blocks) {
         let Blocks { mut memory, begin } = blocks;
         let mut at = begin;

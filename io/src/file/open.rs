@@ -12,7 +12,7 @@ use rustix::io::ReadWriteFlags;
 
 use super::allocate::Allocate;
 use crate::error::at_path;
-use crate::{descriptors, pool};
+use crate::{boxed, descriptors, pool};
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -247,6 +247,7 @@ impl File {
     ///
     /// # Errors
     /// The operating system's error. Treat the file as lost beyond the last good sync.
+    #[boxed]
     pub async fn sync_data(&self) -> io::Result<()> {
         in_world!(self, sim => sim.sync().await.map_err(self.context("sync")));
         let _permit = pool::write_permit().await;
@@ -254,6 +255,7 @@ impl File {
     }
 
     /// Like [`File::sync_data`], with all metadata (fsync).
+    #[boxed]
     pub async fn sync_all(&self) -> io::Result<()> {
         in_world!(self, sim => sim.sync().await.map_err(self.context("sync")));
         let _permit = pool::write_permit().await;
@@ -266,6 +268,7 @@ impl File {
     ///
     /// # Errors
     /// `StorageFull` if there is no space; otherwise the operating system's error.
+    #[boxed]
     pub async fn allocate(&self, len: u64) -> io::Result<()> {
         if len == 0 {
             return Ok(());
@@ -291,6 +294,7 @@ impl File {
     }
 
     /// Cuts or extends the file to `len` bytes; an extension reads as zeros.
+    #[boxed]
     pub async fn truncate(&self, len: u64) -> io::Result<()> {
         in_world!(self, sim => sim.set_len(len).await.map_err(self.context("truncate")));
         let _permit = pool::write_permit().await;
@@ -298,6 +302,7 @@ impl File {
     }
 
     /// Length in bytes.
+    #[boxed]
     pub async fn len(&self) -> io::Result<u64> {
         in_world!(self, sim => sim.len().await.map_err(self.context("look at")));
         let _permit = pool::read_permit().await;
@@ -310,6 +315,7 @@ impl File {
     ///
     /// # Errors
     /// The operating system's error, which may be of an earlier write.
+    #[boxed]
     pub async fn close(self) -> io::Result<()> {
         let _permit = pool::write_permit().await;
         let File { backend, path } = self;

@@ -4,6 +4,7 @@ use super::{Client, Operation};
 use crate::error::RequestError;
 use crate::request::xml_text;
 use crate::s3::{Parts, Request, Response, parse_time};
+use m3_io::boxed;
 
 /// An upload in progress.
 #[derive(Debug)]
@@ -30,6 +31,7 @@ impl Client {
     }
 
     /// The first page of the unfinished uploads below `folder`.
+    #[boxed]
     pub async fn list_uploads(&self, folder: &str) -> Result<Vec<UnfinishedUpload>, RequestError> {
         let folder = format!("{folder}/");
         let request = Request {
@@ -51,6 +53,7 @@ impl Client {
     }
 
     /// Frees the parts of an upload.
+    #[boxed]
     pub async fn abort_upload(&self, name: &str, id: &str) -> Result<(), RequestError> {
         self.send(&Parts::new(name, id).abort(&self.bucket.location), |_| Ok(())).await
     }
@@ -58,11 +61,13 @@ impl Client {
 
 impl Multipart<'_> {
     /// Sends the next part. All but the last must have at least 5 MiB.
+    #[boxed]
     pub async fn send(&mut self, part: &[u8]) -> Result<(), RequestError> {
         let request = self.parts.send(&self.client.bucket.location, part)?;
         self.client.send(&request, |response| self.parts.sent(&response)).await
     }
 
+    #[boxed]
     pub async fn complete(&self) -> Result<(), RequestError> {
         let read = |response: Response| Parts::completed(&response);
         let request = self.parts.complete(&self.client.bucket.location);
@@ -71,6 +76,7 @@ impl Multipart<'_> {
 
     /// Frees the parts that were sent. If that fails, garbage collection or the bucket's lifecycle
     /// rules do it later.
+    #[boxed]
     pub async fn abort(&self) {
         let request = self.parts.abort(&self.client.bucket.location);
         let _ = self.client.send(&request, |_| Ok(())).await;

@@ -23,7 +23,7 @@ use m3_config::web::tls::TlsSectionError;
 use m3_config::web::{Account, TokenHash, WebConfig};
 use m3_http::message::Request;
 use m3_io::net::tls::{Acceptor, Connector, Options};
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::User;
 use passwords::{Busy, Passwords};
 use rate::Bucket;
@@ -183,6 +183,7 @@ impl Access {
     }
 
     /// Authenticates a request and caches the result.
+    #[boxed]
     pub async fn log_in(&self, request: &Request) -> Result<Arc<User>, Denied> {
         if !request.headers.iter().any(|(name, _)| is_authorization(name)) {
             // A browser first sends a request without credentials, which is not a failed login.

@@ -9,8 +9,8 @@ use super::election::{Claim, Election, Timing};
 use m3_cluster::Error;
 use m3_cluster::kv::{Change, Compare, Kv};
 use m3_cluster::limits::CAS_ATTEMPTS_MAX;
-use m3_io::Semaphore;
 use m3_io::time::{self, Monotonic};
+use m3_io::{Semaphore, boxed};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::cell::{Cell, RefCell};
@@ -153,6 +153,7 @@ impl Arbiter {
     }
 
     /// The elections of all pairs, as far as this node knows them.
+    #[boxed]
     pub async fn elections(&self) -> Vec<Election> {
         let listed = time::timeout(ETCD_WITHIN, self.copy().list(&self.store.prefix)).await;
         let listed = listed.ok().and_then(Result::ok).unwrap_or_default();
@@ -208,6 +209,7 @@ impl Arbiter {
     }
 
     /// Decides the claim of a node that cannot reach the store.
+    #[boxed]
     pub async fn decide_for_other(&self, request: &Request) -> Decision {
         let (key, pair) = self.pair(&request.pair);
         // Without a turn: its holder may be waiting for the node that asks.

@@ -16,7 +16,7 @@ use m3_formats::Skipped;
 use m3_io::mesh::Port;
 use m3_io::net::{Options, TcpListener, UdpSocket, datagrams_dropped};
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, Gate, Pass, panics, spawn};
+use m3_io::{CoreId, Gate, Pass, boxed, panics, spawn};
 use m3_lines::server::{self, Framing, Handler, LineLimits, LineStats, Responder};
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::{RejectedSamples, WriteBatch, WriteOutcome};
@@ -131,6 +131,7 @@ impl Lines {
     }
 
     /// Stores the remaining StatsD values at shutdown.
+    #[boxed]
     pub async fn finish(&self) {
         self.statsd.finish().await;
     }

@@ -24,7 +24,7 @@ use m3_config::StatsdConfig;
 use m3_coordinator::rpc::{AggregateStatsd, Dispatcher, GetStatsdStatus, RpcError, StatsdStream};
 use m3_formats::statsd::{Counts, Sink, Statsd, Values};
 use m3_io::mesh::Port;
-use m3_io::{CoreId, Either, Gate, Notify, race, time, yield_now};
+use m3_io::{CoreId, Either, Gate, Notify, boxed, race, time, yield_now};
 use m3_lines::server::Handler;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::murmur3::murmur3_32;
@@ -241,6 +241,7 @@ impl StatsdHandler {
     }
 
     /// Waits a moment until the owners have the values that this core has received, at shutdown.
+    #[boxed]
     pub async fn drain(&self) {
         if let Some(member) = self.member.get() {
             member.forwarder.drain().await;

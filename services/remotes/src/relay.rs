@@ -8,7 +8,7 @@ use super::SiteId;
 use super::target::HttpTarget;
 use m3_config::ForwardingConfig;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Gate, join_all, spawn, spawn_join};
+use m3_io::{Gate, boxed, join_all, spawn};
 use m3_status::problems::{Problems, Topic};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
@@ -95,6 +95,7 @@ impl Relay {
 
     /// Whether the samples that `sender` forwards are passed on. An earlier release names no
     /// sender, and may be a target too.
+    #[boxed]
     pub async fn passes_on(self: &Rc<Self>, sender: Option<SiteId>) -> bool {
         let Some(sender) = sender.filter(|_| !self.targets.is_empty()) else { return false };
         if sender == self.site.get() {

@@ -13,6 +13,7 @@ use m3_coordinator::remote::{
 use m3_dbnode::request::MetadataResponse;
 use m3_http::client::ClientRequest;
 use m3_http::reply::FRAGMENTS;
+use m3_io::boxed;
 use m3_io::time::{self, Monotonic};
 use m3_metric::value::Series;
 use std::cell::RefCell;
@@ -46,11 +47,13 @@ impl RemoteCheck {
     }
 
     /// `None` if the remote is unavailable.
+    #[boxed]
     pub async fn profile(&self) -> Option<Profile> {
         Profile::fetch(&self.0, time::now().plus(PROFILE_WITHIN)).await
     }
 
     /// Searches label names or values; `None` if that fails.
+    #[boxed]
     pub async fn names(
         &self,
         profile: &Profile,

@@ -9,7 +9,7 @@ use m3_coordinator::tenants::reads::LimitExceeded;
 use m3_http::api::ApiError;
 use m3_http::api::ruler::{RulerAction, RulerCall};
 use m3_http::reply::JSON;
-use m3_io::{run_blocking, time};
+use m3_io::{boxed, run_blocking, time};
 use m3_metric::Tenant;
 use m3_ruler::file::{Group, Parsed, parse_group_within, write_namespaces};
 use m3_ruler::id::GroupId;
@@ -65,6 +65,7 @@ fn accepted(warnings: &[String]) -> RulerReply {
 }
 
 impl Manager {
+    #[boxed]
     pub async fn handle(
         &self,
         RulerCall { tenant, action }: RulerCall,

@@ -10,7 +10,7 @@ use crate::runner::backlog_wait_ms;
 use m3_coordinator::polls::Polled;
 use m3_coordinator::rpc::{CallRuler, Document, RpcError};
 use m3_io::time::Monotonic;
-use m3_io::{BoxFuture, join_all, race, time};
+use m3_io::{BoxFuture, boxed, join_all, race, time};
 use m3_ruler::id::GroupId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,6 +112,7 @@ impl Manager {
     }
 
     /// Responds to the request of another node.
+    #[boxed]
     pub async fn serve_peer(&self, CallRuler { bytes }: CallRuler) -> Result<Document, RpcError> {
         let bytes = match serde_json::from_slice(&bytes).map_err(RpcError::handler)? {
             PeerRequest::Poll => {

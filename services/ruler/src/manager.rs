@@ -15,7 +15,7 @@ use m3_coordinator::polls::Subject;
 use m3_http::client::Url;
 use m3_io::mesh::Port;
 use m3_io::time::Monotonic;
-use m3_io::{Notify, Semaphore, race, run_blocking, spawn, time};
+use m3_io::{Notify, Semaphore, boxed, race, run_blocking, spawn, time};
 use m3_metric::Tenant;
 use m3_ruler::file::RuleKind;
 use m3_ruler::id::GroupId;
@@ -119,6 +119,7 @@ impl Manager {
     }
 
     /// Starts the manager's tasks, once all cores have replayed their logs.
+    #[boxed]
     pub async fn start(self: Rc<Self>) {
         for (entry, config) in self.env.config().ruler.alertmanagers().iter().enumerate() {
             for name in 0..config.dns.len() {

@@ -2,7 +2,7 @@
 
 use crate::backend::{Context, Environment};
 use crate::runner::{End, LedGroup};
-use m3_io::{CoreId, Gate, Notify, panics, race, spawn, time, yield_now};
+use m3_io::{CoreId, Gate, Notify, boxed, panics, race, spawn, time, yield_now};
 use m3_ruler::compiled::CompiledGroup;
 use m3_ruler::group::Listing;
 use m3_ruler::id::GroupId;
@@ -56,6 +56,7 @@ impl Scheduler {
     }
 
     /// Follows the assignments until the node stops.
+    #[boxed]
     pub async fn run(self: Rc<Self>) {
         let Some(_pass) = self.env.core.served.enter() else { return };
         race(self.env.core.stop.closed(), self.follow()).await;
@@ -133,6 +134,7 @@ impl Scheduler {
     }
 
     /// The state of those of the `wanted` groups that this core evaluates.
+    #[boxed]
     pub async fn status(&self, wanted: &StatusRequest) -> Vec<(GroupId, Listing)> {
         let mut found = Vec::new();
         for id in &wanted.groups {

@@ -7,7 +7,7 @@
 //! to the same bytes, so that the sender moves on to its next body.
 
 use m3_io::panics::Panicked;
-use m3_io::{blocking, file, time};
+use m3_io::{blocking, boxed, file, time};
 use std::path::{Path, PathBuf};
 
 /// The directory inside the data directory.
@@ -67,6 +67,7 @@ impl Quarantine {
     }
 
     /// Saves the body that is about to crash the node, and the panic message.
+    #[boxed]
     pub async fn keep(&self, body: Vec<u8>, panicked: &Panicked) {
         let name = format!("{:020}", time::wall_ns());
         let path = self.dir.join(format!("{name}{BODY_SUFFIX}"));

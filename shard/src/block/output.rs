@@ -3,6 +3,7 @@
 //! A crash leaves complete files and unfinished ones, which the next start removes.
 
 use super::name::BlockName;
+use m3_io::boxed;
 use m3_io::file::{self, File};
 use m3_metric::wire::record;
 use std::collections::BTreeMap;
@@ -117,6 +118,7 @@ impl<'a> Files<'a> {
     ///
     /// # Errors
     /// Some files may have been renamed.
+    #[boxed]
     pub async fn name_all(&mut self) -> io::Result<Vec<FinishedFile>> {
         debug_assert!(
             self.unfinished.is_empty(),

@@ -12,7 +12,7 @@ use super::name::BlockName;
 use super::output::{Files, FinishedFile, Output};
 use super::pages::{PAGE_BYTES, PAYLOAD_BYTES, checksum};
 use crate::owner::ShardMap;
-use m3_io::yield_now;
+use m3_io::{boxed, yield_now};
 use m3_metric::{NamespaceId, ShardSet};
 use std::path::Path;
 use zerocopy::FromBytes;
@@ -148,6 +148,7 @@ fn last_ns_of(pages: &[u8], page_count: u64) -> Result<i64, BlockError> {
 impl BlockFile {
     /// Whether a sample of the series is in `wanted`. It is exact for small files, and may miss a
     /// fraction of a percent in others: hashing all labels takes longer than sending the file.
+    #[boxed]
     pub async fn is_mostly_within(&self, wanted: &ShardSet, shards: ShardMap) -> bool {
         let count = self.summary().series;
         let step = count.div_ceil(SAMPLED_ROWS).max(1) as usize;

@@ -12,6 +12,7 @@ use super::output::{Files, FinishedFile, Output};
 use super::pages::{self, PAGE_BYTES, PAYLOAD_BYTES, PageWriter};
 use super::source::{ObjectReader, ObjectSource, PageSource};
 use crate::owner::ShardMap;
+use m3_io::boxed;
 use m3_io::file::KeptFile;
 use m3_metric::NamespaceId;
 use m3_metric::wire::{Reader, Wire};
@@ -66,6 +67,7 @@ pub(super) async fn read_record(
 }
 
 /// Reads what the stub `name` in `dir` says of its object, without the labels.
+#[boxed]
 pub async fn read(
     dir: &Path,
     namespace: NamespaceId,
@@ -79,6 +81,7 @@ pub async fn read(
 }
 
 /// Reads the end of an object from the bucket.
+#[boxed]
 pub async fn fetch_index(
     reader: &Rc<dyn ObjectReader>,
     object: ObjectRef,
@@ -107,6 +110,7 @@ pub async fn fetch_index(
 }
 
 /// Verifies the checksums of all pages of an object.
+#[boxed]
 pub async fn verify(reader: &Rc<dyn ObjectReader>, object: ObjectRef) -> Result<(), BlockError> {
     let source = ObjectSource { object, reader: Some(Rc::clone(reader)) };
     let check = async {
@@ -122,6 +126,7 @@ pub async fn verify(reader: &Rc<dyn ObjectReader>, object: ObjectRef) -> Result<
 }
 
 /// Durably writes the stub `name` into `dir`.
+#[boxed]
 pub async fn write(
     dir: &Path,
     name: BlockName,

@@ -18,6 +18,7 @@ use super::frame::SegmentId;
 use super::output::{Output, PIECE_BYTES, Zeros};
 use super::segment::{self, Name};
 use super::writer::{CommitLog, Options};
+use m3_io::boxed;
 use m3_io::descriptors::are_exhausted;
 use m3_io::file::{self, BLOCK_BYTES, DirEntry, File};
 use std::io;
@@ -117,6 +118,7 @@ async fn reusable(options: &Options) -> io::Result<Vec<(DirEntry, bool)>> {
 impl CommitLog {
     /// Removes the spare segment files, because a flush needs their space. Returns whether there
     /// were any.
+    #[boxed]
     pub async fn remove_reusable(&self) -> bool {
         let options = self.options();
         let mut is_removed = false;

@@ -10,7 +10,7 @@ use super::frame::SegmentId;
 use super::prepare::RETRY_EVERY;
 use super::segment::{self, Listing, Name};
 use m3_io::file::{self, File};
-use m3_io::time;
+use m3_io::{boxed, time};
 use std::io;
 use std::path::Path;
 
@@ -36,6 +36,7 @@ pub enum Disposal {
 /// # Errors
 /// If a file cannot be renamed or removed, or if the directory cannot be synced. The node must
 /// stop.
+#[boxed]
 pub async fn old_logs(dir: &Path, epoch: u32, corrupt: &[SegmentId]) -> io::Result<()> {
     let listing = list(dir).await?;
     let is_old = |id: SegmentId| id.epoch < epoch;
@@ -177,6 +178,7 @@ async fn list(dir: &Path) -> io::Result<Listing> {
 ///
 /// # Errors
 /// If a file cannot be renamed or removed, or if the directory cannot be synced.
+#[boxed]
 pub async fn recycle(dir: &Path, segments: &[SegmentId]) -> io::Result<()> {
     if segments.is_empty() {
         return Ok(());

@@ -9,9 +9,9 @@ use super::output::{self, Output, Zeros};
 use super::prepare::{self, LogFull, NextSegment, PreparedFile};
 use super::segment;
 use crate::owner::ShardMap;
-use m3_io::Notify;
 use m3_io::file::{self, BLOCK_BYTES};
 use m3_io::time::Monotonic;
+use m3_io::{Notify, boxed};
 use m3_metric::labels::QUOTED_ID_VERSION;
 use std::cell::{Cell, RefCell, RefMut};
 use std::fmt;
@@ -360,6 +360,7 @@ impl CommitLog {
     }
 
     /// Writes what is pending, seals the segment, and returns after the sync.
+    #[boxed]
     pub async fn close(&self) -> Result<(), LogFailed> {
         self.0.state.borrow_mut().closing = true;
         self.0.work.notify_waiters();
@@ -382,6 +383,7 @@ impl CommitLog {
     ///
     /// # Errors
     /// The first failed write or sync. Waiting requests have been failed; the node must stop.
+    #[boxed]
     pub async fn run(&self) -> Result<(), LogFailed> {
         let synced = m3_io::time::now();
         let mut writer = Writer::new(self.clone(), synced);

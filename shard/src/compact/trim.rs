@@ -9,6 +9,7 @@ use crate::block::{
 };
 use crate::owner::{ShardMap, ShardRange};
 use crate::volumes::{VolumeFile, VolumeList};
+use m3_io::boxed;
 use m3_io::idle::Helper;
 use m3_metric::NamespaceId;
 use std::path::Path;
@@ -67,6 +68,7 @@ impl Consumer for Trimmer {
 ///
 /// # Errors
 /// If a file or an object cannot be read, or a file cannot be written. Then nothing has changed.
+#[boxed]
 pub async fn trim(
     (helper, shards): (&Helper, ShardMap),
     (dir, namespace): (&Path, NamespaceId),

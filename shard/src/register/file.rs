@@ -2,8 +2,8 @@
 
 use super::read::RegisterHistory;
 use super::{LogId, Register, RegisterChange, RegisterOwner, encode_change};
-use m3_io::Semaphore;
 use m3_io::file::{self, File};
+use m3_io::{Semaphore, boxed};
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -42,6 +42,7 @@ impl RegisterFile {
     /// Writes a new register into the log's directory `dir`, replacing the core's earlier one. The
     /// files that it lists exist, but their names may not be durable yet: a killed process left
     /// them in `dir` and in `block_dirs`.
+    #[boxed]
     pub async fn begin(dir: &Path, register: Register, block_dirs: &[Rc<Path>]) -> Self {
         let path = path_of(dir, register.owner.core);
         let register = RefCell::new(register);
@@ -80,6 +81,7 @@ impl RegisterFile {
 
     /// Durably records a change, before the files that it obsoletes are removed. On a full disk the
     /// register is removed until a later change.
+    #[boxed]
     pub async fn note(&self, change: RegisterChange) {
         if change == RegisterChange::default() {
             return;
@@ -145,6 +147,7 @@ async fn remove(path: &Path) {
 }
 
 /// Writes a register into the directory `dir` of another log: that of a snapshot.
+#[boxed]
 pub async fn write_to(dir: &Path, register: &Register) -> io::Result<()> {
     let written = file::replace_file(path_of(dir, register.owner.core), register.encode()).await;
     written.map_err(|error| io::Error::other(error.to_string()))
@@ -152,6 +155,7 @@ pub async fn write_to(dir: &Path, register: &Register) -> io::Result<()> {
 
 /// Reads the registers in the commit log directory `dir`. An unusable one is skipped with a
 /// warning.
+#[boxed]
 pub async fn read_all(dir: &Path) -> io::Result<Vec<RegisterHistory>> {
     let mut found = Vec::new();
     for entry in file::list_dir(dir).await? {
@@ -174,6 +178,7 @@ pub async fn read_all(dir: &Path) -> io::Result<Vec<RegisterHistory>> {
 }
 
 /// Removes the registers of cores that this run does not have.
+#[boxed]
 pub async fn remove_others(dir: &Path, core_count: u16) -> io::Result<()> {
     for entry in file::list_dir(dir).await? {
         if core_of(&entry.name).is_some_and(|core| core >= core_count) {

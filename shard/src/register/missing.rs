@@ -10,8 +10,8 @@ use crate::block::{self, BlockName};
 use crate::commitlog::segment::Listing;
 use crate::owner::ShardRange;
 use crate::volumes::BLOCKS_DIR;
-use m3_io::CoreId;
 use m3_io::file;
+use m3_io::{CoreId, boxed};
 use m3_metric::{NamespaceId, Timestamp};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,6 +104,7 @@ pub async fn find(
 /// Durably creates an empty file in `dir`, named like the block file `name` in quarantine, unless
 /// there is such a file. Responses that lack its samples then carry a warning, also after restarts.
 /// Returns whether it is new.
+#[boxed]
 pub async fn mark(dir: &Path, name: &BlockName) -> io::Result<bool> {
     let is_new = match file::File::create_new(dir.join(name.corrupt_name())).await {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,

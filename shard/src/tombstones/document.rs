@@ -3,7 +3,7 @@
 use super::{FileNumber, TOMBSTONES_MAX, Tombstone};
 use crate::column::bits::{unzigzag, zigzag};
 use crate::owner::ShardRange;
-use m3_io::file;
+use m3_io::{boxed, file};
 use m3_metric::labels::{read_varint, write_varint};
 use m3_metric::{MatchOp, Matcher, NamespaceId, ShardSet};
 use std::io::{self, ErrorKind};
@@ -31,6 +31,7 @@ const OPS: [MatchOp; 4] = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, Ma
 ///
 /// # Errors
 /// If the file cannot be read or is corrupt. Without it deleted samples would come back.
+#[boxed]
 pub async fn read(dir: &Path, namespace: NamespaceId) -> io::Result<Vec<Tombstone>> {
     let path = dir.join(FILE_NAME);
     let bytes = match file::read_file(&path, BYTES_MAX).await {
@@ -53,6 +54,7 @@ pub async fn read(dir: &Path, namespace: NamespaceId) -> io::Result<Vec<Tombston
 ///
 /// # Errors
 /// Either the old or the new tombstones remain.
+#[boxed]
 pub async fn write(dir: &Path, namespace: NamespaceId, each: &[Tombstone]) -> io::Result<()> {
     file::create_dir_all(dir).await?;
     let written = file::replace_file(dir.join(FILE_NAME), encode(each, namespace)).await;

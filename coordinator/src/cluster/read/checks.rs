@@ -17,8 +17,8 @@ use crate::message::replica::ReplicaMessage;
 use crate::rpc::{JournalCursor, JournalDigest, ReadDigest, ReadError};
 use m3_dbnode::replica::Period;
 use m3_dbnode::storage::CorruptFile;
-use m3_io::time;
 use m3_io::{CoreId, Gone, all_settled, oneshot};
+use m3_io::{boxed, time};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,6 +111,7 @@ impl Cluster {
     }
 
     /// The node's corrupt files that wait to be restored from other replicas.
+    #[boxed]
     pub async fn corrupt_files(&self) -> Result<Vec<CorruptFile>, Gone> {
         if !self.has_co_owners() || self.node.files.is_node_intact() {
             return Ok(Vec::new());

@@ -7,7 +7,7 @@ use super::{TransferError, Transfers, key_of, touching};
 use crate::replica::Period;
 use crate::replica::files::{FileDigests, FileGroup, FileOffer, PIECE_BYTES_MAX};
 use m3_io::file::File;
-use m3_io::{spawn, time};
+use m3_io::{boxed, spawn, time};
 use m3_metric::ShardSet;
 use m3_shard::block::{BlockError, BlockName, FinishedFile};
 use m3_shard::compact::{self, CopyTarget};
@@ -69,6 +69,7 @@ impl Transfers {
 
     /// Offers the samples of `wanted` in the files of a group. `None` if the group is gone, or if
     /// these shards have to be copied out of it and the disk has no space for that.
+    #[boxed]
     pub async fn offer(
         &self,
         block: Period,
@@ -225,6 +226,7 @@ impl Transfers {
     }
 
     /// Reads `len` bytes of file number `file` of an offer. Each byte is read once.
+    #[boxed]
     pub async fn read(
         &self,
         id: u64,

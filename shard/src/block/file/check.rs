@@ -4,6 +4,7 @@ use super::{BlockError, BlockFile, BlockSummary};
 use crate::block::digest::{Digest, LabelsHash};
 use crate::block::pages::{self, PAYLOAD_BYTES};
 use crate::runs::Runs;
+use m3_io::boxed;
 
 /// Pages read at once: a MiB.
 const PAGES_AT_ONCE: u64 = 256;
@@ -13,6 +14,7 @@ const ROWS_AT_ONCE: u32 = 1024;
 impl BlockFile {
     /// Verifies a batch of pages, starting at page `first`. Returns the next page; `None` at the
     /// end. Opening a stub has verified all of it; of its object only a sample is read.
+    #[boxed]
     pub async fn check_pages(&self, first: u64) -> Result<Option<u64>, BlockError> {
         if self.stub.is_some() {
             return self.check_object().await.map(|()| None).map_err(|error| self.failed(error));
@@ -34,6 +36,7 @@ impl BlockFile {
     }
 
     /// Decodes all samples and compares them with the footer's summary.
+    #[boxed]
     pub async fn check_samples(&self) -> Result<(), BlockError> {
         let mut runs = Runs::default();
         let mut labels = Vec::new();

@@ -5,7 +5,7 @@ use crate::block::builder::BlockSummary;
 use crate::block::error::BlockError;
 use crate::block::rows::{Row, Rows};
 use m3_index::{LabelTable, TableBuilder};
-use m3_io::yield_now;
+use m3_io::{boxed, yield_now};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ const ROWS_AT_ONCE: usize = 256;
 impl BlockFile {
     /// A file with only the series `rows`, which ascend and are numbered from 0 in it. It reads the
     /// same samples.
+    #[boxed]
     pub async fn extract(&self, rows: &[u32]) -> Result<Self, BlockError> {
         let place = |row: &u32| self.rows.place(*row).ok_or(BlockError::Unknown("no such series"));
         let mut places: Vec<Row> = rows.iter().map(place).collect::<Result<_, _>>()?;

@@ -13,6 +13,7 @@ use crate::block::rows::{Rows, Timeline};
 use crate::block::source::{ObjectReader, ObjectSource, PageSource};
 use crate::block::stub;
 use m3_index::LabelTable;
+use m3_io::boxed;
 use m3_io::file::KeptFile;
 use m3_metric::NamespaceId;
 use std::cell::{Cell, RefCell};
@@ -103,6 +104,7 @@ impl BlockFile {
     ///
     /// # Errors
     /// If it cannot be read, or is not what was written under this name.
+    #[boxed]
     pub async fn open(
         dir: &Path,
         namespace: NamespaceId,
@@ -113,6 +115,7 @@ impl BlockFile {
 
     /// Reads the timestamp of a file's first sample from its footer, without loading its labels.
     /// `None` if the file is gone, corrupt or empty.
+    #[boxed]
     pub async fn read_first_ns(
         dir: &Path,
         namespace: NamespaceId,
@@ -123,6 +126,7 @@ impl BlockFile {
     }
 
     /// Like [`Self::read_first_ns`], for the number of series and the bytes of their label table.
+    #[boxed]
     pub async fn read_label_size(
         dir: &Path,
         namespace: NamespaceId,
@@ -134,6 +138,7 @@ impl BlockFile {
     }
 
     /// Like [`Self::open`], for a file that has been renamed.
+    #[boxed]
     pub async fn open_at(
         path: PathBuf,
         namespace: NamespaceId,

@@ -12,7 +12,7 @@ use crate::commitlog::frame::{FRAME_HEADER_BYTES, SegmentId};
 use crate::commitlog::prepare::LogFull;
 use crate::commitlog::release::{self, Disposal};
 use crate::commitlog::segment;
-use m3_io::time;
+use m3_io::{boxed, time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -173,6 +173,7 @@ impl CommitLog {
     ///
     /// # Errors
     /// If the log has failed or is closed, or if it lacks disk space to go on.
+    #[boxed]
     pub async fn split_off(&self, Split(number): Split) -> Result<Option<SegmentId>, LogRejection> {
         let until = time::now().plus(SPLIT_WAIT_MAX);
         loop {
@@ -218,6 +219,7 @@ impl CommitLog {
     ///
     /// # Panics
     /// If an earlier call is still running.
+    #[boxed]
     pub async fn release(&self, generation: Generation) -> Result<(), LogFailed> {
         self.sealed(generation).await?;
         let last = self.0.state.borrow_mut().generations.begin_release(generation);
@@ -239,6 +241,7 @@ impl CommitLog {
 
     /// Waits until `generation` is sealed, and returns its last segment. `None` if it was released,
     /// or if nothing was written.
+    #[boxed]
     pub async fn end_of(&self, generation: Generation) -> Result<Option<SegmentId>, LogFailed> {
         self.sealed(generation).await?;
         let state = self.0.state.borrow();
