@@ -8,16 +8,6 @@ use m3_metric::Matcher;
 
 /// The entry of a call that reads series, without its client; `None` for any other call.
 pub(crate) fn details_of(call: &Call) -> Option<QueryDetails> {
-    let without_range = |kind, text| QueryDetails { kind, text, ..QueryDetails::default() };
-    let over = |kind, text, start_ms, end_ms| QueryDetails {
-        start_ms,
-        end_ms,
-        ..without_range(kind, text)
-    };
-    let by_selectors = |kind, call: &MetadataCall| {
-        over(kind, call.selectors.join("\n"), call.start_ms, call.end_ms)
-    };
-
     Some(match call {
         Call::Query(call) => over(QueryKind::Query, call.text.clone(), call.time_ms, call.time_ms),
         Call::QueryRange(call) => QueryDetails {
@@ -69,7 +59,36 @@ pub(crate) fn details_of(call: &Call) -> Option<QueryDetails> {
         Call::Families { caller, .. } if caller.restriction.is_some() => {
             without_range(QueryKind::Search, String::new())
         }
-        _ => return None,
+        // No wildcard: a new read must not escape cancellation and the limits of tenants.
+        Call::Write(_)
+        | Call::DeleteSeries(_)
+        | Call::CleanTombstones
+        | Call::AcceptLoss
+        | Call::Snapshot(_)
+        | Call::Syntax(_)
+        | Call::Status(_)
+        | Call::Queries { .. }
+        | Call::Usage { .. }
+        | Call::Relabel(_)
+        | Call::Retention(..)
+        | Call::Bucket(..)
+        | Call::Ruler(_)
+        | Call::Profile(_)
+        | Call::Dump(_)
+        | Call::Digests(_)
+        | Call::Families { .. }
+        | Call::Graphite(_)
+        | Call::Health
+        | Call::Ready { .. }
+        | Call::ReadyText
+        | Call::Bootstrapped { .. }
+        | Call::ElectionStatus
+        | Call::Resign
+        | Call::Metrics
+        | Call::LogLevel(_)
+        | Call::WebUi(_)
+        | Call::Admin(_)
+        | Call::Immediate(_) => return None,
     })
 }
 
@@ -81,4 +100,16 @@ pub(crate) fn canceled() -> ApiError {
 fn text_of(matchers: &[Matcher]) -> String {
     let texts: Vec<_> = matchers.iter().map(Matcher::to_string).collect();
     format!("{{{}}}", texts.join(","))
+}
+
+fn without_range(kind: QueryKind, text: String) -> QueryDetails {
+    QueryDetails { kind, text, ..QueryDetails::default() }
+}
+
+fn over(kind: QueryKind, text: String, start_ms: i64, end_ms: i64) -> QueryDetails {
+    QueryDetails { start_ms, end_ms, ..without_range(kind, text) }
+}
+
+fn by_selectors(kind: QueryKind, call: &MetadataCall) -> QueryDetails {
+    over(kind, call.selectors.join("\n"), call.start_ms, call.end_ms)
 }

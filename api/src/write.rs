@@ -2,20 +2,21 @@
 
 use super::deletions::Deleted;
 use super::error::reject_write;
-use super::exemplars::StoredExemplars;
 use super::ha::retain;
 use super::{CallHandler, HalfStored, not_ready};
-use m3_coordinator::rewrite::{Removed, Rewrite, Source};
-use m3_coordinator::{Ingest, IngestRequest, Routed, Traffic};
+use m3_coordinator::rewrite::{Removed, Rewrite, Rewritten, Sender, Source};
+use m3_coordinator::{
+    Examination, Ingest, IngestRequest, Naming, NeedsLabels, Protocol, Stored, Traffic,
+};
 use m3_dbnode::request::WriteResponse;
 use m3_formats::Format;
 use m3_formats::metadata::Families;
-use m3_http::api::{ApiError, DroppedSamples, ErrorKind, Reply, WriteCall};
+use m3_http::api::{ApiError, DroppedSamples, ErrorKind, InfluxDatabase, Reply, WriteCall};
 use m3_http::ingest::{Body, BodyReader};
 use m3_io::budget::WAIT_MAX;
 use m3_io::time::Monotonic;
 use m3_io::{CoreId, Gate, Pass, Permit, Semaphore, time};
-use m3_metric::{BadTimestamp, Tenant, User, WriteBatch};
+use m3_metric::{BadTimestamp, RejectedSamples, Tenant, User, WriteBatch, WriteOutcome};
 use m3_remotes::{SiteId, throttled_header};
 use m3_state::message::NodeMessage;
 use m3_status::problems::Topic;
@@ -45,7 +46,7 @@ impl CallHandler {
         }
 
         let ingest = self.admit_write(call).await?;
-        let (response, removed) = self.read_and_write(&ingest, call, body).await?;
+        let Stored { response, removed, .. } = self.read_and_write(&ingest, call, body).await?;
         let throttled = (traffic_of(call) == Traffic::Forwarded).then(|| ingest.throttled());
         let counts = ingest.finish(response, &removed).map_err(|panicked| {
             // The HTTP layer exits the node after this.
@@ -87,6 +88,10 @@ impl CallHandler {
             source: Source { tenant, has_pairs: true, skips_rules },
             memory_wait: Duration::ZERO,
             traffic: traffic_of(call),
+            has_fingerprints: call.format.has_fingerprints(),
+            may_split: true,
+            examination: examination_of(call),
+            tier_accepts: self.shared.settings.config.input_retention,
         };
         let ingest = self.coordinator.writer.admit(request).await.map_err(reject_write)?;
 
@@ -105,154 +110,51 @@ impl CallHandler {
         ingest: &Ingest<'_>,
         call: &WriteCall,
         body: &[u8],
-    ) -> Result<(WriteResponse, Removed), ApiError> {
+    ) -> Result<Stored, ApiError> {
         let deleted = if call.options.is_forwarded {
             Box::pin(self.deletions_for(call)).await?
         } else {
             Deleted::default()
         };
         let turn = self.decode_queue.turn(body.len()).await;
-        let rewrite = ingest.rewrite();
-        let rewrite = rewrite.as_ref();
-
         let sampled = call.database.as_ref().filter(|name| self.databases.take_turn(name));
-        let needs_labels = sampled.is_some() || is_examined(call) && ingest.has_rules();
-        let needs_metadata = call.format == Format::RemoteWrite2 && self.forwarded.wants_renewal();
+        let mut write = HttpWrite {
+            handler: self,
+            ingest,
+            call,
+            deleted,
+            turn,
+            sampled,
+            points: Default::default(),
+        };
 
+        let needs_labels = sampled.is_some() || !write.deleted.is_empty() || ingest.needs_labels();
+        let needs_metadata = call.format == Format::RemoteWrite2 && self.forwarded.wants_renewal();
         if !needs_labels
             && !needs_metadata
-            && deleted.is_empty()
-            && let Some(known) = self.read_known(ingest, call, body, rewrite, &turn).await?
+            && let Some(stored) = write.store_known(body).await?
         {
-            turn.end();
-            let response = ingest.write_routed(known.routed).await;
-            self.forward_families(&known.families, call.user.as_deref()).await;
-            let exemplars = known.exemplars.count().await + known.removed.exemplars;
-
-            if let Some(mut response) = response {
-                known.removed.count_in(&mut response.counts);
-                response.counts.add_histogram_markers(known.histogram_markers);
-                response.counts.note_exemplars(known.exemplars_sent, exemplars);
-                return Ok((response, known.removed));
-            }
+            return Ok(stored);
         }
 
-        let mut read = self.decode(BodyReader::read, call, body, &turn).await?;
-        turn.end();
-
-        let mut removed =
-            self.rewrite_labeled(ingest, call, rewrite, &deleted, &mut read.batch).await?;
-        self.forward_families(&read.families, call.user.as_deref()).await;
-        if let Some(database) = sampled {
-            Box::pin(self.sample_database(database, &read.batch)).await;
-        }
-
+        let read = self.decode(BodyReader::read, call, body, &write.turn).await?;
+        write.turn.end();
         let exemplars_sent = read.outcome.exemplars_rejected;
-        let exemplars = self.store_exemplars(ingest.destination(), &mut read.batch);
         let labels_unchecked = read.labels_unchecked;
-        let mut response = self.write_body(ingest, call.format, read, &removed).await;
-        if labels_unchecked && response.counts.malformed > 0 && response.panicked.is_none() {
+        let mut stored = write.store(read).await?;
+
+        let exemplars = stored.exemplars;
+        let WriteResponse { counts, panicked, .. } = &stored.response;
+        if labels_unchecked && counts.malformed > 0 && panicked.is_none() {
             // Samples that were stored already are stored again, which changes nothing. Exemplars
             // have checked labels.
-            let mut read = self.decode(BodyReader::read_strictly, call, body, &turn).await?;
-            removed =
-                self.rewrite_labeled(ingest, call, rewrite, &deleted, &mut read.batch).await?;
-            response = self.write_body(ingest, call.format, read, &removed).await;
+            let mut read = self.decode(BodyReader::read_strictly, call, body, &write.turn).await?;
+            drop(read.batch.exemplars.take());
+            stored = write.store(read).await?;
         }
 
-        response.counts.note_exemplars(exemplars_sent, exemplars.count().await + removed.exemplars);
-        Ok((response, removed))
-    }
-
-    /// Routes a body by fingerprints if all its series are known, so that no labels are decoded.
-    /// In an Influx, text or OTLP body, samples that overwrite each other rule this out, since
-    /// reporting them to the sender takes the labels.
-    async fn read_known(
-        &self,
-        ingest: &Ingest<'_>,
-        call: &WriteCall,
-        body: &[u8],
-        rewrite: Option<&Rewrite<'_>>,
-        turn: &Turn,
-    ) -> Result<Option<RoutedBody>, ApiError> {
-        let to = ingest.destination();
-        let has_names = !call.format.has_fingerprints();
-        let read = if has_names {
-            let read = self.reader.read_names(call, body);
-            read.map(|read| (read.outcome.exemplars_rejected, read.families, read.batch))
-        } else {
-            let batch = self.reader.read_known(call, body);
-            batch.map(|batch| (batch.exemplars.as_slice().len() as u64, Families::default(), batch))
-        };
-        let Some((exemplars_sent, families, mut batch)) = read else { return Ok(None) };
-        if is_influx_history(ingest, call, &batch) {
-            self.reader.recycle(batch);
-            return Ok(None);
-        }
-
-        let removed = match rewrite.map(|rewrite| (rewrite, rewrite.known(&mut batch))) {
-            None => Some(Removed::default()),
-            Some((rewrite, Some(rewritten))) => {
-                if self.audit.needs_labels((to, rewrite), rewritten.senders()) {
-                    self.reader.recycle(batch);
-                    return Ok(None);
-                }
-                let elected = self.elect(to, call, &rewritten, &batch, || turn.end());
-                let elected = Box::pin(elected).await?;
-                Some(retain(rewritten, &mut batch, elected))
-            }
-            Some((_, None)) => None,
-        };
-
-        let is_valid = removed.is_none() || ingest.accepts_all(&batch);
-        let removed = removed.filter(|_| is_valid && ingest.limit_known(&mut batch));
-        let routed = removed.and_then(|removed| {
-            let routed = ingest.route_known(&mut batch)?;
-            (!has_names || !routed.has_conflicts()).then_some((routed, removed))
-        });
-        if has_names {
-            self.reader.note_names(routed.is_some());
-        } else if is_valid {
-            self.reader.note_known(routed.is_some());
-        }
-
-        let known = routed.map(|(routed, removed)| RoutedBody {
-            routed,
-            removed,
-            families,
-            histogram_markers: batch.histogram_markers,
-            exemplars_sent,
-            exemplars: self.store_exemplars(to, &mut batch),
-        });
-        self.reader.recycle(batch);
-        Ok(known)
-    }
-
-    /// Rewrites the series of a batch with labels, and removes the samples that are not stored.
-    async fn rewrite_labeled(
-        &self,
-        ingest: &Ingest<'_>,
-        call: &WriteCall,
-        rewrite: Option<&Rewrite<'_>>,
-        deleted: &Deleted,
-        batch: &mut WriteBatch,
-    ) -> Result<Removed, ApiError> {
-        let to = ingest.destination();
-        let mut removed = Removed::default();
-        if let Some(rewrite) = rewrite {
-            let rewritten = rewrite.labeled(batch).await;
-            let elected = Box::pin(self.elect(to, call, &rewritten, batch, || ())).await?;
-            self.audit.pick((to, rewrite), &rewritten, batch, elected.as_ref());
-            removed = retain(rewritten, batch, elected);
-        }
-
-        removed.rejected.bad += deleted.check(batch, &self.problems);
-        ingest.limit(batch).await;
-        if is_examined(call) || is_influx_history(ingest, call, batch) {
-            let tier_accepts = self.shared.settings.config.input_retention;
-            removed.imported = ingest.examine_import(batch, tier_accepts);
-        }
-        Ok(removed)
+        stored.response.counts.note_exemplars(exemplars_sent, exemplars);
+        Ok(stored)
     }
 
     /// Decodes a body, as soon as there is memory for its content.
@@ -261,7 +163,7 @@ impl CallHandler {
         read: Read,
         call: &WriteCall,
         body: &[u8],
-        turn: &Turn,
+        turn: &DecodeTurn,
     ) -> Result<Body, ApiError> {
         let until = time::now().plus(WAIT_MAX);
         loop {
@@ -348,40 +250,6 @@ impl CallHandler {
             let _ = self.port.send(CoreId::FIRST, NodeMessage::Families(new)).await;
         }
     }
-
-    /// Stores a decoded body. The counts include what its decoder rejected and what was `removed`.
-    async fn write_body(
-        &self,
-        ingest: &Ingest<'_>,
-        format: Format,
-        body: Body,
-        removed: &Removed,
-    ) -> WriteResponse {
-        let Body { batch, outcome: mut counts, points, .. } = body;
-        let histogram_markers = batch.histogram_markers;
-
-        // The next request reuses the batch's memory.
-        let recycle = |batch| self.reader.recycle(batch);
-        let mut response = if Ingest::is_large(&batch) {
-            let response = Box::pin(ingest.write_in_pieces(&batch)).await;
-            recycle(batch);
-            response
-        } else if format.has_fingerprints() {
-            ingest.write_and_learn(batch, recycle).await
-        } else {
-            ingest.write(batch, recycle).await
-        };
-        let bad = &mut response.counts.bad;
-        if bad.count > 0 {
-            let are_newest = response.counts.bad_timestamp == Some(BadTimestamp::TooNew);
-            bad.count = points.rejected(bad.count, are_newest);
-        }
-
-        removed.count_in(&mut response.counts);
-        response.counts.add_histogram_markers(histogram_markers);
-        counts += response.counts;
-        WriteResponse { counts, ..response }
-    }
 }
 
 fn traffic_of(call: &WriteCall) -> Traffic {
@@ -395,14 +263,109 @@ fn traffic_of(call: &WriteCall) -> Traffic {
     }
 }
 
-/// A decoded and routed body whose series are all known.
-struct RoutedBody {
-    routed: Routed,
-    removed: Removed,
-    families: Families,
-    histogram_markers: u64,
-    exemplars_sent: u64,
-    exemplars: StoredExemplars,
+/// One request on its way through the steps of [`Ingest`].
+struct HttpWrite<'a> {
+    handler: &'a CallHandler,
+    ingest: &'a Ingest<'a>,
+    call: &'a WriteCall,
+    deleted: Deleted,
+    turn: DecodeTurn,
+    /// The Influx database, if some of its series are to be compared with those of others.
+    sampled: Option<&'a InfluxDatabase>,
+    points: PointTimes,
+}
+
+impl HttpWrite<'_> {
+    /// Stores a body without decoding its labels, if all its series are known.
+    async fn store_known(&self, body: &[u8]) -> Result<Option<Stored>, ApiError> {
+        let Self { handler, ingest, call, .. } = *self;
+        let read = if call.format.has_fingerprints() {
+            let batch = handler.reader.read_known(call, body);
+            batch.map(|batch| (batch.exemplars.as_slice().len() as u64, Families::default(), batch))
+        } else {
+            let read = handler.reader.read_names(call, body);
+            read.map(|read| (read.outcome.exemplars_rejected, read.families, read.batch))
+        };
+        let Some((exemplars_sent, families, batch)) = read else { return Ok(None) };
+
+        let Some(mut stored) = ingest.store_known(batch, self).await? else { return Ok(None) };
+        handler.forward_families(&families, call.user.as_deref()).await;
+        stored.response.counts.note_exemplars(exemplars_sent, stored.exemplars);
+        Ok(Some(stored))
+    }
+
+    /// Stores a decoded body. The counts include what its decoder has rejected.
+    async fn store(&mut self, body: Body) -> Result<Stored, ApiError> {
+        let Body { batch, outcome: mut counts, points, families, .. } = body;
+        self.points = points;
+        self.handler.forward_families(&families, self.call.user.as_deref()).await;
+
+        let mut stored = self.ingest.store(batch, &*self).await?;
+        counts += stored.response.counts;
+        stored.response.counts = counts;
+        Ok(stored)
+    }
+}
+
+impl Protocol for HttpWrite<'_> {
+    type Error = ApiError;
+
+    fn inspects(&self, rewrite: &Rewrite<'_>, senders: &[Sender]) -> bool {
+        self.handler.audit.needs_labels((self.ingest.destination(), rewrite), senders)
+    }
+
+    async fn deduplicate(
+        &self,
+        rewrite: &Rewrite<'_>,
+        rewritten: Rewritten,
+        batch: &mut WriteBatch,
+        naming: Naming,
+    ) -> Result<Removed, ApiError> {
+        let to = self.ingest.destination();
+        let elected =
+            self.handler.elect(to, self.call, &rewritten, batch, || self.turn.end()).await?;
+        if naming == Naming::Labels {
+            self.handler.audit.pick((to, rewrite), &rewritten, batch, elected.as_ref());
+        }
+        Ok(retain(rewritten, batch, elected))
+    }
+
+    fn remove_deleted(&self, batch: &mut WriteBatch) -> RejectedSamples {
+        self.deleted.check(batch, &self.handler.problems)
+    }
+
+    fn note_routing(&self, needs_labels: Option<NeedsLabels>) {
+        let is_known = needs_labels.is_none();
+        if is_known {
+            self.turn.end();
+        }
+
+        // After a miss, the reader skips the attempt for the next bodies.
+        let reader = &self.handler.reader;
+        match needs_labels {
+            Some(NeedsLabels::Inspected) => {}
+            _ if !self.call.format.has_fingerprints() => reader.note_names(is_known),
+            Some(NeedsLabels::InvalidSamples) => {}
+            _ => reader.note_known(is_known),
+        }
+    }
+
+    async fn observe(&self, batch: &WriteBatch) {
+        if let Some(database) = self.sampled {
+            Box::pin(self.handler.sample_database(database, batch)).await;
+        }
+    }
+
+    fn recycle(&self, batch: WriteBatch) {
+        self.handler.reader.recycle(batch);
+    }
+
+    fn convert_counts(&self, counts: &mut WriteOutcome) {
+        if counts.bad.count > 0 {
+            let are_newest = counts.bad_timestamp == Some(BadTimestamp::TooNew);
+            counts.bad.count = self.points.rejected(counts.bad.count, are_newest);
+        }
+    }
 }
 
 /// Decodes large bodies one at a time if there are many, and lets the sockets be polled before
@@ -414,14 +377,14 @@ pub(super) struct DecodeQueue {
 }
 
 /// A request's turn to be decoded.
-struct Turn {
+struct DecodeTurn {
     /// Released when the body is decoded.
     permit: Cell<Option<Permit>>,
     /// Held until the response is ready.
     _pass: Option<Pass>,
 }
 
-impl Turn {
+impl DecodeTurn {
     /// Lets the next body be decoded.
     fn end(&self) {
         self.permit.set(None);
@@ -434,29 +397,28 @@ impl DecodeQueue {
     }
 
     /// Waits until a body of `len` bytes may be decoded.
-    async fn turn(&self, len: usize) -> Turn {
+    async fn turn(&self, len: usize) -> DecodeTurn {
         if len < LARGE_BODY_BYTES {
-            return Turn { permit: Cell::new(None), _pass: None };
+            return DecodeTurn { permit: Cell::new(None), _pass: None };
         }
 
         let pass = self.large.enter();
         if self.large.inside() < LARGE_BODIES_MANY {
-            return Turn { permit: Cell::new(None), _pass: pass };
+            return DecodeTurn { permit: Cell::new(None), _pass: pass };
         }
 
         let permit = self.turns.acquire(1).await;
         m3_io::yield_now().await;
-        Turn { permit: Cell::new(Some(permit)), _pass: pass }
+        DecodeTurn { permit: Cell::new(Some(permit)), _pass: pass }
     }
 }
 
-/// Whether the response counts the samples that rules hide or discard. The text format is the one
-/// of `/api/v1/import/prometheus`.
-fn is_examined(call: &WriteCall) -> bool {
-    call.options.is_import || call.format == Format::PrometheusText
-}
-
-/// Whether line protocol brings samples that rules may hide. It has no endpoint for imports.
-fn is_influx_history(ingest: &Ingest<'_>, call: &WriteCall, batch: &WriteBatch) -> bool {
-    matches!(call.format, Format::Influx(_)) && ingest.may_hide(batch)
+/// The text format is that of `/api/v1/import/prometheus`. Line protocol has no endpoint for imports.
+const fn examination_of(call: &WriteCall) -> Examination {
+    match call.format {
+        _ if call.options.is_import => Examination::Always,
+        Format::PrometheusText => Examination::Always,
+        Format::Influx(_) => Examination::OfHistory,
+        _ => Examination::Never,
+    }
 }

@@ -6,7 +6,7 @@
 //! standalone node is the leader of a cluster of one.
 //!
 //! A leader is not exclusive: in a network partition, each side may have one. So a job must be
-//! harmless if it runs twice, or need a majority of the replicas, as [`Turn::read`] does.
+//! harmless if it runs twice, or need a majority of the replicas, as [`LeaderTurn::read`] does.
 
 mod poll;
 mod status;
@@ -16,4 +16,4 @@ pub use crate::rpc::Job;
 pub(crate) use poll::{Poll, joint_progress};
 pub(crate) use status::Schedule;
 pub use status::{ResolutionStats, Standing, WindowStats, WindowStatuses};
-pub(crate) use turn::Turn;
+pub(crate) use turn::LeaderTurn;

@@ -54,7 +54,10 @@ pub use error::CoordinatorError;
 pub use export::Export;
 pub use graphite::GraphiteEngine;
 pub use query::QueryEngine;
-pub use write::{Imported, Ingest, IngestRequest, Routed, ShareJob, Traffic, Writer, rewrite};
+pub use write::{
+    BatchForm, Examination, Imported, Ingest, IngestRequest, NeedsLabels, Protocol, Routed,
+    ShareJob, Stored, Traffic, Writer, rewrite,
+};
 
 use cluster::{Cluster, ClusterCell, Membership};
 use fetch::Fetcher;

@@ -24,7 +24,9 @@ mod tier;
 
 pub use imported::Imported;
 pub use inbox::ShareJob;
-pub use ingest::{Ingest, IngestRequest, Traffic};
+pub use ingest::{
+    BatchForm, Examination, Ingest, IngestRequest, NeedsLabels, Protocol, Stored, Traffic,
+};
 
 use crate::cluster::layout::{Layout, Side};
 use crate::cluster::{CLOCKS_DISAGREE, ClusterCell, NO_PLACEMENT, NO_TIER};

@@ -1,4 +1,4 @@
-//! The downsampling leader's work: in its [`Turn`] it has every shard summed up by one replica, and
+//! The downsampling leader's work: in its [`LeaderTurn`] it has every shard summed up by one replica, and
 //! its cores put the rollups together.
 //!
 //! All values of a job are stamped with the time at which the job began. So a node that hung, and
@@ -6,7 +6,7 @@
 
 use super::WindowEvaluator;
 use crate::fan_out::ToOwner;
-use crate::jobs::Turn;
+use crate::jobs::LeaderTurn;
 use crate::message::Message;
 use crate::message::windows::{WindowsError, WindowsMessage};
 use crate::read::Sharded;
@@ -79,7 +79,7 @@ impl WindowEvaluator {
 pub(super) struct Leader<'a> {
     evaluator: &'a WindowEvaluator,
     catalog: Arc<Catalog>,
-    turn: Turn<'a>,
+    turn: LeaderTurn<'a>,
     /// The end of the last window that is computed.
     pub computed_ns: i64,
 }
@@ -90,7 +90,7 @@ impl<'a> Leader<'a> {
         evaluator: &'a WindowEvaluator,
         resolution: Span,
     ) -> Result<Option<Self>, WindowsError> {
-        let turn = Turn::claim(evaluator.schedule(resolution)).await?;
+        let turn = LeaderTurn::claim(evaluator.schedule(resolution)).await?;
         Ok(turn.map(|turn| {
             let catalog = evaluator.node.catalog();
             let computed_ns = turn.poll.progress().until_ns;

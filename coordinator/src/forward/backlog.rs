@@ -5,7 +5,7 @@
 
 use super::leader::{JOB_TIME, Job, SPAN_AT_ONCE};
 use super::{Forwarder, Target};
-use crate::jobs::Turn;
+use crate::jobs::LeaderTurn;
 use crate::message::Message;
 use crate::message::forward::ForwardMessage;
 use crate::message::windows::WindowsError;
@@ -132,7 +132,7 @@ impl Forwarder {
         span: TenantSpan,
         kept_ns: i64,
     ) -> Result<bool, WindowsError> {
-        let Some(mut turn) = Turn::beside(self.schedule(target)).await? else {
+        let Some(mut turn) = LeaderTurn::beside(self.schedule(target)).await? else {
             target.backlogs.set([]);
             return Ok(false);
         };

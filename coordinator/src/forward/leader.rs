@@ -4,7 +4,7 @@
 use super::probe::PROBE_AFTER;
 use super::{Forwarder, Target};
 use crate::fan_out::ToOwner;
-use crate::jobs::Turn;
+use crate::jobs::LeaderTurn;
 use crate::message::Message;
 use crate::message::forward::ForwardMessage;
 use crate::message::windows::WindowsError;
@@ -81,7 +81,7 @@ impl Forwarder {
         if !has_shards || poll.leader() != *poll.me {
             return Ok(false);
         }
-        let Some(mut turn) = Turn::claim(schedule).await? else { return Ok(false) };
+        let Some(mut turn) = LeaderTurn::claim(schedule).await? else { return Ok(false) };
         let from_ns = turn.poll.progress().until_ns;
         let due_ns = turn.poll.own().due_ns;
         if from_ns >= due_ns {
@@ -118,7 +118,7 @@ impl Forwarder {
 pub(super) struct Job<'a> {
     pub forwarder: &'a Forwarder,
     pub target: &'a Target,
-    pub turn: Turn<'a>,
+    pub turn: LeaderTurn<'a>,
     /// Tells this job's requests about late samples from those of another leader.
     pub number: i64,
 }

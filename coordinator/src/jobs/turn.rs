@@ -31,7 +31,7 @@ type Plan = (Option<Rc<Layout>>, Vec<ReadPart>);
 type PartResults<T> = (Arc<ShardSet>, Vec<T>);
 
 /// This node while it leads.
-pub(crate) struct Turn<'a> {
+pub(crate) struct LeaderTurn<'a> {
     pub poll: Poll,
     /// Nodes that are not read again.
     pub failed: BTreeSet<Arc<str>>,
@@ -53,7 +53,7 @@ impl Drop for Busy<'_> {
     }
 }
 
-impl<'a> Turn<'a> {
+impl<'a> LeaderTurn<'a> {
     /// `None` if it is another node's turn.
     pub(crate) async fn claim(schedule: Schedule<'a>) -> Result<Option<Self>, WindowsError> {
         let busy = Busy { schedule, permit: Some(schedule.statuses.turn.acquire(1).await) };

@@ -1,24 +1,30 @@
 //! The one entry for the samples of clients, in whatever protocol.
 //!
-//! [`Writer::ingest`] admits a write, relabels, limits and stores it, and counts it. HTTP decodes a
-//! body in several ways, the cheapest first, so it takes the same steps one by one: it gets an
-//! [`Ingest`] from [`Writer::admit`], and ends with [`Ingest::finish`].
+//! [`Writer::admit`] admits a write, `steps` stores its batch, and [`Ingest::finish`] counts it.
+//! [`Writer::ingest`] does all three. HTTP calls them itself, since it may decode a body several
+//! times, in the cheapest way first.
 //!
 //! Invariant: no sample of a client is stored without an [`Ingest`], which knows its tenant.
 
 mod pieces;
+mod steps;
 
+pub use steps::{BatchForm, NeedsLabels, Protocol, Stored};
+
+use super::Writer;
 use super::limit::TenantWrite;
-use super::rewrite::{Removed, Rewrite, Source};
-use super::{Imported, Routed, Writer};
+use super::rewrite::{Removed, Source};
 use crate::CoordinatorError;
 use crate::fetch::namespace;
 use m3_dbnode::forward::ThrottledTenant;
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
+use m3_io::boxed;
 use m3_io::panics::Panicked;
 use m3_io::time::{self, Monotonic};
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::{WriteBatch, WriteOutcome};
+use std::cell::Cell;
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -38,6 +44,23 @@ pub struct IngestRequest<'a> {
     /// How long the write waits at the memory limit, for protocols that cannot ask for a retry.
     pub memory_wait: Duration,
     pub traffic: Traffic,
+    /// Whether the batches have the fingerprints of their label bytes, which the router then learns.
+    pub has_fingerprints: bool,
+    /// Whether a large batch is stored in pieces. The sender must be able to retry it.
+    pub may_split: bool,
+    pub examination: Examination,
+    /// The age of samples that an aggregator tier is taken to accept, in an examination.
+    pub tier_accepts: Duration,
+}
+
+/// When the response counts the samples that rules hide or discard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Examination {
+    #[default]
+    Never,
+    /// If a sample is past the shortest retention of a rule or a tenant.
+    OfHistory,
+    Always,
 }
 
 /// What kind of sender a write has, which decides what happens beyond a tenant's rate.
@@ -67,10 +90,24 @@ impl Traffic {
 pub struct Ingest<'a> {
     writer: &'a Rc<Writer>,
     to: Destination,
-    source: Source<'a>,
+    request: IngestRequest<'a>,
     begun: Monotonic,
     /// `None` unless the node distinguishes tenants.
     tenants: Option<Box<TenantWrite>>,
+}
+
+/// A protocol that adds nothing to the steps.
+#[derive(Default)]
+struct Plain {
+    spare: Cell<WriteBatch>,
+}
+
+impl Protocol for Plain {
+    type Error = Infallible;
+
+    fn recycle(&self, batch: WriteBatch) {
+        self.spare.set(batch);
+    }
 }
 
 impl Writer {
@@ -79,6 +116,7 @@ impl Writer {
     ///
     /// # Errors
     /// As for [`Self::admit`].
+    #[boxed]
     pub async fn ingest(
         self: &Rc<Self>,
         request: IngestRequest<'_>,
@@ -87,16 +125,11 @@ impl Writer {
         debug_assert!(!request.source.has_pairs, "HA pairs need an election before the write");
         let ingest = self.admit(request).await.inspect_err(|_| batch.clear())?;
 
-        let removed = match ingest.rewrite() {
-            Some(rewrite) => rewrite.labeled(batch).await.retain(batch, None),
-            None => Removed::default(),
-        };
-
-        ingest.limit(batch).await;
-        let mut response = ingest.write(std::mem::take(batch), |spare| *batch = spare).await;
+        let protocol = Plain::default();
+        let Ok(stored) = ingest.store(std::mem::take(batch), &protocol).await;
+        *batch = protocol.spare.take();
         batch.clear();
-        removed.count_in(&mut response.counts);
-        Ok(ingest.finish(response, &removed))
+        Ok(ingest.finish(stored.response, &stored.removed))
     }
 
     /// Admits a write as soon as there is memory for it.
@@ -108,12 +141,7 @@ impl Writer {
         request: IngestRequest<'a>,
     ) -> Result<Ingest<'a>, CoordinatorError> {
         let IngestRequest {
-            storage,
-            is_aggregate_only,
-            is_forwarded,
-            source,
-            memory_wait,
-            traffic,
+            storage, is_aggregate_only, is_forwarded, memory_wait, traffic, ..
         } = request;
         let begun = time::now();
 
@@ -135,65 +163,14 @@ impl Writer {
         let namespace = namespace(&self.node, storage)?.id;
         let to = Destination { is_forwarded, ..Destination::new(namespace, origin) };
         let tenants = TenantWrite::begin(self, to, traffic);
-        Ok(Ingest { writer: self, to, source, begun, tenants })
+        Ok(Ingest { writer: self, to, request, begun, tenants })
     }
 }
 
-impl<'a> Ingest<'a> {
+impl Ingest<'_> {
     #[must_use]
     pub const fn destination(&self) -> Destination {
         self.to
-    }
-
-    /// How the series are rewritten; `None` if they stay as they are.
-    #[must_use]
-    pub fn rewrite(&self) -> Option<Rewrite<'a>> {
-        self.writer.rewriter.begin(self.source)
-    }
-
-    /// Whether all samples are valid. Rejecting one takes its labels, which a batch with
-    /// fingerprints does not have.
-    #[must_use]
-    pub fn accepts_all(&self, batch: &WriteBatch) -> bool {
-        self.writer.accepts_all(self.to, batch)
-    }
-
-    /// Whether [`Self::examine_import`] can find anything.
-    #[must_use]
-    pub fn has_rules(&self) -> bool {
-        let catalog = self.writer.node.catalog();
-        catalog.downsampling.is_used() || catalog.retentions.is_some()
-    }
-
-    /// Whether a batch has a sample that is past the shortest retention of a rule or a tenant.
-    #[must_use]
-    pub fn may_hide(&self, batch: &WriteBatch) -> bool {
-        let node = &self.writer.node;
-        let cutoffs = node.catalog().cutoffs(self.to.namespace, i64::MIN, || node.now_ns());
-        cutoffs.map(|cutoffs| cutoffs.latest()).is_some_and(|latest_ns| {
-            batch.samples.as_slice().iter().any(|sample| sample.timestamp.0 < latest_ns)
-        })
-    }
-
-    /// What rules make of the valid samples of a batch with labels. An aggregator tier is taken to
-    /// accept samples that are `tier_accepts` old.
-    #[must_use]
-    pub fn examine_import(&self, batch: &WriteBatch, tier_accepts: Duration) -> Imported {
-        self.writer.examine_import(self.to, batch, tier_accepts)
-    }
-
-    /// Removes the samples beyond the limits of their tenants from a batch with labels.
-    /// [`Self::finish`] reports those of the last batch.
-    pub async fn limit(&self, batch: &mut WriteBatch) {
-        if let Some(tenants) = &self.tenants {
-            Box::pin(tenants.limit_labeled(batch)).await;
-        }
-    }
-
-    /// As [`Self::limit`], for a batch with fingerprints. Returns false if that takes the labels.
-    #[must_use]
-    pub fn limit_known(&self, batch: &mut WriteBatch) -> bool {
-        self.tenants.as_ref().is_none_or(|tenants| tenants.limit_known(batch).is_some())
     }
 
     /// The tenants whose samples were removed for their rate, each with the number of those.
@@ -202,39 +179,7 @@ impl<'a> Ingest<'a> {
         self.tenants.as_ref().map(|tenants| tenants.throttled()).unwrap_or_default()
     }
 
-    /// Routes a batch with fingerprints for [`Self::write_routed`], if all its series are known.
-    /// Then it takes the batch's buffer, if that is needed.
-    pub fn route_known(&self, batch: &mut WriteBatch) -> Option<Routed> {
-        self.writer.route_known(self.to, batch)
-    }
-
-    /// Stores a routed batch. `None` if it has to be written again, with its labels.
-    pub async fn write_routed(&self, routed: Routed) -> Option<WriteResponse> {
-        let begun = time::now();
-        let response = self.writer.dispatch(self.to, routed).await;
-        (!self.writer.needs_resend(&response, begun)).then_some(response)
-    }
-
-    /// Stores a batch with labels. `recycle` gets it as soon as it is not needed.
-    pub fn write(
-        &self,
-        batch: WriteBatch,
-        recycle: impl FnOnce(WriteBatch),
-    ) -> impl Future<Output = WriteResponse> {
-        self.writer.write(self.to, batch, recycle)
-    }
-
-    /// As [`Self::write`], and the router learns the series for [`Self::route_known`].
-    pub fn write_and_learn(
-        &self,
-        batch: WriteBatch,
-        recycle: impl FnOnce(WriteBatch),
-    ) -> impl Future<Output = WriteResponse> {
-        self.writer.write_and_learn(self.to, batch, recycle)
-    }
-
-    /// Counts the write in the node's metrics, and returns its outcome for the sender. The
-    /// `response` must include the `removed` samples ([`Removed::count_in`]).
+    /// Counts the write in the node's metrics, and returns its outcome for the sender.
     ///
     /// # Errors
     /// Storing has panicked, so the caller must end the process.

@@ -20,8 +20,8 @@ use crate::tenants::registry::TenantState;
 use m3_cluster::tenants::{Limit, Tenancy};
 use m3_dbnode::forward::ThrottledTenant;
 use m3_dbnode::request::Destination;
-use m3_io::spawn;
 use m3_io::time::{self, Monotonic};
+use m3_io::{boxed, spawn};
 use m3_metric::{Labels, Sample, SeriesExemplar, Span, WriteBatch, WriteOutcome};
 use runs::{Kind, Runs};
 use share::Share;
@@ -102,6 +102,7 @@ impl TenantWrite {
         Some(())
     }
 
+    #[boxed]
     pub(super) async fn limit_labeled(&self, batch: &mut WriteBatch) {
         let writer = &self.writer;
         if batch.fingerprints.len() != batch.samples.len() {

@@ -18,14 +18,14 @@ const FLUSH_BYTES_PER_SERIES: usize = 128;
 impl Ingest<'_> {
     /// Whether a batch with labels is for [`Self::write_in_pieces`].
     #[must_use]
-    pub fn is_large(batch: &WriteBatch) -> bool {
+    pub(super) fn is_large(batch: &WriteBatch) -> bool {
         let count = batch.samples.len();
         let may_be = count > PIECE_SERIES_MAX || batch.buffer.len() > PIECE_LABEL_BYTES_MAX;
         may_be && end_of_piece(batch, 0) < count
     }
 
-    /// As [`Self::write_and_learn`]. It ends at the first piece that the sender has to retry.
-    pub async fn write_in_pieces(&self, batch: &WriteBatch) -> WriteResponse {
+    /// Stores a large batch. It ends at the first piece that the sender has to retry.
+    pub(super) async fn write_in_pieces(&self, batch: &WriteBatch) -> WriteResponse {
         let budget = self.writer.shared.storage.memory.budget();
         // Otherwise one request fills the memory with series before a flush has made room.
         let mut for_flush = budget.nothing();
@@ -53,8 +53,10 @@ impl Ingest<'_> {
                 break;
             }
 
-            let written =
-                self.write_and_learn(std::mem::take(&mut piece), |spare| piece = spare).await;
+            let written = self
+                .writer
+                .write_and_learn(self.to, std::mem::take(&mut piece), |spare| piece = spare)
+                .await;
             response.counts += written.counts;
             response.panicked = written.panicked;
             begin = end;
