@@ -1,7 +1,7 @@
 //! Admin calls, which are forwarded to core 0 because it owns the KV store.
 
-use super::CallHandler;
 use super::error::reject;
+use super::{Context, Membership};
 use m3_cluster::Scope;
 use m3_cluster::admin::{
     AdminReply, AdminRequest, AdminRoute as Route, RuleKind as ClusterKind, RulesRoute as Rules,
@@ -12,6 +12,7 @@ use m3_http::api::{
 };
 use m3_http::message::Method;
 use m3_state::message::NodeMessage;
+use std::rc::Rc;
 
 /// Memory that parsing takes for each value of a JSON document: the value itself, in a list that
 /// doubles, and two converted copies.
@@ -23,9 +24,15 @@ fn parse_bytes_max(document: &[u8]) -> u64 {
     (4 * document.len() + VALUE_BYTES * separators) as u64
 }
 
-impl CallHandler {
+/// Handles the calls that change the node or its data, and their dry runs.
+pub(crate) struct AdminHandler {
+    pub core: Rc<Context>,
+    pub membership: Rc<Membership>,
+}
+
+impl AdminHandler {
     pub(super) async fn admin(&self, call: AdminCall) -> Result<Reply, ApiError> {
-        let admitted = self.shared.storage.memory.admit_document(parse_bytes_max(&call.body));
+        let admitted = self.core.shared.storage.memory.admit_document(parse_bytes_max(&call.body));
         let _reservation = admitted.map_err(|no_memory| reject(no_memory.into()))?;
         match call.route {
             AdminRoute::RulesExplain => return self.explain_rules(&call),
@@ -33,8 +40,8 @@ impl CallHandler {
             _ => {}
         }
 
-        let request = request_of(call, self.shared.settings.config.discovery.scope())?;
-        let reply = self.call_first_core(|back| NodeMessage::Admin(request, back)).await?;
+        let request = request_of(call, self.core.shared.settings.config.discovery.scope())?;
+        let reply = self.core.call_first_core(|back| NodeMessage::Admin(request, back)).await?;
         let AdminReply { status, content_type, body, error, .. } = reply;
         let body = body.into_bytes();
         Ok(match error {

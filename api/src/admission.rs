@@ -4,13 +4,16 @@
 
 use crate::CallHandler;
 use m3_coordinator::admission::{AdmissionCounts, AdmissionLimits, Fingerprint};
-use m3_coordinator::queries::QueryGuard;
+use m3_coordinator::queries::{QueryDetails, QueryGuard, QueryKind};
 use m3_coordinator::tenants::reads::RequestTenants;
-use m3_http::api::{ApiError, Call, QueryOptions, Reply};
+use m3_http::api::route::{TENANT_HEADER, identify_tenants};
+use m3_http::api::{ApiError, Call, Listener, QueryOptions, Reply};
 use m3_http::message::{Request, TransferGuard};
 use m3_io::time;
+use m3_metric::Timestamp;
 use m3_state::settings::Settings;
 use m3_state::transfers::TooManyTransfers;
+use m3_status::problems::Topic;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::pin::pin;
 use std::rc::Rc;
@@ -33,6 +36,48 @@ pub(crate) fn limits_of(settings: &Settings) -> AdmissionLimits {
 }
 
 impl CallHandler {
+    pub(super) fn identify_tenants(
+        &self,
+        listener: Listener,
+        request: &mut Request,
+    ) -> Result<(), ApiError> {
+        let Some(tenancy) = &self.core.coordinator.catalog().tenants else { return Ok(()) };
+        let uses_header = self.core.shared.settings.config.tenants.has_header;
+        identify_tenants(listener, request, &tenancy.label, uses_header)?;
+
+        let has_tenant = request.user.as_ref().is_some_and(|user| user.tenants.is_some());
+        if !uses_header && !has_tenant && request.headers.get(TENANT_HEADER).is_some() {
+            let text = format!(
+                "clients send {TENANT_HEADER}, which is ignored, so they write and read the series \
+                 of all tenants: set tenants.header to true"
+            );
+            self.core.problems.note(Topic::Tenants, "ignored header", text);
+        }
+        Ok(())
+    }
+
+    /// The limits that apply to a read, unless its range is too long for them.
+    pub(super) fn limits_of_read(
+        &self,
+        request: &Request,
+        read: &QueryDetails,
+    ) -> Result<RequestTenants, ApiError> {
+        let scope = request.user.as_ref().and_then(|user| user.tenants.as_ref());
+        let Some(scope) = scope else { return Ok(RequestTenants::default()) };
+        let tenants = self.core.coordinator.limits_of(&scope.names);
+
+        let end_ms = match read.kind {
+            QueryKind::Query => read.end_ms,
+            QueryKind::RemoteRead | QueryKind::Export => {
+                read.end_ms.min(Timestamp(self.core.coordinator.now_ns()).to_ms())
+            }
+            _ => return Ok(tenants),
+        };
+        let checked = tenants.check_length(end_ms.saturating_sub(read.start_ms));
+        checked.map_err(|exceeded| ApiError::execution(exceeded.to_string()))?;
+        Ok(tenants)
+    }
+
     #[must_use]
     pub fn admission_counts(&self) -> AdmissionCounts {
         self.admission.counts()
@@ -50,7 +95,7 @@ impl CallHandler {
         let options = options_of(&mut call);
         let is_local = options.as_ref().is_some_and(|options| options.is_local);
         let mut timeout =
-            options.map_or(self.shared.settings.config.query.timeout, |of| of.timeout);
+            options.map_or(self.core.shared.settings.config.query.timeout, |of| of.timeout);
         let dispatch = |call| self.dispatch(call, &request.body, Some(listed));
 
         let begun = time::now();
@@ -87,9 +132,9 @@ impl CallHandler {
             return Ok(None);
         }
 
-        let budget = self.shared.storage.memory.budget();
+        let budget = self.core.shared.storage.memory.budget();
         let transfer =
-            self.shared.transfers.begin(client_of(request, false), bytes as u64, budget)?;
+            self.core.shared.transfers.begin(client_of(request, false), bytes as u64, budget)?;
         Ok(Some(Box::new(transfer)))
     }
 }

@@ -1,12 +1,12 @@
 //! The endpoints of the node's object storage: its status, the download, and missing objects.
 
-use super::{CallHandler, check_sees_all, not_ready, reject};
+use super::{AdminHandler, check_sees_all, not_ready, reject};
 use m3_bucket::BucketError;
 use m3_coordinator::message::bucket::BucketCommand;
 use m3_http::api::{ApiError, BucketCall, Reply};
 use m3_metric::Caller;
 
-impl CallHandler {
+impl AdminHandler {
     pub(super) async fn bucket(
         &self,
         call: BucketCall,
@@ -15,7 +15,7 @@ impl CallHandler {
         check_sees_all(caller)?;
         let command = match call {
             BucketCall::Status => {
-                let status = self.coordinator.bucket_status().await.map_err(reject)?;
+                let status = self.core.coordinator.bucket_status().await.map_err(reject)?;
                 let json = serde_json::to_string(&status).expect("it has only texts and numbers");
                 return Ok(Reply::Data(json));
             }
@@ -29,7 +29,7 @@ impl CallHandler {
             }
         };
 
-        match self.coordinator.command_bucket(command).await {
+        match self.core.coordinator.command_bucket(command).await {
             Ok(()) => Ok(Reply::Done),
             Err(
                 why @ (BucketError::NoBucket

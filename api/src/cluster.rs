@@ -1,14 +1,13 @@
 //! `/api/v1/status/cluster`, readiness in a cluster, the report that a node gives its peers, and
 //! the `/status` and `/resign` of M3's aggregator.
 
-use super::{CallHandler, check_sees_all, not_ready};
+use super::{Context, check_sees_all, not_ready};
 use m3_coordinator::cluster::Cluster;
 use m3_coordinator::rpc::GetReport;
 use m3_http::api::{ApiError, Reply};
 use m3_http::reply::JSON;
-use m3_http::reply::json::Object;
 use m3_io::mesh::Port;
-use m3_io::{CoreId, spawn, time};
+use m3_io::{CoreId, boxed, spawn, time};
 use m3_metric::Caller;
 use m3_remotes::SiteId;
 use m3_state::message::{NodeMessage, NotAccepted};
@@ -19,7 +18,7 @@ use m3_status::sites::Sites;
 use m3_status::status::{DownsamplingReport, NodeStatus, Repair, Report, Status};
 use m3_telemetry::{PlacementStats, lost_files, problems_of};
 use serde_json::{Value, json};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -40,14 +39,70 @@ fn json_reply(body: &Value) -> Reply {
     Reply::Admin { status: 200, content_type: JSON, body: body.to_string().into_bytes() }
 }
 
-impl CallHandler {
+/// One core's view of the node's place in its cluster.
+pub struct Membership {
+    core: Rc<Context>,
+    /// The id of the node's site, which changes when it joins its cluster.
+    site: Rc<Cell<SiteId>>,
+    /// Whether the node is configured for a cluster but has not joined one yet.
+    is_joining: Cell<bool>,
+    /// What the node waits for before it is a full member of its cluster.
+    waits_for: RefCell<Option<String>>,
+    /// The other nodes of the cluster.
+    others: RefCell<Option<Rc<OtherNodes>>>,
+    /// Measures the shard moves to this node while there are any; core 0 has it.
+    meter: RefCell<Option<Rc<RefCell<Meter>>>>,
+}
+
+impl Membership {
+    pub(crate) fn new(core: Rc<Context>) -> Self {
+        let discovery = &core.shared.settings.config.discovery;
+        let waits_for = discovery.is_cluster().then(|| {
+            format!(
+                "the node does not know its cluster yet: etcd ({}) has not responded or has no \
+                 cluster, and the data directory has no usable copy of its documents",
+                discovery.endpoints.join(", ")
+            )
+        });
+
+        Self {
+            site: Rc::new(Cell::new(core.shared.standalone_site)),
+            is_joining: Cell::new(discovery.is_cluster()),
+            waits_for: RefCell::new(waits_for),
+            others: RefCell::default(),
+            meter: RefCell::default(),
+            core,
+        }
+    }
+
+    /// The id of the node's site.
+    #[must_use]
+    pub const fn site(&self) -> &Rc<Cell<SiteId>> {
+        &self.site
+    }
+
+    /// Records that the node has joined its cluster. It is a full member unless it `waits_for`
+    /// something.
+    pub fn set_membership(&self, waits_for: Option<String>) {
+        self.is_joining.set(false);
+        self.waits_for.replace(waits_for);
+    }
+
+    /// Rejects a call while the node is configured for a cluster but has not joined one.
+    pub(crate) fn check_joined(&self) -> Result<(), ApiError> {
+        if self.is_joining.get() {
+            return Err(not_ready(self.waits_for.borrow().as_deref().unwrap_or_default()));
+        }
+        Ok(())
+    }
+
     pub fn set_others(&self, others: OtherNodes) {
         let moves = others.view.own().map_or(&[][..], |topology| topology.moves());
-        if self.port.core() != CoreId::FIRST || moves.iter().all(|one| one.to != others.me) {
+        if self.core.port.core() != CoreId::FIRST || moves.iter().all(|one| one.to != others.me) {
             self.meter.take();
         } else if self.meter.borrow().is_none() {
             let meter = Rc::default();
-            spawn(run_meter(Rc::clone(&self.port), Rc::downgrade(&meter)));
+            spawn(run_meter(Rc::clone(&self.core.port), Rc::downgrade(&meter)));
             self.meter.replace(Some(meter));
         }
 
@@ -57,7 +112,7 @@ impl CallHandler {
 
     /// The placement and the node's progress in it; `None` on all cores but the first.
     pub fn placement_stats(&self) -> Option<PlacementStats> {
-        let others = self.others().filter(|_| self.port.core() == CoreId::FIRST)?;
+        let others = self.others().filter(|_| self.core.port.core() == CoreId::FIRST)?;
         Some(PlacementStats {
             me: Arc::clone(&others.me),
             topology: others.view.own()?.clone(),
@@ -71,20 +126,10 @@ impl CallHandler {
         self.others.borrow().clone()
     }
 
-    /// In a cluster, adds the field `node` to an object that describes only this node.
-    pub(super) fn name_node(&self, object: &mut Object<'_>) {
-        let config = &self.shared.settings.config;
-        if config.discovery.is_cluster() {
-            object.text("node", &config.host.id);
-        }
-    }
-
     /// The cluster's status as JSON; `null` on a standalone node.
     pub(super) async fn cluster_status(&self, caller: &Caller) -> Result<String, ApiError> {
         check_sees_all(caller)?;
-        if self.is_joining.get() {
-            return Err(self.unready());
-        }
+        self.check_joined()?;
         let Some(others) = self.others() else { return Ok("null".to_owned()) };
         let status = self.gather_status(&others).await?;
         Ok(serde_json::to_string(&status).expect("texts and numbers are JSON"))
@@ -116,7 +161,7 @@ impl CallHandler {
     /// Whether the node leads its shard set, or the storage nodes, and whether it has all samples
     /// to do so. The other nodes are asked, so that the response also holds while etcd is down.
     pub(super) async fn election_status(&self) -> Result<Reply, ApiError> {
-        let (is_leader, can_lead) = match self.others().zip(self.coordinator.cluster()) {
+        let (is_leader, can_lead) = match self.others().zip(self.core.coordinator.cluster()) {
             Some((others, cluster)) => {
                 let OtherNodes { me, view, .. } = &*others;
                 let status = self.gather_status(&others).await?;
@@ -149,12 +194,12 @@ impl CallHandler {
     }
 
     pub(super) async fn resign(&self) -> Result<Reply, ApiError> {
-        self.call_first_core(NodeMessage::Resign).await?;
+        self.core.call_first_core(NodeMessage::Resign).await?;
         Ok(json_reply(&json!({ "state": "OK" })))
     }
 
     pub(super) async fn accept_loss(&self) -> Result<Reply, ApiError> {
-        match self.call_first_core(NodeMessage::AcceptLoss).await? {
+        match self.core.call_first_core(NodeMessage::AcceptLoss).await? {
             Ok(accepted) => Ok(Reply::Data(json!(accepted).to_string())),
             Err(why @ (NotAccepted::NoReplica | NotAccepted::Bootstrapping)) => {
                 Err(ApiError::conflict(why.to_string()))
@@ -164,9 +209,10 @@ impl CallHandler {
     }
 
     /// This node's report on itself.
+    #[boxed]
     pub async fn report(&self) -> Result<Report, ApiError> {
-        let space = self.coordinator.disk_space().await;
-        let cores = self.core_stats().await?;
+        let space = self.core.coordinator.disk_space().await;
+        let cores = self.core.core_stats().await?;
         let repairs = || cores.iter().filter_map(|core| core.anti_entropy.as_ref());
         let mut behind_seconds = BTreeMap::<String, f64>::new();
         for (peer, span) in repairs().flat_map(|core| &core.behind) {
@@ -182,13 +228,13 @@ impl CallHandler {
 
         Ok(Report {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            uptime_seconds: time::now().since(self.shared.started).as_secs(),
+            uptime_seconds: time::now().since(self.core.shared.started).as_secs(),
             clock_ns: time::wall_ns(),
             series: namespaces().map(|of| of.series).sum(),
             disk_bytes: log_bytes + namespaces().map(|of| of.file_bytes).sum::<u64>(),
             disk_free_bytes: space.map(|space| space.available),
-            role: Some(self.shared.settings.config.role.name().to_owned()),
-            is_aggregator: self.shared.settings.config.role.is_aggregator(),
+            role: Some(self.core.shared.settings.config.role.name().to_owned()),
+            is_aggregator: self.core.shared.settings.config.role.is_aggregator(),
             is_empty: namespaces().all(|of| of.series == 0 && of.first_ns.is_none()),
             waiting_windows: cores.iter().map(|core| core.downsampled.waiting_windows).sum(),
             epoch: placement.map_or(0, |of| of.topology.epoch()),
@@ -202,7 +248,7 @@ impl CallHandler {
                 .any(|core| core.cluster.is_some_and(|of| of.is_rolled_back)),
             other_settings: self.nodes_that(Cluster::has_other_settings),
             unreached: self.unreached(),
-            avoided: self.shared.queries.health.problems(time::now()),
+            avoided: self.core.shared.queries.health.problems(time::now()),
             behind_seconds,
             repair: Repair {
                 sweeps: repairs().map(|core| core.sweeps).min().unwrap_or_default(),
@@ -216,19 +262,10 @@ impl CallHandler {
         })
     }
 
-    /// The cluster's id and the digests of the settings that its nodes share; `None` on all cores
-    /// but the first.
-    pub fn shared_settings(&self) -> Option<(String, BTreeMap<String, u32>)> {
-        let others = self.others().filter(|_| self.port.core() == CoreId::FIRST)?;
-        let rules =
-            format!("{:?}", Vec::from_iter(self.relabeling.borrow().loaded.rules.configs()));
-        Some((others.view.id.to_string(), self.shared.settings.config.shared_digests(rules)))
-    }
-
     /// Why the node is not a full member of its cluster; `None` if it is one.
     pub fn membership_problem(&self) -> Option<String> {
         let is_elsewhere = || {
-            let (others, cluster) = self.others().zip(self.coordinator.cluster())?;
+            let (others, cluster) = self.others().zip(self.core.coordinator.cluster())?;
             let own = others.view.addresses.get(&others.me).filter(|_| others.view.needs_shards)?;
             (!cluster.owns_address()).then(|| address_problem(&others.me, own))
         };
@@ -238,7 +275,7 @@ impl CallHandler {
     /// Checks that a load balancer may send reads or writes to this node.
     pub(super) fn check_ready(&self, reads: bool, writes: bool) -> Result<(), ApiError> {
         self.membership_problem().map_or(Ok(()), Err).map_err(not_ready)?;
-        let Some(cluster) = self.coordinator.cluster() else { return Ok(()) };
+        let Some(cluster) = self.core.coordinator.cluster() else { return Ok(()) };
         if writes {
             cluster.check_write_quorum().map_err(|why| not_ready(why.to_string()))?;
         }
@@ -256,7 +293,7 @@ impl CallHandler {
     }
 
     fn nodes_that(&self, holds: impl Fn(&Cluster, &str) -> bool) -> Vec<String> {
-        let Some((others, cluster)) = self.others().zip(self.coordinator.cluster()) else {
+        let Some((others, cluster)) = self.others().zip(self.core.coordinator.cluster()) else {
             return Vec::new();
         };
         let nodes = others.view.addresses.keys();

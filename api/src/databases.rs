@@ -4,7 +4,7 @@
 //! least hashes, so two databases that have the same series are represented by the same ones. The
 //! hash changes with the time, so that a few shared series among many are found too.
 
-use super::CallHandler;
+use super::WriteHandler;
 use m3_http::api::InfluxDatabase;
 use m3_io::CoreId;
 use m3_io::time::{self, Monotonic};
@@ -55,7 +55,7 @@ impl Databases {
     }
 }
 
-impl CallHandler {
+impl WriteHandler {
     /// Sends core 0 some series of a batch with labels.
     pub(super) async fn sample_database(&self, database: &InfluxDatabase, batch: &WriteBatch) {
         let seed = (time::wall_ns() / SAME_HASH_FOR_NS) as u32;
@@ -70,7 +70,7 @@ impl CallHandler {
         let series = chosen.into_values().take(CHOSEN_MAX).map(<[u8]>::to_vec).collect();
         let message = NodeMessage::Database(Box::new(database.clone()), series);
         // This fails only while the node stops.
-        let _ = self.port.send(CoreId::FIRST, message).await;
+        let _ = self.core.port.send(CoreId::FIRST, message).await;
     }
 
     /// On core 0: notes a problem if one of these series was recently written to another database.
@@ -92,7 +92,7 @@ impl CallHandler {
                      and give each retention policy or organization an extra_label",
                     labels.quoted_id()
                 );
-                self.problems.note(Topic::Relabeling, &format!("{first} {second}"), text);
+                self.core.problems.note(Topic::Relabeling, &format!("{first} {second}"), text);
             }
 
             if written_to.len() < REMEMBERED_MAX || written_to.contains_key(&labels) {

@@ -1,6 +1,6 @@
 //! The debug endpoints: CPU profiles, the dump archive and replica digests.
 
-use super::CallHandler;
+use super::StatusHandler;
 use m3_cluster::admin::{AdminRequest, AdminRoute, Service};
 use m3_http::api::{ApiError, Reply};
 use m3_http::reply::{admin_json, pprof, zip};
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The duration of a dump's CPU profile, as in M3.
 const DUMP_PROFILE_SPAN: Duration = Duration::from_secs(5);
 
-impl CallHandler {
+impl StatusHandler {
     pub(super) async fn profile(&self, span: Duration) -> Result<Reply, ApiError> {
         let profile = profile::take(span).await.map_err(rejected)?;
         Ok(Reply::File { name: "cpu.prof", bytes: pprof::of_cpu(&profile) })
@@ -24,7 +24,7 @@ impl CallHandler {
     /// A zip archive with the files of M3's debug dump, and a few more.
     pub(super) async fn dump(&self) -> Result<Reply, ApiError> {
         let watched = profile::take(DUMP_PROFILE_SPAN).await.map_err(rejected)?;
-        let stats = self.core_stats().await?;
+        let stats = self.core.core_stats().await?;
         let mut host = String::new();
         self.runtime(&mut host).await?;
 
@@ -37,7 +37,7 @@ impl CallHandler {
             ),
             ("goroutine.prof", pprof::of_amounts(("tasks", "count"), now_ns, &tasks(&stats))),
             ("host.json", host.into_bytes()),
-            ("m3ring.yml", self.shared.settings.config.text().into_bytes()),
+            ("m3ring.yml", self.core.shared.settings.config.text().into_bytes()),
         ];
 
         for (name, route) in [
@@ -45,7 +45,7 @@ impl CallHandler {
             ("placement-m3db.json", AdminRoute::PlacementGet(Service::M3db)),
         ] {
             let message = |back| NodeMessage::Admin(AdminRequest::new(route), back);
-            let reply = self.call_first_core(message).await?;
+            let reply = self.core.call_first_core(message).await?;
             files.push((name, reply.body.into_bytes()));
         }
 
@@ -61,8 +61,8 @@ impl CallHandler {
     /// The digests of this replica's own samples; empty on a standalone node.
     pub(super) async fn digests(&self) -> Result<Reply, ApiError> {
         let mut all = Map::new();
-        if let Some(replica) = self.coordinator.replica() {
-            for namespace in &self.coordinator.catalog().namespaces {
+        if let Some(replica) = self.core.coordinator.replica() {
+            for namespace in &self.core.coordinator.catalog().namespaces {
                 let sums = replica.checksums(namespace.id).await;
                 let sums = sums.map_err(|error| ApiError::internal(error.to_string()))?;
                 let shards = sums.into_iter().map(|(shard, sum)| {
@@ -77,7 +77,7 @@ impl CallHandler {
 
     /// Memory usage by owner, as far as it is known.
     fn memory(&self, stats: &[CoreStats]) -> Vec<(String, u64)> {
-        let catalog = self.coordinator.catalog();
+        let catalog = self.core.coordinator.catalog();
         let mut held: BTreeMap<String, u64> = BTreeMap::new();
         for of_core in stats.iter().flat_map(|core| &core.namespaces) {
             let named = catalog.namespaces.iter().find(|namespace| namespace.id == of_core.id);
@@ -85,7 +85,10 @@ impl CallHandler {
             *held.entry(format!("namespace {name}")).or_default() += of_core.memory_bytes;
         }
 
-        held.insert("results of queries".to_owned(), self.shared.storage.queries_memory.bytes());
+        held.insert(
+            "results of queries".to_owned(),
+            self.core.shared.storage.queries_memory.bytes(),
+        );
         let others = process::resident_bytes().saturating_sub(held.values().sum());
         held.insert("everything else".to_owned(), others);
         held.into_iter().collect()

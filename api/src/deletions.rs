@@ -4,8 +4,9 @@
 //! were written at about their own time, so a later deletion that matches them covers them. Samples
 //! that were written late may be newer than the deletion. They are stored, and that is a problem.
 
-use super::CallHandler;
-use m3_http::api::{ApiError, MetadataCall, WriteCall};
+use super::read::search_of;
+use super::{AdminHandler, WriteHandler, reject};
+use m3_http::api::{ApiError, MetadataCall, Reply, WriteCall};
 use m3_index::Matchers;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::{Labels, RejectedSamples, Sample, Timestamp, WriteBatch};
@@ -67,7 +68,16 @@ fn note_undone(problems: &Problems) {
     problems.note(Topic::Sites, "deletion undone", text.to_owned());
 }
 
-impl CallHandler {
+impl AdminHandler {
+    pub(super) async fn delete_series(&self, call: MetadataCall) -> Result<Reply, ApiError> {
+        let deletion = self.deletion_of(&call);
+        self.core.coordinator.deleter.delete_series(search_of(call)).await.map_err(reject)?;
+        if let Some(deletion) = deletion {
+            self.record_deletion(deletion).await?;
+        }
+        Ok(Reply::Done)
+    }
+
     /// The record of a deletion; `None` if it cannot cover forwarded samples.
     pub(super) fn deletion_of(&self, call: &MetadataCall) -> Option<Deletion> {
         let storage = &call.options.storage;
@@ -81,7 +91,7 @@ impl CallHandler {
             matchers.extend(restriction.into_iter().flat_map(|of| of.matchers.iter().cloned()));
             Some(selector_text(&matchers))
         };
-        let at_ns = self.coordinator.now_ns();
+        let at_ns = self.core.coordinator.now_ns();
         Some(Deletion {
             selectors: call.selectors.iter().filter_map(restricted).collect(),
             start_ms: call.start_ms,
@@ -92,18 +102,22 @@ impl CallHandler {
 
     pub(super) async fn record_deletion(&self, deletion: Deletion) -> Result<(), ApiError> {
         let request = |back| DeletionRequest::Record(deletion, back);
-        self.call_first_core(|back| NodeMessage::Deletions(Box::new(request(back)))).await
+        self.core.call_first_core(|back| NodeMessage::Deletions(Box::new(request(back)))).await
     }
+}
 
+impl WriteHandler {
     /// The deletions that may cover samples of a forwarded write.
     pub(super) async fn deletions_for(&self, call: &WriteCall) -> Result<Deleted, ApiError> {
         let is_window = call.options.window_ms.is_some();
         let from_ms = call.options.window_ms.unwrap_or(i64::MIN);
         let request = |back| NodeMessage::Deletions(Box::new(DeletionRequest::List(from_ms, back)));
         let mut all = Vec::new();
-        for Deletion { selectors, start_ms, end_ms, .. } in self.call_first_core(request).await? {
+        for Deletion { selectors, start_ms, end_ms, .. } in
+            self.core.call_first_core(request).await?
+        {
             if selectors.is_empty() && is_window {
-                note_undone(&self.problems);
+                note_undone(&self.core.problems);
             }
             let parsed = selectors.iter().filter_map(|text| parse_any_selector(text).ok());
             let compiled = parsed.filter_map(|matchers| Matchers::compile(&matchers).ok());

@@ -1,21 +1,16 @@
 //! Queries of exemplars.
 
-use super::CallHandler;
+use super::ReadHandler;
 use super::error::reject;
 use super::read::{fetch_of, notes_of};
 use m3_coordinator::request::ExemplarsRequest;
-use m3_dbnode::request::{Destination, Origin};
 use m3_http::api::{ApiError, ExemplarsCall, Reply};
-use m3_io::task::{JoinHandle, spawn_join};
-use m3_metric::WriteBatch;
-use m3_shard::exemplars::LateExemplarPolicy;
-use std::rc::Rc;
 
-impl CallHandler {
+impl ReadHandler {
     pub(super) async fn exemplars(&self, call: ExemplarsCall) -> Result<Reply, ApiError> {
         let ExemplarsCall { text, start_ms, end_ms, options } = call;
         let request = ExemplarsRequest { text, start_ms, end_ms, fetch: fetch_of(options) };
-        let output = self.coordinator.searcher.exemplars(&request).await.map_err(reject)?;
+        let output = self.core.coordinator.searcher.exemplars(&request).await.map_err(reject)?;
         Ok(Reply::Exemplars { series: output.series, notes: notes_of(output.notes) })
     }
 }

@@ -1,6 +1,6 @@
 //! The endpoints under `/api/v1/export`: raw samples, which are read as the client takes them.
 
-use super::CallHandler;
+use super::ReadHandler;
 use super::error::reject;
 use super::listing::canceled;
 use super::read::fetch_of;
@@ -54,9 +54,9 @@ impl BodyStream for ExportBody {
     }
 }
 
-impl CallHandler {
+impl ReadHandler {
     fn storage_named(&self, name: &str) -> Result<StorageRestriction, ApiError> {
-        let all = &self.coordinator.catalog().namespaces;
+        let all = &self.core.coordinator.catalog().namespaces;
         let found = all.iter().find(|namespace| namespace.name == name).ok_or_else(|| {
             let names: Vec<_> = all.iter().map(|namespace| namespace.name.as_str()).collect();
             let why =
@@ -86,7 +86,7 @@ impl CallHandler {
 
         let request =
             ExportRequest { selectors, filters, start_ms, end_ms, keeps_days_apart, fetch };
-        let export = self.coordinator.export(request).map_err(reject)?;
+        let export = self.core.coordinator.export(request).map_err(reject)?;
         let warnings = Vec::from_iter(export.warning());
         let encoder = ExportEncoder::new(format, call.line_samples_max, call.skips_histograms);
         let content_type = encoder.content_type();

@@ -1,6 +1,6 @@
 //! `/api/v1/metadata`: type, help and unit of the metrics that a caller may see.
 
-use super::CallHandler;
+use super::ReadHandler;
 use super::error::reject;
 use m3_coordinator::request::{FetchOptions, SearchRequest, Selectors};
 use m3_http::api::{ApiError, Reply};
@@ -10,7 +10,7 @@ use m3_metric::labels::METRIC_NAME;
 use m3_metric::time::{TIME_MS_MAX, TIME_MS_MIN};
 use m3_state::message::NodeMessage;
 
-impl CallHandler {
+impl ReadHandler {
     pub(super) async fn families(
         &self,
         mut wanted: FamilyFilter,
@@ -24,19 +24,19 @@ impl CallHandler {
                 start_ms: TIME_MS_MIN,
                 end_ms: TIME_MS_MAX,
                 fetch: FetchOptions {
-                    timeout: self.shared.settings.config.query.timeout,
+                    timeout: self.core.shared.settings.config.query.timeout,
                     caller,
                     ..FetchOptions::default()
                 },
             };
 
             let found =
-                self.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request).await;
+                self.core.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request).await;
             let metrics = found.map_err(reject)?.names.into_iter().collect();
             wanted.seen = Some(VisibleSeries { metrics, matchers, tenants });
         }
 
         let message = |back| NodeMessage::FindFamilies(wanted, back);
-        Ok(Reply::Data(self.call_first_core(message).await?))
+        Ok(Reply::Data(self.core.call_first_core(message).await?))
     }
 }

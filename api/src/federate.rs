@@ -1,6 +1,6 @@
 //! `/federate`: the newest sample of every series that matches, for another Prometheus to scrape.
 
-use super::CallHandler;
+use super::ReadHandler;
 use super::error::reject;
 use super::read::{fetch_of, notes_of};
 use m3_coordinator::CoordinatorError;
@@ -12,15 +12,17 @@ use m3_metric::slices;
 use m3_metric::value::{Element, Series};
 use m3_query::QueryError;
 
-impl CallHandler {
+impl ReadHandler {
     pub(super) async fn federate(&self, call: MetadataCall) -> Result<Reply, ApiError> {
-        let lookback_ms =
-            call.options.lookback_ms.unwrap_or(self.shared.settings.config.query.lookback_ms());
+        let lookback_ms = call
+            .options
+            .lookback_ms
+            .unwrap_or(self.core.shared.settings.config.query.lookback_ms());
         let start_ms = call.end_ms.saturating_sub(lookback_ms);
         let end_ms = call.end_ms;
         let request = |text| ReadRequest { selection: Selection::Text(text), start_ms, end_ms };
         let requests: Vec<_> = call.selectors.into_iter().map(request).collect();
-        let read = self.coordinator.engine.read(&requests, &fetch_of(call.options)).await;
+        let read = self.core.coordinator.engine.read(&requests, &fetch_of(call.options)).await;
         let (outputs, notes) = read.map_err(|error| match error {
             CoordinatorError::Query(QueryError::Parse(error)) => {
                 ApiError::bad_parameter("match[]", &error.to_string())

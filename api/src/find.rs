@@ -1,6 +1,6 @@
 //! Prometheus' search for names and values, which query editors call on every keystroke.
 
-use super::CallHandler;
+use super::ReadHandler;
 use super::error::reject;
 use super::read::search_of;
 use m3_coordinator::search::fuzzy::{FindRequest, FuzzyMatches};
@@ -13,13 +13,13 @@ use serde_json::Value;
 /// The content type of newline-delimited JSON.
 const LINES: &str = "application/x-ndjson; charset=utf-8";
 
-impl CallHandler {
+impl ReadHandler {
     pub(super) async fn find(&self, call: FindCall) -> Result<Reply, ApiError> {
         let FindCall { kind, label, sought, order, most, per_line, .. } = call;
         let caller = call.metadata.options.caller.clone();
         let search = search_of(call.metadata);
         let request = FindRequest { label, sought, order, most, search };
-        let found = self.coordinator.searcher.find(request).await.map_err(reject)?;
+        let found = self.core.coordinator.searcher.find(request).await.map_err(reject)?;
         let mut metadata = Value::Null;
 
         if call.with_metadata && !found.names.is_empty() {
@@ -31,7 +31,7 @@ impl CallHandler {
             });
             let wanted = FamilyFilter { metrics, limit_per_metric: Some(1), limit: None, seen };
             let message = |back| NodeMessage::FindFamilies(wanted, back);
-            let json: String = self.call_first_core(message).await?;
+            let json: String = self.core.call_first_core(message).await?;
             metadata = serde_json::from_str(&json).unwrap_or_default();
         }
 

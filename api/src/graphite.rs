@@ -5,7 +5,7 @@
 
 mod params;
 
-use super::CallHandler;
+use super::ReadHandler;
 use super::error::reject;
 use super::read::{fetch_of, notes_of};
 use m3_config::{GraphiteConfig, GraphiteLimits};
@@ -29,7 +29,7 @@ use std::time::Duration;
 /// The version of graphite-web whose API this is. Grafana enables tags and `/functions` by it.
 const VERSION: &str = "1.1.10\n";
 
-impl CallHandler {
+impl ReadHandler {
     pub(super) async fn graphite(
         &self,
         call: &GraphiteCall,
@@ -74,7 +74,7 @@ impl CallHandler {
     }
 
     fn graphite_config(&self) -> &GraphiteConfig {
-        &self.shared.settings.config.graphite
+        &self.core.shared.settings.config.graphite
     }
 
     /// Evaluates targets. Meanwhile they are `listed` as a query.
@@ -233,7 +233,7 @@ impl CallHandler {
             all_data: config.has_all_data,
             lists_quiet_series: call.is_at_root,
         };
-        let (body, notes) = self.coordinator.graphite.run(&request, work).await?;
+        let (body, notes) = self.core.coordinator.graphite.run(&request, work).await?;
         Ok(Reply::Graphite { content_type, body, notes: notes_of(notes) })
     }
 }

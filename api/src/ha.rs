@@ -1,14 +1,12 @@
 //! HA pairs in requests: the election in the write path, and `/api/v1/status/ha`.
 
-use super::{CallHandler, check_sees_all, not_ready};
-use m3_config::HaConfig;
-use m3_coordinator::remote::any_of;
+use super::{StatusHandler, WriteHandler, check_sees_all, not_ready};
 use m3_coordinator::rewrite::{Removed, Rewritten};
 use m3_dbnode::request::Destination;
 use m3_ha::arbiter::Request;
 use m3_ha::{Admission, HaStats, Pairs, Verdicts, status};
 use m3_http::api::{ApiError, WriteCall};
-use m3_metric::{Caller, MatchOp, Matcher, Tenant, Timestamp, WriteBatch};
+use m3_metric::{Caller, Tenant, Timestamp, WriteBatch};
 use m3_state::message::{HaRequest, NodeMessage};
 use m3_status::problems::{Topic, texts};
 use m3_telemetry::problems_of;
@@ -26,7 +24,7 @@ pub(super) fn retain(
     removed
 }
 
-impl CallHandler {
+impl WriteHandler {
     /// For which times the senders of a rewritten batch are elected; `None` if it has none. It runs
     /// each time that a body is read, and calls `before_waiting` if it has to ask core 0.
     pub(super) async fn elect(
@@ -41,8 +39,8 @@ impl CallHandler {
             return Ok(None);
         };
 
-        let now = Timestamp(self.coordinator.now_ns());
-        let catalog = self.coordinator.catalog();
+        let now = Timestamp(self.core.coordinator.now_ns());
+        let catalog = self.core.coordinator.catalog();
         let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace);
         let namespace = namespace.ok_or_else(|| not_ready("the namespace was just deleted"))?;
         let admission = Admission {
@@ -54,26 +52,10 @@ impl CallHandler {
         let ask = async |request: Request| {
             before_waiting();
             let claim = |back| NodeMessage::Ha(Box::new(HaRequest::Claim(request, back)));
-            self.call_first_core(claim).await.ok()
+            self.core.call_first_core(claim).await.ok()
         };
         let samples = (rewritten.senders(), rewritten.times(batch));
         pairs.judge(samples, &admission, ask).await.map(Some).map_err(not_ready)
-    }
-
-    /// Lets a Prometheus read its own history. It adds its external labels to the matchers, and the
-    /// stored series have no replica label.
-    pub(super) fn allow_for_pairs(&self, mut matchers: Vec<Matcher>) -> Vec<Matcher> {
-        let config = &self.shared.settings.config.ha;
-        let is_one_of = |list: &str, matcher: &Matcher| {
-            matcher.op == MatchOp::Equal && HaConfig::names(list).any(|name| name == matcher.name)
-        };
-        if config.is_enabled && matchers.iter().any(|m| is_one_of(&config.cluster_labels, m)) {
-            for matcher in matchers.iter_mut().filter(|m| is_one_of(&config.replica_labels, m)) {
-                *matcher =
-                    Matcher::new(MatchOp::Regex, &matcher.name, any_of([&*matcher.value, ""]));
-            }
-        }
-        matchers
     }
 
     /// This core's counters of HA pairs.
@@ -81,19 +63,22 @@ impl CallHandler {
     pub fn ha_stats(&self) -> HaStats {
         self.pairs.as_ref().map(Pairs::stats).unwrap_or_default()
     }
+}
 
+impl StatusHandler {
     /// The status of HA pairs as JSON.
     pub(super) async fn ha_status(&self, caller: &Caller) -> Result<String, ApiError> {
         check_sees_all(caller)?;
         let list = |back| NodeMessage::Ha(Box::new(HaRequest::Elections(back)));
-        let elections = match self.pairs {
-            Some(_) => self.call_first_core(list).await?,
-            None => Vec::new(),
+        let elections = if self.core.shared.settings.config.ha.is_enabled {
+            self.core.call_first_core(list).await?
+        } else {
+            Vec::new()
         };
-        let cores = self.core_stats().await?;
+        let cores = self.core.core_stats().await?;
         let problems = texts(&problems_of(&cores), Topic::Ha);
         let cores: Vec<_> = cores.iter().map(|core| core.ha).collect();
-        let config = &self.shared.settings.config.ha;
+        let config = &self.core.shared.settings.config.ha;
         Ok(status::describe(config, &cores, elections, &problems).to_string())
     }
 }

@@ -127,14 +127,14 @@ impl HttpHandler {
             panics::catch_future(pin!(self.calls.handle(call, &request.body))).await
         };
 
-        if let Some(half_stored) = self.calls.half_stored.take() {
+        if let Some(half_stored) = self.calls.writes.half_stored.take() {
             self.crash(half_stored, request).await;
         }
 
         result.unwrap_or_else(|panicked| {
             if is_write {
                 // The panic may have left the routing cache inconsistent.
-                self.calls.coordinator.writer.forget_routes();
+                self.calls.core.coordinator.writer.forget_routes();
             }
             Err(internal(&panicked))
         })
@@ -150,12 +150,12 @@ impl HttpHandler {
     ) -> Response {
         failpoint("render", b"");
         let render = shape.render_in_slices(reply);
-        if self.calls.coordinator.catalog().tenants.is_none() {
+        if self.calls.core.coordinator.catalog().tenants.is_none() {
             return in_slices(render).await;
         }
 
         let scope = request.user.as_ref().and_then(|user| user.tenants.as_ref());
-        let mut turn = self.calls.coordinator.turn_of(scope.map_or(&[], |of| &of.names)).await;
+        let mut turn = self.calls.core.coordinator.turn_of(scope.map_or(&[], |of| &of.names)).await;
 
         let mut response = turn.run(render).await;
         gzip::deflate_in_slices(request, &mut response, async || turn.next_if_over().await).await;
@@ -165,13 +165,13 @@ impl HttpHandler {
     /// Quarantines the body and exits the node, after a panic while the request was stored.
     async fn crash(&self, half_stored: HalfStored, request: &Request) -> ! {
         let HalfStored(panicked) = half_stored;
-        self.calls.shared.quarantine.keep(request.body.clone(), &panicked).await;
+        self.calls.core.shared.quarantine.keep(request.body.clone(), &panicked).await;
         panics::abort_on_panic(|| panic!("storing a request panicked: {}", panicked.text))
     }
 
     /// Rejects a write whose body has crashed the node before.
     fn check_quarantine(&self, request: &Request) -> Result<(), ApiError> {
-        match self.calls.shared.quarantine.find(&request.body) {
+        match self.calls.core.shared.quarantine.find(&request.body) {
             None => Ok(()),
             Some(file) => Err(ApiError::bad_data(format!(
                 "this body crashed the node when it was stored before, and is rejected since then. It \
@@ -240,7 +240,7 @@ impl Handler for HttpHandler {
     }
 
     async fn handle(&self, request: &mut Request) -> Response {
-        let now = Timestamp(self.calls.coordinator.now_ns());
+        let now = Timestamp(self.calls.core.coordinator.now_ns());
         let quarantined = self.check_quarantine(request).err();
         let routed = panics::catch(|| {
             failpoint("route", b"");
@@ -284,7 +284,7 @@ impl Handler for HttpHandler {
         }
 
         if is_of_site {
-            response.push_header(FORWARDS_TO, self.calls.relay.header());
+            response.push_header(FORWARDS_TO, self.calls.writes.relay.header());
         }
 
         if let Some(count) = rejected {
@@ -296,7 +296,7 @@ impl Handler for HttpHandler {
         }
 
         if let Some(failure) = failure {
-            self.calls.record_failure(failure, response.status, request);
+            self.calls.writes.record_failure(failure, response.status, request);
         }
         response
     }

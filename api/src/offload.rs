@@ -2,7 +2,7 @@
 //!
 //! A core does one at a time, which leaves the other threads of its pool to the disk.
 
-use super::{CallHandler, reject};
+use super::{Context, reject};
 use m3_dbnode::memory::release_all;
 use m3_http::api::ApiError;
 use m3_io::{panics, run_blocking, spawn_join};
@@ -13,7 +13,7 @@ const YAML_BYTES_MAX: u64 = 32 << 20;
 /// The memory for a byte of YAML without anchors.
 const YAML_GROWTH: u64 = 64;
 
-impl CallHandler {
+impl Context {
     pub(super) async fn offload<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

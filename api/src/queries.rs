@@ -1,6 +1,6 @@
 //! Active and top queries, in VictoriaMetrics' JSON format.
 
-use super::CallHandler;
+use super::StatusHandler;
 use super::error::reject;
 use m3_coordinator::message::Message;
 use m3_coordinator::queries::{
@@ -10,13 +10,14 @@ use m3_coordinator::rpc::{ActiveQuery, CancelQuery, ListQueries};
 use m3_http::api::{ApiError, ErrorKind, QueriesCall, Reply};
 use m3_http::reply::admin_json;
 use m3_http::reply::json::{Object, push_list, push_strings};
+use m3_io::boxed;
 use m3_metric::Span;
 use std::time::Duration;
 
 /// A query's text, its range in seconds, and its cost.
 type Entry = ((String, i64), QuerySummary);
 
-impl CallHandler {
+impl StatusHandler {
     pub(super) async fn handle_queries(&self, call: QueriesCall) -> Result<Reply, ApiError> {
         match call {
             QueriesCall::Active => self.active_queries().await,
@@ -30,7 +31,7 @@ impl CallHandler {
         let mut is_canceled = self.cancel_local_query(id).await?;
         let mut message =
             format!("no query {id:016X} is running; see /api/v1/status/active_queries");
-        if let Some(others) = self.others().filter(|_| !is_canceled) {
+        if let Some(others) = self.membership.others().filter(|_| !is_canceled) {
             for peer in others.call_all(|| CancelQuery { id }).await {
                 match peer.result {
                     Ok(response) => is_canceled |= response.was_running,
@@ -47,18 +48,19 @@ impl CallHandler {
     }
 
     /// Cancels a query that this node received, and returns whether it was running.
+    #[boxed]
     pub async fn cancel_local_query(&self, id: u64) -> Result<bool, ApiError> {
-        let core = core_of(id).filter(|core| core.index() < self.coordinator.cores().len());
+        let core = core_of(id).filter(|core| core.index() < self.core.coordinator.cores().len());
         let Some(core) = core else { return Ok(false) };
         let message = |back| Message::Queries(TrackerRequest::Cancel(id, back));
-        self.coordinator.call(core, message).await.map_err(reject)
+        self.core.coordinator.call(core, message).await.map_err(reject)
     }
 
     /// Lists the running queries of all nodes, oldest first.
     pub(super) async fn active_queries(&self) -> Result<Reply, ApiError> {
         let mut all = self.local_active_queries().await?;
         let mut warnings = Vec::new();
-        if let Some(others) = self.others() {
+        if let Some(others) = self.membership.others() {
             for peer in others.call_all(|| ListQueries {}).await {
                 match peer.result {
                     Ok(of_node) => all.extend(of_node.queries),
@@ -81,9 +83,10 @@ impl CallHandler {
     }
 
     /// Lists the running queries that this node received.
+    #[boxed]
     pub async fn local_active_queries(&self) -> Result<Vec<ActiveQuery>, ApiError> {
         let message = |back| Message::Queries(TrackerRequest::Running(back));
-        let all = self.coordinator.call_all(message).await.map_err(reject)?;
+        let all = self.core.coordinator.call_all(message).await.map_err(reject)?;
 
         let listed = all.iter().flatten().map(|query| {
             let mut json = String::new();
@@ -93,7 +96,7 @@ impl CallHandler {
             object.text("remote_addr", &query.params.source.address);
             object.text("query", &query.params.text).plain("start", query.params.start_ms);
             object.plain("end", query.params.end_ms).plain("step", query.params.step_ms);
-            self.name_node(&mut object);
+            self.core.name_node(&mut object);
             if query.params.kind != QueryKind::Query {
                 object.text("kind", query.params.kind.name());
             }
@@ -111,7 +114,7 @@ impl CallHandler {
     async fn top_queries(&self, most: usize, age_max: Duration) -> Result<Reply, ApiError> {
         let mut all = Summaries::new();
         let message = |back| Message::Queries(TrackerRequest::Ended(age_max, back));
-        let of_cores = self.coordinator.call_all(message).await.map_err(reject)?;
+        let of_cores = self.core.coordinator.call_all(message).await.map_err(reject)?;
         for (query, summary) in of_cores.into_iter().flatten() {
             all.entry(query).or_default().add(&summary);
         }
@@ -120,11 +123,11 @@ impl CallHandler {
         all.sort_unstable_by(|one, other| one.0.cmp(&other.0));
         let mut json = String::new();
         let mut object = Object::begin(&mut json);
-        self.name_node(&mut object);
+        self.core.name_node(&mut object);
 
         let age_ns = i64::try_from(age_max.as_nanos()).unwrap_or(i64::MAX);
         object.text("topN", &most.to_string()).text("maxLifetime", &Span(age_ns).to_string());
-        let kept = ENDED_MAX * self.coordinator.cores().len();
+        let kept = ENDED_MAX * self.core.coordinator.cores().len();
         object.plain("search.queryStats.lastQueriesCount", kept);
         object.text("search.queryStats.minQueryDuration", "0s");
 

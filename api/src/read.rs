@@ -1,8 +1,10 @@
 //! Queries, searches and reads: a call becomes the coordinator's request, its output a reply.
 
-use super::CallHandler;
+use super::Context;
 use super::error::reject;
+use m3_config::HaConfig;
 use m3_coordinator::queries::QueryGuard;
+use m3_coordinator::remote::any_of;
 use m3_coordinator::request::{
     FetchOptions, Limited, Notes, QueryCost, QueryRequest, ReadRequest, SearchRequest, Selection,
     Selectors,
@@ -11,8 +13,10 @@ use m3_http::api::{
     self, ApiError, HeldMemory, MetadataCall, QueryCall, QueryOptions, QueryRangeCall, QueryStats,
     ReadResult, RemoteReadCall, Reply, SERIES_LIMIT_APPLIED, SearchCall, StatsLevel, StepSamples,
 };
+use m3_metric::{MatchOp, Matcher};
 use m3_query::SampleCounts;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 /// Bytes of a sample that a query holds: its time and its value.
 const SAMPLE_BYTES: u64 = 16;
@@ -22,7 +26,12 @@ const RANGE_LIMIT_APPLIED: &str = "max_fetch_range_limit_applied";
 /// The `M3-Results-Limited` entry if fewer replicas responded than the consistency level requires.
 const CONSISTENCY_NOT_MET: &str = "read_consistency_not_met";
 
-impl CallHandler {
+/// Handles queries, searches and exports.
+pub(crate) struct ReadHandler {
+    pub core: Rc<Context>,
+}
+
+impl ReadHandler {
     pub(super) async fn query(
         &self,
         call: QueryCall,
@@ -69,7 +78,7 @@ impl CallHandler {
         wanted: StatsLevel,
         listed: &QueryGuard,
     ) -> Result<Reply, ApiError> {
-        let output = self.coordinator.engine.query(&request).await.map_err(reject)?;
+        let output = self.core.coordinator.engine.query(&request).await.map_err(reject)?;
         let cost = output.cost;
         listed.note_memory(cost.samples_held_max.saturating_mul(SAMPLE_BYTES));
 
@@ -91,8 +100,13 @@ impl CallHandler {
     }
 
     pub(super) async fn label_names(&self, call: MetadataCall) -> Result<Reply, ApiError> {
-        let output =
-            self.coordinator.searcher.label_names(limited_search_of(call)).await.map_err(reject)?;
+        let output = self
+            .core
+            .coordinator
+            .searcher
+            .label_names(limited_search_of(call))
+            .await
+            .map_err(reject)?;
         Ok(Reply::Names { names: output.names, notes: notes_of(output.notes) })
     }
 
@@ -102,6 +116,7 @@ impl CallHandler {
         call: MetadataCall,
     ) -> Result<Reply, ApiError> {
         let output = self
+            .core
             .coordinator
             .searcher
             .label_values(name, limited_search_of(call))
@@ -112,17 +127,8 @@ impl CallHandler {
 
     pub(super) async fn series(&self, call: MetadataCall) -> Result<Reply, ApiError> {
         let output =
-            self.coordinator.searcher.series(limited_search_of(call)).await.map_err(reject)?;
+            self.core.coordinator.searcher.series(limited_search_of(call)).await.map_err(reject)?;
         Ok(Reply::Series { series: output.series, notes: notes_of(output.notes) })
-    }
-
-    pub(super) async fn delete_series(&self, call: MetadataCall) -> Result<Reply, ApiError> {
-        let deletion = self.deletion_of(&call);
-        self.coordinator.deleter.delete_series(search_of(call)).await.map_err(reject)?;
-        if let Some(deletion) = deletion {
-            self.record_deletion(deletion).await?;
-        }
-        Ok(Reply::Done)
     }
 
     pub(super) async fn tag_search(&self, call: SearchCall) -> Result<Reply, ApiError> {
@@ -132,7 +138,8 @@ impl CallHandler {
             end_ms: call.end_ms,
             fetch: fetch_of(call.options),
         };
-        let output = self.coordinator.searcher.tags(call.names, call.names_only, request).await;
+        let output =
+            self.core.coordinator.searcher.tags(call.names, call.names_only, request).await;
         let output = output.map_err(reject)?;
         Ok(Reply::Search { tags: output.tags, notes: notes_of(output.notes) })
     }
@@ -153,7 +160,7 @@ impl CallHandler {
             })
             .collect();
 
-        let read = self.coordinator.engine.read(&requests, &fetch_of(call.options)).await;
+        let read = self.core.coordinator.engine.read(&requests, &fetch_of(call.options)).await;
         let (outputs, notes) = read.map_err(reject)?;
 
         let results = requests.iter().zip(outputs).map(|(request, output)| ReadResult {
@@ -165,12 +172,29 @@ impl CallHandler {
         Ok(Reply::RemoteRead { results: results.collect(), notes: notes_of(notes) })
     }
 
+    /// Lets a Prometheus read its own history. It adds its external labels to the matchers, and the
+    /// stored series have no replica label.
+    fn allow_for_pairs(&self, mut matchers: Vec<Matcher>) -> Vec<Matcher> {
+        let config = &self.core.shared.settings.config.ha;
+        let is_one_of = |list: &str, matcher: &Matcher| {
+            matcher.op == MatchOp::Equal && HaConfig::names(list).any(|name| name == matcher.name)
+        };
+        if config.is_enabled && matchers.iter().any(|m| is_one_of(&config.cluster_labels, m)) {
+            for matcher in matchers.iter_mut().filter(|m| is_one_of(&config.replica_labels, m)) {
+                *matcher =
+                    Matcher::new(MatchOp::Regex, &matcher.name, any_of([&*matcher.value, ""]));
+            }
+        }
+        matchers
+    }
+
     pub(super) async fn fragments(
         &self,
         options: QueryOptions,
         body: &[u8],
     ) -> Result<Reply, ApiError> {
-        let evaluated = self.coordinator.engine.evaluate_fragments(body, &fetch_of(options)).await;
+        let evaluated =
+            self.core.coordinator.engine.evaluate_fragments(body, &fetch_of(options)).await;
         let (bytes, notes) = evaluated.map_err(reject)?;
         Ok(Reply::Partials { bytes, notes: notes_of(notes) })
     }

@@ -1,11 +1,11 @@
 //! The status of relabeling, and its dry run on given or stored series.
 
 use super::rules::SERIES_PER_TURN;
-use super::{CallHandler, check_sees_all};
+use super::{Context, check_sees_all};
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use m3_config::read_relabeling;
-use m3_config::relabel_file::RelabelingChange;
+use m3_config::relabel_file::{Relabeling, RelabelingChange};
 use m3_coordinator::relabel::{Effect, Rules};
 use m3_coordinator::request::Selectors;
 use m3_coordinator::rewrite::MERGED;
@@ -16,9 +16,11 @@ use m3_query::promql;
 use m3_status::problems::{Problem, Topic, texts};
 use m3_telemetry::{RelabelStats, problems_of};
 use serde_json::{Value, json};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +33,24 @@ const SHOWN_BYTES_MAX: usize = 4 << 20;
 /// A dry run yields after this long, since expensive patterns make even a few series slow.
 const TURN: Duration = Duration::from_millis(1);
 
-impl CallHandler {
+/// The relabeling rules of one core.
+pub struct RelabelHandler {
+    core: Rc<Context>,
+    relabeling: RefCell<Relabeling>,
+}
+
+impl RelabelHandler {
+    pub(crate) fn new(core: Rc<Context>) -> Self {
+        let loaded = Arc::clone(&core.shared.settings.relabeling);
+        core.coordinator.writer.set_relabeling(loaded.rules.clone());
+        Self { core, relabeling: RefCell::new(Relabeling { loaded, error: None }) }
+    }
+
+    /// The rules in force, in a form by which nodes can be compared.
+    pub(crate) fn describe_rules(&self) -> String {
+        format!("{:?}", Vec::from_iter(self.relabeling.borrow().loaded.rules.configs()))
+    }
+
     /// Adopts a change of the file of rules.
     pub fn change_relabeling(&self, change: RelabelingChange) {
         let mut relabeling = self.relabeling.borrow_mut();
@@ -39,7 +58,7 @@ impl CallHandler {
             RelabelingChange::Loaded(loaded) => {
                 // The outcomes stay valid if only comments have changed.
                 if !loaded.rules.configs().eq(relabeling.loaded.rules.configs()) {
-                    self.coordinator.writer.set_relabeling(loaded.rules.clone());
+                    self.core.coordinator.writer.set_relabeling(loaded.rules.clone());
                 }
                 relabeling.loaded = loaded;
             }
@@ -53,15 +72,15 @@ impl CallHandler {
         RelabelStats {
             rules: relabeling.loaded.rules.configs().len() as u64,
             is_file_bad: relabeling.error.is_some(),
-            rewrites: self.coordinator.writer.rewriter.stats(),
+            rewrites: self.core.coordinator.writer.rewriter.stats(),
         }
     }
 
     /// This core's problems. A merge of series lasts until the rules change.
     #[must_use]
     pub fn problems(&self) -> Vec<Problem> {
-        let mut all = self.problems.current();
-        all.extend(self.coordinator.writer.rewriter.stats().last_merge.map(|merge| Problem {
+        let mut all = self.core.problems.current();
+        all.extend(self.core.coordinator.writer.rewriter.stats().last_merge.map(|merge| Problem {
             topic: Topic::Relabeling,
             subject: "merged".to_owned(),
             text: format!("{MERGED}. An example is {}", merge.sent.quoted_id()),
@@ -71,10 +90,10 @@ impl CallHandler {
 
     pub(super) async fn relabel_status(&self, caller: &Caller) -> Result<String, ApiError> {
         check_sees_all(caller)?;
-        let cores = self.core_stats().await?;
+        let cores = self.core.core_stats().await?;
         let all = || cores.iter().map(|core| &core.relabeling.rewrites);
         let merge = all().filter_map(|of| of.last_merge.as_ref()).max_by_key(|merge| merge.at_ns);
-        let file = self.shared.settings.config.relabel_config_file.as_deref();
+        let file = self.core.shared.settings.config.relabel_config_file.as_deref();
         let relabeling = self.relabeling.borrow();
 
         Ok(json!({
@@ -98,13 +117,13 @@ impl CallHandler {
 
     pub(super) async fn try_relabeling(&self, call: RelabelCall) -> Result<Reply, ApiError> {
         check_sees_all(&call.caller)?;
-        let deadline = time::now().plus(self.shared.settings.config.query.timeout);
+        let deadline = time::now().plus(self.core.shared.settings.config.query.timeout);
         let parse = |text: String| {
             read_relabeling(Path::new("rules"), &text)
                 .map_err(|e| ApiError::bad_data(e.to_string()))
         };
         let given_rules = match call.rules {
-            Some(text) => Some(self.parse_rules(text, parse).await?.unwrap_or_default()),
+            Some(text) => Some(self.core.parse_rules(text, parse).await?.unwrap_or_default()),
             None => None,
         };
 
@@ -115,7 +134,7 @@ impl CallHandler {
 
         if !call.selectors.is_empty() {
             let selectors = Selectors::Texts(call.selectors);
-            let (found, is_whole) = self.live_series(selectors, call.caller).await?;
+            let (found, is_whole) = self.core.live_series(selectors, call.caller).await?;
             series.extend(found);
             is_complete = is_whole;
         }

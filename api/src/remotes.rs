@@ -1,10 +1,10 @@
 //! Compares the settings of each remote with what it really is and has, now and then on core 0.
 
-use super::CallHandler;
+use super::{Context, Membership};
 use m3_config::RemoteConfig;
 use m3_coordinator::remote::{Owns, RemoteCall, RemoteLimits, RemoteSearch, SearchTarget};
 use m3_coordinator::request::{FetchOptions, SearchRequest, Selectors};
-use m3_io::time;
+use m3_io::{boxed, time};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::time::TIME_MS_MIN;
 use m3_metric::{MatchOp, Matcher, Timestamp};
@@ -50,10 +50,16 @@ impl Checks {
     }
 }
 
-impl CallHandler {
+pub struct RemoteChecker {
+    pub(crate) core: Rc<Context>,
+    pub(crate) membership: Rc<Membership>,
+}
+
+impl RemoteChecker {
     /// Checks the remotes while the node runs; returns at once if there are none.
-    pub async fn check_remotes(self: Rc<Self>) {
-        let config = &self.shared.settings.config;
+    #[boxed]
+    pub async fn check_remotes(&self) {
+        let config = &self.core.shared.settings.config;
         let remotes = config.sites.remotes.iter().filter(|_| config.role.coordinates());
         let mut checks: Vec<_> =
             remotes.map(|of| (of, RemoteCheck::new(of), Checks::default())).collect();
@@ -61,7 +67,7 @@ impl CallHandler {
 
         while !checks.is_empty() {
             for (subject, text) in config.sites.unforwarded_owned() {
-                self.problems.note(Topic::Sites, &subject, text);
+                self.core.problems.note(Topic::Sites, &subject, text);
             }
             for (remote, check, so_far) in &mut checks {
                 // A remote that does not respond shows in the counters of reads.
@@ -79,11 +85,11 @@ impl CallHandler {
     ) -> Option<()> {
         let name = &remote.name;
         let set = |kind: &str, text| match text {
-            Some(text) => self.problems.note(Topic::Sites, &format!("{kind} {name}"), text),
-            None => self.problems.clear(Topic::Sites, &format!("{kind} {name}")),
+            Some(text) => self.core.problems.note(Topic::Sites, &format!("{kind} {name}"), text),
+            None => self.core.problems.clear(Topic::Sites, &format!("{kind} {name}")),
         };
         let profile = check.profile().await?;
-        let is_own = profile.site == Some(self.site.get());
+        let is_own = profile.site == Some(self.membership.site().get());
         set(
             "own",
             is_own.then(|| format!("the remote {name} is this site itself: correct its url")),
@@ -92,12 +98,12 @@ impl CallHandler {
             return None;
         }
 
-        let storage = &self.shared.storage;
+        let storage = &self.core.shared.storage;
         let deadline = time::now().plus(CHECKED_WITHIN);
         let account = storage.queries_memory.begin().hold();
         let budget = Arc::clone(storage.memory.budget());
         let call = RemoteCall::new(deadline, RemoteLimits::default(), account, budget);
-        let end_ms = Timestamp(self.coordinator.now_ns()).to_ms();
+        let end_ms = Timestamp(self.core.coordinator.now_ns()).to_ms();
         let start_ms = end_ms - RECENT_MS;
         let search = |target| RemoteSearch { selectors: Vec::new(), start_ms, end_ms, target };
 
@@ -126,7 +132,7 @@ impl CallHandler {
         let only_theirs = recent.chain(&so_far.only_theirs).collect();
         let lacks_label = theirs.is_empty() && !is_empty;
         set("hidden", self.hidden_there((name, owns), lacks_label, only_theirs));
-        let forwards = !self.shared.settings.config.sites.forwarding.targets.is_empty();
+        let forwards = !self.core.shared.settings.config.sites.forwarding.targets.is_empty();
         set("owned", hidden_here((name, owns), &profile, &ours).filter(|_| !forwards));
 
         // This site answers for series without the label that another one forwards to it.
@@ -159,7 +165,15 @@ impl CallHandler {
             end_ms: search.end_ms,
             fetch: FetchOptions { timeout: CHECKED_WITHIN, ..FetchOptions::default() },
         };
-        Some(self.coordinator.searcher.label_values(label.to_owned(), request).await.ok()?.names)
+        Some(
+            self.core
+                .coordinator
+                .searcher
+                .label_values(label.to_owned(), request)
+                .await
+                .ok()?
+                .names,
+        )
     }
 
     /// The problem if a remote has series that no site is asked for.
@@ -176,7 +190,7 @@ impl CallHandler {
             ));
         }
 
-        let all = self.shared.settings.config.sites.remotes.iter();
+        let all = self.core.shared.settings.config.sites.remotes.iter();
         let owned: Vec<_> =
             all.filter_map(|of| of.owns.as_ref()).flat_map(|of| &of.values).collect();
         let hidden = only_theirs.into_iter().filter(|value| !owned.contains(value));

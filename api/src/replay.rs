@@ -1,9 +1,10 @@
 //! Delays the calls that need all samples until the commit log is replayed (decision 0047).
 
-use super::{CallHandler, not_ready, reject};
+use super::{not_ready, reject};
 use m3_coordinator::CoordinatorError;
 use m3_http::api::{ApiError, Call};
-use m3_io::time;
+use m3_io::{Notify, boxed, time};
+use std::cell::Cell;
 use std::time::Duration;
 
 /// How long a readiness probe waits for the replay. Kubernetes gives it a second.
@@ -12,7 +13,36 @@ const PROBE_WAIT_MAX: Duration = Duration::from_millis(500);
 const REPLAYING: &str = "the node is replaying its commit log: it accepts writes, and serves \
     other requests when it has all samples";
 
-impl CallHandler {
+/// Whether the node replays, serves or stops.
+pub struct Lifecycle {
+    query_timeout: Duration,
+    stopping: Cell<bool>,
+    /// Whether all cores have replayed their commit logs.
+    is_replayed: Cell<bool>,
+    /// Notified when they have, and when the node stops.
+    replayed: Notify,
+}
+
+impl Lifecycle {
+    pub(crate) fn new(query_timeout: Duration) -> Self {
+        Self {
+            query_timeout,
+            stopping: Cell::new(false),
+            is_replayed: Cell::new(false),
+            replayed: Notify::new(),
+        }
+    }
+
+    /// Makes readiness probes fail from now on.
+    pub fn set_stopping(&self) {
+        self.stopping.set(true);
+        self.replayed.notify_waiters();
+    }
+
+    pub(crate) const fn is_stopping(&self) -> bool {
+        self.stopping.get()
+    }
+
     /// Lets all calls through from now on.
     pub fn set_replayed(&self) {
         self.is_replayed.set(true);
@@ -25,6 +55,7 @@ impl CallHandler {
     }
 
     /// Waits until all cores have replayed. Returns false if the node stops before.
+    #[boxed]
     pub async fn replayed(&self) -> bool {
         loop {
             let changed = self.replayed.notified();
@@ -46,7 +77,7 @@ impl CallHandler {
             | Call::Profile(_)
             | Call::WebUi(_) => None,
             Call::Ready { .. } | Call::ReadyText => Some(PROBE_WAIT_MAX),
-            _ => Some(self.shared.settings.config.query.timeout),
+            _ => Some(self.query_timeout),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Retention rules: their dry run, the confirmation of a large change, and the backfill of windows.
 
-use super::{CallHandler, check_sees_all, not_ready, reject};
+use super::{AdminHandler, check_sees_all, not_ready, reject};
 use m3_cluster::tenants::{Overrides, Tenancy};
 use m3_config::{Config, RetentionProposal};
 use m3_coordinator::Measurement;
@@ -111,21 +111,19 @@ impl Proposed {
     }
 }
 
-impl CallHandler {
+impl AdminHandler {
     pub(super) async fn retention(
         &self,
         call: RetentionCall,
         caller: &Caller,
     ) -> Result<Reply, ApiError> {
         check_sees_all(caller)?;
-        if self.is_joining.get() {
-            return Err(self.unready());
-        }
+        self.membership.check_joined()?;
 
         match call {
             RetentionCall::DryRun(text) => self.try_retention(text).await,
             RetentionCall::Force => {
-                match self.call_first_core(NodeMessage::ForceRetention).await? {
+                match self.core.call_first_core(NodeMessage::ForceRetention).await? {
                     Ok(()) => Ok(Reply::Done),
                     Err(why @ NotInForce::Unchanged) => Err(ApiError::conflict(why.to_string())),
                     Err(why) => Err(not_ready(why.to_string())),
@@ -136,17 +134,17 @@ impl CallHandler {
     }
 
     async fn try_retention(&self, text: String) -> Result<Reply, ApiError> {
-        let shared = Arc::clone(&self.shared);
+        let shared = Arc::clone(&self.core.shared);
         let parse = move |text: String| {
             let proposal = RetentionProposal::parse(&text, &shared.settings.config);
             proposal.map_err(|why| ApiError::bad_data(why.to_string()))
         };
-        let proposal = self.parse_rules(text, parse).await?;
+        let proposal = self.core.parse_rules(text, parse).await?;
 
-        let catalog = self.coordinator.catalog();
+        let catalog = self.core.coordinator.catalog();
         let raw = catalog.unaggregated();
         let Proposed { policy, base, mut warnings } =
-            Proposed::of(proposal, &catalog, &self.shared.settings.config)?;
+            Proposed::of(proposal, &catalog, &self.core.shared.settings.config)?;
         let mut change = catalog.change_to(policy.clone());
         change.after.namespaces.insert(raw.id.0, base.0);
 
@@ -198,12 +196,13 @@ impl CallHandler {
         precision: Precision,
     ) -> Result<Measurement, ApiError> {
         let change = Arc::new(change.clone());
-        self.coordinator.deleter.measure_retention(&change, precision).await.map_err(reject)
+        self.core.coordinator.deleter.measure_retention(&change, precision).await.map_err(reject)
     }
 
     async fn backfill(&self, range_ms: Option<(i64, i64)>) -> Result<Reply, ApiError> {
-        let catalog = self.coordinator.catalog();
-        let has_windows = self.coordinator.cluster().is_none_or(|cluster| cluster.has_windows());
+        let catalog = self.core.coordinator.catalog();
+        let has_windows =
+            self.core.coordinator.cluster().is_none_or(|cluster| cluster.has_windows());
         let request = match range_ms.map(|(start_ms, end_ms)| range_ns(start_ms, end_ms)) {
             None => LateRequest::Look,
             Some(_) if catalog.tier.is_some() => return Err(ApiError::conflict(HAS_TIER)),
@@ -212,7 +211,8 @@ impl CallHandler {
             Some((from_ns, to_ns)) => LateRequest::Backfill(from_ns, to_ns),
         };
 
-        let cores = self.coordinator.call_all(|back| Message::LateWindows(request, back)).await;
+        let cores =
+            self.core.coordinator.call_all(|back| Message::LateWindows(request, back)).await;
         let cores = cores.map_err(reject)?;
         // Not all dirty windows, since late samples may never cease.
         let windows = cores.iter().map(|core| core.waiting.of_all_series).max();

@@ -1,7 +1,7 @@
 //! The endpoints that explain which rules apply to a series, and that try out a rule.
 
-use super::CallHandler;
 use super::error::reject;
+use super::{AdminHandler, Context};
 use m3_cluster::AdminError;
 use m3_cluster::rules::Policies;
 use m3_cluster::rules::report::{self, DryRun};
@@ -20,10 +20,10 @@ pub(super) const SERIES_PER_TURN: usize = 100;
 /// Parameters that name a series by a selector.
 const SELECTORS: [&str; 4] = ["match[]", "match", "series", "query"];
 
-impl CallHandler {
+impl AdminHandler {
     pub(super) fn explain_rules(&self, call: &AdminCall) -> Result<Reply, ApiError> {
         let series = series_of(call)?;
-        let catalog = self.coordinator.catalog();
+        let catalog = self.core.coordinator.catalog();
         let downsampling = &catalog.downsampling;
         let mut explanation = match downsampling.carbon_plan(&series) {
             Some(plan) => report::explain_carbon(&plan),
@@ -38,13 +38,13 @@ impl CallHandler {
     }
 
     pub(super) async fn try_rule(&self, call: &AdminCall) -> Result<Reply, ApiError> {
-        let policies = self.coordinator.catalog().downsampling.policies();
+        let policies = self.core.coordinator.catalog().downsampling.policies();
         let parse = move |body: Vec<u8>| read_rules(&body, &policies);
-        let mut run = self.parse_rules(call.body.clone(), parse).await?;
+        let mut run = self.core.parse_rules(call.body.clone(), parse).await?;
 
         for (at, matchers) in run.matchers().into_iter().enumerate() {
             let selectors = Selectors::Matchers(matchers);
-            let (found, is_whole) = self.live_series(selectors, call.caller.clone()).await?;
+            let (found, is_whole) = self.core.live_series(selectors, call.caller.clone()).await?;
             if !is_whole {
                 run.set_incomplete();
             }
@@ -56,7 +56,9 @@ impl CallHandler {
 
         Ok(Reply::Data(run.report().to_string()))
     }
+}
 
+impl Context {
     /// The series that a dry run examines, and whether these are all that match.
     pub(super) async fn live_series(
         &self,

@@ -7,7 +7,7 @@ pub(super) mod rejections;
 mod sites;
 
 use super::error::reject;
-use super::{CallHandler, check_sees_all};
+use super::{Context, Membership, RelabelHandler, check_sees_all};
 use m3_config::{Config, SETTINGS};
 use m3_coordinator::inventory::{Cardinality, CardinalityRequest};
 use m3_coordinator::usage::Uses;
@@ -20,7 +20,10 @@ use m3_metric::{Timestamp, time::NS_PER_MS};
 use m3_query::promql::functions::FUNCTIONS;
 use m3_query::promql::{AggregateOp, BinaryOp};
 use m3_state::message::NodeMessage;
+use m3_state::shared::Shared;
+use m3_telemetry::NodeStats;
 use std::fmt::from_fn;
+use std::rc::Rc;
 
 /// Prometheus flags that clients read, each with the setting that it corresponds to.
 const FLAGS: [(&str, &str); 7] = [
@@ -78,68 +81,92 @@ const LANGUAGE_FEATURES: [&str; 16] = [
     "without",
 ];
 
-impl CallHandler {
+/// Handles the calls that describe the node.
+pub struct StatusHandler {
+    pub(crate) core: Rc<Context>,
+    pub(crate) membership: Rc<Membership>,
+    pub(crate) relabeling: Rc<RelabelHandler>,
+}
+
+impl StatusHandler {
     pub(super) async fn status(&self, call: StatusCall) -> Result<Reply, ApiError> {
         let mut json = String::new();
         match call {
             StatusCall::Node(caller) => self.overview(&caller, &mut json).await?,
-            StatusCall::Cluster(caller) => json = self.cluster_status(&caller).await?,
+            StatusCall::Cluster(caller) => json = self.membership.cluster_status(&caller).await?,
             StatusCall::Sites(caller) => json = self.sites_status(&caller).await?,
             StatusCall::Ha(caller) => json = self.ha_status(&caller).await?,
             StatusCall::Tenants { caller, name, metrics_max } => {
                 json = self.tenants_status(&caller, name, metrics_max).await?;
             }
             StatusCall::Import => self.import_status(&mut json).await,
-            StatusCall::Relabeling(caller) => json = self.relabel_status(&caller).await?,
+            StatusCall::Relabeling(caller) => {
+                json = self.relabeling.relabel_status(&caller).await?
+            }
             StatusCall::Runtime => self.runtime(&mut json).await?,
-            StatusCall::Flags => push_flags(&mut json, &self.shared.settings.config),
+            StatusCall::Flags => push_flags(&mut json, &self.core.shared.settings.config),
             StatusCall::Config => {
-                let sites = &self.shared.settings.config.sites;
+                let sites = &self.core.shared.settings.config.sites;
                 let mut object = Object::begin(&mut json);
                 object.text("yaml", &self.named_config().text());
                 let mut site = Object::begin(object.key("site"));
-                site.text("id", &self.site.get().to_string()).plain("remotes", sites.remotes.len());
+                site.text("id", &self.membership.site().get().to_string())
+                    .plain("remotes", sites.remotes.len());
                 site.plain("targets", sites.forwarding.targets.len()).end();
                 object.end();
             }
             StatusCall::Features => push_features(&mut json),
             StatusCall::Blocks { storage } => {
-                let files = self.coordinator.inventory.block_files(storage.as_ref()).await;
+                let files = self.core.coordinator.inventory.block_files(storage.as_ref()).await;
                 let files = files.map_err(reject)?;
                 let mut object = Object::begin(&mut json);
-                self.name_node(&mut object);
+                self.core.name_node(&mut object);
                 push_list(object.key("blocks"), &files, push_file);
                 object.end();
             }
             StatusCall::Series { selectors, focus, day, most, storage, timeout, caller } => {
                 check_sees_all(&caller)?;
-                let shards = self.others().and_then(|of| Some(of.view.own()?.held_by(&of.me)));
+                let shards =
+                    self.membership.others().and_then(|of| Some(of.view.own()?.held_by(&of.me)));
                 let request =
                     CardinalityRequest { storage, selectors, shards, focus, most, timeout };
                 let found = match day {
-                    None => {
-                        self.coordinator.inventory.cardinality(request).await.map_err(reject)?
-                    }
+                    None => self
+                        .core
+                        .coordinator
+                        .inventory
+                        .cardinality(request)
+                        .await
+                        .map_err(reject)?,
                     Some(day) => time::timeout(timeout, self.daily_cardinality(request, day))
                         .await
                         .map_err(|_| ApiError::timeout(DAILY_TIMEOUT))??,
                 };
 
-                let usage = self.call_first_core(NodeMessage::Usage).await?;
+                let usage = self.core.call_first_core(NodeMessage::Usage).await?;
                 let mut object = Object::begin(&mut json);
-                self.name_node(&mut object);
+                self.core.name_node(&mut object);
                 push_cardinality(object, &found, &usage.uses);
             }
         }
         Ok(Reply::Data(json))
     }
 
+    pub(crate) async fn metrics(&self) -> Result<Reply, ApiError> {
+        let all = self.core.core_stats().await?;
+        let space = self.core.coordinator.disk_space().await;
+        let Shared { started, driver, storage, queries, .. } = &*self.core.shared;
+        let node = NodeStats::gather(*started, driver, storage, queries);
+        let text = m3_telemetry::render(node, &self.core.coordinator.catalog(), &all, space);
+        Ok(Reply::Metrics(text))
+    }
+
     /// The configuration as `status/config` shows it. Thanos' sidecar serves nothing without
     /// external labels, so a node without any gets its host name as one.
     fn named_config(&self) -> Config {
-        let mut config = self.shared.settings.config.clone();
+        let mut config = self.core.shared.settings.config.clone();
         if config.external_labels.is_empty() {
-            let names = [&self.shared.hostname, &config.host.id];
+            let names = [&self.core.shared.hostname, &config.host.id];
             let name = names.into_iter().find(|name| !name.is_empty()).cloned();
             config.external_labels.insert(NODE_LABEL.to_owned(), name.unwrap_or_default());
         }
@@ -150,7 +177,7 @@ impl CallHandler {
     pub(super) async fn runtime(&self, json: &mut String) -> Result<(), ApiError> {
         let mut corrupt = 0;
         let mut has_bad_file = false;
-        for stats in self.core_stats().await? {
+        for stats in self.core.core_stats().await? {
             has_bad_file |= stats.ruler.are_files_bad
                 || stats.relabeling.is_file_bad
                 || stats.tenants.is_file_bad
@@ -159,21 +186,21 @@ impl CallHandler {
         }
 
         let now = Timestamp(time::wall_ns());
-        let up = time::now().since(self.shared.started).as_nanos();
+        let up = time::now().since(self.core.shared.started).as_nanos();
         let started = Timestamp(now.0.saturating_sub(i64::try_from(up).unwrap_or(i64::MAX)));
         let directory = std::env::current_dir().unwrap_or_default();
         let retention_ms =
-            self.coordinator.catalog().unaggregated().options.retention.0 / NS_PER_MS;
+            self.core.coordinator.catalog().unaggregated().options.retention.0 / NS_PER_MS;
         let mut object = Object::begin(json);
         object.text("startTime", &started.to_string());
         object.text("CWD", &directory.display().to_string());
-        object.text("hostname", &self.shared.hostname).text("serverTime", &now.to_string());
+        object.text("hostname", &self.core.shared.hostname).text("serverTime", &now.to_string());
         object
             .plain("reloadConfigSuccess", !has_bad_file)
             .text("lastConfigTime", &started.to_string());
         object.plain("corruptionCount", corrupt).plain("goroutineCount", 0);
-        object.plain("GOMAXPROCS", self.coordinator.cores().len());
-        object.plain("GOMEMLIMIT", self.shared.storage.memory.limit());
+        object.plain("GOMAXPROCS", self.core.coordinator.cores().len());
+        object.plain("GOMEMLIMIT", self.core.shared.storage.memory.limit());
         object.text("GOGC", "").text("GODEBUG", "");
 
         let retention = from_fn(|f| write_ms(f, retention_ms)).to_string();

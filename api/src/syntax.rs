@@ -4,7 +4,7 @@
 //! Clients expect a chain of operators as nested objects, one per operator. A loop writes them, so
 //! that a long chain needs no stack.
 
-use super::CallHandler;
+use super::ReadHandler;
 use super::error::reject;
 use m3_http::api::{ApiError, Reply, SyntaxCall, SyntaxView};
 use m3_http::reply::admin_json;
@@ -19,10 +19,10 @@ use m3_query::promql::{
 /// Approximate response bytes per byte of the query.
 const RESPONSE_BYTES_PER_BYTE: u64 = 64;
 
-impl CallHandler {
+impl ReadHandler {
     pub(super) fn show_syntax(&self, call: &SyntaxCall) -> Result<Reply, ApiError> {
         let bytes = RESPONSE_BYTES_PER_BYTE * call.text.len() as u64;
-        let admitted = self.shared.storage.memory.admit_response(bytes);
+        let admitted = self.core.shared.storage.memory.admit_response(bytes);
         let _reservation = admitted.map_err(|no_memory| reject(no_memory.into()))?;
         let expr = parse(&call.text).map_err(|error| reject(QueryError::from(error).into()))?;
         let mut json = String::new();

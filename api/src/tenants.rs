@@ -1,15 +1,11 @@
-//! Tenants in the API: whose request it is, and `/api/v1/status/tenants`.
+//! `/api/v1/status/tenants`: the limits and the usage of tenants.
 
-use super::CallHandler;
+use super::StatusHandler;
 use m3_cluster::tenants::{Limit, Tenancy, TenantLimits};
-use m3_coordinator::queries::{QueryDetails, QueryKind};
 use m3_coordinator::rpc::{GetTenantUsage, TenantUsage};
 use m3_coordinator::tenant_leader::service::ClusterUsage;
-use m3_coordinator::tenants::reads::RequestTenants;
-use m3_http::api::route::{TENANT_HEADER, identify_tenants};
-use m3_http::api::{ApiError, ErrorKind, Listener};
-use m3_http::message::Request;
-use m3_metric::{Caller, Timestamp};
+use m3_http::api::{ApiError, ErrorKind};
+use m3_metric::Caller;
 use m3_status::problems::{self, Topic};
 use m3_telemetry::CoreStats;
 use serde_json::{Value, json};
@@ -20,49 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The rows that are written between two yields.
 const ROWS_AT_ONCE: usize = 32;
 
-impl CallHandler {
-    pub(super) fn identify_tenants(
-        &self,
-        listener: Listener,
-        request: &mut Request,
-    ) -> Result<(), ApiError> {
-        let Some(tenancy) = &self.coordinator.catalog().tenants else { return Ok(()) };
-        let uses_header = self.shared.settings.config.tenants.has_header;
-        identify_tenants(listener, request, &tenancy.label, uses_header)?;
-
-        let has_tenant = request.user.as_ref().is_some_and(|user| user.tenants.is_some());
-        if !uses_header && !has_tenant && request.headers.get(TENANT_HEADER).is_some() {
-            let text = format!(
-                "clients send {TENANT_HEADER}, which is ignored, so they write and read the series \
-                 of all tenants: set tenants.header to true"
-            );
-            self.problems.note(Topic::Tenants, "ignored header", text);
-        }
-        Ok(())
-    }
-
-    /// The limits that apply to a read, unless its range is too long for them.
-    pub(super) fn limits_of_read(
-        &self,
-        request: &Request,
-        read: &QueryDetails,
-    ) -> Result<RequestTenants, ApiError> {
-        let scope = request.user.as_ref().and_then(|user| user.tenants.as_ref());
-        let Some(scope) = scope else { return Ok(RequestTenants::default()) };
-        let tenants = self.coordinator.limits_of(&scope.names);
-
-        let end_ms = match read.kind {
-            QueryKind::Query => read.end_ms,
-            QueryKind::RemoteRead | QueryKind::Export => {
-                read.end_ms.min(Timestamp(self.coordinator.now_ns()).to_ms())
-            }
-            _ => return Ok(tenants),
-        };
-        let checked = tenants.check_length(end_ms.saturating_sub(read.start_ms));
-        checked.map_err(|exceeded| ApiError::execution(exceeded.to_string()))?;
-        Ok(tenants)
-    }
-
+impl StatusHandler {
     pub(super) async fn tenants_status(
         &self,
         caller: &Caller,
@@ -70,12 +24,12 @@ impl CallHandler {
         metrics_max: usize,
     ) -> Result<String, ApiError> {
         let names = visible_tenants(caller, name)?;
-        let Some(tenancy) = self.coordinator.catalog().tenants.clone() else {
+        let Some(tenancy) = self.core.coordinator.catalog().tenants.clone() else {
             return Ok(json!({ "enabled": false, "tenants": [] }).to_string());
         };
         let request = GetTenantUsage { names: names.clone(), metrics_max };
-        let usage = self.coordinator.tenants.usage(request).await;
-        let cores = self.core_stats().await?;
+        let usage = self.core.coordinator.tenants.usage(request).await;
+        let cores = self.core.core_stats().await?;
 
         let mut names = names.unwrap_or_else(|| {
             let all = usage.led.keys().chain(usage.stored.keys()).chain(tenancy.overrides.keys());
@@ -93,7 +47,7 @@ impl CallHandler {
             m3_io::yield_now().await;
         }
 
-        let config = &self.shared.settings.config;
+        let config = &self.core.shared.settings.config;
         let missing =
             usage.missing.iter().map(|node| format!("the figures of node {node} are missing"));
         let mut status = json!({
@@ -124,7 +78,7 @@ impl CallHandler {
     ) -> Value {
         let limits = tenancy.limits_of(name);
         let usage = all.led.get(name).cloned().unwrap_or_default();
-        let tenant = self.shared.queries.tenants.named(name).unwrap_or_default();
+        let tenant = self.core.shared.queries.tenants.named(name).unwrap_or_default();
         let figure = |limit: &Limit| {
             let value = tenant.figure(*limit).or_else(|| first_core.tenants.figure(name, *limit));
             Some((limit.key(), value?))

@@ -1,6 +1,6 @@
 //! Query counts per metric, for finding unused metrics, in VictoriaMetrics' JSON format.
 
-use super::CallHandler;
+use super::ReadHandler;
 use super::error::reject;
 use super::read::fetch_of;
 use m3_coordinator::request::{FetchOptions, SearchRequest, Selectors};
@@ -17,14 +17,14 @@ use m3_state::message::NodeMessage;
 /// Only metrics that were written within this time are listed.
 const WRITTEN_MS: i64 = 24 * 3_600_000;
 
-impl CallHandler {
+impl ReadHandler {
     pub(super) async fn metric_usage(
         &self,
         call: UsageCall,
         options: QueryOptions,
     ) -> Result<Reply, ApiError> {
         let UsageCall::Find { most, count_max, pattern, unused_for } = call else {
-            self.call_first_core(NodeMessage::ResetUsage).await?;
+            self.core.call_first_core(NodeMessage::ResetUsage).await?;
             return Ok(Reply::Done);
         };
 
@@ -40,9 +40,10 @@ impl CallHandler {
             fetch: FetchOptions { fans_out: false, ..fetch_of(options) },
         };
 
-        let found = self.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request).await;
+        let found =
+            self.core.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request).await;
         let found = found.map_err(reject)?;
-        let usage = self.call_first_core(NodeMessage::Usage).await?;
+        let usage = self.core.call_first_core(NodeMessage::Usage).await?;
         let age = unused_for.map_or(0, |span| i64::try_from(span.as_secs()).unwrap_or(i64::MAX));
         let until_s = now_ms.div_euclid(1000).saturating_sub(age);
         let listed = slices::filter_map(&found.names, |name| {
@@ -57,7 +58,7 @@ impl CallHandler {
 
         let mut json = String::new();
         let mut object = Object::begin(&mut json);
-        self.name_node(&mut object);
+        self.core.name_node(&mut object);
         push_usage(object, &usage, &all[..all.len().min(most)], found.names.len());
         in_slices(slices::drop_all(found.names)).await;
         Ok(admin_json(200, json.into_bytes()))

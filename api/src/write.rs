@@ -1,26 +1,33 @@
 //! Write requests: decodes the body and passes its samples to the coordinator.
 
+use super::audit::Audit;
+use super::databases::Databases;
 use super::deletions::Deleted;
 use super::error::reject_write;
 use super::ha::retain;
-use super::{CallHandler, HalfStored, not_ready};
+use super::{Context, HalfStored, not_ready};
+use m3_coordinator::metadata::ForwardedMetadata;
 use m3_coordinator::rewrite::{Removed, Rewrite, Rewritten, Sender, Source};
 use m3_coordinator::{
-    Examination, Ingest, IngestRequest, Naming, NeedsLabels, Protocol, Stored, Traffic,
+    BatchForm, Examination, Ingest, IngestRequest, NeedsLabels, Protocol, Stored, Traffic,
 };
 use m3_dbnode::request::WriteResponse;
 use m3_formats::Format;
 use m3_formats::metadata::Families;
+use m3_formats::points::PointTimes;
+use m3_ha::{PairLabels, Pairs};
 use m3_http::api::{ApiError, DroppedSamples, ErrorKind, InfluxDatabase, Reply, WriteCall};
 use m3_http::ingest::{Body, BodyReader};
 use m3_io::budget::WAIT_MAX;
 use m3_io::time::Monotonic;
 use m3_io::{CoreId, Gate, Pass, Permit, Semaphore, time};
 use m3_metric::{BadTimestamp, RejectedSamples, Tenant, User, WriteBatch, WriteOutcome};
-use m3_remotes::{SiteId, throttled_header};
+use m3_remotes::{Relay, SiteId, throttled_header};
 use m3_state::message::NodeMessage;
 use m3_status::problems::Topic;
+use m3_telemetry::rejections::Rejections;
 use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +41,50 @@ const COPIED_AT_ONCE: usize = 1 << 20;
 /// One of the ways to decode a body with its labels.
 type Read = fn(&BodyReader, &WriteCall, &[u8]) -> Result<Body, ApiError>;
 
-impl CallHandler {
+/// Handles the writes of one core's clients.
+pub struct WriteHandler {
+    pub(crate) core: Rc<Context>,
+    reader: BodyReader,
+    decode_queue: DecodeQueue,
+    /// `None` unless HA pairs are enabled.
+    pub(crate) pairs: Option<Pairs>,
+    audit: Rc<Audit>,
+    pub(crate) databases: Databases,
+    pub(crate) relay: Rc<Relay>,
+    forwarded: ForwardedMetadata,
+    pub(crate) rejections: Rejections,
+    accepts_writes: bool,
+    /// The panic of the last call, if it left a write partly stored. The node must then exit.
+    pub(crate) half_stored: Cell<Option<HalfStored>>,
+}
+
+impl WriteHandler {
+    pub(crate) fn new(core: Rc<Context>, site: &Rc<Cell<SiteId>>, reader: BodyReader) -> Self {
+        let Context { coordinator, shared, problems, .. } = &*core;
+        let config = &shared.settings.config;
+        let ha = &config.ha;
+        let pairs = ha.is_enabled.then(|| {
+            let labels = PairLabels::new(ha);
+            let find = move |series: &_, tenant: &_| labels.find(series, tenant);
+            coordinator.writer.rewriter.set_pairs(Rc::new(find));
+            Pairs::new(ha)
+        });
+
+        Self {
+            reader,
+            decode_queue: DecodeQueue::new(),
+            pairs,
+            audit: Rc::new(Audit::new(config, Rc::clone(coordinator), Rc::clone(problems))),
+            databases: Databases::default(),
+            relay: Rc::new(Relay::new(&config.sites.forwarding, site, Rc::clone(problems))),
+            forwarded: ForwardedMetadata::default(),
+            rejections: Rejections::default(),
+            accepts_writes: config.sites.accepts_writes(),
+            half_stored: Cell::default(),
+            core,
+        }
+    }
+
     /// Stores the samples of `body`.
     pub(super) async fn write(&self, call: &WriteCall, body: &[u8]) -> Result<Reply, ApiError> {
         if !self.accepts_writes {
@@ -91,11 +141,11 @@ impl CallHandler {
             has_fingerprints: call.format.has_fingerprints(),
             may_split: true,
             examination: examination_of(call),
-            tier_accepts: self.shared.settings.config.input_retention,
+            tier_accepts: self.core.shared.settings.config.input_retention,
         };
-        let ingest = self.coordinator.writer.admit(request).await.map_err(reject_write)?;
+        let ingest = self.core.coordinator.writer.admit(request).await.map_err(reject_write)?;
 
-        if options.aggregate_only && !self.coordinator.catalog().downsampling.is_used() {
+        if options.aggregate_only && !self.core.coordinator.catalog().downsampling.is_used() {
             return Err(ApiError::bad_data(
                 "M3-Write-Type: aggregate writes to aggregated namespaces only, and there is none; \
                  create one, or leave the header out to store the samples as they are",
@@ -189,7 +239,7 @@ impl CallHandler {
         body: &[u8],
         until: Monotonic,
     ) -> Result<Body, ApiError> {
-        let budget = self.shared.storage.memory.budget();
+        let budget = self.core.shared.storage.memory.budget();
         let mut reservation = budget.nothing();
         while !reservation.extend(body.len() as u64) {
             let error = ApiError::no_memory("a large body is rejected for now", budget);
@@ -208,7 +258,7 @@ impl CallHandler {
             let reader = self.reader.for_large_body();
             let request = Arc::clone(&request);
             let work = move || read(&reader, &request.0, &request.1).map(|body| (body, reader));
-            match self.offload(work).await? {
+            match self.core.offload(work).await? {
                 Err(error) => self.wait_unless_final(error, until).await?,
                 Ok((decoded, reader)) => {
                     self.note_merged(&reader);
@@ -221,7 +271,7 @@ impl CallHandler {
     /// Pauses if `error` is a lack of memory that may end before `until`, and otherwise returns it.
     async fn wait_unless_final(&self, error: ApiError, until: Monotonic) -> Result<(), ApiError> {
         let has_waited = error.kind == ErrorKind::Unavailable
-            && self.coordinator.writer.wait_for_memory(until).await;
+            && self.core.coordinator.writer.wait_for_memory(until).await;
         if has_waited { Ok(()) } else { Err(error) }
     }
 
@@ -232,7 +282,7 @@ impl CallHandler {
                  apart, so their samples mix in {}: set a label of another name",
                 labels.quoted_id()
             );
-            self.problems.note(Topic::Relabeling, "replaced label", text);
+            self.core.problems.note(Topic::Relabeling, "replaced label", text);
         }
     }
 
@@ -242,12 +292,12 @@ impl CallHandler {
             return;
         }
         let labels = user.map_or(&[][..], |user| user.tenant.pairs());
-        let limits_changed = self.shared.queries.tenants.limits_changed();
-        self.forwarded.expire(time::now(), self.shared.settings.config.tenants.active_window);
+        let limits_changed = self.core.shared.queries.tenants.limits_changed();
+        self.forwarded.expire(time::now(), self.core.shared.settings.config.tenants.active_window);
         let new = self.forwarded.filter(families.as_slice(), labels, limits_changed);
         if !new.is_empty() {
             // This fails only while the node stops; the client will send the metadata again.
-            let _ = self.port.send(CoreId::FIRST, NodeMessage::Families(new)).await;
+            let _ = self.core.port.send(CoreId::FIRST, NodeMessage::Families(new)).await;
         }
     }
 }
@@ -265,7 +315,7 @@ fn traffic_of(call: &WriteCall) -> Traffic {
 
 /// One request on its way through the steps of [`Ingest`].
 struct HttpWrite<'a> {
-    handler: &'a CallHandler,
+    handler: &'a WriteHandler,
     ingest: &'a Ingest<'a>,
     call: &'a WriteCall,
     deleted: Deleted,
@@ -319,19 +369,19 @@ impl Protocol for HttpWrite<'_> {
         rewrite: &Rewrite<'_>,
         rewritten: Rewritten,
         batch: &mut WriteBatch,
-        naming: Naming,
+        form: BatchForm,
     ) -> Result<Removed, ApiError> {
         let to = self.ingest.destination();
         let elected =
             self.handler.elect(to, self.call, &rewritten, batch, || self.turn.end()).await?;
-        if naming == Naming::Labels {
+        if form == BatchForm::Labels {
             self.handler.audit.pick((to, rewrite), &rewritten, batch, elected.as_ref());
         }
         Ok(retain(rewritten, batch, elected))
     }
 
     fn remove_deleted(&self, batch: &mut WriteBatch) -> RejectedSamples {
-        self.deleted.check(batch, &self.handler.problems)
+        self.deleted.check(batch, &self.handler.core.problems)
     }
 
     fn note_routing(&self, needs_labels: Option<NeedsLabels>) {

@@ -47,7 +47,7 @@ impl Core {
     pub(super) fn lacks_replica(&self) -> bool {
         let behind = self.coordinator.replica().map(|replica| replica.stats().behind);
         behind.is_some_and(|behind| behind.iter().any(|(_, span)| !span.is_zero()))
-            || !self.calls.unreached().is_empty()
+            || !self.calls.membership.unreached().is_empty()
     }
 
     /// Has the node serve as complete with what is left of its samples.

@@ -3,7 +3,7 @@
 //! The handshake of a link already checks the node id and the cluster. The links are separate from
 //! those that the node uses, since a candidate is in no placement yet.
 
-use m3_api::CallHandler;
+use m3_api::Membership;
 use m3_cluster::admin::{NodeReport, Probe, Probed, UnfinishedWindows};
 use m3_cluster::placement::Instance;
 use m3_coordinator::downsample::WindowEvaluator;
@@ -23,7 +23,7 @@ pub(super) struct LinkProbe {
     pub(super) links: Rc<Links>,
     pub(super) me: Arc<str>,
     /// Gives the report of this node.
-    pub(super) calls: Weak<CallHandler>,
+    pub(super) membership: Weak<Membership>,
     pub(super) windows: Rc<WindowEvaluator>,
 }
 
@@ -35,7 +35,7 @@ impl LinkProbe {
         };
         if *id == *self.me {
             let stopping = || RpcError::Stopping.to_string();
-            let report = self.calls.upgrade().ok_or_else(stopping)?.report().await;
+            let report = self.membership.upgrade().ok_or_else(stopping)?.report().await;
             return Ok(of(report.map_err(|_| stopping())?));
         }
 

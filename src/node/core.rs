@@ -464,7 +464,8 @@ impl Core {
         let core = Rc::clone(self);
         spawn(async move { core.watch_snapshots().await });
         spawn(Rc::clone(self).run_arbiter());
-        spawn(Rc::clone(&self.calls).check_remotes());
+        let calls = Rc::clone(&self.calls);
+        spawn(async move { calls.remotes.check_remotes().await });
 
         let core = Rc::clone(self);
         let of_losses = Rc::clone(control_plane);
@@ -569,7 +570,9 @@ impl Core {
             NodeMessage::Flushed(corrupt) => self.flushed(corrupt),
             NodeMessage::OldLogsGone => self.node.flusher.set_old_logs_gone(),
             NodeMessage::Families(families) => self.add_sent_families(families),
-            NodeMessage::Database(name, series) => self.calls.compare_database(&name, series),
+            NodeMessage::Database(name, series) => {
+                self.calls.writes.compare_database(&name, series)
+            }
             NodeMessage::FindFamilies(call, back) => {
                 let found = self
                     .control_plane
@@ -598,7 +601,7 @@ impl Core {
                 self.member.get().inspect(|member| member.set_tls(&rules));
             }
             NodeMessage::Relabeling(change, back) => {
-                self.calls.change_relabeling(change);
+                self.calls.relabeling.change_relabeling(change);
                 back.send(());
             }
             NodeMessage::Usage(back) => self.reply_with_usage(back),
@@ -647,7 +650,7 @@ impl Core {
 
     /// Stops accepting requests, and replies when those in progress are done.
     fn drain(&self, back: ReplyTo<()>) {
-        self.calls.set_stopping();
+        self.calls.lifecycle.set_stopping();
         self.stop.close();
         self.served.close();
 
@@ -661,7 +664,7 @@ impl Core {
     }
 
     fn shorten_log(&self, back: ReplyTo<()>) {
-        if !self.calls.is_replayed() {
+        if !self.calls.lifecycle.is_replayed() {
             return back.send(());
         }
         let node = Rc::clone(&self.node);
@@ -699,8 +702,8 @@ impl Core {
         stats.ha = self.ha_stats();
         stats.tenants = self.tenant_stats();
         stats.ruler = self.ruler().stats();
-        stats.relabeling = self.calls.relabel_stats();
-        stats.rejections = self.calls.rejections();
+        stats.relabeling = self.calls.relabeling.relabel_stats();
+        stats.rejections = self.calls.writes.rejections();
         stats.admission = self.calls.admission_counts();
         stats.queries = self.coordinator.queries().counts();
         stats.hedges = self.coordinator.cluster().map(|of| of.hedge_counts()).unwrap_or_default();
@@ -715,17 +718,17 @@ impl Core {
             self.member.get().map(|member| member.heartbeats.stats(health)).unwrap_or_default();
         stats.peers = self.member.get().map(Member::counts);
 
-        let is_full_member = || self.calls.membership_problem().is_none();
+        let is_full_member = || self.calls.membership.membership_problem().is_none();
         stats.cluster =
             self.control_plane.as_ref().and_then(|of| of.cluster_state(is_full_member()));
         let targets = self.coordinator.forwarder.stats();
         stats.sites = Sites::new(&self.coordinator.remote_stats(), &targets);
-        stats.problems = self.calls.problems();
+        stats.problems = self.calls.relabeling.problems();
         stats.problems.extend(stats.sites.nameless_problems(time::wall_ns()));
         let id = &self.shared.settings.config.host.id;
         stats.problems.extend(Sites::node_problems(id, &targets, time::wall_ns()));
         stats.shared_settings = self.calls.shared_settings();
-        stats.placement = self.calls.placement_stats();
+        stats.placement = self.calls.membership.placement_stats();
         stats.access = self.access.as_ref().map(|access| access.stats()).unwrap_or_default();
         stats
     }

@@ -131,7 +131,7 @@ impl Core {
 
     /// `None` while the node is in no placement.
     fn electorate(&self) -> Option<Electorate> {
-        let (others, cluster) = self.calls.others().zip(self.coordinator.cluster())?;
+        let (others, cluster) = self.calls.membership.others().zip(self.coordinator.cluster())?;
         let view = &others.view;
         let me = &*others.me;
         let shard_set = view.shard_sets.get(me).copied();
@@ -311,7 +311,10 @@ impl Core {
     }
 
     fn has_lost_samples(&self) -> bool {
-        self.calls.others().is_some_and(|others| others.view.incomplete.contains(&others.me))
+        self.calls
+            .membership
+            .others()
+            .is_some_and(|others| others.view.incomplete.contains(&others.me))
     }
 }
 

@@ -31,7 +31,7 @@ impl Core {
     /// Sets this core's targets. Core 0 also starts the tasks.
     pub(super) async fn start_forwarding(self: &Rc<Self>) {
         let config = &self.shared.settings.config;
-        let mut clients = forward_clients(&config.sites.forwarding, self.calls.site());
+        let mut clients = forward_clients(&config.sites.forwarding, self.calls.membership.site());
         // An aggregator has only what rules need. The storage nodes forward.
         if config.role.is_aggregator() {
             clients.clear();
@@ -133,7 +133,7 @@ impl Core {
         let mut failures = FailureLog::default();
         let failed = format!("forwarding to {} failed and will be retried", target.name());
         let mut recorded = None;
-        if !self.calls.replayed().await {
+        if !self.calls.lifecycle.replayed().await {
             return;
         }
 

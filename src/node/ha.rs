@@ -18,7 +18,7 @@ impl Core {
     }
 
     pub(super) fn ha_stats(&self) -> HaStats {
-        let mut stats = self.calls.ha_stats();
+        let mut stats = self.calls.writes.ha_stats();
         if let Some(arbiter) = self.arbiter() {
             stats.failovers = arbiter.failovers();
             stats.is_store_down = arbiter.is_down();
@@ -55,7 +55,9 @@ impl Core {
 
     /// The decisions of those other nodes that respond.
     async fn ask_others(&self, request: &Request) -> Vec<Decision> {
-        let Some((others, cluster)) = self.calls.others().zip(self.coordinator.cluster()) else {
+        let Some((others, cluster)) =
+            self.calls.membership.others().zip(self.coordinator.cluster())
+        else {
             return Vec::new();
         };
 

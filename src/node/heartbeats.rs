@@ -120,7 +120,8 @@ impl Core {
     /// Sends heartbeats until the node stops. Returns at once on all cores but the first.
     pub(super) async fn run_heartbeats(self: Rc<Self>) {
         while self.control_plane.is_some() && !self.stop.is_closed() {
-            let Some((others, member)) = self.calls.others().zip(self.member.get()) else {
+            let Some((others, member)) = self.calls.membership.others().zip(self.member.get())
+            else {
                 time::sleep(UNVERIFIED_EVERY).await;
                 continue;
             };

@@ -125,8 +125,8 @@ impl Core {
 
         let me = config.host.id.as_str().into();
         let links = Rc::clone(&member.links);
-        self.calls.set_others(OtherNodes { me, view: view.clone(), links });
-        self.calls.set_membership(view.waits_for.clone());
+        self.calls.membership.set_others(OtherNodes { me, view: view.clone(), links });
+        self.calls.membership.set_membership(view.waits_for.clone());
         Ok(())
     }
 
@@ -147,9 +147,9 @@ impl Core {
         let links = Links::new(me.clone(), options);
         if let Some(control_plane) = &self.control_plane {
             let me = Arc::clone(&node);
-            let calls = Rc::downgrade(&self.calls);
+            let membership = Rc::downgrade(&self.calls.membership);
             let windows = Rc::clone(&self.coordinator.windows);
-            let probe = LinkProbe { links: Rc::clone(&links), me, calls, windows };
+            let probe = LinkProbe { links: Rc::clone(&links), me, membership, windows };
             control_plane.admin.probe.get_or_init(|| Rc::new(probe));
         }
 
@@ -301,18 +301,23 @@ impl Core {
         });
 
         rpcs.on(self, async |core, GetReport {}, _| {
-            let report = core.calls.report().await.map_err(|_| RpcError::Stopping)?;
+            let report = core.calls.membership.report().await.map_err(|_| RpcError::Stopping)?;
             Ok(Document { bytes: serde_json::to_vec(&report).map_err(RpcError::handler)? })
         });
         rpcs.on(self, async |core, ListQueries {}, _| {
             Ok(QueryList {
-                queries: core.calls.local_active_queries().await.map_err(|_| RpcError::Stopping)?,
+                queries: core
+                    .calls
+                    .status
+                    .local_active_queries()
+                    .await
+                    .map_err(|_| RpcError::Stopping)?,
             })
         });
 
         rpcs.on(self, async |core, CancelQuery { id }, _| {
             let was_running =
-                core.calls.cancel_local_query(id).await.map_err(|_| RpcError::Stopping)?;
+                core.calls.status.cancel_local_query(id).await.map_err(|_| RpcError::Stopping)?;
             Ok(QueryCanceled { was_running })
         });
 

@@ -31,7 +31,7 @@ impl Core {
     pub(super) fn serve_once_retention_is_checked(self: &Rc<Self>) {
         let is_pending = |core: &Self| core.node.catalog().wanted_retention.is_some();
         if !is_pending(self) || self.shared.settings.config.discovery.is_cluster() {
-            return self.calls.set_replayed();
+            return self.calls.lifecycle.set_replayed();
         }
 
         let core = Rc::clone(self);
@@ -40,7 +40,7 @@ impl Core {
             while is_pending(&core) && time::now() < until {
                 time::sleep(STARTUP_POLL).await;
             }
-            core.calls.set_replayed();
+            core.calls.lifecycle.set_replayed();
         });
     }
 

@@ -35,7 +35,7 @@ impl Node for FirstCore {
     }
 
     fn others(&self) -> Option<Rc<OtherNodes>> {
-        self.calls.others()
+        self.calls.membership.others()
     }
 }
 

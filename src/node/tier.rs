@@ -20,7 +20,8 @@ impl Core {
     pub(super) async fn run_tier_retirement(&self, control_plane: &ControlPlane) {
         while self.shared.settings.config.role.has_shards() && !self.stop.is_closed() {
             time::tick(CHECK_EVERY).await;
-            let Some((others, cluster)) = self.calls.others().zip(self.coordinator.cluster())
+            let Some((others, cluster)) =
+                self.calls.membership.others().zip(self.coordinator.cluster())
             else {
                 continue;
             };
@@ -59,7 +60,7 @@ impl Core {
 
         for node in others.view.shard_sets.keys().filter(|node| !cluster.is_abandoned(node)) {
             let report = if *node == others.me {
-                self.calls.report().await.ok()
+                self.calls.membership.report().await.ok()
             } else {
                 let document = others.call(node, GetReport {}).await.result;
                 document.and_then(|document| Report::decode(node, &document.bytes)).ok()

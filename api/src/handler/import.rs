@@ -87,7 +87,7 @@ impl HttpHandler {
         request: &mut Request,
         body: &mut BodyStream<'_>,
     ) -> Response {
-        let now = Timestamp(self.calls.coordinator.now_ns());
+        let now = Timestamp(self.calls.core.coordinator.now_ns());
         let routed = self.api.route(self.listener, request, now);
         let mut tally = Tally::default();
 
@@ -117,7 +117,7 @@ impl HttpHandler {
         push_warnings(&mut response, &tally.notes);
         push_dropped(&mut response, tally.dropped);
         if let Some(failure) = failure {
-            self.calls.record_failure(failure, response.status, request);
+            self.calls.writes.record_failure(failure, response.status, request);
         }
         response
     }
@@ -131,7 +131,7 @@ impl HttpHandler {
         body: &mut BodyStream<'_>,
         tally: &mut Tally,
     ) -> Result<(), ApiError> {
-        let config = &self.calls.shared.settings.config;
+        let config = &self.calls.core.shared.settings.config;
         let piece_bytes = PIECE_BYTES_MAX.min(config.body_decoded_bytes_max);
         let mut buffers = self.reserve(BUFFER_BYTES).await?;
 
@@ -147,7 +147,7 @@ impl HttpHandler {
             } else if reader.is_at_long_record() {
                 let read;
                 (read, reader, rows) =
-                    self.calls.offload(move || (reader.read(&mut rows), reader, rows)).await?;
+                    self.calls.core.offload(move || (reader.read(&mut rows), reader, rows)).await?;
                 read
             } else {
                 reader.read(&mut rows)
@@ -198,7 +198,7 @@ impl HttpHandler {
     }
 
     async fn reserve(&self, bytes: u64) -> Result<MemoryReservation, ApiError> {
-        let budget = self.calls.shared.storage.memory.budget();
+        let budget = self.calls.core.shared.storage.memory.budget();
         let mut reservation = budget.nothing();
         if reservation.extend_soon(bytes).await {
             return Ok(reservation);

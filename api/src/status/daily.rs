@@ -3,7 +3,7 @@
 //! The series are listed one metric at a time, so only the counts and the labels of a single metric
 //! are in memory at once. The search is that of `/api/v1/series`, which covers a whole cluster.
 
-use crate::CallHandler;
+use crate::StatusHandler;
 use crate::error::reject;
 use m3_coordinator::inventory::{Cardinality, CardinalityRequest, keep_largest};
 use m3_coordinator::request::{FetchOptions, SearchRequest, Selectors};
@@ -25,7 +25,7 @@ const COUNT_BYTES: usize = 96;
 /// The number of series by label name and value. A hash table would grow in one step.
 type Counts = BTreeMap<String, BTreeMap<String, u64>>;
 
-impl CallHandler {
+impl StatusHandler {
     /// Counts the series of the day that starts at `day`.
     pub(super) async fn daily_cardinality(
         &self,
@@ -53,12 +53,13 @@ impl CallHandler {
         let mut names = BTreeSet::from([String::new()]);
         for matchers in &selectors {
             let request = search(matchers.clone());
-            let found = self.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request);
+            let found =
+                self.core.coordinator.searcher.label_values(METRIC_NAME.to_owned(), request);
             let found = found.await.map_err(reject)?.names;
             in_slices(slices::for_each(found, |name| _ = names.insert(name))).await;
         }
 
-        let budget = self.shared.storage.memory.budget();
+        let budget = self.core.shared.storage.memory.budget();
         let mut reserved = budget.nothing();
         let mut counts = Counts::new();
         let mut all = Cardinality::default();
@@ -68,7 +69,7 @@ impl CallHandler {
             let mut lists = Vec::new();
             for matchers in &selectors {
                 let matchers = matchers.iter().chain([&name]).cloned().collect();
-                let found = self.coordinator.searcher.series(search(matchers)).await;
+                let found = self.core.coordinator.searcher.series(search(matchers)).await;
                 lists.push(found.map_err(reject)?.series);
             }
 

@@ -1,6 +1,6 @@
 //! `/api/v1/status/import`: which times each namespace accepts, for `m3ring import`.
 
-use crate::CallHandler;
+use crate::StatusHandler;
 use m3_http::reply::json::{Object, push_list};
 use m3_io::{helper, time};
 use m3_metric::StoragePolicy;
@@ -8,19 +8,19 @@ use m3_metric::time::NS_PER_MS;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-impl CallHandler {
+impl StatusHandler {
     pub(super) async fn import_status(&self, json: &mut String) {
-        let dir = self.shared.settings.config.data_dir.join("commitlog");
+        let dir = self.core.shared.settings.config.data_dir.join("commitlog");
         let directory = match helper::run("import-status", move || identity(&dir)) {
             Ok(reply) => reply.await.unwrap_or_default(),
             Err(_) => String::new(),
         };
-        let catalog = self.coordinator.catalog();
+        let catalog = self.core.coordinator.catalog();
         let now_ns = time::wall_ns();
         let mut object = Object::begin(json);
         object.plain("now", now_ns / NS_PER_MS).text("directory", &directory);
 
-        let carbon_step_ms = self.shared.settings.config.graphite.step.as_millis() as i64;
+        let carbon_step_ms = self.core.shared.settings.config.graphite.step.as_millis() as i64;
         push_list(object.key("namespaces"), &catalog.namespaces, |out, namespace| {
             let options = catalog.write_options(namespace);
             let mut object = Object::begin(out);

@@ -1,7 +1,7 @@
 //! `/api/v1/status/node`: namespaces, disk and memory use, pending work and rejected writes.
 
 use super::rejections::push_rejections;
-use crate::{CallHandler, check_sees_all};
+use crate::{StatusHandler, check_sees_all};
 use m3_dbnode::catalog::IMPLICIT_RETENTION;
 use m3_dbnode::namespace::Namespace;
 use m3_http::api::ApiError;
@@ -15,18 +15,18 @@ use m3_state::message::{DeletedNamespace, NodeMessage};
 use m3_telemetry::{CoreStats, NamespaceStats, problems_of};
 use std::path::Path;
 
-impl CallHandler {
+impl StatusHandler {
     pub(super) async fn overview(
         &self,
         caller: &Caller,
         json: &mut String,
     ) -> Result<(), ApiError> {
         check_sees_all(caller)?;
-        let cores = self.core_stats().await?;
-        let deleted = self.call_first_core(NodeMessage::Deleted).await?;
-        let space = self.coordinator.disk_space().await;
-        let catalog = self.coordinator.catalog();
-        let data_dir = &self.shared.settings.config.data_dir;
+        let cores = self.core.core_stats().await?;
+        let deleted = self.core.call_first_core(NodeMessage::Deleted).await?;
+        let space = self.core.coordinator.disk_space().await;
+        let catalog = self.core.coordinator.catalog();
+        let data_dir = &self.core.shared.settings.config.data_dir;
         let mut namespaces = Vec::new();
         for namespace in &catalog.namespaces {
             namespaces.push((namespace, oldest_sample_ns(data_dir, namespace.id, &cores).await));
@@ -36,11 +36,14 @@ impl CallHandler {
         let now_ms = time::wall_ns() / NS_PER_MS;
         let mut object = Object::begin(json);
         object.plain("now", now_ms).text("version", env!("CARGO_PKG_VERSION"));
-        object.plain("uptimeSeconds", time::now().since(self.shared.started).as_secs());
+        object.plain("uptimeSeconds", time::now().since(self.core.shared.started).as_secs());
         object.plain("cores", cores.len());
-        let config = &self.shared.settings.config;
-        let id =
-            if config.discovery.is_cluster() { &config.host.id } else { &self.shared.hostname };
+        let config = &self.core.shared.settings.config;
+        let id = if config.discovery.is_cluster() {
+            &config.host.id
+        } else {
+            &self.core.shared.hostname
+        };
         object.text("id", id);
         push_list(object.key("namespaces"), &namespaces, |out, (namespace, oldest_ns)| {
             push_namespace(out, namespace, *oldest_ns, &cores);
@@ -58,9 +61,9 @@ impl CallHandler {
 
         disk.plain("data", data).end();
         let resident = process::usage().resident_bytes;
-        let used = self.shared.storage.memory.budget().used();
+        let used = self.core.shared.storage.memory.budget().used();
         let mut memory = Object::begin(object.key("memory"));
-        memory.plain("limit", self.shared.storage.memory.limit()).plain("resident", resident);
+        memory.plain("limit", self.core.shared.storage.memory.limit()).plain("resident", resident);
         memory.plain("promised", used.saturating_sub(resident)).end();
         push_pending(object.key("waiting"), &cores, &deleted, now_ms);
         push_rejections(object.key("refusals"), &cores);

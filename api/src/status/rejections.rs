@@ -1,6 +1,6 @@
 //! Classifies rejected writes by cause, and lists them in the node's status.
 
-use crate::CallHandler;
+use crate::WriteHandler;
 use m3_http::api::{ApiError, ErrorKind, Reply};
 use m3_http::message::Request;
 use m3_http::reply::json::{Object, push_list};
@@ -62,7 +62,13 @@ const fn cause_of(kind: ErrorKind) -> &'static str {
     }
 }
 
-impl CallHandler {
+impl WriteHandler {
+    /// The writes that this core rejected, by status.
+    #[must_use]
+    pub fn rejections(&self) -> BTreeMap<u16, RejectionsByCause> {
+        self.rejections.by_status()
+    }
+
     /// Records that the write `request` got a response with `status` because of `failure`.
     pub(crate) fn record_failure(&self, failure: WriteFailure, status: u16, request: &Request) {
         let user = request.user.as_ref().map(|user| format!("{}@", user.name));
