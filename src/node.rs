@@ -8,6 +8,7 @@
 //! involve two cores.
 
 mod address;
+mod admin;
 mod backups;
 mod bootstrap;
 mod bucket;
@@ -18,6 +19,7 @@ mod control_plane;
 mod core;
 mod election;
 mod error;
+mod first_core;
 mod forward;
 mod found;
 mod freeing;
@@ -25,7 +27,9 @@ mod grace_period;
 mod ha;
 mod heartbeats;
 mod member;
+mod metadata;
 mod moves;
+mod old_logs;
 mod recompute;
 mod replay;
 mod retention;
@@ -33,10 +37,10 @@ mod ruler;
 mod signals;
 mod snapshot;
 mod start;
-mod tenants;
 mod tier;
 mod usage;
 mod windows;
+mod worker;
 
 pub(crate) use control_plane::misread;
 pub use control_plane::offline::{restore_kv, was_standalone};
@@ -237,7 +241,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         let plan = plan.expect("each core starts once");
         let first_failure = Arc::clone(&first_failure);
         Box::pin(async move {
-            if let Err(error) = Box::pin(core::run(id, plan)).await {
+            if let Err(error) = Box::pin(worker::run(id, plan)).await {
                 first_failure.lock().expect("no core panicked").get_or_insert(CoreFailure(error));
             }
         })

@@ -19,6 +19,7 @@
 extern crate self as m3_io;
 
 mod affinity;
+pub mod background;
 mod backoff;
 pub mod blocking;
 pub mod budget;

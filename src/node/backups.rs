@@ -4,13 +4,14 @@
 //! Invariant: no failure of a backup stops the node.
 
 use super::core::Core;
+use super::snapshot::Snapshots;
 use crate::backup;
 use m3_backup::BackupReport;
 use m3_config::Config;
-use m3_io::{Either, helper, oneshot, race, time};
+use m3_io::{Either, helper, race, time};
 use m3_state::message::SnapshotFailure;
-use m3_state::shared::Shared;
 use m3_telemetry::BackupStats;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +21,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(600);
 
 #[derive(Debug, thiserror::Error)]
 enum ScheduledBackupError {
-    #[error("the node is stopping")]
-    Stopping,
     #[error("its thread has panicked")]
     Panicked,
     #[error(transparent)]
@@ -44,13 +43,18 @@ fn env(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-impl Core {
-    /// On core 0: runs scheduled backups while the node runs, if a destination is configured.
-    pub(super) async fn run_backups(self: Rc<Self>, shared: Arc<Shared>) {
-        let config = Arc::new(shared.settings.config.clone());
-        let no_snapshot = self.snapshotting.acquire(1).await;
-        self.claim_directory(false).await;
-        drop(no_snapshot);
+/// The schedule of backups.
+pub(super) struct Backups {
+    pub core: Rc<Core>,
+    pub snapshots: Rc<Snapshots>,
+    pub stats: Cell<BackupStats>,
+}
+
+impl Backups {
+    /// Runs scheduled backups while the node runs, if a destination is configured.
+    pub(super) async fn run_backups(&self) {
+        let config = Arc::new(self.core.shared.settings.config.clone());
+        self.snapshots.claim_directory(false).await;
         if config.backup.to.is_empty() {
             return;
         }
@@ -64,12 +68,12 @@ impl Core {
             self.remove_for_backup(name).await;
         }
 
-        let mut stats = BackupStats { last_ns: last_ns.unwrap_or(0), ..self.backups.get() };
-        self.backups.set(stats);
+        let mut stats = BackupStats { last_ns: last_ns.unwrap_or(0), ..self.stats.get() };
+        self.stats.set(stats);
 
         let mut wait = until_due(stats.last_ns, every);
         loop {
-            if let Either::Left(()) = race(self.stop.closed(), time::sleep(wait)).await {
+            if let Either::Left(()) = race(self.core.stop.closed(), time::sleep(wait)).await {
                 return;
             }
 
@@ -101,20 +105,18 @@ impl Core {
             }
 
             stats.took += time::now().since(begun);
-            self.backups.set(stats);
+            self.stats.set(stats);
         }
     }
 
     /// Runs one backup. Returns its time and its report.
     async fn back_up(
-        self: &Rc<Self>,
+        &self,
         config: &Arc<Config>,
     ) -> Result<(i64, BackupReport), ScheduledBackupError> {
         let taken_ns = time::wall_ns();
-        let (back, taken) = oneshot();
-        self.create_snapshot(false, back);
+        let name = self.snapshots.create_snapshot(false).await?;
 
-        let name = taken.await.map_err(|_| ScheduledBackupError::Stopping)??;
         let of_thread = Arc::clone(config);
         let snapshot = name.clone();
         let stored =
@@ -123,10 +125,8 @@ impl Core {
         Ok((taken_ns, stored??))
     }
 
-    async fn remove_for_backup(self: &Rc<Self>, name: String) {
-        let (back, removed) = oneshot();
-        self.remove_snapshot(name.clone(), back);
-        if let Ok(Err(error)) = removed.await {
+    async fn remove_for_backup(&self, name: String) {
+        if let Err(error) = self.snapshots.remove_snapshot(&name).await {
             tracing::warn!(%error, name, "the snapshot of a backup stays");
         }
     }

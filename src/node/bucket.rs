@@ -4,6 +4,7 @@ use super::CorePlan;
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use super::error::StartError;
+use super::snapshot::Snapshots;
 use m3_backup::Origin;
 use m3_backup::origin::DirectoryId;
 use m3_bucket::claimant::Holder;
@@ -86,37 +87,32 @@ pub(super) async fn check_stubs(settings: &Settings, store: &CoreStore) -> Resul
     Err(StartError::NeedsBucket(record.map_or_else(|| "a bucket".to_owned(), |record| record.url)))
 }
 
-impl Core {
-    /// On core 0: uses the bucket as long as the node runs.
-    pub(super) async fn run_bucket(self: Rc<Self>, control_plane: Rc<ControlPlane>) {
-        let config = &self.shared.settings.config;
-        let Some(setup) = &self.shared.settings.bucket else {
-            if let Err(error) = end_download(&config.data_dir).await {
-                tracing::warn!(%error, "cannot record the end of the download from the bucket");
-            }
-            return;
-        };
-
-        while config.discovery.is_cluster() && control_plane.cluster_id().is_none() {
-            time::sleep(setup.timing.look_every).await;
+/// Uses the bucket as long as the node runs.
+pub(super) async fn run_bucket(core: &Core, control_plane: &ControlPlane, snapshots: &Snapshots) {
+    let config = &core.shared.settings.config;
+    let Some(setup) = &core.shared.settings.bucket else {
+        if let Err(error) = end_download(&config.data_dir).await {
+            tracing::warn!(%error, "cannot record the end of the download from the bucket");
         }
-        let cluster = control_plane.cluster_id().map(|id| RandomId(id.0));
+        return;
+    };
 
-        let run = async || {
-            let no_snapshot = self.snapshotting.acquire(1).await;
-            let directory = self.claim_directory(true).await;
-            drop(no_snapshot);
+    while config.discovery.is_cluster() && control_plane.cluster_id().is_none() {
+        time::sleep(setup.timing.look_every).await;
+    }
+    let cluster = control_plane.cluster_id().map(|id| RandomId(id.0));
 
-            let directory = directory.ok_or(io::Error::other("the data directory has no id"))?;
-            // Standalone nodes have the same id by default.
-            let Origin { node, host, path, .. } =
-                Origin::of(&DirectoryId::default(), &config.data_dir, &config.host.id);
-            let holder = Holder { directory, node: format!("{node} at {host}:{path}"), cluster };
-            self.coordinator.run_bucket(holder).await
-        };
-        while let Err(error) = Box::pin(run()).await {
-            tracing::error!(%error, "cannot begin to use the bucket; uploads wait");
-            time::sleep(setup.timing.retry_after).await;
-        }
+    let run = async || {
+        let directory = snapshots.claim_directory(true).await;
+        let directory = directory.ok_or(io::Error::other("the data directory has no id"))?;
+        // Standalone nodes have the same id by default.
+        let Origin { node, host, path, .. } =
+            Origin::of(&DirectoryId::default(), &config.data_dir, &config.host.id);
+        let holder = Holder { directory, node: format!("{node} at {host}:{path}"), cluster };
+        core.coordinator.run_bucket(holder).await
+    };
+    while let Err(error) = Box::pin(run()).await {
+        tracing::error!(%error, "cannot begin to use the bucket; uploads wait");
+        time::sleep(setup.timing.retry_after).await;
     }
 }

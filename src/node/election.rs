@@ -16,7 +16,7 @@ use m3_cluster::kv::{Change, Kv, Versioned};
 use m3_cluster::{Error, Scope};
 use m3_coordinator::jobs::Standing;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Either, Gate, ReplyTo, race, spawn};
+use m3_io::{Either, Gate, race};
 use m3_metric::Span;
 use m3_telemetry::ElectionStats;
 use serde::{Deserialize, Serialize};
@@ -47,8 +47,9 @@ const PAUSE_STEP: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The node's state in its election.
-#[derive(Default)]
 pub(super) struct Election {
+    core: Rc<Core>,
+    control_plane: Rc<ControlPlane>,
     /// Closed to end the present candidacy, and drained when it has ended.
     candidacy: RefCell<Gate>,
     /// How many terms have ended because jobs failed.
@@ -56,14 +57,6 @@ pub(super) struct Election {
     /// The pause after the next write of flush times.
     pause: Cell<Duration>,
     pub(super) stats: Cell<ElectionStats>,
-}
-
-impl Election {
-    fn update(&self, change: impl FnOnce(&mut ElectionStats)) {
-        let mut stats = self.stats.get();
-        change(&mut stats);
-        self.stats.set(stats);
-    }
 }
 
 /// The document with the flush times.
@@ -88,14 +81,31 @@ struct Electorate {
     is_alone: bool,
 }
 
-impl Core {
+impl Election {
+    pub(super) fn new(core: Rc<Core>, control_plane: Rc<ControlPlane>) -> Self {
+        Self {
+            core,
+            control_plane,
+            candidacy: RefCell::default(),
+            failed_terms: Cell::default(),
+            pause: Cell::default(),
+            stats: Cell::default(),
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut ElectionStats)) {
+        let mut stats = self.stats.get();
+        change(&mut stats);
+        self.stats.set(stats);
+    }
+
     /// Takes part in the node's election until the node stops.
-    pub(super) async fn run_election(&self, control_plane: &ControlPlane) {
-        let Some((store, scope)) = control_plane.shared_store() else { return };
+    pub(super) async fn run_election(&self) {
+        let Some((store, scope)) = self.control_plane.shared_store() else { return };
         let stand = async {
-            while self.coordinator.windows.statuses.standing() != Standing::Stopping {
+            while self.core.coordinator.windows.statuses.standing() != Standing::Stopping {
                 match self.eligible_in().filter(|_| store.sync_error().is_none()) {
-                    None => control_plane.wait_for_change(CHECK_EVERY).await,
+                    None => self.control_plane.wait_for_change(CHECK_EVERY).await,
                     Some(shard_set) => {
                         if let Err(why) = Box::pin(self.stand(store, scope, shard_set)).await {
                             tracing::debug!(%why, "the node is no candidate for the leadership");
@@ -110,28 +120,26 @@ impl Core {
 
     /// Finishes the running job and lets another node lead; for good if the node `is_stopping`.
     /// A node that is alone goes on leading.
-    pub(super) fn resign(self: &Rc<Self>, is_stopping: bool, back: ReplyTo<()>) {
-        let core = Rc::clone(self);
-        spawn(async move {
-            let (standing, within) = match is_stopping {
-                true => (Standing::Stopping, WITHDRAW_WITHIN),
-                false => (Standing::Resigned, RESIGN_WITHIN),
-            };
-            if core.coordinator.cluster().is_some() {
-                core.coordinator.windows.statuses.set_standing(standing);
-                // Other nodes repeat a job that is cut off, and etcd expires a lease that is left.
-                let _ = time::timeout(within, core.coordinator.windows.statuses.finish_job()).await;
-                let candidacy = core.election.candidacy.borrow().clone();
-                candidacy.close();
-                let _ = time::timeout(ETCD_WITHIN, candidacy.drained()).await;
-            }
-            back.send(());
-        });
+    pub(super) async fn resign(&self, is_stopping: bool) {
+        let (standing, within) = match is_stopping {
+            true => (Standing::Stopping, WITHDRAW_WITHIN),
+            false => (Standing::Resigned, RESIGN_WITHIN),
+        };
+        if self.core.coordinator.cluster().is_some() {
+            self.core.coordinator.windows.statuses.set_standing(standing);
+            // Other nodes repeat a job that is cut off, and etcd expires a lease that is left.
+            let _ =
+                time::timeout(within, self.core.coordinator.windows.statuses.finish_job()).await;
+            let candidacy = self.candidacy.borrow().clone();
+            candidacy.close();
+            let _ = time::timeout(ETCD_WITHIN, candidacy.drained()).await;
+        }
     }
 
     /// `None` while the node is in no placement.
     fn electorate(&self) -> Option<Electorate> {
-        let (others, cluster) = self.calls.membership.others().zip(self.coordinator.cluster())?;
+        let (others, cluster) =
+            self.core.membership.others().zip(self.core.coordinator.cluster())?;
         let view = &others.view;
         let me = &*others.me;
         let shard_set = view.shard_sets.get(me).copied();
@@ -150,7 +158,7 @@ impl Core {
     /// while there is nothing to downsample.
     fn eligible_in(&self) -> Option<Option<u32>> {
         let Electorate { shard_set, is_complete, .. } = self.electorate()?;
-        let has_windows = || !self.coordinator.catalog().downsampling.resolutions().is_empty();
+        let has_windows = || !self.core.coordinator.catalog().downsampling.resolutions().is_empty();
         (is_complete && (shard_set.is_some() || has_windows())).then_some(shard_set)
     }
 
@@ -164,12 +172,12 @@ impl Core {
         let kv = store.etcd().uncounted();
         let candidacy = Gate::new();
         let _pass = candidacy.enter();
-        self.election.candidacy.replace(candidacy.clone());
+        self.candidacy.replace(candidacy.clone());
         let name = scope.election_name(shard_set);
-        let id = &self.shared.settings.config.host.id;
+        let id = &self.core.shared.settings.config.host.id;
 
         // The earliest candidate wins, and the others may be about to replace lost leases.
-        let has_resigned = self.coordinator.windows.statuses.standing() == Standing::Resigned;
+        let has_resigned = self.core.coordinator.windows.statuses.standing() == Standing::Resigned;
         if has_resigned && self.electorate().is_some_and(|of| !of.is_alone) {
             let successor = other_candidate(&kv, &name, id.as_bytes());
             let successor = time::timeout(SUCCESSOR_WITHIN, successor);
@@ -191,13 +199,13 @@ impl Core {
         {
             let term = Term { kv: &kv, leader: won?, key: scope.flush_times_key(shard_set) };
             tracing::info!(shard_set, term = term.leader.term(), "elected downsampling leader");
-            self.election.update(|stats| (stats.is_leader, stats.terms) = (true, stats.terms + 1));
-            let windows = &self.coordinator.windows;
+            self.update(|stats| (stats.is_leader, stats.terms) = (true, stats.terms + 1));
+            let windows = &self.core.coordinator.windows;
             windows.statuses.set_standing(self.leader_standing());
             windows.statuses.clear_failures();
             let lead = race(self.watch_term(), self.write_flush_times(&term));
             race(race(ended(), term.leader.deposed(&kv)), lead).await;
-            self.election.update(|stats| stats.is_leader = false);
+            self.update(|stats| stats.is_leader = false);
             windows.statuses.set_standing(windows.statuses.standing().max(Standing::Follower));
             tracing::info!(shard_set, "no longer the downsampling leader");
             if !lease.lost().is_closed() {
@@ -218,8 +226,8 @@ impl Core {
 
     /// Keeps the leader's standing up to date. Returns when its jobs have failed for too long.
     async fn watch_term(&self) {
-        let windows = &self.coordinator.windows;
-        let failed_terms = &self.election.failed_terms;
+        let windows = &self.core.coordinator.windows;
+        let failed_terms = &self.failed_terms;
         let patience = FAILING_FOR * (1 << failed_terms.get().min(FAILING_DOUBLINGS_MAX));
         let mut well_at = time::now();
         while time::now().since(well_at) < patience {
@@ -236,9 +244,9 @@ impl Core {
     }
 
     fn own_flush_times(&self) -> FlushTimes {
-        let all = self.coordinator.windows.stats().resolutions.into_iter();
+        let all = self.core.coordinator.windows.stats().resolutions.into_iter();
         FlushTimes {
-            rules: self.coordinator.catalog().downsampling.digest,
+            rules: self.core.coordinator.catalog().downsampling.digest,
             until_ns: all.filter_map(|one| Some((one.resolution.0, one.flushed_ns?))).collect(),
         }
     }
@@ -266,8 +274,8 @@ impl Core {
             }
 
             let writers = self.electorate().map_or(1, |of| of.all.len() as u32);
-            let pause = (self.election.pause.get() + PAUSE_STEP * writers).min(PAUSE_MAX * writers);
-            self.election.pause.set(pause);
+            let pause = (self.pause.get() + PAUSE_STEP * writers).min(PAUSE_MAX * writers);
+            self.pause.set(pause);
             next = Some(time::now().plus(pause));
         }
     }
@@ -278,7 +286,7 @@ impl Core {
         let mut void = BTreeMap::<Option<u32>, Versioned>::new();
         loop {
             let electorate = self.electorate();
-            let catalog = self.coordinator.catalog();
+            let catalog = self.core.coordinator.catalog();
             let mut latest = BTreeMap::<Span, i64>::new();
             let mut flushed_ns = None;
 
@@ -303,15 +311,15 @@ impl Core {
                 }
             }
 
-            self.coordinator.windows.statuses.set_flush_times(latest);
+            self.core.coordinator.windows.statuses.set_flush_times(latest);
             let shard_set = self.eligible_in();
-            self.election.update(|of| (of.shard_set, of.flushed_ns) = (shard_set, flushed_ns));
+            self.update(|of| (of.shard_set, of.flushed_ns) = (shard_set, flushed_ns));
             time::tick(CHECK_EVERY).await;
         }
     }
 
     fn has_lost_samples(&self) -> bool {
-        self.calls
+        self.core
             .membership
             .others()
             .is_some_and(|others| others.view.incomplete.contains(&others.me))

@@ -4,11 +4,12 @@
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
-use super::windows::{CHECK_EVERY, CLOSED_WITHIN, FailureLog, last_end};
+use super::windows::{CHECK_EVERY, CLOSED_WITHIN, last_end};
 use m3_coordinator::forward::{BACKLOGS_AT_ONCE, Encoding, Target};
 use m3_formats::remote_write::forward::{
     append_begun, append_floats, append_histograms, compress, split, without_histograms,
 };
+use m3_io::background::FailureLog;
 use m3_io::{Either, Notify, race, spawn, time};
 use m3_metric::{Span, Timestamp};
 use m3_remotes::{forward_clients, forward_settings};
@@ -27,53 +28,51 @@ const REMOTE_WRITE: Encoding = Encoding {
 /// How long a node that stops waits for its job, which would otherwise be sent again.
 const FINISH_WITHIN: Duration = Duration::from_secs(1);
 
-impl Core {
-    /// Sets this core's targets. Core 0 also starts the tasks.
-    pub(super) async fn start_forwarding(self: &Rc<Self>) {
-        let config = &self.shared.settings.config;
-        let mut clients = forward_clients(&config.sites.forwarding, self.calls.membership.site());
-        // An aggregator has only what rules need. The storage nodes forward.
-        if config.role.is_aggregator() {
-            clients.clear();
-        }
+/// Sets the targets of any core.
+pub(super) async fn set_targets(core: &Core) {
+    let config = &core.shared.settings.config;
+    let mut clients = forward_clients(&config.sites.forwarding, core.membership.site());
+    // An aggregator has only what rules need. The storage nodes forward.
+    if config.role.is_aggregator() {
+        clients.clear();
+    }
 
-        let forwarder = &self.coordinator.forwarder;
-        forwarder
-            .set_targets(&forward_settings(&config.sites.forwarding), clients, REMOTE_WRITE)
-            .await;
+    let forwarder = &core.coordinator.forwarder;
+    forwarder.set_targets(&forward_settings(&config.sites.forwarding), clients, REMOTE_WRITE).await;
+}
 
-        let Some(control_plane) = &self.control_plane else { return };
-        let now_ns = Span::from_ms(Timestamp(self.node.now_ns()).to_ms()).0;
-        let closed = Rc::new(Notify::new());
-        let all = control_plane
-            .begin_forwarding(forwarder.targets(), now_ns, self.calls.noted_problems())
-            .await;
-        for (target, recorded) in forwarder.targets().iter().zip(all) {
+/// The state of core 0's tasks.
+pub(super) struct Forwarding {
+    pub core: Rc<Core>,
+    pub control_plane: Rc<ControlPlane>,
+    pub has_closed: Notify,
+}
+
+impl Forwarding {
+    pub(super) async fn start(self: &Rc<Self>) {
+        let tasks = &self.core.tasks;
+        let targets = self.core.coordinator.forwarder.targets();
+        let now_ns = Span::from_ms(Timestamp(self.core.node.now_ns()).to_ms()).0;
+        let all = self.control_plane.begin_forwarding(targets, now_ns, &self.core.problems).await;
+
+        for (target, recorded) in targets.iter().cloned().zip(all) {
             target.start_from(recorded);
-            for _ in 0..BACKLOGS_AT_ONCE {
-                let core = Rc::clone(self);
-                let target = Rc::clone(target);
-                spawn(async move {
-                    race(core.stop.closed(), core.forward_backlogs(&target)).await;
+            for target in std::iter::repeat_n(Rc::clone(&target), BACKLOGS_AT_ONCE) {
+                tasks.spawn_until_stop("forward-backlog", self, async move |this| {
+                    this.forward_backlogs(&target).await
                 });
             }
-
-            let core = Rc::clone(self);
-            let plane = Rc::clone(control_plane);
-            let target = Rc::clone(target);
-            let closed = Rc::clone(&closed);
-            spawn(async move { core.forward_ended(&target, &plane, &closed).await });
+            tasks.spawn("forward", self, async move |this| this.forward_ended(&target).await);
         }
 
-        if !forwarder.targets().is_empty() {
-            let core = Rc::clone(self);
-            spawn(async move { core.close_for_targets(&closed).await });
+        if !targets.is_empty() {
+            tasks.spawn("forward-clock", self, async |this| this.close_for_targets().await);
         }
     }
 
     pub(super) fn serve_deletions(&self, request: DeletionRequest) {
-        let Some(plane) = self.control_plane.clone() else { return };
-        let has_targets = !self.shared.settings.config.sites.forwarding.targets.is_empty();
+        let plane = Rc::clone(&self.control_plane);
+        let has_targets = !self.core.shared.settings.config.sites.forwarding.targets.is_empty();
 
         spawn(async move {
             match request {
@@ -92,15 +91,15 @@ impl Core {
         });
     }
 
-    async fn close_for_targets(&self, has_closed: &Notify) {
-        let forwarder = &self.coordinator.forwarder;
+    async fn close_for_targets(&self) {
+        let forwarder = &self.core.coordinator.forwarder;
         let mut closed = (i64::MIN, i64::MIN);
         let interval = forwarder.interval();
         let pause = CHECK_EVERY.min(Duration::from_nanos(interval.0.unsigned_abs() / 8));
 
-        while !self.stop.is_closed() {
-            let late_ns = self.node.now_ns().saturating_sub(interval.0);
-            let others_ns = self.coordinator.cluster().map_or(0, |_| CLOSED_WITHIN.0);
+        while !self.core.stop.is_closed() {
+            let late_ns = self.core.node.now_ns().saturating_sub(interval.0);
+            let others_ns = self.core.coordinator.cluster().map_or(0, |_| CLOSED_WITHIN.0);
             let ends = (last_end(interval, late_ns), last_end(interval, late_ns - others_ns));
             if ends.0 != closed.0 && forwarder.close(ends.0).await.is_err() {
                 return;
@@ -108,7 +107,7 @@ impl Core {
 
             forwarder.set_closed(ends.0, ends.1);
             if std::mem::replace(&mut closed, ends).1 != ends.1 {
-                has_closed.notify_waiters();
+                self.has_closed.notify_waiters();
             }
             time::sleep(pause).await;
         }
@@ -121,39 +120,39 @@ impl Core {
 
         loop {
             target.has_backlog().await;
-            let forwarded = self.coordinator.forwarder.forward_backlog(target).await;
+            let forwarded = self.core.coordinator.forwarder.forward_backlog(target).await;
             if !failures.note(forwarded, &failed) {
                 time::sleep(2 * CHECK_EVERY).await;
             }
         }
     }
 
-    async fn forward_ended(&self, target: &Target, plane: &ControlPlane, has_closed: &Notify) {
-        let forwarder = &self.coordinator.forwarder;
+    async fn forward_ended(&self, target: &Target) {
+        let forwarder = &self.core.coordinator.forwarder;
         let mut failures = FailureLog::default();
         let failed = format!("forwarding to {} failed and will be retried", target.name());
         let mut recorded = None;
-        if !self.calls.lifecycle.replayed().await {
+        if !self.core.lifecycle.replayed().await {
             return;
         }
 
-        while let Some(pass) = self.served.enter() {
+        while let Some(pass) = self.core.served.enter() {
             let stopped = async {
-                self.stop.closed().await;
+                self.core.stop.closed().await;
                 time::sleep(FINISH_WITHIN).await;
             };
-            let job = Box::pin(forwarder.forward_next(target, self.has_windows()));
+            let job = Box::pin(forwarder.forward_next(target, self.core.has_windows()));
             let Either::Left(forwarded) = race(job, stopped).await else { return };
             let has_worked = failures.note(forwarded, &failed);
             if let Some(progress) = forwarder.progress(target).filter(|now| Some(*now) != recorded)
             {
                 recorded = Some(progress);
-                plane.record_forwarded(target.id, progress).await;
+                self.control_plane.record_forwarded(target.id, progress).await;
             }
 
             drop(pass);
             if !has_worked {
-                race(has_closed.notified(), time::sleep(2 * CHECK_EVERY)).await;
+                race(self.has_closed.notified(), time::sleep(2 * CHECK_EVERY)).await;
             }
         }
     }

@@ -13,51 +13,49 @@ use std::time::Duration;
 /// A clock step larger than this is logged.
 const CLOCK_STEP: Span = Span::from_s(60);
 
-impl Core {
-    /// Advances the grace periods while the node runs.
-    pub(super) async fn run_grace_periods(&self, control_plane: &ControlPlane) {
-        // The node exits only after the last save.
-        let _pass = self.served.enter();
-        let mut counted = time::now();
-        let mut clock_ns = time::wall_ns();
-        control_plane.note_retention_time(&self.node.catalog(), self.earliest_clock_ns());
+/// Advances the grace periods while the node runs.
+pub(super) async fn run_grace_periods(core: &Core, control_plane: &ControlPlane) {
+    // The node exits only after the last save.
+    let _pass = core.served.enter();
+    let mut counted = time::now();
+    let mut clock_ns = time::wall_ns();
+    control_plane.note_retention_time(&core.node.catalog(), core.earliest_clock_ns());
 
-        while !self.stop.is_closed() {
-            race(self.stop.closed(), time::sleep(self.tick_every)).await;
-            let passed_ms = time::now().since(counted).as_millis() as u64;
-            counted = counted.plus(Duration::from_millis(passed_ms));
-            control_plane.add_uptime(passed_ms);
-            if self.stop.is_closed() {
-                return control_plane.save_grace_periods(true).await;
-            }
+    while !core.stop.is_closed() {
+        race(core.stop.closed(), time::sleep(core.shared.settings.tick_every)).await;
+        let passed_ms = time::now().since(counted).as_millis() as u64;
+        counted = counted.plus(Duration::from_millis(passed_ms));
+        control_plane.add_uptime(passed_ms);
+        if core.stop.is_closed() {
+            return control_plane.save_grace_periods(true).await;
+        }
 
-            let expected_ns = clock_ns.saturating_add(Span::from_ms(passed_ms as i64).0);
-            clock_ns = time::wall_ns();
-            if clock_ns.abs_diff(expected_ns) > CLOCK_STEP.0.unsigned_abs() {
-                let by_s = clock_ns.saturating_sub(expected_ns) as f64 / 1e9;
-                let by = Span::from_s(by_s.round() as i64);
-                tracing::warn!(%by, "the machine's clock was set. Nothing expires by that alone");
-            }
+        let expected_ns = clock_ns.saturating_add(Span::from_ms(passed_ms as i64).0);
+        clock_ns = time::wall_ns();
+        if clock_ns.abs_diff(expected_ns) > CLOCK_STEP.0.unsigned_abs() {
+            let by_s = clock_ns.saturating_sub(expected_ns) as f64 / 1e9;
+            let by = Span::from_s(by_s.round() as i64);
+            tracing::warn!(%by, "the machine's clock was set. Nothing expires by that alone");
+        }
 
-            let catalog = self.coordinator.catalog();
-            control_plane.note_retention_time(&catalog, self.earliest_clock_ns());
-            for store in self.node.store().namespaces() {
-                let is_for_inputs = catalog.downsampling.has_only_inputs(store.id());
-                // Inputs are of no use to people, only to the recomputation of windows.
-                let most = if is_for_inputs { store.options().retention.0 } else { i64::MAX };
-                let limit_ns = store.kept_from(time::wall_ns());
-                let free_before_ns = control_plane.note_limit(store.id(), limit_ns, most);
-                store.extent().set_free_before(free_before_ns);
-            }
+        let catalog = core.coordinator.catalog();
+        control_plane.note_retention_time(&catalog, core.earliest_clock_ns());
+        for store in core.node.store().namespaces() {
+            let is_for_inputs = catalog.downsampling.has_only_inputs(store.id());
+            // Inputs are of no use to people, only to the recomputation of windows.
+            let most = if is_for_inputs { store.options().retention.0 } else { i64::MAX };
+            let limit_ns = store.kept_from(time::wall_ns());
+            let free_before_ns = control_plane.note_limit(store.id(), limit_ns, most);
+            store.extent().set_free_before(free_before_ns);
+        }
 
-            control_plane.save_grace_periods(false).await;
-            control_plane.write_documents().await;
+        control_plane.save_grace_periods(false).await;
+        control_plane.write_documents().await;
 
-            let space = file::disk_space(&self.node.log().options().dir).await;
-            let is_short = space.is_ok_and(|space| lacking_bytes(space) > 0);
-            if let Err(error) = control_plane.purge_deleted(&self.port, is_short).await {
-                tracing::warn!(%error, "a deleted namespace stays on disk for now");
-            }
+        let space = file::disk_space(&core.node.log().options().dir).await;
+        let is_short = space.is_ok_and(|space| lacking_bytes(space) > 0);
+        if let Err(error) = control_plane.purge_deleted(&core.port, is_short).await {
+            tracing::warn!(%error, "a deleted namespace stays on disk for now");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Core 0's part in the elections of HA pairs: it connects the arbiter to cores and other nodes.
 
+use super::control_plane::ControlPlane;
 use super::core::Core;
 use m3_coordinator::rpc::{ClaimHaTerm, Document, RpcError};
 use m3_ha::HaStats;
@@ -11,28 +12,32 @@ use std::rc::Rc;
 /// How many nodes are asked to record a claim that this one cannot.
 const OTHERS_ASKED_MAX: usize = 3;
 
-impl Core {
-    /// `None` on other cores than 0, and if HA pairs are off.
+/// Serves the claims of replicas.
+pub(super) struct HaElections {
+    pub core: Rc<Core>,
+    pub control_plane: Rc<ControlPlane>,
+}
+
+impl HaElections {
+    /// `None` if HA pairs are off.
     fn arbiter(&self) -> Option<&Arbiter> {
-        self.control_plane.as_ref()?.arbiter.as_deref()
+        self.control_plane.arbiter.as_deref()
     }
 
-    pub(super) fn ha_stats(&self) -> HaStats {
-        let mut stats = self.calls.writes.ha_stats();
+    pub(super) fn add_stats(&self, stats: &mut HaStats) {
         if let Some(arbiter) = self.arbiter() {
             stats.failovers = arbiter.failovers();
             stats.is_store_down = arbiter.is_down();
         }
-        stats
     }
 
     pub(super) fn serve_ha(self: &Rc<Self>, request: HaRequest) {
-        let core = Rc::clone(self);
+        let this = Rc::clone(self);
         spawn(async move {
-            let Some(arbiter) = core.arbiter() else { return };
+            let Some(arbiter) = this.arbiter() else { return };
             match request {
                 HaRequest::Claim(request, back) => {
-                    let ask = async |request: &Request| core.ask_others(request).await;
+                    let ask = async |request: &Request| this.ask_others(request).await;
                     back.send(arbiter.decide(&request, &ask).await);
                 }
                 HaRequest::Elections(back) => back.send(arbiter.elections().await),
@@ -41,14 +46,15 @@ impl Core {
     }
 
     /// Keeps the arbiter going while the node runs; returns at once if HA pairs are off.
-    pub(super) async fn run_arbiter(self: Rc<Self>) {
-        let Some((arbiter, plane)) = self.arbiter().zip(self.control_plane.as_ref()) else {
+    pub(super) async fn run_arbiter(&self) {
+        let Some(arbiter) = self.arbiter() else {
             return;
         };
         let ask = async |request: &Request| self.ask_others(request).await;
         loop {
             time::sleep(RETRY_EVERY).await;
-            let sync_error = plane.shared_store().and_then(|(store, _)| store.sync_error());
+            let sync_error =
+                self.control_plane.shared_store().and_then(|(store, _)| store.sync_error());
             arbiter.tick(sync_error, &ask).await;
         }
     }
@@ -56,7 +62,7 @@ impl Core {
     /// The decisions of those other nodes that respond.
     async fn ask_others(&self, request: &Request) -> Vec<Decision> {
         let Some((others, cluster)) =
-            self.calls.membership.others().zip(self.coordinator.cluster())
+            self.core.membership.others().zip(self.core.coordinator.cluster())
         else {
             return Vec::new();
         };

@@ -11,10 +11,11 @@
 //! Metric metadata travel in a second request, whole, but only after a change. A
 //! coordinator gets no requests, so it sends its own metadata along.
 
+use super::address::AddressCheck;
 use super::control_plane::ControlPlane;
 use super::core::Core;
+use super::metadata::Metadata;
 use m3_coordinator::cluster::Heartbeat;
-use m3_coordinator::health::Health;
 use m3_coordinator::metadata::Families;
 use m3_coordinator::rpc::{
     GetEtcdCopy, HeartbeatRequest, HeartbeatResponse, MetadataVersion, PutEtcdCopy, RpcError,
@@ -74,25 +75,13 @@ impl PeerHeartbeats {
     }
 }
 
-/// The other nodes by their ids.
-#[derive(Default)]
-pub(super) struct Heartbeats(RefCell<BTreeMap<Arc<str>, PeerHeartbeats>>);
-
-impl Heartbeats {
-    pub(super) fn stats(&self, health: &Health) -> Vec<HeartbeatStats> {
-        let avoided = health.problems(time::now());
-        let of = |(node, peer): (&Arc<str>, &PeerHeartbeats)| {
-            let clock_offset_s = peer.responded.map(|(_, offset_s)| offset_s);
-            let is_avoided = avoided.contains_key(&**node);
-            let node = Arc::clone(node);
-            peer.finished_at.map(|_| HeartbeatStats { node, clock_offset_s, is_avoided })
-        };
-        self.0.borrow().iter().filter_map(of).collect()
-    }
-
-    fn change<T>(&self, node: &Arc<str>, change: impl FnOnce(&mut PeerHeartbeats) -> T) -> T {
-        change(self.0.borrow_mut().entry(Arc::clone(node)).or_default())
-    }
+pub(super) struct Heartbeats {
+    core: Rc<Core>,
+    control_plane: Rc<ControlPlane>,
+    metadata: Rc<Metadata>,
+    pub address: AddressCheck,
+    /// The other nodes by their ids.
+    peers: RefCell<BTreeMap<Arc<str>, PeerHeartbeats>>,
 }
 
 /// Brings the newer copy of etcd to the node that is behind. That of `node` includes `theirs`
@@ -116,41 +105,64 @@ async fn exchange_documents(
     }
 }
 
-impl Core {
-    /// Sends heartbeats until the node stops. Returns at once on all cores but the first.
+impl Heartbeats {
+    pub(super) fn new(
+        core: Rc<Core>,
+        control_plane: Rc<ControlPlane>,
+        metadata: Rc<Metadata>,
+    ) -> Self {
+        let address = AddressCheck::new(Arc::clone(&core.shared.owns_address));
+        Self { core, control_plane, metadata, address, peers: RefCell::default() }
+    }
+
+    pub(super) fn stats(&self) -> Vec<HeartbeatStats> {
+        let avoided = self.core.shared.queries.health.problems(time::now());
+        let of = |(node, peer): (&Arc<str>, &PeerHeartbeats)| {
+            let clock_offset_s = peer.responded.map(|(_, offset_s)| offset_s);
+            let is_avoided = avoided.contains_key(&**node);
+            let node = Arc::clone(node);
+            peer.finished_at.map(|_| HeartbeatStats { node, clock_offset_s, is_avoided })
+        };
+        self.peers.borrow().iter().filter_map(of).collect()
+    }
+
+    fn change<T>(&self, node: &Arc<str>, change: impl FnOnce(&mut PeerHeartbeats) -> T) -> T {
+        change(self.peers.borrow_mut().entry(Arc::clone(node)).or_default())
+    }
+
+    /// Sends heartbeats until the node stops.
     pub(super) async fn run_heartbeats(self: Rc<Self>) {
-        while self.control_plane.is_some() && !self.stop.is_closed() {
-            let Some((others, member)) = self.calls.membership.others().zip(self.member.get())
-            else {
+        while !self.core.stop.is_closed() {
+            let Some(others) = self.core.membership.others() else {
                 time::sleep(UNVERIFIED_EVERY).await;
                 continue;
             };
-            self.coordinator.cluster().inspect(|cluster| cluster.refresh_health());
-            let is_urgent = self.start_due_heartbeats(&others, &member.heartbeats);
+            self.core.coordinator.cluster().inspect(|cluster| cluster.refresh_health());
+            let is_urgent = self.start_due_heartbeats(&others);
             let pause = time::tick(if is_urgent { UNVERIFIED_EVERY } else { CHECK_EVERY });
-            race(self.stop.closed(), race(others.links.connected(), pause)).await;
+            race(self.core.stop.closed(), race(others.links.connected(), pause)).await;
         }
     }
 
     /// Returns whether some node has a shorter interval than usual.
-    fn start_due_heartbeats(self: &Rc<Self>, others: &Rc<OtherNodes>, all: &Heartbeats) -> bool {
+    fn start_due_heartbeats(self: &Rc<Self>, others: &Rc<OtherNodes>) -> bool {
         let nodes = &others.view.addresses;
-        all.0.borrow_mut().retain(|node, _| nodes.contains_key(node));
+        self.peers.borrow_mut().retain(|node, _| nodes.contains_key(node));
         let sides = [&others.view.topology, &others.view.tier];
         let is_moving = sides.into_iter().flatten().any(|of| !of.moves().is_empty());
 
         // Replicas must learn of each other's uploads as often as they plan their own.
-        let bucket = self.shared.settings.bucket.as_ref();
+        let bucket = self.core.shared.settings.bucket.as_ref();
         let longest = bucket.map_or(HEARTBEAT_EVERY, |bucket| bucket.timing.look_every);
 
         let mut is_urgent = false;
         for node in nodes.keys().filter(|node| **node != others.me) {
             let up = others.links.peer(node).filter(|link| link.is_up);
-            let peer = all.change(node, |peer| *peer);
+            let peer = self.change(node, |peer| *peer);
             let interval = peer.interval(up.map(|link| link.incarnation), is_moving).min(longest);
             is_urgent |= interval < HEARTBEAT_EVERY;
             if peer.is_due(interval) {
-                all.change(node, |peer| peer.is_in_flight = true);
+                self.change(node, |peer| peer.is_in_flight = true);
                 spawn(Rc::clone(self).contact(Rc::clone(others), Arc::clone(node)));
             }
         }
@@ -158,30 +170,23 @@ impl Core {
     }
 
     async fn contact(self: Rc<Self>, others: Rc<OtherNodes>, node: Arc<str>) {
-        let Some((member, control_plane)) = self.member.get().zip(self.control_plane.as_ref())
-        else {
-            return;
-        };
-
-        let heartbeats = &member.heartbeats;
-        let sent = Box::pin(self.send_heartbeat(control_plane, &others, &node, heartbeats)).await;
-        let problems = self.calls.noted_problems();
+        let sent = Box::pin(self.send_heartbeat(&others, &node)).await;
+        let problems = &self.core.problems;
         match &sent {
             Err(RpcError::Outdated(why)) => problems.note(Topic::Upgrade, &node, why.to_string()),
             _ => problems.clear(Topic::Upgrade, &node),
         }
 
         match sent {
-            Ok(version) => self.exchange_families(&others, &node, version, heartbeats).await,
+            Ok(version) => self.exchange_families(&others, &node, version).await,
             Err(why) => {
                 tracing::debug!(%node, %why, "a heartbeat failed");
-                self.coordinator.polls.note_unreachable(&node);
-                heartbeats
-                    .change(&node, |peer| (peer.responded, peer.differs_since) = (None, None));
+                self.core.coordinator.polls.note_unreachable(&node);
+                self.change(&node, |peer| (peer.responded, peer.differs_since) = (None, None));
             }
         }
 
-        heartbeats.change(&node, |peer| {
+        self.change(&node, |peer| {
             (peer.is_in_flight, peer.finished_at) = (false, Some(time::now()))
         });
     }
@@ -189,13 +194,11 @@ impl Core {
     /// Sends one heartbeat and tells all cores. Returns the version of the node's metadata.
     async fn send_heartbeat(
         &self,
-        control_plane: &ControlPlane,
         others: &OtherNodes,
         node: &Arc<str>,
-        heartbeats: &Heartbeats,
     ) -> Result<MetadataVersion, RpcError> {
-        let before = heartbeats.change(node, |peer| *peer);
-        let seen = || control_plane.checkpoints().and_then(|all| all.of(node));
+        let before = self.change(node, |peer| *peer);
+        let seen = || self.control_plane.checkpoints().and_then(|all| all.of(node));
         let exchange = async |seen| {
             let has = before.received;
             let request = HeartbeatRequest { has, is_brief: true, seen, families: None };
@@ -204,7 +207,8 @@ impl Core {
             if !response.is_supported_release {
                 return Err(OutdatedRelease(Arc::clone(node)).into());
             }
-            let checked = control_plane.check_checkpoint(response.seen, node, Some(&self.port));
+            let checked =
+                self.control_plane.check_checkpoint(response.seen, node, Some(&self.core.port));
             checked.await.map_err(RpcError::handler)?;
             Ok::<_, RpcError>((response, trip))
         };
@@ -215,12 +219,14 @@ impl Core {
         }
 
         let (response, trip) = exchange(seen()).await?;
-        if let Some((checkpoints, theirs)) = control_plane.checkpoints().zip(response.checkpoint) {
+        if let Some((checkpoints, theirs)) =
+            self.control_plane.checkpoints().zip(response.checkpoint)
+        {
             checkpoints.set(node, theirs);
         }
         if response.families.is_some() {
             self.take_families(response.families);
-            heartbeats.change(node, |peer| peer.received = Some(response.version));
+            self.change(node, |peer| peer.received = Some(response.version));
         }
 
         let offset_s = trip.clock_offset_s(response.clock_ns);
@@ -229,16 +235,16 @@ impl Core {
             tracing::warn!(%node, ahead_s = offset_s, "the clock of another node differs from this one's");
         }
 
-        let own = self.node.catalog().settings_digest;
+        let own = self.core.node.catalog().settings_digest;
         let differs = response.settings.is_some_and(|theirs| theirs != own);
         let differs_since = differs.then(|| before.differs_since.unwrap_or_else(time::now));
         let incarnation = response.version.incarnation;
-        heartbeats.change(node, |peer| {
+        self.change(node, |peer| {
             peer.responded = Some((incarnation, offset_s));
             peer.differs_since = differs_since;
         });
 
-        if let Some(cluster) = self.coordinator.cluster() {
+        if let Some(cluster) = self.core.coordinator.cluster() {
             cluster.set_health(node, incarnation, &response.health);
         }
 
@@ -247,14 +253,18 @@ impl Core {
         let heartbeat =
             Heartbeat { incarnation, clock: trip.reading(response.clock_ns), has_other_settings };
 
-        for core in self.port.peers() {
+        for core in self.core.port.peers() {
             // Only a core that has stopped takes no messages.
-            let _ = self.port.send(core, NodeMessage::Heartbeat(Arc::clone(node), heartbeat)).await;
+            let _ = self
+                .core
+                .port
+                .send(core, NodeMessage::Heartbeat(Arc::clone(node), heartbeat))
+                .await;
         }
 
-        self.coordinator.polls.fetch_changed(node, &response.digests);
+        self.core.coordinator.polls.fetch_changed(node, &response.digests);
         if let Some(theirs) = response.change_count {
-            exchange_documents(control_plane, others, node, theirs).await;
+            exchange_documents(&self.control_plane, others, node, theirs).await;
         }
         Ok(response.version)
     }
@@ -266,11 +276,10 @@ impl Core {
         others: &OtherNodes,
         node: &Arc<str>,
         theirs: MetadataVersion,
-        heartbeats: &Heartbeats,
     ) {
-        let PeerHeartbeats { received, sent, .. } = heartbeats.change(node, |peer| *peer);
+        let PeerHeartbeats { received, sent, .. } = self.change(node, |peer| *peer);
         let own =
-            self.metadata_version().filter(|_| !others.view.addresses.contains_key(&others.me));
+            (!others.view.addresses.contains_key(&others.me)).then(|| self.metadata_version());
 
         // A node that has started again may have lost what it was sent before.
         let is_same = received.is_some_and(|received| received.incarnation == theirs.incarnation);
@@ -286,8 +295,7 @@ impl Core {
         };
         if let Ok(response) = others.call(node, request).await.result {
             self.take_families(response.families);
-            heartbeats
-                .change(node, |peer| (peer.received, peer.sent) = (Some(response.version), own));
+            self.change(node, |peer| (peer.received, peer.sent) = (Some(response.version), own));
         }
     }
 
@@ -297,41 +305,40 @@ impl Core {
         from: &str,
         request: HeartbeatRequest,
     ) -> Option<HeartbeatResponse> {
-        let control_plane = self.control_plane.as_ref()?;
-        self.member.get()?.address.note_heartbeat();
-        let checked = control_plane.check_checkpoint(request.seen, from, Some(&self.port)).await;
+        self.address.note_heartbeat();
+        let checked =
+            self.control_plane.check_checkpoint(request.seen, from, Some(&self.core.port)).await;
         checked.inspect_err(|why| tracing::warn!(%why, "a rollback cannot be recorded")).ok()?;
         self.take_families(request.families);
 
-        let version = self.metadata_version()?;
-        let checkpoints = control_plane.checkpoints();
+        let version = self.metadata_version();
+        let checkpoints = self.control_plane.checkpoints();
         Some(HeartbeatResponse {
             families: self.families_if(!request.is_brief && request.has != Some(version)),
             clock_ns: time::wall_ns(),
             version,
             seen: checkpoints.and_then(|all| all.of(from)),
             checkpoint: checkpoints.and_then(super::checkpoints::Checkpoints::own),
-            settings: Some(self.node.catalog().settings_digest),
-            change_count: control_plane.change_count(),
+            settings: Some(self.core.node.catalog().settings_digest),
+            change_count: self.control_plane.change_count(),
             is_supported_release: true,
-            health: self.coordinator.cluster()?.health_report(),
-            digests: self.coordinator.polls.own_digests(),
+            health: self.core.coordinator.cluster()?.health_report(),
+            digests: self.core.coordinator.polls.own_digests(),
         })
     }
 
-    fn metadata_version(&self) -> Option<MetadataVersion> {
-        let changes = self.control_plane.as_ref()?.families.borrow().changes();
-        Some(MetadataVersion { incarnation: self.shared.incarnation, changes })
+    fn metadata_version(&self) -> MetadataVersion {
+        let changes = self.control_plane.families.borrow().changes();
+        MetadataVersion { incarnation: self.core.shared.incarnation, changes }
     }
 
     fn families_if(&self, is_wanted: bool) -> Option<String> {
-        let control_plane = self.control_plane.as_ref().filter(|_| is_wanted)?;
-        String::from_utf8(control_plane.families.borrow().encode()).ok()
+        String::from_utf8(is_wanted.then(|| self.control_plane.families.borrow().encode())?).ok()
     }
 
     fn take_families(&self, document: Option<String>) {
         if let Some(theirs) = document.and_then(|text| Families::decode(text.as_bytes())) {
-            self.add_families(|own| own.merge(theirs));
+            self.metadata.add_families(|own| own.merge(theirs));
         }
     }
 }

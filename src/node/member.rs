@@ -3,26 +3,20 @@
 //! A core starts both as soon as the node knows which cluster it belongs to. That is before it
 //! serves, unless its data directory is new and etcd cannot be reached.
 
-use super::address::AddressCheck;
 use super::candidates::LinkProbe;
-use super::control_plane::ControlPlane;
-use super::core::{Core, DRAIN};
 use super::heartbeats::Heartbeats;
+use super::worker::{DRAIN, Worker};
 use m3_access::Rules;
-use m3_cluster::admin::{AdminReply, AdminRequest};
 use m3_config::ClientConfig;
 use m3_coordinator::cluster::{Levels, Membership};
 use m3_coordinator::rpc::{
-    self, AwaitRevision, CallRuler, CancelQuery, ClaimHaTerm, Dispatcher, Document, Empty,
-    GetEtcdCopy, GetReport, HeartbeatRequest, ListQueries, PutEtcdCopy, QueryCanceled, QueryList,
-    RpcError,
+    AwaitRevision, CallRuler, CancelQuery, ClaimHaTerm, Dispatcher, Document, Empty, GetEtcdCopy,
+    GetReport, HeartbeatRequest, ListQueries, PutEtcdCopy, QueryCanceled, QueryList, RpcError,
 };
 use m3_io::net::tls::CurrentTls;
 use m3_io::net::{Options as SocketOptions, TcpListener};
-use m3_io::{CoreId, join_all, spawn, time};
-use m3_peer::{
-    ClusterId, LinkCounts, LinkError, Links, ListenerCounts, NodeIdentity, PeerListener, To,
-};
+use m3_io::{CoreId, spawn, time};
+use m3_peer::{ClusterId, LinkCounts, Links, ListenerCounts, NodeIdentity, PeerListener};
 use m3_state::message::NodeMessage;
 use m3_status::ClusterView;
 use m3_status::others::OtherNodes;
@@ -31,11 +25,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long another node may take to adopt a revision of etcd.
-const REVISION_WITHIN: Duration = Duration::from_secs(6);
-/// How long `namespace/ready` waits for the nodes, and how often it checks.
-const READY_WITHIN: Duration = Duration::from_secs(30);
-const READY_CHECKED_EVERY: Duration = Duration::from_millis(100);
 /// How long a start waits for a node that does not respond.
 const LINKED_WITHIN: Duration = Duration::from_secs(1);
 
@@ -48,17 +37,10 @@ pub(super) enum JoinError {
     Closing,
 }
 
-/// The errors of the nodes that have not adopted a revision.
-#[derive(Debug, thiserror::Error)]
-#[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
-struct NotReady(Vec<RpcError>);
-
 /// One core's part in a cluster.
 pub(super) struct Member {
     links: Rc<Links>,
     listener: Rc<PeerListener>,
-    pub(super) heartbeats: Heartbeats,
-    pub(super) address: AddressCheck,
 }
 
 impl Member {
@@ -88,10 +70,10 @@ fn levels(config: &ClientConfig, view: &ClusterView) -> Levels {
     }
 }
 
-impl Core {
+impl Worker {
     /// Uses this view of the cluster from now on. With the first one, the core joins the cluster.
     pub(super) fn adopt_view(self: &Rc<Self>, view: &ClusterView) -> Result<(), JoinError> {
-        let config = &self.shared.settings.config;
+        let config = &self.core.shared.settings.config;
         let levels = levels(&config.client, view);
         let member = match self.member.get() {
             Some(member) => member,
@@ -103,20 +85,24 @@ impl Core {
 
         let mut others = view.addresses.clone();
         if let Some(own) = others.remove(&*config.host.id)
-            && self.control_plane.is_some()
+            && let Some(first) = &self.first
             && self.node_addr.is_some()
         {
-            member.address.check(&member.listener, (&config.host.id, &own), others.is_empty());
+            first.heartbeats.address.check(
+                &member.listener,
+                (&config.host.id, &own),
+                others.is_empty(),
+            );
         }
 
         member.links.set_nodes(others);
         self.lines.statsd.adopt_view(view);
-        self.node.set_loss_warning(view.has_unrecovered_loss.then(|| {
+        self.core.node.set_loss_warning(view.has_unrecovered_loss.then(|| {
             let id = &config.host.id;
             format!("samples may be missing: node {id} has lost data; see m3ring cluster status")
         }));
 
-        if let Some(cluster) = self.coordinator.cluster() {
+        if let Some(cluster) = self.core.coordinator.cluster() {
             cluster.set_levels(levels);
             // First: nobody may read a node that lacks samples for a moment.
             cluster.set_incomplete(view.incomplete.clone());
@@ -125,8 +111,8 @@ impl Core {
 
         let me = config.host.id.as_str().into();
         let links = Rc::clone(&member.links);
-        self.calls.membership.set_others(OtherNodes { me, view: view.clone(), links });
-        self.calls.membership.set_membership(view.waits_for.clone());
+        self.core.membership.set_others(OtherNodes { me, view: view.clone(), links });
+        self.core.membership.set_membership(view.waits_for.clone());
         Ok(())
     }
 
@@ -135,26 +121,26 @@ impl Core {
         view: &ClusterView,
         levels: Levels,
     ) -> Result<Member, JoinError> {
-        let node: Arc<str> = self.shared.settings.config.host.id.as_str().into();
+        let node: Arc<str> = self.core.shared.settings.config.host.id.as_str().into();
         let me = NodeIdentity {
             cluster: ClusterId::from(view.id.to_string().as_str()),
             node: Arc::clone(&node),
-            incarnation: self.shared.incarnation,
-            cores: self.shared.storage.shards.core_count,
+            incarnation: self.core.shared.incarnation,
+            cores: self.core.shared.storage.shards.core_count,
         };
 
-        let options = self.shared.settings.links;
+        let options = self.core.shared.settings.links;
         let links = Links::new(me.clone(), options);
-        if let Some(control_plane) = &self.control_plane {
+        if let Some(first) = &self.first {
             let me = Arc::clone(&node);
-            let membership = Rc::downgrade(&self.calls.membership);
-            let windows = Rc::clone(&self.coordinator.windows);
+            let membership = Rc::downgrade(&self.core.membership);
+            let windows = Rc::clone(&self.core.coordinator.windows);
             let probe = LinkProbe { links: Rc::clone(&links), me, membership, windows };
-            control_plane.admin.probe.get_or_init(|| Rc::new(probe));
+            first.control_plane.admin.probe.get_or_init(|| Rc::new(probe));
         }
 
-        let owns_address = || Arc::clone(&self.shared.owns_address);
-        self.coordinator.join(Membership {
+        let owns_address = || Arc::clone(&self.core.shared.owns_address);
+        self.core.coordinator.join(Membership {
             id: node,
             incarnation: me.incarnation,
             links: Rc::clone(&links),
@@ -163,15 +149,18 @@ impl Core {
             is_aggregator: view.is_aggregator,
         });
 
-        if let Some(replica) = self.coordinator.replica().cloned() {
-            spawn(replica.run_anti_entropy(self.shared.settings.config.repair.options()));
+        if let Some(replica) = self.core.coordinator.replica() {
+            let options = self.core.shared.settings.config.repair.options();
+            self.core.tasks.spawn("anti-entropy", replica, async move |replica| {
+                replica.run_anti_entropy(options).await
+            });
         }
 
-        let mut rpcs = self.coordinator.dispatcher();
+        let mut rpcs = self.core.coordinator.dispatcher();
         self.serve_node_rpcs(&mut rpcs);
         self.lines.statsd.join((Arc::clone(&me.node), me.incarnation), &links, &mut rpcs);
 
-        let port = Rc::clone(&self.port);
+        let port = Rc::clone(&self.core.port);
         let hand_over = move |core, handed| {
             // The other node connects again if the inbox is full.
             let _ = port.try_send(CoreId(core), NodeMessage::Adopt(handed));
@@ -185,12 +174,12 @@ impl Core {
                 move |request| rpcs.dispatch(request),
                 hand_over,
             ),
-            heartbeats: Heartbeats::default(),
-            address: AddressCheck::new(owns_address()),
         };
 
         member.listener.on_probe(owns_address());
-        spawn(Rc::clone(self).run_heartbeats());
+        if let Some(first) = &self.first {
+            self.core.tasks.spawn("heartbeats", &first.heartbeats, Heartbeats::run_heartbeats);
+        }
         if let Some(access) = &self.access {
             member.set_tls(&access.rules());
         }
@@ -209,9 +198,9 @@ impl Core {
     ) -> Result<(), JoinError> {
         let reused = SocketOptions { reuse_port: true, ..SocketOptions::default() };
         let socket = TcpListener::bind(addr, reused)?;
-        let pass = self.served.enter().ok_or(JoinError::Closing)?;
+        let pass = self.core.served.enter().ok_or(JoinError::Closing)?;
         let serving = Rc::clone(listener);
-        let stop = self.stop.clone();
+        let stop = self.core.stop.clone();
         spawn(async move {
             let served = serving.listen(socket, DRAIN, stop).await;
             drop(pass);
@@ -237,76 +226,21 @@ impl Core {
         }
     }
 
-    /// Responds to `namespace/ready`. Scripts send it right after `database/create`, while nodes
-    /// may still be starting, so it waits for them.
-    pub(super) async fn wait_until_ready(
-        &self,
-        control_plane: &ControlPlane,
-        request: AdminRequest,
-    ) -> AdminReply {
-        let until = time::now().plus(READY_WITHIN);
-        loop {
-            let mut reply = control_plane.admin(&self.port, request.clone()).await;
-            if reply.status == 200
-                && let Err(why) = self.await_revision(control_plane.revision()).await
-            {
-                // M3's text begins like this, and scripts may search for it.
-                reply = AdminReply::failed(&format!("not yet ready, err: {why}"));
-            }
-
-            let is_cluster = self.shared.settings.config.discovery.is_cluster();
-            if reply.status != 500 || !is_cluster || time::now() >= until || self.stop.is_closed() {
-                return reply;
-            }
-
-            time::sleep(READY_CHECKED_EVERY).await;
-        }
-    }
-
-    /// Waits until all nodes have adopted the documents of `revision`. Those that are down do so
-    /// before they serve; more than half of the storage nodes must be up.
-    async fn await_revision(&self, revision: u64) -> Result<(), NotReady> {
-        let view = self.control_plane.as_ref().and_then(|control_plane| control_plane.view());
-        let Some((member, view)) = self.member.get().zip(view) else { return Ok(()) };
-        let own = &self.shared.settings.config.host.id;
-        let nodes = view.addresses.keys().filter(|node| ***node != **own);
-        let calls = nodes.clone().map(|node| {
-            rpc::call(&member.links, To::node(node), AwaitRevision { revision }, REVISION_WITHIN)
-        });
-
-        let mut down = Vec::new();
-        for (node, response) in nodes.zip(join_all(calls).await) {
-            match response {
-                Ok(Empty {}) => {}
-                Err(error @ RpcError::Link(LinkError::Rejected { .. })) => {
-                    return Err(NotReady(vec![error]));
-                }
-                Err(_) if view.shard_sets.contains_key(node) => {}
-                Err(error) => down.push(error),
-            }
-        }
-
-        if down.len() * 2 >= (view.addresses.len() - view.shard_sets.len()).max(1) {
-            return Err(NotReady(down));
-        }
-        Ok(())
-    }
-
     /// Registers the handlers for requests about the node itself.
     fn serve_node_rpcs(self: &Rc<Self>, rpcs: &mut Dispatcher) {
-        rpcs.on(self, async |core, AwaitRevision { revision }, _| {
+        rpcs.on(self, async |this, AwaitRevision { revision }, _| {
             let message = |reply| NodeMessage::CatchUp(revision, reply);
-            core.port.call(CoreId::FIRST, message).await?.map_err(RpcError::handler)?;
+            this.core.port.call(CoreId::FIRST, message).await?.map_err(RpcError::handler)?;
             Ok(Empty {})
         });
 
-        rpcs.on(self, async |core, GetReport {}, _| {
-            let report = core.calls.membership.report().await.map_err(|_| RpcError::Stopping)?;
+        rpcs.on(self, async |this, GetReport {}, _| {
+            let report = this.core.membership.report().await.map_err(|_| RpcError::Stopping)?;
             Ok(Document { bytes: serde_json::to_vec(&report).map_err(RpcError::handler)? })
         });
-        rpcs.on(self, async |core, ListQueries {}, _| {
+        rpcs.on(self, async |this, ListQueries {}, _| {
             Ok(QueryList {
-                queries: core
+                queries: this
                     .calls
                     .status
                     .local_active_queries()
@@ -315,27 +249,27 @@ impl Core {
             })
         });
 
-        rpcs.on(self, async |core, CancelQuery { id }, _| {
+        rpcs.on(self, async |this, CancelQuery { id }, _| {
             let was_running =
-                core.calls.status.cancel_local_query(id).await.map_err(|_| RpcError::Stopping)?;
+                this.calls.status.cancel_local_query(id).await.map_err(|_| RpcError::Stopping)?;
             Ok(QueryCanceled { was_running })
         });
 
-        rpcs.on(self, async |core, request: HeartbeatRequest, incoming| {
-            core.receive_heartbeat(&incoming.from, request).await.ok_or(RpcError::Stopping)
+        // These come from core 0 of the other node, and so to core 0 of this one.
+        if let Some(manager) = &self.ruler.manager {
+            rpcs.on(manager, async |manager, request: CallRuler, _| {
+                manager.serve_peer(request).await
+            });
+        }
+        let Some(first) = &self.first else { return };
+        rpcs.on(&first.heartbeats, async |heartbeats, request: HeartbeatRequest, incoming| {
+            heartbeats.receive_heartbeat(&incoming.from, request).await.ok_or(RpcError::Stopping)
         });
-        rpcs.on(self, async |core, ClaimHaTerm { bytes }, _| core.decide_for_other(&bytes).await);
-        rpcs.on(self, async |core, request: CallRuler, _| {
-            let manager = core.ruler().manager.as_ref();
-            let manager = manager.ok_or_else(|| RpcError::handler("only core 0 manages rules"))?;
-            manager.serve_peer(request).await
+        rpcs.on(&first.ha, async |ha, ClaimHaTerm { bytes }, _| ha.decide_for_other(&bytes).await);
+        rpcs.on(&first.control_plane, async |control_plane, GetEtcdCopy {}, _| {
+            Ok(Document { bytes: control_plane.export().ok_or(RpcError::NoEtcdCopy)? })
         });
-        rpcs.on(self, async |core, GetEtcdCopy {}, _| {
-            let copy = core.control_plane.as_ref().and_then(|plane| plane.export());
-            Ok(Document { bytes: copy.ok_or(RpcError::NoEtcdCopy)? })
-        });
-        rpcs.on(self, async |core, PutEtcdCopy { bytes }, incoming| {
-            let control_plane = core.control_plane.as_ref().ok_or(RpcError::NoEtcdCopy)?;
+        rpcs.on(&first.control_plane, async |control_plane, PutEtcdCopy { bytes }, incoming| {
             control_plane.import(&bytes, &incoming.from);
             Ok(Empty {})
         });

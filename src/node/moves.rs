@@ -5,6 +5,7 @@
 
 use super::control_plane::{ControlError, ControlPlane};
 use super::core::Core;
+use super::freeing::Freeing;
 use m3_cluster::placement::Placement;
 use m3_cluster::topology::{Move, Topology};
 use m3_coordinator::message::replica::ReplicaError;
@@ -41,6 +42,7 @@ enum StepError {
 struct Joining<'a> {
     core: &'a Core,
     control_plane: &'a ControlPlane,
+    freeing: &'a Freeing,
     replica: &'a Rc<Replica>,
     id: &'a str,
     /// When the present freeze began.
@@ -49,47 +51,58 @@ struct Joining<'a> {
     next_freeze: Monotonic,
 }
 
-impl Core {
-    /// Takes part in moves as long as the node runs; returns at once on a coordinator.
-    pub(super) async fn run_moves(&self, control_plane: &ControlPlane) {
-        if self.shared.settings.config.role.has_shards() {
-            let work = race(Box::pin(self.join_shards(control_plane)), self.thaw(control_plane));
-            race(self.stop.closed(), work).await;
-        }
+/// The node's part in moves.
+pub(super) struct Moves {
+    pub core: Rc<Core>,
+    pub control_plane: Rc<ControlPlane>,
+    pub freeing: Rc<Freeing>,
+}
+
+impl Moves {
+    /// Takes part in moves; never returns.
+    pub(super) async fn run_moves(&self) {
+        race(Box::pin(self.join_shards()), self.thaw()).await;
     }
 
     /// The adopted placement, once this process is known to be the instance that has its id.
-    fn own_topology(&self, control_plane: &ControlPlane) -> Option<Topology> {
-        let topology = control_plane.view()?.own()?.clone();
-        let id = &self.shared.settings.config.host.id;
+    fn own_topology(&self) -> Option<Topology> {
+        let topology = self.control_plane.view()?.own()?.clone();
+        let id = &self.core.shared.settings.config.host.id;
         let is_named = topology.instances().any(|instance| **instance == **id);
-        (!is_named || self.coordinator.cluster()?.owns_address()).then_some(topology)
+        (!is_named || self.core.coordinator.cluster()?.owns_address()).then_some(topology)
     }
 
-    async fn join_shards(&self, control_plane: &ControlPlane) {
+    async fn join_shards(&self) {
         let replica = loop {
-            match self.coordinator.replica() {
+            match self.core.coordinator.replica() {
                 Some(replica) => break replica,
-                None => control_plane.wait_for_change(CHECK_EVERY).await,
+                None => self.control_plane.wait_for_change(CHECK_EVERY).await,
             }
         };
 
-        let id = &self.shared.settings.config.host.id;
+        let id = &self.core.shared.settings.config.host.id;
         let next_freeze = time::now();
-        let mut joining =
-            Joining { core: self, control_plane, replica, id, frozen_since: None, next_freeze };
+        let mut joining = Joining {
+            core: &self.core,
+            control_plane: &self.control_plane,
+            freeing: &self.freeing,
+            replica,
+            id,
+            frozen_since: None,
+            next_freeze,
+        };
         let mut backoff = Backoff::new(RETRY_AFTER, CHECK_EVERY);
         let mut logged = None;
 
         loop {
-            let Some(topology) = self.own_topology(control_plane) else {
-                control_plane.wait_for_change(CHECK_EVERY / 10).await;
+            let Some(topology) = self.own_topology() else {
+                self.control_plane.wait_for_change(CHECK_EVERY / 10).await;
                 continue;
             };
 
             let result = joining.step(&topology).await;
             let is_current =
-                control_plane.view().is_some_and(|now| now.own_epoch() == topology.epoch());
+                self.control_plane.view().is_some_and(|now| now.own_epoch() == topology.epoch());
             let problem = result.as_ref().err().filter(|_| is_current).map(ToString::to_string);
             let is_lasting = backoff.is_at_max();
             if let Some(why) = problem.as_ref().filter(|_| is_lasting && problem != logged) {
@@ -100,10 +113,10 @@ impl Core {
             replica.update_moves(|status| status.problem = problem.filter(|_| is_lasting));
             match result {
                 Err(_) if is_current => {
-                    control_plane.wait_for_change(backoff.next_pause()).await;
+                    self.control_plane.wait_for_change(backoff.next_pause()).await;
                     continue;
                 }
-                Ok(false) if is_current => control_plane.wait_for_change(CHECK_EVERY).await,
+                Ok(false) if is_current => self.control_plane.wait_for_change(CHECK_EVERY).await,
                 _ => {}
             }
 
@@ -113,13 +126,13 @@ impl Core {
     }
 
     /// Takes back the freezes of this node's shards that last too long; never returns.
-    async fn thaw(&self, control_plane: &ControlPlane) {
-        let id = &self.shared.settings.config.host.id;
+    async fn thaw(&self) {
+        let id = &self.core.shared.settings.config.host.id;
         let mut seen = BTreeMap::new();
 
         loop {
             time::tick(CHECK_EVERY).await;
-            let Some(topology) = self.own_topology(control_plane) else { continue };
+            let Some(topology) = self.own_topology() else { continue };
             let is_own = |one: &&Move| topology.holders(one.shard).any(|of| *of.instance == **id);
             let freezes = topology.moves().iter().filter(is_own).filter_map(|one| one.frozen_at);
             let since = |at: i64| (at, seen.get(&at).copied().unwrap_or_else(time::now));
@@ -127,8 +140,8 @@ impl Core {
 
             for (at, _) in seen.iter().filter(|(_, since)| time::now().since(**since) >= THAW_AFTER)
             {
-                let thaw = |placement: &mut Placement| placement.thaw(*at, self.node.now_ns());
-                match control_plane.change_placement(thaw).await {
+                let thaw = |placement: &mut Placement| placement.thaw(*at, self.core.node.now_ns());
+                match self.control_plane.change_placement(thaw).await {
                     Ok(true) => {
                         tracing::warn!("took back a freeze that its joining node did not end")
                     }
@@ -166,13 +179,13 @@ impl Joining<'_> {
             self.next_freeze = time::now().plus(FREEZE_EVERY);
         }
 
-        self.core.free_shards(self.control_plane, topology).await;
+        self.freeing.free_shards(topology).await;
         if moves.is_empty() {
             self.next_freeze = time::now();
             return Ok(false);
         }
 
-        self.core.keep_shards(self.control_plane, &copied, false).await?;
+        self.freeing.keep_shards(&copied, false).await?;
         let ready = self.replica.copy_shards(topology.epoch()).await?;
         if ready.is_empty() || time::now() < self.next_freeze {
             return Ok(ready.is_empty());
@@ -193,7 +206,7 @@ impl Joining<'_> {
     async fn finish(&self, topology: &Topology, frozen: &ShardSet) -> Result<bool, StepError> {
         let control_plane = self.control_plane;
         let node = &self.core.node;
-        self.core.keep_shards(control_plane, frozen, true).await?;
+        self.freeing.keep_shards(frozen, true).await?;
 
         let shards = self.replica.pull_frozen(topology.epoch()).await?;
         if !control_plane.is_complete() && !topology.is_holder(self.id) {

@@ -48,35 +48,33 @@ impl Backlog {
     }
 }
 
-impl Core {
-    /// Recomputes a range of windows if one is due, and returns whether it did.
-    pub(super) async fn recompute_earliest(
-        &self,
-        backlog: &mut Backlog,
-    ) -> Result<bool, WindowsError> {
-        let backlogs = self.request_backlog(LateRequest::Look).await?;
-        let backlogs: Vec<_> = backlogs.into_iter().map(|response| response.waiting).collect();
-        backlog.note(&backlogs);
+/// Recomputes a range of windows if one is due, and returns whether it did.
+pub(super) async fn recompute_earliest(
+    core: &Core,
+    backlog: &mut Backlog,
+) -> Result<bool, WindowsError> {
+    let backlogs = request_backlog(core, LateRequest::Look).await?;
+    let backlogs: Vec<_> = backlogs.into_iter().map(|response| response.waiting).collect();
+    backlog.note(&backlogs);
 
-        // After a crash, what is on disk is recomputed for all series, perhaps with other rules.
-        let is_done = backlogs.iter().all(|core| core.windows == 0);
-        let may_forget = |at: &mut Monotonic| is_done || time::now().since(*at) >= FORGET_EVERY;
-        if backlog.recomputed.take_if(may_forget).is_some() {
-            self.request_backlog(LateRequest::Forget).await?;
-        }
-
-        let may_run = self.has_windows() && !backlogs.iter().any(|core| core.is_held);
-        let due = backlogs.iter().filter_map(|core| core.due).min().filter(|_| may_run);
-        let Some((start_ns, resolution)) = due else { return Ok(false) };
-        let computed = self.coordinator.windows.recompute_changed(start_ns, resolution).await;
-        backlog.recomputed.get_or_insert_with(time::now);
-        computed
+    // After a crash, what is on disk is recomputed for all series, perhaps with other rules.
+    let is_done = backlogs.iter().all(|core| core.windows == 0);
+    let may_forget = |at: &mut Monotonic| is_done || time::now().since(*at) >= FORGET_EVERY;
+    if backlog.recomputed.take_if(may_forget).is_some() {
+        request_backlog(core, LateRequest::Forget).await?;
     }
 
-    async fn request_backlog(
-        &self,
-        request: LateRequest,
-    ) -> Result<Vec<LateResponse>, WindowsError> {
-        Ok(self.coordinator.call_all(|back| Message::LateWindows(request, back)).await?)
-    }
+    let may_run = core.has_windows() && !backlogs.iter().any(|core| core.is_held);
+    let due = backlogs.iter().filter_map(|core| core.due).min().filter(|_| may_run);
+    let Some((start_ns, resolution)) = due else { return Ok(false) };
+    let computed = core.coordinator.windows.recompute_changed(start_ns, resolution).await;
+    backlog.recomputed.get_or_insert_with(time::now);
+    computed
+}
+
+async fn request_backlog(
+    core: &Core,
+    request: LateRequest,
+) -> Result<Vec<LateResponse>, WindowsError> {
+    Ok(core.coordinator.call_all(|back| Message::LateWindows(request, back)).await?)
 }

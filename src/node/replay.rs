@@ -5,44 +5,33 @@
 use super::core::Core;
 use super::error::StartError;
 use super::start;
-use m3_io::{CoreId, ReplyTo, time};
+use m3_io::{CoreId, time};
 use m3_shard::commitlog::segment::Listing;
-use m3_shard::replay::ReplayOptions;
+use m3_shard::replay::{ReplayOptions, ReplayStats};
 use m3_state::message::NodeMessage;
 
-impl Core {
-    /// Replays the logs in `listing`, and returns when all cores have.
-    pub(super) async fn replay_logs(
-        &self,
-        options: &ReplayOptions,
-        listing: &Listing,
-    ) -> Result<(), StartError> {
-        let id = self.port.core();
-        let begun = time::now();
-        let stats = self.node.replay(options, listing).await;
-        let stats = stats.map_err(|error| StartError::Replay(id, error))?;
-        start::report(id, &stats, time::now().since(begun));
+/// Replays the logs in `listing`, and returns when all cores have.
+pub(super) async fn replay_logs(
+    core: &Core,
+    options: &ReplayOptions,
+    listing: &Listing,
+) -> Result<ReplayStats, StartError> {
+    let id = core.port.core();
+    let begun = time::now();
+    let stats = core.node.replay(options, listing).await;
+    let stats = stats.map_err(|error| StartError::Replay(id, error))?;
+    start::report(id, &stats, time::now().since(begun));
 
-        // Other cores may still read or repair the same logs.
-        self.wait_for_all_cores().await?;
-        self.node.store_deferred().await;
-        start::recycle(id, &self.node, listing, &stats).await?;
-        self.replay.replace(stats);
+    // Other cores may still read or repair the same logs.
+    wait_for_all_cores(core).await?;
+    core.node.store_deferred().await;
+    start::recycle(id, &core.node, listing, &stats).await?;
 
-        // Queries and snapshots involve all cores.
-        self.wait_for_all_cores().await
-    }
+    // Queries and snapshots involve all cores.
+    wait_for_all_cores(core).await?;
+    Ok(stats)
+}
 
-    async fn wait_for_all_cores(&self) -> Result<(), StartError> {
-        self.port.call(CoreId::FIRST, NodeMessage::Barrier).await.map_err(|_| StartError::Closed)
-    }
-
-    /// On core 0: responds to all cores once the last one has reached the barrier.
-    pub(super) fn reach_barrier(&self, back: ReplyTo<()>) {
-        let mut waiting = self.at_barrier.borrow_mut();
-        waiting.push(back);
-        if waiting.len() == self.port.peers().count() {
-            waiting.drain(..).for_each(|back| back.send(()));
-        }
-    }
+async fn wait_for_all_cores(core: &Core) -> Result<(), StartError> {
+    core.port.call(CoreId::FIRST, NodeMessage::Barrier).await.map_err(|_| StartError::Closed)
 }

@@ -6,7 +6,8 @@ use super::core::Core;
 use m3_coordinator::owner::Work;
 use m3_coordinator::{CoordinatorError, ExpiredBlocks, Measurement};
 use m3_dbnode::retention::{Change, Policy, Precision, duration_text};
-use m3_io::{ReplyTo, spawn, time};
+use m3_io::background::Schedule;
+use m3_io::time;
 use m3_metric::Span;
 use m3_state::message::NotInForce;
 use m3_status::problems::Topic;
@@ -25,59 +26,57 @@ const STARTUP_POLL: Duration = Duration::from_millis(5);
 /// How many of the rules and tenants that lose samples a message names.
 const NAMED_LOSSES_MAX: usize = 20;
 
-impl Core {
-    /// Lets reads through. A standalone node that starts with new rules first gives them a moment
-    /// to come into force, so that its first responses follow them.
-    pub(super) fn serve_once_retention_is_checked(self: &Rc<Self>) {
-        let is_pending = |core: &Self| core.node.catalog().wanted_retention.is_some();
-        if !is_pending(self) || self.shared.settings.config.discovery.is_cluster() {
-            return self.calls.lifecycle.set_replayed();
-        }
+/// Lets the reads of any core through. A standalone node that starts with new rules first gives
+/// them a moment to come into force, so that its first responses follow them.
+pub(super) fn serve_once_checked(core: &Rc<Core>) {
+    let is_pending = |core: &Core| core.node.catalog().wanted_retention.is_some();
+    if !is_pending(core) || core.shared.settings.config.discovery.is_cluster() {
+        return core.lifecycle.set_replayed();
+    }
 
-        let core = Rc::clone(self);
-        let until = time::now().plus(STARTUP_WAIT);
-        spawn(async move {
-            while is_pending(&core) && time::now() < until {
-                time::sleep(STARTUP_POLL).await;
-            }
-            core.calls.lifecycle.set_replayed();
+    let until = time::now().plus(STARTUP_WAIT);
+    core.tasks.spawn("await-retention", core, async move |core| {
+        while is_pending(&core) && time::now() < until {
+            time::sleep(STARTUP_POLL).await;
+        }
+        core.lifecycle.set_replayed();
+    });
+}
+
+/// The state of the three tasks.
+pub(super) struct Retention {
+    pub core: Rc<Core>,
+    pub control_plane: Rc<ControlPlane>,
+}
+
+impl Retention {
+    pub(super) fn start(self: &Rc<Self>) {
+        let tasks = &self.core.tasks;
+        tasks.spawn("check-retention", self, async |this| this.check_retention_changes().await);
+        tasks.spawn("hidden-samples", self, async |this| this.report_hidden_samples().await);
+
+        let mut blocks = ExpiredBlocks::default();
+        let schedule = Schedule::every(self.core.shared.settings.tick_every);
+        tasks.repeat("free-expired", schedule, self, async move |this| {
+            this.free_expired(&mut blocks).await
         });
     }
 
-    pub(super) fn spawn_retention_tasks(self: &Rc<Self>, control_plane: &Rc<ControlPlane>) {
-        let core = Rc::clone(self);
-        let plane = Rc::clone(control_plane);
-        spawn(async move { core.check_retention_changes(&plane).await });
-
-        let core = Rc::clone(self);
-        let plane = Rc::clone(control_plane);
-        spawn(async move { core.report_hidden_samples(&plane).await });
-
-        let core = Rc::clone(self);
-        let plane = Rc::clone(control_plane);
-        spawn(async move { core.free_expired(&plane).await });
-    }
-
-    /// The time by which samples are freed: neither this node's clock nor the others' alone.
-    pub(super) fn earliest_clock_ns(&self) -> i64 {
-        self.node.cluster_time().earliest_ns().min(time::wall_ns())
-    }
-
-    async fn check_retention_changes(&self, control_plane: &ControlPlane) {
-        let problems = self.calls.noted_problems();
+    async fn check_retention_changes(&self) {
+        let problems = &self.core.problems;
         let mut checked = None;
         let mut outcome = Ok(());
 
-        while !self.stop.is_closed() {
-            let catalog = self.node.catalog();
+        while !self.core.stop.is_closed() {
+            let catalog = self.core.node.catalog();
             let wanted = catalog.wanted_retention.clone();
-            let wanted = wanted.filter(|_| self.owns(Work::RetentionCheck));
+            let wanted = wanted.filter(|_| self.core.owns(Work::RetentionCheck));
 
             let begun = time::now();
             if wanted.is_none() {
                 outcome = Ok(());
             } else if wanted != checked || !matches!(outcome, Err(NotInForce::NeedsForce { .. })) {
-                outcome = Box::pin(self.change_retention(control_plane, false)).await;
+                outcome = Box::pin(self.change_retention(false)).await;
             }
             checked = wanted;
 
@@ -88,8 +87,8 @@ impl Core {
             );
             let warning = catalog.retentions.as_ref().and_then(|all| all.warnings().pop());
             problems.set(Topic::Retention, "namespace", warning);
-            let file = format!("file of {}", self.shared.settings.config.host.id);
-            problems.set(Topic::Retention, &file, control_plane.differing_retention_rules());
+            let file = format!("file of {}", self.core.shared.settings.config.host.id);
+            problems.set(Topic::Retention, &file, self.control_plane.differing_retention_rules());
 
             if matches!(outcome, Err(NotInForce::Failed(_) | NotInForce::NodeMissing(_))) {
                 time::sleep(PAUSE_MAX.min(time::now().since(begun) * PAUSE_FACTOR)).await;
@@ -98,23 +97,13 @@ impl Core {
         }
     }
 
-    pub(super) fn force_retention(self: &Rc<Self>, back: ReplyTo<Result<(), NotInForce>>) {
-        let Some(control_plane) = self.control_plane.clone() else { return };
-        let core = Rc::clone(self);
-        spawn(async move { back.send(core.change_retention(&control_plane, true).await) });
-    }
-
     /// Puts the configured policy into force, if that is safe.
-    async fn change_retention(
-        &self,
-        control_plane: &ControlPlane,
-        is_forced: bool,
-    ) -> Result<(), NotInForce> {
-        let catalog = self.node.catalog();
+    pub(super) async fn change_retention(&self, is_forced: bool) -> Result<(), NotInForce> {
+        let catalog = self.core.node.catalog();
         let wanted = catalog.wanted_retention.as_ref().ok_or(NotInForce::Unchanged)?;
         let change = Arc::new(catalog.change_to(Policy::clone(wanted)));
         let measured =
-            self.coordinator.deleter.measure_retention(&change, Precision::Estimate).await;
+            self.core.coordinator.deleter.measure_retention(&change, Precision::Estimate).await;
         let Measurement { report, mut failures } =
             measured.map_err(|error| NotInForce::Failed(error.into()))?;
 
@@ -128,7 +117,7 @@ impl Core {
             return Err(NotInForce::NeedsForce { percent: total.newly_hidden_percent() });
         }
 
-        let enforced = control_plane.enforce_retention(&self.port, wanted).await;
+        let enforced = self.control_plane.enforce_retention(&self.core.port, wanted).await;
         enforced.map_err(|error| NotInForce::Failed(error.into()))?;
         tracing::info!(
             rules = wanted.rules.len(),
@@ -151,12 +140,12 @@ impl Core {
     }
 
     /// Has a problem for as long as a change that hides samples can be undone.
-    async fn report_hidden_samples(&self, control_plane: &ControlPlane) {
-        while !self.stop.is_closed() {
-            while let Some(change) = control_plane.unmeasured_change().await {
+    async fn report_hidden_samples(&self) {
+        while !self.core.stop.is_closed() {
+            while let Some(change) = self.control_plane.unmeasured_change().await {
                 match Box::pin(self.measure_losses(change.clone())).await {
-                    Ok(losses) => control_plane.set_losses(&change, losses),
-                    Err(_) if self.stop.is_closed() => return,
+                    Ok(losses) => self.control_plane.set_losses(&change, losses),
+                    Err(_) if self.core.stop.is_closed() => return,
                     Err(error) => {
                         tracing::warn!(%error, "cannot tell yet what a change of retention hides");
                         time::sleep(PAUSE_MAX).await;
@@ -164,7 +153,7 @@ impl Core {
                 }
             }
 
-            let problem = control_plane.hidden_by_change().map(|hidden| {
+            let problem = self.control_plane.hidden_by_change().map(|hidden| {
                 let left = duration_text(Span::from_s(hidden.left.as_secs() as i64));
                 format!(
                     "a change of retention hides {}. Those samples are freed in {left} \
@@ -173,9 +162,9 @@ impl Core {
                     hidden.losses.join(", ")
                 )
             });
-            let problems = self.calls.noted_problems();
+            let problems = &self.core.problems;
             problems.set(Topic::Retention, "hidden", problem);
-            problems.set(Topic::Retention, "deleted", describe_deleted(control_plane));
+            problems.set(Topic::Retention, "deleted", describe_deleted(&self.control_plane));
             time::tick(CHECK_EVERY).await;
         }
     }
@@ -183,11 +172,11 @@ impl Core {
     /// What a change hides on this node, as text. The last one names the shortened namespaces.
     async fn measure_losses(&self, change: Change) -> Result<Vec<String>, CoordinatorError> {
         let change = Arc::new(change);
-        let report = self.coordinator.deleter.measure_node(&change, Precision::Bytes).await?;
+        let report = self.core.coordinator.deleter.measure_node(&change, Precision::Bytes).await?;
         let mut losses = report.losses();
         losses.truncate(NAMED_LOSSES_MAX);
 
-        for namespace in &self.node.catalog().namespaces {
+        for namespace in &self.core.node.catalog().namespaces {
             let shortened = change.of_namespace(namespace.id).filter(|(was, is)| is < was);
             if let Some((last, (was, is))) = losses.last_mut().zip(shortened) {
                 let [was, is] = [was, is].map(duration_text);
@@ -197,24 +186,21 @@ impl Core {
         Ok(losses)
     }
 
-    async fn free_expired(&self, control_plane: &ControlPlane) {
-        let mut blocks = ExpiredBlocks::default();
-        while !self.stop.is_closed() {
-            time::tick(self.tick_every).await;
-            match control_plane.expiry(&self.node.catalog(), self.earliest_clock_ns()) {
-                Some(expiry) => {
-                    let freed = self.coordinator.deleter.free_expired(&expiry, &mut blocks);
-                    if let Err(error) = Box::pin(freed).await {
-                        let text = format!("samples past their retention stay on disk: {error}");
-                        self.calls.noted_problems().note(Topic::Retention, "freeing", text);
-                    }
-                }
-                None => blocks = ExpiredBlocks::default(),
+    async fn free_expired(&self, blocks: &mut ExpiredBlocks) -> Result<(), CoordinatorError> {
+        let mut freed = Ok(());
+        match self.control_plane.expiry(&self.core.node.catalog(), self.core.earliest_clock_ns()) {
+            Some(expiry) => {
+                freed = self.core.coordinator.deleter.free_expired(&expiry, blocks).await
             }
-
-            self.node.retention.postponed_bytes.set(blocks.postponed_bytes());
-            self.node.retention.waiting_bytes.set(blocks.waiting_bytes());
+            None => *blocks = ExpiredBlocks::default(),
         }
+
+        self.core.node.retention.postponed_bytes.set(blocks.postponed_bytes());
+        self.core.node.retention.waiting_bytes.set(blocks.waiting_bytes());
+        freed.inspect_err(|error| {
+            let text = format!("samples past their retention stay on disk: {error}");
+            self.core.problems.note(Topic::Retention, "freeing", text);
+        })
     }
 }
 

@@ -2,14 +2,15 @@
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
-use m3_api::CallHandler;
+use m3_api::Membership;
 use m3_cluster::Kv;
 use m3_cluster::kv::cache::CachedKv;
+use m3_io::background::Tasks;
 use m3_io::spawn;
 use m3_ruler_service::{Context, Manager, Node, Scheduler};
 use m3_state::ruler::RulerMessage;
 use m3_status::others::OtherNodes;
-use m3_telemetry::RulerStats;
+use m3_telemetry::{RulerStats, TenantStats};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -20,12 +21,12 @@ pub(super) struct Ruler {
     pub(super) manager: Option<Rc<Manager>>,
 }
 
-struct FirstCore {
+struct RulerNode {
     control_plane: Rc<ControlPlane>,
-    calls: Rc<CallHandler>,
+    membership: Rc<Membership>,
 }
 
-impl Node for FirstCore {
+impl Node for RulerNode {
     fn own_store(&self) -> &dyn Kv {
         self.control_plane.own_store()
     }
@@ -35,35 +36,47 @@ impl Node for FirstCore {
     }
 
     fn others(&self) -> Option<Rc<OtherNodes>> {
-        self.calls.membership.others()
+        self.membership.others()
     }
 }
 
 impl Ruler {
-    pub(super) fn new(core: &Core, api_port: u16) -> Self {
+    pub(super) fn new(core: &Core, control_plane: Option<Rc<ControlPlane>>, api_port: u16) -> Self {
         let context = Context {
             shared: Arc::clone(&core.shared),
             node: Rc::clone(&core.node),
             coordinator: Rc::clone(&core.coordinator),
-            problems: Rc::clone(core.calls.noted_problems()),
+            problems: Rc::clone(&core.problems),
             stop: core.stop.clone(),
             served: core.served.clone(),
+            tasks: core.tasks.clone(),
             api_port,
         };
         let scheduler = Rc::new(Scheduler::new(core.port.core(), context));
 
-        let manager = core.control_plane.clone().map(|control_plane| {
-            let node = Box::new(FirstCore { control_plane, calls: Rc::clone(&core.calls) });
+        let manager = control_plane.map(|control_plane| {
+            let node =
+                Box::new(RulerNode { control_plane, membership: Rc::clone(&core.membership) });
             Rc::new(Manager::new(&scheduler, node, Rc::clone(&core.port)))
         });
         Self { scheduler, manager }
     }
 
     /// Begins to evaluate rules. All samples must be in memory.
-    pub(super) fn start(&self) {
-        spawn(Rc::clone(&self.scheduler).run());
-        if let Some(manager) = self.manager.clone() {
-            spawn(manager.start());
+    pub(super) fn start(&self, tasks: &Tasks) {
+        tasks.spawn("rule-scheduler", &self.scheduler, async |scheduler| scheduler.run().await);
+        if let Some(manager) = &self.manager {
+            tasks.spawn("rule-manager", manager, async |manager| manager.start().await);
+        }
+    }
+
+    /// Adds the groups of each value of the tenant `label`.
+    pub(super) fn count_groups(&self, label: &str, stats: &mut TenantStats) {
+        let Some(manager) = &self.manager else { return };
+        for (id, group) in manager.groups().iter() {
+            if let Some(tenant) = id.tenant.get(label) {
+                stats.add_rule_group(tenant, group.rules.len() as u64);
+            }
         }
     }
 
@@ -84,11 +97,5 @@ impl Ruler {
     pub(super) fn stats(&self) -> RulerStats {
         let are_files_bad = self.manager.as_ref().is_some_and(|manager| manager.are_files_bad());
         RulerStats { are_files_bad, ..self.scheduler.stats() }
-    }
-}
-
-impl Core {
-    pub(super) fn ruler(&self) -> &Ruler {
-        self.ruler.get().expect("it is created with the core")
     }
 }

@@ -9,17 +9,20 @@ use super::control_plane::ControlPlane;
 use super::core::Core;
 use m3_backup::origin::{DirectoryId, ID_FILE, ID_FILE_BYTES_MAX};
 use m3_dbnode::error::SnapshotError;
-use m3_dbnode::snapshots::{self, FORMAT, Manifest, PendingSnapshot, SNAPSHOTS_MAX};
+use m3_dbnode::snapshots::{self, FORMAT, Manifest, PendingSnapshot, SNAPSHOTS_MAX, SnapshotUsage};
 use m3_dbnode::storage::SnapshotJob;
-use m3_io::{PendingReply, ReplyTo, file, oneshot, race, spawn, time};
+use m3_io::background::Schedule;
+use m3_io::{Backoff, PendingReply, ReplyTo, Semaphore, file, oneshot, spawn, time};
 use m3_state::message::{NodeMessage, SnapshotFailure};
+use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How often core 0 measures the snapshots' disk usage, which grows as the node removes its files.
-const CHECK_EVERY: Duration = Duration::from_secs(60);
+const MEASURED: Schedule = Schedule::every(Duration::from_secs(60))
+    .with_retries(Backoff::new(Duration::from_secs(1), Duration::from_secs(60)));
 
 /// Core 0's ends of the channels to one core that takes part in a snapshot.
 struct CoreChannels {
@@ -30,32 +33,42 @@ struct CoreChannels {
     end: ReplyTo<()>,
 }
 
-impl Core {
-    /// On core 0: creates a snapshot and replies with its name.
-    pub(super) fn create_snapshot(
+/// The snapshots of the data directory.
+pub(super) struct Snapshots {
+    pub core: Rc<Core>,
+    pub control_plane: Rc<ControlPlane>,
+    /// Serializes their creation and removal.
+    pub turn: Semaphore,
+    pub usage: Cell<SnapshotUsage>,
+}
+
+impl Snapshots {
+    /// Creates a snapshot and returns its name.
+    pub(super) async fn create_snapshot(
         self: &Rc<Self>,
         skips_head: bool,
-        back: ReplyTo<Result<String, SnapshotFailure>>,
-    ) {
-        let Some(control_plane) = self.control_plane.clone() else { return };
-        let core = Rc::clone(self);
-        spawn(async move {
-            let _one = core.snapshotting.acquire(1).await;
-            core.claim_directory(true).await;
-            let created = core.snapshot(&control_plane, skips_head).await;
-            match &created {
-                Ok(name) => tracing::info!(name, "snapshot created"),
-                Err(error) => tracing::warn!(%error, "cannot create a snapshot"),
-            }
-            back.send(created);
-            core.measure_snapshots().await;
-        });
+    ) -> Result<String, SnapshotFailure> {
+        let _one = self.turn.acquire(1).await;
+        self.update_id(true).await;
+        let created = self.snapshot(skips_head).await;
+        match &created {
+            Ok(name) => tracing::info!(name, "snapshot created"),
+            Err(error) => tracing::warn!(%error, "cannot create a snapshot"),
+        }
+
+        self.measure_soon();
+        created
     }
 
     /// Records this node and a new generation in the id of its data directory. If there is no id,
     /// `creates_id` creates one: the command that backs up a snapshot may be unable to write there.
     /// Returns the id, unless it is not stored.
     pub(super) async fn claim_directory(&self, creates_id: bool) -> Option<String> {
+        let _no_snapshot = self.turn.acquire(1).await;
+        self.update_id(creates_id).await
+    }
+
+    async fn update_id(&self, creates_id: bool) -> Option<String> {
         let path = self.data_dir().join(ID_FILE);
         let claim = async {
             let found = match file::read_file(&path, ID_FILE_BYTES_MAX).await {
@@ -67,7 +80,7 @@ impl Core {
                 None if creates_id => DirectoryId::new(None)?,
                 None => return Ok(None),
             };
-            let id = id.claimed(&self.shared.settings.config.host.id, self.data_dir())?;
+            let id = id.claimed(&self.core.shared.settings.config.host.id, self.data_dir())?;
             file::create_dir_all(path.parent().unwrap_or(&path)).await?;
 
             let written = file::replace_file(&path, id.encode()).await;
@@ -80,52 +93,48 @@ impl Core {
         })
     }
 
-    /// On core 0: removes a snapshot and replies whether there was one of that name.
-    pub(super) fn remove_snapshot(
+    /// Removes a snapshot and returns whether there was one of that name.
+    pub(super) async fn remove_snapshot(
         self: &Rc<Self>,
-        name: String,
-        back: ReplyTo<Result<bool, SnapshotFailure>>,
-    ) {
-        let core = Rc::clone(self);
-        spawn(async move {
-            let _one = core.snapshotting.acquire(1).await;
-            let removed = snapshots::remove(core.data_dir(), &name).await;
-            if let Ok(true) = removed {
-                tracing::info!(name, "a snapshot is removed");
-            }
-            back.send(removed.map_err(SnapshotFailure::Io));
-            core.measure_snapshots().await;
-        });
+        name: &str,
+    ) -> Result<bool, SnapshotFailure> {
+        let _one = self.turn.acquire(1).await;
+        let removed = snapshots::remove(self.data_dir(), name).await;
+        if let Ok(true) = removed {
+            tracing::info!(name, "a snapshot is removed");
+        }
+
+        self.measure_soon();
+        Ok(removed?)
     }
 
     /// Measures the disk usage of snapshots while the node runs.
-    pub(super) async fn watch_snapshots(&self) {
-        while !self.stop.is_closed() {
-            self.measure_snapshots().await;
-            race(self.stop.closed(), time::sleep(CHECK_EVERY)).await;
-        }
+    pub(super) fn start(self: &Rc<Self>) {
+        self.measure_soon();
+        self.core.tasks.repeat("snapshot-usage", MEASURED, self, Self::measure);
     }
 
-    async fn measure_snapshots(&self) {
-        match snapshots::usage(self.data_dir()).await {
-            Ok(held) => self.snapshots.set(held),
-            Err(error) => tracing::debug!(%error, "cannot measure the disk usage of snapshots"),
-        }
+    fn measure_soon(self: &Rc<Self>) {
+        let this = Rc::clone(self);
+        // After a failure, the job measures again.
+        spawn(async move { drop(this.measure().await) });
     }
 
-    async fn snapshot(
-        &self,
-        control_plane: &ControlPlane,
-        skips_head: bool,
-    ) -> Result<String, SnapshotFailure> {
+    async fn measure(&self) -> io::Result<()> {
+        let _one = self.turn.acquire(1).await;
+        self.usage.set(snapshots::usage(self.data_dir()).await?);
+        Ok(())
+    }
+
+    async fn snapshot(&self, skips_head: bool) -> Result<String, SnapshotFailure> {
         let begun_ns = time::wall_ns();
         let count = snapshots::names(self.data_dir()).await?.len();
         if count >= SNAPSHOTS_MAX {
             return Err(SnapshotFailure::TooMany);
         }
 
-        let no_change = control_plane.hold_changes().await;
-        let namespaces = self.node.catalog().storage().into_iter().map(|(id, _)| id).collect();
+        let no_change = self.control_plane.hold_changes().await;
+        let namespaces = self.core.node.catalog().storage().into_iter().map(|(id, _)| id).collect();
         let unfinished = PendingSnapshot::begin(self.data_dir(), begun_ns, namespaces).await?;
         let linked = self.link(&unfinished, !skips_head).await;
         drop(no_change);
@@ -137,7 +146,7 @@ impl Core {
                 begun_ns,
                 moment_ns: linked?,
                 version: env!("CARGO_PKG_VERSION").to_owned(),
-                cores: self.port.peers().len() as u16,
+                cores: self.core.port.peers().len() as u16,
                 skips_head,
             };
             Ok(unfinished.finish(manifest).await?)
@@ -159,7 +168,7 @@ impl Core {
         let stopping = |_| SnapshotFailure::Stopping;
         let mut parts = Vec::new();
 
-        for core in self.port.peers() {
+        for core in self.core.port.peers() {
             let (held_to, held) = oneshot();
             let (go, may_go) = oneshot();
             let (linked_to, linked) = oneshot();
@@ -174,7 +183,7 @@ impl Core {
                 end: is_over,
             };
             let message = NodeMessage::JoinSnapshot(Box::new(job));
-            self.port.send(core, message).await.map_err(stopping)?;
+            self.core.port.send(core, message).await.map_err(stopping)?;
             parts.push(CoreChannels { held, go, linked, end });
         }
 
@@ -204,6 +213,6 @@ impl Core {
     }
 
     fn data_dir(&self) -> &Path {
-        self.node.data_dir()
+        self.core.node.data_dir()
     }
 }

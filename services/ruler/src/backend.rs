@@ -8,11 +8,12 @@ use m3_coordinator::request::{FetchOptions, QueryRequest};
 use m3_coordinator::rewrite::Source;
 use m3_coordinator::{Coordinator, CoordinatorError, IngestRequest};
 use m3_dbnode::DbNode;
+use m3_io::background::Tasks;
 use m3_io::budget::Budget;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Gate, Semaphore, panics, run_blocking, yield_now};
 use m3_metric::fetch::{QuerySource, TagRestriction};
-use m3_metric::{Caller, LabelsBuilder, MatchOp, Matcher, Timestamp, WriteBatch};
+use m3_metric::{Caller, Labels, LabelsBuilder, Timestamp, WriteBatch};
 use m3_ruler::backend::{Backend, BackendError, Notification, QueryResult, Sample};
 use m3_ruler::group::Settings;
 use m3_ruler::id::GroupId;
@@ -45,6 +46,7 @@ pub struct Context {
     pub stop: Gate,
     /// The node closes its commit logs only after everybody has left this gate.
     pub served: Gate,
+    pub tasks: Tasks,
     /// The port of the HTTP API.
     pub api_port: u16,
 }

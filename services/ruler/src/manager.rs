@@ -15,7 +15,7 @@ use m3_coordinator::polls::Subject;
 use m3_http::client::Url;
 use m3_io::mesh::Port;
 use m3_io::time::Monotonic;
-use m3_io::{Notify, Semaphore, boxed, race, run_blocking, spawn, time};
+use m3_io::{Notify, Semaphore, boxed, run_blocking, time};
 use m3_metric::Tenant;
 use m3_ruler::file::RuleKind;
 use m3_ruler::id::GroupId;
@@ -28,8 +28,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
-use twox_hash::XxHash64;
 
 const RESPONDING_THREADS: usize = 2;
 
@@ -121,9 +119,12 @@ impl Manager {
     /// Starts the manager's tasks, once all cores have replayed their logs.
     #[boxed]
     pub async fn start(self: Rc<Self>) {
+        let tasks = &self.env.core.tasks;
         for (entry, config) in self.env.config().ruler.alertmanagers().iter().enumerate() {
             for name in 0..config.dns.len() {
-                self.spawn(async move |manager| manager.discover(entry, name).await);
+                tasks.spawn_until_stop("alertmanager-dns", &self, async move |this| {
+                    this.discover(entry, name).await
+                });
             }
         }
 
@@ -132,22 +133,18 @@ impl Manager {
         self.awaits_backlog.set(!backlog_wait.is_zero());
         self.env.core.coordinator.polls.add(Subject::RulerCandidacy, &self);
 
-        self.spawn(async move |manager| manager.record_uptime(backlog_wait).await);
-        self.spawn(async |manager| manager.follow_store().await);
-        self.spawn(async |manager| manager.watch_files().await);
-        self.spawn(async |manager| manager.share_files().await);
-        self.spawn(async |manager| manager.delete_unclaimed_files().await);
-        self.spawn(async |manager| manager.poll_candidates().await);
-        self.spawn(async |manager| manager.watch_impairment().await);
-        self.spawn(async |manager| manager.send_assignments().await);
-    }
-
-    /// Runs a task until the node stops.
-    fn spawn(self: &Rc<Self>, task: impl AsyncFnOnce(&Self) + 'static) {
-        let manager = Rc::clone(self);
-        spawn(async move {
-            race(manager.env.core.stop.closed(), Box::pin(task(&manager))).await;
+        tasks.spawn_until_stop("ruler-uptime", &self, async move |this| {
+            this.record_uptime(backlog_wait).await
         });
+        tasks.spawn_until_stop("rule-store", &self, async |this| this.follow_store().await);
+        tasks.spawn_until_stop("rule-files", &self, async |this| this.watch_files().await);
+        tasks.spawn_until_stop("rule-sharing", &self, async |this| this.share_files().await);
+        tasks.spawn_until_stop("unclaimed-rules", &self, async |this| {
+            this.delete_unclaimed_files().await
+        });
+        tasks.spawn_until_stop("ruler-peers", &self, async |this| this.poll_candidates().await);
+        tasks.spawn_until_stop("ruler-health", &self, async |this| this.watch_impairment().await);
+        tasks.spawn_until_stop("rule-owners", &self, async |this| this.send_assignments().await);
     }
 
     #[must_use]

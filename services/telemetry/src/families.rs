@@ -157,6 +157,15 @@ fn process(text: &mut Exposition, s: &Scrape<'_>) {
     let longest = per_core(|c| c.longest_stretch.as_nanos() as u64).map(|(at, ns)| (at, ns / 1e9));
     text.family(GAUGE, "m3ring_longest_task_poll_seconds", ["core"], help, longest);
 
+    let jobs = || s.cores.iter().flat_map(|core| &core.jobs);
+    let help =
+        "When a background job last succeeded, as Unix time; 0 if it has not since the start.";
+    let times = jobs().map(|(name, job)| ([name], job.succeeded_ns as f64 / 1e9));
+    text.family(GAUGE, "m3ring_task_last_success_timestamp_seconds", ["task"], help, times);
+    let help = "Failed runs of a background job.";
+    let failures = jobs().map(|(name, job)| ([name], job.failures as f64));
+    text.family(COUNTER, "m3ring_task_failures_total", ["task"], help, failures);
+
     let help = "Messages waiting in a worker thread's inbox.";
     text.family(GAUGE, "m3ring_mesh_backlog", ["core"], help, per_core(|c| c.backlog));
 

@@ -41,6 +41,7 @@ use m3_dbnode::snapshots::SnapshotUsage;
 use m3_dbnode::storage::{DbNode, FlushStats};
 use m3_ha::HaStats;
 use m3_http::server::StatsSnapshot;
+use m3_io::background::JobStats;
 use m3_io::time;
 use m3_lines::server::LineStatsSnapshot;
 use m3_metric::NamespaceId;
@@ -151,6 +152,8 @@ pub struct CoreStats {
     pub access: AccessStats,
     pub relabeling: RelabelStats,
     pub tenants: TenantStats,
+    /// The background jobs that repeat, by name.
+    pub jobs: BTreeMap<&'static str, JobStats>,
     /// Tasks alive.
     pub tasks: u64,
     /// The longest time that a task has lately run without yielding.
