@@ -16,10 +16,38 @@ const MAP_LINE_CHARS_MAX: usize = 120;
 /// Directories that builds make; so are hidden ones.
 const BUILT: [&str; 2] = ["target", "node_modules"];
 
-/// Our crates that each crate may use; the root may use all.
+/// The folders of the top level, from the lowest layer to the highest. A crate may use those of
+/// lower layers, and those of its own folder. `src` may use all.
+const LAYERS: &[&[&str]] = &[
+    &["metric", "macros"],
+    &["io", "index", "query", "graphite", "aggregator"],
+    &["protocols", "peer", "shard", "cluster", "ruler"],
+    &["http"],
+    &["s3"],
+    &["bucket", "tools"],
+    &["dbnode", "backup"],
+    &["coordinator"],
+    &["config"],
+    &["services"],
+    &["api"],
+];
+
+/// The services that each service may use.
+const SERVICES: &[(&str, &[&str])] = &[
+    ("status", &[]),
+    ("ha", &[]),
+    ("access", &[]),
+    ("remotes", &["status"]),
+    ("telemetry", &["status", "ha", "access"]),
+    ("state", &["status", "ha", "access", "remotes", "telemetry"]),
+    ("listeners", &["status", "telemetry", "state"]),
+    ("ruler", &["status", "remotes", "telemetry", "state"]),
+];
+
+/// The crates that may use less than their layer allows, and what they may use.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("metric", &[]),
-    ("io", &[]),
+    ("io", &["macros"]),
     ("index", &["metric"]),
     ("query", &["metric"]),
     ("graphite", &["metric"]),
@@ -31,8 +59,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("peer", &["io"]),
     ("aggregator", &["metric"]),
     ("cluster", &["metric", "io", "aggregator"]),
-    ("objects", &["metric", "io", "http"]),
-    ("bucket", &["metric", "io", "objects", "shard"]),
+    ("s3", &["metric", "io", "http"]),
+    ("bucket", &["metric", "io", "s3", "shard"]),
     ("dbnode", &["metric", "io", "index", "query", "shard", "aggregator", "cluster", "bucket"]),
     // Other protocols, rules and other nodes call the same coordinator as HTTP does.
     (
@@ -42,24 +70,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "bucket",
         ],
     ),
-    ("tools/client", &["metric", "io", "objects"]),
-    ("backup", &["metric", "io", "objects", "shard", "bucket"]),
-    ("migration", &["metric", "io", "formats", "client"]),
+    ("tools/client", &["metric", "io", "s3"]),
+    ("backup", &["metric", "io", "s3", "shard", "bucket"]),
+    ("tools/migration", &["metric", "io", "formats", "client"]),
     ("tests/support", &[]),
-];
-
-/// The crates between the coordinator and the root, each with those of them that it may use. They
-/// may use all of [`DEPENDENCIES`].
-const NODE_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("config", &[]),
-    ("services/status", &[]),
-    ("services/ha", &["config"]),
-    ("services/remotes", &["config", "status"]),
-    ("services/access", &["config"]),
-    ("state", &["config", "status", "ha", "remotes", "access"]),
-    ("services/listeners", &["config", "status", "state"]),
-    ("services/ruler", &["config", "status", "remotes", "state"]),
-    ("api", &["config", "status", "ha", "remotes", "access", "state"]),
 ];
 
 fn root() -> &'static Path {
@@ -327,23 +341,63 @@ fn every_decision_is_listed() {
     none(&broken);
 }
 
+/// The folder of each crate but the root, with the folders of our crates that it uses.
+fn crates() -> BTreeMap<PathBuf, Vec<PathBuf>> {
+    let mut manifests = files("toml");
+    manifests.retain(|(path, _)| path.ends_with("Cargo.toml") && path != Path::new("Cargo.toml"));
+    let folder_of = |name: &String| {
+        let package = format!("[package]\nname = \"{name}\"");
+        let (path, _) = manifests.iter().find(|(_, text)| text.contains(&package))?;
+        Some(path.parent()?.to_owned())
+    };
+
+    let entry = |(path, text): &(PathBuf, String)| {
+        let used = sections(text).0.remove("dependencies").unwrap_or_default();
+        (path.parent().unwrap().to_owned(), used.iter().filter_map(folder_of).collect())
+    };
+    manifests.iter().map(entry).collect()
+}
+
+#[test]
+fn no_crate_lies_inside_another() {
+    let crates = crates();
+    let is_crate = |folder: &Path| crates.contains_key(folder) || folder == Path::new("src");
+    let nested = crates.keys().filter(|folder| folder.ancestors().skip(1).any(is_crate));
+    none(&Vec::from_iter(nested.map(|folder| format!("{} is in a crate", folder.display()))));
+}
+
+#[test]
+fn folders_are_layers() {
+    let layer_of = |folder: &Path| {
+        let layer = LAYERS.iter().position(|tops| tops.iter().any(|top| folder.starts_with(top)));
+        layer.unwrap_or_else(|| panic!("{} is in no layer", folder.display()))
+    };
+    let mut crates = crates();
+    crates.retain(|folder, _| {
+        !["tests", "benches", "perf"].iter().any(|top| folder.starts_with(top))
+    });
+    assert!(crates[Path::new("api")].contains(&PathBuf::from("services/state")));
+
+    let mut broken = Vec::new();
+    for (folder, used) in &crates {
+        let layer = layer_of(folder);
+        let outside = used.iter().filter(|other| other.iter().next() != folder.iter().next());
+        let above = outside.filter(|other| layer_of(other) >= layer);
+        broken.extend(above.map(|other| format!("{} uses {}", folder.display(), other.display())));
+    }
+    none(&broken);
+}
+
 #[test]
 fn crates_keep_their_order() {
+    let crates = crates();
     let mut broken = Vec::new();
-    let lower = DEPENDENCIES.iter().filter_map(|(folder, _)| folder.rsplit('/').next());
-    let lower: Vec<_> = lower.collect();
-    let of_lower = DEPENDENCIES.iter().map(|(name, allowed)| (name, allowed.to_vec()));
-    let of_node = NODE_DEPENDENCIES.iter().map(|(name, own)| (name, [own, &lower[..]].concat()));
-
-    for (name, allowed) in of_lower.chain(of_node) {
-        let text = fs::read_to_string(root().join(name).join("Cargo.toml")).unwrap();
-        let (section, _) = sections(&text);
-        for dependency in section.get("dependencies").into_iter().flatten() {
-            let ours =
-                dependency.strip_prefix("m3-").or((dependency == "m3ring").then_some("m3ring"));
-            if ours.is_some_and(|ours| !allowed.contains(&ours)) {
-                broken.push(format!("{name} depends on {dependency}"));
-            }
+    for (group, rules) in [("", DEPENDENCIES), ("services", SERVICES)] {
+        for (name, allowed) in rules {
+            let used =
+                crates[&Path::new(group).join(name)].iter().filter(|of| of.starts_with(group));
+            let others = used.filter(|other| !allowed.iter().any(|name| other.ends_with(name)));
+            broken.extend(others.map(|other| format!("{name} uses {}", other.display())));
         }
     }
     none(&broken);
