@@ -517,8 +517,8 @@ groups:
   - name: m3ring-setup
     rules:
       - alert: M3ringSetupProblem
-        # Invalid files, undelivered alerts and pending retentions are problems too, but have their own alerts.
-        expr: m3ring_problems > 0 unless (m3ring_problems{topic="rules"} and on (job, instance) (m3ring_rule_files_are_good == 0 or rate(m3ring_notifications_errors_total[5m]) / rate(m3ring_notifications_sent_total[5m]) > 0.1 or increase(m3ring_notifications_dropped_total[10m]) > 0 or increase(m3ring_notifications_invalid_total[10m]) > 0)) unless (m3ring_problems{topic="tenants"} and on (job, instance) m3ring_tenants_config_is_good == 0) unless (m3ring_problems{topic="retention"} and on (job, instance) m3ring_retention_change_pending == 1)
+        # A failing bucket, invalid files, undelivered alerts and pending retentions are problems too, but have their own alerts.
+        expr: m3ring_problems{topic!="bucket"} > 0 unless (m3ring_problems{topic="rules"} and on (job, instance) (m3ring_rule_files_are_good == 0 or rate(m3ring_notifications_errors_total[5m]) / rate(m3ring_notifications_sent_total[5m]) > 0.1 or increase(m3ring_notifications_dropped_total[10m]) > 0 or increase(m3ring_notifications_invalid_total[10m]) > 0)) unless (m3ring_problems{topic="tenants"} and on (job, instance) m3ring_tenants_config_is_good == 0) unless (m3ring_problems{topic="retention"} and on (job, instance) m3ring_retention_change_pending == 1)
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -8,6 +8,9 @@ use m3_status::problems::{Topic, texts};
 pub(super) fn setup(text: &mut Exposition, s: &Scrape<'_>) {
     let problems = problems_of(s.cores);
     let counts = Topic::ALL.map(|topic| (topic.name(), texts(&problems, topic).len() as u64));
+    // Those of the bucket are in its own status.
+    let bucket = s.sum(|core| core.bucket_status.as_ref().map_or(0, |of| of.problems.len() as u64));
+    let counts = [&counts[..], &[("bucket", bucket)]].concat();
     let help = "Mistakes in the set-up that change results. The node's status and log have each.";
     text.by(GAUGE, "m3ring_problems", "topic", help, &counts);
 
