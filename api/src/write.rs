@@ -463,7 +463,8 @@ impl DecodeQueue {
     }
 }
 
-/// The text format is that of `/api/v1/import/prometheus`. Line protocol has no endpoint for imports.
+/// The text format is that of `/api/v1/import/prometheus`. Line protocol has no endpoint for
+/// imports.
 const fn examination_of(call: &WriteCall) -> Examination {
     match call.format {
         _ if call.options.is_import => Examination::Always,

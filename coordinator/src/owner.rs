@@ -1,8 +1,8 @@
 //! Chooses the node that does some work for the whole cluster: its *owner*.
 //!
 //! The owner is the candidate with the highest hash of node and work. That takes no request and no
-//! etcd, and when a node comes or goes, only its own work moves. Nodes that see different candidates
-//! may both own the same work for a while, so it must be harmless if it runs twice.
+//! etcd, and when a node comes or goes, only its own work moves. Nodes that see different
+//! candidates may both own the same work for a while, so it must be harmless if it runs twice.
 //!
 //! Invariant: a rank never changes, since nodes of two releases must agree on it.
 

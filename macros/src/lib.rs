@@ -1,5 +1,5 @@
-//! The attribute [`macro@boxed`], which `m3_io` exports. It uses no parser, since nearly every other
-//! crate waits for this one to compile.
+//! The attribute [`macro@boxed`], which `m3_io` exports. It uses no parser, since nearly every
+//! other crate waits for this one to compile.
 
 use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 

@@ -1,5 +1,5 @@
-//! Core 0 follows the cores through the commit logs of earlier runs: all replay them, all flush what
-//! they have replayed, and only then the logs are released.
+//! Core 0 follows the cores through the commit logs of earlier runs: all replay them, all flush
+//! what they have replayed, and only then the logs are released.
 
 use super::core::Core;
 use m3_io::{ReplyTo, spawn};

@@ -14,7 +14,7 @@ mod losses;
 mod m3msg;
 pub mod machines;
 mod mistakes;
-mod moves;
+pub mod moves;
 mod operator;
 pub mod placement_commands;
 mod readiness;

@@ -9,7 +9,7 @@
 //! `M3RING_ETCD_AWAY_SECONDS` (the rounds of a cluster's faults, and how long its etcd is down),
 //! `M3RING_E2E_SECONDS` (how long a real Prometheus writes), `M3RING_HOSTILE_SCALE` (the size of
 //! attacks), `M3RING_BIN` (another build of the node), `M3RING_RELEASED_BIN` (the last release, for
-//! the test that is ignored by default), `M3RING_REQUIRE_PEERS=1` (a missing program or shared file
+//! the test of upgrades), `M3RING_REQUIRE_PEERS=1` (a missing program or shared file
 //! is a failure, not a skip), `M3RING_KEEP=1` (keep data directories).
 #![allow(
     unreachable_pub,
@@ -94,6 +94,7 @@ mod streamed;
 mod tenants;
 mod tidy;
 mod tls;
+mod upgrade;
 mod web_ui;
 mod windows;
 mod writes;

@@ -491,6 +491,20 @@ fn no_test_skips_silently() {
 }
 
 #[test]
+fn the_workflow_has_every_step_of_the_gate() {
+    let gate = fs::read_to_string(root().join(".ci/run")).unwrap();
+    let workflow = fs::read_to_string(root().join(".github/workflows/ci.yml")).unwrap();
+    let started = gate.lines().filter_map(|line| line.strip_prefix("  start "));
+    let steps =
+        started.flat_map(str::split_whitespace).filter(|word| !word.starts_with(['-', '"']));
+    let mut steps = Vec::from_iter(steps.map(str::to_owned));
+    assert!(steps.len() > 10, "{steps:?}");
+
+    steps.retain(|step| !workflow.split_whitespace().any(|word| word == step));
+    none(&steps);
+}
+
+#[test]
 fn every_dependency_has_its_reason() {
     // A separate workspace cannot take its dependencies from ours.
     let apart = ["tests/libfuzzer/Cargo.toml", "benches/runtimes/Cargo.toml"].map(Path::new);

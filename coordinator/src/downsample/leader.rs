@@ -1,5 +1,5 @@
-//! The downsampling leader's work: in its [`LeaderTurn`] it has every shard summed up by one replica, and
-//! its cores put the rollups together.
+//! The downsampling leader's work: in its [`LeaderTurn`] it has every shard summed up by one
+//! replica, and its cores put the rollups together.
 //!
 //! All values of a job are stamped with the time at which the job began. So a node that hung, and
 //! stores its values long after it read their samples, replaces nothing newer.

@@ -44,7 +44,8 @@ pub struct IngestRequest<'a> {
     /// How long the write waits at the memory limit, for protocols that cannot ask for a retry.
     pub memory_wait: Duration,
     pub traffic: Traffic,
-    /// Whether the batches have the fingerprints of their label bytes, which the router then learns.
+    /// Whether the batches have the fingerprints of their label bytes, which the router then
+    /// learns.
     pub has_fingerprints: bool,
     /// Whether a large batch is stored in pieces. The sender must be able to retry it.
     pub may_split: bool,

@@ -39,6 +39,6 @@ mod etcd;
 pub mod etcd_proxy;
 mod kills;
 mod prometheus;
-mod restarts;
-mod rig;
+pub mod restarts;
+pub mod rig;
 mod stale;

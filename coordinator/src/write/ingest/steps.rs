@@ -206,8 +206,8 @@ impl Ingest<'_> {
         Ok(routed)
     }
 
-    /// Takes the exemplars out of a batch and starts storing them, so that one sync of the commit log
-    /// covers them and the samples. The future has their number. Aggregated series have none.
+    /// Takes the exemplars out of a batch and starts storing them, so that one sync of the commit
+    /// log covers them and the samples. The future has their number. Aggregated series have none.
     fn store_exemplars(&self, batch: &mut WriteBatch) -> impl Future<Output = u64> + use<> {
         let exemplars = batch.exemplars.take();
         let namespace = self.to.namespace;

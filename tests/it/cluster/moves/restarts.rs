@@ -1,7 +1,6 @@
 //! Rolling restarts under load, also between the last release and this one.
 
-use super::rig::{COORDINATOR, Rig, Shape};
-use crate::cluster::faults::rounds;
+use super::rig::Rig;
 
 /// Restarts members one after the other, as the manual says, with `program` or the one under test.
 pub fn restart(rig: &mut Rig, members: &[usize], program: Option<&str>) {
@@ -21,23 +20,3 @@ pub fn restart(rig: &mut Rig, members: &[usize], program: Option<&str>) {
     }
 }
 
-/// Building the last release takes minutes, so `.ci/release` runs this and the gate does not.
-#[test]
-#[ignore = "needs the program of the last release in M3RING_RELEASED_BIN"]
-fn releases_are_mixed_both_ways_and_shards_move_between_them() {
-    let released = std::env::var("M3RING_RELEASED_BIN").expect("M3RING_RELEASED_BIN is set");
-    for shape in Shape::ALL {
-        let rig = Rig::start_with("moves_upgrade", shape, 1, "", Some(&released));
-        let Some(mut rig) = rig else { return };
-        let members = rig.members();
-        for _ in 0..rounds(1) {
-            restart(&mut rig, &members, None);
-            restart(&mut rig, &members, Some(&released));
-        }
-
-        restart(&mut rig, &members[1..], None);
-        let change = rig.add();
-        rig.round(None, |rig, _| rig.submit(&change)).assert_available();
-        rig.conclude(&change);
-    }
-}
