@@ -348,9 +348,11 @@ impl HttpWrite<'_> {
     async fn store(&mut self, body: Body) -> Result<Stored, ApiError> {
         let Body { batch, outcome: mut counts, points, families, .. } = body;
         self.points = points;
-        self.handler.forward_families(&families, self.call.user.as_deref()).await;
 
         let mut stored = self.ingest.store(batch, &*self).await?;
+        self.sampled = None;
+        self.handler.forward_families(&families, self.call.user.as_deref()).await;
+
         counts += stored.response.counts;
         stored.response.counts = counts;
         Ok(stored)

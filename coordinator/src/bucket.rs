@@ -165,6 +165,7 @@ impl BucketManager {
         loop {
             let namespaces = self.namespaces();
             self.summaries.borrow_mut().retain(|id, _| namespaces.contains(id));
+            self.forget_removed_peers();
 
             let mut has_worked = false;
             for namespace in namespaces {

@@ -53,6 +53,8 @@ struct PeerHeartbeats {
     /// The incarnation that responded to the last heartbeat, and how far its clock is ahead.
     responded: Option<(u64, f64)>,
     differs_since: Option<Monotonic>,
+    /// Whether the last heartbeat has shown a release that is rejected.
+    is_outdated: bool,
     /// The version of the peer's metadata that this node has, and of this node's that it was sent.
     received: Option<MetadataVersion>,
     sent: Option<MetadataVersion>,
@@ -61,7 +63,9 @@ struct PeerHeartbeats {
 impl PeerHeartbeats {
     /// The time between two heartbeats; `up` is the incarnation that the node's link has.
     fn interval(&self, up: Option<u64>, is_moving: bool) -> Duration {
-        if up.is_some() && up != self.responded.map(|(incarnation, _)| incarnation) {
+        if self.is_outdated {
+            HEARTBEAT_EVERY
+        } else if up.is_some() && up != self.responded.map(|(incarnation, _)| incarnation) {
             UNVERIFIED_EVERY
         } else if self.differs_since.is_some() || is_moving {
             DIFFERING_EVERY
@@ -171,6 +175,7 @@ impl Heartbeats {
 
     async fn contact(self: Rc<Self>, others: Rc<OtherNodes>, node: Arc<str>) {
         let sent = Box::pin(self.send_heartbeat(&others, &node)).await;
+        self.change(&node, |peer| peer.is_outdated = matches!(sent, Err(RpcError::Outdated(_))));
         let problems = &self.core.problems;
         match &sent {
             Err(RpcError::Outdated(why)) => problems.note(Topic::Upgrade, &node, why.to_string()),

@@ -7,8 +7,7 @@
 use super::control_plane::ControlPlane;
 use super::core::Core;
 use super::recompute::{Backlog, recompute_earliest};
-use m3_coordinator::message::windows::WindowsError;
-use m3_io::background::{FailureLog, Schedule};
+use m3_io::background::FailureLog;
 use m3_io::time::{self};
 use m3_io::{Notify, failpoint, race};
 use m3_metric::Span;
@@ -48,14 +47,26 @@ impl Downsampling {
         let tasks = &self.core.tasks;
         tasks.spawn("close-windows", &self, async |this| this.close_by_clock().await);
         tasks.spawn("compute-windows", &self, async |this| this.compute_ended().await);
+        tasks.spawn("recompute-windows", &self, async |this| this.recompute_changed().await);
+    }
 
+    async fn recompute_changed(&self) {
+        let stop = &self.core.stop;
         let mut backlog = Backlog::default();
-        tasks.repeat("recompute-windows", Schedule::every(CHECK_EVERY), &self, async move |this| {
-            while !this.core.stop.is_closed()
-                && recompute_earliest(&this.core, &mut backlog).await?
-            {}
-            Ok::<_, WindowsError>(())
-        });
+        let mut failures = FailureLog::default();
+        let mut has_worked = false;
+
+        loop {
+            if !has_worked {
+                race(stop.closed(), time::tick(CHECK_EVERY)).await;
+            }
+            if stop.is_closed() {
+                return;
+            }
+
+            let computed = recompute_earliest(&self.core, &mut backlog).await;
+            has_worked = failures.note(computed, "closed windows are recomputed later");
+        }
     }
 
     async fn close_by_clock(&self) {

@@ -65,9 +65,7 @@ impl Polled for BucketManager {
             let Some(cluster) = self.cluster.get() else { return };
             let Some(layout) = cluster.layout() else { return };
             let topology = &layout.topology;
-            let has_shards = |id: &Arc<str>| topology.storing().any(|node| node == id);
-            self.peers.borrow_mut().lists.retain(|id, _| has_shards(id));
-            if !has_shards(id) {
+            if !topology.storing().any(|node| node == id) {
                 return;
             }
 
@@ -86,6 +84,12 @@ impl Polled for BucketManager {
 }
 
 impl BucketManager {
+    /// Drops the lists of nodes that have left, since another machine may get the same id.
+    pub(super) fn forget_removed_peers(&self) {
+        let Some(layout) = self.cluster.get().and_then(|cluster| cluster.layout()) else { return };
+        self.peers.borrow_mut().lists.retain(|id, _| layout.topology.storing().any(|of| of == id));
+    }
+
     /// This node's objects, for a peer that has the list with the digest `known`.
     pub(super) fn object_list(&self, known: u64) -> Result<ObjectList, BucketError> {
         let summaries = self.summaries.borrow();

@@ -1,6 +1,6 @@
 //! Gives a group the queries, writes and notifications of its core, as its tenant.
 
-use crate::notifier::Notifier;
+use crate::notifier::{Notifier, to_labels};
 use m3_cluster::topology::ReadLevel;
 use m3_config::Config;
 use m3_coordinator::queries::{Canceled, QueryDetails, QueryKind};
@@ -13,7 +13,7 @@ use m3_io::budget::Budget;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Gate, Semaphore, panics, run_blocking, yield_now};
 use m3_metric::fetch::{QuerySource, TagRestriction};
-use m3_metric::{Caller, Labels, LabelsBuilder, Timestamp, WriteBatch};
+use m3_metric::{Caller, Timestamp, WriteBatch};
 use m3_ruler::backend::{Backend, BackendError, Notification, QueryResult, Sample};
 use m3_ruler::group::Settings;
 use m3_ruler::id::GroupId;
@@ -21,7 +21,6 @@ use m3_ruler::limits::ERROR_CHARS_MAX;
 use m3_state::shared::Shared;
 use m3_status::problems::Problems;
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -63,14 +62,6 @@ pub(crate) struct Environment {
     /// The node's start by the cluster's time, as of the last read from a majority whose clocks
     /// agreed.
     agreed_start_ms: Cell<Option<i64>>,
-}
-
-pub(crate) fn to_labels(pairs: &BTreeMap<String, String>) -> Labels {
-    let mut labels = LabelsBuilder::default();
-    for (name, value) in pairs {
-        labels.set(name, value);
-    }
-    labels.finish()
 }
 
 impl Environment {

@@ -4,6 +4,7 @@
 //! A storage node that is cut off takes all groups, and reports that they fail: it cannot know
 //! whether any other node is left to do so. If the others can still call it, they tell it.
 
+use crate::candidacy::Candidacy;
 use crate::manager::Manager;
 use crate::notifier::Entries;
 use crate::runner::backlog_wait_ms;
@@ -16,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use twox_hash::XxHash64;
 
 pub(crate) const POLL_EVERY: Duration = Duration::from_secs(2);
 /// A node that has other groups for longer than this is not merely adopting a change.
@@ -42,23 +42,6 @@ pub(crate) enum PeerRequest {
     Probe,
     /// Tells the nodes without a quorum that the sender has one.
     Relieve,
-}
-
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct Candidacy {
-    can_lead: bool,
-    /// Whether it leads if no node `can_lead`.
-    is_impaired: bool,
-    lacks_quorum: bool,
-    awaits_backlog: bool,
-    groups_digest: u64,
-}
-
-impl Candidacy {
-    fn digest(self) -> u64 {
-        XxHash64::oneshot(0, &serde_json::to_vec(&self).expect("flags and numbers are JSON"))
-    }
 }
 
 impl Polled for Manager {

@@ -12,6 +12,7 @@
 //! write the same samples and send the same alerts.
 
 mod backend;
+mod candidacy;
 mod config_api;
 mod discovery;
 mod files;

@@ -1,8 +1,8 @@
 //! What core 0 knows of all rule groups, and the assignments that it sends to the cores.
 
 use crate::backend::Environment;
+use crate::candidacy::Candidacy;
 use crate::discovery::look_up;
-use crate::leaders::Candidacy;
 use crate::load::{Documents, Loaded, Loader, room_for};
 use crate::memory::{Part, Pools};
 use crate::scheduler::Scheduler;

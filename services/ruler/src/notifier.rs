@@ -3,14 +3,13 @@
 
 mod queue;
 
-use crate::backend::to_labels;
 use crate::memory::Part;
 use m3_config::ruler::AlertmanagerConfig;
 use m3_coordinator::relabel::{RuleConfig, Rules};
 use m3_http::client::{ClientRequest, Url};
 use m3_io::budget::Budget;
 use m3_io::{Backoff, Gate, Notify, join_all, race, spawn, time};
-use m3_metric::Labels;
+use m3_metric::{Labels, LabelsBuilder};
 use m3_remotes::endpoint::{Endpoint, EndpointError, error_message, short_body};
 use m3_ruler::backend::Notification;
 use m3_ruler::id::GroupId;
@@ -19,7 +18,7 @@ use m3_status::problems::{Problems, Topic};
 use m3_telemetry::RulerStats;
 use queue::{ALERTS_MAX, Alert, Queue};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -89,6 +88,14 @@ fn compile(configs: &[RuleConfig]) -> Rules {
         rules.push(config.clone()).expect("loading the configuration has validated it");
     }
     rules
+}
+
+pub(crate) fn to_labels(pairs: &BTreeMap<String, String>) -> Labels {
+    let mut labels = LabelsBuilder::default();
+    for (name, value) in pairs {
+        labels.set(name, value);
+    }
+    labels.finish()
 }
 
 impl Notifier {

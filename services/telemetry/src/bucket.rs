@@ -1,7 +1,7 @@
 //! The metric families of a node's bucket. A node without one has no samples of them.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
-use super::families::Scrape;
+use super::scrape::Scrape;
 use m3_bucket::status::BucketStatus;
 use m3_bucket::store::StoreStats;
 use m3_s3::client::Operation;

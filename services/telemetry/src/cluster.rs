@@ -1,7 +1,7 @@
 //! The metric families that only the nodes of a cluster have.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
-use super::families::Scrape;
+use super::scrape::Scrape;
 use super::{CoreStats, ElectionStats, PlacementStats};
 use m3_coordinator::replica::AntiEntropyStats;
 use m3_peer::{EndCounts, LinkCounts, ListenerCounts};

@@ -3,85 +3,17 @@
 //! `docs/metrics.md` is generated from this code. A help text must make sense on its own.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
+use super::scrape::{NodeStats, Scrape};
 use super::{CoreStats, LinesStats, NamespaceStats, cluster, ha, m3msg, relabel, sites};
-use m3_coordinator::tenants::registry::TenantState;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::downsample::DownsampleStats;
 use m3_dbnode::recent::ReadTotal;
 use m3_http::server::StatsSnapshot;
-use m3_io::driver::DriverReport;
 use m3_io::file::DiskSpace;
 use m3_io::latency::{LATENCY_BOUNDS_S, Latency};
 use m3_io::net::tls::{HandshakeCounts, HandshakeFailure};
-use m3_io::time::Monotonic;
 use m3_metric::time::NS_PER_MS;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-
-/// The values of one scrape.
-pub(super) struct Scrape<'a> {
-    pub(super) cores: &'a [CoreStats],
-    pub(super) catalog: &'a Catalog,
-    pub(super) space: Option<DiskSpace>,
-    pub(super) node: NodeStats,
-}
-
-/// The values that belong to no single core.
-#[derive(Default)]
-pub struct NodeStats {
-    uptime_s: f64,
-    /// The I/O driver, and the reason if it is not io_uring.
-    driver: [String; 2],
-    memory_limit: u64,
-    /// The writes and the queries that the memory limit rejected.
-    memory_rejected: (u64, u64),
-    reservations_rejected: u64,
-    queries_bytes: u64,
-    reads: Vec<ReadTotal>,
-    cache_bytes: f64,
-    cache_hits: u64,
-    cache_misses: u64,
-    pub(super) tenants: Vec<Arc<TenantState>>,
-    /// The samples that `tenants.max` has rejected.
-    pub(super) beyond_tenants_max: u64,
-}
-
-impl NodeStats {
-    #[must_use]
-    pub fn gather(
-        started: Monotonic,
-        driver: &DriverReport,
-        storage: &m3_dbnode::Shared,
-        queries: &m3_coordinator::shared::Shared,
-    ) -> Self {
-        let cache = queries.results.stats();
-        Self {
-            uptime_s: m3_io::time::now().since(started).as_secs_f64(),
-            driver: [driver.driver.to_string(), driver.reason.clone().unwrap_or_default()],
-            memory_limit: storage.memory.limit(),
-            memory_rejected: storage.memory.rejected(),
-            reservations_rejected: storage.memory.budget().rejected(),
-            queries_bytes: storage.queries_memory.bytes(),
-            reads: storage.recent.totals().collect(),
-            cache_bytes: cache.bytes as f64,
-            cache_hits: cache.found,
-            cache_misses: cache.missed,
-            tenants: queries.tenants.all(),
-            beyond_tenants_max: queries.tenants.beyond_max.load(Ordering::Relaxed),
-        }
-    }
-}
-
-impl Scrape<'_> {
-    pub(super) fn sum(&self, of: impl Fn(&CoreStats) -> u64) -> u64 {
-        self.cores.iter().map(of).sum()
-    }
-
-    fn namespaces(&self) -> impl Iterator<Item = &NamespaceStats> {
-        self.cores.iter().flat_map(|core| &core.namespaces)
-    }
-}
 
 /// A group of families, with its heading in the reference page.
 type Section = (&'static str, fn(&mut Exposition, &Scrape<'_>));

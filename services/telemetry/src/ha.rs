@@ -1,7 +1,7 @@
 //! The metric families of HA pairs.
 
 use super::exposition::Exposition;
-use super::families::Scrape;
+use super::scrape::Scrape;
 
 pub(super) fn pairs(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Samples that were dropped because another replica of their HA pair is elected.";

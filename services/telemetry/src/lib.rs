@@ -15,13 +15,15 @@ mod reference;
 pub mod rejections;
 mod relabel;
 mod ruler;
+mod scrape;
 mod setup;
 mod sites;
 mod tenants;
 
 pub use cluster::lost_files;
-pub use families::{NodeStats, render};
+pub use families::render;
 pub use ruler::{GroupStats, QueueStats, RulerStats};
+pub use scrape::NodeStats;
 pub use tenants::TenantStats;
 
 use crate::rejections::RejectionsByCause;

@@ -2,7 +2,7 @@
 
 use super::M3msgStats;
 use super::exposition::Exposition;
-use super::families::Scrape;
+use super::scrape::Scrape;
 
 pub(super) fn listener(text: &mut Exposition, s: &Scrape<'_>) {
     let sum = |of: fn(&M3msgStats) -> u64| s.sum(|core| of(&core.lines.m3msg));

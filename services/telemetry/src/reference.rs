@@ -1,7 +1,8 @@
 //! Generates `docs/metrics.md` from the code that renders `/metrics`, and checks the help texts.
 
 use super::exposition::Exposition;
-use super::families::{NodeStats, SECTIONS, Scrape};
+use super::families::SECTIONS;
+use super::scrape::{NodeStats, Scrape};
 use super::{CoreStats, PlacementStats};
 use m3_cluster::topology::Topology;
 use m3_io::file::DiskSpace;

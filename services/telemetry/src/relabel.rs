@@ -1,7 +1,7 @@
 //! The metric families of relabeling.
 
 use super::exposition::Exposition;
-use super::families::Scrape;
+use super::scrape::Scrape;
 
 pub(super) fn relabeling(text: &mut Exposition, s: &Scrape<'_>) {
     let first = s.cores.first().map(|core| &core.relabeling);

@@ -2,7 +2,7 @@
 //! prefix. A node has those of the groups that it leads.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
-use super::families::Scrape;
+use super::scrape::Scrape;
 use m3_ruler::id::GroupId;
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! The metric families that show mistakes in a set-up.
 
 use super::exposition::{Exposition, GAUGE};
-use super::families::Scrape;
 use super::problems_of;
+use super::scrape::Scrape;
 use m3_status::problems::{Topic, texts};
 
 pub(super) fn setup(text: &mut Exposition, s: &Scrape<'_>) {

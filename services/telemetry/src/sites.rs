@@ -1,7 +1,7 @@
 //! The metric families of remotes and forwarding targets.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
-use super::families::Scrape;
+use super::scrape::Scrape;
 use m3_status::sites::{RemoteStatus, Sites, TargetStatus};
 
 fn sites(s: &Scrape<'_>) -> Sites {

@@ -2,7 +2,7 @@
 //! summed up as `other`.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
-use super::families::Scrape;
+use super::scrape::Scrape;
 use m3_cluster::tenants::Limit;
 use m3_coordinator::tenants::registry::TenantState;
 use std::cmp::Reverse;

@@ -4,7 +4,8 @@ use super::run;
 use crate::graphite::{render, start, values};
 use crate::harness::assert_contains;
 
-const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/migration/src/m3db/tests/fixture");
+const FIXTURE: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tools/migration/src/m3db/tests/fixture");
 const BLOCK_S: i64 = 1_798_398_000;
 
 #[test]
