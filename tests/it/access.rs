@@ -82,6 +82,7 @@ fn routes(node: &Node) -> Vec<(String, String, Option<String>)> {
 }
 
 #[test]
+#[ignore = "system"]
 fn each_endpoint_requires_its_documented_permission() {
     let permissions = ["read", "write", "admin", "rules"];
     let users = permissions.map(|permission| user(permission, &format!("rights: [{permission}]")));

@@ -185,6 +185,7 @@ fn a_corrupt_block_is_reported_and_the_rest_is_served() {
 }
 
 #[test]
+#[ignore = "system"]
 fn all_reads_that_meet_a_corrupt_block_at_once_return_a_warning() {
     let mut node = Node::start(&flushing("0"));
     write_noise(&mut node.client(), now_ms() - 3 * DAY_MS, 0);
@@ -342,6 +343,7 @@ fn check_waves(client: &mut Client, waves: usize, count: usize) {
 
 /// Series churn, as in a Kubernetes cluster whose pods come and go.
 #[test]
+#[ignore = "system"]
 fn series_that_are_not_written_any_more_leave_memory() {
     const COUNT: usize = 11_000;
     const WAVES: usize = 6;

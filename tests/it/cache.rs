@@ -40,6 +40,7 @@ fn found(node: &Node) -> f64 {
 }
 
 #[test]
+#[ignore = "system"]
 fn dashboards_show_what_is_stored() {
     let mut random = Random::or_seed("dashboards_show_what_is_stored", 1);
     let node = Node::start(&["--cores", "0,1"]);

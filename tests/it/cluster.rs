@@ -156,6 +156,7 @@ fn write_and_find(mut clients: [Client; 3]) {
 }
 
 #[test]
+#[ignore = "system"]
 fn ready_waits_for_a_placement_that_the_node_has_not_heard_of() {
     let Some((etcd, specs)) = prepare() else { return };
     let nodes = specs.each_ref().map(|spec| Some(spec.start()));
@@ -180,6 +181,7 @@ fn ready_waits_for_a_placement_that_the_node_has_not_heard_of() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_sample_is_found_at_every_node_with_one_two_and_three_replicas() {
     for replicas in 1..=3 {
         let Some(three) = TestCluster::start(replicas) else { return };
@@ -196,6 +198,7 @@ fn a_sample_is_found_at_every_node_with_one_two_and_three_replicas() {
 
 /// Every node dies under writes and comes back, again and again.
 #[test]
+#[ignore = "system"]
 fn no_write_is_lost_while_each_node_is_killed() {
     let kills = setting("M3RING_CLUSTER_KILLS", 3) as usize;
     let mut random = Random::new("cluster_kills");
@@ -272,6 +275,7 @@ fn sample(name: &str, time_ms: i64) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "system"]
 fn requests_without_a_quorum_are_rejected_or_warn() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let now = now_ms();
@@ -309,6 +313,7 @@ fn requests_without_a_quorum_are_rejected_or_warn() {
 }
 
 #[test]
+#[ignore = "system"]
 fn levels_can_be_set_at_run_time() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let set = |client: &mut Client, value: &str| {
@@ -332,6 +337,7 @@ fn levels_can_be_set_at_run_time() {
 }
 
 #[test]
+#[ignore = "system"]
 fn reads_and_writes_go_on_without_etcd() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let now = now_ms();
@@ -378,6 +384,7 @@ fn assert_unready(client: &mut Client, reason: &str) {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_without_a_placement_is_unready_and_reports_why() {
     let Some(etcd) = Etcd::start("etcd") else { return };
     let spec = NodeSpec::new("a", &etcd);
@@ -393,6 +400,7 @@ fn a_node_without_a_placement_is_unready_and_reports_why() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_that_never_reached_etcd_is_unready_and_reports_why() {
     let Some(mut etcd) = Etcd::start("etcd") else { return };
     let spec = NodeSpec::new("a", &etcd);
@@ -414,6 +422,7 @@ fn rejection(spec: &NodeSpec, args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_directory_belongs_to_one_node_of_one_cluster() {
     let (Some(etcd), Some(other)) = (Etcd::start("etcd"), Etcd::start("etcd")) else { return };
     let spec = NodeSpec::new("a", &etcd);
@@ -451,6 +460,7 @@ fn a_directory_belongs_to_one_node_of_one_cluster() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_without_its_samples_is_not_read() {
     let Some(mut three) = TestCluster::start(3) else { return };
     write_and_find([0, 1, 2].map(|at| three.client(at)));

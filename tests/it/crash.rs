@@ -28,6 +28,7 @@ pub fn core_lists() -> (String, String) {
 }
 
 #[test]
+#[ignore = "system"]
 fn kill_minus_nine_loses_nothing_that_was_acknowledged() {
     let cycles = setting("M3RING_CRASH_CYCLES", 50);
     let mut random = Random::new("kill_minus_nine");

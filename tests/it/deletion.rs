@@ -110,6 +110,7 @@ fn assert_listed(node: &Node, names: &[&str], when: &str) {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_series_leaves_the_searches_with_its_last_sample() {
     let mut node = Node::start(&flushing("0,1"));
     let first_ms = now_ms() / 1000 * 1000 - 1_800_000;

@@ -67,6 +67,7 @@ fn fill_under_load(
 }
 
 #[test]
+#[ignore = "system"]
 fn a_full_disk_costs_nothing_that_was_acknowledged_and_ends_by_itself() {
     let (one, two) = core_lists();
     let mut random = Random::new("a_full_disk");
@@ -116,6 +117,7 @@ fn a_full_disk_costs_nothing_that_was_acknowledged_and_ends_by_itself() {
 
 /// Where nothing can be reserved, the commit log finds out that the disk is full when it writes.
 #[test]
+#[ignore = "system"]
 fn a_full_disk_is_a_rejection_where_nothing_can_be_reserved() {
     let (one, _) = core_lists();
     for kind in ["ext3", "btrfs"] {

@@ -53,6 +53,7 @@ fn on_a_full_stack(test: impl FnOnce() + Send + 'static) {
 }
 
 #[test]
+#[ignore = "system"]
 fn every_file_of_the_corpus_passes() {
     on_a_full_stack(run_corpus);
 }
@@ -75,6 +76,7 @@ fn run_corpus() {
 }
 
 #[test]
+#[ignore = "system"]
 fn mutations_of_the_corpus_pass() {
     on_a_full_stack(run_mutations);
 }

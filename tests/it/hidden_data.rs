@@ -169,6 +169,7 @@ fn a_node_without_kv_knows_its_namespaces() {
 
 /// A node that had two cores has one now, or three: none may write the files of the others again.
 #[test]
+#[ignore = "system"]
 fn cleaning_leaves_no_deleted_sample_whatever_the_cores_were() {
     let mut node = Node::start(&flushing("0,1"));
     let sent = write_until_flushed(&node, &[0, 3], 3.0);
@@ -222,6 +223,7 @@ fn the_commit_log_of_a_deleted_namespace_is_not_corrupt() {
 }
 
 #[test]
+#[ignore = "system"]
 fn hidden_files_are_freed_after_the_grace_period() {
     let args = ["--cores", "0,1", "--blocks.freeAfter", "1s"];
     let mut node = Node::start(&[&args[..], &FLUSH].concat());

@@ -47,6 +47,7 @@ fn a_full_namespace_rejects_new_series_and_serves_the_others() {
 }
 
 #[test]
+#[ignore = "system"]
 fn only_memory_and_time_bound_an_aggregation_unless_a_limit_is_set() {
     let mut node = start_with("{}", &["--cores", "0"]);
     let now = now_ms();
@@ -187,6 +188,7 @@ fn at_the_memory_limit_writes_and_queries_are_rejected_for_now() {
 const SLACK_MIB: u64 = 48;
 
 #[test]
+#[ignore = "system"]
 fn a_flood_of_series_ends_at_the_memory_limit_and_the_node_survives() {
     let node = start_with("memory: { limit: 160000000 }\n", &["--cores", "0"]);
     let mut client = node.client();

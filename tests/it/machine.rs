@@ -45,6 +45,7 @@ fn idle_connections_leave_descriptors_to_storage_and_make_room_for_others() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_query_reads_more_block_files_than_may_be_open() {
     const DAYS: i64 = 300;
     let dir = Arc::new(TempDir::new("files"));
@@ -103,6 +104,7 @@ fn with_long_log() -> Arc<TempDir> {
 
 /// The first node is stopped after it has its ports and before it listens, while it reads its log.
 #[test]
+#[ignore = "system"]
 fn a_port_is_taken_from_the_first_moment_of_a_start() {
     let dir = with_long_log();
     let free = free_addr().to_string();

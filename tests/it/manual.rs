@@ -212,6 +212,7 @@ fn follow(section: &str) {
 }
 
 #[test]
+#[ignore = "system"]
 fn every_command_does_what_its_page_says() {
     // Each section asks for its other programs.
     if peer("bash").is_none() {

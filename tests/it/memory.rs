@@ -40,6 +40,7 @@ fn stored(client: &mut Client, end_ms: i64) -> u64 {
 
 /// Several times the samples that fit, as fast as the node takes them.
 #[test]
+#[ignore = "system"]
 fn writes_beyond_the_memory_limit_wait_and_are_not_rejected() {
     const SENDERS: usize = 4;
     const REQUESTS: i64 = 15;

@@ -98,6 +98,7 @@ pub fn remote_read(node: &Node) -> String {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_real_prometheus_writes_and_reads() {
     let (Some(prometheus), Some(exporter)) = (peer("prometheus"), peer("prometheus-node-exporter"))
     else {

@@ -209,6 +209,7 @@ fn random_config(random: &mut Random, overrides: &std::path::Path) -> Value {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_dry_run_says_what_a_start_with_the_configuration_hides() {
     const SAMPLES: f64 = 3.0 * 4.0 * 9.0;
     // With one core all samples take the same space, both in memory and in block files.
@@ -294,6 +295,7 @@ fn a_text_import_counts_the_samples_that_a_rule_hides() {
 }
 
 #[test]
+#[ignore = "system"]
 fn what_the_first_current_sample_will_hide_is_predicted_and_is_a_problem() {
     let rules = json!({ "retentionRules": [{ "selector": "load", "keep": "7d" }] });
     for config in [json!({ "retention": "7d" }), rules] {
@@ -325,6 +327,7 @@ fn a_dry_run_rejects_a_body_that_it_would_misread() {
 }
 
 #[test]
+#[ignore = "system"]
 fn aggregates_stay_visible_after_the_retention_of_a_tenant_or_the_namespace_is_raised() {
     let mut node = Node::start(&["--cores", "0,1"]);
     let file = restart_with_tenants(&mut node, "30d");
@@ -399,6 +402,7 @@ fn a_flag_takes_precedence_over_the_configuration_in_a_dry_run() {
 }
 
 #[test]
+#[ignore = "system"]
 fn windows_stay_visible_after_their_rule_is_extended_or_removed() {
     let mut node = Node::start(&["--cores", "0,1"]);
     let config = |rules: Value| {
@@ -481,6 +485,7 @@ fn alerts_of_retention() -> Vec<&'static str> {
 
 /// The node restarts once a day, by a clock that is ahead.
 #[test]
+#[ignore = "system"]
 fn samples_that_expire_every_day_are_no_problem_and_fire_no_alert() {
     const LAST_DAY: i64 = 5;
     let Some(faketime) = peer("faketime") else { return };
@@ -533,6 +538,7 @@ fn samples_that_expire_every_day_are_no_problem_and_fire_no_alert() {
 }
 
 #[test]
+#[ignore = "system"]
 fn only_a_changed_file_changes_the_rules_of_a_cluster() {
     let Some((etcd, specs)) = prepare() else { return };
     let rules = |count: usize| {

@@ -73,6 +73,7 @@ fn reads(node: &Node) -> Vec<bool> {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_rule_hides_samples_from_every_read_until_it_is_removed() {
     let mut node = Node::start(&flushing("0,1"));
     write(&node, "latency", &[10, 0]);
@@ -92,6 +93,7 @@ fn a_rule_hides_samples_from_every_read_until_it_is_removed() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_longer_rule_outlasts_the_namespace_and_its_removal_can_be_taken_back() {
     let mut node = Node::start(&flushing("0,1"));
     let rules = "{selector: 'slo{n=\"0\"}', keep: 2d}, {selector: slo, keep: 60d}";
@@ -109,6 +111,7 @@ fn a_longer_rule_outlasts_the_namespace_and_its_removal_can_be_taken_back() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_change_that_hides_most_bytes_waits_for_force_and_then_empties_the_result_cache() {
     let mut node = Node::start(&flushing("0,1"));
     write(&node, "latency", &[11, 10, 9, 0]);
@@ -129,6 +132,7 @@ fn a_change_that_hides_most_bytes_waits_for_force_and_then_empties_the_result_ca
 }
 
 #[test]
+#[ignore = "system"]
 fn the_dry_run_predicts_the_bytes_that_are_freed_with_another_number_of_cores() {
     let mut node = Node::start(&flushing("0"));
     write(&node, "other", &[10]);
@@ -158,6 +162,7 @@ fn the_dry_run_predicts_the_bytes_that_are_freed_with_another_number_of_cores() 
 }
 
 #[test]
+#[ignore = "system"]
 fn raw_samples_stay_until_a_backfill_has_computed_their_windows() {
     let mut node = Node::start(&flushing("0"));
     let start_ms = (now_ms() / DAY_MS - 4) * DAY_MS;

@@ -75,6 +75,7 @@ fn check_in_every_state(mut node: Node, held: &mut Written) {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_capture_of_real_exporters_comes_back() {
     let Some(capture) = shared_text("data/capture.jsonl.zst") else { return };
     let node = Node::start(&flushing("0,1"));
@@ -106,6 +107,7 @@ fn a_capture_of_real_exporters_comes_back() {
 
 /// Values of every class that the encodings know, and of none; some late, some written twice.
 #[test]
+#[ignore = "system"]
 fn values_of_every_kind_come_back() {
     let mut random = Random::new("values_of_every_kind_come_back");
     let node = Node::start(&flushing("0,1"));

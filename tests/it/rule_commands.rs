@@ -91,6 +91,7 @@ fn test_finds_rules_beside_the_file_and_selects_by_name() {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_shipped_alerts_pass_their_tests() {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/alerts/m3ring.test.yml");
     let (code, text) = run(&[], &["test", file]);

@@ -41,6 +41,7 @@ enum ResultSample {
 type Row = (Labels, Vec<(i64, ResultSample)>);
 
 #[test]
+#[ignore = "system"]
 fn prometheus_scripts_through_storage() {
     let Some(folder) = m3_testing::shared("promqltest") else { return };
     let (states, evaluations) = read_all(&folder);

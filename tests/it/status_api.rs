@@ -559,6 +559,7 @@ fn unused_metrics_are_listed() {
 
 /// Checks that the node returns a pprof profile and keeps serving queries while it records one.
 #[test]
+#[ignore = "system"]
 fn cpu_profile_is_recorded_under_load() {
     let node = Node::start(&["--cores", "0,1"]);
     let times: Vec<i64> = (0..100).map(|at| 1_700_000_000_000 + at * 60_000).collect();
@@ -616,6 +617,7 @@ fn debug_dump_has_all_members() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_query_of_one_series_yields_and_times_out() {
     let node = Node::start(&["--cores", "0"]);
     let times: Vec<i64> = (0..50_000).map(|at| 1_700_000_000_000 + at * 1000).collect();

@@ -181,6 +181,7 @@ pub fn flush(node: &Node) {
 }
 
 #[test]
+#[ignore = "system"]
 fn data_of_earlier_versions_gives_the_same_results() {
     for commit in commits() {
         let Some(dir) = copy(&commit) else { return };
@@ -214,6 +215,7 @@ fn backup_names(place: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "system"]
 fn backups_of_earlier_versions_are_restored_and_continued() {
     for commit in commits_with("backup.tar.zst") {
         let place = TempDir::new("stored-backup");

@@ -68,6 +68,7 @@ fn metrics(client: &Client, node: &Node) -> std::collections::HashMap<String, f6
 }
 
 #[test]
+#[ignore = "system"]
 fn curl_writes_and_reads_with_keys_of_both_kinds() {
     let (Some(curl), Some(openssl)) = (peer("curl"), peer("openssl")) else { return };
     for kind in [&["rsa:2048"][..], &["ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"]] {
@@ -219,6 +220,7 @@ fn beside(name: &str, client: &Client, node: &Node, attack: impl FnOnce(&AtomicU
 }
 
 #[test]
+#[ignore = "system"]
 fn handshakes_that_never_end_keep_nobody_out() {
     let dir = Arc::new(TempDir::new("tls"));
     certify(&dir);

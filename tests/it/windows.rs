@@ -86,6 +86,7 @@ fn windows(node: &Node, name: &str) -> Windows {
 }
 
 #[test]
+#[ignore = "system"]
 fn windows_are_right_after_kill_minus_nine() {
     let mut random = Random::new("windows");
     let mut node = start_with(RULES, &FLUSH);
@@ -201,6 +202,7 @@ fn await_windows(node: &Node, name: &str, wanted: &Windows) {
 /// Senders deliver after an outage what they held back, and the node exits before it has summed
 /// that up, each time with another number of cores.
 #[test]
+#[ignore = "system"]
 fn windows_have_all_late_samples_after_kill_minus_nine() {
     let mut node = start_with(RULES, &flushing("0,1"));
     create(&node);

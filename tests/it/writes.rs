@@ -57,6 +57,7 @@ fn value(client: &mut Client, query: &str, ms: i64) -> Option<String> {
 }
 
 #[test]
+#[ignore = "system"]
 fn two_thousand_series_on_one_core_and_on_two() {
     for cores in ["0", "0,1"] {
         let mut node = Node::start(&["--cores", cores]);
@@ -98,6 +99,7 @@ fn two_thousand_series_on_one_core_and_on_two() {
 }
 
 #[test]
+#[ignore = "system"]
 fn writes_larger_than_the_commit_log_backlog_succeed() {
     let node = Node::start(&["--cores", "0"]);
     let ms = now_ms();

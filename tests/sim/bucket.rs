@@ -4,6 +4,7 @@ use m3_sim::cluster::run_bucket;
 use m3_sim::{Event, Summary, run_seeds};
 
 #[test]
+#[ignore = "system"]
 fn objects_stay_among_late_requests_crashes_clones_restores_and_moves() {
     let Summary { report, failure, .. } = run_seeds(0..20, 2, run_bucket);
     if let Some(failure) = failure {
@@ -31,6 +32,7 @@ fn objects_stay_among_late_requests_crashes_clones_restores_and_moves() {
 }
 
 #[test]
+#[ignore = "system"]
 fn objects_are_safe_in_races_with_collection_deletions_moves_and_damage() {
     // One seed in 45 is a race, and they take the eleven kinds in turn.
     let Summary { report, failure, .. } = run_seeds(0..11, 2, |turn| run_bucket(2 + 45 * turn));
@@ -48,11 +50,13 @@ fn a_seed_with_a_bucket_gives_the_same_run_each_time() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_recovery_puts_a_rewrite_after_an_object_that_a_wrong_clock_has_dated() {
     run_bucket(2371).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
+#[ignore = "system"]
 fn an_object_of_fewer_cores_is_rewritten_for_all_shards_after_moves() {
     run_bucket(20347).unwrap_or_else(|failure| panic!("{failure}"));
 }

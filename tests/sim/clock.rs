@@ -39,6 +39,7 @@ async fn count(client: &mut Client) -> String {
 /// Whether the samples are in memory or in files, and whether something is sent that has the wrong
 /// time, too: history is there when the clock is right again.
 #[test]
+#[ignore = "system"]
 fn history_survives_a_clock_that_is_ahead() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3)] {
         Session::with(seed, |session| {

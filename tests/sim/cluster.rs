@@ -4,6 +4,7 @@ use m3_sim::Event;
 use m3_sim::cluster::{catch_up_after_idling, count_requests, run, run_with_site};
 
 #[test]
+#[ignore = "system"]
 fn a_seed_of_a_cluster_is_the_same_run_each_time() {
     let held = |seed| run(seed).unwrap_or_else(|failure| panic!("{failure}"));
     // A cluster that rejects everything would lose nothing.
@@ -26,6 +27,7 @@ fn a_seed_of_a_cluster_is_the_same_run_each_time() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_seed_with_a_second_site_is_the_same_run_each_time() {
     let held = || run_with_site(0).unwrap_or_else(|failure| panic!("{failure}"));
     let report = held();
@@ -35,6 +37,7 @@ fn a_seed_with_a_second_site_is_the_same_run_each_time() {
 }
 
 #[test]
+#[ignore = "system"]
 fn queries_over_both_sites_are_compared_with_a_node_that_has_all_samples() {
     let report_of = |seed| run_with_site(seed).unwrap_or_else(|failure| panic!("{failure}"));
     let mut reports = (1..10).map(report_of);
@@ -42,6 +45,7 @@ fn queries_over_both_sites_are_compared_with_a_node_that_has_all_samples() {
 }
 
 #[test]
+#[ignore = "system"]
 fn requests_between_nodes_do_not_grow_with_the_cores() {
     let of_one_core = count_requests(3, 1);
     println!("{of_one_core:?}");
@@ -52,6 +56,7 @@ fn requests_between_nodes_do_not_grow_with_the_cores() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_write_takes_one_request_for_each_of_many_nodes() {
     let requests = count_requests(16, 2);
     println!("{requests:?}");
@@ -59,6 +64,7 @@ fn a_write_takes_one_request_for_each_of_many_nodes() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_replica_of_an_idle_cluster_catches_up_with_a_missed_write() {
     let took = catch_up_after_idling();
     println!("{took:?}");
@@ -66,6 +72,7 @@ fn a_replica_of_an_idle_cluster_catches_up_with_a_missed_write() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_tenant_reaches_its_limit_while_shards_move_and_nodes_end() {
     let report_of = |seed| run(seed).unwrap_or_else(|failure| panic!("{failure}"));
     let mut reports = (1..300).step_by(12).map(report_of);

@@ -111,6 +111,7 @@ fn work_of(cores: usize) -> Work {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_request_takes_a_few_steps_for_each_core_however_many_there_are() {
     for cores in [8, 64] {
         let work @ Work { steps, syncs, lone: [before, after] } = work_of(cores);

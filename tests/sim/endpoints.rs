@@ -200,16 +200,19 @@ fn walk(scenarios: Vec<Scenario>) {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_largest_writes_are_bounded() {
     walk(writes::scenarios());
 }
 
 #[test]
+#[ignore = "system"]
 fn the_largest_reads_are_bounded() {
     walk(reads::scenarios());
 }
 
 #[test]
+#[ignore = "system"]
 fn the_largest_admin_requests_are_bounded() {
     walk(admin::scenarios());
 }

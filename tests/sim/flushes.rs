@@ -54,6 +54,7 @@ fn more_active_series_wait_for_a_longer_log() {
 
 /// Otherwise they would fill the memory, and defer the flush that evicts them ever longer.
 #[test]
+#[ignore = "system"]
 fn series_that_have_ended_defer_no_flush() {
     let usual = flushes_in(60, u64::MAX, 600_000, true);
     let with_limit = flushes_in(60, 400, 600_000, true);

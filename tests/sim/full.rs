@@ -38,6 +38,7 @@ async fn count(client: &mut Client) -> u64 {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_full_disk_rejects_writes_and_nothing_else_until_there_is_space() {
     for seed in 0..6 {
         Session::with(seed, |session| {

@@ -96,6 +96,7 @@ async fn script(mut client: Client) {
 }
 
 #[test]
+#[ignore = "system"]
 fn carbon_and_statsd_are_stored_as_their_rules_say_on_any_number_of_cores() {
     for seed in 0..12 {
         Session::with(seed, |session| {

@@ -65,6 +65,7 @@ fn samples_sent_again_take_no_memory() {
 }
 
 #[test]
+#[ignore = "system"]
 fn unread_responses_and_unfinished_bodies_leave_memory_for_other_requests() {
     let get = |path| format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let post = "POST /api/v1/write HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3000001\r\n\r\n";
@@ -137,6 +138,7 @@ fn large_queries_stop_below_the_limit_and_some_of_many_finish() {
 }
 
 #[test]
+#[ignore = "system"]
 fn flushes_and_compactions_of_long_labels_stay_near_the_limit() {
     run_metered(1, &limited(), async |mut client, meter| {
         let before = meter.resident_bytes();

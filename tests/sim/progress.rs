@@ -10,16 +10,19 @@ fn play(scenario: ProgressScenario) {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_backlog_on_all_nodes_does_not_deadlock_their_links() {
     play(ProgressScenario::Burst);
 }
 
 #[test]
+#[ignore = "system"]
 fn three_times_the_capacity_is_shed_and_the_capacity_is_served() {
     play(ProgressScenario::AboveCapacity);
 }
 
 #[test]
+#[ignore = "system"]
 fn a_cluster_recovers_within_ten_seconds_of_a_stall() {
     play(ProgressScenario::Stall);
 }
@@ -30,56 +33,67 @@ fn work_stops_on_all_nodes_when_its_clients_leave() {
 }
 
 #[test]
+#[ignore = "system"]
 fn rules_keep_their_share_of_the_cores_beside_a_flood_of_queries() {
     play(ProgressScenario::RulesBesideFlood);
 }
 
 #[test]
+#[ignore = "system"]
 fn retries_do_not_multiply_failing_writes() {
     play(ProgressScenario::FailingWrites);
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_that_cannot_call_out_harms_no_other() {
     play(ProgressScenario::CannotCallOut);
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_that_cannot_reach_one_peer_harms_no_other() {
     play(ProgressScenario::CannotReachOnePeer);
 }
 
 #[test]
+#[ignore = "system"]
 fn reads_avoid_a_node_with_a_slow_disk() {
     play(ProgressScenario::SlowDisk);
 }
 
 #[test]
+#[ignore = "system"]
 fn reads_avoid_a_node_with_a_slow_network() {
     play(ProgressScenario::SlowNetwork);
 }
 
 #[test]
+#[ignore = "system"]
 fn reads_avoid_a_node_that_cannot_reach_the_bucket() {
     play(ProgressScenario::CannotReachBucket);
 }
 
 #[test]
+#[ignore = "system"]
 fn reads_avoid_a_node_that_alone_lacks_objects() {
     play(ProgressScenario::LacksObjects);
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_that_cannot_reach_alertmanager_leaves_its_groups_to_the_others() {
     play(ProgressScenario::CannotReachAlertmanager);
 }
 
 #[test]
+#[ignore = "system"]
 fn other_replicas_forward_for_a_node_that_cannot_reach_the_target() {
     play(ProgressScenario::CannotReachTarget);
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_at_its_memory_limit_leaves_its_groups_to_the_others() {
     play(ProgressScenario::FullMemory);
 }

@@ -4,6 +4,7 @@ use m3_sim::cluster::run_retention;
 use m3_sim::{Event, Summary, run_seeds};
 
 #[test]
+#[ignore = "system"]
 fn retention_rules_hold_among_deletions_moves_restores_and_wrong_clocks() {
     let Summary { report, failure, .. } = run_seeds(0..12, 2, run_retention);
     if let Some(failure) = failure {

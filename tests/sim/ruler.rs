@@ -12,36 +12,43 @@ fn play(scenario: RulerScenario) -> Report {
 }
 
 #[test]
+#[ignore = "system"]
 fn alerts_and_recorded_series_continue_over_20_kills_of_leaders() {
     assert_eq!(play(RulerScenario::LeadersKilled).count(Event::RulerFailover), 20);
 }
 
 #[test]
+#[ignore = "system"]
 fn alerts_and_recorded_series_continue_over_20_kills_while_etcd_is_down() {
     assert_eq!(play(RulerScenario::LeadersKilledWithoutEtcd).count(Event::RulerFailover), 20);
 }
 
 #[test]
+#[ignore = "system"]
 fn a_leader_that_was_cut_off_continues_the_alerts_of_its_successor() {
     play(RulerScenario::LeaderReturns);
 }
 
 #[test]
+#[ignore = "system"]
 fn rules_fail_visibly_and_alerts_keep_firing_while_all_nodes_are_cut_off() {
     play(RulerScenario::NodesPartitioned);
 }
 
 #[test]
+#[ignore = "system"]
 fn the_last_node_keeps_the_alerts_of_dead_leaders_firing() {
     play(RulerScenario::MajorityKilled);
 }
 
 #[test]
+#[ignore = "system"]
 fn rules_continue_after_a_restart_of_all_nodes_and_do_so_alike_in_each_run() {
     assert_eq!(play(RulerScenario::ClusterRestarts), play(RulerScenario::ClusterRestarts));
 }
 
 #[test]
+#[ignore = "system"]
 fn rules_continue_after_a_restart_of_a_standalone_node() {
     play(RulerScenario::StandaloneRestarts);
 }

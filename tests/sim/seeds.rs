@@ -8,6 +8,7 @@ const SEEDS: u64 = 20;
 const THREADS: u64 = 2;
 
 #[test]
+#[ignore = "system"]
 fn acknowledged_is_readable_and_readable_was_sent() {
     let from = setting("M3RING_SIM_FROM", 0);
     let end = from + setting("M3RING_SIM_SEEDS", SEEDS);
@@ -27,6 +28,7 @@ fn acknowledged_is_readable_and_readable_was_sent() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_seed_is_the_same_run_each_time() {
     for seed in 1000..1002 {
         let first = run(seed).unwrap_or_else(|failure| panic!("{failure}"));

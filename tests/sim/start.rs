@@ -16,6 +16,7 @@ const ROUNDS: i64 = 30;
 /// The first core that listens may get a request, and need the others' data, before they learn that
 /// the node serves.
 #[test]
+#[ignore = "system"]
 fn a_request_to_the_first_core_that_listens_is_served_by_all() {
     for seed in 0..m3_testing::setting("M3RING_START_SEEDS", 300) {
         Session::with(seed, |session| {
@@ -70,6 +71,7 @@ async fn check(client: &mut Client, first_ms: i64, seed: u64) {
 
 /// The writes replace replayed samples and each other, and fill a gap that a deletion has left.
 #[test]
+#[ignore = "system"]
 fn writes_during_the_replay_win_and_survive_a_second_end() {
     for seed in 0..m3_testing::setting("M3RING_START_SEEDS", 16) {
         Session::with(seed, |session| {

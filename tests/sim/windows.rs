@@ -80,6 +80,7 @@ fn scenario() -> Option<Scenario> {
 
 /// The windows are unchanged if a sender was cut off for a minute and a half.
 #[test]
+#[ignore = "system"]
 fn late_samples_give_the_same_windows_as_in_m3() {
     let Some(scenario) = scenario() else { return };
     for (seed, crashes) in [(5, false), (6, true), (7, true)] {
@@ -89,6 +90,7 @@ fn late_samples_give_the_same_windows_as_in_m3() {
 }
 
 #[test]
+#[ignore = "system"]
 fn rules_give_the_same_windows_as_in_m3() {
     let Some(scenario) = scenario() else { return };
     for (seed, crashes) in [(1, false), (2, false), (3, true), (4, true)] {
@@ -99,6 +101,7 @@ fn rules_give_the_same_windows_as_in_m3() {
 /// However often the node exits in the middle of windows, every window has the value that it has
 /// otherwise, once. `m3-sim` plays more of these.
 #[test]
+#[ignore = "system"]
 fn windows_survive_crashes() {
     for seed in 0..setting("M3RING_WINDOW_SEEDS", 8) {
         random::scenario(&mut Rng::new(seed)).play(seed, true);
@@ -108,6 +111,7 @@ fn windows_survive_crashes() {
 /// The running sum of an input is stored with its labels, at the ends of its windows. A deletion
 /// may cover such an end and no sample of that window.
 #[test]
+#[ignore = "system"]
 fn a_deletion_keeps_the_running_sum_of_other_samples() {
     let steps = json!([{ "aggregate": { "type": "Sum" } }, { "transform": { "type": "Add" } },
         { "rollup": { "metricName": "total", "groupBy": ["g"], "aggregations": ["Sum"] } }]);

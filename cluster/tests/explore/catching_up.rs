@@ -305,6 +305,7 @@ fn explore(follows: &'static [&[usize]], batches: usize, budget: Budget, bugs: &
 }
 
 #[test]
+#[ignore = "system"]
 fn a_follower_gets_all_that_a_peer_has_acknowledged() {
     let bugs = [
         SeededBug::NameBeforeSync,
@@ -323,6 +324,7 @@ fn a_follower_gets_all_that_a_peer_has_acknowledged() {
 }
 
 #[test]
+#[ignore = "system"]
 fn several_journals_are_followed() {
     explore(TWO_PEERS, 1, Budget { forgettings: 0, ..EACH_ONCE }, &[]);
     explore(EACH_OTHER, 1, Budget { forgettings: 0, ..EACH_ONCE }, &[]);

@@ -247,6 +247,7 @@ impl Model for Counting {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_verdict_is_what_a_count_by_shard_says() {
     let nodes_max = if crate::wants_larger_cases() { 6 } else { 4 };
     let sizes = (1..=nodes_max).flat_map(|nodes| (1..=nodes).map(move |of| (nodes, of)));
@@ -269,6 +270,7 @@ fn a_verdict_is_what_a_count_by_shard_says() {
 }
 
 #[test]
+#[ignore = "system"]
 fn every_seeded_bug_is_found() {
     for (bug, touched, violation) in [
         (SeededBug::OneIsMajority, 0b001, TOO_EARLY),

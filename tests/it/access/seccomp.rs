@@ -12,6 +12,7 @@ use std::sync::Arc;
 const PROFILE: &str = include_str!("../../../deploy/docker/seccomp.json");
 
 #[test]
+#[ignore = "system"]
 fn the_profile_allows_what_the_program_calls() {
     let Some(strace) = peer("strace") else { return };
     let dir = Arc::new(TempDir::new("seccomp"));

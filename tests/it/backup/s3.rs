@@ -59,6 +59,7 @@ pub fn seaweed(dir: &TempDir) -> Option<(Program, String)> {
 }
 
 #[test]
+#[ignore = "system"]
 fn backups_are_kept_in_a_real_s3_server() {
     let dir = TempDir::new("seaweed");
     let Some((_server, endpoint)) = seaweed(&dir) else { return };
@@ -100,6 +101,7 @@ fn backups_are_kept_in_a_real_s3_server() {
 /// The server now and then responds 500, or closes the connection before or after it has executed
 /// the request, or in the middle of a response. No request fails more often than it is retried.
 #[test]
+#[ignore = "system"]
 fn a_server_that_fails_now_and_then_loses_nothing() {
     let (node, expected) = stopped(300);
     let data = node.path().join("data");
@@ -194,6 +196,7 @@ fn a_backup_that_loses_its_lock_or_its_files_fails() {
 }
 
 #[test]
+#[ignore = "system"]
 fn uploads_have_checksums_and_only_a_result_completes_one() {
     let (node, _) = stopped(100);
     let data = node.path().join("data");

@@ -110,18 +110,21 @@ fn samples_go_to_the_bucket_and_back(storage: &Storage, mut random: Random) {
 }
 
 #[test]
+#[ignore = "system"]
 fn samples_go_to_seaweedfs_and_back() {
     let Some(storage) = Storage::seaweedfs() else { return };
     samples_go_to_the_bucket_and_back(&storage, Random::new("samples_go_to_seaweedfs"));
 }
 
 #[test]
+#[ignore = "system"]
 fn samples_go_to_minio_and_back() {
     let Some(storage) = Storage::minio() else { return };
     samples_go_to_the_bucket_and_back(&storage, Random::new("samples_go_to_minio"));
 }
 
 #[test]
+#[ignore = "system"]
 fn an_outage_or_a_lost_object_is_never_silent() {
     let Some(storage) = Storage::minio() else { return };
     let mut random = Random::new("an_outage_or_a_lost_object");
@@ -179,6 +182,7 @@ fn an_outage_or_a_lost_object_is_never_silent() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_wrong_prefix_gets_no_object_and_a_copied_directory_restores_its_stub() {
     let Some(storage) = Storage::minio() else { return };
     let mut random = Random::new("a_wrong_prefix");
@@ -211,6 +215,7 @@ fn a_wrong_prefix_gets_no_object_and_a_copied_directory_restores_its_stub() {
 }
 
 #[test]
+#[ignore = "system"]
 fn an_object_given_up_under_a_wrong_prefix_is_recovered_from_the_earlier_claim() {
     let Some(storage) = Storage::minio() else { return };
     let (mut node, samples) = uploaded(&storage, &[], &mut Random::new("an_object_given_up"));
@@ -236,6 +241,7 @@ fn an_object_given_up_under_a_wrong_prefix_is_recovered_from_the_earlier_claim()
 }
 
 #[test]
+#[ignore = "system"]
 fn a_query_with_too_many_requests_is_rejected() {
     let Some(storage) = Storage::minio() else { return };
     let mut random = Random::new("too_many_requests");
@@ -249,6 +255,7 @@ fn a_query_with_too_many_requests_is_rejected() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_lost_node_is_recovered_from_the_bucket() {
     let Some(storage) = Storage::minio() else { return };
     let mut random = Random::new("a_lost_node_is_recovered");

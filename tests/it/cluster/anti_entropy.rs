@@ -125,6 +125,7 @@ impl Replicas {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_that_was_down_gets_what_it_missed_and_no_more() {
     let Some(mut replicas) = Replicas::start("{enabled: false}") else { return };
     replicas.write("kept", replicas.block_ms(1));
@@ -145,6 +146,7 @@ fn a_node_that_was_down_gets_what_it_missed_and_no_more() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_bootstrap_needs_the_samples_of_all_other_replicas() {
     let Some(mut replicas) = Replicas::start("{enabled: false}") else { return };
     for (hours, lost) in [(1, ""), (2, "commitlog")] {
@@ -173,6 +175,7 @@ fn a_bootstrap_needs_the_samples_of_all_other_replicas() {
 
 /// Files are corrupted first on one replica, then different ones on each.
 #[test]
+#[ignore = "system"]
 fn corrupt_files_are_repaired_and_no_result_is_wrong() {
     let mut random = Random::new("corrupt_files");
     let Some(mut replicas) = Replicas::start("{enabled: false}") else { return };
@@ -230,6 +233,7 @@ fn corrupt_files_are_repaired_and_no_result_is_wrong() {
 
 /// The node gets no sign that files are missing.
 #[test]
+#[ignore = "system"]
 fn a_sweep_finds_what_was_removed_by_hand() {
     let Some(mut replicas) = Replicas::start("{checkInterval: 300ms}") else { return };
     (2..6).for_each(|hours| replicas.write("kept", replicas.block_ms(hours)));
@@ -258,6 +262,7 @@ fn a_sweep_finds_what_was_removed_by_hand() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_deletion_makes_repair_read_only_the_blocks_with_a_match() {
     let Some(mut replicas) = Replicas::start("{checkInterval: 300ms}") else { return };
     (2..6).for_each(|hours| replicas.write("kept", replicas.block_ms(hours)));

@@ -12,6 +12,7 @@ fn assert_rejected(cluster: &TestCluster<4>, instance: &Json, text: &str) {
 }
 
 #[test]
+#[ignore = "system"]
 fn only_a_node_of_this_cluster_with_the_given_id_can_be_added() {
     let Some((etcd, specs)) = prepare_many::<4>() else { return };
     let Some(other_etcd) = Etcd::start("other") else { return };

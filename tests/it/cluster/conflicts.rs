@@ -60,6 +60,7 @@ fn until_equal(three: &TestCluster, [one, other]: [usize; 2]) {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_correction_that_a_node_missed_counts_everywhere() {
     let Some(mut three) = TestCluster::start(3) else { return };
     // Ahead of the clock, so that it is punctual however slow the machine is.
@@ -87,6 +88,7 @@ fn a_correction_that_a_node_missed_counts_everywhere() {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_last_write_wins_as_on_a_standalone_node() {
     let Some(three) = TestCluster::start(3) else { return };
     let stale = f64::from_bits(0x7ff0_0000_0000_0002);
@@ -119,6 +121,7 @@ fn the_last_write_wins_as_on_a_standalone_node() {
 }
 
 #[test]
+#[ignore = "system"]
 fn what_is_deleted_while_a_node_is_down_does_not_come_back() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let now = now_ms();
@@ -159,6 +162,7 @@ fn what_is_deleted_while_a_node_is_down_does_not_come_back() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_replica_that_has_missed_deletions_does_not_list_the_series_in_its_files() {
     let Some((etcd, specs)) = prepare() else { return };
     specs.iter().for_each(|spec| spec.configure("commitlog: {flushBytes: 64KiB}"));
@@ -196,6 +200,7 @@ fn a_replica_that_has_missed_deletions_does_not_list_the_series_in_its_files() {
 /// Of the two peers that the node bootstraps from, one has the samples and the other their
 /// deletion.
 #[test]
+#[ignore = "system"]
 fn a_bootstrap_includes_the_deletions() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let then = now_ms() - 400_000;
@@ -221,6 +226,7 @@ fn reads(three: &TestCluster, at: usize, way: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_replica_at_its_series_limit_stores_what_the_others_have_room_for() {
     let Some((etcd, specs)) = prepare() else { return };
     specs[1].configure("db: {client: {readMerge: raw}}");
@@ -244,6 +250,7 @@ fn a_replica_at_its_series_limit_stores_what_the_others_have_room_for() {
 }
 
 #[test]
+#[ignore = "system"]
 fn series_beyond_the_limit_reach_no_replica_and_digest_reads_go_on() {
     let Some((etcd, mut specs)) = prepare() else { return };
     specs[0].configure("limits: {seriesPerNamespaceMax: 50}");

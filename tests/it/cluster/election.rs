@@ -91,6 +91,7 @@ fn others(of: usize) -> [usize; 2] {
 }
 
 #[test]
+#[ignore = "system"]
 fn windows_go_on_when_the_leader_resigns_stops_or_hangs_and_when_etcd_is_down() {
     let Some((etcd, specs)) = prepare() else { return };
     let ports = listen(&specs);
@@ -150,6 +151,7 @@ fn windows_go_on_when_the_leader_resigns_stops_or_hangs_and_when_etcd_is_down() 
 }
 
 #[test]
+#[ignore = "system"]
 fn each_shard_set_has_a_leader_and_that_of_the_first_leads_the_tier() {
     let Some((etcd, specs)) = prepare_many::<5>() else { return };
     let cluster = TestCluster::start_some(etcd, specs, 1, 1, 8);

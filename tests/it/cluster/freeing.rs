@@ -67,6 +67,7 @@ fn wait_until_freed(node: &Node) {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_frees_the_shards_that_it_gave_away_and_takes_them_back() {
     let Some((mut cluster, now)) = start::<2>(1, 1) else { return };
     let before = file_bytes(&cluster.specs[0]);
@@ -105,6 +106,7 @@ fn a_node_frees_the_shards_that_it_gave_away_and_takes_them_back() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_that_was_replaced_while_it_was_down_frees_everything() {
     let Some((mut cluster, now)) = start::<4>(3, 3) else { return };
     cluster.kill(2);
@@ -124,6 +126,7 @@ fn a_node_that_was_replaced_while_it_was_down_frees_everything() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_placement_that_is_created_wrongly_frees_nothing() {
     let Some((mut cluster, now)) = start::<3>(1, 1) else { return };
     (1..3).for_each(|at| cluster.revive(at));

@@ -6,6 +6,7 @@ use crate::m3msg::{CONFIG, Producer, numbered, stored};
 use crate::resolutions::add_namespace_of;
 
 #[test]
+#[ignore = "system"]
 fn messages_are_acknowledged_only_with_a_quorum() {
     let Some((etcd, specs)) = prepare() else { return };
     specs[0].configure(CONFIG);

@@ -14,16 +14,19 @@ macro_rules! test_each_shape {
             use crate::cluster::moves::rig::Shape;
 
             #[test]
+            #[ignore = "system"]
             fn three_nodes() {
                 super::$name(Shape::THREE_NODES);
             }
 
             #[test]
+            #[ignore = "system"]
             fn five_nodes() {
                 super::$name(Shape::FIVE_NODES);
             }
 
             #[test]
+            #[ignore = "system"]
             fn one_replica() {
                 super::$name(Shape::ONE_REPLICA);
             }

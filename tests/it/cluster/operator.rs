@@ -7,6 +7,7 @@ use serde_json::json;
 const READINESS: &str = "/bootstrappedinplacementornoplacement";
 
 #[test]
+#[ignore = "system"]
 fn the_probes_and_the_environment_of_the_operator_work() {
     let Some((_etcd, [spec])) = prepare_many() else { return };
     let [port] = free_ports();

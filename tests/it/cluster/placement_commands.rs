@@ -93,6 +93,7 @@ fn start() -> Option<TestCluster<5>> {
 }
 
 #[test]
+#[ignore = "system"]
 fn nodes_are_added_updated_replaced_and_removed() {
     let Some(mut cluster) = start() else { return };
     let now = now_ms();
@@ -140,6 +141,7 @@ fn nodes_are_added_updated_replaced_and_removed() {
 }
 
 #[test]
+#[ignore = "system"]
 fn several_nodes_are_added_and_removed_by_one_command() {
     let Some(cluster) = start() else { return };
     let [a, _, _, d, e] = &cluster.specs;
@@ -153,6 +155,7 @@ fn several_nodes_are_added_and_removed_by_one_command() {
 }
 
 #[test]
+#[ignore = "system"]
 fn mistakes_are_explained_and_change_nothing() {
     let Some(mut cluster) = start() else { return };
     cluster.kill(4);

@@ -6,6 +6,7 @@ use super::{sample, value};
 use crate::harness::{Client, now_ms};
 
 #[test]
+#[ignore = "system"]
 fn a_node_without_a_quorum_is_not_ready() {
     let Some(mut three) = TestCluster::start(3) else { return };
     three.kill(1);
@@ -19,6 +20,7 @@ fn a_node_without_a_quorum_is_not_ready() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_rolling_restart_that_waits_for_ready_fails_no_request() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let now = now_ms();
@@ -42,6 +44,7 @@ fn a_rolling_restart_that_waits_for_ready_fails_no_request() {
 }
 
 #[test]
+#[ignore = "system"]
 fn namespace_ready_waits_for_a_node_that_starts_late() {
     let Some((etcd, specs)) = prepare() else { return };
     let nodes = [Some(specs[0].start()), Some(specs[1].start()), None];

@@ -24,6 +24,7 @@ fn empty_etcd(three: &mut TestCluster) {
 }
 
 #[test]
+#[ignore = "system"]
 fn nodes_keep_their_documents_when_etcd_is_rolled_back_and_one_command_repairs_it() {
     let Some(mut three) = with_cold_writes() else { return };
     three.etcd.snapshot();
@@ -60,6 +61,7 @@ fn nodes_keep_their_documents_when_etcd_is_rolled_back_and_one_command_repairs_i
 }
 
 #[test]
+#[ignore = "system"]
 fn a_new_coordinator_founds_no_cluster_in_an_emptied_etcd() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let now = now_ms();
@@ -112,6 +114,7 @@ fn restore_from_backups(then: impl Fn(&NodeSpec)) -> Option<(TestCluster, i64, S
 }
 
 #[test]
+#[ignore = "system"]
 fn a_cluster_that_lost_all_disks_and_etcd_comes_back_from_backups() {
     let Some((three, now, _)) = restore_from_backups(|_| ()) else { return };
     (0..3).for_each(|at| three.wait_until_ready(at));
@@ -121,6 +124,7 @@ fn a_cluster_that_lost_all_disks_and_etcd_comes_back_from_backups() {
 
 /// Backups of the first release have no copy of etcd.
 #[test]
+#[ignore = "system"]
 fn backups_without_the_placement_bring_back_the_rest() {
     let forget =
         |spec: &NodeSpec| std::fs::remove_file(spec.dir.path().join("data/kv/cache.kv")).unwrap();

@@ -38,6 +38,7 @@ fn describe(config: &Config) -> String {
 }
 
 #[test]
+#[ignore = "system"]
 fn sections_set_the_role_but_only_in_a_cluster() {
     let apart = clusters("127.0.0.1:1");
     let listen = "db: {httpNodeListenAddress: '127.0.0.1:9102'}";
@@ -74,6 +75,7 @@ fn start_apart(dir: &Arc<TempDir>, etcd: &str) -> Node {
 }
 
 #[test]
+#[ignore = "system"]
 fn coordinators_write_to_storage_nodes_and_read_from_them() {
     let Some((etcd, specs)) = prepare() else { return };
     specs.iter().for_each(|spec| spec.configure("role: storage"));
@@ -108,6 +110,7 @@ fn coordinators_write_to_storage_nodes_and_read_from_them() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_standalone_node_stays_so_with_the_file_of_a_coordinator() {
     let mut standalone = Node::start(&["--cores", "0"]);
     let now = now_ms();
@@ -120,6 +123,7 @@ fn a_standalone_node_stays_so_with_the_file_of_a_coordinator() {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_streaming_rate_limit_is_read_among_ignored_keys() {
     let file = "db: {bootstrap: {mode: x, peers: {other: 1, streamBytesPerSecondMax: 1MiB}}}";
     assert_eq!(load(&[file], &[]).unwrap().repair.rate_max, 1 << 20);

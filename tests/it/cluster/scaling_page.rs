@@ -122,6 +122,7 @@ impl Drop for Reader {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_commands_of_the_manual_grow_and_shrink_a_cluster() {
     let now = now_ms();
     let Some(mut reader) = Reader::start(STANDALONE, SCALING, now) else { return };
@@ -141,6 +142,7 @@ fn the_commands_of_the_manual_grow_and_shrink_a_cluster() {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_commands_of_the_manual_run_a_tier_that_loses_no_window() {
     let Some(mut reader) = Reader::start(CLUSTER, AGGREGATORS, now_ms()) else { return };
     reader.wait_for("the aggregators will compute the windows from now on", || {});

@@ -52,6 +52,7 @@ pub fn command(spec: &NodeSpec, words: &[&str]) -> Output {
 }
 
 #[test]
+#[ignore = "system"]
 fn only_nodes_with_a_certificate_of_the_cluster_take_part() {
     let Some((_etcd, specs)) = prepare() else { return };
     let ours = authority();
@@ -95,6 +96,7 @@ fn only_nodes_with_a_certificate_of_the_cluster_take_part() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_logs_in_to_etcd_and_shows_nobody_the_password() {
     let Some(etcd) = Etcd::start("etcd") else { return };
     for line in [
@@ -123,6 +125,7 @@ fn a_node_logs_in_to_etcd_and_shows_nobody_the_password() {
 }
 
 #[test]
+#[ignore = "system"]
 fn an_empty_etcd_is_restored_from_a_node_that_runs() {
     let Some(mut three) = TestCluster::start(3) else { return };
     let now = now_ms();

@@ -24,6 +24,7 @@ fn hedged(three: &TestCluster, path: &str, headers: &[(&str, &str)]) -> Json {
 }
 
 #[test]
+#[ignore = "system"]
 fn reads_are_hedged_around_a_stalled_node() {
     let Some(three) = TestCluster::start(3) else { return };
     write_and_find([0, 1, 2].map(|at| three.client(at)));

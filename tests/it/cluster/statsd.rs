@@ -143,6 +143,7 @@ fn replace<const N: usize>(cluster: &mut TestCluster<N>, leaving: usize, joining
 
 /// Node a has two cores, b another interval, c no StatsD settings, and d is a coordinator.
 #[test]
+#[ignore = "system"]
 fn metrics_are_exact_while_owners_fail_and_shards_move() {
     let Some((etcd, mut specs)) = prepare_many::<5>() else { return };
     let mut sender = Sender::default();
@@ -173,6 +174,7 @@ fn metrics_are_exact_while_owners_fail_and_shards_move() {
 
 /// The interval is so long that only the shutdown stores it.
 #[test]
+#[ignore = "system"]
 fn a_sole_owner_stores_its_open_interval_when_it_stops() {
     let Some((etcd, specs)) = prepare_many::<1>() else { return };
     let mut sender = Sender::default();
@@ -188,6 +190,7 @@ fn a_sole_owner_stores_its_open_interval_when_it_stops() {
 }
 
 #[test]
+#[ignore = "system"]
 fn metrics_are_exact_while_aggregators_fail() {
     let Some((etcd, specs)) = prepare_many::<5>() else { return };
     let mut sender = Sender::default();
@@ -220,6 +223,7 @@ fn metrics_are_exact_while_aggregators_fail() {
 }
 
 #[test]
+#[ignore = "system"]
 fn values_take_one_link_to_each_owner_however_many_workers_that_has() {
     let Some((etcd, specs)) = prepare_many::<3>() else { return };
     for (spec, count) in specs[1..].iter().zip([7, 4]) {

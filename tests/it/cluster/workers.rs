@@ -7,6 +7,7 @@ const SERIES: usize = 200;
 const ROUNDS: i64 = 5;
 
 #[test]
+#[ignore = "system"]
 fn a_write_takes_one_link_to_each_replica_however_many_workers_that_has() {
     let Some((etcd, specs)) = prepare() else { return };
     let workers = [4, 7, 1];
@@ -38,6 +39,7 @@ fn a_write_takes_one_link_to_each_replica_however_many_workers_that_has() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_backlog_from_before_the_start_of_the_replicas_is_sent_once() {
     let before_start_ms = now_ms() - 1000;
     let Some(cluster) = TestCluster::start(3) else { return };

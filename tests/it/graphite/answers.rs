@@ -25,6 +25,7 @@ const ACCEPTED: [(&str, &str); 5] = [
 ];
 
 #[test]
+#[ignore = "system"]
 fn every_recorded_response_of_m3_is_equal() {
     let records = |name: &str| {
         let text = shared_text(&format!("graphite-answers/{name}.jsonl.zst"))?;

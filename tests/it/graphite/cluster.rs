@@ -38,6 +38,7 @@ fn compare(client: &mut Client, whole: &Site, range: (i64, i64)) {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_cluster_gives_the_results_of_one_node() {
     let Some((etcd, specs)) = prepare() else { return };
     let mut cluster = TestCluster::start_with_cold_writes(etcd, specs);
@@ -52,6 +53,7 @@ fn a_cluster_gives_the_results_of_one_node() {
 }
 
 #[test]
+#[ignore = "system"]
 fn two_sites_give_the_results_of_one_node() {
     let (series, range) = random_tree(&mut Random::new("two_sites_give_the_results_of_one_node"));
     let (eu, us): (Vec<_>, Vec<_>) = series.iter().cloned().partition(|one| one.0.ends_with("eu"));
@@ -74,6 +76,7 @@ fn two_sites_give_the_results_of_one_node() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_site_is_read_in_the_aggregated_namespaces_that_it_has() {
     let other = Site::started(&json!({}));
     let options = json!({ "owns": { "__g1__": ["us"] }, "errorBehavior": "fail" });

@@ -77,6 +77,7 @@ fn wait_for_samples(client: &mut Client, replica: Option<usize>) {
 }
 
 #[test]
+#[ignore = "system"]
 fn two_real_prometheus_servers_give_one_series_without_resets() {
     let Some(program) = peer("prometheus") else { return };
     let Some((etcd, specs)) = prepare() else { return };
@@ -128,6 +129,7 @@ fn two_real_prometheus_servers_give_one_series_without_resets() {
 }
 
 #[test]
+#[ignore = "system"]
 fn replicas_do_not_overlap_while_etcd_is_out_of_reach() {
     let Some((etcd, specs)) = prepare() else { return };
     configure(&specs, 30_000);

@@ -47,6 +47,7 @@ fn gzip(bytes: &[u8], times: usize) -> Vec<u8> {
 
 /// Exemplars that take two bytes each, of a series whose labels take thousands.
 #[test]
+#[ignore = "system"]
 fn exemplars_without_end() {
     let arena = Arena::start("limits: { exemplarsMax: 1000 }\n");
     let count = scaled(4, 100);
@@ -73,6 +74,7 @@ fn exemplars_without_end() {
 
 /// Messages of two bytes each, which take far more once they are noted.
 #[test]
+#[ignore = "system"]
 fn otlp_without_end() {
     let arena = Arena::start("");
     let count = scaled(4, 100);
@@ -94,6 +96,7 @@ fn otlp_without_end() {
 }
 
 #[test]
+#[ignore = "system"]
 fn compression_bombs_and_wrong_lengths() {
     let arena = Arena::start("");
     let count = scaled(4, 1000);
@@ -176,6 +179,7 @@ fn protobuf_garbage() {
 }
 
 #[test]
+#[ignore = "system"]
 fn oversized_and_invalid_labels() {
     let arena = Arena::start("");
     let count = scaled(4, 500);

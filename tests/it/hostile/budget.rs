@@ -89,6 +89,7 @@ fn in_step(arena: &Arena, request: &[u8], others: &Barrier) -> Outcome {
 }
 
 #[test]
+#[ignore = "system"]
 fn large_bodies_at_the_same_moment() {
     let (arena, cgroup, limit) = small_node();
     let count = scaled(40, 200);
@@ -142,6 +143,7 @@ fn until_all_is_read(arena: &Arena, bytes: usize) {
 /// Each connection sends all but the last byte, then each sends the last. The node buffers request
 /// headers only within its memory limit, and rejects the others with the reason.
 #[test]
+#[ignore = "system"]
 fn large_heads_from_many_connections() {
     let limit = 192;
     let config = format!("memory: {{ limit: {} }}\nhttp: {{ headTimeout: 120s }}\n", limit << 20);
@@ -191,6 +193,7 @@ fn large_heads_from_many_connections() {
 
 /// A connection that has sent a large head once is as cheap as others when it idles.
 #[test]
+#[ignore = "system"]
 fn connections_that_idle_after_a_large_head() {
     let arena = Arena::start("http: { idleTimeout: 120s }\n");
     let count = scaled(300, 2000);
@@ -214,6 +217,7 @@ fn connections_that_idle_after_a_large_head() {
 /// New series, queries of all of them, large bodies and wide documents, from more clients than the
 /// cores can serve.
 #[test]
+#[ignore = "system"]
 fn ten_times_what_fits() {
     let (arena, cgroup, limit) = small_node();
     let lasts = Duration::from_secs(setting("M3RING_HOSTILE_SCALE", 1).min(20) * 6);

@@ -24,6 +24,7 @@ fn rejection(name: &str, text: &str) -> String {
 }
 
 #[test]
+#[ignore = "system"]
 fn configuration_bombs() {
     let mut laughs = String::from("a0: &a0 [lol, lol]\n");
     for n in 1..40 {

@@ -48,6 +48,7 @@ fn new_series_beyond_the_limit_of_a_namespace() {
 
 /// The largest number of the smallest series in one request.
 #[test]
+#[ignore = "system"]
 fn tiny_series() {
     let arena = Arena::start("");
     let count = scaled(100_000, 1_000_000);

@@ -62,6 +62,7 @@ fn groups_and_replacements_are_limited_in_memory() {
 }
 
 #[test]
+#[ignore = "system"]
 fn one_expensive_match_is_rejected_everywhere() {
     let node = Node::start(&["--cores", "0"]);
     let mut client = node.client();
@@ -93,6 +94,7 @@ fn one_expensive_match_is_rejected_everywhere() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_search_of_many_expensive_values_yields_and_times_out() {
     let node = Node::start(&["--cores", "0"]);
     let mut client = node.client();
@@ -121,6 +123,7 @@ fn a_search_of_many_expensive_values_yields_and_times_out() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_search_that_yields_finds_the_same_series() {
     let mut node = Node::start(&flushing("0"));
     let mut random = Random::new("a_search_that_yields_finds_the_same_series");

@@ -28,6 +28,7 @@ fn store(arena: &Arena, count: usize, now: i64) {
 }
 
 #[test]
+#[ignore = "system"]
 fn texts() {
     let arena = Arena::start("");
     let now = now_ms();
@@ -95,6 +96,7 @@ fn texts() {
 
 /// Endpoints that describe queries or the node, whose responses grow faster than the request.
 #[test]
+#[ignore = "system"]
 fn introspection_endpoints() {
     let arena = Arena::start("");
     store(&arena, 2000, now_ms());
@@ -156,6 +158,7 @@ fn balanced(term: &str, leaves: usize) -> String {
 
 /// Everything at once, repeatedly, from many clients: the budget holds and the node survives.
 #[test]
+#[ignore = "system"]
 fn everything_at_once() {
     let is_large = setting("M3RING_HOSTILE_SCALE", 1) > 10;
     let (series, limit) = if is_large { (100_000, 400) } else { (5_000, 120) };

@@ -5,6 +5,7 @@ use crate::harness::in_parallel;
 use std::io::{Read, Write};
 
 #[test]
+#[ignore = "system"]
 fn heads_and_targets() {
     let arena = Arena::start("");
     let count = scaled(8, 2000);
@@ -90,6 +91,7 @@ fn request_smuggling() {
 }
 
 #[test]
+#[ignore = "system"]
 fn framings_of_bodies() {
     let arena = Arena::start("");
     let count = scaled(8, 2000);

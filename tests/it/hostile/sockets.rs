@@ -30,6 +30,7 @@ fn ends(streams: &[TcpStream]) -> String {
 }
 
 #[test]
+#[ignore = "system"]
 fn slow_and_silent_clients() {
     let arena = Arena::start(IMPATIENT);
     let count = sockets(200, 10_000);
@@ -146,6 +147,7 @@ fn store_wide(arena: &Arena) -> String {
 }
 
 #[test]
+#[ignore = "system"]
 fn clients_that_do_not_read() {
     let arena = Arena::start(IMPATIENT);
     let path = store_wide(&arena);
@@ -189,6 +191,7 @@ fn clients_that_do_not_read() {
 
 /// Pipelined requests that arrive in the same read as a body must not cost quadratic time.
 #[test]
+#[ignore = "system"]
 fn requests_behind_a_body() {
     let arena = Arena::start("");
     let behind = scaled(20_000, 60_000);

@@ -268,6 +268,7 @@ fn begin(node: &Node) -> BufReader<TcpStream> {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_large_export_follows_its_client_and_never_ends_short() {
     let node = large_node("{}");
     let client = &mut node.client();
@@ -320,6 +321,7 @@ fn an_export_waits_for_memory() {
 }
 
 #[test]
+#[ignore = "system"]
 fn replicas_are_merged_in_pieces_that_fit_the_memory_of_one_query() {
     let Some((etcd, specs)) = prepare() else { return };
     for spec in &specs {

@@ -15,6 +15,7 @@ const RULES: &str = "
 ";
 
 #[test]
+#[ignore = "system"]
 fn replicas_do_not_relabel_again_and_statsd_totals_continue() {
     let Some((etcd, specs)) = prepare() else { return };
     let statsd = free_ports::<3>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));

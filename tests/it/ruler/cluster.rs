@@ -45,6 +45,7 @@ fn wait_for_rules(client: &mut Client, names: &[&str]) {
 }
 
 #[test]
+#[ignore = "system"]
 fn every_node_and_a_coordinator_answer_for_all_groups() {
     let Some(mut cluster) = start::<4>(3, 1) else { return };
     cluster.revive(3);
@@ -67,6 +68,7 @@ fn every_node_and_a_coordinator_answer_for_all_groups() {
 }
 
 #[test]
+#[ignore = "system"]
 fn another_node_continues_the_alerts_and_series_of_a_killed_leader_without_etcd() {
     let Some(mut cluster) = start::<3>(3, 0) else { return };
     (0..3).for_each(|at| wait_for_rules(&mut cluster.client(at), &["Fires", "clock"]));
@@ -86,6 +88,7 @@ fn another_node_continues_the_alerts_and_series_of_a_killed_leader_without_etcd(
 }
 
 #[test]
+#[ignore = "system"]
 fn a_renamed_file_has_its_new_name_and_keeps_its_alerts() {
     let Some(cluster) = start::<1>(1, 0) else { return };
     let mut client = cluster.client(0);
@@ -100,6 +103,7 @@ fn a_renamed_file_has_its_new_name_and_keeps_its_alerts() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_coordinator_without_files_leaves_those_of_another_in_force() {
     let Some(mut cluster) = start::<3>(1, 1) else { return };
     cluster.revive(1);
@@ -122,6 +126,7 @@ fn a_coordinator_without_files_leaves_those_of_another_in_force() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_node_that_founds_a_cluster_keeps_its_groups_and_alerts() {
     let Some((etcd, [spec])) = prepare_many() else { return };
     spec.use_no_etcd();

@@ -49,6 +49,7 @@ fn a_tenant_cannot_store_more_groups_than_its_share_holds() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_stored_group_that_does_not_fit_fails_until_there_is_room() {
     let mut node = start("4GiB");
     let mut a = client(&node, "a");
@@ -78,6 +79,7 @@ fn a_stored_group_that_does_not_fit_fails_until_there_is_room() {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_alerts_of_one_tenant_fail_only_its_own_rules() {
     let node = start("512MiB");
     let [mut a, mut b] = ["a", "b"].map(|tenant| client(&node, tenant));

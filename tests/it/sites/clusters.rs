@@ -194,6 +194,7 @@ impl TwoClusters {
 }
 
 #[test]
+#[ignore = "system"]
 fn two_clusters_give_one_view_and_forward_everything() {
     let random = Random::new("two_clusters_give_one_view_and_forward_everything");
     let Some(mut two) = TwoClusters::start(random) else { return };

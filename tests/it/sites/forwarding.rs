@@ -83,6 +83,7 @@ fn nothing_is_lost_in_an_outage_or_to_kill_9_and_other_targets_do_not_wait() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_target_gets_what_was_written_since_it_was_configured_and_only_once() {
     let receiver = Target::start();
     let mut site = Site::started(&json!({}));
@@ -251,6 +252,7 @@ fn only_the_rejected_samples_of_a_request_are_skipped() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_wrong_path_loses_nothing_and_a_right_one_skips_what_the_target_rejects() {
     let receiver = Site::started(&json!({ "limits": { "labelsPerSeriesMax": 2 } }));
     let config = |path| json!({ "name": "t", "url": format!("http://{}{path}", receiver.addr) });

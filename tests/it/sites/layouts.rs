@@ -103,6 +103,7 @@ fn a_writer_fails_over_in_the_active_active_layout() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_target_without_a_name_keeps_its_backlog_when_it_is_moved_or_corrected() {
     let [failing, corrected] = [(); 2].map(|()| Target::start());
     failing.respond_with(404);

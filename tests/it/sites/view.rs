@@ -174,6 +174,7 @@ fn filters_choose_the_sites() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_restriction_holds_at_every_site() {
     let mut sites = Sites::start();
     let only = |name: &str, value: &str| {

@@ -55,6 +55,7 @@ fn same_results(nodes: &[Node], commit: &Path, when: &str) {
 }
 
 #[test]
+#[ignore = "system"]
 fn clusters_of_earlier_versions_give_the_same_results() {
     let mut ports = NODES.iter().map(|(_, port)| port).chain(&ETCD_PORTS).chain([&TURN_PORT]);
     assert!(ports.all(|port| FIXED_PORTS.contains(port)), "other tests may get these ports");

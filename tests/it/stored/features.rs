@@ -38,6 +38,7 @@ fn assert_same_results(node: &Node, requests: &Json, when: &str) {
 }
 
 #[test]
+#[ignore = "system"]
 fn buckets_tenants_and_rules_of_earlier_versions_give_the_same_results() {
     for commit in commits_with("features.tar.zst") {
         let dir = Arc::new(TempDir::new("stored-features"));

@@ -12,6 +12,7 @@ fn start(limits: &str) -> Option<TestCluster> {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_series_limit_holds_through_all_nodes_and_while_each_restarts() {
     let Some(mut cluster) = start("max_global_series_per_user: 50") else { return };
     let a = |cluster: &TestCluster, at| cluster.client(at).of_tenant("a");
@@ -49,6 +50,7 @@ fn the_series_limit_holds_through_all_nodes_and_while_each_restarts() {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_first_file_of_a_node_replaces_that_of_its_cluster_only_when_it_is_edited() {
     let Some((etcd, specs)) = prepare() else { return };
     let [current, outdated] =
@@ -71,6 +73,7 @@ fn the_first_file_of_a_node_replaces_that_of_its_cluster_only_when_it_is_edited(
 }
 
 #[test]
+#[ignore = "system"]
 fn all_nodes_share_the_rate_and_keep_the_cached_results_of_other_tenants() {
     let Some(cluster) = start("ingestion_rate: 0.01, ingestion_burst_size: 100") else { return };
     let [mut first, mut second] = [0, 1].map(|at| cluster.client(at).of_tenant("a"));

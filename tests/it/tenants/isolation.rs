@@ -117,6 +117,7 @@ fn a_short_retention_does_not_change_the_namespaces_that_serve_other_tenants() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_short_retention_limits_only_the_rollups_that_its_tenant_feeds() {
     let rule = |(name, by)| {
         let step = json!({ "metricName": name, "groupBy": [by], "aggregations": ["Sum"] });

@@ -42,6 +42,7 @@ fn explore(case: Case, bugs: &[SeededBug]) {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_only_replica_is_replaced() {
     let bugs = [
         SeededBug::SourceIgnoresEpoch,
@@ -59,6 +60,7 @@ fn the_only_replica_is_replaced() {
 }
 
 #[test]
+#[ignore = "system"]
 fn one_of_three_replicas_is_replaced_whoever_is_unreachable() {
     explore(Case { has_begun: false, ..REPLACE }, &[SeededBug::NoFreeze]);
     explore(Case { stale: Some(L), ..REPLACE }, &[SeededBug::AnySourceIsEnough]);
@@ -66,6 +68,7 @@ fn one_of_three_replicas_is_replaced_whoever_is_unreachable() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_disk_is_lost_during_a_move() {
     explore(Case { holders: &[A, L], ..LOSS }, &[SeededBug::IncompleteSource]);
     for (node, bug) in [
@@ -81,6 +84,7 @@ fn a_disk_is_lost_during_a_move() {
 }
 
 #[test]
+#[ignore = "system"]
 fn a_digest_read_follows_a_move() {
     let reader = Case { digest_reader: Some(N), stale: Some(A), ..REPLACE };
     explore(reader, &[SeededBug::PositionsOutliveFinish, SeededBug::PositionIgnoresEpoch]);
@@ -89,11 +93,13 @@ fn a_digest_read_follows_a_move() {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_replication_factor_is_raised() {
     explore(ONE_TO_THREE, &[SeededBug::FrozenJoinerNotCounted]);
 }
 
 #[test]
+#[ignore = "system"]
 fn moves_and_faults_follow_each_other() {
     const BACK: &[Move] = &[N_FOR_L, Move { joins: L, leaves: Some(N) }];
     const TWO: &[Move] = &[N_FOR_L, Move { joins: M, leaves: Some(B) }];

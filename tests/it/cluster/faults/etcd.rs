@@ -115,11 +115,13 @@ fn outlive_etcd(members: usize) {
 }
 
 #[test]
+#[ignore = "system"]
 fn the_nodes_outlive_an_etcd_of_one_member() {
     outlive_etcd(1);
 }
 
 #[test]
+#[ignore = "system"]
 fn the_nodes_outlive_an_etcd_of_three_members() {
     outlive_etcd(3);
 }

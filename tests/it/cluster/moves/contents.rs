@@ -81,11 +81,13 @@ fn replace_all_nodes(members: usize, replicas: u32) {
 }
 
 #[test]
+#[ignore = "system"]
 fn deletions_exemplars_and_metadata_outlive_all_nodes_with_three_replicas() {
     replace_all_nodes(3, 3);
 }
 
 #[test]
+#[ignore = "system"]
 fn deletions_exemplars_and_metadata_outlive_all_nodes_with_one_replica() {
     replace_all_nodes(2, 1);
 }
