@@ -113,8 +113,16 @@ impl Hedges {
         let is_won = match race(late.finish(), second.finish()).await {
             Either::Left(Ok(())) => false,
             Either::Right(Ok(())) => true,
-            Either::Left(Err(why)) => second.finish().await.map(|()| true).map_err(|_| why)?,
-            Either::Right(Err(_)) => late.finish().await.map(|()| false)?,
+            // The other parts of a failed flight are canceled. One that is first in the queue of a
+            // link and is no longer polled would block all requests behind it.
+            Either::Left(Err(why)) => {
+                late.0.clear();
+                second.finish().await.map(|()| true).map_err(|_| why)?
+            }
+            Either::Right(Err(_)) => {
+                second.0.clear();
+                late.finish().await.map(|()| false)?
+            }
         };
 
         if is_won {

@@ -1,9 +1,9 @@
 //! Three pairs of three nodes, each of which responds, stalls or fails as a test says.
 
 use super::*;
-use m3_io::Gate;
 use m3_io::driver::Driver;
 use m3_io::runtime::run_here;
+use m3_io::{Gate, Semaphore};
 use std::cell::RefCell;
 
 const NEVER: Duration = Duration::from_secs(3600);
@@ -20,6 +20,10 @@ enum Does {
     Stall,
     /// Stalls, and its primary responds to no probe either.
     Freeze,
+    /// Stalls with the only slot of a link.
+    Hold,
+    /// Succeeds once it has that slot.
+    Queue,
 }
 
 struct Script {
@@ -27,6 +31,7 @@ struct Script {
     pairs: [Does; 4],
     heavy_until: time::Monotonic,
     hedged: Gate,
+    slot: Semaphore,
     slow: RefCell<String>,
 }
 
@@ -54,6 +59,11 @@ impl Hedged for Script {
                 self.hedged.closed().await;
                 return Err(ReadError::node(&part.primary, "it fails"));
             }
+            Does::Hold => {
+                let _slot = self.slot.acquire(1).await;
+                std::future::pending::<()>().await;
+            }
+            Does::Queue => drop(self.slot.acquire(1).await),
             Does::Stall | Does::Freeze => std::future::pending().await,
         }
         Ok(part.primary)
@@ -79,7 +89,13 @@ impl Hedged for Script {
 fn read(pairs: [Does; 4], patience_max: Duration) -> [String; 2] {
     let work = async move {
         let heavy_until = time::now().plus(3 * PROBE_EVERY);
-        let script = Script { pairs, heavy_until, hedged: Gate::new(), slow: RefCell::default() };
+        let script = Script {
+            pairs,
+            heavy_until,
+            hedged: Gate::new(),
+            slot: Semaphore::new(1),
+            slow: RefCell::default(),
+        };
         let parts = ["ab", "bc", "ca"].map(pair).to_vec();
         let finished = Hedges::default().gather(&script, parts, patience_max).await;
         [finished.map_or("failed".to_owned(), |all| all.responses.concat()), script.slow.take()]
@@ -96,6 +112,12 @@ fn late_parts_count_all_or_not_at_all() {
     assert_eq!(read([Succeed, Wake, Wake, Stall], NEVER), ["abc", "c"]);
     assert_eq!(read([Succeed, Wake, Wake, Fail], NEVER), ["abc", "c"]);
     assert_eq!(read([Succeed, Wake, Fail, Fail], NEVER), ["failed", "c"]);
+}
+
+#[test]
+fn the_other_parts_of_a_failed_read_do_not_block_its_substitutes() {
+    use Does::{Fail, Hold, Queue, Succeed};
+    assert_eq!(read([Succeed, Hold, Fail, Queue], NEVER), ["ax", "c"]);
 }
 
 #[test]
@@ -128,7 +150,8 @@ fn hedges_that_lose_become_rare_and_those_that_win_do_not() {
             let pairs = [Does::Succeed; 4];
             let heavy_until = time::now();
             let hedged = Gate::new();
-            let script = Script { pairs, heavy_until, hedged, slow: RefCell::default() };
+            let slot = Semaphore::new(1);
+            let script = Script { pairs, heavy_until, hedged, slot, slow: RefCell::default() };
             for _ in 0..2000 {
                 hedges.gather(&script, Vec::new(), NEVER).await.unwrap();
                 if hedges.patience(Duration::ZERO) == PATIENCE_MIN {
