@@ -60,7 +60,7 @@ fn a_quick_response_overtakes_slow_ones() {
         let links = links_to(&[&peer]);
         let slow = Rc::clone(&links);
         let slow = spawn_join(async move {
-            slow.call(To::node("b"), STUCK, || Vec::new(), Duration::from_secs(2)).await
+            slow.call(To::node("b"), STUCK, Vec::new, Duration::from_secs(2)).await
         });
         peer.until(|counts| counts.in_progress == 1).await;
         links.call(To::node("b"), ECHO, || b"quick".into(), LONG).await.unwrap();
@@ -87,7 +87,7 @@ fn a_large_response_does_not_delay_acknowledgments() {
     everywhere(|_| async {
         let peer = TestNode::start("b", Options::default());
         let links = links_to(&[&peer]);
-        links.call(To { core: Some(0), ..To::node("b") }, ECHO, || vec![], LONG).await.unwrap();
+        links.call(To { core: Some(0), ..To::node("b") }, ECHO, Vec::new, LONG).await.unwrap();
 
         let large = Rc::clone(&links);
         let size = (128_u64 << 20).to_le_bytes().to_vec();
@@ -130,13 +130,13 @@ fn the_timeout_is_sent_with_a_request() {
         let peer = TestNode::start("b", Options::default());
         let links = links_to(&[&peer]);
         let time = Duration::from_secs(40);
-        let response = links.call(To::node("b"), TIME_LEFT, || vec![], time).await.unwrap();
+        let response = links.call(To::node("b"), TIME_LEFT, Vec::new, time).await.unwrap();
         let left = Duration::from_millis(u64::from_le_bytes(response.try_into().unwrap()));
         assert!(left <= time && left > Duration::from_secs(10), "{left:?}");
 
         let begun = time::now();
         let short = Duration::from_millis(300);
-        let error = links.call(To::node("b"), STUCK, || vec![], short).await.unwrap_err();
+        let error = links.call(To::node("b"), STUCK, Vec::new, short).await.unwrap_err();
         assert!(time::now().since(begun) >= short);
         assert_eq!(error.to_string(), "node b did not respond within 0.3 s");
         assert!(!error.is_without_effect());
@@ -154,7 +154,7 @@ fn the_identity_of_a_node_is_known_once_it_was_reached() {
         assert_eq!((info.incarnation, info.cores, info.is_up), (peer.incarnation, 1, true));
         assert_eq!(links.peer("b"), Some(info));
 
-        let error = links.call(To::node("c"), ECHO, || vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("c"), ECHO, Vec::new, LONG).await.unwrap_err();
         assert_eq!(error.to_string(), "no node has the name c");
         let error = links.meet("c", LONG).await.unwrap_err();
         assert_eq!(error.to_string(), "no node has the name c");
@@ -174,7 +174,7 @@ fn links_that_are_not_wanted_any_more_end() {
         let gone = peer.until(|counts| counts.up == 0 && counts.ended.dismissed == 1);
         timeout(harness::at_once(), gone).await.unwrap();
 
-        let error = links.call(To::node("b"), ECHO, || vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), ECHO, Vec::new, LONG).await.unwrap_err();
         assert!(matches!(error, LinkError::Unknown { .. }));
         links.set_nodes(harness::nodes(&[&peer]));
         links.meet("b", LONG).await.unwrap();
@@ -201,7 +201,7 @@ fn a_node_that_stops_finishes_what_it_has_begun() {
         peer.stop.close();
 
         let error = loop {
-            if let Err(error) = links.call(To::node("b"), ECHO, || vec![], LONG).await {
+            if let Err(error) = links.call(To::node("b"), ECHO, Vec::new, LONG).await {
                 break error;
             }
         };
@@ -218,10 +218,9 @@ fn a_dropped_or_rejected_request_fails_with_the_reason() {
     everywhere(|_| async {
         let peer = TestNode::start("b", Options::default());
         let links = links_to(&[&peer]);
-        let error = links.call(To::node("b"), harness::DROPPED, || vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), harness::DROPPED, Vec::new, LONG).await.unwrap_err();
         assert!(error.to_string().contains("dropped without a response"), "{error}");
-        let error =
-            links.call(To::node("b"), harness::REJECTED, || vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), harness::REJECTED, Vec::new, LONG).await.unwrap_err();
         assert_eq!(error.to_string(), "node b rejected the request: no kind 99");
         assert_eq!(links.counts().rejected, 2);
     });
@@ -236,12 +235,12 @@ fn a_connection_is_handed_to_the_core_that_is_wanted() {
         links.set_nodes([("b".into(), cores.addr.to_string())].into());
         for core in [1, 0, 2, 1] {
             let to = To { core: Some(core), ..To::node("b") };
-            let response = links.call(to, ECHO, || vec![], LONG).await.unwrap();
+            let response = links.call(to, ECHO, Vec::new, LONG).await.unwrap();
             assert_eq!(response, [core as u8]);
         }
 
         let to = To { core: Some(3), ..To::node("b") };
-        let error = links.call(to, ECHO, || vec![], LONG).await.unwrap_err();
+        let error = links.call(to, ECHO, Vec::new, LONG).await.unwrap_err();
         assert!(error.to_string().contains("node b has 3 cores and no core 3"), "{error}");
         assert_eq!(cores.handed(), 2);
     });

@@ -56,7 +56,7 @@ async fn send_requests(rounds: u64, bytes: usize, at_once: u64) -> Duration {
         served.expect("the listener works");
     });
     let to = To::core("b", 0, 2);
-    links.call(to, KIND, || Vec::new(), TIME_LEFT).await.expect("a response");
+    links.call(to, KIND, Vec::new, TIME_LEFT).await.expect("a response");
 
     let done = Gate::new();
     let begun = time::now();

@@ -38,7 +38,7 @@ fn a_link_survives_a_slow_handshake() {
         let links = links_at(proxy.addr);
         time::sleep(Options::default().ping_every + Duration::from_millis(200)).await;
         proxy.faults.is_stalled.set(false);
-        links.call(To::node("b"), SLOW, || vec![], SOON).await.unwrap();
+        links.call(To::node("b"), SLOW, Vec::new, SOON).await.unwrap();
     });
 }
 
@@ -60,7 +60,7 @@ fn a_node_that_dies_during_a_response_fails_it_at_once() {
 
         // The node is there, so the next request finds it.
         until(|| links.peer("b").is_some_and(|info| info.is_up)).await;
-        links.call(To::node("b"), ECHO, || vec![], SOON).await.unwrap();
+        links.call(To::node("b"), ECHO, Vec::new, SOON).await.unwrap();
     });
 }
 
@@ -73,13 +73,13 @@ fn a_node_that_is_down_is_not_waited_for_and_returns_as_a_new_incarnation() {
         let links = links_to(&[&peer]);
         let first = links.meet("b", SOON).await.unwrap();
         let ordinals = To::core("b", 0, first.incarnation);
-        links.call(ordinals, ECHO, || vec![], SOON).await.unwrap();
+        links.call(ordinals, ECHO, Vec::new, SOON).await.unwrap();
         peer.end().await;
         until(|| links.peer("b").is_some_and(|info| !info.is_up)).await;
         time::sleep(Duration::from_millis(300)).await;
 
         let begun = time::now();
-        let error = links.call(ordinals, ECHO, || vec![], LONG).await.unwrap_err();
+        let error = links.call(ordinals, ECHO, Vec::new, LONG).await.unwrap_err();
         assert!(time::now().since(begun) < at_once(), "it was waited for");
 
         let LinkError::Down { since, down_for, .. } = &error else { panic!("{error}") };
@@ -98,9 +98,9 @@ fn a_node_that_is_down_is_not_waited_for_and_returns_as_a_new_incarnation() {
 
         let second = links.peer("b").unwrap();
         assert_eq!((second.incarnation, second.cores), (8, 2));
-        let error = links.call(ordinals, ECHO, || vec![], SOON).await.unwrap_err();
+        let error = links.call(ordinals, ECHO, Vec::new, SOON).await.unwrap_err();
         assert_eq!(error.to_string(), "node b has been restarted");
-        links.call(To::core("b", 0, 8), ECHO, || vec![], SOON).await.unwrap();
+        links.call(To::core("b", 0, 8), ECHO, Vec::new, SOON).await.unwrap();
         drop(peer);
     });
 }
@@ -112,14 +112,14 @@ fn nodes_that_are_not_the_ones_that_were_meant_are_named() {
         let any = "127.0.0.1:0".parse().unwrap();
         let foreign = TestNode::start_at(any, other, "b", Options::default());
         let error =
-            links_to(&[&foreign]).call(To::node("b"), ECHO, || vec![], SOON).await.unwrap_err();
+            links_to(&[&foreign]).call(To::node("b"), ECHO, Vec::new, SOON).await.unwrap_err();
         let text = "node a belongs to cluster c1, node b to cluster c2";
         assert!(error.to_string().ends_with(text), "{error}");
         assert!(foreign.server.counts().handshake_failures >= 1);
 
         let wrong = TestNode::start("x", Options::default());
         let error =
-            links_at(wrong.addr).call(To::node("b"), ECHO, || vec![], SOON).await.unwrap_err();
+            links_at(wrong.addr).call(To::node("b"), ECHO, Vec::new, SOON).await.unwrap_err();
         let text = "the node at that address has the id x, not b";
         assert!(error.to_string().ends_with(text), "{error}");
     });
@@ -206,14 +206,14 @@ fn a_node_that_stalls_is_down_after_three_seconds() {
         proxy.faults.is_stalled.set(true);
 
         let begun = time::now();
-        let error = links.call(To::node("b"), STUCK, || vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), STUCK, Vec::new, LONG).await.unwrap_err();
         let took = time::now().since(begun);
         assert!(took > Duration::from_secs(1) && took < Duration::from_secs(20), "{took:?}");
         assert!(error.to_string().contains("nothing came from it for 3."), "{error}");
         assert_eq!(links.counts().ended.silent, 1);
 
         let begun = time::now();
-        let error = links.call(To::node("b"), ECHO, || vec![], LONG).await.unwrap_err();
+        let error = links.call(To::node("b"), ECHO, Vec::new, LONG).await.unwrap_err();
         assert!(matches!(error, LinkError::Down { .. }), "{error}");
         assert!(time::now().since(begun) < at_once(), "it was waited for");
 
@@ -232,7 +232,7 @@ fn a_silent_port_does_not_block_the_client() {
         let listener = TcpListener::bind(any, net::Options::default()).unwrap();
         let links = links_at(listener.local_addr());
         let held = spawn_join(async move { listener.accept().await.unwrap() });
-        let error = links.call(To::node("b"), ECHO, || vec![], SOON).await.unwrap_err();
+        let error = links.call(To::node("b"), ECHO, Vec::new, SOON).await.unwrap_err();
         assert!(error.to_string().contains("did not respond within 2.0 s"), "{error}");
         drop(held.await);
     });

@@ -74,7 +74,7 @@ fn a_waiting_request_fails_when_the_link_ends() {
         let links = links_to(&[&peer]);
         let call = |kind| {
             let links = Rc::clone(&links);
-            spawn_join(async move { links.call(To::node("b"), kind, || vec![], LONG).await })
+            spawn_join(async move { links.call(To::node("b"), kind, Vec::new, LONG).await })
         };
         let first = call(STUCK);
         peer.until(|counts| counts.in_progress == 1).await;

@@ -63,13 +63,13 @@ fn a_node_without_the_right_certificate_gets_no_request() {
             let other = Connector::new(ours.0.as_bytes(), None, &[]).unwrap();
             links.set_tls(Some(other));
 
-            let error = links.call(To::node("b"), ECHO, || vec![], LONG).await.unwrap_err();
+            let error = links.call(To::node("b"), ECHO, Vec::new, LONG).await.unwrap_err();
             assert!(
                 error.to_string().contains("the TLS handshake with 127.0.0.1 failed"),
                 "{error}"
             );
 
-            plain.call(To::node("b"), ECHO, || vec![], LONG).await.unwrap_err();
+            plain.call(To::node("b"), ECHO, Vec::new, LONG).await.unwrap_err();
             assert_eq!(peer.server.counts().requests, 0);
         }
     });
