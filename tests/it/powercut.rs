@@ -128,6 +128,7 @@ fn run_until_cut(
 }
 
 #[test]
+#[ignore = "system"]
 fn a_power_cut_loses_nothing_that_was_acknowledged() {
     let Some(disk) = Disk::new(2 << 30) else { return };
     let mut random = Random::new("a_power_cut");

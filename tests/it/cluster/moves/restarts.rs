@@ -19,4 +19,3 @@ pub fn restart(rig: &mut Rig, members: &[usize], program: Option<&str>) {
         assert_eq!(rejections.find(|why| why.contains("consistency")), None);
     }
 }
-
