@@ -196,7 +196,7 @@ impl BucketManager {
         others.find_map(|id| {
             let why = match peers.lists.get(id) {
                 None => "has not been reached since this node started",
-                Some(None) => "has no bucket, or an earlier release",
+                Some(None) => "has no bucket",
                 Some(Some(list)) if list.url != url => "has another bucket",
                 Some(Some(list)) if !list.is_verified => "has not reached the bucket",
                 Some(Some(list)) if list.is_downloading => "downloads its objects",

@@ -8,7 +8,7 @@ use crate::message::windows::WindowsError;
 use crate::rpc::WindowStatus;
 use m3_dbnode::downsample::Progress;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Semaphore, boxed, spawn_join};
+use m3_io::{Semaphore, boxed, join_all};
 use m3_metric::Span;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -277,20 +277,11 @@ impl Schedule<'_> {
         cluster: &Cluster,
         nodes: Vec<Arc<str>>,
     ) -> BTreeMap<Arc<str>, WindowStatus> {
-        let job = self.job;
-        let call = |node: Arc<str>| {
-            let links = Rc::clone(&cluster.links);
-            spawn_join(async move {
-                let status = job.status_at(&links, &node).await;
-                Some((node, status.ok()??))
-            })
+        let call = async |node: Arc<str>| {
+            let status = self.job.status_at(&cluster.links, &node).await;
+            Some((node, status.ok()??))
         };
-
-        let mut statuses = BTreeMap::new();
-        for pending in nodes.into_iter().map(call).collect::<Vec<_>>() {
-            statuses.extend(pending.await);
-        }
-        statuses
+        join_all(nodes.into_iter().map(call)).await.into_iter().flatten().collect()
     }
 
     /// Gets the status of all nodes, and adopts their progress.
