@@ -7,7 +7,7 @@
 use super::findings::{bad_value, push_once};
 use super::role::{AGGREGATOR, AUTO, Role, Sections, below};
 use super::schema;
-use super::yaml::Tree;
+use super::yaml::{Located, Tree};
 use super::{Config, ConfigError, Setting};
 
 const ETCD: &str = "m3aggregator.kvClient.etcd";

@@ -1,7 +1,7 @@
 //! Errors and warnings about the keys of a file, for the readers of all sections.
 
-use super::error::{ConfigError, nearest};
-use super::yaml::{Entry, Tree};
+use super::yaml::{Entry, Located, Tree};
+use super::{ConfigError, nearest};
 
 pub(super) fn bad_value(tree: &Tree, key: &str, expected: &str) -> ConfigError {
     ConfigError::BadValue {

@@ -42,11 +42,12 @@ mod yaml;
 
 pub use backup::BackupConfig;
 pub use discovery::{ClientConfig, DiscoveryConfig, EtcdLogin, EtcdTls};
+pub use error::without_hashes;
 pub use error::{ConfigError, Location};
-pub use error::{nearest, without_hashes};
 pub use graphite::{GraphiteConfig, GraphiteLimits};
 pub use ha::HaConfig;
 pub use lines::{CarbonConfig, StatsdConfig};
+pub use m3_yaml::nearest;
 pub use m3msg::M3msgConfig;
 pub use proposal::Proposal as RetentionProposal;
 pub use relabel::read as read_relabeling;
@@ -461,7 +462,7 @@ impl Config {
         let config = Self::from_trees(trees.clone(), sources, &env, &read_file)?;
 
         let mut differs = false;
-        trees.iter_mut().for_each(|tree| differs |= tree.make_canonical());
+        trees.iter_mut().for_each(|tree| differs |= yaml::make_canonical(tree));
         // If this fails, no earlier version has run with these files.
         let misread = differs.then(|| Self::from_trees(trees, sources, &env, &read_file).ok());
         Ok((config, misread.flatten()))

@@ -2,7 +2,7 @@
 
 use super::findings::bad_value;
 use super::rules::items;
-use super::yaml::Tree;
+use super::yaml::{Located, Tree};
 use super::{ConfigError, document};
 use m3_aggregator::Aggregation;
 use m3_formats::carbon::rules::{RuleDocument, Rules};

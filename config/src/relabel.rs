@@ -3,7 +3,7 @@
 //! Values are read as Prometheus reads them: `1.0` and `yes` are text, a key without a value is
 //! empty, and `${1}` is no variable.
 
-use super::yaml::{self, Entry, Node, Tree};
+use super::yaml::{self, Entry, Located, Node, SettingErrors, Tree};
 use super::{ConfigError, nearest};
 use m3_coordinator::relabel::{RuleConfig, Rules};
 use serde_json::{Value, json};
@@ -71,7 +71,7 @@ fn read_rule(item: &Tree, name: &str) -> Result<RuleConfig, ConfigError> {
     };
 
     let mut rule = RuleConfig::default();
-    for entry in entries {
+    for entry in entries.iter() {
         let key = entry.key.as_str();
         let value = &entry.value;
         let text_of = |value: &Tree| match value.text() {

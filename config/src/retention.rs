@@ -1,7 +1,7 @@
 //! `retentionRules`, which set retention and downsampling by selector.
 
 use super::findings::bad_value;
-use super::yaml::Tree;
+use super::yaml::{Located, Tree};
 use super::{ConfigError, document, rules};
 use m3_dbnode::retention::{RULES_MAX, Rule};
 

@@ -1,12 +1,12 @@
 //! `coordinator.downsample.rules`: M3's mapping and rollup rules.
 
-use super::error::nearest;
 use super::findings::{bad_value, unknown_in};
-use super::yaml::{self, Node, Tree};
+use super::yaml::{self, Node, SettingErrors, Tree};
 use super::{ConfigError, document};
 use m3_aggregator::rules::document::{MappingDocument, RollupDocument, name_of};
 use m3_aggregator::rules::{RuleError, RuleKind};
 use m3_aggregator::{Rules, RulesDocument};
+use m3_yaml::nearest;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 
@@ -26,7 +26,7 @@ pub(super) fn read(key: &str, tree: &Tree) -> Result<RulesDocument, ConfigError>
     };
 
     let mut document = RulesDocument::default();
-    for entry in entries {
+    for entry in entries.iter() {
         let list = || items(&format!("{key}.{}", entry.key), &entry.value);
         match entry.key.as_str() {
             "mappingRules" => document.mapping_rules = read_list(list()?, mapping)?,
@@ -51,7 +51,7 @@ pub fn read_pasted(text: &str) -> Result<Rules, ConfigError> {
     } else {
         let tree = tree.child(&["mappingRule", "rollupRule"]).unwrap_or(tree);
         let rules = match &tree.node {
-            Node::List(items) => items.as_slice(),
+            Node::List(items) => &items[..],
             _ => std::slice::from_ref(tree),
         };
         let mut document = RulesDocument::default();

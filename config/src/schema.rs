@@ -8,12 +8,12 @@
 //! enclosing section: `lookbackDuration` there is our `coordinator.lookbackDuration`. Our own keys
 //! are valid in every kind of file.
 
-use super::error::nearest;
 use super::findings::{bad_value, push_once, warn_of};
 use super::foreign::{IGNORED, NOT_OURS, UNSUPPORTED};
 use super::structured::{DEFAULTS, STRUCTURED};
-use super::yaml::{Entry, Node, Tree};
+use super::yaml::{Entry, Located, Node, Tree};
 use super::{Config, ConfigError, SETTINGS, Setting, lines};
+use m3_yaml::nearest;
 
 /// A section that enables its listener even if it is empty.
 const CARBON: &str = "coordinator.carbon.ingester";
@@ -260,7 +260,7 @@ fn apply_setting(
 ) -> Result<(), ConfigError> {
     let text = match &value.node {
         Node::Null => return Ok(()),
-        Node::Scalar(text) if setting.is_text() => text.clone(),
+        Node::Scalar(text) if setting.is_text() => text.to_string(),
         Node::Scalar(_) => value.canonical(),
         // `cores: [0, 1]` is the same as `cores: 0,1`.
         Node::List(items) if setting.takes_list() => {

@@ -15,7 +15,7 @@ use super::findings::{push_once, warn_of};
 use super::quoting::json;
 use super::rules::items;
 use super::values::{print_duration, read_duration};
-use super::yaml::{Node, Tree};
+use super::yaml::{Located, Node, Tree};
 use super::{Config, ConfigError};
 use fields::Fields;
 use m3_coordinator::forward::ForwardSettings;
@@ -384,15 +384,15 @@ fn read_owns(fields: &Fields<'_>, before: &[RemoteConfig]) -> Result<Option<Owns
     let wrong = || fields.error("owns", "expected one label with its values, as in {dc: [eu]}");
     let [entry] = tree.entries() else { return Err(wrong()) };
     let given = match &entry.value.node {
-        Node::List(items) => items.as_slice(),
+        Node::List(items) => &items[..],
         _ => std::slice::from_ref(&entry.value),
     };
     let mut values = Vec::new();
 
     for item in given {
         match &item.node {
-            Node::Scalar(value) if values.contains(value) => {}
-            Node::Scalar(value) if !value.is_empty() => values.push(value.clone()),
+            Node::Scalar(value) if values.contains(&value.to_string()) => {}
+            Node::Scalar(value) if !value.is_empty() => values.push(value.to_string()),
             _ => return Err(wrong()),
         }
     }

@@ -233,7 +233,7 @@ fn read_labels(key: &str, tree: &Tree) -> Result<BTreeMap<String, String>, Confi
         _ => return Err(bad_value(tree, key, "labels, as in {cluster: a}")),
     };
     let label = |entry: &Entry| match &entry.value.node {
-        Node::Scalar(value) => Ok((entry.key.clone(), value.clone())),
+        Node::Scalar(value) => Ok((entry.key.clone(), value.to_string())),
         _ => Err(bad_value(&entry.value, &format!("{key}.{}", entry.key), "a text")),
     };
     entries.iter().map(label).collect()
@@ -251,7 +251,7 @@ fn read_restriction(
     };
 
     let restriction = restriction.get_or_insert_default();
-    for entry in entries {
+    for entry in entries.iter() {
         match (entry.key.as_str(), &entry.value.node) {
             ("match", Node::List(items)) => {
                 let key = format!("{key}.match");
@@ -286,13 +286,13 @@ fn read_matcher(key: &str, tree: &Tree) -> Result<RestrictMatcher, ConfigError> 
         value: String::new(),
     };
 
-    for entry in entries {
+    for entry in entries.iter() {
         let Node::Scalar(text) = &entry.value.node else {
             return Err(bad_value(&entry.value, &format!("{key}.{}", entry.key), "a text"));
         };
         match entry.key.as_str() {
-            "name" => matcher.name.clone_from(text),
-            "value" => matcher.value.clone_from(text),
+            "name" => matcher.name = text.to_string(),
+            "value" => matcher.value = text.to_string(),
             "type" if MATCHER_KINDS.contains(&text.to_ascii_uppercase().as_str()) => {
                 matcher.kind = text.to_ascii_uppercase();
             }

@@ -4,7 +4,7 @@
 //! other purposes are listed as ignored, so that its files can be used as they are.
 
 use super::values::{read_duration, read_size};
-use super::yaml::{self, Entry, Node, Tree};
+use super::yaml::{self, Entry, Located, Node, SettingErrors, Tree};
 use super::{ConfigError, nearest};
 use m3_cluster::tenants::{Limit, Overrides, Section};
 use m3_metric::labels::METRIC_NAME;

@@ -16,13 +16,13 @@
 //! user who could never log in are errors that name the file and line. No error contains a secret.
 //! As in the exporters, an optional key with an empty string or no value counts as not set.
 
-use super::error::nearest;
 use super::findings::bad_value;
 use super::values::read_duration;
-use super::yaml::{self, Entry, Node, Tree};
+use super::yaml::{self, Entry, Located, Node, Tree};
 use super::{ConfigError, Location};
 use bcrypt::HashParts;
 use m3_metric::{Hex, Permissions, Tenant, User};
+use m3_yaml::nearest;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;

@@ -13,7 +13,6 @@ mod parse;
 #[cfg(test)]
 mod tests;
 mod write;
-mod yaml;
 
 pub use error::{FileError, Problem, Reason};
 pub use parse::{parse_file, parse_group, parse_group_within};

@@ -36,7 +36,9 @@ pub struct RuleFile {
 #[derive(Debug, thiserror::Error)]
 pub enum TestFileError {
     #[error(transparent)]
-    Yaml(#[from] Box<serde_saphyr::Error>),
+    Yaml(#[from] m3_yaml::Error),
+    #[error(transparent)]
+    Document(#[from] m3_yaml::DocumentError),
     #[error("rule_files: {pattern}: {source}")]
     Read { pattern: String, source: io::Error },
     #[error("{name}: {source}")]
@@ -118,7 +120,8 @@ pub fn run(
     read_rules: &dyn Fn(&str) -> io::Result<Vec<RuleFile>>,
     is_selected: &dyn Fn(&str) -> bool,
 ) -> Result<Report, TestFileError> {
-    let file = TestFile::parse(text)?;
+    let tree = m3_yaml::parse(std::path::Path::new(""), text, m3_yaml::Limits::DEFAULT)?.only()?;
+    let file: TestFile = m3_yaml::from_tree(&tree)?;
     let order = &file.group_eval_order;
     let mut ordered = BTreeSet::new();
     if let Some(name) = order.iter().find(|name| !ordered.insert(*name)) {

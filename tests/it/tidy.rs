@@ -19,7 +19,7 @@ const BUILT: [&str; 2] = ["target", "node_modules"];
 /// The folders of the top level, from the lowest layer to the highest. A crate may use those of
 /// lower layers, and those of its own folder. `src` may use all.
 const LAYERS: &[&[&str]] = &[
-    &["metric", "macros"],
+    &["metric", "macros", "yaml"],
     &["io", "index", "query", "graphite", "aggregator"],
     &["protocols", "peer", "shard", "cluster", "ruler"],
     &["http"],
@@ -52,7 +52,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("query", &["metric"]),
     ("graphite", &["metric"]),
     ("protocols/formats", &["metric"]),
-    ("ruler", &["metric", "query", "formats"]),
+    ("ruler", &["metric", "yaml", "query", "formats"]),
     ("http", &["metric", "io", "formats", "query"]),
     ("shard", &["metric", "io", "index"]),
     ("protocols/lines", &["metric", "io", "formats"]),

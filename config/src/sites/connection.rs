@@ -257,7 +257,7 @@ fn read_secret(fields: &Fields<'_>, key: &str, file: &str) -> Result<Option<Secr
 
     match &tree.node {
         Node::Scalar(text) if !text.contains(char::is_control) => {
-            Ok(Some(Secret::Text(text.clone())))
+            Ok(Some(Secret::Text(text.to_string())))
         }
         _ => Err(fields.error(key, "expected one line of text in quotes")),
     }

@@ -2,10 +2,10 @@
 //! quote a value only where that cannot be a secret.
 
 use crate::ConfigError;
-use crate::error::nearest;
 use crate::findings::{bad_value, unknown_in};
-use crate::yaml::{Node, Tree};
+use crate::yaml::{Node, SettingErrors, Tree};
 use m3_http::client::Url;
+use m3_yaml::nearest;
 use std::path::{Path, PathBuf};
 
 /// A map of the configuration. A key without a value, or with an empty text, counts as absent.
@@ -67,7 +67,7 @@ impl<'a> Fields<'a> {
     pub(crate) fn text(&self, name: &str) -> Result<Option<&'a str>, ConfigError> {
         match self.get(name).map(|tree| &tree.node) {
             None => Ok(None),
-            Some(Node::Scalar(text)) => Ok(Some(text.as_str())),
+            Some(Node::Scalar(text)) => Ok(Some(&**text)),
             Some(_) => Err(self.error(name, "expected a text in quotes")),
         }
     }

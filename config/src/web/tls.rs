@@ -4,7 +4,7 @@
 use super::{entries, is_unset, items, text, unknown, wrong};
 use crate::ConfigError;
 use crate::findings::bad_value;
-use crate::yaml::{Entry, Node, Tree};
+use crate::yaml::{Entry, Located, Node, Tree};
 use m3_io::net::tls::{Acceptor, ClientAuth, Connector, Options, TlsError, Version};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};

@@ -4,6 +4,7 @@ use std::fmt;
 
 use m3_metric::promql_duration::BadDuration;
 use m3_query::promql::ParseError;
+use m3_yaml::ErrorKind;
 
 use crate::limits::{ERROR_CHARS_MAX, INTERVAL_MS_MIN};
 
@@ -81,5 +82,19 @@ pub enum Reason {
 impl Reason {
     pub(super) fn at(self, line: usize) -> Problem {
         Problem { line, place: String::new(), reason: self }
+    }
+}
+
+impl From<m3_yaml::Error> for Problem {
+    fn from(error: m3_yaml::Error) -> Self {
+        let reason = match error.kind {
+            ErrorKind::Syntax(reason) => Reason::Yaml(reason),
+            ErrorKind::Limit { what, max } => Reason::Limit { what, max },
+            ErrorKind::Expected { what, expected } => {
+                Reason::Expected { what: what.into(), expected }
+            }
+            ErrorKind::RepeatedKey(key) => Reason::RepeatedKey(key),
+        };
+        reason.at(error.line)
     }
 }

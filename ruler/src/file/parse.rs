@@ -4,17 +4,19 @@
 //! reports all errors. Known keys of Thanos, vmalert and Mimir are honored where we can, rejected
 //! if they select another tenant or language, and otherwise ignored with a warning.
 
+use m3_yaml::{Entry, Limits, NODE_BYTES, Node, Tree};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::promql_duration;
 use m3_query::promql;
 
-use super::yaml::{self, Content, Entry, Node};
 use super::{FileError, Group, Parsed, Problem, Reason, Rule, RuleKind};
 use crate::limits::{
-    FILE_ERRORS_MAX, FILE_EXPANDED_BYTES_MAX, GROUP_PATTERNS_COST_MAX, GROUPS_PER_FILE_MAX,
-    INTERVAL_MS_MIN, RULES_PER_GROUP_MAX, patterns_cost,
+    FILE_BYTES_MAX, FILE_DEPTH_MAX, FILE_ERRORS_MAX, FILE_EXPANDED_BYTES_MAX,
+    GROUP_PATTERNS_COST_MAX, GROUPS_PER_FILE_MAX, INTERVAL_MS_MIN, RULES_PER_GROUP_MAX,
+    patterns_cost,
 };
 use crate::template::{self, Template};
 
@@ -35,19 +37,19 @@ pub fn parse_group(text: &str) -> Result<Parsed<Group>, FileError> {
 /// Like [`parse_group`], for the text of a client: its patterns are limited, and the YAML may have
 /// `bytes_max` with its aliases expanded.
 pub fn parse_group_within(text: &str, bytes_max: usize) -> Result<Parsed<Group>, FileError> {
-    parse(text, bytes_max.min(FILE_EXPANDED_BYTES_MAX), |reader, node| {
+    parse(text, bytes_max.min(FILE_EXPANDED_BYTES_MAX), |reader, tree| {
         reader.limits_patterns = true;
-        reader.group(node)
+        reader.group(tree)
     })
 }
 
 fn parse<T>(
     text: &str,
     bytes_max: usize,
-    read: fn(&mut Reader, &Node) -> T,
+    read: fn(&mut Reader, &Tree) -> T,
 ) -> Result<Parsed<T>, FileError> {
     let tree =
-        yaml::parse(text, bytes_max).map_err(|problem| FileError { problems: vec![problem] })?;
+        parse_yaml(text, bytes_max).map_err(|problem| FileError { problems: vec![problem] })?;
     let mut reader = Reader { warnings: tree.warnings, ..Reader::default() };
     let value = read(&mut reader, &tree.value);
 
@@ -69,9 +71,9 @@ struct Reader {
 }
 
 impl Reader {
-    fn file(&mut self, node: &Node) -> Vec<Group> {
+    fn file(&mut self, tree: &Tree) -> Vec<Group> {
         let mut nodes = Vec::new();
-        for entry in self.map(node, "a rule file") {
+        for entry in self.map(tree, "a rule file") {
             match &*entry.key {
                 "groups" => nodes = self.list(entry, "groups per file", GROUPS_PER_FILE_MAX),
                 "namespace" => self.ignore(entry, "mimirtool"),
@@ -81,22 +83,22 @@ impl Reader {
 
         let mut groups = Vec::new();
         let mut names = BTreeSet::new();
-        for node in nodes {
-            let group = self.group(node);
+        for tree in nodes {
+            let group = self.group(tree);
             if !names.insert(group.name.clone()) {
-                self.fail(node.line, Reason::RepeatedGroup);
+                self.fail(tree.line, Reason::RepeatedGroup);
             }
             groups.push(group);
         }
         groups
     }
 
-    fn group(&mut self, node: &Node) -> Group {
+    fn group(&mut self, tree: &Tree) -> Group {
         self.place.clear();
-        let entries = self.map(node, "a group");
+        let entries = self.map(tree, "a group");
         let mut group = Group { name: self.text_of(entries, "name").into(), ..Group::default() };
         if group.name.is_empty() {
-            self.fail(node.line, Reason::Missing("the group's name"));
+            self.fail(tree.line, Reason::Missing("the group's name"));
         }
 
         let place = format!("group {}", abbreviate(&group.name));
@@ -112,23 +114,20 @@ impl Reader {
         }
 
         if let Some(entry) = find(entries, "rules") {
-            for node in self.list(entry, "rules per group", RULES_PER_GROUP_MAX) {
+            for tree in self.list(entry, "rules per group", RULES_PER_GROUP_MAX) {
                 self.place = format!("{place}, rule {}", group.rules.len() + 1);
-                group.rules.push(self.rule(node));
+                group.rules.push(self.rule(tree));
             }
         }
         self.place = place;
 
         // Each rule gets a copy of the labels of its group.
-        let label_bytes: usize = group
-            .labels
-            .iter()
-            .map(|(name, value)| name.len() + value.len() + yaml::NODE_BYTES)
-            .sum();
+        let label_bytes: usize =
+            group.labels.iter().map(|(name, value)| name.len() + value.len() + NODE_BYTES).sum();
         self.copied_bytes += label_bytes * group.rules.len();
         if self.copied_bytes > FILE_EXPANDED_BYTES_MAX {
             let what = "bytes of group labels, counted once for each rule";
-            self.fail(node.line, Reason::Limit { what, max: FILE_EXPANDED_BYTES_MAX });
+            self.fail(tree.line, Reason::Limit { what, max: FILE_EXPANDED_BYTES_MAX });
         }
         group
     }
@@ -174,13 +173,13 @@ impl Reader {
         }
     }
 
-    fn rule(&mut self, node: &Node) -> Rule {
-        let entries = self.map(node, "a rule");
+    fn rule(&mut self, tree: &Tree) -> Rule {
+        let entries = self.map(tree, "a rule");
         let record = self.text_of(entries, "record");
         let alert = Some(self.text_of(entries, "alert")).filter(|name| !name.is_empty());
         let name = alert.unwrap_or(record);
         if name.is_empty() {
-            self.fail(node.line, Reason::Missing("record or alert"));
+            self.fail(tree.line, Reason::Missing("record or alert"));
         } else {
             self.place = format!("{} {}", self.place, abbreviate(name));
         }
@@ -209,7 +208,7 @@ impl Reader {
             }
         }
 
-        let line_of = |key| find(entries, key).map_or(node.line, |entry| entry.line);
+        let line_of = |key| find(entries, key).map_or(tree.line, |entry| entry.line);
         if rule.expr.is_empty() {
             self.fail(line_of("expr"), Reason::Missing("expr"));
         } else {
@@ -217,7 +216,7 @@ impl Reader {
         }
 
         if !record.is_empty() && alert.is_some() {
-            self.fail(node.line, Reason::Conflict("record and alert"));
+            self.fail(tree.line, Reason::Conflict("record and alert"));
         } else if !record.is_empty() {
             let keys = [
                 ("for", rule.for_ms > 0),
@@ -265,26 +264,23 @@ impl Reader {
         pairs
     }
 
-    fn map<'a>(&mut self, node: &'a Node, what: &str) -> &'a [Entry] {
-        match &node.content {
-            Content::Map(entries) => return entries,
-            Content::Null => {}
-            _ => self.fail(node.line, Reason::Expected { what: what.into(), expected: "a map" }),
+    fn map<'a>(&mut self, tree: &'a Tree, what: &str) -> &'a [Entry] {
+        match &tree.node {
+            Node::Map(entries) => return entries,
+            Node::Null => {}
+            _ => self.fail(tree.line, Reason::Expected { what: what.into(), expected: "a map" }),
         }
         &[]
     }
 
     /// The items of a list. Prometheus skips empty ones.
-    fn list<'a>(&mut self, entry: &'a Entry, what: &'static str, max: usize) -> Vec<&'a Node> {
-        match &entry.value.content {
-            Content::List(items) if items.len() <= max => {
-                return items
-                    .iter()
-                    .filter(|item| !matches!(item.content, Content::Null))
-                    .collect();
+    fn list<'a>(&mut self, entry: &'a Entry, what: &'static str, max: usize) -> Vec<&'a Tree> {
+        match &entry.value.node {
+            Node::List(items) if items.len() <= max => {
+                return items.iter().filter(|item| !matches!(item.node, Node::Null)).collect();
             }
-            Content::List(_) => self.fail(entry.line, Reason::Limit { what, max }),
-            Content::Null => {}
+            Node::List(_) => self.fail(entry.line, Reason::Limit { what, max }),
+            Node::Null => {}
             _ => self.expect(entry, "a list"),
         }
         Vec::new()
@@ -302,7 +298,7 @@ impl Reader {
     }
 
     fn duration(&mut self, entry: &Entry) -> Option<i64> {
-        if matches!(entry.value.content, Content::Null) {
+        if matches!(entry.value.node, Node::Null) {
             return None;
         }
 
@@ -314,7 +310,7 @@ impl Reader {
 
     /// Rejects a key unless it is empty, which is how tools write one that is not set.
     fn reject(&mut self, entry: &Entry, why: &'static str) {
-        let is_empty = matches!(&entry.value.content, Content::List(items) if items.is_empty());
+        let is_empty = matches!(&entry.value.node, Node::List(items) if items.is_empty());
         if !is_empty && entry.value.text() != Some("") {
             self.fail(entry.line, Reason::Unsupported { key: entry.key.to_string(), why });
         }
@@ -362,4 +358,15 @@ fn integer(text: &str) -> Option<i64> {
     let exact = |(prefix, radix)| i64::from_str_radix(text.strip_prefix(prefix)?, radix).ok();
     let float = text.parse::<f64>().ok().filter(|number| number.is_finite());
     radixes.into_iter().find_map(exact).or(float.map(|number| number as i64))
+}
+
+fn parse_yaml(text: &str, bytes_max: usize) -> Result<Parsed<Tree>, Problem> {
+    if text.len() > FILE_BYTES_MAX {
+        return Err(Reason::Limit { what: "bytes per rule file", max: FILE_BYTES_MAX }.at(1));
+    }
+
+    let limits = Limits { depth: FILE_DEPTH_MAX, nodes: usize::MAX, bytes: bytes_max };
+    let document = m3_yaml::parse(Path::new(""), text, limits)?;
+    let further = document.next_line.map(|line| Reason::FurtherDocument.at(line));
+    Ok(Parsed { value: document.root, warnings: further.into_iter().collect() })
 }

@@ -2,7 +2,7 @@
 
 use m3_metric::promql_duration::{self, BadDuration};
 use m3_metric::time::{TIME_MS_MAX, TIME_MS_MIN};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -12,30 +12,12 @@ pub(super) type Pairs = BTreeMap<String, Option<String>>;
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct TestFile {
-    #[serde(deserialize_with = "or_empty")]
     pub(super) rule_files: Vec<String>,
     pub(super) evaluation_interval: Duration,
-    #[serde(deserialize_with = "or_empty")]
     pub(super) group_eval_order: Vec<String>,
     /// Whether floats may differ in their last bit.
     pub(super) fuzzy_compare: bool,
-    #[serde(deserialize_with = "or_empty")]
     pub(super) tests: Vec<Test>,
-}
-
-impl TestFile {
-    pub(super) fn parse(text: &str) -> Result<Self, Box<serde_saphyr::Error>> {
-        // Many tests may share one anchor, and a commented-out test is many comments.
-        let options = serde_saphyr::options! {
-            with_snippet: false,
-            non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough,
-            budget: serde_saphyr::budget! {
-                enforce_alias_anchor_ratio: false,
-                max_buffered_comment_events: text.len(),
-            },
-        };
-        Ok(serde_saphyr::from_str_with_options::<Option<Self>>(text, options)?.unwrap_or_default())
-    }
 }
 
 #[derive(Default, Deserialize)]
@@ -45,14 +27,10 @@ pub(super) struct Test {
     /// The distance between the values of the input series.
     pub(super) interval: Duration,
     pub(super) start_timestamp: Time,
-    #[serde(deserialize_with = "or_empty")]
     pub(super) input_series: Vec<InputSeries>,
-    #[serde(deserialize_with = "or_empty")]
     pub(super) external_labels: Pairs,
     pub(super) external_url: Option<String>,
-    #[serde(deserialize_with = "or_empty")]
     pub(super) alert_rule_test: Vec<AlertCase>,
-    #[serde(deserialize_with = "or_empty")]
     pub(super) promql_expr_test: Vec<QueryCase>,
 }
 
@@ -68,16 +46,13 @@ pub(super) struct InputSeries {
 pub(super) struct AlertCase {
     pub(super) eval_time: Duration,
     pub(super) alertname: String,
-    #[serde(deserialize_with = "or_empty")]
     pub(super) exp_alerts: Vec<ExpectedAlert>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ExpectedAlert {
-    #[serde(deserialize_with = "or_empty")]
     pub(super) exp_labels: Pairs,
-    #[serde(deserialize_with = "or_empty")]
     pub(super) exp_annotations: Pairs,
 }
 
@@ -86,7 +61,6 @@ pub(super) struct ExpectedAlert {
 pub(super) struct QueryCase {
     pub(super) eval_time: Duration,
     pub(super) expr: String,
-    #[serde(deserialize_with = "or_empty")]
     pub(super) exp_samples: Vec<ExpectedSample>,
 }
 
@@ -146,11 +120,4 @@ impl TryFrom<String> for Time {
         let ms = ms.filter(|ms| (TIME_MS_MIN..=TIME_MS_MAX).contains(ms));
         Ok(Self { ms: ms.ok_or(BadTime(text))? })
     }
-}
-
-/// Reads null as an empty list or map.
-fn or_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
-    from: D,
-) -> Result<T, D::Error> {
-    Option::deserialize(from).map(Option::unwrap_or_default)
 }

@@ -5,8 +5,10 @@ use super::endpoint::{Endpoint, short_body};
 use m3_coordinator::remote::ExternalLabels;
 use m3_http::client::ClientRequest;
 use m3_io::time::Monotonic;
+use m3_yaml::Limits;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 /// Bytes of the response, after decompression.
 const BODY_BYTES_MAX: usize = 32 << 20;
@@ -106,7 +108,9 @@ fn global_of(yaml: &str) -> Global {
     let section: Vec<_> =
         after.take_while(|line| line.is_empty() || line.starts_with(' ')).collect();
     let section = Some(section.join("\n")).filter(|text| text.len() <= GLOBAL_BYTES_MAX);
-    section.and_then(|text| serde_saphyr::from_str(&text).ok()).unwrap_or_default()
+    let document =
+        section.and_then(|text| m3_yaml::parse(Path::new(""), &text, Limits::DEFAULT).ok());
+    document.and_then(|document| m3_yaml::from_tree(&document.root).ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,0 +1,237 @@
+//! Parses a text into a tree, and resolves aliases and merge keys.
+
+use crate::tree::{Entry, Node, Tree};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use granit_parser::{Event, Parser, ScalarStyle, StrInput, options};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::rc::Rc;
+
+/// What a node costs besides its text.
+pub const NODE_BYTES: usize = 64;
+
+/// Aliases count against these as if they were copies.
+#[derive(Clone, Copy)]
+pub struct Limits {
+    pub depth: usize,
+    pub nodes: usize,
+    pub bytes: usize,
+}
+
+impl Limits {
+    pub const DEFAULT: Self = Self { depth: 64, nodes: 250_000, bytes: 64 << 20 };
+}
+
+pub struct Document {
+    pub root: Tree,
+    /// The line of a second document, which is not read.
+    pub next_line: Option<usize>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("line {line}: {kind}")]
+pub struct Error {
+    pub line: usize,
+    pub kind: ErrorKind,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ErrorKind {
+    #[error("{0}")]
+    Syntax(String),
+    #[error("exceeds the limit of {max} {what}")]
+    Limit { what: &'static str, max: usize },
+    #[error("{what} must be {expected}")]
+    Expected { what: &'static str, expected: &'static str },
+    #[error("{0:?} appears twice in one section; merge the two entries into one")]
+    RepeatedKey(String),
+}
+
+impl ErrorKind {
+    const fn at(self, line: usize) -> Error {
+        Error { line, kind: self }
+    }
+}
+
+impl Document {
+    /// The root, for readers that accept only one document.
+    pub fn only(self) -> Result<Tree, Error> {
+        let reason = "a second document begins here, and a configuration is one; give each in a \
+                      file of its own";
+        self.next_line.map_or(Ok(self.root), |line| Err(ErrorKind::Syntax(reason.into()).at(line)))
+    }
+}
+
+/// Parses the first document of `text`. `file` is only recorded in the tree.
+pub fn parse(file: &Path, text: &str, limits: Limits) -> Result<Document, Error> {
+    assert!(limits.depth < u8::MAX.into(), "heights fit into a byte");
+    // The parser limits consecutive comments that it reports, and whole rules get commented out.
+    let options = options! { emit_comments: false };
+    let mut loader = Loader {
+        file: file.into(),
+        events: Parser::new_from_str_with_options(text.trim_start_matches('\u{feff}'), options),
+        anchors: BTreeMap::new(),
+        size: Size::default(),
+        limits,
+    };
+    loader.document().map_err(|error| no_break_space(text, &error).unwrap_or(error))
+}
+
+/// Text from a web page may have a no-break space where YAML needs a space. Nobody can see it, and
+/// the parser often fails only on the next line.
+fn no_break_space(text: &str, error: &Error) -> Option<Error> {
+    let ErrorKind::Syntax(reason) = &error.kind else { return None };
+    let has_one = |line: &str| {
+        line.trim_start_matches([' ', '-']).starts_with('\u{a0}') || line.contains(":\u{a0}")
+    };
+
+    let line = text.lines().take(error.line).position(has_one)? + 1;
+    let hint = format!("{reason}; line {line} has a no-break space (U+00A0): use a plain space");
+    Some(ErrorKind::Syntax(hint).at(error.line))
+}
+
+#[derive(Clone, Copy, Default)]
+struct Size {
+    nodes: usize,
+    text_bytes: usize,
+}
+
+struct Loader<'a> {
+    file: Rc<Path>,
+    events: Parser<'a, StrInput<'a>>,
+    /// The value of each anchor, and the size of its contents.
+    anchors: BTreeMap<usize, (Tree, Size)>,
+    size: Size,
+    limits: Limits,
+}
+
+impl Loader<'_> {
+    fn document(&mut self) -> Result<Document, Error> {
+        let root = self.next_tree(0)?.unwrap_or_else(|| self.tree(Node::Null, 1));
+        let next = self.next_tree(0)?.filter(|next| !matches!(next.node, Node::Null));
+        Ok(Document { root, next_line: next.map(|next| next.line) })
+    }
+
+    /// `None` at the end of a list, a map or the text.
+    fn next_tree(&mut self, depth: usize) -> Result<Option<Tree>, Error> {
+        let before = self.size;
+        while let Some(event) = self.events.next() {
+            let (event, span) =
+                event.map_err(|error| ErrorKind::Syntax(error.info()).at(error.marker().line()))?;
+            let line = span.start.line();
+            self.check_limits(depth, line)?;
+
+            let (tree, anchor) = match event {
+                Event::Scalar(text, style, anchor, tag) => {
+                    self.size.text_bytes += text.len();
+                    (self.scalar(&text, style, tag.as_ref().map(|tag| tag.suffix()), line), anchor)
+                }
+                Event::SequenceStart(_, anchor, _) => {
+                    let items = self.children(depth)?;
+                    (self.tree(Node::List(items.into()), line), anchor)
+                }
+                Event::MappingStart(_, anchor, _) => {
+                    let entries = entries(&self.children(depth)?)?;
+                    (self.tree(Node::Map(entries.into()), line), anchor)
+                }
+                Event::Alias(anchor) => (self.alias(anchor, line)?, 0),
+                Event::SequenceEnd | Event::MappingEnd => break,
+                _ => continue,
+            };
+
+            if anchor != 0 {
+                let nodes = self.size.nodes - before.nodes;
+                let text_bytes = self.size.text_bytes - before.text_bytes;
+                self.anchors.insert(anchor, (tree.clone(), Size { nodes, text_bytes }));
+            }
+            self.size.nodes += 1;
+            self.check_limits(depth + usize::from(tree.height), line)?;
+            return Ok(Some(tree));
+        }
+
+        Ok(None)
+    }
+
+    fn children(&mut self, depth: usize) -> Result<Vec<Tree>, Error> {
+        std::iter::from_fn(|| self.next_tree(depth + 1).transpose()).collect()
+    }
+
+    fn alias(&mut self, anchor: usize, line: usize) -> Result<Tree, Error> {
+        let cycle = || ErrorKind::Syntax("an anchor contains its own alias".into()).at(line);
+        let (tree, size) = self.anchors.get(&anchor).ok_or_else(cycle)?;
+
+        self.size.nodes += size.nodes;
+        self.size.text_bytes += size.text_bytes;
+        Ok(Tree { line, ..tree.clone() })
+    }
+
+    fn scalar(&self, text: &str, style: ScalarStyle, tag: Option<&str>, line: usize) -> Tree {
+        let is_plain = match tag {
+            Some("str" | "binary") => false,
+            Some("bool" | "float" | "int" | "null") => true,
+            _ => style == ScalarStyle::Plain,
+        };
+        let decoded = || {
+            let bytes = BASE64_STANDARD.decode(String::from_iter(text.split_whitespace()));
+            String::from_utf8(bytes.ok()?).ok()
+        };
+
+        let node = match text {
+            "" | "~" | "null" | "Null" | "NULL" if is_plain => Node::Null,
+            _ if tag == Some("binary") => Node::Scalar(decoded().as_deref().unwrap_or(text).into()),
+            _ => Node::Scalar(text.into()),
+        };
+        Tree { is_plain, ..self.tree(node, line) }
+    }
+
+    fn tree(&self, node: Node, line: usize) -> Tree {
+        let below = match &node {
+            Node::List(items) => items.iter().map(|item| item.height).max(),
+            Node::Map(entries) => entries.iter().map(|entry| entry.value.height).max(),
+            Node::Null | Node::Scalar(_) => None,
+        };
+        let height = below.map_or(0, |height| height + 1);
+        Tree { file: Rc::clone(&self.file), line, node, is_plain: false, height }
+    }
+
+    fn check_limits(&self, depth: usize, line: usize) -> Result<(), Error> {
+        let check = |used, max, what| {
+            if used > max { Err(ErrorKind::Limit { what, max }.at(line)) } else { Ok(()) }
+        };
+        let bytes = self.size.text_bytes + self.size.nodes * NODE_BYTES;
+
+        check(depth, self.limits.depth, "levels of nesting")?;
+        check(self.size.nodes, self.limits.nodes, "keys and values with aliases expanded")?;
+        check(bytes, self.limits.bytes, "bytes of YAML with its aliases expanded")
+    }
+}
+
+/// Pairs up keys and values. A map's own keys win over merged ones, and earlier merges over later.
+fn entries(children: &[Tree]) -> Result<Vec<Entry>, Error> {
+    let expected = |what, expected| ErrorKind::Expected { what, expected };
+    let mut entries = Vec::with_capacity(children.len() / 2);
+    let mut keys = BTreeSet::new();
+    let mut merged = Vec::new();
+
+    for [key, value] in children.as_chunks().0 {
+        let name = key.text().ok_or_else(|| {
+            expected("a key", "text; quote values that begin with {{").at(key.line)
+        })?;
+        let is_merge = name == "<<" && key.is_plain;
+        match &value.node {
+            Node::List(maps) if is_merge => merged.extend(maps.iter()),
+            _ if is_merge => merged.push(value),
+            _ if !keys.insert(name) => return Err(ErrorKind::RepeatedKey(name.into()).at(key.line)),
+            _ => entries.push(Entry { line: key.line, key: name.into(), value: value.clone() }),
+        }
+    }
+
+    for tree in merged {
+        if !matches!(tree.node, Node::Map(_) | Node::Null) {
+            return Err(expected("<<", "a map or a list of maps").at(tree.line));
+        }
+        entries.extend(tree.entries().iter().filter(|entry| keys.insert(&entry.key)).cloned());
+    }
+
+    Ok(entries)
+}

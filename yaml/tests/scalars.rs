@@ -1,0 +1,22 @@
+//! Scalars have the values that an independent reader gives them.
+
+use m3_yaml::{Limits, parse};
+use serde_json::Value;
+use std::path::Path;
+
+#[test]
+fn numbers_and_booleans_have_their_canonical_forms() {
+    let words = "yes,No,oN,y,TRUE,'yes',0,-0,+7,010,0_1,1_000,1__0,_1,0x1F,-0X1f,0x+1,0o17,0b11,1.10,\
+                 .5,5.,1e3,1_0.5,nan,inf,10s,1.2.3,18446744073709551615,18446744073709551616,\
+                 !!str 010,!!int \"0x10\",!!bool 'true',!!binary aGk=,é1";
+
+    for word in words.split(',') {
+        let expected = match serde_saphyr::from_str(word).unwrap() {
+            Value::String(text) => text,
+            Value::Number(number) if number.is_f64() => number.as_f64().unwrap().to_string(),
+            other => other.to_string(),
+        };
+        let document = parse(Path::new(""), word, Limits::DEFAULT).unwrap();
+        assert_eq!(document.root.canonical(), expected, "{word}");
+    }
+}
