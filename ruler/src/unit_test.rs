@@ -18,6 +18,7 @@ use crate::file::{FileError, parse_file};
 use file::TestFile;
 use m3_metric::HistogramError;
 use m3_query::QueryError;
+use m3_yaml::{DocumentError, Node};
 use notation::NotationError;
 use std::collections::BTreeSet;
 use std::{fmt, io};
@@ -38,7 +39,7 @@ pub enum TestFileError {
     #[error(transparent)]
     Yaml(#[from] m3_yaml::Error),
     #[error(transparent)]
-    Document(#[from] m3_yaml::DocumentError),
+    Document(#[from] DocumentError),
     #[error("rule_files: {pattern}: {source}")]
     Read { pattern: String, source: io::Error },
     #[error("{name}: {source}")]
@@ -121,6 +122,18 @@ pub fn run(
     is_selected: &dyn Fn(&str) -> bool,
 ) -> Result<Report, TestFileError> {
     let tree = m3_yaml::parse(std::path::Path::new(""), text, m3_yaml::Limits::DEFAULT)?.only()?;
+    for key in ["rule_files", "tests"] {
+        if let Some(Node::List(items)) = tree.child(&[key]).map(|list| &list.node)
+            && let Some(empty) = items.iter().find(|item| matches!(item.node, Node::Null))
+        {
+            return Err(DocumentError {
+                line: empty.line,
+                words: format!("{key} has an empty item"),
+            }
+            .into());
+        }
+    }
+
     let file: TestFile = m3_yaml::from_tree(&tree)?;
     let order = &file.group_eval_order;
     let mut ordered = BTreeSet::new();

@@ -56,6 +56,10 @@ impl Error for DocumentError {
 struct TreeDeserializer<'a>(&'a Tree);
 
 impl TreeDeserializer<'_> {
+    fn unquoted(self) -> Tree {
+        Tree { is_plain: true, ..self.0.clone() }
+    }
+
     fn mismatch(self, expected: &str) -> DocumentError {
         DocumentError::custom(format_args!("expected {expected}, found {:?}", self.0.describe()))
     }
@@ -66,7 +70,7 @@ macro_rules! read_scalars {
     ($($method:ident $visit:ident $expected:literal,)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DocumentError> {
             match &self.0.node {
-                Node::Scalar(_) => match self.0.canonical().parse() {
+                Node::Scalar(_) => match self.unquoted().canonical().parse() {
                     Ok(value) => visitor.$visit(value),
                     Err(_) => Err(self.mismatch($expected)),
                 },

@@ -24,7 +24,7 @@ impl Limits {
 
 pub struct Document {
     pub root: Tree,
-    /// The line of a second document, which is not read.
+    /// The line of the next document that is not empty, which is not read.
     pub next_line: Option<usize>,
 }
 
@@ -108,16 +108,22 @@ struct Loader<'a> {
 impl Loader<'_> {
     fn document(&mut self) -> Result<Document, Error> {
         let root = self.next_tree(0)?.unwrap_or_else(|| self.tree(Node::Null, 1));
-        let next = self.next_tree(0)?.filter(|next| !matches!(next.node, Node::Null));
-        Ok(Document { root, next_line: next.map(|next| next.line) })
+        while let Some(next) = self.next_tree(0)? {
+            if !matches!(next.node, Node::Null) {
+                return Ok(Document { root, next_line: Some(next.line) });
+            }
+        }
+        Ok(Document { root, next_line: None })
     }
 
     /// `None` at the end of a list, a map or the text.
     fn next_tree(&mut self, depth: usize) -> Result<Option<Tree>, Error> {
         let before = self.size;
         while let Some(event) = self.events.next() {
-            let (event, span) =
-                event.map_err(|error| ErrorKind::Syntax(error.info()).at(error.marker().line()))?;
+            let (event, span) = event.map_err(|error| {
+                let reason = format!("{} in column {}", error.info(), error.marker().col() + 1);
+                ErrorKind::Syntax(reason).at(error.marker().line())
+            })?;
             let line = span.start.line();
             self.check_limits(depth, line)?;
 
@@ -167,8 +173,8 @@ impl Loader<'_> {
 
     fn scalar(&self, text: &str, style: ScalarStyle, tag: Option<&str>, line: usize) -> Tree {
         let is_plain = match tag {
-            Some("str" | "binary") => false,
-            Some("bool" | "float" | "int" | "null") => true,
+            Some("str" | "binary" | "!" | "") => false,
+            Some("bool" | "float" | "int" | "merge" | "null") => true,
             _ => style == ScalarStyle::Plain,
         };
         let decoded = || {
@@ -178,6 +184,7 @@ impl Loader<'_> {
 
         let node = match text {
             "" | "~" | "null" | "Null" | "NULL" if is_plain => Node::Null,
+            _ if tag == Some("null") => Node::Null,
             _ if tag == Some("binary") => Node::Scalar(decoded().as_deref().unwrap_or(text).into()),
             _ => Node::Scalar(text.into()),
         };
@@ -217,12 +224,17 @@ fn entries(children: &[Tree]) -> Result<Vec<Entry>, Error> {
         let name = key.text().ok_or_else(|| {
             expected("a key", "text; quote values that begin with {{").at(key.line)
         })?;
+        if matches!(key.node, Node::Null) {
+            return Err(expected("a key", "text; quote null and ~").at(key.line));
+        }
+
         let is_merge = name == "<<" && key.is_plain;
-        match &value.node {
-            Node::List(maps) if is_merge => merged.extend(maps.iter()),
-            _ if is_merge => merged.push(value),
-            _ if !keys.insert(name) => return Err(ErrorKind::RepeatedKey(name.into()).at(key.line)),
-            _ => entries.push(Entry { line: key.line, key: name.into(), value: value.clone() }),
+        if is_merge {
+            add_merged(value, &mut merged);
+        } else if keys.insert(name) {
+            entries.push(Entry { line: key.line, key: name.into(), value: value.clone() });
+        } else {
+            return Err(ErrorKind::RepeatedKey(name.into()).at(key.line));
         }
     }
 
@@ -234,4 +246,11 @@ fn entries(children: &[Tree]) -> Result<Vec<Entry>, Error> {
     }
 
     Ok(entries)
+}
+
+fn add_merged<'a>(value: &'a Tree, merged: &mut Vec<&'a Tree>) {
+    match &value.node {
+        Node::List(items) => items.iter().for_each(|item| add_merged(item, merged)),
+        _ => merged.push(value),
+    }
 }

@@ -101,6 +101,7 @@ fn a_failure_names_its_place() {
 #[test]
 fn files_are_validated_and_tests_selected() {
     assert!(matches!(run_file("tests: [{input: []}]"), Err(TestFileError::Document(_))));
+    assert!(matches!(run_file("tests: [~]"), Err(TestFileError::Document(_))));
     assert!(matches!(run_file("evaluation_interval: 5"), Err(TestFileError::Document(_))));
     assert!(matches!(run_file("rule_files: [bad.yml]"), Err(TestFileError::Rules { .. })));
     assert!(matches!(run_file("group_eval_order: [a, a]"), Err(TestFileError::RepeatedGroup(_))));

@@ -1,6 +1,6 @@
-//! Scalars have the values that an independent reader gives them.
+//! Scalars have the values that an independent reader gives them, and no part of a text is lost.
 
-use m3_yaml::{Limits, parse};
+use m3_yaml::{Document, Limits, parse};
 use serde_json::Value;
 use std::path::Path;
 
@@ -18,5 +18,14 @@ fn numbers_and_booleans_have_their_canonical_forms() {
         };
         let document = parse(Path::new(""), word, Limits::DEFAULT).unwrap();
         assert_eq!(document.root.canonical(), expected, "{word}");
+    }
+}
+
+#[test]
+fn a_document_after_empty_ones_and_a_null_key_are_errors() {
+    for (text, line) in [("a: 1\n---\n---\nb: 2", 4), ("---\n# a\n---\n---\nb: 2", 5), ("~: 1", 1)]
+    {
+        let tree = parse(Path::new(""), text, Limits::DEFAULT).and_then(Document::only);
+        assert_eq!(tree.unwrap_err().line, line, "{text}");
     }
 }
