@@ -10,7 +10,9 @@
 mod builtins;
 mod error;
 mod exec;
+mod floats;
 mod functions;
+mod patterns;
 mod printf;
 mod syntax;
 #[cfg(test)]
@@ -19,8 +21,8 @@ mod time;
 mod value;
 
 pub use error::{Problem, TemplateError};
+pub(crate) use floats::shortest;
 pub(crate) use functions::table_link;
-pub(crate) use printf::shortest;
 
 use m3_metric::value::Element;
 use m3_metric::{Histogram, Labels};
@@ -30,7 +32,7 @@ use std::sync::Arc;
 /// The size of a template, of its output, and of each string that it computes.
 pub const TEXT_BYTES_MAX: usize = 64 << 10;
 /// The different queries of one expansion.
-pub const QUERIES_MAX: usize = 10;
+pub const QUERIES_MAX: usize = 100;
 /// The nesting of blocks, parentheses and calls of templates together, and that of `args`.
 pub const DEPTH_MAX: usize = 100;
 /// How often a template may have `else if` or `else with`, at which the parser recurses.
@@ -78,7 +80,10 @@ pub(crate) fn is_constant(text: &str) -> bool {
 
 /// The most memory that parsing `text` takes.
 pub(crate) fn parsing_bytes(text: &str) -> usize {
-    if is_constant(text) { text.len() } else { PARSING_FACTOR * text.len().min(TEXT_BYTES_MAX) }
+    if is_constant(text) {
+        return text.len();
+    }
+    PARSING_FACTOR * text.len().min(TEXT_BYTES_MAX) + patterns::kept_bytes(text)
 }
 
 /// The name that Prometheus gives the templates of an alert, shortened since each error repeats it.

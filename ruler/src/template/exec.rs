@@ -47,7 +47,7 @@ pub(super) fn expand(
         variables.push((variable, dot.field(field, &[]).expect("an alert has these fields")));
     }
 
-    let environment = Environment::new(context, work_max);
+    let environment = Environment::new(context, &tree.patterns, work_max);
     let mut executor =
         Executor { tree, environment, variables, output: Output::default(), depth: 0, line: 1 };
     let problem = match executor.list(&tree.body, &dot) {

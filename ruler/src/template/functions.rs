@@ -1,20 +1,23 @@
 //! The functions that Prometheus adds to templates, and how any function is called.
 
 use super::builtins::BUILTINS;
-use super::printf::general;
+use super::floats::general;
+use super::patterns::KeptPatterns;
 use super::value::{Output, Value, text};
-use super::{Context, DEPTH_MAX, Problem, QUERIES_MAX, TEXT_BYTES_MAX, shortest, time};
+use super::{Context, DEPTH_MAX, Problem, QUERIES_MAX, TEXT_BYTES_MAX, WORK_MAX, shortest, time};
 use gotmpl::url_encode;
 use m3_metric::go_regex::{Anchor, Budget, Captures, Regex, compile_cost};
 use m3_metric::promql_duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// The work of a unit of [`compile_cost`].
 const COMPILE_WORK: u64 = 1_000;
 /// What compiling the shortest pattern takes, in the units of [`compile_cost`].
 const COMPILE_COST_MIN: u64 = 50;
+/// Enough to cut a text of 4 KiB to 1,000 characters.
+const KEPT_SEARCH_WORK_MAX: u64 = 600_000_000;
 /// The work of sorting, for each sample.
 const SORT_WORK: usize = 200;
 
@@ -62,7 +65,9 @@ const FUNCTIONS: &[Function] = &[
         other => Ok(text(shortest(other))),
     }),
     exactly("toTime", 1, |_, args| time::from_seconds(args[0].to_float()?)),
-    exactly("toDuration", 1, |_, args| Ok(Value::Duration((args[0].to_float()? * 1e9) as i64))),
+    exactly("toDuration", 1, |_, args| {
+        Ok(Value::DurationPointer((args[0].to_float()? * 1e9) as i64))
+    }),
     exactly("parseDuration", 1, |_, args| {
         let duration = args[0].as_text()?;
         let ms = match duration.strip_prefix('-') {
@@ -127,14 +132,31 @@ pub(super) struct Environment<'a> {
     pub(super) missing_query: Option<String>,
     queries: BTreeSet<String>,
     /// So that a loop compiles its patterns once.
-    regexes: BTreeMap<String, Rc<Regex>>,
+    regexes: BTreeMap<String, Arc<Regex>>,
+    kept: &'a KeptPatterns,
+    /// Whether the expansion may take long enough to add to those.
+    may_keep: bool,
+    /// For searches with those, whose worst case is far above their usual work.
+    kept_budget: Budget,
 }
 
 impl<'a> Environment<'a> {
-    pub(super) fn new(context: &'a Context<'a>, work_max: u64) -> Self {
+    pub(super) fn new(context: &'a Context<'a>, kept: &'a KeptPatterns, work_max: u64) -> Self {
         let budget = Budget::default();
         budget.set(work_max);
-        Self { context, budget, missing_query: None, queries: [].into(), regexes: [].into() }
+        let kept_budget = Budget::default();
+        kept_budget.set(KEPT_SEARCH_WORK_MAX);
+
+        Self {
+            context,
+            budget,
+            missing_query: None,
+            queries: [].into(),
+            regexes: [].into(),
+            kept,
+            kept_budget,
+            may_keep: work_max == WORK_MAX,
+        }
     }
 
     fn query(&mut self, query: &str) -> Result<Value<'a>, Problem> {
@@ -152,15 +174,22 @@ impl<'a> Environment<'a> {
         Ok(Value::Vector(samples.iter().collect()))
     }
 
-    fn regex(&mut self, pattern: &str) -> Result<Rc<Regex>, Problem> {
+    fn regex(&mut self, pattern: &str) -> Result<Arc<Regex>, Problem> {
         if let Some(regex) = self.regexes.get(pattern) {
-            return Ok(Rc::clone(regex));
+            return Ok(Arc::clone(regex));
+        }
+
+        if self.may_keep && self.kept.get(pattern).is_none() {
+            self.kept.add(pattern)?;
+        }
+        if let Some(regex) = self.kept.get(pattern) {
+            return Ok(regex);
         }
 
         let cost = compile_cost(pattern).max(COMPILE_COST_MIN);
         self.budget.spend(cost.saturating_mul(COMPILE_WORK) as usize)?;
-        let regex = Rc::new(Regex::new(pattern, Anchor::Anywhere, Captures::Keep)?);
-        self.regexes.insert(pattern.to_owned(), Rc::clone(&regex));
+        let regex = Arc::new(Regex::new(pattern, Anchor::Anywhere, Captures::Keep)?);
+        self.regexes.insert(pattern.to_owned(), Arc::clone(&regex));
         Ok(regex)
     }
 }
@@ -181,10 +210,12 @@ fn replace_all<'a>(env: &mut Environment<'a>, args: &[Value<'a>]) -> Result<Valu
     let regex = env.regex(args[0].as_text()?)?;
     let replacement = args[1].as_text()?;
     let source = args[2].as_text()?;
+    let is_kept = env.may_keep && env.kept.get(args[0].as_text()?).is_some();
+    let budget = if is_kept { &env.kept_budget } else { &env.budget };
 
     let mut output = Output::default();
     let mut copied = 0;
-    for groups in regex.captures_iter(source, &env.budget) {
+    for groups in regex.captures_iter(source, budget) {
         let groups = groups?;
         env.budget.spend(args[1].work())?;
         // An empty match may lie inside a character, where Go finds none.
@@ -198,9 +229,9 @@ fn replace_all<'a>(env: &mut Environment<'a>, args: &[Value<'a>]) -> Result<Valu
     Ok(text(output.0))
 }
 
-/// Go maps one character to one, so `ß` stays.
+/// Go maps one character to one, so `ß` stays and `İ` loses its dot.
 fn map_case<'a, I: ExactSizeIterator<Item = char>>(source: &str, map: fn(char) -> I) -> Value<'a> {
-    let map_one = |c| if map(c).len() == 1 { map(c).next().unwrap_or(c) } else { c };
+    let map_one = |c| if map(c).len() == 1 || c == 'İ' { map(c).next().unwrap_or(c) } else { c };
     text(source.chars().map(map_one).collect::<String>())
 }
 
@@ -210,10 +241,13 @@ fn title(source: &str) -> String {
     let mut is_in_word = false;
     let mut was_joiner = false;
     for c in source.chars() {
-        if is_in_word {
-            titled.push(c)
-        } else {
-            titled.extend(c.to_uppercase())
+        match c {
+            _ if is_in_word => titled.push(c),
+            'Ǆ'..='ǆ' => titled.push('ǅ'),
+            'Ǉ'..='ǉ' => titled.push('ǈ'),
+            'Ǌ'..='ǌ' => titled.push('ǋ'),
+            'Ǳ'..='ǳ' => titled.push('ǲ'),
+            _ => titled.extend(c.to_uppercase()),
         }
 
         let is_joiner = matches!(c, '.' | ':' | '\'' | '’' | '·');

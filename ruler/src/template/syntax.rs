@@ -1,6 +1,7 @@
 //! Parses a template, and rejects what Go's parser rejects but that of `gotmpl` accepts: unbalanced
 //! blocks, unknown functions and variables, and misplaced `break`s and constants.
 
+use super::patterns::KeptPatterns;
 use super::{ELSES_MAX, Problem, TEXT_BYTES_MAX, TemplateError, functions};
 use gotmpl::parse::{BranchNode, DefineNode, Expr, ListNode, Node, Parser, PipeNode};
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ pub(super) struct Tree {
     pub(super) name: String,
     pub(super) body: ListNode,
     pub(super) defined: BTreeMap<String, ListNode>,
+    pub(super) patterns: KeptPatterns,
 }
 
 /// `None` if the text has no actions.
@@ -63,7 +65,7 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Option<Tree>, TemplateErro
         }
     }
 
-    Ok(Some(Tree { name: name.to_owned(), body, defined }))
+    Ok(Some(Tree { name: name.to_owned(), body, defined, patterns: KeptPatterns::new(text) }))
 }
 
 fn parse_nodes(text: &str) -> gotmpl::Result<(ListNode, Vec<DefineNode>)> {

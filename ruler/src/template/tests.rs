@@ -140,7 +140,7 @@ fn queries_are_requested_once_and_only_if_reached() {
     assert_eq!(expand_with_queries(nested).1, ["a", "b", "load"]);
     assert_eq!(problem(r#"{{query "broken"}}"#), Problem::Query("no quorum".to_owned()));
 
-    let endless = "{{range 99}}{{print . | query}}{{end}}";
+    let endless = "{{range 999}}{{print . | query}}{{end}}";
     assert_eq!(expand_with_queries(endless).1.len(), QUERIES_MAX);
     assert_eq!(problem(endless), Problem::TooManyQueries);
 }
@@ -249,4 +249,30 @@ fn no_corruption_of_a_template_panics() {
             assert!(result.err().is_none_or(|error| (1..=2).contains(&error.line)));
         }
     }
+}
+
+#[test]
+fn rare_verbs_and_flags_are_those_of_go() {
+    assert_expansions(
+        r#"
+        {{printf "%q %.1s %#v" $externalLabels $externalLabels $externalLabels}} => map["site":"eu"] map[s:e] map[string]string{"site":"eu"}
+        {{printf "%#q %+q % #x %.1X" "a" "é" "hi" "é"}} => `a` "\u00e9" 0x68 0x69 C3
+        {{printf "[%06.3d] %#06x [%.0d] %O %#o" 7 10 0 9 0}} => [   007] 0x00000a [] 0o11 0
+        {{printf "%x %.0x %b %#g %#.0f" 1.5 1.5 1.0 2.5 3.0}} => 0x1.8p+00 0x1p+01 4503599627370496p-52 2.50000 3.
+        {{query "load" | first | printf "%+v"}} => &{Labels:map[host:b] Value:2}
+        {{humanize "2_500"}} {{humanize "-0x1.8p1"}} {{not (toDuration 0)}} => 2.5k -3 false
+        {{((toTime 1.5).In (toTime 0).Location).MarshalText | printf "%s"}} => 1970-01-01T00:00:01.5Z
+        "#,
+    );
+}
+
+#[test]
+fn long_texts_can_be_shortened_and_each_series_can_have_a_query() {
+    assert_expansions(
+        r#"
+        {{printf "%1000s%1000s%1000s" "" "" "é" | reReplaceAll "(?s)^(.{0,1000}).*" "$1" | len}} => 1000
+        {{printf "%1000s%1000s" "" "" | reReplaceAll "^(.{700}).+$" "$1..." | len}} => 703
+        {{range 50}}{{range printf "x%d" . | query}}{{end}}{{end}}done => done
+        "#,
+    );
 }

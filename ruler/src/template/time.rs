@@ -9,6 +9,7 @@ use m3_metric::go_duration;
 use m3_metric::time::{NS_PER_MS, NS_PER_S};
 
 pub(super) const DEFAULT_LAYOUT: &str = "2006-01-02 15:04:05.999999999 -0700 MST";
+const RFC_3339: &str = "2006-01-02T15:04:05.999999999Z07:00";
 
 const DAY_NS: i64 = DAY_SECONDS * NS_PER_S;
 #[rustfmt::skip]
@@ -43,7 +44,15 @@ pub(super) fn time_method<'a>(ns: i64, name: &str, args: &[Value<'a>]) -> Option
     Some(match (name, args) {
         ("Format", [Text(layout)]) => text(format(ns, layout)),
         ("String", []) => text(format(ns, DEFAULT_LAYOUT)),
+        ("MarshalText", []) => text(format(ns, RFC_3339)),
+        ("MarshalJSON", []) => text(format!("\"{}\"", format(ns, RFC_3339))),
+        ("GoString", []) => {
+            let day = format(ns, "2006, time.January, 2");
+            let clock = format!("{}, {}", date.hour(), format(ns, "4, 5"));
+            text(format!("time.Date({day}, {clock}, {}, time.UTC)", ns.rem_euclid(NS_PER_S)))
+        }
         ("UTC" | "Local", []) => Time(ns),
+        ("In", [Text(location)]) if **location == *"UTC" => Time(ns),
         ("Location", []) => text("UTC"),
         ("IsZero" | "IsDST", []) => Bool(false),
         ("Unix", []) => Int(ns.div_euclid(NS_PER_S)),

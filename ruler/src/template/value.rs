@@ -1,6 +1,6 @@
 //! The values of a template, their fields, and how Go prints them.
 
-use super::{Context, Problem, TEXT_BYTES_MAX, shortest, time};
+use super::{Context, Problem, TEXT_BYTES_MAX, floats, shortest, time};
 use m3_metric::value::Element;
 use m3_metric::{Histogram, Labels, go_duration};
 use std::rc::Rc;
@@ -24,6 +24,8 @@ pub(super) enum Value<'a> {
     Time(i64),
     /// Nanoseconds.
     Duration(i64),
+    /// The result of `toDuration`, which is true even if it is zero.
+    DurationPointer(i64),
     /// A month or a weekday: a number that prints as its name.
     Named(i64, &'static str),
 }
@@ -51,7 +53,9 @@ impl Output {
             Value::Text(text) => self.push(text),
             Value::Named(_, name) => self.push(name),
             Value::Time(ns) => self.push(&time::format(*ns, time::DEFAULT_LAYOUT)),
-            Value::Duration(ns) => self.push(&go_duration::format(*ns)),
+            Value::Duration(ns) | Value::DurationPointer(ns) => {
+                self.push(&go_duration::format(*ns))
+            }
             Value::Histogram(histogram) => self.print_histogram(histogram),
             Value::Alert(_) | Value::Sample(_) => {
                 let fields = super::syntax::VARIABLES.iter();
@@ -116,7 +120,7 @@ impl<'a> Value<'a> {
             Self::Histogram(_) => "histogram",
             Self::Args(..) => "map[string]interface {}",
             Self::Time(_) => "time.Time",
-            Self::Duration(_) => "time.Duration",
+            Self::Duration(_) | Self::DurationPointer(_) => "time.Duration",
         }
     }
 
@@ -161,7 +165,10 @@ impl<'a> Value<'a> {
 
     pub(super) const fn as_int(&self) -> Result<i64, Problem> {
         match self {
-            Self::Int(value) | Self::Duration(value) | Self::Named(value, _) => Ok(*value),
+            Self::Int(value)
+            | Self::Duration(value)
+            | Self::DurationPointer(value)
+            | Self::Named(value, _) => Ok(*value),
             other => Err(other.mismatch("an integer")),
         }
     }
@@ -171,8 +178,10 @@ impl<'a> Value<'a> {
         match self {
             Self::Float(value) => Ok(*value),
             Self::Int(value) => Ok(*value as f64),
-            Self::Duration(ns) => Ok(*ns as f64 / 1e9),
-            Self::Text(text) => text.parse().map_err(|_| Problem::Number(text.to_string())),
+            Self::Duration(ns) | Self::DurationPointer(ns) => Ok(*ns as f64 / 1e9),
+            Self::Text(text) => {
+                floats::parse(text).ok_or_else(|| Problem::Number(text.to_string()))
+            }
             other => Err(other.mismatch("a number")),
         }
     }
@@ -207,7 +216,7 @@ impl<'a> Value<'a> {
         let unknown = || Problem::UnknownField { kind: self.kind(), name: name.to_owned() };
         Ok(match (self, name) {
             (Self::Time(ns), _) => time::time_method(*ns, name, args).ok_or_else(unknown)?,
-            (Self::Duration(ns), _) => {
+            (Self::Duration(ns) | Self::DurationPointer(ns), _) => {
                 time::duration_method(*ns, name, args).ok_or_else(unknown)?
             }
             _ if !args.is_empty() => return Err(Problem::NotCallable),
