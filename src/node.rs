@@ -305,6 +305,7 @@ fn shared(
             ),
             journal_ends: CoreCounters::new(core_count),
             journal_activity: Default::default(),
+            late_writes: Default::default(),
             health: Default::default(),
         }),
         storage,

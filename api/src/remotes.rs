@@ -2,10 +2,11 @@
 
 use super::{Context, Membership};
 use m3_config::RemoteConfig;
-use m3_coordinator::remote::{Owns, RemoteCall, RemoteLimits, RemoteSearch, SearchTarget};
+use m3_coordinator::remote::{Owns, RemoteCall, RemoteLimits, RemoteSearch, SearchTarget, any_of};
 use m3_coordinator::request::{FetchOptions, SearchRequest, Selectors};
 use m3_io::{boxed, time};
 use m3_metric::labels::METRIC_NAME;
+use m3_metric::quote::quote;
 use m3_metric::time::TIME_MS_MIN;
 use m3_metric::{MatchOp, Matcher, Timestamp};
 use m3_remotes::{Profile, RemoteCheck};
@@ -157,10 +158,17 @@ impl RemoteChecker {
         Some(())
     }
 
-    /// The values that this site has of a label, in the time of `search`.
+    /// The values that this site has of a label, in the time of `search`. Results of its rules
+    /// do not count, since `owns` does not hide them.
     async fn own_values(&self, label: &str, search: &RemoteSearch) -> Option<Vec<String>> {
+        let metrics = Arc::clone(&self.core.coordinator.rule_metrics()?.borrow());
+        let selector = (!metrics.is_empty()).then(|| {
+            let names = quote(&any_of(metrics.keys().map(String::as_str)));
+            format!("{{{}!='',{METRIC_NAME}!~{names}}}", quote(label))
+        });
+
         let request = SearchRequest {
-            selectors: Selectors::Texts(Vec::new()),
+            selectors: Selectors::Texts(Vec::from_iter(selector)),
             start_ms: search.start_ms,
             end_ms: search.end_ms,
             fetch: FetchOptions { timeout: CHECKED_WITHIN, ..FetchOptions::default() },

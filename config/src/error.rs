@@ -77,6 +77,15 @@ pub enum ConfigError {
         "db.hostID.resolver is environment, but the variable {0:?} of db.hostID.envVarName is not set"
     )]
     HostVariable(String),
+    #[error(
+        "ruler.externalUrl is {0:?}, and Alertmanager would reject every alert with it: give a \
+         whole URL, as in https://m3ring.example.com"
+    )]
+    ExternalUrl(String),
+    #[error(
+        "global.external_labels has an empty name, and Alertmanager would reject every alert with it"
+    )]
+    EmptyExternalLabel,
     #[error("the node has no name: db.hostID.resolver is {0}, and what it finds is empty")]
     EmptyHostId(String),
     #[error(
@@ -134,5 +143,3 @@ pub fn without_hashes(mut text: &str) -> String {
 
     cleaned + text
 }
-
-

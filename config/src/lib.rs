@@ -520,6 +520,7 @@ impl Config {
         }
 
         config.ha.check()?;
+        ruler::check(&config)?;
         config.tenants.check()?;
         if config.http_listen.port() != 0 && config.http_listen == config.metrics_listen {
             return Err(ConfigError::SameAddress(config.http_listen));

@@ -83,3 +83,46 @@ pub(super) fn read_rule_files(
     config.ruler.rule_files = items(key, tree)?.iter().map(pattern).collect::<Result<_, _>>()?;
     Ok(())
 }
+
+/// Rejects the settings with which Alertmanager would reject every alert.
+pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
+    if config.ruler.alertmanagers().is_empty() {
+        return Ok(());
+    }
+    if config.external_labels.contains_key("") {
+        return Err(ConfigError::EmptyExternalLabel);
+    }
+
+    let url = &config.ruler.external_url;
+    if is_link_base(url) { Ok(()) } else { Err(ConfigError::ExternalUrl(url.clone())) }
+}
+
+/// Whether `url` and a path make an absolute URL or an absolute path.
+fn is_link_base(url: &str) -> bool {
+    let is_escape = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
+    if url.contains(char::is_control) || !url.split('%').skip(1).all(is_escape) {
+        return false;
+    }
+    if url.is_empty() || url.starts_with('/') {
+        return true;
+    }
+
+    let Some((scheme, rest)) = url.split_once(':') else { return false };
+    let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+        && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
+
+    let authority = rest.strip_prefix("//").and_then(|rest| rest.split(['/', '?']).next());
+    let authority = authority.unwrap_or_default();
+    let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let port = host.rsplit(']').next().and_then(|rest| rest.rsplit_once(':'));
+    let is_host = match host.split_once(']') {
+        Some((address, rest)) => address.starts_with('[') && rest.chars().take(1).all(|c| c == ':'),
+        None => !host.contains(['[', '%']),
+    };
+
+    is_scheme
+        && !authority.contains([' ', '#', '\\', '^', '`', '{', '|', '}'])
+        && is_host
+        && login.is_ascii()
+        && port.is_none_or(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()))
+}

@@ -231,6 +231,12 @@ impl TargetConfig {
         let compiled = Matchers::compile(&of_label).ok();
         compiled.zip(labels).is_none_or(|(matchers, labels)| matchers.matches(labels.as_bytes()))
     }
+
+    /// Whether its selector includes a series.
+    #[must_use]
+    pub fn forwards(&self, labels: &Labels) -> bool {
+        Matchers::compile(&self.matchers).is_ok_and(|all| all.matches(labels.as_bytes()))
+    }
 }
 
 fn filter(word: &str) -> Filter {

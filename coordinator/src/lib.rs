@@ -22,6 +22,7 @@ pub mod health;
 pub mod inventory;
 pub mod jobs;
 pub mod journal_activity;
+mod late_writes;
 pub mod message;
 pub mod metadata;
 pub mod owner;
@@ -203,6 +204,12 @@ impl Coordinator {
     /// Sets the other sites that reads fan out to. Only the first call has an effect.
     pub fn set_remotes(&self, remotes: Remotes) {
         self.fetcher.remotes.get_or_init(|| remotes);
+    }
+
+    /// See [`Remotes::rule_metrics`]; `None` without remotes.
+    #[must_use]
+    pub fn rule_metrics(&self) -> Option<&RefCell<Arc<remote::RuleMetrics>>> {
+        self.fetcher.remotes.get().map(|remotes| &remotes.rule_metrics)
     }
 
     /// This core's counters for each remote, in the order of the configuration.

@@ -20,7 +20,12 @@ pub use site::{
 };
 
 use m3_io::time::{self, Monotonic};
+use m3_metric::go_regex::Captures;
+use m3_metric::labels::METRIC_NAME;
+use m3_metric::{Labels, MatchOp, Matcher};
 use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a site that does not evaluate fragments is not asked to.
@@ -128,9 +133,43 @@ impl Remote {
 pub struct Remotes {
     pub remotes: Vec<Remote>,
     pub filters: Filters,
+    /// The metrics that the rules of this site write. They are read here whoever owns their labels.
+    pub rule_metrics: RefCell<Arc<RuleMetrics>>,
 }
 
+/// Names of metrics, each with the labels of the tenants whose rules write it.
+pub type RuleMetrics = BTreeMap<String, BTreeSet<Labels>>;
+
 impl Remotes {
+    pub(crate) fn is_rule_result(&self, series: &Labels) -> bool {
+        let metrics = self.rule_metrics.borrow();
+        let tenants = series.get(METRIC_NAME).and_then(|name| metrics.get(name));
+        let is_owner =
+            |tenant: &Labels| tenant.iter().all(|(name, own)| series.get(name) == Some(own));
+        tenants.into_iter().flatten().any(is_owner)
+    }
+
+    /// Whether a selector names one of the [`Self::rule_metrics`], or has a pattern for one.
+    pub(crate) fn selects_rule_metric(&self, selector: &[Matcher]) -> bool {
+        let metrics = self.rule_metrics.borrow();
+        let of_name = |op| selector.iter().find(|one| one.name == METRIC_NAME && one.op == op);
+        if let Some(matcher) = of_name(MatchOp::Equal) {
+            let is_selected = |tenant: &Labels| {
+                let mut equal = selector.iter().filter(|one| one.op == MatchOp::Equal);
+                equal.all(|one| tenant.get(&one.name).is_none_or(|value| value == one.value))
+            };
+            return metrics.get(&matcher.value).into_iter().flatten().any(is_selected);
+        }
+
+        let pattern = of_name(MatchOp::Regex).filter(|_| !metrics.is_empty());
+        let regex =
+            pattern.and_then(|one| m3_query::pattern::compile(&one.value, Captures::Drop).ok());
+        let budget = m3_metric::go_regex::Budget::default();
+        regex.is_some_and(|regex| {
+            metrics.keys().any(|name| regex.is_match(name, &budget) != Ok(false))
+        })
+    }
+
     pub(crate) fn stats(&self) -> Vec<RemoteStats> {
         self.remotes.iter().map(|remote| remote.stats.borrow().clone()).collect()
     }

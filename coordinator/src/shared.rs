@@ -2,6 +2,7 @@
 
 use crate::health::Health;
 use crate::journal_activity::JournalActivity;
+use crate::late_writes::LateWrites;
 use crate::result_cache::ResultCache;
 use crate::routes::Routes;
 use crate::tenants::registry::Registry;
@@ -27,6 +28,7 @@ pub struct Shared {
     /// The number after the last entry of each core's journal; 0 while it has none.
     pub journal_ends: CoreCounters,
     pub journal_activity: JournalActivity,
+    pub late_writes: LateWrites,
     pub health: Health,
 }
 

@@ -1,11 +1,14 @@
 //! What a group needs from its surroundings: queries, writes, notifications and a stopwatch.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use m3_metric::value::Value;
 use m3_metric::{Histogram, Labels, STALE_NAN_BITS};
 use serde::{Serialize, Serializer};
 
+use crate::index::RuleIndex;
+use crate::inputs::LateInputs;
 use crate::status::{label_map, rfc3339};
 
 #[expect(async_fn_in_trait, reason = "a group stays on one core, so its futures need not be Send")]
@@ -13,12 +16,43 @@ pub trait Backend {
     /// Runs an instant query. A range selector gives a matrix.
     async fn query(&self, expr: &str, time_ms: i64) -> Result<QueryResult, BackendError>;
 
+    /// Queries what the rules of this site have written, without the limits of their tenant.
+    async fn query_state(&self, expr: &str, time_ms: i64) -> Result<QueryResult, BackendError> {
+        self.query(expr, time_ms).await
+    }
+
     /// Returns once the samples are durable and visible to queries. A sample replaces an earlier
     /// one of the same series and time. If some samples are rejected, the others are stored.
     async fn write(&self, samples: &[Sample]) -> Result<(), BackendError>;
 
     /// Queues alerts for the Alertmanagers. External labels have not been added.
     fn notify(&self, notifications: Vec<Notification>);
+
+    /// Queues resolved alerts of one rule, unless relabeling makes them equal to firing ones. The
+    /// last samples of those are at most `age_ms` old.
+    async fn notify_resolved(&self, notifications: Vec<Notification>, _age_ms: i64) {
+        self.notify(notifications);
+    }
+
+    /// Equal for alerts that all Alertmanagers get with the same labels. `None` if only alerts with
+    /// equal labels are.
+    fn sent_identity(&self, _labels: &Labels) -> Option<u64> {
+        None
+    }
+
+    /// The rules of all groups in force.
+    fn rules(&self) -> Arc<RuleIndex> {
+        Arc::default()
+    }
+
+    fn late_inputs(&self) -> Option<&LateInputs> {
+        None
+    }
+
+    /// Whether another node may have run a turn at `turn_ms` or later in place of this one.
+    fn may_be_replaced(&self, _turn_ms: i64) -> bool {
+        false
+    }
 
     /// Lets other work run, if that is due. Templates can take long and never wait.
     async fn pause(&self) {}
@@ -83,6 +117,12 @@ pub struct Notification {
     pub ends_at_ms: i64,
     #[serde(rename = "generatorURL", skip_serializing_if = "String::is_empty")]
     pub generator_url: String,
+    /// The first turn that could contradict it; zero if it was restored and not evaluated since.
+    #[serde(skip)]
+    pub next_turn_ms: i64,
+    /// See [`crate::expiry`].
+    #[serde(skip)]
+    pub period_ms: i64,
 }
 
 fn serialize_labels<S: Serializer>(labels: &Labels, serializer: S) -> Result<S::Ok, S::Error> {

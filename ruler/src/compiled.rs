@@ -11,7 +11,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use m3_metric::labels::METRIC_NAME;
-use m3_metric::{Labels, MatchOp};
+use m3_metric::{Labels, MatchOp, Matcher};
 use m3_query::promql::{self, Expr};
 use twox_hash::XxHash64;
 
@@ -20,7 +20,9 @@ use crate::limits::{ERROR_CHARS_MAX, OUTAGE_TOLERANCE_MS, patterns_cost};
 use crate::memory::{Account, ENTRY_BYTES, NoMemory, map_bytes};
 use crate::template;
 
-pub(crate) const ALERT_NAME: &str = "alertname";
+pub const ALERT_NAME: &str = "alertname";
+pub(crate) const ALERTS: &str = "ALERTS";
+pub(crate) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 
 /// A group's task on its leader, and its metrics.
 const GROUP_BYTES: usize = 16 << 10;
@@ -155,7 +157,7 @@ fn header_bytes(group: &Group) -> usize {
         + MISSED_TURN_BYTES * missed_turns as usize
 }
 
-fn hash(value: &impl Hash) -> u64 {
+pub(crate) fn hash(value: &impl Hash) -> u64 {
     let mut hasher = XxHash64::with_seed(0);
     value.hash(&mut hasher);
     hasher.finish()
@@ -202,7 +204,9 @@ impl CompiledRule {
 
         let maps_bytes = map_bytes(&source.labels) + map_bytes(&source.annotations);
         let status_bytes = RULE_BYTES + source.name.len() + query.len() + maps_bytes;
-        let inputs_bytes: usize = inputs.names.iter().map(|name| ENTRY_BYTES + name.len()).sum();
+        let matchers = inputs.selectors.iter().flatten();
+        let inputs_bytes: usize =
+            matchers.map(|one| ENTRY_BYTES + one.name.len() + one.value.len()).sum();
         let mut texts = source.labels.values().chain(source.annotations.values());
 
         Self {
@@ -232,6 +236,10 @@ impl CompiledRule {
         self.fixed_labels().all(|(name, value)| labels.get(name).unwrap_or("") == value)
     }
 
+    pub(crate) fn fixed_label(&self, name: &str) -> Option<&str> {
+        self.fixed_labels.get(name).map(String::as_str)
+    }
+
     /// The most that the fixed labels add to the bytes of a series' labels.
     pub(crate) fn fixed_labels_bytes(&self) -> usize {
         self.fixed_labels().map(|(name, value)| name.len() + value.len() + 12).sum()
@@ -241,22 +249,33 @@ impl CompiledRule {
 /// The metrics that a rule reads.
 #[derive(Debug, Default)]
 pub(crate) struct Inputs {
-    pub(crate) names: Vec<String>,
-    /// Whether it may read others too.
+    pub(crate) selectors: Vec<Vec<Matcher>>,
+    /// Whether it may read others than [`Self::names`] too.
     pub(crate) is_open: bool,
+    /// Whether it may read more than the newest sample of a series.
+    pub(crate) has_history: bool,
 }
 
 impl Inputs {
     fn new(expr: &Expr, printed: &str) -> Self {
-        // `info` reads series that no selector names.
-        let mut inputs = Self { names: Vec::new(), is_open: printed.contains("info(") };
-        for selector in expr.selectors() {
-            let mut matchers = selector.to_matchers().into_iter();
-            match matchers.find(|one| one.name == METRIC_NAME && one.op == MatchOp::Equal) {
-                Some(matcher) => inputs.names.push(matcher.value),
-                None => inputs.is_open = true,
-            }
+        let selectors =
+            Vec::from_iter(expr.selectors().iter().map(|one| one.to_matchers().to_vec()));
+        let lacks_name = selectors.iter().any(|one| value_of(one, METRIC_NAME).is_none());
+        Self {
+            selectors,
+            // `info` reads series that no selector names.
+            is_open: lacks_name || printed.contains("info("),
+            has_history: printed.contains('[') || printed.contains(" offset "),
         }
-        inputs
     }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.selectors.iter().filter_map(|selector| value_of(selector, METRIC_NAME))
+    }
+}
+
+/// The one value that a selector accepts for a label.
+pub(crate) fn value_of<'a>(selector: &'a [Matcher], label: &str) -> Option<&'a str> {
+    let found = selector.iter().find(|one| one.name == label && one.op == MatchOp::Equal);
+    found.map(|matcher| matcher.value.as_str())
 }

@@ -3,7 +3,8 @@
 //! The leader calls [`GroupState::restore`] until it succeeds, then [`GroupState::evaluate`] at
 //! each time of the grid, and [`GroupState::fill`] for missed turns. `evaluator` runs one rule,
 //! `rule`, `alert` and `series` keep its state, `turn` runs all rules and batches their writes, and
-//! `restore` reads that state back from storage.
+//! `restore` reads that state back from storage. `lags`, `namesakes` and `removal` concern the
+//! rules of other groups.
 //!
 //! Always holds: no borrow lasts over an `await`, and the state is valid at each. So a future may
 //! be dropped. Evaluating, filling, restoring and removing must not overlap; the other methods may
@@ -19,16 +20,24 @@ use m3_metric::Labels;
 
 pub use crate::backend::{Backend, BackendError, Notification, QueryResult, Sample};
 use crate::compiled::{ALERT_NAME, CompiledGroup};
+use crate::file::Group;
+use crate::id::GroupId;
 use crate::limits::OUTAGE_TOLERANCE_MS;
 use crate::memory::{Account, Charge, NoMemory};
 use crate::schedule::{Grid, group_hash};
 use crate::status::{GroupStatus, NEVER, rfc3339, seconds};
-use alert::{Alerts, Instance};
+use alert::{Alerts, Instance, Status};
+pub use lags::{Progress, late_inputs};
+use namesakes::may_be_moving;
 use rule::{ActiveRule, RuleState};
 use turn::Turn;
 
 mod alert;
+mod backlog;
 mod evaluator;
+mod lags;
+mod namesakes;
+mod removal;
 mod restore;
 mod rule;
 mod series;
@@ -55,6 +64,18 @@ pub struct Settings {
     pub outage_tolerance_ms: i64,
     /// The lookback of the backend's queries. Restoring needs it to detect stale markers.
     pub lookback_ms: i64,
+    /// How long a removed rule keeps its alerts and series, since it may be added elsewhere.
+    pub removal_delay_ms: i64,
+}
+
+impl Settings {
+    fn grid_of(&self, group: &Group, hash: u64) -> Grid {
+        Grid::new(hash, group.interval_ms.unwrap_or(self.interval_ms), group.eval_offset_ms)
+    }
+
+    fn offset_of(&self, group: &Group) -> i64 {
+        group.query_offset_ms.unwrap_or(self.query_offset_ms)
+    }
 }
 
 impl Default for Settings {
@@ -67,6 +88,7 @@ impl Default for Settings {
             resend_delay_ms: 60_000,
             outage_tolerance_ms: OUTAGE_TOLERANCE_MS,
             lookback_ms: 300_000,
+            removal_delay_ms: 0,
         }
     }
 }
@@ -80,8 +102,12 @@ pub enum RuleError {
     Write(BackendError),
     #[error("partial data: {}", .0.join("; "))]
     Partial(Vec<String>),
-    #[error("{0} is out of date, because a rule that it depends on failed")]
+    #[error("{0} is out of date, because a rule that it depends on failed or has not run yet")]
     OutdatedInput(String),
+    #[error("waits until the missed evaluations of {0} are recorded")]
+    AwaitedInput(String),
+    #[error("the group waits for the samples that senders could not write during an outage")]
+    AwaitedBacklog,
     #[error("rule result is not a vector or scalar")]
     NotVector,
     #[error("vector contains metrics with the same labelset after applying {0} labels")]
@@ -101,6 +127,8 @@ pub struct Counts {
     pub failures: u64,
     /// The failures of recording rules. If there are any, the turn should be filled later.
     pub recording_failures: u64,
+    /// Recording rules that wait for their inputs, and should be filled later too.
+    pub postponed: u64,
     /// Rules that were evaluated on partial data.
     pub partial: u64,
     /// Samples that were written, with stale markers.
@@ -117,6 +145,8 @@ pub struct Restored {
     pub last_turn_ms: Option<i64>,
     /// Pending and firing alerts.
     pub alerts: usize,
+    /// Why the state of some rules was given up.
+    pub loss: Option<RuleError>,
 }
 
 /// A group's part of a response.
@@ -152,14 +182,13 @@ struct Definition {
 impl Definition {
     fn new(compiled: &Arc<CompiledGroup>, file: &str, settings: Settings) -> Self {
         let CompiledGroup { header: group, tenant, accounts, rules, .. } = &**compiled;
-        let interval_ms = group.interval_ms.unwrap_or(settings.interval_ms);
         let hash = group_hash(tenant, file, &group.name);
         Self {
             name: group.name.clone(),
             file: file.into(),
-            grid: Grid::new(hash, interval_ms, group.eval_offset_ms),
+            grid: settings.grid_of(group, hash),
             shares_grid: group.eval_offset_ms.is_some(),
-            offset_ms: group.query_offset_ms.unwrap_or(settings.query_offset_ms),
+            offset_ms: settings.offset_of(group),
             limit: group.limit,
             allows_partial_data: group.allows_partial_data,
             rules: rules.iter().map(|rule| ActiveRule::new(rule, &accounts.results)).collect(),
@@ -177,6 +206,16 @@ impl Definition {
 
     fn check_loaded(&self) -> Result<(), NoMemory> {
         self.failure.get().map_or(Ok(()), Err)
+    }
+
+    /// Whether a group of the same tenant is this one.
+    fn is(&self, id: &GroupId) -> bool {
+        self.name == id.name && self.file == id.file
+    }
+
+    /// See [`crate::expiry`].
+    fn period_ms(&self) -> i64 {
+        self.settings.resend_delay_ms.max(self.grid.interval_ms())
     }
 
     /// The outage tolerance. With a long interval, it still reaches the previous turn.
@@ -219,6 +258,11 @@ impl GroupState {
         self.definition().grid
     }
 
+    #[must_use]
+    pub fn query_offset_ms(&self) -> i64 {
+        self.definition().offset_ms
+    }
+
     /// Runs all rules once, in order.
     pub async fn evaluate(&self, time_ms: i64, backend: &impl Backend) -> Counts {
         // The previous turn was dropped, and this one might be too.
@@ -227,11 +271,14 @@ impl GroupState {
         }
 
         let group = self.definition();
-        let removed = self.removed.borrow().clone();
         let counts = Turn::new(&group, time_ms, backend).evaluate().await;
 
+        // An edit during the turn may have removed rules that `group` still has.
+        let current = self.definition();
+        let mut removed = self.removed.borrow().clone();
+        removed.retain(|rule| !may_be_moving(&current, rule, backend));
         // After an error the series are still known, so the next turn tries again.
-        let _ = turn::end_rules(&group, &removed, &group.rules, time_ms, backend).await;
+        let _ = removal::end_rules(&current, &removed, &current.rules, time_ms, backend).await;
         self.removed.borrow_mut().retain(|rule| !rule.state.borrow().is_empty());
 
         let failure = group.rules.iter().find_map(|rule| {
@@ -265,7 +312,8 @@ impl GroupState {
         self.first_restore_ms.set(Some(first_ms));
 
         let is_lenient = self.restore_failures.get() >= FAILURES_TO_ALERT;
-        let outcome = restore::restore(&group, time_ms, is_lenient, backend).await;
+        let has_alerted = !self.failing.borrow().is_empty();
+        let outcome = restore::restore(&group, time_ms, is_lenient, has_alerted, backend).await;
         let outcome = outcome.map_err(|error| RuleError::Restore(Box::new(error)));
         for rule in &group.rules {
             rule.state.borrow_mut().set_restore_error(outcome.as_ref().err());
@@ -325,13 +373,19 @@ impl GroupState {
     /// Runs the recording rules for a turn that was missed or failed, and tells whether all
     /// succeeded. Later turns may have run. Fill the oldest first, so that stale markers are exact.
     pub async fn fill(&self, time_ms: i64, backend: &impl Backend) -> bool {
-        Turn::new(&self.definition(), time_ms, backend).fill().await.failures == 0
+        Turn::new(&self.definition(), time_ms, backend).fill(false).await.failures == 0
     }
 
-    /// Sends the alerts that are due, for times when turns are late or wait.
+    /// Like [`Self::fill`] for the rules that do not fail at present, so that their readers need
+    /// not wait for the others.
+    pub async fn fill_in_part(&self, time_ms: i64, backend: &impl Backend) {
+        Turn::new(&self.definition(), time_ms, backend).fill(true).await;
+    }
+
+    /// Sends the firing alerts that are due, for times when turns are late or wait.
     pub async fn resend(&self, now_ms: i64, backend: &impl Backend) {
         let group = self.definition();
-        notify(backend, self.failing.borrow_mut().take_due(&group, "", now_ms));
+        notify(backend, self.failing.borrow_mut().take_due(Status::Firing, &group, "", now_ms));
 
         // A turn sends them after its write, unless that takes too long.
         let may_send = |state: &RuleState| {
@@ -339,7 +393,7 @@ impl GroupState {
         };
         for rule in &group.rules {
             backend.pause().await;
-            rule.send_due(&group, now_ms, backend, may_send).await;
+            rule.send_due(Status::Firing, &group, now_ms, backend, may_send).await;
         }
     }
 
@@ -365,7 +419,12 @@ impl GroupState {
         previous.extend(self.removed.take().into_iter().map(Rc::unwrap_or_clone));
 
         let mut left = rule::inherit_state(&mut new.rules, previous.iter());
+        // What was sent would expire before the next turn.
+        if new.period_ms() > self.definition().period_ms() {
+            new.rules.iter().for_each(|rule| rule.state.borrow_mut().alerts.mark_unsent());
+        }
         self.definition.replace(Rc::new(new));
+
         // An empty state matters only while a running turn shares it, and may still fill it.
         left.retain(|rule| Rc::strong_count(&rule.state) > 1 || !rule.state.borrow().is_empty());
         for rule in &left {
@@ -377,6 +436,21 @@ impl GroupState {
         self.removed.replace(left.into_iter().cloned().map(Rc::new).collect());
     }
 
+    /// Keeps alerts from expiring between an [`Self::update`] and the next turn.
+    pub async fn continue_alerts(&self, now_ms: i64, backend: &impl Backend) {
+        // The turn tries again after an error.
+        let _ = restore::restore_added(&self.definition(), now_ms, backend).await;
+        self.resend(now_ms, backend).await;
+    }
+
+    /// Whether [`Self::remove`] should wait, since a rule may be about to appear in another group.
+    pub fn may_be_moving(&self, backend: &impl Backend) -> bool {
+        let group = self.definition();
+        let removed = self.removed.borrow();
+        let mut rules = group.rules.iter().chain(removed.iter().map(Rc::as_ref));
+        rules.any(|rule| !rule.state.borrow().is_empty() && may_be_moving(&group, rule, backend))
+    }
+
     /// Ends a deleted group: resolves its alerts and marks its series stale. It can be repeated
     /// after an error. A group that only moves to another leader is dropped instead.
     pub async fn remove(&self, time_ms: i64, backend: &impl Backend) -> Result<(), BackendError> {
@@ -385,7 +459,7 @@ impl GroupState {
         rules.extend(group.rules.iter().cloned().map(Rc::new));
 
         self.report_failure(None, time_ms, backend);
-        turn::end_rules(&group, &rules, &[], time_ms, backend).await
+        removal::end_rules(&group, &rules, &[], time_ms, backend).await
     }
 
     /// The name and the error of the first rule that has one.
@@ -456,7 +530,11 @@ impl GroupState {
 
         let mut failing = self.failing.borrow_mut();
         failing.advance(instance.into_iter().collect(), 0, 0, time_ms);
-        notify(backend, failing.take_due(&group, "", time_ms));
+        for status in [Status::Firing, Status::Resolved] {
+            notify(backend, failing.take_due(status, &group, "", time_ms));
+        }
+        // A repetition would contradict a node that is still cut off, and sends the same alert.
+        failing.resolved.clear();
     }
 }
 

@@ -4,9 +4,12 @@
 
 pub mod backend;
 pub mod compiled;
+pub mod expiry;
 pub mod file;
 pub mod group;
 pub mod id;
+pub mod index;
+pub mod inputs;
 pub mod limits;
 pub mod memory;
 pub mod schedule;

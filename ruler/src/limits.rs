@@ -25,6 +25,18 @@ pub const ERROR_CHARS_MAX: usize = 1_000;
 /// The cost of all regular expressions in a group of the configuration API. Parsing compiles them,
 /// which takes up to a microsecond for each unit, and other edits wait meanwhile.
 pub const GROUP_PATTERNS_COST_MAX: usize = 2_500_000;
+/// The rules of other groups whose results one rule waits for.
+pub const PRODUCERS_PER_RULE_MAX: usize = 128;
+/// The work of finding those for all rules of a tenant, roughly in nanoseconds.
+pub(crate) const PRODUCERS_WORK_MAX: u64 = 300_000_000;
+/// How long a rule waits for them.
+pub const INPUT_WAIT_MS_MAX: i64 = 300_000;
+/// How long a removed rule may be added elsewhere. Tools move it by one request for each group.
+pub const REMOVAL_DELAY_MS_MAX: i64 = 5_000;
+/// Through how many groups an outdated result is followed. Rules may form a cycle.
+pub(crate) const OUTDATED_HOPS_MAX: u8 = 8;
+/// The rules of the same name that are run to see whether they continue an alert or a series.
+pub(crate) const NAMESAKES_MAX: usize = 32;
 
 /// The default of `ruler.outageTolerance`.
 pub(crate) const OUTAGE_TOLERANCE_MS: i64 = 3_600_000;

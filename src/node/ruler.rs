@@ -43,6 +43,7 @@ impl Node for RulerNode {
 impl Ruler {
     pub(super) fn new(core: &Core, control_plane: Option<Rc<ControlPlane>>, api_port: u16) -> Self {
         let context = Context {
+            port: Rc::clone(&core.port),
             shared: Arc::clone(&core.shared),
             node: Rc::clone(&core.node),
             coordinator: Rc::clone(&core.coordinator),
@@ -57,7 +58,7 @@ impl Ruler {
         let manager = control_plane.map(|control_plane| {
             let node =
                 Box::new(RulerNode { control_plane, membership: Rc::clone(&core.membership) });
-            Rc::new(Manager::new(&scheduler, node, Rc::clone(&core.port)))
+            Rc::new(Manager::new(&scheduler, node))
         });
         Self { scheduler, manager }
     }
@@ -86,6 +87,14 @@ impl Ruler {
             RulerMessage::Status(wanted, reply) => {
                 let scheduler = Rc::clone(&self.scheduler);
                 spawn(async move { reply.send(scheduler.status(&wanted).await) });
+            }
+            RulerMessage::OwnLags(wanted, reply) => {
+                let scheduler = Rc::clone(&self.scheduler);
+                spawn(async move { reply.send(scheduler.lags(wanted).await) });
+            }
+            RulerMessage::Lags(wanted, reply) => {
+                let manager = self.manager.clone().expect("this is sent to core 0");
+                spawn(async move { reply.send(manager.lags(wanted).await) });
             }
             RulerMessage::Call(call, reply) => {
                 let manager = self.manager.clone().expect("calls are sent to core 0");

@@ -11,6 +11,7 @@ mod files;
 mod listing;
 mod memory;
 mod partial_data;
+mod sites;
 mod tenants;
 
 use crate::harness::{

@@ -64,3 +64,25 @@ fn any_part_of_a_pattern_may_have_wildcards() {
     assert_eq!(expand("missing.yml"), [root.join("missing.yml")]);
     assert!(expand("missing/*.yml").is_empty());
 }
+
+#[test]
+fn settings_with_which_alertmanager_rejects_all_alerts_are_rejected() {
+    let with_url = |url| load(&format!("{PROMETHEUS}ruler: {{externalUrl: '{url}'}}"));
+    for url in ["", "/m3", "https://a.example/x%20y", "http://[::1]:80", "http://u:p@a", "a:7201"] {
+        with_url(url).unwrap();
+    }
+    for url in [
+        "a.example",
+        "10.0.0.1:7201",
+        "http://a b",
+        "http://a%20b",
+        "http://[::1]x",
+        "http://a:port",
+        "http://a/100%",
+    ] {
+        assert!(matches!(with_url(url), Err(ConfigError::ExternalUrl(_))), "{url}");
+    }
+
+    let unnamed = load(&PROMETHEUS.replace("{dc: eu}", "{'': eu}"));
+    assert!(matches!(unnamed, Err(ConfigError::EmptyExternalLabel)));
+}

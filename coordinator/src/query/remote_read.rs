@@ -13,6 +13,7 @@ use crate::request::{FetchOptions, Limited, Notes, ReadOutput, ReadRequest, Sele
 use crate::usage::names_of_series;
 use m3_dbnode::read_range::range_ns;
 use m3_dbnode::request::{METRIC_NAMES_MAX, QueryRead, ReadSeries};
+use m3_index::Matchers;
 use m3_io::{boxed, time};
 use m3_metric::fetch::{FetchStats, MetricStats};
 use m3_metric::labels::METRIC_NAME;
@@ -207,7 +208,7 @@ impl QueryEngine {
         Ok((found, notes))
     }
 
-    /// Reads this site's series, of those that match `part`.
+    /// Reads this site's series, of those that match `part` or are results of its rules.
     async fn read_local(
         &self,
         reads: &[RawRead],
@@ -223,6 +224,9 @@ impl QueryEngine {
 
         for read in reads {
             let SeriesQuery { matchers, start_ms, end_ms } = &read.query;
+            let remotes = self.fetcher.remotes.get();
+            let with_rules = part.zip(remotes).filter(|(_, of)| of.selects_rule_metric(matchers));
+            let part = part.filter(|_| with_rules.is_none());
             let output = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
                 let sources = self.fetcher.sources(fetch, (*start_ms, *end_ms))?;
                 all_sources.extend_from_slice(&sources);
@@ -242,7 +246,18 @@ impl QueryEngine {
                 self.read_one(request, context, owners).await
             });
 
-            let ((series, is_cut, warnings), of_read) = output.await?;
+            let ((mut series, is_cut, warnings), of_read) = output.await?;
+            if let Some((part, remotes)) = with_rules {
+                let part = Matchers::compile(std::slice::from_ref(part))?;
+                let keep = slices::for_each(std::mem::take(&mut series), |one| {
+                    let labels = &one.series.labels;
+                    if part.matches(labels.as_bytes()) || remotes.is_rule_result(labels) {
+                        series.push(one);
+                    }
+                });
+                self.in_turns(context, keep).await;
+            }
+
             missing.extend(warnings);
             unmet = unmet.or(of_read);
             match read.for_query {

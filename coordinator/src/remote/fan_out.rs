@@ -46,6 +46,7 @@ pub(crate) struct SiteFanOut<'a> {
     /// The memory of the read, to which the responses are charged.
     memory: Arc<QueryMemory>,
     asks_local: bool,
+    has_rule_metric: bool,
     asked: Vec<AskedSite<'a>>,
     report: RefCell<Report>,
 }
@@ -141,12 +142,13 @@ impl<'a> SiteFanOut<'a> {
 
         let memory = Arc::clone(memory);
         let report = RefCell::default();
-        Some(Self { storage, limits, memory, asks_local, asked, report })
+        let has_rule_metric = selectors.iter().any(|one| remotes.selects_rule_metric(one));
+        Some(Self { storage, limits, memory, asks_local, has_rule_metric, asked, report })
     }
 
     /// Whether no series is asked for at two sites, so that partial results can be combined.
     pub(crate) fn is_disjoint(&self) -> bool {
-        self.asked.iter().all(|asked| asked.remote.options.owns.is_some())
+        !self.has_rule_metric && self.asked.iter().all(|asked| asked.remote.options.owns.is_some())
     }
 
     /// Reads samples at all sites concurrently. `local` gets the matcher for this site's series.

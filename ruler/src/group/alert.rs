@@ -10,17 +10,14 @@ use m3_metric::labels::METRIC_NAME;
 
 use super::series::with_labels;
 use super::{Definition, Notification, Sample};
+use crate::compiled::{ALERTS, ALERTS_FOR_STATE};
+use crate::expiry::PERIODS_TO_EXPIRY;
 use crate::limits::ALERTS_PER_RULE_MAX;
 use crate::memory::{ENTRY_BYTES, MAP_BYTES, map_bytes};
 use crate::status::{AlertState, AlertStatus, label_map, rfc3339, scientific};
 
-pub(super) const ALERTS: &str = "ALERTS";
-pub(super) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
-
 /// How long a resolved alert is resent, in case an Alertmanager missed it.
 const RESOLVED_RETENTION_MS: i64 = 15 * 60_000;
-/// A firing alert expires in Alertmanager once this many sends are missing.
-const SENDS_TO_EXPIRY: i64 = 4;
 /// An alert's entry in a map whose nodes are half full.
 pub(super) const ALERT_BYTES: usize = 2 * size_of::<(Labels, Alert)>() + 32;
 /// The first node of such a map has room for eleven.
@@ -47,9 +44,9 @@ pub(super) struct Alert {
     fired_ms: Option<i64>,
     /// The first turn whose result no longer had it.
     absent_since_ms: Option<i64>,
-    resolved_ms: Option<i64>,
+    pub(super) resolved_ms: Option<i64>,
     /// When it was last sent in its current state.
-    sent_ms: Option<i64>,
+    pub(super) sent_ms: Option<i64>,
 }
 
 impl Alert {
@@ -87,6 +84,11 @@ impl Alert {
         self.bytes(labels) + labels_bytes + 5 * texts.map(escapes).sum::<usize>()
     }
 
+    fn is_due(&self, group: &Definition, now_ms: i64) -> bool {
+        let delay_ms = group.settings.resend_delay_ms.max(1);
+        self.is_firing() && self.sent_ms.is_none_or(|ms| now_ms - ms >= delay_ms)
+    }
+
     fn keeps_firing(&self, keep_ms: i64, time_ms: i64) -> bool {
         self.is_firing() && time_ms - self.absent_since_ms.unwrap_or(time_ms) < keep_ms
     }
@@ -117,12 +119,19 @@ pub(super) fn state_series(labels: &Labels, is_firing: bool) -> Labels {
     with_labels(labels, [(METRIC_NAME, ALERTS), ("alertstate", state)])
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum Status {
+    Firing,
+    Resolved,
+}
+
 #[derive(Default)]
 pub(super) struct Alerts {
     pub(super) active: BTreeMap<Labels, Alert>,
     pub(super) resolved: BTreeMap<Labels, Alert>,
     /// When the active alerts were last evaluated or restored.
     pub(super) confirmed_ms: i64,
+    pub(super) is_restored: bool,
 }
 
 /// A condition for `take_while` that gets the bytes of each alert, and accepts at least one.
@@ -198,6 +207,8 @@ impl Alerts {
         time_ms: i64,
     ) {
         self.confirmed_ms = time_ms;
+        self.is_restored = false;
+
         // Both are sorted, and merging them takes a tenth of the comparisons that lookups would.
         let mut result = result.into_iter().peekable();
         let mut begun = Vec::new();
@@ -226,33 +237,63 @@ impl Alerts {
         }
     }
 
-    /// A few of the alerts to send now, which then count as sent.
-    pub(super) fn take_due(
-        &mut self,
-        group: &Definition,
-        url: &str,
-        now_ms: i64,
-    ) -> Vec<Notification> {
+    /// See [`Notification::next_turn_ms`].
+    pub(super) fn next_turn_ms(&self, group: &Definition) -> i64 {
+        if self.is_restored { 0 } else { self.confirmed_ms + group.grid.interval_ms() }
+    }
+
+    pub(super) fn is_firing(&self, labels: &Labels) -> bool {
+        self.active.get(labels).is_some_and(Alert::is_firing)
+    }
+
+    pub(super) fn mark_unsent(&mut self) {
+        self.active.values_mut().for_each(|alert| alert.sent_ms = None);
+    }
+
+    /// Ends the repetitions of resolved alerts that are old or too many.
+    pub(super) fn forget_resolved(&mut self, now_ms: i64) {
         let has_room = self.resolved.len() <= ALERTS_PER_RULE_MAX;
         self.resolved.retain(|_, alert| {
             let is_recent = alert.resolved_ms > Some(now_ms - RESOLVED_RETENTION_MS);
             alert.sent_ms.is_none() || (has_room && is_recent)
         });
+    }
 
-        let delay_ms = group.settings.resend_delay_ms;
-        let expiry_ms = now_ms + SENDS_TO_EXPIRY * delay_ms.max(group.grid.interval_ms());
-        let is_current = now_ms - self.confirmed_ms <= group.tolerance_ms();
-        let active = self.active.iter_mut().filter(|_| is_current);
-        // While this node has no result, another leader may have fired the alert again.
-        let has_result = now_ms <= self.confirmed_ms;
-        let resolved =
-            self.resolved.iter_mut().filter(|(_, one)| has_result || one.sent_ms.is_none());
+    /// The alerts to send now.
+    pub(super) fn due(
+        &mut self,
+        status: Status,
+        group: &Definition,
+        now_ms: i64,
+    ) -> impl Iterator<Item = (&Labels, &mut Alert)> {
+        let age_ms = now_ms - self.confirmed_ms;
+        let alerts = match status {
+            Status::Firing => &mut self.active,
+            Status::Resolved => &mut self.resolved,
+        };
+
+        let is_known = move |alert: &Alert| match status {
+            Status::Firing => age_ms <= group.tolerance_ms(),
+            // While this node has no result, another leader may have fired the alert again.
+            Status::Resolved => age_ms <= 0 || alert.sent_ms.is_none(),
+        };
+        alerts.iter_mut().filter(move |(_, alert)| is_known(alert) && alert.is_due(group, now_ms))
+    }
+
+    /// A few of the alerts to send now, which then count as sent.
+    pub(super) fn take_due(
+        &mut self,
+        status: Status,
+        group: &Definition,
+        url: &str,
+        now_ms: i64,
+    ) -> Vec<Notification> {
+        let period_ms = group.period_ms();
+        let expiry_ms = now_ms + PERIODS_TO_EXPIRY * period_ms;
+        let next_turn_ms = self.next_turn_ms(group);
 
         let mut fits = within_slice();
-        active
-            .chain(resolved)
-            .filter(|(_, alert)| alert.is_firing())
-            .filter(|(_, alert)| alert.sent_ms.is_none_or(|ms| now_ms - ms >= delay_ms.max(1)))
+        self.due(status, group, now_ms)
             .take_while(|(labels, alert)| fits(alert.bytes(labels) + url.len()))
             .filter_map(|(labels, alert)| {
                 let starts_at_ms = alert.fired_ms?;
@@ -264,6 +305,8 @@ impl Alerts {
                     // Alertmanager rejects an end before the start, which clock skew could cause.
                     ends_at_ms: alert.resolved_ms.unwrap_or(expiry_ms).max(starts_at_ms),
                     generator_url: url.into(),
+                    next_turn_ms,
+                    period_ms,
                 })
             })
             .collect()

@@ -39,6 +39,7 @@ pub(super) struct Evaluator<'a, B> {
     backend: &'a B,
     time_ms: i64,
     pub(super) allows_partial_data: bool,
+    reads_state: bool,
     /// What the queries so far could not read.
     pub(super) missing: Vec<String>,
     pub(super) memory: Charge,
@@ -57,6 +58,7 @@ impl<'a, B: Backend> Evaluator<'a, B> {
             backend,
             time_ms,
             allows_partial_data: group.allows_partial_data,
+            reads_state: false,
             missing: Vec::new(),
             memory: group.account().charge(),
             queries: QueryResults::new(),
@@ -67,9 +69,19 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         }
     }
 
+    /// For [`Backend::query_state`].
+    pub(super) fn of_state(group: &'a Definition, time_ms: i64, backend: &'a B) -> Self {
+        Self { reads_state: true, allows_partial_data: false, ..Self::new(group, time_ms, backend) }
+    }
+
     async fn query(&mut self, expr: &str, time_ms: i64) -> Result<Value, RuleError> {
         self.group.check_loaded()?;
-        let result = self.backend.query(expr, time_ms).await.map_err(RuleError::Query)?;
+        let result = match self.reads_state {
+            true => self.backend.query_state(expr, time_ms).await,
+            false => self.backend.query(expr, time_ms).await,
+        };
+
+        let result = result.map_err(RuleError::Query)?;
         if !result.missing.is_empty() && !self.allows_partial_data {
             return Err(RuleError::Partial(result.missing));
         }
@@ -135,12 +147,12 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         if bytes > RECORDED_ON_CORE_MAX { self.backend.offload(work).await } else { work() }
     }
 
-    /// The alerts for the result of an alerting rule.
-    pub(super) async fn alerts(
+    /// The labels of the alert for each element.
+    pub(super) async fn identities(
         &mut self,
         rule: &ActiveRule,
         elements: &[Element],
-    ) -> Result<BTreeMap<Labels, Instance>, RuleError> {
+    ) -> Result<Vec<Labels>, RuleError> {
         let templates = rule.source.labels.iter().filter(|(_, text)| !template::is_constant(text));
         let expanded = self.expand_all(rule, templates, elements).await?;
 
@@ -156,10 +168,16 @@ impl<'a, B: Backend> Evaluator<'a, B> {
             identities.push(labels);
         }
         // An error text in a label would change the alert's identity, and so resolve it.
-        if let Some(error) = self.outage.take() {
-            return Err(error);
-        }
+        self.outage.take().map_or(Ok(identities), Err)
+    }
 
+    /// The alerts for the result of an alerting rule.
+    pub(super) async fn alerts(
+        &mut self,
+        rule: &ActiveRule,
+        elements: &[Element],
+    ) -> Result<BTreeMap<Labels, Instance>, RuleError> {
+        let identities = self.identities(rule, elements).await?;
         let mut alerts = BTreeMap::new();
         for (labels, instance) in identities.into_iter().zip(self.instances(rule, elements).await?)
         {

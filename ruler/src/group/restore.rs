@@ -18,7 +18,7 @@ use m3_metric::quote::quote;
 use super::evaluator::Evaluator;
 use super::rule::ActiveRule;
 use super::series::matchers;
-use super::{Backend, Definition, Restored, RuleError};
+use super::{Backend, BackendError, Definition, Restored, RuleError};
 use crate::file::RuleKind;
 use crate::memory::Charge;
 
@@ -32,9 +32,11 @@ pub(super) async fn restore(
     group: &Definition,
     time_ms: i64,
     is_lenient: bool,
+    gives_up_partial: bool,
     backend: &impl Backend,
 ) -> Result<Restored, RuleError> {
-    let restorer = Restorer::new(group, backend, time_ms, is_lenient);
+    let restorer =
+        Restorer { gives_up_partial, ..Restorer::new(group, backend, time_ms, is_lenient) };
     let mut alerts_ms = restorer.restore_alerts().await?;
     let recorded = restorer.restore_recorded().await?;
 
@@ -47,6 +49,7 @@ pub(super) async fn restore(
         missed_ms: recorded.missed_ms,
         last_turn_ms: alerts_ms.max(recorded.last_turn_ms),
         alerts: group.rules.iter().map(|rule| rule.state.borrow().alerts.active.len()).sum(),
+        loss: restorer.loss.take(),
     })
 }
 
@@ -58,6 +61,20 @@ pub(super) async fn restore_alerts(
     Restorer::new(group, backend, time_ms, true).restore_alerts().await.map(drop)
 }
 
+/// Lets the rules that an edit has added continue the alerts that they had in another place.
+pub(super) async fn restore_added(
+    group: &Definition,
+    time_ms: i64,
+    backend: &impl Backend,
+) -> Result<(), RuleError> {
+    let restorer = Restorer { is_for_added: true, ..Restorer::new(group, backend, time_ms, true) };
+    let restored = restorer.restore_alerts().await;
+
+    // A loss fails one turn of the rule, which reports it.
+    let error = restored.err().or(restorer.loss.take());
+    error.map_or(Ok(()), |error| Err(RuleError::Restore(Box::new(error))))
+}
+
 struct Restorer<'a, B> {
     group: &'a Definition,
     backend: &'a B,
@@ -65,6 +82,12 @@ struct Restorer<'a, B> {
     /// Set after several failed attempts. One rule that always times out, or a remote that a group
     /// can do without, must not keep the whole group from running.
     is_lenient: bool,
+    /// Whether state is given up that can be read only in part, as from a corrupt file.
+    gives_up_partial: bool,
+    /// Whether it leaves out the rules that have a state.
+    is_for_added: bool,
+    /// See [`Restored::loss`].
+    loss: RefCell<Option<RuleError>>,
     /// For the series that were read.
     memory: RefCell<Charge>,
 }
@@ -73,7 +96,16 @@ type RulesByName<'a> = BTreeMap<&'a str, Vec<&'a ActiveRule>>;
 
 impl<'a, B: Backend> Restorer<'a, B> {
     fn new(group: &'a Definition, backend: &'a B, time_ms: i64, is_lenient: bool) -> Self {
-        Self { group, backend, time_ms, is_lenient, memory: RefCell::new(group.account().charge()) }
+        Self {
+            group,
+            backend,
+            time_ms,
+            is_lenient,
+            gives_up_partial: true,
+            is_for_added: false,
+            loss: RefCell::default(),
+            memory: RefCell::new(group.account().charge()),
+        }
     }
 
     fn evaluator(&self, turn_ms: i64) -> Evaluator<'a, B> {
@@ -83,7 +115,9 @@ impl<'a, B: Backend> Restorer<'a, B> {
     }
 
     fn reader(&self) -> Evaluator<'a, B> {
-        self.evaluator(self.time_ms)
+        let mut reader = Evaluator::of_state(self.group, self.time_ms, self.backend);
+        reader.allows_partial_data = self.group.allows_partial_data && self.is_lenient;
+        reader
     }
 
     /// Does without a result that another attempt is unlikely to get.
@@ -97,7 +131,9 @@ impl<'a, B: Backend> Restorer<'a, B> {
     fn rules(&self, kind: RuleKind) -> RulesByName<'a> {
         let mut rules = RulesByName::new();
         for rule in self.group.rules.iter().filter(|rule| rule.source.kind == kind) {
-            rules.entry(&rule.source.name).or_default().push(rule);
+            if !self.is_for_added || rule.state.borrow().needs_restore {
+                rules.entry(&rule.source.name).or_default().push(rule);
+            }
         }
         rules
     }
@@ -140,9 +176,10 @@ impl<'a, B: Backend> Restorer<'a, B> {
             let bytes_before = self.memory.borrow().bytes();
             match read(batch).await.inspect_err(|_| self.memory.borrow_mut().set(bytes_before)) {
                 Ok(items) => found.extend(items),
-                Err(error) if error.is_transient() => return Err(error),
+                Err(error @ RuleError::Query(BackendError::Unavailable(_))) => return Err(error),
+                Err(error) if error.is_transient() && !self.gives_up_partial => return Err(error),
                 Err(_) if batch.len() > 1 => batches.extend(batch.chunks(1)),
-                Err(_) if self.is_lenient => {}
+                Err(error) if self.is_lenient => *self.loss.borrow_mut() = Some(error),
                 Err(error) => return Err(error),
             }
         }

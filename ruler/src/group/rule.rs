@@ -6,9 +6,9 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::alert::{Alert, Alerts};
+use super::alert::{Alert, Alerts, Status};
 use super::series::LiveSeries;
-use super::{Backend, Definition, RuleError, notify};
+use super::{Backend, Definition, RuleError};
 use crate::compiled::CompiledRule;
 use crate::memory::{Account, Charge};
 use crate::status::{AlertState, AlertStatus, Health, RuleStatus, rfc3339, seconds};
@@ -35,6 +35,12 @@ pub(super) struct RuleState {
     pub(super) newest_ms: Option<i64>,
     /// The turn whose result waits to be written.
     pub(super) writing_since_ms: Option<i64>,
+    /// The last turn that the rule may yet record, since it has waited or has failed for a time.
+    pub(super) unrecorded_ms: Option<i64>,
+    /// Set if the last turn read an outdated input: see [`crate::inputs::Lag::Outdated`].
+    pub(super) outdated_hops: Option<u8>,
+    /// Whether an edit has added the rule, and it has yet to look for alerts to continue.
+    pub(super) needs_restore: bool,
     pub(super) health: Health,
     pub(super) error: Option<RuleError>,
     /// Failed turns in a row.
@@ -54,6 +60,12 @@ impl RuleState {
 
     pub(super) fn is_empty(&self) -> bool {
         self.series.is_empty() && self.alerts.is_empty()
+    }
+
+    /// Whether the rule fails, and has not done so for longer than the tolerance.
+    pub(super) fn has_recent_failure(&self, group: &Definition) -> bool {
+        let failing_ms = i64::from(self.failures).saturating_mul(group.grid.interval_ms());
+        (1..=group.tolerance_ms()).contains(&failing_ms)
     }
 
     pub(super) fn set_restore_error(&mut self, error: Option<&RuleError>) {
@@ -89,6 +101,9 @@ pub(super) fn inherit_state<'a>(
         });
     }
 
+    for rule in unmatched {
+        rule.state.borrow_mut().needs_restore = !rule.is_recording();
+    }
     left.into_iter().flatten().collect()
 }
 
@@ -99,6 +114,9 @@ impl ActiveRule {
             series: LiveSeries::default(),
             newest_ms: None,
             writing_since_ms: None,
+            unrecorded_ms: None,
+            outdated_hops: None,
+            needs_restore: false,
             health: Health::Unknown,
             error: None,
             failures: 0,
@@ -110,9 +128,14 @@ impl ActiveRule {
         Self { compiled: Arc::clone(compiled), state: Rc::new(RefCell::new(state)) }
     }
 
+    pub(super) fn is(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.state, &other.state)
+    }
+
     /// Sends the alerts that are due, a few at a time, for as long as `may_send` holds.
     pub(super) async fn send_due(
         &self,
+        status: Status,
         group: &Definition,
         now_ms: i64,
         backend: &impl Backend,
@@ -125,11 +148,18 @@ impl ActiveRule {
         let url =
             group.settings.external_url.trim_end_matches('/').to_owned() + &table_link(&self.query);
         while may_send(&self.state.borrow()) {
-            let due = self.state.borrow_mut().alerts.take_due(group, &url, now_ms);
+            let due = self.state.borrow_mut().alerts.take_due(status, group, &url, now_ms);
             if due.is_empty() {
                 break;
             }
-            notify(backend, due);
+            match status {
+                Status::Firing => backend.notify(due),
+                Status::Resolved => {
+                    // A failing rule keeps its alerts without writing them.
+                    let age_ms = group.offset_ms + group.tolerance_ms();
+                    Box::pin(backend.notify_resolved(due, age_ms)).await;
+                }
+            }
             backend.pause().await;
         }
     }

@@ -94,6 +94,14 @@ impl LiveSeries {
         self.0.values_mut().for_each(|times| times.stored_ms = times.stored_ms.max(time_ms));
     }
 
+    pub(super) fn remove(&mut self, labels: &Labels) {
+        self.0.remove(labels.as_bytes());
+    }
+
+    pub(super) fn remove_if(&mut self, is_removed: impl Fn(&Labels) -> bool) {
+        self.0.retain(|labels, _| !is_removed(&Labels::from_canonical(labels)));
+    }
+
     pub(super) fn forget_before(&mut self, time_ms: i64) {
         self.0.retain(|_, times| times.seen_ms >= time_ms);
     }

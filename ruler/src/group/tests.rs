@@ -7,12 +7,15 @@ use m3_metric::value::Value;
 
 use super::*;
 use crate::file::Group;
+use crate::index::RuleIndex;
+use crate::inputs::LateInputs;
 use crate::status::{AlertState, Health};
 use crate::unit_test::{MemoryBackend, block_on};
 
 mod evaluation;
 mod failover;
 mod memory;
+mod several_groups;
 
 const MINUTE: i64 = 60_000;
 const START_MS: i64 = 30_000_000 * MINUTE;
@@ -25,6 +28,9 @@ struct World {
     is_partial: Cell<bool>,
     are_writes_down: Cell<bool>,
     clock_ms: Cell<i64>,
+    index: Arc<RuleIndex>,
+    late_inputs: LateInputs,
+    dropped_label: Option<&'static str>,
     /// `q`, `w` and `n` for each query, write and notification.
     calls: RefCell<String>,
 }
@@ -76,6 +82,19 @@ impl Backend for World {
     fn notify(&self, notifications: Vec<Notification>) {
         self.calls.borrow_mut().push('n');
         self.memory.notify(notifications);
+    }
+
+    fn sent_identity(&self, labels: &Labels) -> Option<u64> {
+        let dropped = self.dropped_label?;
+        Some(crate::compiled::hash(&labels.filtered(|name| name != dropped).as_bytes()))
+    }
+
+    fn rules(&self) -> Arc<RuleIndex> {
+        Arc::clone(&self.index)
+    }
+
+    fn late_inputs(&self) -> Option<&LateInputs> {
+        Some(&self.late_inputs)
     }
 
     fn now_ms(&self) -> i64 {

@@ -7,15 +7,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::rc::Rc;
 
 use m3_metric::{Labels, is_stale};
 
-use super::alert::{ALERTS, ALERTS_FOR_STATE};
+use super::alert::Status;
 use super::evaluator::Evaluator;
+use super::namesakes::send_resolved;
+use super::restore::restore_added;
 use super::rule::ActiveRule;
 use super::series::{matchers, times};
 use super::{Backend, BackendError, Counts, Definition, RuleError, Sample};
+use crate::compiled::{ALERTS, ALERTS_FOR_STATE};
+use crate::inputs::Lag;
 use crate::memory::{Charge, ENTRY_BYTES};
 use crate::status::Health;
 
@@ -46,6 +49,8 @@ pub(super) struct Turn<'a, B> {
     /// When it began, by the clock of the backend.
     started_ms: i64,
     is_fill: bool,
+    /// Whether a fill leaves out the rules that fail at present.
+    skips_failing: bool,
     buffer: Vec<Output<'a>>,
     buffered_names: BTreeSet<&'a str>,
     buffered_samples: usize,
@@ -55,7 +60,10 @@ pub(super) struct Turn<'a, B> {
     shared_series: BTreeSet<Box<[u8]>>,
     shared_memory: Charge,
     /// The metrics whose recording failed, and those that were computed from them.
-    outdated: BTreeSet<&'a str>,
+    /// The values are as in [`Lag::Outdated`].
+    outdated: BTreeMap<&'a str, u8>,
+    /// The metrics whose rules wait for their inputs.
+    postponed: BTreeSet<&'a str>,
     /// The metrics whose recording failed in a way that filling the turn may repair.
     unavailable: BTreeSet<&'a str>,
     counts: Counts,
@@ -69,6 +77,7 @@ impl<'a, B: Backend> Turn<'a, B> {
             time_ms,
             started_ms: backend.now_ms(),
             is_fill: false,
+            skips_failing: false,
             buffer: Vec::new(),
             buffered_names: BTreeSet::new(),
             buffered_samples: 0,
@@ -76,22 +85,28 @@ impl<'a, B: Backend> Turn<'a, B> {
             buffered_since_ms: 0,
             shared_series: BTreeSet::new(),
             shared_memory: group.account().charge(),
-            outdated: BTreeSet::new(),
+            outdated: BTreeMap::new(),
+            postponed: BTreeSet::new(),
             unavailable: BTreeSet::new(),
             counts: Counts::default(),
         }
     }
 
     /// Like [`Self::evaluate`] for the recording rules only, and without changing their status.
-    pub(super) async fn fill(self) -> Counts {
-        Self { is_fill: true, ..self }.evaluate().await
+    pub(super) async fn fill(self, skips_failing: bool) -> Counts {
+        Self { is_fill: true, skips_failing, ..self }.evaluate().await
     }
 
     pub(super) async fn evaluate(mut self) -> Counts {
         let last = self.group.rules.iter().rposition(|rule| rule.is_recording());
         for (index, rule) in self.group.rules.iter().enumerate() {
+            if self.skips_failing && rule.state.borrow().failures > 0 {
+                self.unavailable.insert(&rule.source.name);
+                continue;
+            }
+
             // The next leader finds missed turns by the gaps of the last rule, so those close last.
-            if self.is_fill && last == Some(index) {
+            if self.is_fill && !self.skips_failing && last == Some(index) {
                 self.flush().await;
                 if !self.unavailable.is_empty() {
                     break;
@@ -105,6 +120,11 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
         self.flush().await;
 
+        // An alert may have passed from one of these rules to a later one.
+        for rule in self.group.rules.iter().filter(|rule| rule.shares_name && !self.is_fill) {
+            send_resolved(self.group, rule, self.now_ms(), self.backend).await;
+            rule.state.borrow_mut().settle();
+        }
         Counts { duration_ms: self.elapsed_ms(), ..self.counts }
     }
 
@@ -116,9 +136,51 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.time_ms - self.group.offset_ms
     }
 
+    /// The time of notifications. After a long pause, an expiry that counts from this turn would
+    /// resolve the alert.
+    fn now_ms(&self) -> i64 {
+        let late_ms = self.elapsed_ms();
+        self.time_ms + late_ms - late_ms % self.group.grid.interval_ms()
+    }
+
+    /// The name of an input from this or another group that is incomplete.
+    fn late_input(&self, rule: &'a ActiveRule) -> Option<(&'a str, Lag)> {
+        let of_others = self.backend.late_inputs().and_then(|all| all.of(rule.query_hash));
+        let of_others = of_others.map(|input| (input.producer.source.name.as_str(), input.lag));
+        let own = rule.inputs.names().filter_map(|name| match self.postponed.contains(name) {
+            true => Some((name, Lag::Gap(self.time_ms))),
+            false => Some((name, Lag::Outdated(*self.outdated.get(name)?))),
+        });
+        own.chain(of_others)
+            .reduce(|worst, one| if one.1.is_worse_than(worst.1) { one } else { worst })
+    }
+
+    /// Skips a rule whose `input` has a gap. That is no failure, and its alerts stay as they are.
+    async fn postpone(&mut self, rule: &'a ActiveRule, input: &str) {
+        if rule.is_recording() {
+            self.postponed.insert(&rule.source.name);
+            self.note_unrecorded(rule);
+            self.counts.postponed += 1;
+        }
+        if !self.is_fill {
+            rule.state.borrow_mut().error = Some(RuleError::AwaitedInput(input.to_owned()));
+            rule.send_due(Status::Firing, self.group, self.now_ms(), self.backend, |_| true).await;
+        }
+    }
+
+    fn note_unrecorded(&mut self, rule: &'a ActiveRule) {
+        self.unavailable.insert(&rule.source.name);
+        let mut state = rule.state.borrow_mut();
+        state.unrecorded_ms = state.unrecorded_ms.max(Some(self.time_ms));
+    }
+
     async fn run(&mut self, rule: &'a ActiveRule) {
+        if let Some((input, Lag::Gap(_))) = self.late_input(rule) {
+            return self.postpone(rule, input).await;
+        }
+
         if rule.inputs.is_open
-            || rule.inputs.names.iter().any(|name| self.buffered_names.contains(name.as_str()))
+            || rule.inputs.names().any(|name| self.buffered_names.contains(name))
             || self.buffered_samples >= BUFFER_SAMPLES
             || self.buffered_bytes > self.group.account().bytes_max() / BUFFER_PART
             || self.backend.now_ms() - self.buffered_since_ms >= BUFFER_AGE_MS
@@ -140,18 +202,21 @@ impl<'a, B: Backend> Turn<'a, B> {
     }
 
     async fn output(&mut self, rule: &'a ActiveRule) -> Result<Output<'a>, RuleError> {
-        let outdated = rule.inputs.names.iter().find(|name| self.outdated.contains(name.as_str()));
-        if outdated.is_some() && rule.is_recording() {
-            self.outdated.insert(&rule.source.name);
+        let (outdated, hops) = match self.late_input(rule) {
+            Some((name, Lag::Outdated(hops))) => (Some(name), Some(hops)),
+            _ => (None, None),
+        };
+        if rule.is_recording() && !self.is_fill {
+            self.outdated.extend(hops.map(|hops| (rule.source.name.as_str(), hops)));
+            rule.state.borrow_mut().outdated_hops = hops;
         }
 
         // It would record the input of an earlier turn, perhaps over the right value. Unlike a gap,
         // that would not show the next leader that the turn must be filled.
-        let unavailable =
-            rule.inputs.names.iter().find(|name| self.unavailable.contains(name.as_str()));
+        let unavailable = rule.inputs.names().find(|name| self.unavailable.contains(name));
         if let Some(name) = unavailable.filter(|_| rule.is_recording()) {
-            self.unavailable.insert(&rule.source.name);
-            return Err(RuleError::OutdatedInput(name.clone()));
+            self.note_unrecorded(rule);
+            return Err(RuleError::OutdatedInput(name.to_owned()));
         }
 
         let mut evaluator = Evaluator::new(self.group, self.time_ms, self.backend);
@@ -166,7 +231,7 @@ impl<'a, B: Backend> Turn<'a, B> {
 
         let results = samples.len();
         if is_late {
-            let markers = self.late_markers(rule, &samples, &mut evaluator).await?;
+            let markers = self.late_markers(rule, &samples).await?;
             samples.extend(markers);
         } else {
             let state = rule.state.borrow();
@@ -183,7 +248,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         memory.set(memory.bytes() + series_bytes(&samples[results..]));
 
         let warning = if evaluator.missing.is_empty() {
-            outdated.cloned().map(RuleError::OutdatedInput)
+            outdated.map(str::to_owned).map(RuleError::OutdatedInput)
         } else {
             Some(RuleError::Partial(evaluator.missing))
         };
@@ -217,17 +282,32 @@ impl<'a, B: Backend> Turn<'a, B> {
         has_outdated_input: bool,
         evaluator: &mut Evaluator<'_, B>,
     ) -> Result<Vec<Sample>, RuleError> {
+        if rule.state.borrow().needs_restore {
+            Box::pin(restore_added(self.group, self.time_ms, self.backend)).await?;
+        }
+
         let elements = evaluator.result(rule).await?;
         if !elements.is_empty() && rule.templates_may_query {
             self.flush().await;
         }
         let result = evaluator.alerts(rule, &elements).await?;
 
-        // The series of a failing rule vanish after the lookback, which is no good news.
-        let keep_ms = if has_outdated_input { self.group.tolerance_ms() } else { 0 };
+        // The series of a failing rule vanish after the lookback, which is no good news. So do
+        // those of senders while the storage accepts no writes.
+        let lacks_writes = matches!(
+            rule.state.borrow().error,
+            Some(RuleError::Write(BackendError::Unavailable(_)))
+        );
+        let keep_ms =
+            if has_outdated_input || lacks_writes { self.group.tolerance_ms() } else { 0 };
         let keep_ms = keep_ms.max(rule.source.keep_firing_for_ms);
         let count = rule.state.borrow().alerts.count_after(&result, keep_ms, self.time_ms);
         evaluator.check_limit(rule, count)?;
+
+        // The notifier may have dropped what was sent since the last result.
+        if self.backend.may_be_replaced(rule.state.borrow().alerts.next_turn_ms(self.group)) {
+            rule.state.borrow_mut().alerts.mark_unsent();
+        }
         rule.state.borrow_mut().alerts.advance(result, rule.source.for_ms, keep_ms, self.time_ms);
         rule.state.borrow_mut().writing_since_ms.get_or_insert(self.time_ms);
 
@@ -251,12 +331,12 @@ impl<'a, B: Backend> Turn<'a, B> {
         &self,
         rule: &ActiveRule,
         samples: &[Sample],
-        evaluator: &mut Evaluator<'_, B>,
     ) -> Result<Vec<Sample>, RuleError> {
         let this_ms = self.sample_ms();
         let previous_ms = this_ms - self.group.grid.interval_ms();
         let next_ms = this_ms + self.group.grid.interval_ms();
-        let stored = evaluator.range(&matchers(rule.fixed_labels()), previous_ms, next_ms).await?;
+        let mut reader = Evaluator::of_state(self.group, self.time_ms, self.backend);
+        let stored = reader.range(&matchers(rule.fixed_labels()), previous_ms, next_ms).await?;
         let stored_at = |time_ms| -> BTreeSet<&Labels> {
             let found = stored.iter().filter(|series| times(series).any(|ms| ms == time_ms));
             found.map(|series| &series.labels).collect()
@@ -354,14 +434,14 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.counts.partial += u64::from(matches!(outcome, Ok(Some(_))));
 
         if rule.is_recording() && outcome.as_ref().is_err_and(RuleError::is_transient) {
-            self.unavailable.insert(&rule.source.name);
+            self.note_unrecorded(rule);
         }
         if !self.is_fill {
             self.update_health(rule, outcome);
-            // After a long pause, an expiry that counts from this turn would resolve the alert.
-            let late_ms = self.elapsed_ms();
-            let now_ms = self.time_ms + late_ms - late_ms % self.group.grid.interval_ms();
-            rule.send_due(self.group, now_ms, self.backend, |_| true).await;
+            rule.send_due(Status::Firing, self.group, self.now_ms(), self.backend, |_| true).await;
+            if !rule.shares_name {
+                send_resolved(self.group, rule, self.now_ms(), self.backend).await;
+            }
         }
         rule.state.borrow_mut().settle();
     }
@@ -379,61 +459,14 @@ impl<'a, B: Backend> Turn<'a, B> {
         state.last_turn_ms = Some(self.time_ms);
         state.writing_since_ms = None;
 
-        let failing_ms = i64::from(state.failures).saturating_mul(self.group.grid.interval_ms());
-        if has_failed && rule.is_recording() && failing_ms <= self.group.tolerance_ms() {
-            self.outdated.insert(&rule.source.name);
+        if rule.is_recording() && state.has_recent_failure(self.group) {
+            self.outdated.insert(&rule.source.name, 0);
         }
     }
 }
 
 fn series_bytes(samples: &[Sample]) -> usize {
     samples.iter().map(|sample| ENTRY_BYTES + sample.labels.as_bytes().len()).sum()
-}
-
-/// Resolves the alerts of `removed` rules and marks their series stale, except for those that a
-/// `remaining` rule of the same name has taken over.
-pub(super) async fn end_rules(
-    group: &Definition,
-    removed: &[Rc<ActiveRule>],
-    remaining: &[ActiveRule],
-    time_ms: i64,
-    backend: &impl Backend,
-) -> Result<(), BackendError> {
-    let sample_ms = time_ms - group.offset_ms;
-    let mut markers = Vec::new();
-    for rule in removed.iter().filter(|rule| !rule.state.borrow().is_empty()) {
-        backend.pause().await;
-        markers.extend(end_rule(rule, remaining, time_ms, sample_ms));
-        rule.send_due(group, time_ms, backend, |_| true).await;
-    }
-
-    let written = write(backend, &markers).await;
-    if !matches!(written, Err(BackendError::Unavailable(_))) {
-        removed.iter().for_each(|rule| rule.state.borrow_mut().series.forget_before(i64::MAX));
-    }
-    removed.iter().for_each(|rule| rule.state.borrow_mut().settle());
-    written
-}
-
-/// Resolves the alerts of one rule, and returns its markers.
-fn end_rule(
-    rule: &ActiveRule,
-    remaining: &[ActiveRule],
-    time_ms: i64,
-    sample_ms: i64,
-) -> Vec<Sample> {
-    let mut state = rule.state.borrow_mut();
-    let mut own: Vec<_> = state.series.final_markers(sample_ms).collect();
-    state.alerts.advance(BTreeMap::new(), 0, 0, time_ms);
-
-    for successor in remaining.iter().filter(|other| other.source.name == rule.source.name) {
-        let successor = successor.state.borrow();
-        own.retain(|marker| !successor.series.contains(&marker.labels));
-        state.alerts.resolved.retain(|labels, _| {
-            !successor.alerts.active.get(labels).is_some_and(|alert| alert.is_firing())
-        });
-    }
-    own
 }
 
 async fn backdate_markers<'a>(

@@ -106,7 +106,11 @@ pub fn remotes(sites: &SitesConfig, ha: &HaConfig) -> Option<Remotes> {
 
     let filters = sites.filters();
     let is_used = !sites.remotes.is_empty() || filters != Filters::default();
-    is_used.then(|| Remotes { remotes: sites.remotes.iter().map(remote).collect(), filters })
+    is_used.then(|| Remotes {
+        remotes: sites.remotes.iter().map(remote).collect(),
+        filters,
+        rule_metrics: Default::default(),
+    })
 }
 
 /// The settings of write forwarding.

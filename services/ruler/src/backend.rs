@@ -1,26 +1,34 @@
 //! Gives a group the queries, writes and notifications of its core, as its tenant.
 
-use crate::notifier::{Notifier, to_labels};
+use crate::forwarding::ambiguity;
+use crate::notifier::{FiringAlerts, Notifier, to_labels};
+use crate::outages::Outages;
 use m3_cluster::topology::ReadLevel;
 use m3_config::Config;
 use m3_coordinator::queries::{Canceled, QueryDetails, QueryKind};
-use m3_coordinator::request::{FetchOptions, QueryRequest};
+use m3_coordinator::request::{FetchOptions, Limited, QueryRequest};
 use m3_coordinator::rewrite::Source;
 use m3_coordinator::{Coordinator, CoordinatorError, IngestRequest};
 use m3_dbnode::DbNode;
 use m3_io::background::Tasks;
 use m3_io::budget::Budget;
+use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Gate, Semaphore, panics, run_blocking, yield_now};
+use m3_io::{Gate, Semaphore, boxed, panics, run_blocking, yield_now};
 use m3_metric::fetch::{QuerySource, TagRestriction};
-use m3_metric::{Caller, Timestamp, WriteBatch};
+use m3_metric::labels::METRIC_NAME;
+use m3_metric::value::Value;
+use m3_metric::{Caller, Labels, Matcher, Timestamp, WriteBatch, is_stale};
 use m3_ruler::backend::{Backend, BackendError, Notification, QueryResult, Sample};
 use m3_ruler::group::Settings;
 use m3_ruler::id::GroupId;
-use m3_ruler::limits::ERROR_CHARS_MAX;
+use m3_ruler::index::RuleIndex;
+use m3_ruler::inputs::LateInputs;
+use m3_ruler::limits::{ERROR_CHARS_MAX, REMOVAL_DELAY_MS_MAX};
+use m3_state::message::NodeMessage;
 use m3_state::shared::Shared;
-use m3_status::problems::Problems;
-use std::cell::Cell;
+use m3_status::problems::{Problems, Topic};
+use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -41,6 +49,7 @@ pub struct Context {
     pub node: Rc<DbNode>,
     pub coordinator: Rc<Coordinator>,
     pub problems: Rc<Problems>,
+    pub port: Rc<Port<NodeMessage>>,
     /// Closed when the node stops.
     pub stop: Gate,
     /// The node closes its commit logs only after everybody has left this gate.
@@ -55,6 +64,8 @@ pub(crate) struct Environment {
     pub(crate) core: Context,
     pub(crate) settings: Settings,
     pub(crate) notifier: Notifier,
+    pub(crate) outages: Rc<Outages>,
+    pub(crate) index: RefCell<Arc<RuleIndex>>,
     /// `ruler.concurrency`.
     pub(crate) evaluations: Semaphore,
     /// Held by offloaded work. The core's other helper threads stay free for reading files.
@@ -84,13 +95,17 @@ impl Environment {
             resend_delay_ms: in_ms(config.ruler.resend_delay),
             outage_tolerance_ms: in_ms(config.ruler.outage_tolerance),
             lookback_ms: config.query.lookback_ms(),
+            removal_delay_ms: in_ms(config.ruler.resend_delay).min(REMOVAL_DELAY_MS_MAX),
         };
 
-        let notifier = Notifier::new(&core.shared, Rc::clone(&core.problems));
+        let outages = Rc::new(Outages::new(Arc::clone(&core.shared), Rc::clone(&core.coordinator)));
+        let notifier = Notifier::new(&core.shared, Rc::clone(&core.problems), Rc::clone(&outages));
         let evaluations = Semaphore::new(config.ruler.concurrency);
         Self {
             settings,
             notifier,
+            outages,
+            index: RefCell::default(),
             evaluations,
             helper: Semaphore::new(1),
             agreed_start_ms: Cell::new(None),
@@ -111,18 +126,14 @@ impl Environment {
     pub(crate) fn now_ms(&self) -> i64 {
         let time = self.core.node.cluster_time();
         match self.agreed_start_ms.get().filter(|_| time.tie_ns().is_some()) {
-            Some(start_ms) => start_ms + self.uptime_ms(),
+            Some(start_ms) => start_ms + self.outages.now_ms(),
             None => Timestamp(time.now_ns()).to_ms(),
         }
     }
 
-    fn uptime_ms(&self) -> i64 {
-        time::now().since(self.core.shared.started).as_millis() as i64
-    }
-
     /// The node's start by [`Self::now_ms`]. It changes only if that time jumps.
-    fn start_ms(&self) -> i64 {
-        self.now_ms() - self.uptime_ms()
+    pub(crate) fn start_ms(&self) -> i64 {
+        self.now_ms() - self.outages.now_ms()
     }
 }
 
@@ -147,6 +158,11 @@ pub(crate) struct GroupBackend<'a> {
     /// Whether queries make do with the replicas that respond.
     accepts_minority: bool,
     pub(crate) failure: Cell<Option<Failure>>,
+    pub(crate) has_failed_write: Cell<bool>,
+    pub(crate) has_failed_site: Cell<bool>,
+    pub(crate) late_inputs: LateInputs,
+    /// The last query for firing alerts and its result, until the next write.
+    firing: Cell<Option<(String, FiringAlerts)>>,
 }
 
 impl<'a> GroupBackend<'a> {
@@ -159,6 +175,10 @@ impl<'a> GroupBackend<'a> {
             error: None,
             accepts_minority: false,
             failure: Cell::default(),
+            has_failed_write: Cell::new(false),
+            has_failed_site: Cell::new(false),
+            late_inputs: LateInputs::default(),
+            firing: Cell::new(None),
         }
     }
 
@@ -178,6 +198,10 @@ impl<'a> GroupBackend<'a> {
             }
             Error::Consistency(_) | Error::Unavailable(_) | Error::NodeFailed { .. } => {
                 self.note(Failure::Outage);
+            }
+            Error::Remote { .. } => {
+                self.has_failed_site.set(true);
+                self.note(Failure::Transient);
             }
             _ => self.note(Failure::Transient),
         }
@@ -203,18 +227,65 @@ impl<'a> GroupBackend<'a> {
         Ok(())
     }
 
-    fn request(&self, expr: &str, time_ms: i64) -> QueryRequest {
-        let matchers: Vec<_> = self.id.tenant.matchers().collect();
+    /// The options for what a query of the group's tenant sees.
+    fn tenant_fetch(&self) -> FetchOptions {
+        let tenants = self.env.core.coordinator.scope_of(&self.id.tenant);
+        // With the header, the tenant `anonymous` also has the series without the label.
+        let scope = tenants.as_ref().filter(|_| self.env.config().tenants.has_header);
+        let widen = |own: Matcher| match scope {
+            Some(scope) if scope.label == own.name => scope.matcher(),
+            _ => own,
+        };
+
+        let matchers: Vec<_> = self.id.tenant.matchers().map(widen).collect();
         let restriction =
             (!matchers.is_empty()).then(|| TagRestriction { matchers, strip: Vec::new() });
-        let tenants = self.env.core.coordinator.scope_of(&self.id.tenant);
-        let fetch = FetchOptions {
-            timeout: self.env.config().query.timeout,
+        FetchOptions {
             caller: Caller { restriction, tenants, ..Caller::default() },
             fans_out: true,
             ..FetchOptions::default()
+        }
+    }
+
+    /// The alerts of all rules that fire and match `selector`.
+    async fn read_firing(&self, selector: &str, age_ms: i64) -> Result<FiringAlerts, BackendError> {
+        let lookback_ms = Some(age_ms.max(self.env.settings.lookback_ms));
+        let fetch = FetchOptions { lookback_ms, ..state_fetch() };
+        let Value::Vector(elements) = self.run(selector, self.env.now_ms(), fetch).await?.value
+        else {
+            unreachable!("a selector gives a vector")
         };
-        let mut fetch = fetch.for_rule();
+
+        let mut firing = FiringAlerts::default();
+        for element in elements {
+            self.pause().await;
+            let labels =
+                element.labels.filtered(|name| !matches!(name, METRIC_NAME | "alertstate"));
+            // A rule that was removed while the node was down has left no stale markers.
+            if self.rules().may_fire(&labels) {
+                self.env.notifier.add_firing(&mut firing, &labels);
+            }
+        }
+        Ok(firing)
+    }
+
+    fn check_forwarding(&self, samples: &[Sample]) {
+        let config = self.env.config();
+        if config.sites.forwarding.targets.is_empty() {
+            return;
+        }
+
+        let by_rule =
+            samples.chunk_by(|a, b| a.labels.get(METRIC_NAME) == b.labels.get(METRIC_NAME));
+        let mut firsts = by_rule.map(|of_rule| &of_rule[0]).filter(|one| !is_stale(one.value));
+        if let Some(text) = firsts.find_map(|first| ambiguity(config, &first.labels)) {
+            self.env.core.problems.note(Topic::Sites, "recorded series", text);
+        }
+    }
+
+    fn request(&self, expr: &str, time_ms: i64, fetch: FetchOptions) -> QueryRequest {
+        let mut fetch =
+            FetchOptions { timeout: self.env.config().query.timeout, ..fetch.for_rule() };
         if self.accepts_minority {
             fetch.read_level = Some(ReadLevel::UnstrictMajority);
         }
@@ -230,6 +301,54 @@ impl<'a> GroupBackend<'a> {
             uses_cache: false,
             fetch,
         }
+    }
+
+    #[boxed]
+    async fn run(
+        &self,
+        expr: &str,
+        time_ms: i64,
+        fetch: FetchOptions,
+    ) -> Result<QueryResult, BackendError> {
+        // Small queries never wait, so a large group would otherwise keep the core to itself.
+        self.pause().await;
+        if let Some(error) = &self.error {
+            self.note(Failure::Outage);
+            return Err(error.clone());
+        }
+
+        let coordinator = &self.env.core.coordinator;
+        let request = self.request(expr, time_ms, fetch);
+        let details = vec![("rule_group", self.id.name.clone())];
+        let listed = coordinator.queries().begin(QueryDetails {
+            kind: QueryKind::Query,
+            text: expr.to_owned(),
+            start_ms: time_ms,
+            end_ms: time_ms,
+            step_ms: 0,
+            source: QuerySource { address: "ruler".to_owned(), details },
+        });
+
+        let mut query = Box::pin(coordinator.engine.query(&request));
+        let caught = pin!(async {
+            panics::catch_future(query.as_mut()).await.map_err(CoordinatorError::Panicked)?
+        });
+        let canceled = |Canceled| BackendError::Rejected("query was canceled".to_owned());
+        let output = listed.run(caught).await.map_err(canceled)?;
+        let output = output.map_err(|error| self.error_of(&error))?;
+        // A query without selectors has waited for no replica, whose clock could be compared.
+        if output.notes.fetched.is_some() {
+            self.check_time()?;
+        }
+
+        let missing = if self.accepts_minority { Vec::new() } else { output.notes.missing() };
+        if !missing.is_empty() {
+            let lacks_site =
+                output.notes.limited.iter().any(|one| matches!(one, Limited::Remote(_)));
+            self.has_failed_site.update(|has_failed| has_failed || lacks_site);
+            self.note(Failure::Transient);
+        }
+        Ok(QueryResult { value: output.value, missing })
     }
 
     async fn write_batch(&self, samples: &[Sample]) -> Result<(), BackendError> {
@@ -255,6 +374,16 @@ impl<'a> GroupBackend<'a> {
     }
 }
 
+/// The options for what the rules of this site have written. Only the memory of queries limits it.
+fn state_fetch() -> FetchOptions {
+    FetchOptions {
+        series_max: Some(0),
+        docs_max: Some(0),
+        range_max_ms: Some(0),
+        ..FetchOptions::default()
+    }
+}
+
 /// Each rule keeps its last error, which may quote whole series.
 fn shorten(error: &str) -> String {
     format!("{error:.ERROR_CHARS_MAX$}")
@@ -276,45 +405,16 @@ fn to_batch(samples: &[Sample]) -> Option<WriteBatch> {
 
 impl Backend for GroupBackend<'_> {
     async fn query(&self, expr: &str, time_ms: i64) -> Result<QueryResult, BackendError> {
-        // Small queries never wait, so a large group would otherwise keep the core to itself.
-        self.pause().await;
-        if let Some(error) = &self.error {
-            self.note(Failure::Outage);
-            return Err(error.clone());
-        }
+        self.run(expr, time_ms, self.tenant_fetch()).await
+    }
 
-        let coordinator = &self.env.core.coordinator;
-        let request = self.request(expr, time_ms);
-        let details = vec![("rule_group", self.id.name.clone())];
-        let listed = coordinator.queries().begin(QueryDetails {
-            kind: QueryKind::Query,
-            text: expr.to_owned(),
-            start_ms: time_ms,
-            end_ms: time_ms,
-            step_ms: 0,
-            source: QuerySource { address: "ruler".to_owned(), details },
-        });
-
-        let mut query = Box::pin(coordinator.engine.query(&request));
-        let caught = pin!(async {
-            panics::catch_future(query.as_mut()).await.map_err(CoordinatorError::Panicked)?
-        });
-        let canceled = |Canceled| BackendError::Rejected("query was canceled".to_owned());
-        let output = listed.run(caught).await.map_err(canceled)?;
-        let output = output.map_err(|error| self.error_of(&error))?;
-        // A query without selectors has waited for no replica, whose clock could be compared.
-        if output.notes.fetched.is_some() {
-            self.check_time()?;
-        }
-
-        let missing = if self.accepts_minority { Vec::new() } else { output.notes.missing() };
-        if !missing.is_empty() {
-            self.note(Failure::Transient);
-        }
-        Ok(QueryResult { value: output.value, missing })
+    async fn query_state(&self, expr: &str, time_ms: i64) -> Result<QueryResult, BackendError> {
+        let caller = Caller { tenants: None, ..self.tenant_fetch().caller };
+        self.run(expr, time_ms, FetchOptions { caller, ..state_fetch() }).await
     }
 
     async fn write(&self, samples: &[Sample]) -> Result<(), BackendError> {
+        self.firing.take();
         let mut result = Ok(());
         let mut rest = samples;
         while !rest.is_empty() {
@@ -326,16 +426,50 @@ impl Backend for GroupBackend<'_> {
             let (batch, later) = rest.split_at(fitting.count().max(1));
             rest = later;
 
+            self.check_forwarding(batch);
             match Box::pin(self.write_batch(batch)).await {
                 rejected @ Err(BackendError::Rejected(_)) => result = rejected,
-                other => other?,
+                other => other.inspect_err(|_| self.has_failed_write.set(true))?,
             }
         }
         result
     }
 
     fn notify(&self, notifications: Vec<Notification>) {
-        self.env.notifier.send(self.id, notifications, self.env.now_ms());
+        self.env.notifier.send(self.id, notifications, &FiringAlerts::default(), self.env.now_ms());
+    }
+
+    async fn notify_resolved(&self, notifications: Vec<Notification>, age_ms: i64) {
+        let notifier = &self.env.notifier;
+        let Some(selector) = notifier.selector_of_equals(&notifications[0].labels) else {
+            return self.notify(notifications);
+        };
+
+        let firing = match self.firing.take() {
+            Some((known, firing)) if known == selector => Ok(firing),
+            _ => self.read_firing(&selector, age_ms).await,
+        };
+        // After an error, the group sends them again or they expire.
+        if let Ok(firing) = firing {
+            notifier.send(self.id, notifications, &firing, self.env.now_ms());
+            self.firing.set(Some((selector, firing)));
+        }
+    }
+
+    fn sent_identity(&self, labels: &Labels) -> Option<u64> {
+        self.env.notifier.identity(labels)
+    }
+
+    fn rules(&self) -> Arc<RuleIndex> {
+        Arc::clone(&self.env.index.borrow())
+    }
+
+    fn late_inputs(&self) -> Option<&LateInputs> {
+        Some(&self.late_inputs)
+    }
+
+    fn may_be_replaced(&self, turn_ms: i64) -> bool {
+        self.env.outages.may_be_replaced(turn_ms - self.start_ms)
     }
 
     async fn pause(&self) {
@@ -351,6 +485,6 @@ impl Backend for GroupBackend<'_> {
     }
 
     fn now_ms(&self) -> i64 {
-        self.env.uptime_ms()
+        self.env.outages.now_ms()
     }
 }

@@ -11,6 +11,9 @@ pub(crate) struct Candidacy {
     pub(crate) is_impaired: bool,
     pub(crate) lacks_quorum: bool,
     pub(crate) awaits_backlog: bool,
+    pub(crate) receives_backlog: bool,
+    /// False on nodes of release 4205cfd.
+    pub(crate) reports_lags: bool,
     pub(crate) groups_digest: u64,
 }
 

@@ -7,12 +7,13 @@
 use crate::candidacy::Candidacy;
 use crate::manager::Manager;
 use crate::notifier::Entries;
-use crate::runner::backlog_wait_ms;
+use crate::outages::UPTIME_RECORDED_EVERY;
 use m3_coordinator::polls::Polled;
 use m3_coordinator::rpc::{CallRuler, Document, RpcError};
 use m3_io::time::Monotonic;
 use m3_io::{BoxFuture, boxed, join_all, race, time};
 use m3_ruler::id::GroupId;
+use m3_state::ruler::PeersBacklog;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +29,6 @@ pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
 const RELIEVED_FOR: Duration = Duration::from_secs(10);
 /// The key, in the node's own store, of the last time at which it ran with rules.
 const UPTIME_KEY: &str = "_ruler.running";
-const UPTIME_RECORDED_EVERY: Duration = Duration::from_secs(30);
 
 /// The body of [`CallRuler`].
 #[derive(Serialize, Deserialize)]
@@ -42,6 +42,8 @@ pub(crate) enum PeerRequest {
     Probe,
     /// Tells the nodes without a quorum that the sender has one.
     Relieve,
+    /// Returns the lags of those of these groups that have a leader.
+    Lags(BTreeSet<GroupId>),
 }
 
 impl Polled for Manager {
@@ -112,6 +114,9 @@ impl Manager {
                 self.relieved_at.set(Some(time::now()));
                 Vec::new()
             }
+            PeerRequest::Lags(wanted) => {
+                serde_json::to_vec(&self.local_lags(wanted).await).map_err(RpcError::handler)?
+            }
             PeerRequest::Status(wanted) => {
                 self.status_for_peer(wanted).await.map_err(|why| RpcError::handler(why.message))?
             }
@@ -142,9 +147,10 @@ impl Manager {
     }
 
     fn candidacy(&self) -> Candidacy {
-        let cluster = self.env.core.coordinator.cluster();
-        let has_quorum =
-            cluster.is_some_and(|of| of.check_write_quorum().and(of.check_read_quorum()).is_ok());
+        let outages = &self.env.outages;
+        let has_quorum = outages.has_quorum();
+        let is_starting = !outages.is_watching() && self.downtime_ms.get().is_some();
+        let awaits_backlog = is_starting || outages.is_recovering();
         let is_running = self.documents.borrow().is_some() && !self.env.core.stop.is_closed();
         let is_able = has_quorum && is_running && self.is_storage_node();
 
@@ -152,7 +158,9 @@ impl Manager {
             can_lead: is_able && !self.is_impaired.get(),
             is_impaired: is_able && self.is_impaired.get(),
             lacks_quorum: !has_quorum,
-            awaits_backlog: self.awaits_backlog.get(),
+            awaits_backlog,
+            receives_backlog: awaits_backlog && outages.is_receiving_backlog(),
+            reports_lags: true,
             groups_digest: self.groups_digest.get(),
         }
     }
@@ -171,13 +179,14 @@ impl Manager {
                 self.candidacies.take();
             }
 
+            let changed = self.candidacy_changed.notified();
             let mut candidates = Vec::new();
             if self.is_storage_node() {
                 candidates = self.poll(&mut differs_since).await;
             }
 
             self.set_candidates(candidates);
-            race(self.candidacy_changed.notified(), time::sleep(POLL_EVERY)).await;
+            race(changed, time::sleep(POLL_EVERY)).await;
         }
     }
 
@@ -191,10 +200,7 @@ impl Manager {
 
         let has_healthy = own.can_lead || peers.iter().any(|(_, peer)| peer.can_lead);
         peers.retain(|(_, peer)| peer.can_lead || peer.is_impaired && !has_healthy);
-        // The cluster has taken writes while this node was down.
-        if peers.iter().any(|(_, peer)| !peer.awaits_backlog) {
-            self.end_backlog_wait();
-        }
+        self.note_backlog_of(&peers);
 
         let before = std::mem::take(differs_since);
         let now = time::now();
@@ -225,36 +231,50 @@ impl Manager {
         }
     }
 
-    /// How long evaluation waits after the node's downtime. A group without active alerts stores
-    /// nothing that would show the downtime, and its `absent` rules must not fire because of it.
-    pub(crate) async fn backlog_wait(&self) -> Duration {
-        let stored = self.node.own_store().get(UPTIME_KEY).await.ok().flatten();
-        let last_ms = stored.and_then(|stored| serde_json::from_slice::<i64>(&stored.value).ok());
-        let since_ms = last_ms.map_or(0, |last_ms| self.env.now_ms().saturating_sub(last_ms));
-        let downtime_ms = since_ms.saturating_sub(UPTIME_RECORDED_EVERY.as_millis() as i64);
-        Duration::from_millis(backlog_wait_ms(downtime_ms).unsigned_abs())
-    }
-
-    /// Ends the `backlog_wait`, and then records that the node runs while there are groups.
-    pub(crate) async fn record_uptime(&self, backlog_wait: Duration) {
-        if !backlog_wait.is_zero() {
-            tracing::info!(?backlog_wait, "rules wait for the backlog of the senders");
-            time::sleep(backlog_wait).await;
-            self.end_backlog_wait();
-        }
-
-        loop {
-            self.wait_until(|| !self.groups.borrow().is_empty()).await;
-            let now = self.env.now_ms().to_string();
-            // Without the record, the next start only waits longer.
-            let _ = self.node.own_store().set(UPTIME_KEY, now.into_bytes()).await;
-            time::sleep(UPTIME_RECORDED_EVERY).await;
-        }
-    }
-
-    fn end_backlog_wait(&self) {
-        if self.awaits_backlog.take() {
+    fn note_backlog_of(&self, peers: &[(Arc<str>, Candidacy)]) {
+        let backlog = if peers.iter().any(|(_, peer)| !peer.awaits_backlog) {
+            PeersBacklog::Absent
+        } else if peers.iter().any(|(_, peer)| peer.receives_backlog) {
+            PeersBacklog::Arriving
+        } else {
+            PeersBacklog::Unknown
+        };
+        if self.peers_backlog.replace(backlog) != backlog {
             self.changed.notify_waiters();
+        }
+    }
+
+    /// A group without active alerts stores nothing that would show the downtime, and its `absent`
+    /// rules must not fire because of it.
+    pub(crate) async fn read_downtime_ms(&self) -> Option<i64> {
+        let stored = self.node.own_store().get(UPTIME_KEY).await.ok()??;
+        let last_ms = serde_json::from_slice::<i64>(&stored.value).ok()?;
+        Some((self.env.start_ms() - last_ms.max(0)).max(0))
+    }
+
+    /// Records that the node runs, while there are groups and the senders have no backlog.
+    pub(crate) async fn record_uptime(&self) {
+        self.wait_until(|| self.documents.borrow().is_some()).await;
+        let outages = &self.env.outages;
+        loop {
+            // Groups that are added later need not wait.
+            if self.groups.borrow().is_empty() {
+                self.downtime_ms.take();
+                self.wait_until(|| !self.groups.borrow().is_empty()).await;
+            }
+            if outages.is_watching() {
+                self.downtime_ms.take();
+            }
+
+            if self.downtime_ms.get().is_none()
+                && outages.has_quorum()
+                && outages.awaited(0).is_none()
+            {
+                let now = self.env.now_ms().to_string();
+                // Without the record, the next start only waits longer.
+                let _ = self.node.own_store().set(UPTIME_KEY, now.into_bytes()).await;
+            }
+            time::sleep(UPTIME_RECORDED_EVERY).await;
         }
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! It assigns groups to the [`Scheduler`] of each core, which has a task for each
 //! (`runner`). Those query and write through `backend`, and send alerts through `notifier`.
+//! They wait for senders after `outages`, and for the `lags` of the groups that they read.
 //!
 //! Always holds: evaluation never waits for etcd. A group may have two leaders for a while, which
 //! write the same samples and send the same alerts.
@@ -16,12 +17,15 @@ mod candidacy;
 mod config_api;
 mod discovery;
 mod files;
+mod forwarding;
 mod impairment;
+mod lags;
 mod leaders;
 mod load;
 mod manager;
 mod memory;
 mod notifier;
+mod outages;
 mod runner;
 mod scheduler;
 mod status;

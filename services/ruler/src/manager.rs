@@ -3,6 +3,7 @@
 use crate::backend::Environment;
 use crate::candidacy::Candidacy;
 use crate::discovery::look_up;
+use crate::forwarding::warn_if_unlabeled;
 use crate::load::{Documents, Loaded, Loader, room_for};
 use crate::memory::{Part, Pools};
 use crate::scheduler::Scheduler;
@@ -13,14 +14,15 @@ use m3_config::watch::WatchedFile;
 use m3_coordinator::owner::Work;
 use m3_coordinator::polls::Subject;
 use m3_http::client::Url;
-use m3_io::mesh::Port;
 use m3_io::time::Monotonic;
 use m3_io::{Notify, Semaphore, boxed, run_blocking, time};
 use m3_metric::Tenant;
 use m3_ruler::file::RuleKind;
 use m3_ruler::id::GroupId;
+use m3_ruler::index::RuleIndex;
+use m3_ruler::limits::PRODUCERS_PER_RULE_MAX;
 use m3_state::message::{ADOPTED_WITHIN, NodeMessage};
-use m3_state::ruler::{Assignment, Groups, RulerMessage};
+use m3_state::ruler::{Assignment, Groups, PeersBacklog, RulerMessage};
 use m3_state::settings::rule_files::Namespace;
 use m3_status::others::OtherNodes;
 use m3_status::problems::Topic;
@@ -60,7 +62,6 @@ pub(crate) struct OwnFiles {
 pub struct Manager {
     pub(crate) env: Rc<Environment>,
     pub(crate) node: Box<dyn Node>,
-    pub(crate) port: Rc<Port<NodeMessage>>,
     /// `None` until the KV store has been read.
     pub(crate) documents: RefCell<Option<Documents>>,
     pub(crate) files: RefCell<OwnFiles>,
@@ -73,8 +74,9 @@ pub struct Manager {
     /// What each peer has last reported; `None` if it does not respond.
     pub(crate) candidacies: RefCell<BTreeMap<Arc<str>, Option<Candidacy>>>,
     pub(crate) candidacy_changed: Notify,
-    /// See [`Assignment::awaits_backlog`].
-    pub(crate) awaits_backlog: Cell<bool>,
+    /// See [`Assignment::downtime_ms`]. It is cleared when it no longer matters.
+    pub(crate) downtime_ms: Cell<Option<i64>>,
+    pub(crate) peers_backlog: Cell<PeersBacklog>,
     /// Whether this node leads only if no healthy one can: see [`crate::impairment`].
     pub(crate) is_impaired: Cell<bool>,
     /// When another node last said that the groups are led without this one.
@@ -92,11 +94,10 @@ pub struct Manager {
 
 impl Manager {
     #[must_use]
-    pub fn new(scheduler: &Scheduler, node: Box<dyn Node>, port: Rc<Port<NodeMessage>>) -> Self {
+    pub fn new(scheduler: &Scheduler, node: Box<dyn Node>) -> Self {
         Self {
             env: Rc::clone(&scheduler.env),
             node,
-            port,
             documents: RefCell::default(),
             files: RefCell::default(),
             watched: WatchedFile::new(Arc::clone(&scheduler.env.core.shared.settings.rule_files)),
@@ -105,7 +106,8 @@ impl Manager {
             candidates: RefCell::default(),
             candidacies: RefCell::default(),
             candidacy_changed: Notify::new(),
-            awaits_backlog: Cell::new(false),
+            downtime_ms: Cell::new(None),
+            peers_backlog: Cell::default(),
             is_impaired: Cell::new(false),
             relieved_at: Cell::new(None),
             discovered: RefCell::default(),
@@ -129,13 +131,13 @@ impl Manager {
         }
 
         self.load_first_files().await;
-        let backlog_wait = self.backlog_wait().await;
-        self.awaits_backlog.set(!backlog_wait.is_zero());
+        self.downtime_ms.set(self.read_downtime_ms().await);
+        if let Some(downtime_ms) = self.downtime_ms.get() {
+            tracing::info!(downtime_ms, "rules wait for the backlog of the senders, if any");
+        }
         self.env.core.coordinator.polls.add(Subject::RulerCandidacy, &self);
 
-        tasks.spawn_until_stop("ruler-uptime", &self, async move |this| {
-            this.record_uptime(backlog_wait).await
-        });
+        tasks.spawn_until_stop("ruler-uptime", &self, async |this| this.record_uptime().await);
         tasks.spawn_until_stop("rule-store", &self, async |this| this.follow_store().await);
         tasks.spawn_until_stop("rule-files", &self, async |this| this.watch_files().await);
         tasks.spawn_until_stop("rule-sharing", &self, async |this| this.share_files().await);
@@ -350,41 +352,73 @@ impl Manager {
         all.flat_map(|(entry, urls)| urls.iter().map(move |url| (entry, url.clone()))).collect()
     }
 
-    fn assignment(&self) -> Assignment {
-        let groups = Arc::clone(&self.groups.borrow());
-        let candidates = self.candidates.borrow();
-        let cores = self.port.peers().len();
-        let mut by_core = vec![BTreeSet::new(); cores];
+    pub(crate) fn leader_of(&self, id: &GroupId) -> Option<Arc<str>> {
+        Work::RuleGroup(id.hash()).owner_among(&self.candidates.borrow()).cloned()
+    }
 
-        for id in groups.keys() {
-            let hash = id.hash();
-            let leader = Work::RuleGroup(hash).owner_among(&candidates);
-            if leader.is_some_and(|leader| **leader == *self.me()) {
-                by_core[(hash >> 32) as usize % cores].insert(id.clone());
-            }
+    pub(crate) fn core_of(&self, id: &GroupId) -> usize {
+        (id.hash() >> 32) as usize % self.env.core.port.peers().len()
+    }
+
+    async fn assignment(&self, previous: &Assignment) -> Assignment {
+        let groups = Arc::clone(&self.groups.borrow());
+        let index = if groups == previous.groups {
+            Arc::clone(&previous.index)
+        } else {
+            self.index(Arc::clone(&groups), Arc::clone(&previous.index)).await
+        };
+
+        let mut by_core = vec![BTreeSet::new(); self.env.core.port.peers().len()];
+        for id in groups.keys().filter(|id| self.leader_of(id).as_deref() == Some(self.me())) {
+            by_core[self.core_of(id)].insert(id.clone());
         }
 
-        let awaits_backlog = self.awaits_backlog.get();
-        Assignment { groups, by_core, alertmanagers: self.alertmanagers(), awaits_backlog }
+        Assignment {
+            groups,
+            index,
+            by_core,
+            alertmanagers: self.alertmanagers(),
+            downtime_ms: self.downtime_ms.get(),
+            peers: self.peers_backlog.get(),
+        }
+    }
+
+    async fn index(&self, groups: Arc<Groups>, previous: Arc<RuleIndex>) -> Arc<RuleIndex> {
+        let now_ms = self.env.outages.now_ms();
+        if previous.metrics.is_empty() {
+            warn_if_unlabeled(self.env.config());
+        }
+
+        let index = run_blocking(move || RuleIndex::new(&groups, &previous, now_ms)).await;
+        let problem = index.incomplete.as_deref().map(|GroupId { name, file, .. }| {
+            format!(
+                "after an outage, the group {name:?} in {file} does not wait for all its inputs: a \
+                 rule reads the results of over {PRODUCERS_PER_RULE_MAX} rules, or too many rules \
+                 have the same name"
+            )
+        });
+        self.set_problem("inputs", problem);
+        Arc::new(index)
     }
 
     async fn send_assignments(&self) {
-        let by_core = vec![BTreeSet::new(); self.port.peers().len()];
+        let by_core = vec![BTreeSet::new(); self.env.core.port.peers().len()];
         let mut sent = Arc::new(Assignment { by_core, ..Assignment::default() });
 
         loop {
-            let assignment = self.assignment();
+            let changed = self.changed.notified();
+            let assignment = self.assignment(&sent).await;
             if assignment == *sent {
-                self.changed.notified().await;
+                changed.await;
                 continue;
             }
 
             self.check_alertmanagers(&assignment);
             sent = Arc::new(assignment);
-            for core in self.port.peers() {
+            for core in self.env.core.port.peers() {
                 let message = RulerMessage::Assign(Arc::clone(&sent));
                 // This fails only while the node stops.
-                let _ = self.port.send(core, NodeMessage::Ruler(Box::new(message))).await;
+                let _ = self.env.core.port.send(core, NodeMessage::Ruler(Box::new(message))).await;
             }
         }
     }

@@ -1,28 +1,38 @@
 //! Sends the alerts of one core to every Alertmanager. Each has its own queue and task, so one that
 //! is down delays no other.
+//!
+//! Always holds: if another node may have evaluated an alert since this one did, it is sent only to
+//! keep it from expiring (decision 0069).
 
+mod listing;
 mod queue;
 
 use crate::memory::Part;
+use crate::outages::Outages;
+use listing::Listed;
 use m3_config::ruler::AlertmanagerConfig;
 use m3_coordinator::relabel::{RuleConfig, Rules};
 use m3_http::client::{ClientRequest, Url};
 use m3_io::budget::Budget;
 use m3_io::{Backoff, Gate, Notify, join_all, race, spawn, time};
+use m3_metric::quote::quote;
 use m3_metric::{Labels, LabelsBuilder};
 use m3_remotes::endpoint::{Endpoint, EndpointError, error_message, short_body};
 use m3_ruler::backend::Notification;
+use m3_ruler::compiled::ALERT_NAME;
+use m3_ruler::expiry::needs_extension;
 use m3_ruler::id::GroupId;
 use m3_state::shared::Shared;
 use m3_status::problems::{Problems, Topic};
 use m3_telemetry::RulerStats;
-use queue::{ALERTS_MAX, Alert, Queue};
+use queue::{ALERTS_MAX, Alert, Batch, Queue};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
+use twox_hash::XxHash64;
 
 const PATH: &str = "/api/v2/alerts";
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
@@ -54,9 +64,34 @@ enum SendError {
     Timeout(Duration),
     #[error("status {status}: {text}")]
     Status { status: u16, text: String },
+    #[error("the response has over {0} bytes")]
+    TooLarge(usize),
+    #[error("invalid response: {0}")]
+    Json(#[from] serde_json::Error),
+}
+
+/// Hashes of firing alerts: the entry of the configuration, the labels that it gets, and the labels
+/// that the rule gave.
+#[derive(Default)]
+pub(crate) struct FiringAlerts(BTreeSet<(usize, u64, u64)>);
+
+impl FiringAlerts {
+    /// Whether an alert other than `own` reaches an Alertmanager with the labels `sent`.
+    fn has_other(&self, entry: usize, sent: &Labels, own: u64) -> bool {
+        let sent = hash(sent);
+        self.0.range((entry, sent, 0)..=(entry, sent, u64::MAX)).any(|(_, _, of)| *of != own)
+    }
+}
+
+fn hash(labels: &Labels) -> u64 {
+    XxHash64::oneshot(0, labels.as_bytes())
 }
 
 pub(crate) struct Notifier {
+    outages: Rc<Outages>,
+    /// Whether relabeling may change labels, and whether `alertname` is among them.
+    is_rewriting: bool,
+    is_renaming: bool,
     configs: Vec<AlertmanagerConfig>,
     external_labels: Labels,
     relabeling: Rules,
@@ -99,11 +134,21 @@ pub(crate) fn to_labels(pairs: &BTreeMap<String, String>) -> Labels {
 }
 
 impl Notifier {
-    pub(crate) fn new(shared: &Shared, problems: Rc<Problems>) -> Self {
+    pub(crate) fn new(shared: &Shared, problems: Rc<Problems>, outages: Rc<Outages>) -> Self {
         let config = &shared.settings.config;
         let budget = Arc::clone(shared.storage.memory.budget());
+        let configs = config.ruler.alertmanagers();
+        let of_entries = configs.iter().flat_map(|entry| &entry.alert_relabeling);
+        let rules = Vec::from_iter(config.ruler.alert_relabeling.iter().chain(of_entries));
+        let is_filter = |rule: &&RuleConfig| matches!(&*rule.action, "keep" | "drop");
+        let may_rename =
+            |rule: &&RuleConfig| rule.target_label == ALERT_NAME || rule.target_label.contains('$');
+
         Self {
-            configs: config.ruler.alertmanagers(),
+            outages,
+            is_rewriting: !rules.iter().all(is_filter),
+            is_renaming: rules.iter().any(may_rename),
+            configs,
             external_labels: to_labels(&config.external_labels),
             relabeling: compile(&config.ruler.alert_relabeling),
             problems,
@@ -129,28 +174,77 @@ impl Notifier {
                 let new = Rc::new(Alertmanager::new(id.clone(), &self.configs[id.0]));
                 let problems = Rc::clone(&self.problems);
                 let has_failed = Arc::clone(&self.has_failed);
+                let outages = Rc::clone(&self.outages);
                 all.push(Rc::clone(&new));
                 spawn(async move {
-                    race(new.removed.closed(), new.run(&problems, &has_failed)).await;
+                    race(new.removed.closed(), new.run(&problems, &outages, &has_failed)).await;
                 });
             }
         }
     }
 
-    /// Adds the external labels, relabels, and queues the alerts.
-    pub(crate) fn send(&self, group: &GroupId, alerts: Vec<Notification>, now_ms: i64) {
+    /// Selects the firing alerts that Alertmanager might not tell from one with these labels.
+    pub(crate) fn selector_of_equals(&self, labels: &Labels) -> Option<String> {
+        let name = match labels.get(ALERT_NAME).filter(|_| !self.is_renaming) {
+            Some(name) => format!(",{ALERT_NAME}={}", quote(name)),
+            None => String::new(),
+        };
+        self.may_merge().then(|| format!("ALERTS{{alertstate='firing'{name}}}"))
+    }
+
+    fn may_merge(&self) -> bool {
+        self.is_rewriting || !self.external_labels.is_empty()
+    }
+
+    /// See [`m3_ruler::backend::Backend::sent_identity`].
+    pub(crate) fn identity(&self, labels: &Labels) -> Option<u64> {
+        let mut sent = FiringAlerts::default();
+        if self.may_merge() {
+            self.add_firing(&mut sent, labels);
+        }
+        sent.0
+            .iter()
+            .map(|(entry, sent, _)| sent.rotate_left(*entry as u32))
+            .reduce(u64::wrapping_add)
+    }
+
+    pub(crate) fn add_firing(&self, firing: &mut FiringAlerts, labels: &Labels) {
+        let apply = |rules: &Rules, labels| rules.apply(labels, &Labels::default()).ok().flatten();
+        let whole = self.with_external_labels(labels);
+        let Some(common) = apply(&self.relabeling, &whole) else { return };
+        for to in self.alertmanagers.borrow().iter() {
+            let sent = apply(&to.relabeling, &common);
+            firing.0.extend(sent.map(|sent| (to.id.0, hash(&sent), hash(labels))));
+        }
+    }
+
+    fn with_external_labels(&self, own: &Labels) -> Labels {
+        let mut labels = self.external_labels.to_builder();
+        for (name, value) in own.iter() {
+            labels.set(name, value);
+        }
+        labels.finish()
+    }
+
+    /// Adds the external labels, relabels, and queues the alerts that then equal no `firing` one.
+    pub(crate) fn send(
+        &self,
+        group: &GroupId,
+        alerts: Vec<Notification>,
+        firing: &FiringAlerts,
+        now_ms: i64,
+    ) {
         let alertmanagers = self.alertmanagers.borrow();
         let tenant = group.tenant.to_labels();
-        let hash = group.hash();
+        let group_hash = group.hash();
+        let start_ms = now_ms - self.outages.now_ms();
         let share = QUEUE_BYTES_MAX.min(self.bytes_max / alertmanagers.len().max(1));
         let is_full = self.budget.is_full();
 
         for mut alert in alerts {
-            let mut labels = self.external_labels.to_builder();
-            for (name, value) in alert.labels.iter() {
-                labels.set(name, value);
-            }
-            let Some(common) = self.relabel(&self.relabeling, &labels.finish()) else { continue };
+            let own = hash(&alert.labels);
+            let labels = self.with_external_labels(&alert.labels);
+            let Some(common) = self.relabel(&self.relabeling, &labels) else { continue };
 
             // A firing alert that arrived after its end would resolve what another leader has sent.
             let left_ms = u64::try_from(alert.ends_at_ms - now_ms).ok().filter(|ms| *ms > 0);
@@ -159,13 +253,20 @@ impl Notifier {
 
             for to in alertmanagers.iter() {
                 let Some(labels) = self.relabel(&to.relabeling, &common) else { continue };
+                if firing.has_other(to.id.0, &labels, own) {
+                    continue;
+                }
+
                 alert.labels = labels;
                 let json = serde_json::to_string(&alert).expect("texts are JSON");
                 let queued = Alert {
                     labels: alert.labels.clone(),
                     json: json.as_str().into(),
                     expires,
-                    firing_in: left_ms.map(|_| hash),
+                    firing_in: left_ms.map(|_| group_hash),
+                    next_turn_ms: alert.next_turn_ms - start_ms,
+                    ends_at_ms: alert.ends_at_ms,
+                    period_ms: alert.period_ms,
                 };
 
                 let mut queue = to.queue.borrow_mut();
@@ -253,18 +354,17 @@ impl Alertmanager {
         }
     }
 
-    async fn run(&self, problems: &Problems, has_failed: &AtomicBool) {
+    async fn run(&self, problems: &Problems, outages: &Outages, has_failed: &AtomicBool) {
         let url = alerts_url(&self.id.1);
         let mut backoff = BACKOFF;
 
         loop {
-            let Some(batch) = self.queue.borrow_mut().batch(time::now()) else {
+            let Some(mut batch) = self.queue.borrow_mut().batch(time::now()) else {
                 self.changed.notified().await;
                 continue;
             };
 
-            let sent = time::timeout(self.timeout, Box::pin(self.post(&batch.body))).await;
-            let error = sent.unwrap_or(Err(SendError::Timeout(self.timeout))).err();
+            let error = Box::pin(self.deliver(&mut batch, outages)).await.err();
             let text = error.as_ref().map(|error| format!("cannot send alerts to {url}: {error}"));
             match text {
                 Some(text) => problems.note(Topic::Rules, &url, text),
@@ -290,6 +390,63 @@ impl Alertmanager {
             backoff.reset();
             self.changed.notify_waiters();
         }
+    }
+
+    async fn deliver(&self, batch: &mut Batch, outages: &Outages) -> Result<(), SendError> {
+        // The node may be cut off without knowing it yet. TCP would deliver the request after the
+        // partition, so an empty one goes first.
+        let old_until_ms = if outages.is_cluster() { outages.now_ms() } else { 0 };
+        let is_old = |alert: &Alert| alert.next_turn_ms <= old_until_ms;
+        if self.queue.borrow().labels_of(batch, is_old).is_empty() {
+            return self.in_time(self.post(&batch.body)).await;
+        }
+        self.in_time(self.post("[]")).await?;
+
+        outages.observe();
+        let is_in_doubt = |alert: &Alert| outages.may_be_replaced(alert.next_turn_ms);
+        let doubtful = self.queue.borrow().labels_of(batch, is_in_doubt);
+        let listed =
+            if doubtful.is_empty() { None } else { self.list_if_possible(&doubtful).await? };
+
+        self.queue.borrow_mut().retain(batch, |alert| {
+            let is_needed = |listed: &Listed| {
+                needs_extension(
+                    listed.get(&alert.labels).copied(),
+                    alert.ends_at_ms,
+                    alert.period_ms,
+                )
+            };
+            !is_in_doubt(alert)
+                || alert.firing_in.is_some() && listed.as_ref().is_none_or(is_needed)
+        });
+        self.in_time(self.post(&batch.body)).await
+    }
+
+    /// `None` if the server accepts alerts, but does not list them. A repeated page is then better
+    /// than a false resolution.
+    async fn list_if_possible(
+        &self,
+        wanted: &BTreeSet<Labels>,
+    ) -> Result<Option<Listed>, SendError> {
+        if let Ok(listed) = self.in_time(self.list(wanted)).await {
+            return Ok(Some(listed));
+        }
+
+        self.in_time(self.post("[]")).await?;
+        let listed = self.in_time(self.list(wanted)).await;
+        if let Err(error) = &listed {
+            let url = alerts_url(&self.id.1);
+            tracing::warn!(url, %error, "cannot list alerts, so resolved ones may fire again");
+        }
+        Ok(listed.ok())
+    }
+
+    async fn in_time<T>(
+        &self,
+        request: impl Future<Output = Result<T, SendError>>,
+    ) -> Result<T, SendError> {
+        let outcome = time::timeout(self.timeout, Box::pin(request)).await;
+        outcome.unwrap_or(Err(SendError::Timeout(self.timeout)))
     }
 
     async fn post(&self, body: &str) -> Result<(), SendError> {

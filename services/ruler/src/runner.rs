@@ -3,22 +3,26 @@
 //!
 //! Always holds: no rule is evaluated on state that another leader may have outdated.
 
-use crate::backend::{Environment, Failure, GroupBackend};
-use m3_io::{Either, Notify, race, time, yield_now};
-use m3_ruler::backend::BackendError;
+mod turns;
+
+use crate::backend::{Environment, GroupBackend};
+use m3_io::{CoreId, Either, Notify, race, time, yield_now};
 use m3_ruler::compiled::CompiledGroup;
-use m3_ruler::file::RuleKind;
-use m3_ruler::group::{Counts, GroupState, Listing, Restored, RuleError};
+use m3_ruler::group::{Counts, GroupState, Listing, Progress, Restored, RuleError, late_inputs};
 use m3_ruler::id::GroupId;
+use m3_ruler::inputs::{Lags, LateInputs};
 use m3_ruler::schedule::Grid;
-use m3_state::ruler::StatusRequest;
+use m3_state::message::NodeMessage;
+use m3_state::ruler::{RulerMessage, StatusRequest};
+use m3_status::problems::Topic;
 use m3_telemetry::GroupStats;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use turns::Turns;
 
 /// A slower evaluation stops counting against `ruler.concurrency`, so that heavy groups cannot keep
 /// others waiting. Its queries share the core like those of clients.
@@ -28,16 +32,6 @@ const RETRY_MS_MAX: i64 = 5_000;
 const REMOVE_ATTEMPTS_MAX: usize = 12;
 /// The longest sleep, after which a step of the clock is noticed.
 const SLEEP_MS_MAX: i64 = 10_000;
-/// After a longer pause of a core, the other nodes may have taken its node for dead.
-const PAUSE_MS_MAX: i64 = 2_000;
-/// For how many turns after an outage another node may still lead the group too.
-const OVERLAPPING_TURNS: u32 = 3;
-
-/// How long senders get for their backlog after an outage. Rules that ran sooner would take the
-/// missing samples for absent series.
-pub(crate) fn backlog_wait_ms(outage_ms: i64) -> i64 {
-    (outage_ms / 5).clamp(0, 60_000)
-}
 
 /// Why a core stops evaluating a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,10 +49,9 @@ pub(crate) struct LedGroup {
     state: RefCell<Rc<GroupState>>,
     /// Whether the state says anything: it was restored, or has the error of an attempt.
     has_status: Cell<bool>,
-    awaits_backlog: Cell<bool>,
-    /// See [`Self::note_running`].
-    running_ms: Cell<i64>,
-    was_paused: Cell<bool>,
+    /// `None` until the state is restored.
+    progress: Cell<Option<Progress>>,
+    is_edited: Cell<bool>,
     end: Cell<Option<End>>,
     changed: Notify,
     stats: RefCell<GroupStats>,
@@ -74,9 +67,8 @@ impl LedGroup {
             state: RefCell::new(new_state(&env, &id, &definition)),
             definition: RefCell::new(definition),
             has_status: Cell::new(false),
-            awaits_backlog: Cell::new(false),
-            running_ms: Cell::new(env.now_ms()),
-            was_paused: Cell::new(false),
+            progress: Cell::new(None),
+            is_edited: Cell::new(false),
             end: Cell::new(None),
             changed: Notify::new(),
             stats: RefCell::default(),
@@ -85,11 +77,11 @@ impl LedGroup {
         }
     }
 
-    pub(crate) fn update(&self, definition: &Arc<CompiledGroup>, awaits_backlog: bool) {
+    pub(crate) fn update(&self, definition: &Arc<CompiledGroup>) {
         if !Arc::ptr_eq(&self.definition.replace(Arc::clone(definition)), definition) {
             self.state().update(definition, self.env.settings.clone());
+            self.is_edited.set(true);
         }
-        self.awaits_backlog.set(awaits_backlog);
         self.changed.notify_waiters();
     }
 
@@ -110,16 +102,34 @@ impl LedGroup {
         Some(self.state().list(wants_alerts, &self.backend()).await)
     }
 
+    pub(crate) async fn lags(&self) -> Option<Lags> {
+        Some(self.state().lags(self.progress.get()?, self.env.now_ms(), &self.backend()).await)
+    }
+
+    async fn late_inputs(&self, turn_ms: i64) -> LateInputs {
+        let read = async |wanted| {
+            let message = |reply| NodeMessage::Ruler(Box::new(RulerMessage::Lags(wanted, reply)));
+            BTreeMap::from_iter(
+                self.env.core.port.call(CoreId::FIRST, message).await.unwrap_or_default(),
+            )
+        };
+        Box::pin(late_inputs(&self.id, turn_ms, &self.backend(), read)).await
+    }
+
+    fn report_loss(&self, restored: &Restored) {
+        if let Some(error) = &restored.loss {
+            let GroupId { file, name, .. } = &self.id;
+            let text = format!(
+                "the state of the group {name:?} in {file} is not restored, so its alerts start \
+                 over and its gaps stay: {error}"
+            );
+            self.env.core.problems.note(Topic::Rules, "restore", text);
+        }
+    }
+
     pub(crate) fn stats(&self) -> GroupStats {
         let rules = self.definition.borrow().rules.len() as u64;
         GroupStats { rules, interval_ms: self.grid().interval_ms(), ..*self.stats.borrow() }
-    }
-
-    /// Called every second, which tells a pause of the process from a slow turn.
-    pub(crate) fn note_running(&self, now_ms: i64) {
-        if now_ms - self.running_ms.replace(now_ms) > PAUSE_MS_MAX {
-            self.was_paused.set(true);
-        }
     }
 
     /// Keeps firing alerts from expiring while the group's turns wait or take long.
@@ -191,6 +201,12 @@ impl LedGroup {
 
     async fn remove(&self) {
         for _ in 0..REMOVE_ATTEMPTS_MAX {
+            if self.state().may_be_moving(&self.backend()) {
+                self.sleep(self.env.settings.removal_delay_ms).await;
+            }
+        }
+
+        for _ in 0..REMOVE_ATTEMPTS_MAX {
             let removed = self.state().remove(self.env.now_ms(), &self.backend()).await;
             if removed.is_ok() || self.env.core.stop.is_closed() {
                 return;
@@ -242,231 +258,5 @@ impl LedGroup {
         stats.last_ms = turn_ms;
         stats.last_duration_ms = counts.duration_ms;
         stats.last_samples = counts.samples;
-    }
-}
-
-/// The progress of a group whose state is restored.
-struct Turns<'a> {
-    group: &'a LedGroup,
-    next_ms: i64,
-    /// The last turn that ran without an outage.
-    completed_ms: i64,
-    /// Nothing is evaluated before this time: see [`backlog_wait_ms`].
-    resumes_ms: i64,
-    /// The turns whose recording rules have yet to run.
-    missed: BTreeSet<i64>,
-    /// Whether filling waits for the next turn, because it would fail now.
-    is_fill_paused: bool,
-    was_failing: bool,
-    /// Whether the last turn failed because of an outage.
-    had_outage: bool,
-    /// Set while another node may have led the group: the state that is being read to find out.
-    stored: Option<Rc<GroupState>>,
-    /// What is left of [`OVERLAPPING_TURNS`].
-    overlapping_turns: u32,
-}
-
-impl<'a> Turns<'a> {
-    fn new(group: &'a LedGroup, next_ms: i64, restored: Restored) -> Self {
-        let previous_ms = next_ms - group.grid().interval_ms();
-        let mut turns = Self {
-            group,
-            next_ms,
-            completed_ms: restored.last_turn_ms.unwrap_or(previous_ms),
-            resumes_ms: 0,
-            missed: BTreeSet::from_iter(restored.missed_ms),
-            is_fill_paused: false,
-            was_failing: false,
-            had_outage: false,
-            stored: None,
-            overlapping_turns: 0,
-        };
-        // Recorded series may have ended long ago for lack of results, without any outage.
-        if restored.alerts > 0 || !turns.missed.is_empty() {
-            turns.wait_for_backlog();
-        }
-
-        // The gap has postponed the pending alerts here, but not on a leader that was cut off.
-        let has_gap = previous_ms - turns.completed_ms > group.grid().interval_ms();
-        if has_gap && restored.alerts > 0 && group.env.config().discovery.is_cluster() {
-            turns.overlapping_turns = OVERLAPPING_TURNS;
-        }
-        turns
-    }
-
-    fn wait_for_backlog(&mut self) {
-        let now_ms = self.group.env.now_ms();
-        let outage_ms = now_ms - self.completed_ms - self.group.grid().interval_ms();
-        self.resumes_ms = now_ms + backlog_wait_ms(outage_ms);
-    }
-
-    /// Evaluates or fills one turn, or waits.
-    async fn step(&mut self) {
-        let group = self.group;
-        let grid = group.grid();
-        let now_ms = group.env.now_ms();
-
-        // The interval was edited, or the clock was set back.
-        if !grid.contains(self.next_ms) || self.next_ms > now_ms + grid.interval_ms() {
-            self.next_ms = grid.after(now_ms);
-            self.resumes_ms = self.resumes_ms.min(self.next_ms);
-            self.completed_ms = self.completed_ms.min(now_ms);
-            self.missed.retain(|ms| *ms <= now_ms);
-        }
-
-        if group.awaits_backlog.get() || now_ms < self.resumes_ms {
-            let wait_ms =
-                if now_ms < self.resumes_ms { self.resumes_ms - now_ms } else { SLEEP_MS_MAX };
-            group.sleep(wait_ms).await;
-            self.skip_to(grid.at_or_before(group.env.now_ms()));
-        } else if now_ms >= self.next_ms {
-            Box::pin(self.evaluate(grid.at_or_before(now_ms))).await;
-        } else if let Some(&turn_ms) = self.missed.first().filter(|_| !self.is_fill_paused) {
-            Box::pin(self.fill(turn_ms)).await;
-        } else {
-            group.sleep(self.next_ms - now_ms).await;
-        }
-    }
-
-    /// Leaves the turns before `turn_ms` to be filled, and returns how many they are.
-    fn skip_to(&mut self, turn_ms: i64) -> u64 {
-        let grid = self.group.grid();
-        let oldest_ms =
-            turn_ms - self.group.env.settings.outage_tolerance_ms.max(grid.interval_ms());
-        let skipped = (turn_ms - self.next_ms).max(0) / grid.interval_ms();
-
-        self.group.note_running(self.group.env.now_ms());
-        if self.group.was_paused.take() && skipped > 0 {
-            self.expect_other_leader();
-        }
-
-        let definition = self.group.definition.borrow();
-        if skipped > 0 && definition.has_rules_of(RuleKind::Recording) {
-            self.missed.extend(grid.between(self.next_ms.max(oldest_ms) - 1, turn_ms));
-        }
-        self.missed = self.missed.split_off(&oldest_ms);
-        self.next_ms = self.next_ms.max(turn_ms);
-        skipped.unsigned_abs()
-    }
-
-    async fn evaluate(&mut self, turn_ms: i64) {
-        let group = self.group;
-        let skipped = self.skip_to(turn_ms);
-        group.stats.borrow_mut().missed += skipped;
-        group.stats.borrow_mut().iterations += skipped;
-
-        let mut backend = group.backend();
-        if let Some(stored) = self.stored.clone() {
-            match self.adopt_if_newer(stored, turn_ms).await {
-                Ok(()) => group.sleep(self.resumes_ms - group.env.now_ms()).await,
-                Err(error) => backend.error = Some(BackendError::Unavailable(error.to_string())),
-            }
-            if group.env.now_ms() < self.resumes_ms || group.has_ended() {
-                return;
-            }
-        } else if self.overlapping_turns > 0 {
-            self.overlapping_turns -= 1;
-            self.adopt_firing(turn_ms).await;
-            if group.has_ended() {
-                return;
-            }
-        }
-
-        let counts = group.limited(group.state().evaluate(turn_ms, &backend)).await;
-        group.count(turn_ms, &counts);
-        self.log_failure(&counts);
-        self.next_ms = group.grid().after(turn_ms);
-
-        let failure = backend.failure.get();
-        self.is_fill_paused = failure.is_some() && counts.recording_failures > 0;
-        if self.is_fill_paused {
-            self.missed.insert(turn_ms);
-        }
-        self.had_outage = failure == Some(Failure::Outage);
-        if self.had_outage {
-            self.expect_other_leader();
-        } else {
-            self.completed_ms = turn_ms;
-        }
-    }
-
-    fn expect_other_leader(&mut self) {
-        let LedGroup { env, id, definition, .. } = self.group;
-        if self.stored.is_none() && env.config().discovery.is_cluster() {
-            self.stored = Some(new_state(env, id, &definition.borrow()));
-        }
-    }
-
-    /// Reads the stored state, and continues from it if it has turns that this node has not run.
-    async fn adopt_if_newer(
-        &mut self,
-        stored: Rc<GroupState>,
-        turn_ms: i64,
-    ) -> Result<(), RuleError> {
-        let group = self.group;
-        let restored = group.limited(stored.restore(turn_ms, &group.backend())).await?;
-        self.stored = None;
-
-        // The turn after the completed one may be this node's own, of which a part was stored.
-        let own_ms = group.grid().after(self.completed_ms);
-        if let Some(last_ms) = restored.last_turn_ms.filter(|last_ms| *last_ms > own_ms) {
-            stored.update(&group.definition.borrow(), group.env.settings.clone());
-            group.state.replace(stored).end_failure(group.env.now_ms(), &group.backend());
-            self.completed_ms = last_ms;
-        }
-
-        self.missed.extend(restored.missed_ms);
-        if self.had_outage {
-            self.wait_for_backlog();
-            self.overlapping_turns = OVERLAPPING_TURNS;
-        }
-        Ok(())
-    }
-
-    /// Two leaders may disagree on how long an alert was pending during an outage. If the other one
-    /// has fired it, it must not become pending again.
-    async fn adopt_firing(&self, turn_ms: i64) {
-        let group = self.group;
-        let state = group.state();
-        if !state.has_pending_alerts() {
-            return;
-        }
-
-        let stored = new_state(&group.env, &group.id, &group.definition.borrow());
-        let adopted = group.limited(state.adopt_firing(&stored, turn_ms, &group.backend())).await;
-        if let Err(error) = adopted {
-            tracing::debug!(file = group.id.file, group = group.id.name, %error, "alerts not read");
-        }
-    }
-
-    async fn fill(&mut self, turn_ms: i64) {
-        let group = self.group;
-        let backend = group.backend();
-        let is_filled = group.limited(group.state().fill(turn_ms, &backend)).await;
-
-        group.stats.borrow_mut().filled += u64::from(is_filled);
-        self.is_fill_paused = !is_filled && backend.failure.get().is_some();
-        if !self.is_fill_paused {
-            self.missed.remove(&turn_ms);
-        }
-    }
-
-    /// Logs the first of consecutive turns in which a rule fails.
-    fn log_failure(&mut self, counts: &Counts) {
-        let was_failing = std::mem::replace(&mut self.was_failing, counts.failures > 0);
-        if !self.was_failing || was_failing {
-            return;
-        }
-
-        let GroupId { file, name, .. } = &self.group.id;
-        if let Some((rule, error)) = self.group.state().first_error() {
-            tracing::warn!(
-                file,
-                group = name,
-                rule,
-                error = error.to_string(),
-                "a rule has failed"
-            );
-        }
     }
 }

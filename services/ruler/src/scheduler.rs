@@ -6,7 +6,7 @@ use m3_io::{CoreId, Gate, Notify, boxed, panics, race, spawn, time, yield_now};
 use m3_ruler::compiled::CompiledGroup;
 use m3_ruler::group::Listing;
 use m3_ruler::id::GroupId;
-use m3_state::ruler::{Assignment, StatusRequest};
+use m3_state::ruler::{Assignment, GroupLags, StatusRequest};
 use m3_status::problems::Topic;
 use m3_telemetry::RulerStats;
 use std::cell::{LazyCell, RefCell};
@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often groups are checked for pauses, and late ones for alerts to resend.
+/// How often the core is checked for outages, and late groups for alerts to resend.
 const RESEND_CHECKED_EVERY: Duration = Duration::from_secs(1);
 /// How long running turns and queued alerts may delay the node's shutdown.
 const DRAIN: Duration = Duration::from_secs(1);
@@ -78,13 +78,12 @@ impl Scheduler {
                 self.apply(&assignment).await;
             }
 
-            if self.groups.borrow().is_empty() {
+            if !self.env.outages.is_watching() {
                 self.assigned.notified().await;
             } else {
                 race(self.assigned.notified(), time::tick(RESEND_CHECKED_EVERY)).await;
-                let now_ms = self.env.now_ms();
+                self.env.outages.observe();
                 let groups = Vec::from_iter(self.groups.borrow().values().cloned());
-                groups.iter().for_each(|group| group.note_running(now_ms));
                 for group in groups {
                     group.resend_if_late().await;
                 }
@@ -93,9 +92,14 @@ impl Scheduler {
     }
 
     async fn apply(&self, assignment: &Assignment) {
-        let Assignment { groups, by_core, alertmanagers, awaits_backlog } = assignment;
+        let Assignment { groups, by_core, index, alertmanagers, .. } = assignment;
         let own = &by_core[self.core.index()];
         self.env.notifier.set_alertmanagers(alertmanagers);
+        self.env.outages.assign(assignment);
+        self.env.index.replace(Arc::clone(index));
+        if let Some(metrics) = self.env.core.coordinator.rule_metrics() {
+            metrics.replace(Arc::clone(&index.metrics));
+        }
 
         // A group that is renamed or moves to another file must not resolve its alerts.
         let successors = LazyCell::new(|| {
@@ -113,7 +117,7 @@ impl Scheduler {
         for id in own {
             let known = self.groups.borrow().get(id).cloned();
             let led = known.unwrap_or_else(|| self.start(id, &groups[id]));
-            led.update(&groups[id], *awaits_backlog);
+            led.update(&groups[id]);
             // Starting all groups at once would hold up writes.
             yield_now().await;
         }
@@ -140,6 +144,18 @@ impl Scheduler {
         for id in &wanted.groups {
             let Some(group) = self.groups.borrow().get(id).cloned() else { continue };
             found.extend(group.list(wanted).await.map(|listing| (id.clone(), listing)));
+            yield_now().await;
+        }
+        found
+    }
+
+    /// The lags of those of the `wanted` groups that this core evaluates and has restored.
+    #[boxed]
+    pub async fn lags(&self, wanted: BTreeSet<GroupId>) -> GroupLags {
+        let mut found = Vec::new();
+        for id in wanted {
+            let Some(group) = self.groups.borrow().get(&id).cloned() else { continue };
+            found.extend(group.lags().await.map(|lags| (id, lags)));
             yield_now().await;
         }
         found

@@ -213,7 +213,7 @@ impl Manager {
         let wanted = Arc::new(wanted);
         let message =
             |reply| NodeMessage::Ruler(Box::new(RulerMessage::Status(Arc::clone(&wanted), reply)));
-        let by_core = self.port.call_all(message).await;
+        let by_core = self.env.core.port.call_all(message).await;
         let by_core = by_core.map_err(|Gone| ApiError::unavailable("the node is stopping", 1))?;
 
         let problems = texts(&self.env.core.problems.lasting(), Topic::Rules);

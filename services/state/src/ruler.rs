@@ -4,19 +4,26 @@ use m3_http::api::ApiError;
 use m3_http::api::ruler::RulerCall;
 use m3_http::client::Url;
 use m3_io::ReplyTo;
-use m3_ruler::compiled::CompiledGroup;
 use m3_ruler::group::Listing;
 use m3_ruler::id::GroupId;
-use std::collections::{BTreeMap, BTreeSet};
+use m3_ruler::index::RuleIndex;
+use m3_ruler::inputs::Lags;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub type Groups = BTreeMap<GroupId, Arc<CompiledGroup>>;
+pub use m3_ruler::index::Groups;
+
+pub type GroupLags = Vec<(GroupId, Lags)>;
 
 pub enum RulerMessage {
     /// From core 0 to all.
     Assign(Arc<Assignment>),
     /// Return the state of those of these groups that the core evaluates. From core 0 to all.
     Status(Arc<StatusRequest>, ReplyTo<Vec<(GroupId, Listing)>>),
+    /// Return the lags of those of these groups that the core evaluates. From core 0.
+    OwnLags(BTreeSet<GroupId>, ReplyTo<GroupLags>),
+    /// Return the lags of these groups from their leaders. To core 0.
+    Lags(BTreeSet<GroupId>, ReplyTo<GroupLags>),
     /// To core 0.
     Call(RulerCall, ReplyTo<Result<RulerReply, ApiError>>),
 }
@@ -32,12 +39,24 @@ pub struct StatusRequest {
 pub struct Assignment {
     /// All groups, whichever node leads them.
     pub groups: Arc<Groups>,
+    pub index: Arc<RuleIndex>,
     /// For each core, the groups that it evaluates.
     pub by_core: Vec<BTreeSet<GroupId>>,
     /// Base URLs, each with the index of its entry in the configuration.
     pub alertmanagers: Vec<(usize, Url)>,
-    /// Whether evaluation waits for the backlog that senders have after the node's downtime.
-    pub awaits_backlog: bool,
+    /// For how long the node was down before it started, if it has had rules before.
+    pub downtime_ms: Option<i64>,
+    pub peers: PeersBacklog,
+}
+
+/// What the other nodes know of the senders' backlog after an outage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PeersBacklog {
+    #[default]
+    Unknown,
+    Arriving,
+    /// One of them has had no outage, or has finished waiting.
+    Absent,
 }
 
 pub struct RulerReply {

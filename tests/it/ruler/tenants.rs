@@ -1,11 +1,11 @@
 //! The permission `rules`, and users with labels, who see and affect only their own rules.
 
 use super::{
-    ARGS, CONFIG_API, alerts, firing, get, group, groups, post_group, prepare, reload, rules,
-    series, texts, wait_for_result,
+    ARGS, CONFIG_API, active_second, alerts, firing, get, group, groups, post_group, prepare,
+    reload, rules, series, texts, wait_for_result,
 };
 use crate::access::{section, user, write_file};
-use crate::harness::{Client, Node, assert_contains, now_ms};
+use crate::harness::{Client, Node, assert_contains, now_ms, wait_until};
 use serde_json::json;
 
 /// Two tenants and an operator.
@@ -102,4 +102,28 @@ rules:
     assert_eq!(texts(&recorded, "/metric/team"), ["a"; 4]);
     assert_eq!(texts(&recorded, "/value/1"), ["1"; 4]);
     assert_eq!(texts(&series(&mut b, "{__name__=~'.+'}"), "/metric/__name__"), ["input"]);
+}
+
+#[test]
+fn anonymous_has_rules_for_unlabeled_series_and_their_state_is_beyond_its_limits() {
+    let tenants = json!({ "tenants": { "label": "team", "header": true, "file": "limits.yml" } });
+    let dir = prepare(&[], &tenants);
+    let limits = "{max_fetched_series_per_query: 1, max_total_query_length: 10m}";
+    std::fs::write(dir.path().join("limits.yml"), format!("overrides: {{anonymous: {limits}}}"))
+        .unwrap();
+    let mut node = Node::start_in(&dir, &ARGS);
+
+    let mut client = node.client();
+    client.write("input", &[(now_ms(), 1.0)]).expect(200);
+    wait_until("the rules are loaded", || client.get(CONFIG_API).status != 503);
+    let rules = "{alert: A, expr: input, labels: {n: a}}, {alert: A, expr: input, for: 1s}";
+    let header = [("X-Scope-OrgID", "anonymous")];
+    client
+        .send("POST", &format!("{CONFIG_API}/ns"), &header, group("g", rules).as_bytes())
+        .expect(202);
+    let before = firing(&mut client, "A");
+
+    node.kill();
+    node.restart(&ARGS);
+    assert_eq!(active_second(&firing(&mut node.client(), "A")), active_second(&before));
 }

@@ -4,7 +4,7 @@
 //! A batch with fingerprints takes the same steps as one with labels. But any step may find that it
 //! needs the labels, and then nothing is stored.
 
-use super::{Examination, Ingest};
+use super::{Examination, Ingest, Traffic};
 use crate::write::Routed;
 use crate::write::rewrite::{Removed, Rewrite, Rewritten, Sender};
 use m3_dbnode::request::{Origin, WriteResponse};
@@ -143,6 +143,7 @@ impl Ingest<'_> {
         form: BatchForm,
         protocol: &P,
     ) -> Result<Result<Removed, NeedsLabels>, P::Error> {
+        self.note_if_late(batch);
         let has_labels = form == BatchForm::Labels;
         if !has_labels && self.is_history(batch) {
             return Ok(Err(NeedsLabels::Inspected));
@@ -182,6 +183,17 @@ impl Ingest<'_> {
                 self.writer.examine_import(self.to, batch, self.request.tier_accepts);
         }
         Ok(Ok(removed))
+    }
+
+    /// Imports and the results of rules are old without being a sender's backlog.
+    fn note_if_late(&self, batch: &WriteBatch) {
+        let traffic = self.request.traffic;
+        if !self.request.source.skips_rules
+            && !matches!(traffic, Traffic::Import | Traffic::StreamedImport)
+        {
+            let now_ns = self.writer.node.now_ns();
+            self.writer.shared.late_writes.note(batch, traffic != Traffic::Live, now_ns);
+        }
     }
 
     /// Whether [`Examination::OfHistory`] applies to a batch.

@@ -2,8 +2,10 @@
 //!
 //! An alert goes to the rule whose expression gives it again, which also yields its annotations.
 //! Late samples or an edit can prevent that. Then it is adopted only if it lies on the group's own
-//! grid. Any other alert is left alone, and expires in Alertmanager unless its owner resends it.
+//! grid, or if the only rule of its name cannot be run. Any other alert is left alone, and expires
+//! in Alertmanager unless its owner resends it.
 
+use crate::group::namesakes::by_identity;
 use std::collections::{BTreeMap, BTreeSet};
 
 use m3_metric::Labels;
@@ -11,9 +13,9 @@ use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Element;
 
 use super::Restorer;
-use crate::compiled::ALERT_NAME;
+use crate::compiled::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE};
 use crate::file::RuleKind;
-use crate::group::alert::{ALERTS, ALERTS_FOR_STATE, Alert, Instance, state_series};
+use crate::group::alert::{Alert, Instance, state_series};
 use crate::group::evaluator::elements_bytes;
 use crate::group::rule::ActiveRule;
 use crate::group::{Backend, RuleError};
@@ -32,6 +34,8 @@ struct Stored {
 }
 
 type StoredAlerts = BTreeMap<Labels, Stored>;
+/// A turn at which a rule would give a stored alert, if that is its own.
+type TurnOf<'a> = &'a dyn Fn(&ActiveRule, &Stored) -> Option<i64>;
 
 fn without_name(labels: &Labels) -> Labels {
     labels.filtered(|name| name != METRIC_NAME)
@@ -59,10 +63,19 @@ impl<B: Backend> Restorer<'_, B> {
                 state.series.forget_before(i64::MAX);
                 state.settle();
             }
-            self.adopt_reproduced(rules, &mut stored).await?;
-            if !self.group.shares_grid {
-                self.adopt_by_grid(rules, &mut stored).await;
+
+            let unavailable = self.adopt_reproduced(rules, &mut stored).await;
+            let is_unique = self
+                .backend
+                .rules()
+                .namesakes(&self.group.tenant, rules[0])
+                .all(|other| self.group.is(&other.id));
+            let is_on_grid = |alert: &Stored| self.is_on_grid(alert.sample_ms);
+            self.adopt_unseen(&unavailable, &mut stored, &|one| is_unique || is_on_grid(one)).await;
+            if !self.group.shares_grid && !self.is_for_added {
+                self.adopt_unseen(rules, &mut stored, &is_on_grid).await;
             }
+            rules.iter().for_each(|rule| rule.state.borrow_mut().needs_restore = false);
         }
 
         Ok(rules.values().flatten().filter_map(|rule| rule.state.borrow().newest_ms).max())
@@ -130,11 +143,12 @@ impl<B: Backend> Restorer<'_, B> {
         if turn_ms < rounded_ms + 1000 { turn_ms } else { rounded_ms }
     }
 
-    async fn adopt_reproduced(
+    /// Returns the rules that cannot be run at present, which must not hold up the others.
+    async fn adopt_reproduced<'r>(
         &self,
-        rules: &[&ActiveRule],
+        rules: &[&'r ActiveRule],
         stored: &mut StoredAlerts,
-    ) -> Result<(), RuleError> {
+    ) -> Vec<&'r ActiveRule> {
         let last_turn =
             |_: &ActiveRule, alert: &Stored| Some(alert.sample_ms + self.group.offset_ms);
         let now = |_: &ActiveRule, _: &Stored| Some(self.time_ms);
@@ -142,55 +156,77 @@ impl<B: Backend> Restorer<'_, B> {
             (rule.source.keep_firing_for_ms > 0).then_some(alert.active_ms)
         };
 
-        self.rerun(rules, stored, &last_turn).await?;
-        self.rerun(rules, stored, &now).await?;
-        self.rerun(rules, stored, &first_turn).await
+        let mut unavailable = Vec::new();
+        let mut runnable = rules.to_vec();
+        for turn_of in [&last_turn as TurnOf<'_>, &now, &first_turn] {
+            // Several rules may have the same alert.
+            let mut adopted = Vec::new();
+            for rule in std::mem::take(&mut runnable) {
+                match self.rerun(rule, stored, turn_of, &mut adopted).await {
+                    Ok(()) => runnable.push(rule),
+                    Err(_) => unavailable.push(rule),
+                }
+            }
+            for labels in adopted {
+                stored.remove(&labels);
+            }
+        }
+        unavailable
     }
 
-    /// Runs each rule at the turns of the alerts that could be its own, and adopts what it gives.
+    /// Runs a rule at the turns of the alerts that could be its own, and adopts what it gives.
     async fn rerun(
         &self,
-        rules: &[&ActiveRule],
-        stored: &mut StoredAlerts,
-        turn_of: &dyn Fn(&ActiveRule, &Stored) -> Option<i64>,
+        rule: &ActiveRule,
+        stored: &StoredAlerts,
+        turn_of: TurnOf<'_>,
+        adopted: &mut Vec<Labels>,
     ) -> Result<(), RuleError> {
-        for rule in rules {
-            self.backend.pause().await;
-            let candidates = stored.iter().filter(|(labels, _)| rule.may_produce(labels));
-            let turns = candidates.filter_map(|(_, alert)| turn_of(rule, alert));
-            let turns: BTreeSet<_> = turns.map(|ms| (self.group.grid.contains(ms), ms)).collect();
+        self.backend.pause().await;
+        // An edit may have changed only labels that Alertmanager does not see as different.
+        let equals = by_identity(stored.keys(), self.backend).await;
+        let candidates =
+            stored.iter().filter(|(labels, _)| !equals.is_empty() || rule.may_produce(labels));
+        let turns = candidates.filter_map(|(_, alert)| turn_of(rule, alert));
+        let turns: BTreeSet<_> = turns.map(|ms| (self.group.grid.contains(ms), ms)).collect();
 
-            // The group's own turns come first, and of those the newest.
-            for (_, turn_ms) in turns.into_iter().rev().take(RERUNS_MAX) {
-                let mut evaluator = self.evaluator(turn_ms);
-                let elements = self.optional(evaluator.result(rule).await)?;
-                for (labels, instance) in self.optional(evaluator.alerts(rule, &elements).await)? {
-                    self.backend.pause().await;
-                    if let Some(&alert) = stored.get(&labels)
-                        && turn_of(rule, &alert) == Some(turn_ms)
-                    {
-                        stored.remove(&labels);
-                        self.adopt(rule, labels, alert, instance);
-                    }
+        // The group's own turns come first, and of those the newest.
+        for (_, turn_ms) in turns.into_iter().rev().take(RERUNS_MAX) {
+            let mut evaluator = self.evaluator(turn_ms);
+            let elements = evaluator.result(rule).await?;
+            for (labels, instance) in evaluator.alerts(rule, &elements).await? {
+                self.backend.pause().await;
+                let equal =
+                    || stored.get_key_value(*equals.get(&self.backend.sent_identity(&labels)?)?);
+                if let Some((before, &alert)) = stored.get_key_value(&labels).or_else(equal)
+                    && turn_of(rule, &alert) == Some(turn_ms)
+                    && !rule.state.borrow().alerts.active.contains_key(&labels)
+                {
+                    adopted.push(before.clone());
+                    self.adopt(rule, labels, before, alert, instance);
                 }
-                rule.state.borrow_mut().settle();
             }
+            rule.state.borrow_mut().settle();
         }
         Ok(())
     }
 
     /// The value of these alerts is unknown, and their templates see the alert's own labels.
-    async fn adopt_by_grid(&self, rules: &[&ActiveRule], stored: &mut StoredAlerts) {
+    async fn adopt_unseen(
+        &self,
+        rules: &[&ActiveRule],
+        stored: &mut StoredAlerts,
+        is_own: &dyn Fn(&Stored) -> bool,
+    ) {
         // The likeliest owner has the most labels in common, and keeps firing without a result.
         let mut rules = rules.to_vec();
         rules.sort_by_key(|rule| (rule.fixed_labels().count(), rule.source.keep_firing_for_ms));
 
         for rule in rules.into_iter().rev() {
             self.backend.pause().await;
-            let mut evaluator = self.reader();
-            let own = stored.extract_if(.., |labels, alert| {
-                self.is_on_grid(alert.sample_ms) && rule.may_produce(labels)
-            });
+            let mut evaluator = self.evaluator(self.time_ms);
+            let own =
+                stored.extract_if(.., |labels, alert| is_own(alert) && rule.may_produce(labels));
             let value = f64::NAN;
             let own = own.map(|(labels, alert)| {
                 (Element { labels, time_ms: alert.sample_ms, value, histogram: None }, alert)
@@ -201,13 +237,21 @@ impl<B: Backend> Restorer<'_, B> {
             for (element, alert) in elements.into_iter().zip(alerts) {
                 self.backend.pause().await;
                 let instance = instances.next().unwrap_or(Instance::new(BTreeMap::new(), value));
-                self.adopt(rule, element.labels, alert, instance);
+                self.adopt(rule, element.labels.clone(), &element.labels, alert, instance);
             }
             rule.state.borrow_mut().settle();
         }
     }
 
-    fn adopt(&self, rule: &ActiveRule, labels: Labels, stored: Stored, instance: Instance) {
+    /// `before` are the labels with which the alert is stored.
+    fn adopt(
+        &self,
+        rule: &ActiveRule,
+        labels: Labels,
+        before: &Labels,
+        stored: Stored,
+        instance: Instance,
+    ) {
         let grid = self.group.grid;
         let turn_ms = stored.sample_ms + self.group.offset_ms;
         let alert = if stored.is_firing {
@@ -220,16 +264,17 @@ impl<B: Backend> Restorer<'_, B> {
         };
 
         let mut state = rule.state.borrow_mut();
-        for sample in alert.samples(&labels, stored.sample_ms) {
+        for sample in alert.samples(before, stored.sample_ms) {
             state.series.add(&sample.labels, sample.time_ms);
         }
         // If it began to fire in the last write, the marker of its pending series may be missing.
         if let Some(ms) = stored.pending_ms.filter(|ms| stored.sample_ms - ms <= grid.interval_ms())
         {
-            state.series.add(&state_series(&labels, false), ms);
+            state.series.add(&state_series(before, false), ms);
         }
         state.newest_ms = state.newest_ms.max(Some(turn_ms));
         state.alerts.confirmed_ms = self.time_ms;
+        state.alerts.is_restored = true;
         state.alerts.active.insert(labels, alert);
     }
 }

@@ -81,7 +81,11 @@ impl<'a, B: Backend> Restorer<'a, B> {
             state.newest_ms = state.newest_ms.max(Some(one.sample_ms + group.offset_ms));
             state.settle();
         }
-        Ok(Restored { missed_ms, last_turn_ms: Some(newest_ms + group.offset_ms), alerts: 0 })
+        Ok(Restored {
+            missed_ms,
+            last_turn_ms: Some(newest_ms + group.offset_ms),
+            ..Restored::default()
+        })
     }
 
     /// The series of the last turn that wrote any, and at least of the turn before it.

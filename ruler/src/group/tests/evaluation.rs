@@ -278,3 +278,11 @@ fn state_follows_updates_and_removed_rules_end() {
     let values = ["r", "s", "count(ALERTS)"].map(|expr| world.values(expr, &group, 0..3));
     assert_eq!(values, ["1 _ _", "1 1 _", "2 1 _"]);
 }
+
+#[test]
+fn samples_that_the_storage_could_not_accept_resolve_no_alert() {
+    let world = World::new(&["x 1"]);
+    let group = group("rules: [{alert: A, expr: x}]");
+    world.are_writes_down.set(true);
+    assert!(world.run(&group, 0..10).contains("9+A"));
+}

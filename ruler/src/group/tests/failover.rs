@@ -87,7 +87,8 @@ fn a_restored_alert_is_sent_as_before() {
     let old = group(keys);
     world.run(&old, 0..5);
     block_on(old.resend(at(&old, 30), &world));
-    let expected = world.memory.take_notifications();
+    let mut expected = world.memory.take_notifications();
+    expected[0].next_turn_ms = 0;
 
     let (new, _) = take_over(&world, keys, 30);
     block_on(new.resend(at(&new, 30), &world));
@@ -241,8 +242,7 @@ fn a_rule_that_always_fails_does_not_block_the_restore() {
     world.failing.set(Some("heavy"));
 
     let new = group(keys);
-    let attempts = [(); 4].map(|()| block_on(new.restore(at(&new, 1), &world)).is_ok());
-    assert_eq!(attempts, [false, false, false, true]);
+    block_on(new.restore(at(&new, 1), &world)).unwrap();
     assert_eq!(world.run(&new, 1..2), "1+A");
 }
 
@@ -355,4 +355,42 @@ fn an_alert_that_fires_during_the_takeover_is_restored_as_firing() {
     };
     assert!(interrupt(new.restore(at(&new, 3), &world), 100, finish_turn));
     assert_eq!(states(&new), [AlertState::Firing]);
+}
+
+#[test]
+fn state_that_stays_unreadable_is_reported() {
+    let world = World::default();
+    let group = group("rules: [{alert: A, expr: x}]");
+    world.is_partial.set(true);
+
+    let restored = (0..9).find_map(|turn| block_on(group.restore(at(&group, turn), &world)).ok());
+    assert_eq!(restored.unwrap().loss, Some(RuleError::Partial(vec!["a remote".into()])));
+}
+
+#[test]
+fn a_backlog_has_ended_when_every_input_series_is_current() {
+    let world = World::new(&["x{i='a'} 1x11", "x{i='b'} 1x5", "x{i='c'} 1 stale", "unread 1x2"]);
+    let group = group("rules: [{alert: A, expr: sum(x)}]");
+    let has_caught_up = || {
+        let outage = START_MS + 2 * MINUTE..START_MS + 10 * MINUTE;
+        block_on(group.has_caught_up(outage, START_MS + 11 * MINUTE, &mut [].into(), &world))
+    };
+
+    assert!(!has_caught_up());
+    assert_eq!(group.first_error().unwrap().1, RuleError::AwaitedBacklog);
+    world.load("x{i='b'} 1x11");
+    assert!(has_caught_up());
+}
+
+#[test]
+fn the_gap_of_a_rule_is_filled_while_another_keeps_failing() {
+    let world = World::new(&["x 1 2 3", "y 1 2 3"]);
+    let group = group("rules: [{record: a, expr: x}, {record: b, expr: a}, {record: c, expr: y}]");
+    world.run(&group, 0..1);
+    world.failing.set(Some("x"));
+    world.run(&group, 2..3);
+
+    block_on(group.fill_in_part(at(&group, 1), &world));
+    assert_eq!(world.values("c", &group, 0..3), "1 2 3");
+    assert_eq!(world.values("count_over_time(b[1h])", &group, 2..3), "1");
 }

@@ -19,7 +19,7 @@ pub(super) const ALERTS_MAX: usize = 10_000;
 const BATCH_ALERTS: usize = 256;
 const BATCH_BYTES: usize = 512 << 10;
 /// An alert's entries in the two maps of its tenant.
-const ENTRIES_BYTES: usize = 224;
+const ENTRIES_BYTES: usize = 272;
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -51,6 +51,10 @@ pub(super) struct Alert {
     pub(super) expires: Monotonic,
     /// The hash of its group, unless it is resolved.
     pub(super) firing_in: Option<u64>,
+    /// The first turn that could contradict it, in the time of [`crate::outages`].
+    pub(super) next_turn_ms: i64,
+    pub(super) ends_at_ms: i64,
+    pub(super) period_ms: i64,
 }
 
 impl Alert {
@@ -165,6 +169,30 @@ impl Queue {
         Some(batch)
     }
 
+    /// `None` if the alert was replaced or removed since its batch was made.
+    fn get(&self, entry: &(Labels, u64)) -> Option<&Alert> {
+        self.tenants.get(&entry.0)?.alerts.get(&entry.1)
+    }
+
+    pub(super) fn labels_of(
+        &self,
+        batch: &Batch,
+        is_wanted: impl Fn(&Alert) -> bool,
+    ) -> BTreeSet<Labels> {
+        let alerts = batch.alerts.iter().filter_map(|entry| self.get(entry));
+        alerts.filter(|alert| is_wanted(alert)).map(|alert| alert.labels.clone()).collect()
+    }
+
+    /// Withdraws the other alerts of a batch, from it and from the queue.
+    pub(super) fn retain(&mut self, batch: &mut Batch, is_kept: impl Fn(&Alert) -> bool) {
+        let others = batch.alerts.extract_if(.., |entry| !self.get(entry).is_some_and(&is_kept));
+        let others = Vec::from_iter(others);
+        self.remove_all(&others);
+
+        let kept = batch.alerts.iter().filter_map(|entry| Some(&*self.get(entry)?.json));
+        batch.body = format!("[{}]", Vec::from_iter(kept).join(","));
+    }
+
     pub(super) fn withdraw(&mut self, groups: &BTreeSet<u64>) {
         self.remove_if(|alert| alert.firing_in.is_some_and(|group| groups.contains(&group)));
     }
@@ -246,6 +274,9 @@ mod tests {
             json: json.into(),
             expires,
             firing_in: None,
+            next_turn_ms: 0,
+            ends_at_ms: 0,
+            period_ms: 0,
         }
     }
 

@@ -1,0 +1,174 @@
+//! Finds out whether another rule of the same name continues an alert or a series.
+//!
+//! That rule may be in any group and on any node, so its expression is run here.
+//!
+//! Always holds: an alert is not sent as resolved while another rule fires its labels.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use m3_metric::Labels;
+use m3_metric::labels::METRIC_NAME;
+
+use super::alert::Status;
+use super::evaluator::Evaluator;
+use super::rule::ActiveRule;
+use super::series::{matchers, times};
+use super::{Backend, Definition, RuleError, Sample};
+use crate::compiled::ALERTS;
+use crate::index::IndexedRule;
+use crate::limits::NAMESAKES_MAX;
+
+/// Whether a rule of this name has just been removed, and may be about to appear elsewhere.
+pub(super) fn may_be_moving(group: &Definition, rule: &ActiveRule, backend: &impl Backend) -> bool {
+    let reduced_ms = backend.rules().edits(&group.tenant, &rule.source.name).reduced_ms;
+    reduced_ms.is_some_and(|ms| backend.now_ms() - ms < group.settings.removal_delay_ms)
+}
+
+/// The labels of the alerts or series that `other` gives for the samples at `sample_ms`.
+pub(super) async fn results_of(
+    group: &Definition,
+    other: &IndexedRule,
+    sample_ms: i64,
+    backend: &impl Backend,
+) -> Result<BTreeSet<Labels>, RuleError> {
+    let rule = ActiveRule::new(other.rule(), group.account());
+    let mut evaluator = Evaluator::new(group, sample_ms + group.offset_ms, backend);
+    if rule.is_recording() {
+        return Ok(evaluator.record(&rule).await?.into_iter().map(|one| one.labels).collect());
+    }
+
+    let elements = evaluator.result(&rule).await?;
+    Ok(BTreeSet::from_iter(evaluator.identities(&rule, &elements).await?))
+}
+
+/// See [`Backend::sent_identity`].
+pub(super) async fn by_identity<'a>(
+    alerts: impl Iterator<Item = &'a Labels>,
+    backend: &impl Backend,
+) -> BTreeMap<u64, &'a Labels> {
+    let mut found = BTreeMap::new();
+    for labels in alerts {
+        backend.pause().await;
+        found.extend(backend.sent_identity(labels).map(|identity| (identity, labels)));
+    }
+    found
+}
+
+/// Sends the resolved alerts of `rule` that are due. Those that another rule fires count as sent,
+/// and so are checked again after the resend delay.
+pub(super) async fn send_resolved(
+    group: &Definition,
+    rule: &ActiveRule,
+    now_ms: i64,
+    backend: &impl Backend,
+) {
+    rule.state.borrow_mut().alerts.forget_resolved(now_ms);
+    if rule.state.borrow_mut().alerts.due(Status::Resolved, group, now_ms).next().is_none()
+        || may_be_moving(group, rule, backend)
+    {
+        return;
+    }
+
+    let is_sibling = |other: &&ActiveRule| other.source.name == rule.source.name && !other.is(rule);
+    for other in group.rules.iter().filter(is_sibling) {
+        backend.pause().await;
+        withhold(group, rule, now_ms, |labels| other.state.borrow().alerts.is_firing(labels));
+    }
+    if Box::pin(check_other_groups(group, rule, now_ms, backend)).await.is_err() {
+        withhold(group, rule, now_ms, |_| true);
+    }
+    rule.send_due(Status::Resolved, group, now_ms, backend, |_| true).await;
+}
+
+/// Returns the samples that would undo the stale markers of those that have just ended.
+fn withhold(
+    group: &Definition,
+    rule: &ActiveRule,
+    now_ms: i64,
+    is_firing: impl Fn(&Labels) -> bool,
+) -> Vec<Sample> {
+    let alerts = &mut rule.state.borrow_mut().alerts;
+    let mut samples = Vec::new();
+    for (labels, alert) in alerts.due(Status::Resolved, group, now_ms) {
+        if is_firing(labels)
+            && alert.sent_ms.replace(now_ms).is_none()
+            && let Some(resolved_ms) = alert.resolved_ms
+        {
+            samples.extend(alert.samples(labels, resolved_ms - group.offset_ms));
+        }
+    }
+    samples
+}
+
+/// Rules with the same alert share its series in `ALERTS`, where their stale markers hide each
+/// other's samples. The times of the samples still show which groups have fired it.
+async fn check_other_groups(
+    group: &Definition,
+    rule: &ActiveRule,
+    now_ms: i64,
+    backend: &impl Backend,
+) -> Result<(), RuleError> {
+    let mut others = Vec::new();
+    for other in backend.rules().namesakes(&group.tenant, rule).filter(|one| !group.is(&one.id)) {
+        backend.pause().await;
+        if rule.state.borrow().alerts.resolved.keys().any(|one| other.rule().may_produce(one)) {
+            others.push(other.clone());
+        }
+    }
+    if others.is_empty() {
+        return Ok(());
+    }
+
+    let fixed = rule.fixed_labels().filter(|(_, value)| !value.is_empty());
+    let selector = format!("{}__name__='{ALERTS}',alertstate='firing'", matchers(fixed));
+    let mut reader = Evaluator::of_state(group, now_ms, backend);
+    let stored = reader.range(&selector, now_ms - group.tolerance_ms(), now_ms).await?;
+
+    let changed_ms = backend.rules().edits(&group.tenant, &rule.source.name).changed_ms;
+    let mut runs = 0;
+    for other in others {
+        let header = &other.group.header;
+        let grid = group.settings.grid_of(header, other.id.hash());
+        let offset_ms = group.settings.offset_of(header);
+        let sample_ms = grid.at_or_before(now_ms) - offset_ms;
+
+        let mut fired_ms = BTreeMap::new();
+        for series in &stored {
+            backend.pause().await;
+            let last_ms = times(series).filter(|ms| grid.contains(ms + offset_ms)).max();
+            let labels = series.labels.filtered(|name| !matches!(name, METRIC_NAME | "alertstate"));
+            if rule.state.borrow().alerts.resolved.contains_key(&labels) {
+                fired_ms.extend(last_ms.map(|ms| (labels, ms)));
+            }
+        }
+
+        // Its samples may still have the times of the group that it came from.
+        let is_new = changed_ms > Some(backend.now_ms() - 2 * grid.interval_ms());
+        if fired_ms.is_empty() && !is_new || runs == NAMESAKES_MAX {
+            continue;
+        }
+
+        runs += 1;
+        let results = results_of(group, &other, sample_ms, backend).await.ok();
+        // Its last turn may be under way. Only the rule that keeps firing longer can rely on the
+        // one before, or each would leave the resolution to the other.
+        let keep_ms = other.rule().source.keep_firing_for_ms;
+        let is_longer = keep_ms > rule.source.keep_firing_for_ms;
+        let current_ms = sample_ms - if is_longer { grid.interval_ms() } else { 0 };
+        let samples = withhold(group, rule, now_ms, |labels| {
+            let gives = |all: &BTreeSet<Labels>| all.contains(labels);
+            let Some(last_ms) = fired_ms.get(labels) else {
+                return is_new && results.as_ref().is_some_and(gives);
+            };
+            // The alerts of a failing rule keep firing too.
+            results.as_ref().is_none_or(gives) || keep_ms > 0 && *last_ms >= current_ms
+        });
+
+        // The markers would keep the other rule from restoring the alert. With `keep_firing_for`,
+        // a sample would tell it that this one still fires.
+        if !samples.is_empty() && rule.source.keep_firing_for_ms == 0 {
+            backend.write(&samples).await.map_err(RuleError::Write)?;
+        }
+    }
+    Ok(())
+}

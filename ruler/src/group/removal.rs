@@ -1,0 +1,103 @@
+//! Ends the alerts and series of rules that an edit has removed.
+//!
+//! Always holds: what a rule in force gives too is neither resolved nor marked stale. That rule
+//! restores it from storage.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use m3_metric::Labels;
+
+use super::namesakes::{by_identity, results_of, send_resolved};
+use super::rule::ActiveRule;
+use super::{Backend, BackendError, Definition};
+use crate::limits::NAMESAKES_MAX;
+
+/// `remaining` are the rules that the group still has.
+pub(super) async fn end_rules(
+    group: &Definition,
+    removed: &[Rc<ActiveRule>],
+    remaining: &[ActiveRule],
+    time_ms: i64,
+    backend: &impl Backend,
+) -> Result<(), BackendError> {
+    let sample_ms = time_ms - group.offset_ms;
+    let mut markers = Vec::new();
+    for rule in removed.iter().filter(|rule| !rule.state.borrow().is_empty()) {
+        backend.pause().await;
+        Box::pin(hand_over(group, rule, sample_ms, backend)).await;
+
+        let mut state = rule.state.borrow_mut();
+        let mut own: Vec<_> = state.series.final_markers(sample_ms).collect();
+        state.alerts.advance(BTreeMap::new(), 0, 0, time_ms);
+        for successor in remaining.iter().filter(|other| other.source.name == rule.source.name) {
+            own.retain(|marker| !successor.state.borrow().series.contains(&marker.labels));
+        }
+        markers.append(&mut own);
+    }
+
+    let written = if markers.is_empty() { Ok(()) } else { backend.write(&markers).await };
+    for rule in removed {
+        if !matches!(written, Err(BackendError::Unavailable(_))) {
+            rule.state.borrow_mut().series.forget_before(i64::MAX);
+        }
+        send_resolved(group, rule, time_ms, backend).await;
+        rule.state.borrow_mut().settle();
+    }
+    written
+}
+
+/// Forgets the alerts and series of a removed rule that another rule continues.
+async fn hand_over(group: &Definition, rule: &ActiveRule, sample_ms: i64, backend: &impl Backend) {
+    let mut others = Vec::from_iter(backend.rules().namesakes(&group.tenant, rule).cloned());
+    others.sort_by_key(|one| {
+        (one.rule().query_hash != rule.query_hash, one.rule().identity != rule.identity)
+    });
+    others.truncate(NAMESAKES_MAX);
+
+    // The successor looks for alerts at the same two times, and resolves those that have ended.
+    let last_turn_ms = rule.state.borrow().newest_ms.filter(|_| !rule.is_recording());
+    let times_ms = [last_turn_ms.map(|ms| ms - group.offset_ms), Some(sample_ms)];
+    for other in others {
+        let successor = other.rule();
+        let is_same =
+            successor.identity == rule.identity && successor.query_hash == rule.query_hash;
+        if is_same && !rule.is_recording() {
+            // The successor may fire again what was resolved here.
+            rule.state.borrow_mut().alerts.resolved.clear();
+            return forget(rule, |_| true);
+        }
+
+        for time_ms in times_ms.into_iter().flatten() {
+            if rule.state.borrow().series.is_empty() {
+                return;
+            }
+            match results_of(group, &other, time_ms, backend).await {
+                Ok(results) if rule.is_recording() => {
+                    forget(rule, |labels| results.contains(labels))
+                }
+                Ok(results) => {
+                    let sent = by_identity(results.iter(), backend).await;
+                    forget(rule, |labels| {
+                        results.contains(labels)
+                            || backend
+                                .sent_identity(labels)
+                                .is_some_and(|one| sent.contains_key(&one))
+                    });
+                }
+                Err(_) => forget(rule, |labels| successor.may_produce(labels)),
+            }
+        }
+    }
+}
+
+fn forget(rule: &ActiveRule, is_continued: impl Fn(&Labels) -> bool) {
+    let state = &mut *rule.state.borrow_mut();
+    if rule.is_recording() {
+        return state.series.remove_if(is_continued);
+    }
+
+    for (labels, alert) in state.alerts.active.extract_if(.., |labels, _| is_continued(labels)) {
+        alert.samples(&labels, 0).iter().for_each(|sample| state.series.remove(&sample.labels));
+    }
+}

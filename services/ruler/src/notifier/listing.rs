@@ -1,0 +1,69 @@
+//! Reads from an Alertmanager which alerts fire there, and until when.
+
+use super::{Alertmanager, SendError, path_below, to_labels};
+use m3_formats::time::parse_rfc3339;
+use m3_http::client::{ClientRequest, escape};
+use m3_io::{run_blocking, time};
+use m3_metric::Labels;
+use m3_metric::time::NS_PER_MS;
+use m3_remotes::endpoint::{EndpointError, error_message};
+use m3_ruler::compiled::ALERT_NAME;
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// Proxies limit the length of a URL.
+const FILTER_BYTES_MAX: usize = 2 << 10;
+
+/// The `endsAt` of alerts in milliseconds, including silenced and inhibited ones.
+pub(super) type Listed = BTreeMap<Labels, i64>;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedAlert {
+    labels: BTreeMap<String, String>,
+    ends_at: String,
+}
+
+impl Alertmanager {
+    /// Lists at least those of the `wanted` alerts that fire.
+    pub(super) async fn list(&self, wanted: &BTreeSet<Labels>) -> Result<Listed, SendError> {
+        let path = format!("{}{}", path_below(&self.id.1), filter(wanted).unwrap_or_default());
+        let request = ClientRequest { method: "GET", path: &path, headers: &[], body: &[] };
+        let mut response = self.endpoint.send(request, time::now().plus(self.timeout)).await?;
+        let status = response.head.status;
+        if status != 200 {
+            return Err(SendError::Status { status, text: error_message(&mut response).await });
+        }
+
+        let mut body = Vec::new();
+        while response.read(&mut body).await.map_err(EndpointError::from)? {
+            if body.len() > RESPONSE_BYTES_MAX {
+                return Err(SendError::TooLarge(RESPONSE_BYTES_MAX));
+            }
+        }
+        Ok(run_blocking(move || parse(&body)).await?)
+    }
+}
+
+/// A query for the names of the alerts. Releases of Alertmanager differ in how they unquote, so any
+/// character stands for those that would need an escape.
+fn filter(wanted: &BTreeSet<Labels>) -> Option<String> {
+    let pattern = |labels: &Labels| {
+        let name = labels.get(ALERT_NAME).filter(|name| !name.contains('\n'))?;
+        Some(name.replace(|c: char| !c.is_ascii_alphanumeric(), "."))
+    };
+    let patterns: BTreeSet<_> = wanted.iter().map(pattern).collect::<Option<_>>()?;
+
+    let matcher = escape(&format!("{ALERT_NAME}=~\"{}\"", Vec::from_iter(patterns).join("|")));
+    (matcher.len() <= FILTER_BYTES_MAX).then(|| format!("?filter={matcher}"))
+}
+
+fn parse(body: &[u8]) -> Result<Listed, serde_json::Error> {
+    let alerts: Vec<ListedAlert> = serde_json::from_slice(body)?;
+    let entry = |alert: ListedAlert| {
+        let ends_ns = parse_rfc3339(&alert.ends_at).unwrap_or(0);
+        (to_labels(&alert.labels), (ends_ns / i128::from(NS_PER_MS)) as i64)
+    };
+    Ok(alerts.into_iter().map(entry).collect())
+}

@@ -1,0 +1,185 @@
+//! The times in which a core could not serve: the node was down, paused, or without a quorum.
+//!
+//! Senders then have a backlog that rules must wait for, and another node may have led the groups.
+//! Times are milliseconds since the start of the process.
+
+use m3_coordinator::Coordinator;
+use m3_io::time;
+use m3_metric::time::NS_PER_MS;
+use m3_state::ruler::{Assignment, PeersBacklog};
+use m3_state::shared::Shared;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a node with rules stores the time, to know its downtime at the next start.
+pub(crate) const UPTIME_RECORDED_EVERY: Duration = Duration::from_secs(5);
+/// After a longer pause of a core, the other nodes may have taken its node for dead.
+const PAUSE_MS_MAX: i64 = 2_000;
+/// How long the links take to show that a quorum is lost. Writes fail meanwhile.
+const DETECTION_MS: i64 = 5_000;
+/// Checking a quorum visits every shard, so one that was found counts for this long.
+const QUORUM_KEPT_MS: i64 = 100;
+/// vmagent doubles its pause after each failure up to a minute, and adds up to a tenth. Prometheus
+/// pauses for at most five seconds.
+const RETRY_MS_MAX: i64 = 66_000;
+/// The time for the retry itself.
+const DELIVERY_MS: i64 = 2_000;
+/// How much longer rules wait while late samples keep arriving.
+const DRAIN_MS_MAX: i64 = 240_000;
+
+/// How long after an outage all senders have retried. Rules that ran sooner would take the missing
+/// samples for absent series, unless their query offset keeps them from reading that far.
+fn retry_wait_ms(outage_ms: i64, offset_ms: i64) -> i64 {
+    let wait_ms = (outage_ms + outage_ms / 10).clamp(0, RETRY_MS_MAX) + DELIVERY_MS;
+    if outage_ms + wait_ms <= offset_ms { 0 } else { wait_ms }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Outage {
+    pub(crate) length_ms: i64,
+    pub(crate) end_ms: i64,
+}
+
+impl Outage {
+    pub(crate) fn retried_ms(self, offset_ms: i64) -> i64 {
+        self.end_ms + retry_wait_ms(self.length_ms, offset_ms)
+    }
+}
+
+pub(crate) struct Outages {
+    shared: Arc<Shared>,
+    coordinator: Rc<Coordinator>,
+    /// Without groups, nothing calls [`Self::observe`] regularly.
+    is_watching: Cell<bool>,
+    /// When the core was last seen with a quorum.
+    served_ms: Cell<Option<i64>>,
+    lacks_quorum: Cell<bool>,
+    /// The cluster's time at the start of the process. It moves if the machine was suspended.
+    epoch_ms: Cell<i64>,
+    /// The last moment of any outage.
+    interrupted_ms: Cell<i64>,
+    /// The outage whose backlog may be incomplete.
+    awaited: Cell<Option<Outage>>,
+    awaited_since_ms: Cell<i64>,
+    peers: Cell<PeersBacklog>,
+}
+
+impl Outages {
+    pub(crate) fn new(shared: Arc<Shared>, coordinator: Rc<Coordinator>) -> Self {
+        Self {
+            shared,
+            coordinator,
+            is_watching: Cell::new(false),
+            served_ms: Cell::new(None),
+            lacks_quorum: Cell::new(false),
+            epoch_ms: Cell::new(0),
+            interrupted_ms: Cell::new(0),
+            awaited: Cell::new(None),
+            awaited_since_ms: Cell::new(0),
+            peers: Cell::default(),
+        }
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        time::now().since(self.shared.started).as_millis() as i64
+    }
+
+    pub(crate) fn is_watching(&self) -> bool {
+        self.is_watching.get()
+    }
+
+    pub(crate) fn assign(&self, assignment: &Assignment) {
+        let has_groups = !assignment.groups.is_empty();
+        if !self.is_watching.replace(has_groups) {
+            self.served_ms.set(assignment.downtime_ms.map(|ms| -ms));
+            self.lacks_quorum.set(true);
+        }
+        self.peers.set(assignment.peers);
+        self.observe();
+    }
+
+    pub(crate) fn has_quorum(&self) -> bool {
+        match self.coordinator.cluster() {
+            Some(cluster) => cluster.check_write_quorum().and(cluster.check_read_quorum()).is_ok(),
+            None => !self.is_cluster(),
+        }
+    }
+
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.shared.settings.config.discovery.is_cluster()
+    }
+
+    /// Notices that an outage has begun or ended. It must be called every second.
+    pub(crate) fn observe(&self) {
+        let now_ms = self.now_ms();
+        let unseen_ms = self.served_ms.get().map(|ms| now_ms - ms);
+        if !self.is_watching() || unseen_ms.is_some_and(|ms| ms < QUORUM_KEPT_MS) {
+            return;
+        }
+
+        let epoch_ms = self.coordinator.now_ns() / NS_PER_MS - now_ms;
+        let has_jumped = epoch_ms - self.epoch_ms.replace(epoch_ms) > PAUSE_MS_MAX;
+        let was_out =
+            self.lacks_quorum.replace(!self.has_quorum()) || unseen_ms > Some(PAUSE_MS_MAX);
+        if was_out || has_jumped || self.lacks_quorum.get() {
+            self.note_interruption();
+        }
+        if self.lacks_quorum.get() {
+            return;
+        }
+
+        self.served_ms.set(Some(now_ms));
+        let mut awaited = self.awaited.take();
+        if let Some(unseen_ms) = unseen_ms.filter(|_| was_out) {
+            // A sender may not have retried between two outages.
+            let earlier = awaited.filter(|_| now_ms - self.awaited_since_ms.get() < DRAIN_MS_MAX);
+            if earlier.is_none() {
+                self.awaited_since_ms.set(now_ms);
+            }
+            let own_ms = unseen_ms + if self.is_cluster() { DETECTION_MS } else { 0 };
+            let length_ms = earlier.map_or(own_ms, |one| now_ms - one.end_ms + one.length_ms);
+            awaited = Some(Outage { length_ms, end_ms: now_ms });
+        }
+        self.awaited.set(awaited.filter(|outage| self.may_have_backlog(*outage, now_ms)));
+    }
+
+    fn may_have_backlog(&self, outage: Outage, now_ms: i64) -> bool {
+        let is_arriving = self.is_receiving_backlog() || self.peers.get() == PeersBacklog::Arriving;
+        let drain_ms = if is_arriving { outage.length_ms.min(DRAIN_MS_MAX) } else { 0 };
+        now_ms < outage.retried_ms(0) + drain_ms
+    }
+
+    pub(crate) fn is_receiving_backlog(&self) -> bool {
+        self.shared.queries.late_writes.are_arriving(self.coordinator.now_ns())
+    }
+
+    /// Whether this node would wait by its own knowledge, whatever its peers say.
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.observe();
+        self.awaited.get().is_some()
+    }
+
+    /// The outage whose backlog a group with this query offset may lack. Without a quorum there is
+    /// none, so that the group runs and fails visibly.
+    pub(crate) fn awaited(&self, offset_ms: i64) -> Option<Outage> {
+        self.observe();
+        let awaited = self.awaited.get().filter(|one| retry_wait_ms(one.length_ms, offset_ms) > 0);
+        awaited.filter(|_| !self.lacks_quorum.get() && self.peers.get() != PeersBacklog::Absent)
+    }
+
+    /// Requests may fail before the links show that the quorum is lost.
+    pub(crate) fn note_interruption(&self) {
+        self.interrupted_ms.set(self.now_ms());
+    }
+
+    pub(crate) fn was_interrupted(&self, since_ms: i64) -> bool {
+        self.interrupted_ms.get() >= since_ms
+    }
+
+    /// The previous process of this node counts too: it may have sent more than it has stored.
+    pub(crate) fn may_be_replaced(&self, since_ms: i64) -> bool {
+        since_ms < 0 || self.is_cluster() && self.was_interrupted(since_ms)
+    }
+}
