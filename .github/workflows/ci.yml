@@ -32,7 +32,7 @@ jobs:
           - name: tests
             steps: build tests tests_in_a_bare_clone
           - name: simulators
-            steps: build simulator simulator_of_clusters simulator_of_sites simulator_of_buckets simulator_of_overload
+            steps: build simulator simulator_of_clusters simulator_of_sites simulator_of_buckets simulator_of_overload simulator_of_pages
           - name: tools
             steps: build tests_of_tools load_generator web_ui packages
     steps:

@@ -1,6 +1,6 @@
 //! One seed of each script for rules. More are run by `m3-sim --rules --seeds COUNT`.
 
-use m3_sim::cluster::{RulerScenario, run_rules};
+use m3_sim::cluster::{RulerScenario, run_pages, run_rules};
 use m3_sim::{Event, Report};
 
 fn play(scenario: RulerScenario) -> Report {
@@ -51,4 +51,12 @@ fn rules_continue_after_a_restart_of_all_nodes_and_do_so_alike_in_each_run() {
 #[ignore = "system"]
 fn rules_continue_after_a_restart_of_a_standalone_node() {
     play(RulerScenario::StandaloneRestarts);
+}
+
+#[test]
+fn a_pager_gets_each_page_and_each_resolution_once() {
+    for seed in 1..4 {
+        let report = run_pages(seed).unwrap_or_else(|failure| panic!("{failure}"));
+        assert!(report.count(Event::PageCompared) >= 10, "{report:?}");
+    }
 }

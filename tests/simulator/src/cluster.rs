@@ -90,6 +90,14 @@ pub fn run_rules(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--rules ", |rng| Plan::for_ruler(seed, rng))
 }
 
+/// Runs `seed` with edits of rules, outages and a sender that retries.
+///
+/// # Errors
+/// [`Failure`] if a page or a resolution is false, repeated or missing.
+pub fn run_pages(seed: u64) -> Result<Report, Failure> {
+    run_seed(seed, "--pages ", |rng| Plan::for_pages(seed, rng))
+}
+
 /// Runs `seed` with a [`ProgressScenario`]. Seeds take them in turn.
 ///
 /// # Errors
@@ -206,6 +214,9 @@ impl Simulation {
         self.start_all();
         if self.plan.moves == Moves::Scripted(plan::Scenario::RetentionRules) {
             return Box::pin(retention::play(&self)).await;
+        }
+        if self.plan.moves == Moves::Scripted(plan::Scenario::Pages) {
+            return Box::pin(ruler::pages::play(&self)).await;
         }
         if self.plan.is_standalone() {
             Box::pin(ruler::prepare(&self)).await;

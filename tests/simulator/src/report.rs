@@ -50,6 +50,8 @@ pub enum Event {
     AlertReceived,
     /// All rule groups were evaluated in time after the loss of a leader.
     RulerFailover,
+    /// A page or a resolution that was due, and has come once.
+    PageCompared,
     /// A write beyond a tenant's series limit, and a series that was stored beyond it.
     SeriesRejected,
     SeriesBeyondLimit,

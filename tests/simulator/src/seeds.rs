@@ -4,7 +4,8 @@
 //! T]` runs many. With `--cluster` they are seeds with several nodes, and with `--sites` these also
 //! have a second data center. `--rules` plays scripts of faults against recording and alerting
 //! rules, `--retention` random schedules against retention rules, and `--bucket` against old blocks
-//! in object storage. `--progress` plays overload and half-broken nodes.
+//! in object storage. `--progress` plays overload and half-broken nodes, and `--pages` counts what
+//! a pager gets.
 //! `--log` shows what the nodes log, and what is done to a cluster.
 
 use m3_sim::{RunSeed, Summary, cluster, run_seeds};
@@ -14,7 +15,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
 
-const USAGE: &str = "usage: m3-sim [--cluster | --sites | --rules | --retention | --bucket \
+const USAGE: &str = "usage: m3-sim [--cluster | --sites | --rules | --pages | --retention | --bucket \
                      | --progress] [--log] (--seed N | --seeds COUNT [--from N] [--threads T])";
 
 #[derive(Debug, Default)]
@@ -79,6 +80,7 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
         match flag.as_str() {
             "--cluster" => plan.run = Some(cluster::run),
             "--sites" => plan.run = Some(cluster::run_with_site),
+            "--pages" => plan.run = Some(cluster::run_pages),
             "--rules" => plan.run = Some(cluster::run_rules),
             "--retention" => plan.run = Some(cluster::run_retention),
             "--bucket" => plan.run = Some(cluster::run_bucket),

@@ -62,6 +62,7 @@ pub(super) enum Scenario {
     LateSamplesAndLostDisks,
     Tier(windows::Schedule),
     Ruler(RulerScenario),
+    Pages,
     Progress(ProgressScenario),
     RetentionRules,
     /// A random schedule against a bucket, or a directed one.
@@ -196,6 +197,12 @@ impl Plan {
             has_ruler: true,
             ..Self::scripted((Scenario::Ruler(scenario), &[nodes]), rng)
         }
+    }
+
+    /// Every fourth seed has a cluster, which takes much longer to run.
+    pub(super) fn for_pages(seed: u64, rng: &mut Rng) -> Self {
+        let nodes = if seed.is_multiple_of(4) { 3 } else { 1 };
+        Self { nodes, has_ruler: true, ..Self::scripted((Scenario::Pages, &[nodes]), rng) }
     }
 
     /// Three replicas on three or five nodes. Beside a half-broken node, some also downsample.
@@ -611,6 +618,9 @@ impl Plan {
         }
         if self.has_ruler {
             file["ruler"] = ruler::settings(self);
+        }
+        if self.moves == Moves::Scripted(Scenario::Pages) {
+            ruler::pages::configure(&mut file);
         }
         if self.has_windows {
             file["coordinator"]["downsample"] =

@@ -6,12 +6,14 @@
 
 mod alertmanager;
 mod model;
+pub(super) mod pages;
 pub(super) mod scenarios;
+mod sender;
 
 use super::machine::Machine;
 use super::plan::{Moves, Plan, Scenario};
 use super::readers::{self, Level, list};
-use super::{EPOCH_MS, Event, ProgressScenario, Simulation, network, now_ms, until};
+use super::{EPOCH_MS, Event, ProgressScenario, Simulation, network, now_ms, until, within};
 use crate::client::RESPONSE_BYTES_MAX;
 use alertmanager::Alertmanager;
 use m3_formats::remote_read::decode_response;
@@ -25,12 +27,15 @@ use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 const CONFIG: &str = "/config/v1/rules/simulated";
 /// The time of the inputs, which is in the past on a skewed clock too.
 const INPUT_MS: i64 = EPOCH_MS - 200_000;
 /// Scripts have a short resend delay, so that their outages outlast the `endsAt` of alerts.
 const SCRIPTED_RESEND_DELAY_MS: u64 = 8000;
+/// After an outage, rules first wait up to 68 s for the retries of senders.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Default)]
 pub(super) struct Ruler {
@@ -183,7 +188,7 @@ pub(super) async fn count_stored(sim: &Simulation) -> Result<usize, String> {
 async fn check_stored(sim: &Simulation, node: impl Fn() -> Result<Rc<Machine>, String>) {
     let begun_ms = now_ms() - sim.plan.skew_ms;
     let run = async || turns_after(sim, &*node()?, begun_ms).await;
-    let last_turns_ms = until("rules do not recover", run).await;
+    let last_turns_ms = within(RECOVERY_TIMEOUT, "rules do not recover", run).await;
 
     let stored = until("a recorded series is wrong", async || {
         let stored = read_stored(&*node()?, Level::Majority).await?;

@@ -22,12 +22,16 @@ const PORT: u16 = 9093;
 #[derive(Default)]
 pub(super) struct Alertmanager {
     alerts: RefCell<BTreeMap<Output, Alert>>,
+    /// What a receiver gets: true for a page, and false for a resolution.
+    pub(super) notifications: RefCell<BTreeMap<Output, Vec<bool>>>,
     is_down: Cell<bool>,
     pub(super) blocked: Cell<Option<HostId>>,
 }
 
 #[derive(Default)]
 struct Alert {
+    /// As it was sent last.
+    json: Value,
     /// The latest start that any node has sent.
     starts_ms: i64,
     ends_ms: i64,
@@ -51,6 +55,7 @@ impl Alertmanager {
         let now_ms = now_ms();
         let mut alerts = self.alerts.borrow_mut();
         for (alert, known) in alerts.extract_if(.., |_, known| known.ends_ms <= now_ms) {
+            self.notify(&alert, false);
             let incident = alert.incident(known.starts_ms);
             let lasts = incident.is_some()
                 && incident == alert.incident(known.ends_ms + sim.plan.time_error_ms());
@@ -61,6 +66,16 @@ impl Alertmanager {
                 age_s(known.ends_ms)
             );
         }
+    }
+
+    fn notify(&self, alert: &Output, is_firing: bool) {
+        tracing::info!(is_firing, "the receiver gets {alert:?}");
+        self.notifications.borrow_mut().entry(alert.clone()).or_default().push(is_firing);
+    }
+
+    fn list(&self, sim: &Simulation) -> String {
+        self.check_ended(sim, "expires");
+        Value::from_iter(self.alerts.borrow().values().map(|known| known.json.clone())).to_string()
     }
 
     fn receive(&self, sim: &Simulation, notifications: &Value, sender: SocketAddr) {
@@ -74,7 +89,11 @@ impl Alertmanager {
 
             if ends_ms > now_ms() || self.is_firing(&alert) {
                 let mut alerts = self.alerts.borrow_mut();
+                if !alerts.contains_key(&alert) {
+                    self.notify(&alert, true);
+                }
                 let known = alerts.entry(alert).or_default();
+                known.json = sent.clone();
                 known.starts_ms = known.starts_ms.max(starts_ms);
                 known.ends_ms = ends_ms.max(now_ms());
             }
@@ -108,22 +127,24 @@ pub(super) async fn listen_as_second() {
 async fn serve(sim: Rc<Simulation>, stream: TcpStream, sender: SocketAddr) {
     let alertmanager = &sim.ruler.alertmanager;
     while let Some((head, body)) = read_message(&stream).await {
-        assert!(head.starts_with("POST /api/v2/alerts "), "Alertmanager gets {head}");
+        let is_listing = head.starts_with("GET /api/v2/alerts?filter=");
+        assert!(is_listing || head.starts_with("POST /api/v2/alerts "), "Alertmanager gets {head}");
         if alertmanager.blocked.get().is_some_and(|host| host.ip() == sender.ip()) {
             return;
         }
 
-        let status = match alertmanager.is_down.get() {
+        let (status, body) = match alertmanager.is_down.get() {
             true if sim.chance(500) => return,
-            true => "503 Service Unavailable",
+            true => ("503 Service Unavailable", String::new()),
+            false if is_listing => ("200 OK", alertmanager.list(&sim)),
             false => {
                 let notifications = serde_json::from_slice(&body).expect("alerts are JSON");
                 alertmanager.receive(&sim, &notifications, sender);
-                "200 OK"
+                ("200 OK", String::new())
             }
         };
 
-        let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
+        let response = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         let _ = stream.write_all(response.into_bytes()).await;
     }
 }
