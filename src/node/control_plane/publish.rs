@@ -64,6 +64,7 @@ impl ControlPlane {
                 shard.state == ShardState::Initializing && shard.frozen_at().is_none()
             });
             if is_new && has_none && placement.is_initializing(cluster_store.host_id()) {
+                cluster_store.publish_first_checkpoint().await?;
                 // A node that has acknowledged nothing lacks nothing.
                 self.set_complete().await?;
             }
@@ -206,11 +207,7 @@ impl ControlPlane {
             self.has_lost() || !is_placed && !self.is_complete()
         };
         let own = self.checkpoints().and_then(|all| all.own()).filter(|_| !may_have_lost);
-        let own = own.ok_or(ControlError::NoCheckpoint)?;
-        let key = cluster_store.checkpoint_key();
-        let document = json!(own).to_string().into_bytes();
-        cluster_store.etcd().uncounted().set(&key, document).await?;
-        Ok(())
+        cluster_store.store_checkpoint(own).await
     }
 }
 
@@ -223,6 +220,24 @@ impl ClusterStore {
     pub(super) async fn published_checkpoint(&self) -> Result<Option<Checkpoint>, Error> {
         let stored = self.etcd().get(&self.checkpoint_key()).await?;
         Ok(stored.and_then(|stored| serde_json::from_slice(&stored.value).ok()))
+    }
+
+    /// A node without a checkpoint in etcd counts as one that has never served. So it needs one
+    /// before its shards are available, or the loss of its disk would go unreported.
+    async fn publish_first_checkpoint(&self) -> Result<(), ControlError> {
+        match &self.checkpoints {
+            Some(all) if self.published_checkpoint().await?.is_none() => {
+                self.store_checkpoint(all.own()).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn store_checkpoint(&self, own: Option<Checkpoint>) -> Result<(), ControlError> {
+        let own = own.ok_or(ControlError::NoCheckpoint)?;
+        let document = json!(own).to_string().into_bytes();
+        self.etcd().uncounted().set(&self.checkpoint_key(), document).await?;
+        Ok(())
     }
 
     /// The adopted placement of this node's side, and its version.

@@ -195,6 +195,16 @@ fn an_emptied_sole_replica_warns_and_gives_no_shard_away_until_its_loss_is_accep
 
 #[test]
 #[ignore = "system"]
+fn a_node_that_is_emptied_right_after_its_first_write_warns() {
+    let Some(mut cluster) = start(1, 1, SMALL_LOG) else { return };
+    write(&cluster, 0, "water", now_ms() - 1000, 1.0);
+
+    empty(&mut cluster, 0);
+    assert_contains(&count(&cluster, 0).1, &["node a has lost data"]);
+}
+
+#[test]
+#[ignore = "system"]
 fn two_emptied_replicas_of_three_warn_of_what_the_third_missed() {
     let Some(mut cluster) = start(3, 3, SMALL_LOG) else { return };
     write(&cluster, 2, "water", now_ms() - 2000, 1.0);
