@@ -10,6 +10,8 @@ pub struct Backoff {
     pub initial: Duration,
     pub factor: f64,
     pub max: Duration,
+    /// The shortest pause, in thousandths of its nominal length.
+    jitter_from: u32,
     retries: u32,
 }
 
@@ -17,12 +19,18 @@ impl Backoff {
     /// Pauses that double from `initial` up to `max`.
     #[must_use]
     pub const fn new(initial: Duration, max: Duration) -> Self {
-        Self { initial, factor: 2.0, max, retries: 0 }
+        Self { initial, factor: 2.0, max, jitter_from: 750, retries: 0 }
     }
 
     #[must_use]
     pub const fn with_factor(self, factor: f64) -> Self {
         Self { factor, ..self }
+    }
+
+    /// Pauses between half their nominal length and all of it, as in M3's retry settings.
+    #[must_use]
+    pub const fn with_downward_jitter(self) -> Self {
+        Self { jitter_from: 500, ..self }
     }
 
     /// The pause after one more failure.
@@ -48,7 +56,7 @@ impl Backoff {
     pub fn pause_after(&self, retries: u32) -> Duration {
         // The clock is random enough, and follows from the seed in the simulator.
         let random = time::wall_ns().unsigned_abs().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-        let thousandths = 750 + (random % 500) as u32;
+        let thousandths = self.jitter_from + (random % 500) as u32;
         self.longest().min(self.without_jitter(retries) * thousandths / 1000)
     }
 
@@ -79,5 +87,11 @@ mod tests {
         }
 
         assert!((4500..=6000).contains(&backoff.pause_after(u32::MAX).as_millis()));
+    }
+
+    #[test]
+    fn downward_jitter_never_lengthens_a_pause() {
+        let backoff = Backoff::new(Duration::from_secs(1), Duration::MAX).with_downward_jitter();
+        assert!((0..100).all(|_| (1000..2000).contains(&backoff.pause_after(1).as_millis())));
     }
 }

@@ -307,7 +307,7 @@ impl Sender {
         is_half: bool,
         deferred: Option<&Deferred>,
     ) -> Result<(), SendError> {
-        let mut backoff = THROTTLED_PAUSES;
+        let mut backoff = THROTTLED_PAUSES.with_downward_jitter();
         loop {
             let result = self.send(request, is_half).await;
             let Err(error @ SendError::Throttled { tenants, stored, rejected, .. }) = &result
@@ -333,7 +333,7 @@ impl Sender {
     async fn send(&self, request: &Request, is_half: bool) -> Result<(), SendError> {
         let _slot = self.slots.acquire(1).await;
         let first_at = time::now();
-        let mut backoff = self.backoff;
+        let mut backoff = self.backoff.with_downward_jitter();
 
         loop {
             let begun = time::now();
