@@ -96,7 +96,13 @@ pub(super) fn inherit_state<'a>(
             let slot = by_key.get_mut(&key(rule)).and_then(VecDeque::pop_front);
             let Some(old) = slot.and_then(Option::take) else { return true };
             rule.state = old.state.clone();
-            rule.state.borrow_mut().removed_bytes = 0;
+
+            // Another group may have fired or resolved its alerts while the rule was there.
+            let mut state = rule.state.borrow_mut();
+            if std::mem::take(&mut state.removed_bytes) > 0 && !rule.is_recording() {
+                state.needs_restore = true;
+                state.alerts.resolved.clear();
+            }
             false
         });
     }

@@ -1,6 +1,9 @@
 //! Notifications, as a real Alertmanager lists them.
 
-use super::{ARGS, firing, get, group, items, prepare, start_with, texts};
+use super::{
+    ARGS, evaluated, firing, get, group, items, prepare, start_with, texts, wait_for_result,
+    write_rules,
+};
 use crate::access::peers::certify;
 use crate::backup::mock::{Reply, serve};
 use crate::harness::{
@@ -217,4 +220,62 @@ fn a_failing_rule_keeps_its_alerts_and_is_an_alert_itself() {
         node.client().remote_write(&body).expect(200);
         alertmanager.wait_for(expected);
     }
+}
+
+/// Fires until [`make_failing`].
+const FAILS_LATER: &str = "sum(vector(1) + on () last_over_time(twice[1h])) or vector(1)";
+
+fn make_failing(node: &Node) {
+    node.client().remote_write(&numbered_body("twice", 2, &[(now_ms(), 1.0)])).expect(200);
+}
+
+#[test]
+#[ignore = "system"]
+fn an_alert_that_relabeling_makes_equal_is_kept_by_a_failing_rule_but_not_by_a_removed_one() {
+    let Some(alertmanager) = Alertmanager::started("http", "") else { return };
+    let own = "{alert: A, expr: 'last_over_time(x[1h]) > 0', labels: {k: own}}, \
+               {alert: Ended, expr: 'last_over_time(x[1h]) == 0'}";
+    let other = format!("{{alert: A, expr: '{FAILS_LATER}', labels: {{k: other}}}}");
+    let groups = [group("own", own), group("other", &other)];
+    let config = json!({
+        "ruler": { "resendDelay": "1h" },
+        "coordinator": { "lookbackDuration": "3s" },
+        "alerting": { "alert_relabel_configs": [{ "action": "labeldrop", "regex": "k" }] },
+    });
+    let args = [&ARGS[..], &["--alertmanager", &alertmanager.url]].concat();
+    let mut node = Node::start_in(&prepare(&groups, &config), &args);
+    let set = |node: &Node, value| node.client().write("x", &[(now_ms(), value)]).expect(200);
+    set(&node, 1.0);
+    wait_for_result(&mut node.client(), "count(last_over_time(ALERTS[1h])) == 2");
+
+    make_failing(&node);
+    alertmanager.wait_for(&["A", "M3ringRuleFailing"]);
+    wait_for_result(&mut node.client(), "absent(ALERTS{k='other'})");
+    set(&node, 0.0);
+    evaluated(&mut node.client(), "Ended");
+    alertmanager.wait_for(&["A", "Ended", "M3ringRuleFailing"]);
+
+    set(&node, 1.0);
+    alertmanager.wait_for(&["A", "M3ringRuleFailing"]);
+    node.kill();
+    write_rules(node.dir(), "a", &groups[..1]);
+    node.restart(&args);
+    firing(&mut node.client(), "A");
+    set(&node, 0.0);
+    // The alert of the removed group's failure is left to expire.
+    alertmanager.wait_for(&["Ended", "M3ringRuleFailing"]);
+}
+
+#[test]
+#[ignore = "system"]
+fn a_restored_alert_is_not_revived_before_its_rule_has_a_result() {
+    let Some(alertmanager) = Alertmanager::started("http", "") else { return };
+    let mut node = start_with(&format!("{{alert: A, expr: '{FAILS_LATER}'}}"), &json!({}));
+    let before = firing(&mut node.client(), "A");
+    make_failing(&node);
+
+    node.kill();
+    node.restart(&[&ARGS[..], &["--alertmanager", &alertmanager.url]].concat());
+    alertmanager.wait_for(&["M3ringRuleFailing"]);
+    assert_eq!(evaluated(&mut node.client(), "A")["state"], before["state"]);
 }

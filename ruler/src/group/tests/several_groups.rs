@@ -1,6 +1,7 @@
 //! Rules that move between groups, have the same alerts, or read each other's results.
 
 use super::*;
+use crate::inputs::Lags;
 
 /// A group whose turns are so many seconds after the minute.
 fn keys(second: u8, rules: &str) -> Group {
@@ -168,4 +169,83 @@ fn a_failing_rule_with_other_labels_delays_no_resolution() {
     let groups = world.start("{alert: A, expr: 'r{k!~\"b|c\"} > 0'}", producers);
     world.changes(&groups, 0..3);
     assert_eq!(world.run_reader(&groups, 3, None), "3-A");
+}
+
+#[test]
+fn a_rule_that_returns_to_its_group_does_not_fire_what_was_resolved_elsewhere() {
+    let rule = "{alert: A, expr: x > 0}";
+    let mut world = World::new(&["x 1 0x5"]);
+    let groups = world.start(rule, "");
+    world.changes(&groups, 0..1);
+
+    world.edit(&groups, "", rule);
+    assert_eq!(world.run(&groups[1], 1..2), "1-A");
+
+    world.edit(&groups, rule, "");
+    block_on(groups[0].continue_alerts(at(&groups[0], 2), &world));
+    assert_eq!(states(&groups[0]), []);
+    assert!(world.memory.take_notifications().is_empty());
+}
+
+#[test]
+fn a_longer_interval_extends_an_alert_until_after_the_next_turn() {
+    let world = World::new(&["x 1x5"]);
+    let group = group("rules: [{alert: A, expr: x}]");
+    world.run(&group, 0..1);
+    let edit_ms = at(&group, 0) + 1;
+
+    let slower = parse("interval: 1h, rules: [{alert: A, expr: x}]");
+    group.update(&CompiledGroup::unlimited(&slower, &Labels::default()), Settings::default());
+    block_on(group.continue_alerts(edit_ms, &world));
+    assert_eq!(world.memory.take_notifications()[0].ends_at_ms, edit_ms + 240 * MINUTE);
+}
+
+#[test]
+fn a_failing_rule_of_the_same_group_resolves_no_alert_that_reads_it_by_a_pattern() {
+    let mut world = World::new(&["input 1x20"]);
+    let rules = "{record: r, expr: input}, {alert: A, expr: '{__name__=~\"r|s\"}'}";
+    let [group, _] = world.start(rules, "");
+    world.run(&group, 0..1);
+    world.failing.set(Some("input"));
+    world.run(&group, 1..2);
+
+    let now_ms = at(&group, 10);
+    let read = async |_| [(id_of(&group), lags_at(&world, &group, 10, None))].into();
+    world.late_inputs = block_on(late_inputs(&id_of(&group), now_ms, &world, read));
+    assert_eq!(world.run(&group, 10..11), "10+A");
+}
+
+/// The lags of a group without an outage, whose rules have failed since the turn `missed`.
+fn lags_at(world: &World, group: &GroupState, turn: i64, missed: Option<i64>) -> Lags {
+    let next_ms = at(group, turn);
+    let first_missed_ms = missed.map(|turn| at(group, turn));
+    let progress = Progress { next_ms, is_cut_off: false, first_missed_ms, first_skipped_ms: None };
+    block_on(group.lags(progress, next_ms, world))
+}
+
+#[test]
+fn a_rule_whose_site_is_down_delays_no_page_of_its_readers() {
+    let mut world = World::new(&["far 0x5", "near 0 0 0 1"]);
+    let producers =
+        "{record: r, expr: far, labels: {i: a}}, {record: r, expr: near, labels: {i: b}}";
+    let [reader, producer] = world.start("{alert: A, expr: r > 0}", producers);
+    world.run(&producer, 0..1);
+    world.failing.set(Some("far"));
+    world.run(&producer, 1..4);
+
+    let read = async |_| [(id_of(&producer), lags_at(&world, &producer, 4, Some(1)))].into();
+    world.late_inputs = block_on(late_inputs(&id_of(&reader), at(&reader, 4), &world, read));
+    assert_eq!(world.run(&reader, 4..5), "4+Ab");
+}
+
+#[test]
+fn a_new_rule_for_a_recorded_metric_delays_no_resolution() {
+    let mut world = World::new(&["x 1 0"]);
+    let rules = "{record: r, expr: x}, {alert: A, expr: r > 0}";
+    let [reader, new] = world.start(rules, "{record: r, expr: y, labels: {i: b}}");
+    assert_eq!(world.run(&reader, 0..1), "0+A");
+
+    let read = async |_| [&reader, &new].map(|of| (id_of(of), lags_at(&world, of, 1, None))).into();
+    world.late_inputs = block_on(late_inputs(&id_of(&reader), at(&reader, 1), &world, read));
+    assert_eq!(world.run(&reader, 1..2), "1-A");
 }
