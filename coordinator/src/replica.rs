@@ -150,7 +150,7 @@ impl Replica {
         peers.restore(&written);
         spawn(Rc::clone(&self).run_repair(repair));
         if self.cluster.port.core() == CoreId::FIRST {
-            spawn(Rc::clone(&self).watch_journals());
+            spawn(idle::watch_journals(Rc::clone(&self.cluster)));
         }
 
         loop {

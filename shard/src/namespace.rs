@@ -39,7 +39,6 @@ mod admit;
 mod conflicts;
 mod deferred;
 mod delete;
-mod details;
 mod duplicates;
 mod evict;
 mod freeze;

@@ -10,7 +10,7 @@ mod deletions;
 mod documents;
 mod error;
 mod follow;
-mod forwarded;
+pub(super) mod forwarded;
 pub(super) mod founding;
 mod ha;
 mod inputs;
@@ -23,10 +23,11 @@ mod retention;
 mod retention_changes;
 mod retention_rules;
 mod rules;
-mod shards;
 pub(crate) mod tenants;
 
 use cluster_store::{ClusterStore, decode_numbers, numbers_of};
+use deletions::DeletionLog;
+use documents::DocumentWriter;
 pub(super) use error::ControlError;
 use m3_cluster::admin::{Admin, AdminReply, AdminRequest, AdminRoute, TierSwitch};
 use m3_cluster::kv::file::FileKv;
@@ -90,10 +91,7 @@ pub(super) struct ControlPlane {
     blocks_dir: PathBuf,
     numbers: RefCell<NamespaceNumbers>,
     registered: RefCell<Vec<NamespaceMetadata>>,
-    /// The namespace documents that are known to be written beside the block files.
-    documents: RefCell<BTreeMap<u32, serde_json::Value>>,
-    /// Held while these are written, because writers of a file share its temporary name.
-    writing_documents: Semaphore,
+    documents: DocumentWriter,
     /// What cores share of each namespace.
     extents: RefCell<BTreeMap<NamespaceId, Arc<Extent>>>,
     /// For how long data have been hidden, and when that was saved.
@@ -216,8 +214,7 @@ impl ControlPlane {
             blocks_dir: config.data_dir.join(BLOCKS_DIR),
             numbers: RefCell::new(numbers),
             registered: RefCell::default(),
-            documents: RefCell::default(),
-            writing_documents: Semaphore::new(1),
+            documents: DocumentWriter::new(config.data_dir.join(BLOCKS_DIR)),
             extents: RefCell::default(),
             grace_saved_ms: Cell::new(grace_periods.uptime_ms()),
             grace_periods: RefCell::new(grace_periods),
@@ -259,6 +256,15 @@ impl ControlPlane {
     /// The store in the data directory.
     pub(super) fn own_store(&self) -> &dyn Kv {
         &self.kv
+    }
+
+    /// Brings the namespaces' documents beside the block files up to date.
+    pub(super) async fn write_documents(&self) {
+        self.documents.write(&self.registered, &self.numbers).await;
+    }
+
+    pub(super) fn deletion_log(&self) -> DeletionLog<'_> {
+        DeletionLog::new(&self.kv, self.cluster_store.as_ref())
     }
 
     /// The current namespaces and rules.

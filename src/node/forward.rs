@@ -3,6 +3,7 @@
 //! Further tasks send the backlogs of the tenants that a target has throttled.
 
 use super::control_plane::ControlPlane;
+use super::control_plane::forwarded::{begin_forwarding, record_forwarded};
 use super::core::Core;
 use super::windows::{CHECK_EVERY, CLOSED_WITHIN, last_end};
 use m3_coordinator::forward::{BACKLOGS_AT_ONCE, Encoding, Target};
@@ -53,7 +54,9 @@ impl Forwarding {
         let tasks = &self.core.tasks;
         let targets = self.core.coordinator.forwarder.targets();
         let now_ns = Span::from_ms(Timestamp(self.core.node.now_ns()).to_ms()).0;
-        let all = self.control_plane.begin_forwarding(targets, now_ns, &self.core.problems).await;
+        let all =
+            begin_forwarding(self.control_plane.own_store(), targets, now_ns, &self.core.problems)
+                .await;
 
         for (target, recorded) in targets.iter().cloned().zip(all) {
             target.start_from(recorded);
@@ -77,14 +80,15 @@ impl Forwarding {
         spawn(async move {
             match request {
                 DeletionRequest::Record(deletion, back) => {
-                    plane.record_deletion(deletion, has_targets).await;
+                    plane.deletion_log().record_deletion(deletion, has_targets).await;
                     back.send(());
                 }
                 DeletionRequest::List(from_ms, back) => {
-                    let (deletions, is_receiving) = plane.deletions_since(from_ms).await;
+                    let (deletions, is_receiving) =
+                        plane.deletion_log().deletions_since(from_ms).await;
                     back.send(deletions);
                     if !is_receiving {
-                        plane.record_receiving().await;
+                        plane.deletion_log().record_receiving().await;
                     }
                 }
             }
@@ -147,7 +151,7 @@ impl Forwarding {
             if let Some(progress) = forwarder.progress(target).filter(|now| Some(*now) != recorded)
             {
                 recorded = Some(progress);
-                self.control_plane.record_forwarded(target.id, progress).await;
+                record_forwarded(self.control_plane.own_store(), target.id, progress).await;
             }
 
             drop(pass);

@@ -15,6 +15,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+/// The key of the [`ShardRecord`] in the node's own store (`shard/FORMAT.md`).
+const RECORD_KEY: &str = "_m3ring/shards";
 /// The delay before a failed step is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// How often core 0 checks whether this process is the instance that has its id.
@@ -57,7 +59,8 @@ impl Freeing {
     /// Makes the record one of a placement with `count` shards.
     async fn load(&self, count: u32, has_moves: bool) -> Result<(), ControlError> {
         if self.record.borrow().is_none() {
-            let record = match self.control_plane.shard_record().await? {
+            let stored = self.control_plane.own_store().get(RECORD_KEY).await?;
+            let record = match stored.map(|stored| stored.value) {
                 Some(bytes) => ShardRecord::decode(&bytes),
                 None if self.had_data && has_moves => Some(ShardRecord::before_moves(count)),
                 None => Some(ShardRecord::new(count, self.had_data)),
@@ -81,7 +84,7 @@ impl Freeing {
         if *self.saved.borrow() != document {
             // After an error the KV may have either document.
             self.saved.take();
-            self.control_plane.save_shard_record(document.clone()).await?;
+            self.control_plane.own_store().set(RECORD_KEY, document.clone()).await?;
             self.saved.replace(document);
         }
         Ok(())

@@ -3,7 +3,7 @@
 
 use crate::cluster::Cluster;
 use crate::cluster::layout::{Layout, Member};
-use crate::rpc::JournalCursor;
+use crate::rpc::{self, CoreHeader, JournalCursor, Rpc, RpcError};
 use m3_cluster::topology::journal::JournalPosition;
 use m3_dbnode::replica::Period;
 use m3_io::time::{self, Monotonic};
@@ -11,6 +11,7 @@ use m3_io::{CoreId, Gate, Notify};
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::wire::record;
 use m3_metric::{ShardSet, Span};
+use m3_peer::To;
 use m3_shard::ShardRange;
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
@@ -336,6 +337,27 @@ impl Cluster {
         let mut up = peers.iter().filter(|peer| self.is_up(&peer.core.node.id));
         peers.is_empty()
             || up.any(|peer| peer.position.get().is_some() && peer.behind_since.get().is_some())
+    }
+
+    /// Sends a request to a core of another node.
+    pub(crate) async fn call_core<Q>(
+        &self,
+        peer: &PeerCore,
+        request: Q,
+        timeout: Duration,
+    ) -> Result<<(CoreHeader, Q) as Rpc>::Response, RpcError>
+    where
+        (CoreHeader, Q): Rpc,
+    {
+        let header = CoreHeader {
+            core: peer.part,
+            settings: self.settings(),
+            epoch: peer.epoch.get(),
+            is_move: peer.is_move,
+            has_bucket: self.node.bucket().is_some(),
+        };
+        let to = To { incarnation: Some(peer.node.incarnation), ..To::node(&peer.node.id) };
+        rpc::call(&self.links, to, (header, request), timeout).await
     }
 }
 

@@ -181,16 +181,6 @@ impl WindowStatus {
     }
 }
 
-impl Cluster {
-    /// Whether the placement gives this node shards, even ones that it still copies. Otherwise it
-    /// has no part in windows.
-    #[must_use]
-    pub fn has_windows(&self) -> bool {
-        let is_own = |id: &Arc<str>| self.is_me(id) && self.owns_address();
-        self.layout().is_some_and(|all| all.topology.storing().any(is_own))
-    }
-}
-
 impl WindowStatuses {
     /// The statistics of all resolutions. `status` is [`Schedule::status`] for one of them.
     pub(crate) fn stats(&self, status: impl Fn(Span) -> Option<WindowStatus>) -> WindowStats {

@@ -5,46 +5,20 @@
 
 use super::Replica;
 use crate::CoordinatorError;
-use crate::cluster::Cluster;
 use crate::cluster::peers::PeerCore;
 use crate::message::Message;
 use crate::message::bucket::BucketRequest;
 use crate::message::replica::{FileRequest, Forwarded, ReplicaMessage};
 use crate::rpc::{
-    self, Checksums, CoreHeader, FileList, FilePiece, JournalPage, ListFiles, OfferFiles,
-    ReadJournal, ReadPiece, Rpc, RpcError,
+    Checksums, CoreHeader, FileList, FilePiece, JournalPage, ListFiles, OfferFiles, ReadJournal,
+    ReadPiece, Rpc, RpcError,
 };
 use m3_dbnode::error::FetchError;
 use m3_dbnode::replica::DigestRange;
 use m3_dbnode::storage::{SCAN_WITHIN, TransferError};
 use m3_io::{CoreId, time};
-use m3_peer::To;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
-
-impl Cluster {
-    /// Sends a request to a core of another node.
-    pub(crate) async fn call_core<Q>(
-        &self,
-        peer: &PeerCore,
-        request: Q,
-        timeout: Duration,
-    ) -> Result<<(CoreHeader, Q) as Rpc>::Response, RpcError>
-    where
-        (CoreHeader, Q): Rpc,
-    {
-        let header = CoreHeader {
-            core: peer.part,
-            settings: self.settings(),
-            epoch: peer.epoch.get(),
-            is_move: peer.is_move,
-            has_bucket: self.node.bucket().is_some(),
-        };
-        let to = To { incarnation: Some(peer.node.incarnation), ..To::node(&peer.node.id) };
-        rpc::call(&self.links, to, (header, request), timeout).await
-    }
-}
 
 impl Replica {
     /// Sends a request to a core of another replica.

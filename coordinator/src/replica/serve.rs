@@ -3,6 +3,7 @@
 //! A read or a write is served by all cores of the node, whichever core receives it.
 
 use super::Replica;
+use super::idle::journal_state;
 use crate::cluster::delete::Sender;
 use crate::fan_out::{NodeResults, RequestLimits, ToOwner};
 use crate::forward::change_backlogs;
@@ -54,7 +55,7 @@ impl Replica {
         rpcs.on(self, Self::forget_ordinals);
         rpcs.on(self, Self::delete);
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::ReadJournal).await);
-        rpcs.on(self, async |this, GetJournalState {}, _| Ok(this.journal_state()));
+        rpcs.on(self, async |this, GetJournalState {}, _| Ok(journal_state(&this.cluster)));
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::ListBlocks).await);
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::GetChecksums).await);
         rpcs.on(self, async |this, r, _| this.forward(r, ReplicaMessage::PullSeries).await);

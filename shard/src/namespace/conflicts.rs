@@ -4,7 +4,7 @@
 //! A write stores and logs its floats before its histograms, and hands some floats back to be
 //! stored after both. So a sample that a later one of the other kind overwrites is left out.
 
-use super::{NamespaceStore, StoreOutcome};
+use super::StoreOutcome;
 use hashbrown::HashMap;
 use m3_metric::samples::SampleRange;
 
@@ -19,17 +19,16 @@ impl Conflicts {
     fn ends_with_histogram(&self, series: u32, ts_ns: i64) -> bool {
         self.0.get(&(series, ts_ns)) == Some(&false)
     }
-}
 
-impl NamespaceStore {
     /// Finds the conflicts among `samples`, whose series have been looked up for `written`. The
-    /// overwritten floats that it hands back count as accepted instead.
-    pub(super) fn resolve_conflicts(
-        &self,
+    /// overwritten floats that it hands back count as accepted instead. `current` gives a series'
+    /// ordinal after an eviction.
+    pub(super) fn resolve(
         samples: SampleRange<'_>,
         written: &mut StoreOutcome,
-    ) -> Conflicts {
-        let mut conflicts = Conflicts(HashMap::new());
+        current: impl Fn(u32) -> Option<u32>,
+    ) -> Self {
+        let mut conflicts = Self(HashMap::new());
         let histograms = samples.extras().filter(|extra| extra.histogram.is_some()).count();
         if histograms == 0 || histograms == samples.len() {
             return conflicts;
@@ -38,7 +37,7 @@ impl NamespaceStore {
         let mut learned = written.learned.iter().peekable();
         for (position, (sample, extra)) in (0u32..).zip(samples.iter()) {
             let series = match sample.series.to_ordinal() {
-                Some(ordinal) => self.current(ordinal),
+                Some(ordinal) => current(ordinal),
                 None => learned.next_if(|one| one.position == position).map(|one| one.series),
             };
             let Some(series) = series else { continue };

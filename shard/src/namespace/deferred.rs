@@ -7,6 +7,7 @@
 //! Always holds: samples leave the queue in the order of the commit log. Nothing reads, deletes or
 //! freezes samples while there is a queue.
 
+use super::conflicts::Conflicts;
 use super::{LearnedSeries, NamespaceStore, StoreOutcome};
 use crate::commitlog::Payload;
 use crate::details::SeriesDetails;
@@ -152,7 +153,7 @@ impl NamespaceStore {
             }
         }
 
-        let conflicts = self.resolve_conflicts(samples, &mut written);
+        let conflicts = Conflicts::resolve(samples, &mut written, |series| self.current(series));
         write.histograms.retain(|(series, ts_ns, _)| !conflicts.ends_with_float(*series, *ts_ns));
         self.stats.accepted += written.counts.accepted;
         self.enqueue(write, payload);

@@ -8,7 +8,7 @@ use super::replica::ReplicaWrite;
 use super::{LearnedSeries, NamespaceStore, SeriesRejection, StoreOutcome};
 use crate::commitlog::Payload;
 use crate::details::SeriesDetails;
-use crate::series::{AggregateMode, NO_SUCCESSOR, SampleRoute, SeriesSample};
+use crate::series::{AggregateMode, NO_SUCCESSOR, SampleRoute, SeriesSample, State};
 use crate::table::Lookahead;
 use m3_metric::samples::SampleRange;
 use m3_metric::{Details, Extra, Sample, SeriesRef};
@@ -166,7 +166,7 @@ impl NamespaceStore {
         }
         self.stats.found.followed += followed;
 
-        let conflicts = self.resolve_conflicts(samples, &mut written);
+        let conflicts = Conflicts::resolve(samples, &mut written, |series| self.current(series));
         if !with_extra.is_empty() {
             self.write_extras((with_extra, &conflicts), buffer, &mut written, payload);
         }
@@ -256,6 +256,27 @@ impl NamespaceStore {
             details: Details::begun(one.extra.details.start_ms),
         };
         self.write_details(with_details.map(details_of).collect(), payload);
+    }
+
+    /// Notes the details of samples and appends them to `payload`, unless they are already stored.
+    /// The samples must have been written before.
+    pub(super) fn write_details(&mut self, mut all: Vec<SeriesDetails>, payload: &mut Payload) {
+        all.retain(|one| {
+            let is_new = !self.has_details(*one);
+            if is_new {
+                self.log_series(one.series, payload);
+                self.details[State::Current as usize].note(*one);
+            }
+            is_new
+        });
+        payload.details(self.id, &all);
+    }
+
+    /// Adds details from the commit log, unless their sample has expired.
+    pub fn replay_details(&mut self, one: SeriesDetails, now_ns: i64) {
+        if one.ts_ns >= now_ns.saturating_sub(self.options.retention.0) {
+            self.details[State::Current as usize].note(one);
+        }
     }
 }
 

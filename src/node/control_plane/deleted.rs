@@ -233,4 +233,9 @@ impl ControlPlane {
         }
         Ok((files, bytes, range))
     }
+
+    /// The node's total uptime, by which grace periods are measured.
+    pub(in crate::node) fn uptime_ms(&self) -> u64 {
+        self.grace_periods.borrow().uptime_ms()
+    }
 }

@@ -3,7 +3,7 @@
 //! Selectors may name what was deleted, so only a site that takes part in forwarding keeps them. A
 //! key says that the site has received forwarded samples, since no setting does.
 
-use super::ControlPlane;
+use super::cluster_store::ClusterStore;
 use m3_cluster::{Error, Kv, Scope};
 use m3_io::time;
 use m3_state::message::Deletion;
@@ -16,21 +16,32 @@ const STORED_WITHIN: Duration = Duration::from_secs(2);
 /// Sorts after the keys of deletions, which end in digits.
 const RECEIVES: &str = "receives";
 
-impl ControlPlane {
-    /// The store for changes, the one for reads, and the prefix of the keys.
-    fn deletion_store(&self) -> (&dyn Kv, &dyn Kv, String) {
-        match &self.cluster_store {
-            Some(shared) => (shared.etcd(), &shared.store, shared.scope.deletions_prefix()),
-            None => (&self.kv, &self.kv, Scope::default().deletions_prefix()),
+pub(in crate::node) struct DeletionLog<'a> {
+    /// The store for changes.
+    kv: &'a dyn Kv,
+    /// The store for reads.
+    copy: &'a dyn Kv,
+    prefix: String,
+}
+
+impl<'a> DeletionLog<'a> {
+    pub(super) fn new(own: &'a dyn Kv, cluster: Option<&'a ClusterStore>) -> Self {
+        match cluster {
+            Some(shared) => Self {
+                kv: shared.etcd(),
+                copy: &shared.store,
+                prefix: shared.scope.deletions_prefix(),
+            },
+            None => Self { kv: own, copy: own, prefix: Scope::default().deletions_prefix() },
         }
     }
 
     /// Records a deletion, with its selectors if the site `has_targets` or has received forwarded
     /// samples.
     pub(in crate::node) async fn record_deletion(&self, mut deletion: Deletion, has_targets: bool) {
-        let (kv, copy, prefix) = self.deletion_store();
+        let Self { kv, copy, prefix } = self;
         let record = async {
-            let known = copy.list(&prefix).await?;
+            let known = copy.list(prefix).await?;
             if !has_targets && !known.iter().any(|(key, _)| key.ends_with(RECEIVES)) {
                 deletion.selectors.clear();
             }
@@ -53,8 +64,8 @@ impl ControlPlane {
     /// The deletions that cover samples from `from_ms` on, and whether the store knows that the
     /// site receives forwarded samples.
     pub(in crate::node) async fn deletions_since(&self, from_ms: i64) -> (Vec<Deletion>, bool) {
-        let (_, copy, prefix) = self.deletion_store();
-        let Ok(Ok(known)) = time::timeout(STORED_WITHIN, copy.list(&prefix)).await else {
+        let Self { copy, prefix, .. } = self;
+        let Ok(Ok(known)) = time::timeout(STORED_WITHIN, copy.list(prefix)).await else {
             return (Vec::new(), true);
         };
         let all = known.iter().filter_map(|(_, found)| serde_json::from_slice(&found.value).ok());
@@ -64,7 +75,7 @@ impl ControlPlane {
 
     /// Records that the site receives forwarded samples. After a failure the next ones do.
     pub(in crate::node) async fn record_receiving(&self) {
-        let (kv, _, prefix) = self.deletion_store();
+        let Self { kv, prefix, .. } = self;
         let key = format!("{prefix}{RECEIVES}");
         let _ = time::timeout(STORED_WITHIN, kv.set(&key, Vec::new())).await;
     }

@@ -4,19 +4,20 @@
 //! namespaces are created next, and months be taken for years. So a node that finds documents and
 //! no KV restores the namespaces from them (shard/BLOCKS.md, "The namespace's document").
 
+use super::NUMBERS_KEY;
 use super::retention_rules::assume_downsampled;
-use super::{ControlPlane, NUMBERS_KEY};
 use m3_bucket::directory::Record;
 use m3_cluster::admin::restore_registry;
 use m3_cluster::{Error, Kv, NamespaceMetadata, Registry};
 use m3_dbnode::catalog::{DeletionRecord, NamespaceKind, NamespaceNumbers};
-use m3_io::file;
+use m3_io::{Semaphore, file};
 use m3_metric::{NamespaceId, Span};
 use m3_shard::block;
 use m3_shard::volumes::NAMESPACE_FILE;
 use serde_json::{Value, json};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The version of the documents.
 const VERSION: u64 = 1;
@@ -175,24 +176,40 @@ async fn read_all(blocks: &Path) -> std::io::Result<Vec<(String, Value)>> {
     Ok(all)
 }
 
-impl ControlPlane {
+pub(super) struct DocumentWriter {
+    blocks_dir: PathBuf,
+    /// The documents that are known to be on disk.
+    written: RefCell<BTreeMap<u32, Value>>,
+    /// Held during a write, because writers of a file share its temporary name.
+    writing: Semaphore,
+}
+
+impl DocumentWriter {
+    pub(super) fn new(blocks_dir: PathBuf) -> Self {
+        Self { blocks_dir, written: RefCell::default(), writing: Semaphore::new(1) }
+    }
+
     /// Writes the changed documents durably. Nothing depends on them while the KV exists, so a
     /// failure is only logged, and the next call retries.
-    pub(in crate::node) async fn write_documents(&self) {
-        let _one = self.writing_documents.acquire(1).await;
-        let wanted = documents(&self.registered.borrow(), &self.numbers.borrow());
+    pub(super) async fn write(
+        &self,
+        registered: &RefCell<Vec<NamespaceMetadata>>,
+        numbers: &RefCell<NamespaceNumbers>,
+    ) {
+        let _one = self.writing.acquire(1).await;
+        let wanted = documents(&registered.borrow(), &numbers.borrow());
         for (number, document) in &wanted {
-            if self.documents.borrow().get(number) == Some(document) {
+            if self.written.borrow().get(number) == Some(document) {
                 continue;
             }
             if let Err(error) = self.write_document(NamespaceId(*number), document).await {
                 tracing::warn!(number, %error, "the document of a namespace is not written yet");
                 return;
             }
-            self.documents.borrow_mut().insert(*number, document.clone());
+            self.written.borrow_mut().insert(*number, document.clone());
         }
 
-        self.documents.borrow_mut().retain(|number, _| wanted.contains_key(number));
+        self.written.borrow_mut().retain(|number, _| wanted.contains_key(number));
     }
 
     async fn write_document(&self, number: NamespaceId, document: &Value) -> std::io::Result<()> {
