@@ -13,7 +13,7 @@
 //!
 //! Always holds: ordinals are dense from the index's first one, so "all series" needs no list. They
 //! arrive in ascending order, so lists only grow at their end. Nothing here does I/O or is shared
-//! between threads. What is sorted lazily is behind a `RefCell`.
+//! between threads. What searches sort or remember is behind a `RefCell`.
 
 mod arena;
 mod cardinality;
@@ -25,6 +25,7 @@ mod matchers;
 mod order;
 mod pattern;
 mod postings;
+mod recent;
 mod search;
 mod slab;
 mod table;
@@ -32,7 +33,7 @@ mod table;
 pub use cardinality::PairCount;
 pub use error::IndexError;
 pub use listing::ValueCursor;
-pub use matchers::{MATCHERS_MAX, Matchers, required_values, search_work_max};
+pub use matchers::{MATCHERS_MAX, Matchers, PatternCache, required_values, search_work_max};
 pub use pattern::{LITERAL_SET_BYTES_MAX, LITERAL_SET_MAX, PATTERN_BYTES_MAX};
 pub use postings::Postings;
 pub use table::{CorruptTable, LabelTable, TABLE_ROWS_MAX, TableBuilder, metric_name, table_order};
@@ -40,6 +41,8 @@ pub use table::{CorruptTable, LabelTable, TABLE_ROWS_MAX, TableBuilder, metric_n
 use dictionary::Dictionary;
 use list::Tails;
 use m3_metric::SeriesOrdinal;
+use search::Scans;
+use std::cell::RefCell;
 use std::ops::Range;
 
 /// The index of one core and namespace.
@@ -47,6 +50,7 @@ use std::ops::Range;
 pub struct Index {
     dictionary: Dictionary,
     tails: Tails,
+    scans: RefCell<Scans>,
 }
 
 impl Index {
@@ -90,7 +94,9 @@ impl Index {
     /// Bytes of memory of the index: exact for texts and tables, estimated for bitmaps.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        (self.dictionary.memory_bytes() + self.tails.memory_bytes()) as u64
+        (self.dictionary.memory_bytes()
+            + self.tails.memory_bytes()
+            + self.scans.borrow().memory_bytes()) as u64
     }
 }
 

@@ -9,9 +9,11 @@
 use crate::IndexError;
 use crate::dictionary::next_label;
 use crate::pattern::{PATTERN_BYTES_MAX, Pattern, plain_literals};
-use m3_metric::go_regex::{Budget, RegexError, TooExpensive};
+use crate::recent::Recent;
+use m3_metric::go_regex::{Budget, RegexError, TooExpensive, compile_cost};
 use m3_metric::limits::{PATTERN_COMPILED_BYTES_MAX, PATTERNS_COST_MAX};
 use m3_metric::{MatchOp, Matcher};
+use std::sync::Arc;
 
 /// Most matchers of one selector.
 pub const MATCHERS_MAX: usize = 256;
@@ -19,6 +21,32 @@ pub const MATCHERS_MAX: usize = 256;
 const SEARCH_WORK: u64 = 50_000_000;
 /// Enough for an ordinary pattern on a value of each series.
 const SEARCH_WORK_PER_SERIES: u64 = 250;
+/// Larger patterns are compiled for each search, since they would take too much memory.
+const CACHED_COST_MAX: u64 = 1_000;
+/// The longest pattern that is cached, and the longest matchers whose matches are remembered.
+const CACHED_BYTES_MAX: usize = 1 << 10;
+
+/// The regular expressions that a core has compiled recently.
+#[derive(Default)]
+pub struct PatternCache(Recent<String, Pattern>);
+
+impl PatternCache {
+    /// As [`Matchers::compile`].
+    pub fn compile(&mut self, matchers: &[Matcher]) -> Result<Matchers, IndexError> {
+        Matchers::compile_with(matchers, |matcher| {
+            let text = &matcher.value;
+            // A list of values is read faster than it is copied twice.
+            let is_list = !text.contains(['*', '+', '?', '[', '{', '.']);
+            if is_list || text.len() > CACHED_BYTES_MAX || compile_cost(text) > CACHED_COST_MAX {
+                return compile_regex(matcher);
+            }
+
+            let pattern = self.0.take(text).map_or_else(|| compile_regex(matcher), Ok)?;
+            self.0.put(text.clone(), pattern.clone());
+            Ok(pattern)
+        })
+    }
+}
 
 /// The work that a search among `series` series may do at once, for [`Matchers::search_within`].
 #[must_use]
@@ -55,11 +83,19 @@ struct Compiled {
     negated: bool,
 }
 
+impl Compiled {
+    const fn is_scan(&self) -> bool {
+        matches!(self.pattern, Pattern::Globs(_) | Pattern::Regex(_))
+    }
+}
+
 /// The combined condition of one label's matchers. Patterns apply to non-empty values.
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
     pub(crate) name: Box<str>,
     pub(crate) condition: Condition,
+    /// Identifies the matchers, if the values that they match are worth remembering.
+    pub(crate) text: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug)]
@@ -81,6 +117,13 @@ impl Matchers {
     /// # Errors
     /// A regular expression that is invalid or too large; too many matchers.
     pub fn compile(matchers: &[Matcher]) -> Result<Self, IndexError> {
+        Self::compile_with(matchers, compile_regex)
+    }
+
+    fn compile_with(
+        matchers: &[Matcher],
+        mut regex: impl FnMut(&Matcher) -> Result<Pattern, IndexError>,
+    ) -> Result<Self, IndexError> {
         if matchers.len() > MATCHERS_MAX {
             let count = matchers.len();
             return Err(IndexError::TooManyMatchers { count, max: MATCHERS_MAX });
@@ -91,9 +134,19 @@ impl Matchers {
             return Err(IndexError::PatternsTooLarge { cost, max: PATTERNS_COST_MAX });
         }
 
-        let mut each: Vec<Compiled> = matchers.iter().map(compile).collect::<Result<_, _>>()?;
+        let mut each: Vec<Compiled> = matchers
+            .iter()
+            .map(|matcher| compile(matcher, &mut regex))
+            .collect::<Result<_, _>>()?;
         each.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(Self::of_sorted(each))
+
+        let mut compiled = Self::of_sorted(each);
+        for group in &mut compiled.groups {
+            if compiled.each.iter().any(|one| one.is_scan() && one.name == group.name) {
+                group.text = text_of(matchers, &group.name);
+            }
+        }
+        Ok(compiled)
     }
 
     /// Compiles each of several selectors.
@@ -124,8 +177,7 @@ impl Matchers {
     /// Only the matchers that are looked up. They match a superset of the series, cheaply.
     #[must_use]
     pub fn without_scans(&self) -> Self {
-        let is_scan = |one: &Compiled| matches!(one.pattern, Pattern::Globs(_) | Pattern::Regex(_));
-        Self::of_sorted(self.each.iter().filter(|one| !is_scan(one)).cloned().collect())
+        Self::of_sorted(self.each.iter().filter(|one| !one.is_scan()).cloned().collect())
     }
 
     /// Fails if some labels could make matching expensive.
@@ -163,13 +215,24 @@ impl Matchers {
     }
 }
 
-fn compile(matcher: &Matcher) -> Result<Compiled, IndexError> {
+fn compile(
+    matcher: &Matcher,
+    regex: impl FnOnce(&Matcher) -> Result<Pattern, IndexError>,
+) -> Result<Compiled, IndexError> {
     let negated = matches!(matcher.op, MatchOp::NotEqual | MatchOp::NotRegex);
     let pattern = match matcher.op {
         MatchOp::Equal | MatchOp::NotEqual => Pattern::literal(&matcher.value),
-        MatchOp::Regex | MatchOp::NotRegex => compile_regex(matcher)?,
+        MatchOp::Regex | MatchOp::NotRegex => regex(matcher)?,
     };
     Ok(Compiled { name: matcher.name.as_str().into(), pattern, negated })
+}
+
+/// See [`Group::text`].
+fn text_of(matchers: &[Matcher], name: &str) -> Option<Arc<str>> {
+    let own = || matchers.iter().filter(|matcher| matcher.name == name);
+    let bytes: usize = own().map(|matcher| name.len() + matcher.value.len()).sum();
+    let text = |matcher: &Matcher| format!("{name:?}{}{:?}", matcher.op.symbol(), matcher.value);
+    (bytes <= CACHED_BYTES_MAX).then(|| String::from_iter(own().map(text)).into())
 }
 
 fn compile_regex(matcher: &Matcher) -> Result<Pattern, IndexError> {
@@ -221,7 +284,7 @@ fn group(matchers: &[Compiled]) -> Option<Group> {
         (true, true) if all.is_empty() && none.is_empty() => return None,
         (true, true) => Condition::Optional { all, none },
     };
-    Some(Group { name: matchers[0].name.clone(), condition })
+    Some(Group { name: matchers[0].name.clone(), condition, text: None })
 }
 
 #[cfg(test)]

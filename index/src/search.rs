@@ -7,8 +7,10 @@
 //! Always holds: only the first list of a search is copied.
 
 mod gather;
+mod scans;
 
 pub(crate) use gather::{SeriesFilter, Union, UnionBuilder};
+pub(crate) use scans::Scans;
 
 use crate::Index;
 use crate::dictionary::Name;
@@ -17,7 +19,9 @@ use crate::pattern::{Candidates, Pattern, fits_all};
 use crate::postings::Postings;
 use m3_metric::go_regex::Budget;
 use roaring::RoaringBitmap;
+use scans::ScanKey;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// From this many values of a name on, a scan first checks whether a value's series are still of
 /// interest. With fewer values, preparing the check costs more than it saves.
@@ -29,6 +33,10 @@ struct Step<'a> {
     name: &'a Name,
     condition: &'a Condition,
     budget: &'a Budget,
+    /// See [`crate::matchers::Group::text`].
+    text: Option<&'a Arc<str>>,
+    /// Which of the group's patterns is searched, if they are searched one by one.
+    pattern: usize,
 }
 
 /// The series that still match; `None` means all.
@@ -89,7 +97,14 @@ impl Index {
                 (Condition::Never, _) | (Condition::Present { .. }, None) => return None,
                 (condition, Some(number)) => {
                     let name = &self.dictionary.names[number as usize];
-                    steps.push(Step { number, name, condition, budget });
+                    steps.push(Step {
+                        number,
+                        name,
+                        condition,
+                        budget,
+                        text: group.text.as_ref(),
+                        pattern: 0,
+                    });
                 }
                 (Condition::Absent | Condition::Optional { .. }, None) => {}
             }
@@ -125,7 +140,7 @@ impl Index {
         patterns: &[Pattern],
         left: &mut Remaining,
     ) -> Option<()> {
-        for pattern in patterns {
+        for (at, pattern) in patterns.iter().enumerate() {
             let among = match pattern.reach() {
                 Candidates::Literals(_) => None,
                 Candidates::Prefixes { .. } | Candidates::Scan => {
@@ -133,7 +148,8 @@ impl Index {
                 }
             };
             let one = std::slice::from_ref(pattern);
-            let found = self.matching(step, one, &[], among.as_ref()).finish();
+            let found =
+                self.matching(&Step { pattern: at, ..*step }, one, &[], among.as_ref()).finish();
             left.and_not(found, self.ordinals())?;
         }
         Some(())
@@ -164,6 +180,18 @@ impl Index {
         let (first, others) = all.split_first().expect("a search for values has a pattern");
         let fits = |value: &[u8]| fits_all(others, none, value, step.budget);
         let is_single = others.is_empty() && none.is_empty();
+        let reach = first.reach();
+        let mut tested = 0;
+        if let (Candidates::Scan, Some(text)) = (&reach, step.text) {
+            tested = self.scans.borrow_mut().scan(
+                ScanKey { matchers: Arc::clone(text), number: step.pattern },
+                step.name.order.borrow().pairs(),
+                step.budget,
+                |number, budget| fits_all(all, none, dictionary.value(number), budget),
+                |number| gather.add(self.tails.parts(dictionary.pair(number).list)),
+            );
+        }
+
         let mut scan = |number: u32, first_fits: bool| {
             let pair = dictionary.pair(number);
             if let Some(among) = among
@@ -179,7 +207,7 @@ impl Index {
             }
             gather.add(self.tails.parts(pair.list));
         };
-        match first.reach() {
+        match reach {
             Candidates::Literals(literals) => {
                 for literal in literals {
                     if let Some(pair) = dictionary.find_pair(step.number, literal)
@@ -198,7 +226,9 @@ impl Index {
                 }
             }
             Candidates::Scan => {
-                step.name.order.borrow().pairs().iter().for_each(|&number| scan(number, false));
+                step.name.order.borrow().pairs()[tested..]
+                    .iter()
+                    .for_each(|&number| scan(number, false));
             }
         }
         gather

@@ -291,3 +291,40 @@ fn values_are_listed_in_parts_while_indexes_come_and_go() {
     let listed = list(&[&[&old, &new], &[&new]], None);
     assert!(new.label_values("n", None).iter().all(|value| listed.binary_search(value).is_ok()));
 }
+
+#[test]
+fn a_repeated_search_tests_only_new_values() {
+    let selectors = [
+        vec![Matcher::new(MatchOp::Regex, "a", ".*7.*")],
+        vec![Matcher::new(MatchOp::Regex, "b", ".*7.*")],
+        vec![Matcher::new(MatchOp::Regex, "a", ".*7.*"), Matcher::new(MatchOp::NotEqual, "a", "7")],
+        vec![Matcher::new(MatchOp::Regex, "a", "([0-9]+5)?")],
+        vec![
+            Matcher::new(MatchOp::NotRegex, "a", ".*1"),
+            Matcher::new(MatchOp::NotRegex, "a", ".*2"),
+        ],
+    ];
+    let mut patterns = crate::PatternCache::default();
+    let mut index = Index::new();
+    let mut all = Vec::new();
+
+    // At first there is work for all values, then for the new ones. At last there are more matches
+    // than are remembered.
+    for (count, work) in [(3_000, u64::MAX), (3_050, 20_000), (30_000, u64::MAX)] {
+        for number in all.len() as u32..count {
+            let mut labels = Labels::default().to_builder();
+            labels.set("a", &number.to_string());
+            labels.set("b", &(number * 3).to_string());
+            all.push(labels.finish());
+            index.insert(SeriesOrdinal(number), all[number as usize].as_bytes());
+        }
+
+        for selector in &selectors {
+            let matchers = patterns.compile(selector).unwrap();
+            let found = matchers.search_within(work, |matchers| index.search(matchers)).unwrap();
+            let fresh = Matchers::compile(selector).unwrap();
+            let expected = (0..count).filter(|at| fresh.matches(all[*at as usize].as_bytes()));
+            assert!(found.iter().eq(expected.map(SeriesOrdinal)), "{selector:?} of {count}");
+        }
+    }
+}

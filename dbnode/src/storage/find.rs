@@ -8,13 +8,14 @@ use super::state::CoreState;
 use crate::error::FetchError;
 use crate::retention::Cutoffs;
 use crate::turn::QueryTurns;
-use m3_index::{Matchers, Postings, search_work_max};
+use m3_index::{Matchers, PatternCache, Postings, search_work_max};
 use m3_metric::go_regex::Budget;
 use m3_metric::{Matcher, NamespaceId, SeriesOrdinal, ShardSet, Timestamp};
 use m3_shard::block::DeletedSamples;
 use m3_shard::block::{Access, BlockError, BlockFile, BlockName, BlockSummary};
 use m3_shard::select::Selection;
 use m3_shard::volumes::{VolumeFile, VolumeList};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::rc::Rc;
@@ -95,6 +96,7 @@ pub(super) struct Scanner {
     pub(super) files: Rc<BlockFiles>,
     pub(super) flusher: Rc<FlushManager>,
     pub(super) turns: QueryTurns,
+    patterns: RefCell<PatternCache>,
 }
 
 impl Scanner {
@@ -103,7 +105,7 @@ impl Scanner {
         files: Rc<BlockFiles>,
         flusher: Rc<FlushManager>,
     ) -> Self {
-        Self { state, files, flusher, turns: QueryTurns::default() }
+        Self { state, files, flusher, turns: QueryTurns::default(), patterns: RefCell::default() }
     }
 
     pub(super) fn no_memory(&self) -> FetchError {
@@ -129,7 +131,8 @@ impl Scanner {
         purpose: Purpose,
         budget: &mut ReadBudget<'_>,
     ) -> Result<Matches, FetchError> {
-        let compiled = Matchers::compile_all(selectors)?;
+        let compiled = selectors.iter().map(|one| self.patterns.borrow_mut().compile(one));
+        let compiled: Vec<_> = compiled.collect::<Result<_, _>>()?;
         // A read of samples applies retention rules itself, after it has merged other replicas.
         let cutoffs = (purpose == Purpose::Labels).then(|| self.state.cutoffs(namespace, from_ns));
         let cutoffs = cutoffs.flatten().map(Cutoffs::without_windows);

@@ -34,6 +34,11 @@ impl Budget {
         Self(Cell::new(u64::MAX))
     }
 
+    #[must_use]
+    pub const fn left(&self) -> u64 {
+        self.0.get()
+    }
+
     pub fn set(&self, work: u64) {
         self.0.set(work);
     }
