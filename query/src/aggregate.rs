@@ -19,7 +19,7 @@ const ROWS_AT_ONCE: usize = 1024;
 /// The most values that a quantile sorts without a pause, which is faster: a few milliseconds.
 const SORTED_AT_ONCE_MAX: usize = 1 << 18;
 /// Reading one sample of a row misses the cache, which costs as much as touching this many cells.
-const VISIT_CELLS: usize = 16;
+pub(crate) const VISIT_CELLS: usize = 16;
 
 /// An aggregation in a plan.
 #[derive(Clone, Debug, PartialEq)]
@@ -64,7 +64,7 @@ pub(crate) async fn evaluate(
     cx: &mut Context,
 ) -> Result<Data, QueryError> {
     if Fold::can(call.op) {
-        return Ok(Data::Matrix(fold(call, rows, cx).await));
+        return Ok(Data::Matrix(fold(call, rows, cx).await.finish(call.pos, cx).await));
     }
     if call.op == AggregateOp::CountValues {
         let label = param.map(Data::into_text).unwrap_or_default();
@@ -194,14 +194,22 @@ fn check(call: &AggregateCall, param: &Param, cx: &mut Context) -> Result<bool, 
     Ok(true)
 }
 
-async fn fold(call: &AggregateCall, rows: Vec<Row>, cx: &mut Context) -> Vec<Row> {
+pub(crate) async fn fold(call: &AggregateCall, rows: Vec<Row>, cx: &mut Context) -> Fold {
     let mut fold = Fold::new(call.op, call.grouping.clone());
     for row in rows {
         fold.reserve().await;
         fold.add(&row);
         cx.spend(row.values.len() + row.histograms.weight() + ROW_CELLS).await;
     }
-    fold.finish(call.pos, cx).await
+    fold
+}
+
+/// The quantile of the values of one step, if there are any.
+pub(crate) async fn quantile_of(q: f64, values: &mut Vec<f64>) -> Option<f64> {
+    if values.len() > SORTED_AT_ONCE_MAX {
+        slices::sort_by(values, |a, b| nan_first(*a, *b)).await;
+    }
+    (!values.is_empty()).then(|| quantile(q, values))
 }
 
 struct Quantile {
@@ -227,11 +235,8 @@ impl Pieces for Quantile {
                 self.buffer.extend(values.filter(|v| !is_absent(*v)));
                 cx.spend(some.len() * VISIT_CELLS).await;
             }
-            if self.buffer.len() > SORTED_AT_ONCE_MAX {
-                slices::sort_by(&mut self.buffer, |a, b| nan_first(*a, *b)).await;
-            }
-            if !self.buffer.is_empty() {
-                out.push(step, quantile(q, &mut self.buffer));
+            if let Some(value) = quantile_of(q, &mut self.buffer).await {
+                out.push(step, value);
             }
         }
 

@@ -110,7 +110,7 @@ impl Annotations {
             of_metric(metric)
         );
 
-        let mut all = Corrections {
+        let all = Corrections {
             first_ms: correction.time_ms,
             last_ms: correction.time_ms,
             bucket_min: correction.bucket_min,
@@ -119,7 +119,11 @@ impl Annotations {
             count: 1,
         };
 
-        let entry = self.0.entry((Kind::Info, text));
+        self.add_corrections((Kind::Info, text), all, pos);
+    }
+
+    fn add_corrections(&mut self, key: (Kind, String), mut all: Corrections, pos: Pos) {
+        let entry = self.0.entry(key);
         let annotation = entry.or_insert(Annotation { pos, corrections: None });
         if let Some(before) = annotation.corrections {
             all.first_ms = all.first_ms.min(before.first_ms);
@@ -133,7 +137,16 @@ impl Annotations {
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
-        self.0.extend(other.0);
+        for (key, annotation) in other.0 {
+            match annotation.corrections {
+                Some(all) => self.add_corrections(key, all, annotation.pos),
+                None => _ = self.0.insert(key, annotation),
+            }
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Warnings and infos as texts with line and column in `query` (line 1 if the query is not

@@ -27,6 +27,20 @@ pub(crate) struct BinaryCall {
     pub(crate) matching: Matching,
     pub(crate) steps: usize,
     pub(crate) pos: Pos,
+    /// Whether the operation sees only some series of its `many` side. It then rejects duplicates
+    /// of the `one` side even at steps where those have no sample, which may be a false error.
+    pub(crate) is_partial: bool,
+}
+
+impl BinaryCall {
+    /// The labels by which series are paired.
+    pub(crate) fn signature(&self) -> Grouping {
+        Grouping::new(&self.matching.labels, !self.matching.on)
+    }
+
+    pub(crate) const fn has_fill(&self) -> bool {
+        self.matching.fill_left.is_some() || self.matching.fill_right.is_some()
+    }
 }
 
 /// Applies `op` to floats; a comparison returns the left value.
@@ -79,7 +93,7 @@ pub(crate) async fn evaluate(
 ) -> Result<Data, QueryError> {
     let mut signatures = Groups::default();
     let mut signature = Vec::new();
-    let matching = Grouping::new(&call.matching.labels, !call.matching.on);
+    let matching = call.signature();
     let mut members: Vec<[Vec<usize>; 2]> = Vec::new();
     for (side, rows) in [&left, &right].into_iter().enumerate() {
         for (i, row) in rows.iter().enumerate() {
@@ -95,16 +109,16 @@ pub(crate) async fn evaluate(
     }
 
     let signatures = signatures.into_labels().await;
-    let job = Job { call: call.clone(), left, right, members, signatures };
+    let join = Join { call: call.clone(), left, right, members, signatures };
     if call.op.is_set() {
-        SetTask { job }.run(cx).await
+        SetTask { join }.run(cx).await
     } else {
-        ArithmeticTask::new(job, cx).await.run(cx).await
+        ArithmeticTask::new(join, cx).await.run(cx).await
     }
 }
 
 /// The rows of both sides, and the signature of each.
-struct Job {
+struct Join {
     call: BinaryCall,
     left: Vec<Row>,
     right: Vec<Row>,
@@ -112,17 +126,40 @@ struct Job {
     signatures: Vec<Labels>,
 }
 
+impl Join {
+    /// For each step, whether an arithmetic operation has anything to do.
+    async fn active_steps(&self, cx: &mut Context) -> Vec<bool> {
+        let steps = self.call.steps;
+        if self.call.is_partial {
+            return vec![true; steps];
+        }
+
+        let mut any = [vec![false; steps], vec![false; steps]];
+        for (side, rows) in [&self.left, &self.right].into_iter().enumerate() {
+            for row in rows {
+                row.samples().for_each(|(step, _)| any[side][step] = true);
+                cx.spend(row.values.len() + ROW_CELLS).await;
+            }
+        }
+
+        let fills = self.call.has_fill();
+        (0..steps)
+            .map(|s| if fills { any[0][s] || any[1][s] } else { any[0][s] && any[1][s] })
+            .collect()
+    }
+}
+
 /// `and`, `or` and `unless`, which remove samples from the rows in place.
 struct SetTask {
-    job: Job,
+    join: Join,
 }
 
 impl SetTask {
     /// For each step, whether any row of `side` has a sample.
     async fn presence(&self, index: usize, side: usize, cx: &mut Context) -> Vec<bool> {
-        let rows = if side == 0 { &self.job.left } else { &self.job.right };
-        let mut found = vec![false; self.job.call.steps];
-        for &row in &self.job.members[index][side] {
+        let rows = if side == 0 { &self.join.left } else { &self.join.right };
+        let mut found = vec![false; self.join.call.steps];
+        for &row in &self.join.members[index][side] {
             rows[row].samples().for_each(|(step, _)| found[step] = true);
             cx.spend(rows[row].values.len() + ROW_CELLS).await;
         }
@@ -132,27 +169,27 @@ impl SetTask {
 
 impl Pieces for SetTask {
     fn count(&self) -> usize {
-        self.job.members.len()
+        self.join.members.len()
     }
 
     async fn piece(&mut self, index: usize, cx: &mut Context) -> Result<usize, QueryError> {
-        let op = self.job.call.op;
+        let op = self.join.call.op;
         let other = self.presence(index, if op == BinaryOp::Or { 0 } else { 1 }, cx).await;
-        let [left, right] = std::mem::take(&mut self.job.members[index]);
+        let [left, right] = std::mem::take(&mut self.join.members[index]);
         let (rows, members) = match op {
-            BinaryOp::Or => (&mut self.job.right, right),
-            _ => (&mut self.job.left, left),
+            BinaryOp::Or => (&mut self.join.right, right),
+            _ => (&mut self.join.left, left),
         };
 
         for at in members {
             cx.spend(rows[at].values.len() + ROW_CELLS).await;
             rows[at].retain(|step| other[step] == (op == BinaryOp::And));
         }
-        Ok(self.job.call.steps)
+        Ok(self.join.call.steps)
     }
 
     async fn finish(&mut self, _: &mut Context) -> Result<Data, QueryError> {
-        let Job { call, left, right, signatures, .. } = &mut self.job;
+        let Join { call, left, right, signatures, .. } = &mut self.join;
         slices::drop_all(signatures.drain(..)).await;
         if call.op != BinaryOp::Or {
             slices::drop_all(right.drain(..)).await;
@@ -193,25 +230,13 @@ struct MatchedRow {
 }
 
 impl ArithmeticTask {
-    async fn new(job: Job, cx: &mut Context) -> Self {
-        let swapped = job.call.matching.card == Cardinality::OneToMany;
-        let steps = job.call.steps;
-        let mut any = [vec![false; steps], vec![false; steps]];
-        for (side, rows) in [&job.left, &job.right].into_iter().enumerate() {
-            for row in rows {
-                row.samples().for_each(|(step, _)| any[side][step] = true);
-                cx.spend(row.values.len() + ROW_CELLS).await;
-            }
-        }
-
-        let fills = job.call.matching.fill_left.is_some() || job.call.matching.fill_right.is_some();
-        let active = (0..steps)
-            .map(|s| if fills { any[0][s] || any[1][s] } else { any[0][s] && any[1][s] })
-            .collect();
-        let is_mixed = job.call.op.is_trim()
-            || job.left.iter().chain(&job.right).any(|row| !row.histograms.is_empty());
-        let (many, one) = if swapped { (job.right, job.left) } else { (job.left, job.right) };
-        let mut members = job.members;
+    async fn new(join: Join, cx: &mut Context) -> Self {
+        let swapped = join.call.matching.card == Cardinality::OneToMany;
+        let active = join.active_steps(cx).await;
+        let is_mixed = join.call.op.is_trim()
+            || join.left.iter().chain(&join.right).any(|row| !row.histograms.is_empty());
+        let (many, one) = if swapped { (join.right, join.left) } else { (join.left, join.right) };
+        let mut members = join.members;
         if swapped {
             members.iter_mut().for_each(|m| m.swap(0, 1));
         }
@@ -220,12 +245,12 @@ impl ArithmeticTask {
         let out = Vec::with_capacity(many.len());
         let index = HashMap::with_capacity_and_hasher(many.len(), RandomState::default());
         Self {
-            call: job.call,
+            call: join.call,
             swapped,
             many,
             one,
             members,
-            signatures: job.signatures,
+            signatures: join.signatures,
             active,
             checked: false,
             out,

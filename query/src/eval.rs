@@ -7,17 +7,24 @@ use crate::annotation::Annotations;
 use crate::error::QueryError;
 use crate::fragment::{Counting, Partial, SAMPLE_BYTES, SampleCounts};
 use crate::matrix::{Data, Grid, Row};
+use crate::plan::division::Demand;
+use crate::plan::node::Op;
 use crate::plan::{Plan, QueryParams, ValueType};
+use crate::pool::Pool;
 use crate::work::{Context, ROW_CELLS};
 use m3_metric::value::{Element, Series, Value};
 use m3_metric::{Histogram, slices};
+use operand::Operand;
+use operate::Operation;
 use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 mod leaf;
+mod operand;
 mod operate;
+mod parallel;
 mod window;
 
 /// An evaluation in progress.
@@ -31,11 +38,16 @@ struct Evaluator {
     plan: Plan,
     partials: Vec<Vec<Partial>>,
     /// Results that wait for their consumer, and how many samples each holds.
-    slots: Vec<Option<(Data, u64)>>,
+    slots: Vec<Option<(Operand, u64)>>,
     /// The samples in all slots.
     live: Rc<Cell<u64>>,
     live_max: u64,
     context: Context,
+    pool: Rc<Pool>,
+    /// Among how many cores large operations are divided.
+    parts: usize,
+    /// For each node, if there are several parts.
+    demands: Vec<Demand>,
 }
 
 /// The outcome of a step.
@@ -67,14 +79,30 @@ impl Evaluation {
     /// order of the cores.
     #[must_use]
     pub fn new(plan: Plan, partials: Vec<Vec<Partial>>) -> Self {
+        Self::with_pool(plan, partials, Rc::new(Pool::new(1)))
+    }
+
+    /// Like [`Self::new`], with jobs for other cores after some steps. If the pool was used, an
+    /// [`QueryError::Execution`] may be false or have another text.
+    #[must_use]
+    pub fn with_pool(plan: Plan, partials: Vec<Vec<Partial>>, pool: Rc<Pool>) -> Self {
         assert_eq!(partials.len(), plan.fragments.len(), "every fragment was evaluated");
         let slots = plan.nodes.iter().map(|_| None).collect();
         let QueryParams { delays_names, keeps_metric_names, .. } = plan.params;
         let context = Context { delays_names, keeps_metric_names, ..Context::default() };
 
         let live = Rc::default();
-        let evaluator =
-            Evaluator { plan, partials, slots, live: Rc::clone(&live), live_max: 0, context };
+        let evaluator = Evaluator {
+            plan,
+            partials,
+            slots,
+            live: Rc::clone(&live),
+            live_max: 0,
+            context,
+            pool,
+            parts: 1,
+            demands: Vec::new(),
+        };
         Self { work: Box::pin(evaluator.run()), live }
     }
 
@@ -95,6 +123,7 @@ impl Evaluation {
 
 impl Evaluator {
     async fn run(mut self) -> Result<QueryOutput, QueryError> {
+        self.choose_parts().await;
         for at in 0..self.plan.nodes.len() {
             let data = self.evaluate(at).await?;
             let samples = data.samples().await;
@@ -108,11 +137,44 @@ impl Evaluator {
             self.context.spend(usize::try_from(samples).unwrap_or(usize::MAX)).await;
         }
 
-        Ok(self.output().await)
+        let result = self.take(self.plan.nodes.len() - 1).into_whole().await?;
+        Ok(self.output(result).await)
+    }
+
+    /// Evaluates a node whose inputs are evaluated.
+    async fn evaluate(&mut self, at: usize) -> Result<Operand, QueryError> {
+        let data = match self.plan.nodes[at].op {
+            Op::Leaf { fragment, repeats, renamed } => {
+                if self.parts > 1
+                    && !repeats
+                    && let Some(divided) =
+                        Box::pin(self.divided_leaf(at, fragment, renamed)).await?
+                {
+                    return Ok(divided);
+                }
+                self.leaf(fragment, repeats.then_some(self.plan.nodes[at].grid.count), renamed)
+                    .await?
+            }
+            Op::RawLeaf { fragment } => self.raw_leaf(fragment).await,
+            _ => {
+                let args = self.plan.nodes[at].args.clone();
+                let inputs = Vec::from_iter(args.into_iter().map(|arg| self.take(arg)));
+                if let Some(by) = inputs.iter().find_map(Operand::partitioning).cloned() {
+                    return Box::pin(self.apply_divided(at, inputs, by)).await;
+                }
+
+                let mut whole = Vec::with_capacity(inputs.len());
+                for input in inputs {
+                    whole.push(input.into_whole().await?);
+                }
+                Operation::of(&self.plan, at).apply(whole, &mut self.context).await?
+            }
+        };
+        Ok(Operand::Whole(data))
     }
 
     /// Takes the result of an input; every node has one consumer.
-    fn take(&mut self, node: usize) -> Data {
+    fn take(&mut self, node: usize) -> Operand {
         let (data, samples) = self.slots[node].take().expect("inputs come before their consumer");
         self.live.update(|live| live.saturating_sub(samples));
         data
@@ -131,10 +193,9 @@ impl Evaluator {
         Value::Matrix(all)
     }
 
-    async fn output(&mut self) -> QueryOutput {
+    async fn output(&mut self, data: Data) -> QueryOutput {
         let last = self.plan.nodes.len() - 1;
         let grid = self.plan.nodes[last].grid;
-        let data = self.take(last);
         let time_ms = self.plan.params.start_ms;
         let instant = self.plan.params.instant;
 

@@ -18,8 +18,10 @@ use m3_metric::wire::{Reader, Wire, WireError, record, write_list};
 use std::collections::HashMap;
 
 mod histogram;
+mod parts;
 
 use histogram::HistogramCells;
+pub(crate) use parts::FoldPart;
 
 /// How series are grouped.
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -60,6 +62,17 @@ impl Grouping {
     /// The only labels that decide a series' group; `None` if any may.
     pub(crate) fn only_labels(&self) -> Option<&[String]> {
         (!self.without).then_some(&self.labels)
+    }
+
+    /// Whether all series are in one group.
+    pub(crate) const fn is_single(&self) -> bool {
+        !self.without && self.labels.is_empty()
+    }
+
+    /// Whether a group has this label of its series.
+    pub(crate) fn keeps(&self, name: &str) -> bool {
+        let is_listed = self.labels.iter().any(|label| label == name);
+        if self.without { !is_listed && name != METRIC_NAME } else { is_listed }
     }
 
     /// The labels of the group that `labels` belongs to.
@@ -282,8 +295,7 @@ impl Fold {
 
     /// Merges the fold of another core.
     pub(crate) async fn merge(&mut self, other: Self) {
-        let op = self.op;
-        assert_eq!(other.op, op, "all cores fold the same");
+        assert_eq!(other.op, self.op, "all cores fold the same");
 
         let labels = other.groups.into_labels().await;
         self.groups.reserve(labels.len()).await;
@@ -293,17 +305,42 @@ impl Fold {
             self.histograms.take(*other.histograms, &groups);
         }
 
+        self.merge_columns(labels.into_iter().zip(other.columns)).await;
+    }
+
+    async fn merge_columns(&mut self, columns: impl Iterator<Item = (Labels, Column)>) {
+        let op = self.op;
         let mut pace = Pace::default();
-        for (labels, column) in labels.into_iter().zip(other.columns) {
+        for (labels, column) in columns {
             pace.count_series(column.cells.len()).await;
+            self.reserve().await;
+            let own = self.column(labels.as_bytes());
+            if own.cells.is_empty() {
+                *own = column;
+                continue;
+            }
+
             let span = column.first..column.first + column.cells.len();
-            let cells = self.column(labels.as_bytes()).cover(span);
+            let cells = own.cover(span);
             for (cell, from) in cells.iter_mut().zip(column.cells) {
                 if from.count != 0.0 {
                     merge_cell(op, cell, from);
                 }
             }
         }
+    }
+
+    /// Copies a fold of floats.
+    pub(crate) async fn copy(&self) -> Self {
+        assert!(self.has_only_floats(), "histograms are not copied");
+        let mut copy = self.without_groups();
+        copy.merge_columns(self.groups.labels.iter().cloned().zip(self.columns.iter().cloned()))
+            .await;
+        copy
+    }
+
+    pub(crate) fn group_labels(&self) -> &[Labels] {
+        &self.groups.labels
     }
 
     pub(crate) const fn group_count(&self) -> usize {

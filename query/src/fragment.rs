@@ -15,14 +15,15 @@ use crate::fold::{Fold, Grouping};
 use crate::matrix::{Grid, RawRow, Row};
 use crate::operator::AggregateOp;
 use crate::window::RangeCall;
-use m3_metric::Matcher;
 use m3_metric::labels::METRIC_NAME;
+use m3_metric::{MatchOp, Matcher};
 
 mod cost;
 mod describe;
 mod eval;
 mod instant;
 mod mixed;
+mod partial;
 mod starts;
 mod wire;
 
@@ -133,6 +134,20 @@ pub(crate) enum Body {
     Raw(Vec<RawRow>),
 }
 
+impl Selection {
+    /// The name of the only metric that it can match.
+    #[must_use]
+    pub fn metric(&self) -> Option<&str> {
+        metric_of_selector(&self.matchers)
+    }
+}
+
+pub(crate) fn metric_of_selector(matchers: &[Matcher]) -> Option<&str> {
+    let is_name =
+        |m: &&Matcher| m.op == MatchOp::Equal && m.name == METRIC_NAME && !m.value.is_empty();
+    matchers.iter().find(is_name).map(|matcher| matcher.value.as_str())
+}
+
 impl Fragment {
     /// Whether a window's result depends on the first sample after it.
     #[must_use]
@@ -208,29 +223,6 @@ impl Fragment {
                 },
                 SeriesWork::Instant { .. } | SeriesWork::Raw { .. } => false,
             }
-    }
-}
-
-impl Partial {
-    /// Combines the results of one fragment where that makes them smaller: the aggregates of
-    /// floats. It works in slices.
-    pub async fn combine(partials: Vec<Self>) -> Vec<Self> {
-        let mut all: Vec<Self> = Vec::new();
-        for partial in partials {
-            let first = all.first_mut().map(|first| (&mut first.body, &mut first.counts));
-            match (first, partial.body) {
-                (Some((Body::Fold(fold), counts)), Body::Fold(more)) if more.has_only_floats() => {
-                    fold.merge(more).await;
-                    counts.merge(Counting::BySteps, &partial.counts, None);
-                    all[0].annotations.merge(partial.annotations);
-                    all[0].series_fetched += partial.series_fetched;
-                    all[0].samples_fetched += partial.samples_fetched;
-                }
-                (_, body) => all.push(Self { body, ..partial }),
-            }
-        }
-
-        all
     }
 }
 

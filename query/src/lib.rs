@@ -2,7 +2,7 @@
 //!
 //! [`promql`] turns a query into a [`Plan`]. Its leaves, the fragments, run next to the data:
 //! [`fragment`] evaluates one on one core, over the series it is given. [`eval`] combines the
-//! partial results at the root, the core that runs the query.
+//! partial results at the root, the core that runs the query. It hands large work to a [`Pool`].
 //!
 //! Always holds: time in this crate is i64 milliseconds, as in Prometheus. The storage's
 //! nanoseconds are rounded down before samples are passed in.
@@ -23,8 +23,10 @@ mod matrix;
 mod names;
 mod number;
 mod operator;
+mod partition;
 pub mod pattern;
 pub mod plan;
+mod pool;
 mod portion;
 pub mod promql;
 mod rank;
@@ -38,7 +40,8 @@ mod work;
 pub use error::QueryError;
 pub use eval::{Evaluation, QueryOutput, Step};
 pub use fragment::{Fragment, FragmentEval, Partial, SampleCounts, Selection};
-pub use plan::{Plan, QueryParams};
+pub use plan::{Plan, QueryParams, Reads};
+pub use pool::{Job, Pool};
 pub use resolution::Resolutions;
 pub use samples::Samples;
 pub use steps::{GroupOp, StepQuery, StepRow};

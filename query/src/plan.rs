@@ -15,9 +15,13 @@ use node::{Node, Op};
 
 mod builder;
 mod counting;
+pub(crate) mod division;
+mod narrow;
 pub(crate) mod node;
+mod reads;
 
 pub(crate) use builder::{Leaf, PlanBuilder};
+pub use reads::Reads;
 
 /// When and how a query is evaluated. All times are in milliseconds since the epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]

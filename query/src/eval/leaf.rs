@@ -22,21 +22,18 @@ impl Evaluator {
         renamed: bool,
     ) -> Result<Data, QueryError> {
         let mut lists = Vec::new();
-        let mut folded: Option<Fold> = None;
+        let mut folds = Vec::new();
         for body in self.take_bodies(fragment, repeat) {
-            match (body, &mut folded) {
-                (Body::Rows(rows), _) => lists.push(rows),
-                (Body::Fold(first), None) => folded = Some(first),
-                (Body::Fold(more), Some(fold)) => {
-                    self.context.spend(more.group_count() * ROW_CELLS).await;
-                    fold.merge(more).await;
-                }
-                (Body::Raw(_), _) => {}
+            match body {
+                Body::Rows(rows) => lists.push(rows),
+                Body::Fold(fold) => folds.push(fold),
+                Body::Raw(_) => {}
             }
         }
 
         let planned = &self.plan.fragments[fragment];
-        if let Some(fold) = folded {
+        if !folds.is_empty() {
+            let fold = Fold::merge_all(folds).await;
             let pos = planned.work.aggregation.as_ref().map(|aggregation| aggregation.pos);
             lists.push(fold.finish(pos.unwrap_or_default(), &mut self.context).await);
         }
@@ -77,7 +74,7 @@ impl Evaluator {
     }
 
     /// The results of all cores. Their annotations and counts are added to those of the query.
-    fn take_bodies(&mut self, fragment: usize, repeat: Option<usize>) -> Vec<Body> {
+    pub(super) fn take_bodies(&mut self, fragment: usize, repeat: Option<usize>) -> Vec<Body> {
         let counting = self.plan.fragments[fragment].options.counting;
         let partials = std::mem::take(&mut self.partials[fragment]).into_iter();
         let bodies = partials.map(|partial| {

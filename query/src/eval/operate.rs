@@ -1,10 +1,10 @@
 //! Evaluates each kind of plan node.
 
-use super::Evaluator;
 use super::window::WindowTask;
 use crate::aggregate;
 use crate::binary::{self, of_scalars};
 use crate::error::QueryError;
+use crate::fragment::Counting;
 use crate::functions::histogram::HistogramTask;
 use crate::functions::info::InfoTask;
 use crate::functions::labels::{LabelTask, compare_by_labels};
@@ -13,8 +13,8 @@ use crate::matrix::{Data, Grid, RawRow, Row};
 use crate::names::{self, DropNames};
 use crate::number::{go_max, go_min, nan_first, seconds};
 use crate::operator::BinaryOp;
-use crate::plan::ValueType;
 use crate::plan::node::Op;
+use crate::plan::{Plan, ValueType};
 use crate::window::ScalarArg;
 use crate::work::{Context, Pieces, ROW_CELLS};
 use m3_metric::{Labels, slices};
@@ -22,19 +22,34 @@ use m3_metric::{Labels, slices};
 const SORT_WARNING: &str =
     "sort is ineffective for range queries since results are always ordered by labels";
 
-impl Evaluator {
-    /// Evaluates a node whose inputs are evaluated.
-    pub(super) async fn evaluate(&mut self, at: usize) -> Result<Data, QueryError> {
-        let node = &self.plan.nodes[at];
-        let op = node.op.clone();
-        let args = node.args.clone();
-        let grid = node.grid;
-        let counting = node.counting;
-        let source_grid = args.first().map_or(grid, |a| self.plan.nodes[*a].grid);
-        let mut inputs = args.iter().map(|a| self.take(*a)).collect::<Vec<_>>().into_iter();
+/// A node of the plan with what it needs to run on any core.
+#[derive(Clone)]
+pub(super) struct Operation {
+    pub(super) op: Op,
+    pub(super) grid: Grid,
+    /// The grid of the first input.
+    source_grid: Grid,
+    counting: Counting,
+}
+
+impl Operation {
+    pub(super) fn of(plan: &Plan, at: usize) -> Self {
+        let node = &plan.nodes[at];
+        let source_grid = node.args.first().map_or(node.grid, |arg| plan.nodes[*arg].grid);
+        Self { op: node.op.clone(), grid: node.grid, source_grid, counting: node.counting }
+    }
+
+    /// Evaluates any node but a leaf.
+    pub(super) async fn apply(
+        self,
+        inputs: Vec<Data>,
+        cx: &mut Context,
+    ) -> Result<Data, QueryError> {
+        let Self { op, grid, source_grid, counting } = self;
+        let input_count = inputs.len();
+        let mut inputs = inputs.into_iter();
         let mut next = || inputs.next().expect("the planner gave every input");
         let times_ms = (0..grid.count).map(|step| grid.time(step));
-        let cx = &mut self.context;
 
         Ok(match op {
             Op::Empty(ValueType::Scalar) => Data::Scalar(Vec::new()),
@@ -42,10 +57,7 @@ impl Evaluator {
             Op::Number(value) => Data::Scalar(vec![value; grid.count]),
             Op::Text(text) => Data::Text(text),
             Op::Time => Data::Scalar(times_ms.map(seconds).collect()),
-            Op::Leaf { fragment, repeats, renamed } => {
-                self.leaf(fragment, repeats.then_some(grid.count), renamed).await?
-            }
-            Op::RawLeaf { fragment } => self.raw_leaf(fragment).await,
+            Op::Leaf { .. } | Op::RawLeaf { .. } => unreachable!("a leaf comes from the cores"),
             Op::Points => points(next(), source_grid, cx).await,
             Op::Window(call) => {
                 let source = next();
@@ -76,7 +88,7 @@ impl Evaluator {
                 binary::evaluate(&call, next().into_rows(), next().into_rows(), cx).await?
             }
             Op::Aggregate(call) => {
-                let param = (args.len() > 1).then(&mut next);
+                let param = (input_count > 1).then(&mut next);
                 let rows = next().into_rows();
                 let marked = names::marked(&call, &rows).await;
                 let mut data = aggregate::evaluate(&call, rows, param, cx).await?;

@@ -19,7 +19,7 @@ use m3_metric::Labels;
 use m3_metric::labels::{METRIC_NAME, fields};
 
 /// Bytes of a series in a result besides its samples, with labels of the usual length.
-const ROW_BYTES: u64 = 512;
+pub(super) const ROW_BYTES: u64 = 512;
 
 /// What collects the results.
 #[derive(Debug)]

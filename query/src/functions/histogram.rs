@@ -21,7 +21,7 @@ use native::Native;
 const TOLERANCE: f64 = 1e-12;
 
 /// The label that holds a bucket's upper bound.
-const BUCKET_LABEL: &str = "le";
+pub(crate) const BUCKET_LABEL: &str = "le";
 
 /// The function to compute.
 #[derive(Clone, Debug, PartialEq)]

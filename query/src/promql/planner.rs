@@ -12,14 +12,13 @@ use crate::binary::BinaryCall;
 use crate::error::QueryError;
 use crate::extended::WindowOutput;
 use crate::fold::{Fold, Grouping};
-use crate::fragment::{Aggregation, SeriesWork};
+use crate::fragment::{Aggregation, SeriesWork, metric_of_selector};
 use crate::functions::VectorScalarCall;
 use crate::matrix::Grid;
 use crate::plan::node::Op;
 use crate::plan::{Leaf, Plan, PlanBuilder, QueryParams};
 use crate::window::{RangeCall, RangeFunction};
-use m3_metric::labels::METRIC_NAME;
-use m3_metric::{MatchOp, Matcher};
+use m3_metric::Matcher;
 
 mod call;
 mod constant;
@@ -213,7 +212,14 @@ impl Planner {
             [false, false] => {
                 let matching = operation.matching.clone();
                 let matching = matching.unwrap_or_else(|| Matching::unmodified(op));
-                Op::Binary(BinaryCall { op, return_bool, matching, steps: grid.count, pos })
+                Op::Binary(BinaryCall {
+                    op,
+                    return_bool,
+                    matching,
+                    steps: grid.count,
+                    pos,
+                    is_partial: false,
+                })
             }
             [scalar_left, _] => {
                 Op::VectorScalar(VectorScalarCall { op, return_bool, scalar_left, pos })
@@ -531,7 +537,7 @@ impl Planner {
 
 /// Whether the metric's name is the same for all series, so that dropping it keeps them apart.
 fn is_name_fixed(matchers: &[Matcher]) -> bool {
-    matchers.iter().any(|m| m.op == MatchOp::Equal && m.name == METRIC_NAME && !m.value.is_empty())
+    metric_of_selector(matchers).is_some()
 }
 
 #[cfg(test)]

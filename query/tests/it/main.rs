@@ -10,6 +10,7 @@ mod kept_names;
 mod portions;
 mod recorded;
 mod renamed;
+mod rewrites;
 mod script;
 mod scripts;
 mod state;

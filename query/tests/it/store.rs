@@ -6,10 +6,12 @@ use m3_metric::go_regex::{Captures, Regex};
 use m3_metric::value::Value;
 use m3_metric::{Histogram, Labels, MatchOp, Matcher, slices};
 use m3_query::{
-    Evaluation, Fragment, FragmentEval, Partial, QueryError, QueryOutput, QueryParams, Samples,
-    Selection, Step, pattern, promql,
+    Evaluation, Fragment, FragmentEval, Partial, Pool, QueryError, QueryOutput, QueryParams, Reads,
+    Samples, Selection, Step, pattern, promql,
 };
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 #[derive(Default)]
 pub(crate) struct Store {
@@ -17,6 +19,9 @@ pub(crate) struct Store {
     /// The native histograms of the same series, in time order.
     histograms: BTreeMap<Labels, Vec<(i64, Histogram)>>,
     starts: Starts,
+    /// What all queries together have read, and have handed to other cores.
+    pub(crate) series_read: Cell<u64>,
+    pub(crate) jobs_run: Cell<u64>,
 }
 
 /// The times of a query.
@@ -35,6 +40,11 @@ pub(crate) struct Mode {
     /// With `promql-delayed-name-removal`.
     pub(crate) delays_names: bool,
     pub(crate) keeps_metric_names: bool,
+    pub(crate) uses_starts: bool,
+    /// Whether joins are narrowed, and equal fragments are read once.
+    pub(crate) reads_less: bool,
+    /// The least work that is handed to another core.
+    pub(crate) cells_per_part: usize,
 }
 
 impl Default for Mode {
@@ -44,7 +54,16 @@ impl Default for Mode {
             closed_windows: false,
             delays_names: false,
             keeps_metric_names: false,
+            uses_starts: true,
+            reads_less: true,
+            cells_per_part: 1,
         }
+    }
+}
+
+impl Mode {
+    pub(crate) const fn without_rewrites(self) -> Self {
+        Self { reads_less: false, cells_per_part: usize::MAX, ..self }
     }
 }
 
@@ -119,7 +138,23 @@ impl Store {
         cores: usize,
         mode: Mode,
     ) -> Result<QueryOutput, QueryError> {
-        let Mode { samples_max, closed_windows, delays_names, keeps_metric_names } = mode;
+        match self.attempt(text, times, cores, mode) {
+            Err(QueryError::Execution(_)) => {
+                self.attempt(text, times, cores, mode.without_rewrites())
+            }
+            result => result,
+        }
+    }
+
+    /// Like [`Self::query_in`], but an error may be one of the rewrites.
+    pub(crate) fn attempt(
+        &self,
+        text: &str,
+        times: Times,
+        cores: usize,
+        mode: Mode,
+    ) -> Result<QueryOutput, QueryError> {
+        let Mode { samples_max, closed_windows, delays_names, keeps_metric_names, .. } = mode;
         let expr = promql::parse(text)?;
         let (start_ms, end_ms, step_ms, instant) = match times {
             Times::Instant(at) => (at, at, 1, true),
@@ -131,53 +166,94 @@ impl Store {
             samples_max,
             closed_windows,
             delays_names,
-            uses_starts: true,
+            uses_starts: mode.uses_starts,
             keeps_metric_names,
             ..QueryParams::range(start_ms, end_ms, step_ms)
         };
-        let plan = promql::plan(expr, params)?.with_text(text);
-        let mut partials = Vec::new();
+        let mut plan = promql::plan(expr, params)?.with_text(text);
+        let reads = if mode.reads_less { plan.reduce_reads() } else { Reads::default() };
+        let pool = Rc::new(Pool::new(cores).with_cells_per_part(mode.cells_per_part));
+        let mut partials = vec![Vec::new(); plan.fragments().len()];
 
-        for fragment in plan.fragments() {
-            let Selection { matchers, start_ms, end_ms, .. } = &fragment.selection;
-            // Every other core belongs to another node.
-            let sent = sent(fragment);
-            let fragment_of = |core| if core % 2 == 1 { &sent } else { fragment };
-            let mut evals: Vec<FragmentEval> =
-                (0..cores).map(|core| FragmentEval::new(fragment_of(core))).collect();
-            let matchers: Vec<_> = matchers.iter().map(Compiled::new).collect();
-
-            for (i, (labels, samples)) in self.series.iter().enumerate() {
-                if !matchers.iter().all(|m| m.matches(labels)) {
-                    continue;
-                }
-                let wanted = samples.range(*start_ms..=*end_ms.max(start_ms));
-                let (times, values): (Vec<i64>, Vec<f64>) = wanted.unzip();
-
-                // Distributed unevenly, so that no two cores have similar shares.
-                let core = (i * i + i / 3) % cores;
-                let all = self.histograms.get(labels).map(Vec::as_slice).unwrap_or_default();
-                let from = all.partition_point(|(time, _)| *time < *start_ms);
-                let to = all.partition_point(|(time, _)| *time <= *end_ms).max(from);
-                let starts = self.starts.get(labels).map(Vec::as_slice).unwrap_or_default();
-                let histograms = &all[from..to];
-                let samples = Samples { histograms, starts, ..Samples::of_floats(&times, &values) };
-                evals[core].push(labels.as_bytes(), &samples)?;
-            }
-
-            let partials_of_cores = evals.into_iter().enumerate().map(|(core, eval)| {
-                let partial = eval.finish();
-                if core % 2 == 1 { returned(fragment, &partial) } else { partial }
-            });
-            partials.push(partials_of_cores.collect());
+        for at in reads.order(partials.len()) {
+            let awaited = &mut partials[reads.waits_for(at).unwrap_or(at)];
+            partials[at] = if reads.is_copy(at, awaited) {
+                self.complete(Partial::copy_all(awaited, &pool), &pool)
+            } else {
+                self.read(&reads.fragment(at, &plan.fragments()[at], awaited), cores, &pool)?
+            };
         }
 
-        let mut evaluation = Evaluation::new(plan, partials);
+        let mut evaluation = Evaluation::with_pool(plan, partials, Rc::clone(&pool));
         loop {
-            if let Step::Done(result) = evaluation.step() {
-                return result;
+            match evaluation.step() {
+                Step::Done(result) => return result,
+                Step::Yield => self.run_jobs(&pool),
             }
         }
+    }
+
+    fn complete<F: Future>(&self, work: F, pool: &Pool) -> F::Output {
+        let mut work = std::pin::pin!(work);
+        loop {
+            match slices::resume(work.as_mut()) {
+                Some(output) => return output,
+                None => self.run_jobs(pool),
+            }
+        }
+    }
+
+    fn run_jobs(&self, pool: &Pool) {
+        for job in pool.take_jobs().into_iter().rev() {
+            self.jobs_run.update(|count| count + 1);
+            slices::complete(job());
+        }
+    }
+
+    fn read(
+        &self,
+        fragment: &Fragment,
+        cores: usize,
+        pool: &Pool,
+    ) -> Result<Vec<Partial>, QueryError> {
+        let Selection { matchers, start_ms, end_ms, .. } = &fragment.selection;
+        // Every other core belongs to another node.
+        let sent = sent(fragment);
+        let fragment_of = |core| if core % 2 == 1 { &sent } else { fragment };
+        let mut evals: Vec<FragmentEval> =
+            (0..cores).map(|core| FragmentEval::new(fragment_of(core))).collect();
+        let matchers: Vec<_> = matchers.iter().map(Compiled::new).collect();
+
+        for (i, (labels, samples)) in self.series.iter().enumerate() {
+            if !matchers.iter().all(|m| m.matches(labels)) {
+                continue;
+            }
+            let wanted = samples.range(*start_ms..=*end_ms.max(start_ms));
+            let (times, values): (Vec<i64>, Vec<f64>) = wanted.unzip();
+
+            // Distributed unevenly, so that no two cores have similar shares.
+            let core = (i * i + i / 3) % cores;
+            let all = self.histograms.get(labels).map(Vec::as_slice).unwrap_or_default();
+            let from = all.partition_point(|(time, _)| *time < *start_ms);
+            let to = all.partition_point(|(time, _)| *time <= *end_ms).max(from);
+            let starts = self.starts.get(labels).map(Vec::as_slice).unwrap_or_default();
+            let histograms = &all[from..to];
+            let samples = Samples { histograms, starts, ..Samples::of_floats(&times, &values) };
+            self.series_read.update(|count| count + 1);
+            evals[core].push(labels.as_bytes(), &samples)?;
+        }
+
+        let mut partials = Vec::from_iter(evals.into_iter().map(FragmentEval::finish));
+        self.complete(
+            Partial::merge_groups(partials.iter_mut().skip(1).step_by(2).collect(), pool),
+            pool,
+        );
+        partials
+            .iter_mut()
+            .skip(1)
+            .step_by(2)
+            .for_each(|partial| *partial = returned(fragment, partial));
+        Ok(partials)
     }
 }
 

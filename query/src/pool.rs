@@ -1,0 +1,94 @@
+//! Hands parts of a computation to other cores.
+//!
+//! The computation leaves jobs in a [`Pool`] and pauses. Its caller runs them all, on any cores,
+//! before it resumes the computation. So this crate needs no runtime (decision 0070).
+
+use m3_metric::slices;
+use std::cell::{Cell, RefCell};
+use std::pin::Pin;
+use std::sync::mpsc;
+
+/// The least work for which a core is woken: about a millisecond.
+const CELLS_PER_PART: usize = 100_000;
+
+/// Begins a computation in [`slices`], on the core that calls it.
+pub type Job = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+
+/// The cores that one computation may use, and the jobs that it waits for.
+pub struct Pool {
+    cores: usize,
+    cells_per_part: usize,
+    jobs: RefCell<Vec<Job>>,
+    was_used: Cell<bool>,
+}
+
+impl Pool {
+    /// With one core, there are never any jobs.
+    #[must_use]
+    pub fn new(cores: usize) -> Self {
+        assert!(cores > 0, "the computation itself has a core");
+        Self {
+            cores,
+            cells_per_part: CELLS_PER_PART,
+            jobs: RefCell::default(),
+            was_used: Cell::new(false),
+        }
+    }
+
+    /// Divides smaller work too.
+    #[must_use]
+    pub fn with_cells_per_part(self, cells_per_part: usize) -> Self {
+        Self { cells_per_part, ..self }
+    }
+
+    /// The jobs that must end before the computation is resumed.
+    #[must_use]
+    pub fn take_jobs(&self) -> Vec<Job> {
+        self.jobs.take()
+    }
+
+    #[must_use]
+    pub const fn was_used(&self) -> bool {
+        self.was_used.get()
+    }
+
+    /// Into how many parts the work on so many cells is divided.
+    pub(crate) fn parts_for(&self, cells: usize) -> usize {
+        (cells / self.cells_per_part).clamp(1, self.cores)
+    }
+
+    /// Calls `work` with each input in a job of its own, and returns the results in order.
+    pub(crate) async fn map<T: Send + 'static, U: Send + 'static>(
+        &self,
+        inputs: Vec<T>,
+        work: impl AsyncFnOnce(T) -> U + Clone + Send + 'static,
+    ) -> Vec<U> {
+        let mut outputs = Vec::from_iter(inputs.iter().map(|_| None));
+        let (sender, results) = mpsc::channel();
+        for (at, input) in inputs.into_iter().enumerate() {
+            let sender = sender.clone();
+            let work = work.clone();
+            // Sending fails only if the computation was canceled.
+            let job: Job =
+                Box::new(move || Box::pin(async move { _ = sender.send((at, work(input).await)) }));
+            self.jobs.borrow_mut().push(job);
+        }
+
+        self.was_used.set(true);
+        slices::pause().await;
+
+        results.try_iter().for_each(|(at, output)| outputs[at] = Some(output));
+        outputs.into_iter().map(|output| output.expect("the caller has run all jobs")).collect()
+    }
+}
+
+/// Turns the pieces that each sender has for all receivers into those that each receiver gets.
+pub(crate) fn transpose<T>(of_senders: Vec<Vec<T>>) -> Vec<Vec<T>> {
+    let count = of_senders.first().map_or(0, Vec::len);
+    let mut of_receivers = Vec::from_iter((0..count).map(|_| Vec::with_capacity(of_senders.len())));
+    for pieces in of_senders {
+        assert_eq!(pieces.len(), count, "a sender has a piece for each receiver");
+        of_receivers.iter_mut().zip(pieces).for_each(|(all, piece)| all.push(piece));
+    }
+    of_receivers
+}
