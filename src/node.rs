@@ -274,7 +274,7 @@ fn shared(
         recent: RecentReads::new(&query.recent),
         cores_rejecting: AtomicU32::new(0),
         changes: CoreCounters::new(core_count),
-        tenant_changes: Default::default(),
+        series_changes: Default::default(),
         corrupt_files: CoreCounters::new(core_count),
     });
 
@@ -297,7 +297,9 @@ fn shared(
             storage: Arc::clone(&storage),
             query: query.defaults(),
             labels: settings.config.labels,
-            results: ResultCache::new(query.results_bytes_max),
+            results: query
+                .results_bytes_max
+                .map_or_else(|| ResultCache::for_memory(storage.memory.limit()), ResultCache::new),
             routes: Arc::new(m3_coordinator::routes::Routes::new(core_count)),
             tenants: Registry::new(
                 settings.config.tenants.max,

@@ -235,7 +235,7 @@ pub struct QueryConfig {
     /// About how long further ones wait under lasting overload.
     pub queue_delay: Duration,
     /// Size of the cache for range query results.
-    pub results_bytes_max: u64,
+    pub results_bytes_max: Option<u64>,
     /// Limits on what all queries together read per period.
     pub recent: RecentConfig,
     /// Slow query threshold; zero means M3's default of one second.
@@ -367,7 +367,7 @@ impl Default for QueryConfig {
             memory_of_all_max: 0,
             concurrency: 0,
             queue_delay: Duration::from_secs(1),
-            results_bytes_max: 32 << 20,
+            results_bytes_max: None,
             recent: RecentConfig::default(),
             slow_after: SLOW_AFTER,
             slow_unlogged: false,

@@ -83,7 +83,9 @@ impl Setting {
             Target::Level(_) => "LEVEL",
             Target::Flag(_) => "true|false",
             Target::Duration(..) | Target::Shift(_) => "DURATION",
-            Target::Size(..) | Target::Rate(..) | Target::Bytes(_) => "BYTES",
+            Target::Size(..) | Target::Rate(..) | Target::Bytes(_) | Target::AutoBytes(_) => {
+                "BYTES"
+            }
             Target::Count(..)
             | Target::Number(..)
             | Target::OptionalNumber(_)
@@ -244,8 +246,9 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Limit on the estimated memory of all running queries' results; a query beyond it gets 429. 0
     /// leaves only memory.limit.
     "memory.queriesLimit" => Bytes(query.memory_of_all_max);
-    /// Size of the cache for range query results; 0 disables it.
-    "memory.queryCache" => Bytes(query.results_bytes_max);
+    /// Size of the cache for range query results; 0 disables it. With auto it is 1/32 of the memory
+    /// limit, from 32 MiB to 4 GiB.
+    "memory.queryCache" => AutoBytes(query.results_bytes_max);
     /// Cardinality limit: the maximum number of series in memory per namespace. Samples of further
     /// series are rejected with 429 (vmagent gets 400 or 409). 0 means no limit.
     "limits.seriesPerNamespaceMax" => Number(series_per_namespace_max, 0, u64::MAX);

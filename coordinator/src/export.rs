@@ -283,7 +283,7 @@ impl PieceReader {
             let attempt = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
                 self.fetcher.admit(fetch).await?;
                 let budget = Some(self.fetcher.memory(fetch));
-                work(owners, RequestLimits { deadline, budget }).await
+                work(owners, RequestLimits { budget, ..deadline.into() }).await
             });
             let timed = time::timeout(deadline.since(time::now()), Box::pin(attempt)).await;
 

@@ -107,6 +107,8 @@ pub(crate) struct RequestLimits {
     pub deadline: Monotonic,
     /// The memory of the query, if the request belongs to one.
     pub budget: Option<Arc<QueryMemory>>,
+    /// All metrics of the query, if they are known and its result may be cached.
+    pub metrics: Vec<String>,
 }
 
 impl RequestLimits {
@@ -122,7 +124,7 @@ impl RequestLimits {
 
 impl From<Monotonic> for RequestLimits {
     fn from(deadline: Monotonic) -> Self {
-        Self { deadline, budget: None }
+        Self { deadline, budget: None, metrics: Vec::new() }
     }
 }
 

@@ -20,6 +20,7 @@ use m3_io::time::Monotonic;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::limits::QUERY_SERIES_MAX;
 use m3_metric::{Matcher, Span};
+use m3_query::Reads;
 use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -40,6 +41,10 @@ pub(crate) struct ReadContext<'a> {
     /// The memory of the results.
     pub memory: Arc<QueryMemory>,
     pub is_traced: bool,
+    /// How the fragments of a query are read.
+    pub reads: Reads,
+    /// See [`RequestLimits::metrics`].
+    pub metrics: Vec<String>,
     /// The memory of the raw series that a query has read from this site.
     pub raw: RefCell<Vec<Reservation>>,
 }
@@ -53,7 +58,7 @@ impl ReadContext<'_> {
     /// The limits of a request whose memory is counted only if it is that of a tenant.
     pub(crate) fn tenant_limits(&self) -> RequestLimits {
         let budget = self.memory.owner().map(|_| Arc::clone(&self.memory));
-        RequestLimits { deadline: self.deadline, budget }
+        RequestLimits { deadline: self.deadline, budget, metrics: Vec::new() }
     }
 
     /// Charges raw series to the read.
@@ -115,7 +120,17 @@ impl Fetcher {
         let tenants = self.tenants(fetch);
         let memory = self.shared.storage.queries_memory.begin_for(tenants.owner(fetch.is_for_rule));
         let raw = RefCell::default();
-        ReadContext { fetch, limits, tenants, deadline, memory, is_traced: false, raw }
+        ReadContext {
+            fetch,
+            limits,
+            tenants,
+            deadline,
+            memory,
+            is_traced: false,
+            reads: Reads::default(),
+            metrics: Vec::new(),
+            raw,
+        }
     }
 
     pub(crate) fn tenants(&self, fetch: &FetchOptions) -> RequestTenants {

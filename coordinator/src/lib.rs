@@ -10,6 +10,7 @@
 pub mod admission;
 pub mod bucket;
 pub mod cluster;
+mod compute;
 mod delete;
 pub mod downsample;
 pub mod error;

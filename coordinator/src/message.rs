@@ -11,6 +11,7 @@ pub mod retention;
 pub mod windows;
 
 use crate::CoordinatorError;
+use crate::compute::ComputeRequest;
 use crate::queries::TrackerRequest;
 use crate::rpc::{
     GetTenantUsage, Job, ReportTenants, TenantUsageList, TenantsReported, WindowStatus,
@@ -51,6 +52,8 @@ pub enum Message {
     Exemplars(CoreRequest<FindExemplars>),
     /// Evaluate a fragment of a query over this core's series.
     Fragment(Box<CoreRequest<EvaluateFragment>>),
+    /// Do a part of a query's evaluation that needs no storage.
+    Compute(ComputeRequest),
     /// Search labels or series.
     Metadata(CoreRequest<SearchLabels>),
     /// Read whole series.

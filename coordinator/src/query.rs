@@ -4,42 +4,36 @@
 //! results travel. Every core works on every fragment at once, in a cluster those of all nodes.
 
 mod cached;
+mod fragments;
 mod remote_read;
 mod sites;
 mod steps;
 mod trace;
 
 use crate::CoordinatorError;
-use crate::fan_out::{NodeResults, RequestLimits};
-use crate::fetch::{Fetcher, Limits, ReadContext, ReadKind};
-use crate::read::owners::{Owners, Pending};
+use crate::compute::Cores;
+use crate::fetch::{Fetcher, ReadContext, ReadKind};
 use crate::read_permit::ReadPermit;
-use crate::remote::wire::{FragmentResult, FragmentsRequest, FragmentsResponse};
-use crate::request::{
-    FetchOptions, Limited, Notes, QueryCost, QueryOutput, QueryRequest, RESOLUTION_WARNING,
-};
+use crate::remote::wire::FragmentsRequest;
+use crate::request::{FetchOptions, Limited, Notes, QueryCost, QueryOutput, QueryRequest};
 use crate::restriction::restrict;
-use crate::result_cache::{Change, Changes};
+use crate::result_cache::Changes;
 use crate::shared::Shared;
 use crate::stats::CallStats;
-use crate::usage::{Uses, names_of_stats};
+use crate::usage::Uses;
 use m3_dbnode::DbNode;
-use m3_dbnode::catalog::Source;
 use m3_dbnode::query_memory::Reservation;
-use m3_dbnode::request::{EvaluateFragment, FragmentResponse};
 use m3_io::budget::MemoryReservation;
 use m3_io::time;
 use m3_io::{boxed, failpoint};
-use m3_metric::fetch::{FetchStats, MetricStats};
 use m3_metric::value::Value;
-use m3_metric::{Histogram, Span, slices};
-use m3_query::promql;
-use m3_query::{Evaluation, Fragment, Partial, Plan, QueryError, QueryParams, Step};
+use m3_metric::{Histogram, slices};
+use m3_query::{Evaluation, Partial, Plan, QueryError, QueryParams, Step};
+use m3_query::{Pool, promql};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
-use trace::{TraceBuilder, traces_of};
+use trace::TraceBuilder;
 
 /// The approximate size of a sample in a JSON response: a time, a value, brackets.
 const RESPONSE_SAMPLE_BYTES: u64 = 32;
@@ -49,19 +43,14 @@ const STEP_BYTES: u64 = 64;
 /// The series of shorter subqueries are small enough to be counted afterwards.
 const RESERVED_STEPS_MIN: usize = 100_000;
 
-/// The fragments of one query that are in progress. Each takes turns and slots of links.
-const FRAGMENTS_AT_ONCE: usize = 16;
-
 /// Prometheus' warning if its `limit` left results out.
 const WARNING_TRUNCATED: &str = "results truncated due to limit";
 
-/// The state of a fetch from this site's cores.
-struct Running<'a> {
-    context: &'a ReadContext<'a>,
-    /// The namespaces that serve each fragment.
-    sources: Vec<Vec<Source>>,
-    /// The changes that the owners had seen when they responded.
-    changes: Changes,
+/// Whether a query may read less than its text says, and be evaluated on several cores.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rewrites {
+    On,
+    Off,
 }
 
 /// Evaluates the PromQL queries and remote reads of one core's clients.
@@ -130,6 +119,21 @@ impl QueryEngine {
         request: &QueryRequest,
         permit: ReadPermit,
     ) -> Result<QueryOutput, CoordinatorError> {
+        for rewrites in [Rewrites::On, Rewrites::Off] {
+            if let Some(output) = self.attempt(request, permit, rewrites).await? {
+                return Ok(output);
+            }
+        }
+        unreachable!("without rewrites, an error is final")
+    }
+
+    /// `None` after an error that may be due to the rewrites.
+    async fn attempt(
+        &self,
+        request: &QueryRequest,
+        permit: ReadPermit,
+        rewrites: Rewrites,
+    ) -> Result<Option<QueryOutput>, CoordinatorError> {
         let QueryRequest { text, fetch, .. } = request;
         let begun = time::now();
         let mut trace = TraceBuilder::begin(request.is_traced);
@@ -155,29 +159,26 @@ impl QueryEngine {
         context.is_traced = request.is_traced;
         let _reserved = self.reserve_steps(&plan, &context)?;
 
-        let mut shown_max = request.series_shown_max.filter(|limit| *limit > 0);
-        if is_for_m3 {
-            // M3 has only the limit of the fetch, and its header takes precedence over the
-            // parameter.
-            if fetch.series_max.is_none() && request.series_shown_max.is_some() {
-                context.limits.series = shown_max.unwrap_or(u64::MAX);
-            }
-            shown_max = None;
-        } else if plan.has_aggregation() && self.fetcher.series_max(fetch).is_none() {
-            // The result is small however many series go into it. Memory and time bound the work.
-            context.limits.series = u64::MAX;
-        }
-
+        let shown_max = self.limit_series(request, &plan, is_for_m3, &mut context);
         let waits = self.fetcher.waits(fetch)?;
         let fetched_until_ms = plan.fetch_range_ms().map(|(_, end)| end);
         trace.note(|| "plan".to_owned());
 
-        let fragments = plan.fragments();
-        let selectors = fragments.iter().map(|fragment| fragment.selection.matchers.as_slice());
+        let selectors =
+            plan.fragments().iter().map(|fragment| fragment.selection.matchers.as_slice());
         let sites = self.fetcher.sites(ReadKind::Series, selectors, &context);
         let has_other_sites = sites.is_some();
-        let mut of_sites = Vec::new();
 
+        // Other sites plan the query themselves.
+        if rewrites == Rewrites::On && !has_other_sites {
+            context.reads = plan.reduce_reads();
+        }
+        if request.uses_cache && request.step_ms.is_some() && self.shared.results.is_on() {
+            context.metrics = cached::metrics_of(&plan);
+        }
+
+        let fragments = plan.fragments();
+        let mut of_sites = Vec::new();
         let (response, changes) = match sites {
             None => self.fetch_local(fragments, &context).await?,
             Some(sites) => {
@@ -196,12 +197,15 @@ impl QueryEngine {
         };
 
         notes.append(response.notes);
-        trace.note_fetch(fragments, &response.results, of_sites);
+        trace.note_fetch(fragments, &context.reads, &response.results, of_sites);
 
         let fetched = time::now();
         let partials = response.results.into_iter().map(|result| result.partials).collect();
-        let mut output = self.evaluate(plan, partials, &context).await?;
-        trace.note(|| "merge the partial results and evaluate".to_owned());
+        let Some(mut output) =
+            self.evaluate(plan, partials, &context, rewrites, &mut trace).await?
+        else {
+            return Ok(None);
+        };
 
         let cost = QueryCost {
             fetched: fetched.since(begun),
@@ -210,6 +214,7 @@ impl QueryEngine {
             samples_held_max: output.samples_held_max,
             fetched_until_ms,
             changes,
+            metrics: std::mem::take(&mut context.metrics),
             has_other_sites,
         };
 
@@ -227,7 +232,31 @@ impl QueryEngine {
         notes.trace = trace.end(text);
         let mut output = QueryOutput { value: output.value, notes, cost };
         self.reserve_response(&mut output)?;
-        Ok(output)
+        Ok(Some(output))
+    }
+
+    /// Sets how many series are fetched, and returns how many are shown.
+    fn limit_series(
+        &self,
+        request: &QueryRequest,
+        plan: &Plan,
+        is_for_m3: bool,
+        context: &mut ReadContext<'_>,
+    ) -> Option<u64> {
+        let fetch = &request.fetch;
+        let mut shown_max = request.series_shown_max.filter(|limit| *limit > 0);
+        if is_for_m3 {
+            // M3 has only the limit of the fetch, and its header takes precedence over the
+            // parameter.
+            if fetch.series_max.is_none() && request.series_shown_max.is_some() {
+                context.limits.series = shown_max.unwrap_or(u64::MAX);
+            }
+            shown_max = None;
+        } else if plan.has_aggregation() && self.fetcher.series_max(fetch).is_none() {
+            // The result is small however many series go into it. Memory and time bound the work.
+            context.limits.series = u64::MAX;
+        }
+        shown_max
     }
 
     /// Results are counted after each series. That is too late for a subquery with millions of
@@ -258,17 +287,21 @@ impl QueryEngine {
         self.fetcher.hold(&mut output.notes, bytes)
     }
 
-    /// Combines the partial results, taking turns with other queries.
+    /// Combines the partial results, taking turns with other queries. See [`Self::attempt`].
     async fn evaluate(
         &self,
         plan: Plan,
         partials: Vec<Vec<Partial>>,
         context: &ReadContext<'_>,
-    ) -> Result<m3_query::QueryOutput, CoordinatorError> {
+        rewrites: Rewrites,
+        trace: &mut TraceBuilder,
+    ) -> Result<Option<m3_query::QueryOutput>, CoordinatorError> {
+        let cores = self.cores(context);
+        let pool = Rc::new(if rewrites == Rewrites::On { cores.pool() } else { Pool::new(1) });
         let mut held = context.memory.hold();
         let parts_bytes = context.memory.left_bytes();
         let mut turn = self.node.turns().begin_for(context.memory.owner()).await;
-        let mut evaluation = Evaluation::new(plan, partials);
+        let mut evaluation = Evaluation::with_pool(plan, partials, Rc::clone(&pool));
 
         loop {
             failpoint("evaluate", b"");
@@ -277,11 +310,32 @@ impl QueryEngine {
                     self.shared.storage.memory.admit_query()?;
                     // The parts become results one after the other.
                     held.grow_to(evaluation.held_bytes().saturating_sub(parts_bytes))?;
-                    turn.next_if_over().await;
+
+                    let jobs = pool.take_jobs();
+                    if jobs.is_empty() {
+                        turn.next_if_over().await;
+                    } else {
+                        turn.end();
+                        Box::pin(cores.run_jobs(jobs)).await?;
+                        turn.next().await;
+                    }
                 }
-                Step::Done(output) => return Ok(output?),
+                Step::Done(Err(QueryError::Execution(_)))
+                    if pool.was_used() || context.reads.is_narrowed() =>
+                {
+                    return Ok(None);
+                }
+                Step::Done(output) => {
+                    let place = if pool.was_used() { ", on several cores" } else { "" };
+                    trace.note(|| format!("merge the partial results and evaluate{place}"));
+                    return Ok(Some(output?));
+                }
             }
         }
+    }
+
+    fn cores<'a>(&'a self, context: &'a ReadContext<'_>) -> Cores<'a> {
+        Cores { node: &self.node, port: &self.fetcher.port, owner: context.memory.owner() }
     }
 
     /// Applies a tenant's limit on length to what each selector reads beyond `exempt_ms`. The usual
@@ -312,98 +366,6 @@ impl QueryEngine {
         let most_ms = self.fetcher.range_limit(fetch, end.saturating_sub(start))?;
         Ok(most_ms.inspect(|most_ms| plan.cut_range(*most_ms)))
     }
-
-    /// The partial results of this site, and the changes of settled samples that they include.
-    async fn fetch_local(
-        &self,
-        fragments: &[Fragment],
-        context: &ReadContext<'_>,
-    ) -> Result<(FragmentsResponse, Changes), CoordinatorError> {
-        let ReadContext { fetch, memory, .. } = context;
-        let mut earlier_bytes = None;
-
-        let fetched = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
-            // What was fetched before a node failed is gone.
-            let earlier_bytes = *earlier_bytes.get_or_insert(memory.left_bytes());
-            memory.free_left(memory.left_bytes().saturating_sub(earlier_bytes));
-
-            let selections = fragments.iter().map(|fragment| &fragment.selection);
-            let sources = selections
-                .map(|of| self.fetcher.sources_of(fetch, &of.matchers, (of.start_ms, of.end_ms)));
-            let sources = sources.collect::<Result<_, _>>()?;
-            let mut running = Running { context, sources, changes: Changes::default() };
-            let response = self.fetch(fragments, &mut running, owners).await?;
-            Ok((response, running.changes))
-        });
-
-        let ((mut response, changes), unmet) = fetched.await?;
-        response.notes.add_unmet(unmet);
-        Ok((response, changes))
-    }
-
-    /// The partial results of every fragment from all cores, in the order of the cores.
-    async fn fetch(
-        &self,
-        fragments: &[Fragment],
-        running: &mut Running<'_>,
-        owners: &Owners,
-    ) -> Result<FragmentsResponse, CoordinatorError> {
-        let mut results = Vec::new();
-        let mut notes = Notes::default();
-        if fragments.is_empty() {
-            return Ok(FragmentsResponse { results, notes });
-        }
-
-        let context = running.context;
-        let mut pending = VecDeque::new();
-
-        let mut fetched_series = 0;
-        let mut metrics = BTreeMap::new();
-        let namespaces = self.fetcher.names(running.sources.iter().flatten().copied());
-        let mut stats = FetchStats { namespaces, ..FetchStats::default() };
-
-        for at in 0..fragments.len() {
-            for next in at + pending.len()..fragments.len().min(at + FRAGMENTS_AT_ONCE) {
-                let read = running.read_fragment(fragments, next, owners, None);
-                pending.push_back(if next == 0 { read } else { read.spawn() });
-            }
-
-            let of_fragment = pending.pop_front().expect("the fragment was begun");
-            let (nodes, owners) = of_fragment.by_node(owners).await?;
-            let mut nodes = running.take(nodes)?;
-            let matched = nodes.iter().flat_map(|node| &node.responses).map(|of| of.matched);
-            fetched_series += matched.sum::<u64>().min(context.limits.series);
-            context.tenants.check_series(fetched_series)?;
-
-            if let Some(quotas) = over_limit(&nodes, &context.limits)? {
-                notes.add_series_limit();
-                let responses = nodes.iter().flat_map(|node| &node.responses);
-                context.memory.free_left(responses.map(|response| response.held_bytes).sum());
-                let again = running.read_fragment(fragments, at, &owners, Some(quotas));
-                nodes = running.take(again.by_node(&owners).await?.0)?;
-            }
-
-            let traces = nodes.iter().flat_map(traces_of).collect();
-            let responses: Vec<_> = nodes.into_iter().flat_map(|node| node.responses).collect();
-            for response in &responses {
-                response.warnings.iter().for_each(|warning| notes.add_warning(warning.clone()));
-                add_stats(&mut stats, &mut metrics, response);
-            }
-
-            if let Some(range_ms) = fragments[at].range_ms() {
-                let resolutions = responses.iter().flat_map(|response| &response.resolutions_ms);
-                warn_of_resolution(&mut notes, range_ms, resolutions.copied());
-            }
-            let partials = responses.into_iter().map(|response| response.partial);
-            results.push(FragmentResult { partials: partials.collect::<Result<_, _>>()?, traces });
-        }
-
-        stats.metrics = metrics.into_iter().collect();
-        let selectors = fragments.iter().map(|fragment| fragment.selection.matchers.as_slice());
-        self.uses.borrow_mut().record(selectors, names_of_stats(&stats.metrics));
-        notes.fetched = Some(stats);
-        Ok(FragmentsResponse { results, notes })
-    }
 }
 
 /// What another site needs, besides the query itself, to plan it as this one has.
@@ -423,128 +385,6 @@ fn for_other_sites(
         range_max_ms,
         is_traced: false,
         fragments: Vec::new(),
-    }
-}
-
-impl Running<'_> {
-    fn read_fragment(
-        &self,
-        fragments: &[Fragment],
-        at: usize,
-        owners: &Owners,
-        quotas: Option<Vec<Vec<u64>>>,
-    ) -> Pending<FragmentResponse> {
-        let ReadContext { deadline, memory, is_traced, .. } = self.context;
-        let request = EvaluateFragment {
-            sources: self.sources[at].clone(),
-            fragment: fragments[at].clone(),
-            series_max: self.context.series_max(),
-            cut: quotas.is_some(),
-            is_traced: *is_traced,
-            shards: None,
-        };
-
-        let budget = Some(Arc::clone(memory));
-        owners.read_shards(request, quotas, RequestLimits { deadline: *deadline, budget })
-    }
-
-    /// Accounts for the memory of other nodes' results, and notes the changes that the owners had
-    /// seen.
-    fn take(
-        &mut self,
-        mut nodes: Vec<NodeResults<FragmentResponse>>,
-    ) -> Result<Vec<NodeResults<FragmentResponse>>, CoordinatorError> {
-        for node in &mut nodes {
-            if node.changes.is_empty() {
-                let numbers = node.responses.iter().map(|response| response.change);
-                node.changes = Change::of_cores(0, numbers);
-            }
-
-            self.changes.note(node.changes.iter().copied());
-            if node.node.is_some() {
-                for response in &mut node.responses {
-                    let mut held = self.context.memory.hold();
-                    held.grow_to(response.held_bytes)?;
-                    response.held_bytes = held.leave();
-                }
-            }
-        }
-        Ok(nodes)
-    }
-}
-
-/// How many series each core of each node may fetch, if together they found more than the limit and
-/// the result may be truncated.
-fn over_limit(
-    nodes: &[NodeResults<FragmentResponse>],
-    limits: &Limits,
-) -> Result<Option<Vec<Vec<u64>>>, CoordinatorError> {
-    let responses = || nodes.iter().flat_map(|node| &node.responses);
-    let matched = responses().map(|response| response.matched).sum();
-    let docs = responses().map(|response| response.docs).sum();
-    let Some(mut left) = check_limits(matched, docs, limits)? else { return Ok(None) };
-    let mut take = |response: &FragmentResponse| {
-        let quota = response.matched.min(left);
-        left -= quota;
-        quota
-    };
-    Ok(Some(nodes.iter().map(|node| node.responses.iter().map(&mut take).collect()).collect()))
-}
-
-/// Rejects a fetch that exceeds a limit, or returns to how many series it is truncated.
-fn check_limits(matched: u64, docs: u64, limits: &Limits) -> Result<Option<u64>, CoordinatorError> {
-    // As in M3, a limit counts as exceeded when it is reached exactly.
-    if matched < limits.series && docs < limits.docs {
-        return Ok(None);
-    }
-    if limits.exhaustive {
-        let shown = |limit: u64| if limit == u64::MAX { 0 } else { limit };
-        return Err(CoordinatorError::Invalid(format!(
-            "query exceeded limit: require_exhaustive=true, series_limit={}, series_matched={matched}, \
-             docs_limit={}, docs_matched={docs}: narrow the selector, raise M3-Limit-Max-Series or \
-             M3-Limit-Max-Docs, or accept a truncated result with M3-Limit-Require-Exhaustive: false",
-            shown(limits.series),
-            shown(limits.docs)
-        )));
-    }
-
-    let per_doc = docs.div_ceil(matched.max(1)).max(1);
-    Ok(Some(limits.series.min(limits.docs / per_doc)))
-}
-
-/// Adds M3's warning if samples lie further apart than a selector's range is long. The result is
-/// then an estimate from the neighboring samples ([`m3_query::resolution`]).
-fn warn_of_resolution(notes: &mut Notes, range_ms: i64, resolutions_ms: impl Iterator<Item = i64>) {
-    let longer: BTreeSet<i64> = resolutions_ms.filter(|ms| *ms > range_ms).collect();
-    if longer.is_empty() {
-        return;
-    }
-
-    let longer: Vec<_> = longer.into_iter().map(|ms| Span::from_ms(ms).to_string()).collect();
-    let range = Span::from_ms(range_ms);
-    let resolutions = longer.join(", ");
-    let text = format!("{RESOLUTION_WARNING}_range: {range}, resolutions: {resolutions}");
-    if !notes.warnings.contains(&text) {
-        notes.warnings.push(text.clone());
-        notes.limited.push(Limited::Resolution(text));
-    }
-}
-
-fn add_stats(
-    stats: &mut FetchStats,
-    metrics: &mut BTreeMap<String, MetricStats>,
-    response: &FragmentResponse,
-) {
-    stats.responses += 1;
-    stats.bytes += response.bytes;
-    stats.series_with_samples += response.with_samples;
-
-    let fetched: u64 =
-        response.metrics.iter().map(|(_, metric)| metric.with_samples + metric.no_samples).sum();
-    stats.series_no_samples += fetched.saturating_sub(response.with_samples);
-    stats.series_aggregated += response.aggregated;
-    for (name, of_core) in &response.metrics {
-        *metrics.entry(name.clone()).or_default() += *of_core;
     }
 }
 

@@ -11,6 +11,7 @@ use crate::CoordinatorError;
 use crate::cluster::Cluster;
 use crate::cluster::layout::{Layout, Side};
 use crate::cluster::read::hedge::{part_per_node, read_all};
+use crate::compute::Cores;
 use crate::fan_out::{NodeResults, RequestLimits, ToOwner, send_each};
 use crate::message::Message;
 use crate::request::FetchOptions;
@@ -23,11 +24,12 @@ use m3_dbnode::error::FetchError;
 use m3_dbnode::query_memory::QueryMemory;
 use m3_dbnode::replica::Period;
 use m3_dbnode::replica_merge::{RawSeries, SecondReplica};
-use m3_dbnode::request::{EvaluateFragment, ReadRaw, ReadSeries};
+use m3_dbnode::request::{EvaluateFragment, FragmentResponse, ReadRaw, ReadSeries};
 use m3_io::mesh::Port;
 use m3_io::time;
 use m3_io::{CoreId, Gone};
 use m3_metric::ShardSet;
+use m3_query::{Partial, QueryError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -62,6 +64,20 @@ pub(crate) trait Sharded: ToOwner + ReadRpc {
         _second: Option<&SecondReplica>,
     ) -> BTreeMap<CoreId, Self::Response> {
         BTreeMap::new()
+    }
+
+    /// Makes the responses of a node's cores smaller before they are sent to another node.
+    async fn merge(
+        _: &mut [Self::Response],
+        _: &Reader,
+        _: &RequestLimits,
+    ) -> Result<(), FetchError> {
+        Ok(())
+    }
+
+    /// What an error of the `primary` means for the read.
+    fn error_of_primary(error: ReadError, _primary: &str) -> ReadError {
+        error
     }
 
     /// Restricts the request to these shards.
@@ -103,6 +119,16 @@ sharded!(
         second: Option<&SecondReplica>,
     ) -> BTreeMap<CoreId, Self::Response> {
         node.reads.empty_fragments(self, second)
+    },
+    async fn merge(
+        responses: &mut [Self::Response],
+        reader: &Reader,
+        limits: &RequestLimits,
+    ) -> Result<(), FetchError> {
+        Box::pin(merge_groups(responses, reader, limits)).await
+    },
+    fn error_of_primary(error: ReadError, primary: &str) -> ReadError {
+        oversized_as_query_error(error, primary)
     }
 );
 sharded!(
@@ -122,6 +148,38 @@ sharded!(
         read.details.as_ref().is_some_and(|details| details.matched >= self.series_max)
     }
 );
+
+/// Nearly every core has nearly every group of an aggregation. The responses keep their number and
+/// their statistics, so a coordinator need not know whether they were merged.
+async fn merge_groups(
+    responses: &mut [FragmentResponse],
+    reader: &Reader,
+    limits: &RequestLimits,
+) -> Result<(), FetchError> {
+    let partials = responses.iter_mut().map(|response| response.partial.as_mut().ok());
+    let Some(partials) = partials.collect() else { return Ok(()) };
+
+    let cores = Cores { node: &reader.node, port: &reader.port, owner: limits.owner() };
+    let pool = cores.pool();
+    let sizes = cores.run(Partial::merge_groups(partials, &pool), &pool).await?;
+    for (response, bytes) in responses.iter_mut().zip(sizes.unwrap_or_default()) {
+        response.held_bytes = bytes;
+    }
+    Ok(())
+}
+
+/// Any other replica would have the same result, so the primary has not failed.
+fn oversized_as_query_error(error: ReadError, primary: &str) -> ReadError {
+    match error {
+        ReadError::Node { node, why, cause: Cause::TooLarge } if *node == *primary => {
+            ReadError::Fetch(FetchError::Query(QueryError::Execution(format!(
+                "the result of one node is too large to be sent ({why}): query fewer series, a \
+                 shorter range or a longer step"
+            ))))
+        }
+        error => error,
+    }
+}
 
 /// The hashes that are in both sets, which may divide them by different numbers. It is fastest if
 /// `few` has few shards.
@@ -186,6 +244,7 @@ impl Reader {
             }
             None => self.read_as_primary(request, second, series_max, limits).await,
         };
+        let results = results.map_err(|error| R::error_of_primary(error, &primary));
         self.check_storage::<R>(&primary, results?)
     }
 
@@ -270,8 +329,10 @@ impl Reader {
     ) -> Result<NodeResults<R::Response>, ReadError> {
         // A standalone node's cores report their changes with their responses.
         let tenant = limits.exclusive_tenant();
-        let has_changes = tenant.is_some() || self.planned().is_some();
-        let mut changes = if has_changes { self.own_changes(tenant) } else { Vec::new() };
+        let has_changes =
+            tenant.is_some() || !limits.metrics.is_empty() || self.planned().is_some();
+        let mut changes =
+            if has_changes { self.own_changes(tenant, &limits.metrics) } else { Vec::new() };
         let mut others = None;
         let mut held = limits.budget.as_ref().map(QueryMemory::hold);
 
@@ -454,29 +515,31 @@ impl Reader {
         node: &Arc<str>,
         limits: &RequestLimits,
     ) -> Result<Vec<Change>, ReadError> {
-        let request = GetChanges { tenant: limits.exclusive_tenant().map(str::to_owned) };
+        let tenant = limits.exclusive_tenant().map(str::to_owned);
+        let request = GetChanges { tenant, metrics: limits.metrics.clone() };
         match self.remote(node) {
             Some((peers, _)) => Ok(peers.call(node, request, limits.deadline).await?.changes),
             None => Ok(self.ask_for_changes(request).await?),
         }
     }
 
-    /// As [`Self::own_changes`]. Without a tenant it asks every core, to show that none hangs.
+    /// As [`Self::own_changes`]. For all series it asks every core, to show that none hangs.
     pub(crate) async fn ask_for_changes(&self, request: GetChanges) -> Result<Vec<Change>, Gone> {
-        if request.tenant.is_some() {
-            return Ok(self.own_changes(request.tenant.as_deref()));
+        if request.tenant.is_some() || !request.metrics.is_empty() {
+            return Ok(self.own_changes(request.tenant.as_deref(), &request.metrics));
         }
         Ok(Change::of_cores(self.incarnation(), self.port.call_all(Message::LastChange).await?))
     }
 
-    /// The last changes of settled samples that this node knows, of one tenant or else of all.
-    pub(crate) fn own_changes(&self, tenant: Option<&str>) -> Vec<Change> {
-        let Some(tenant) = tenant else {
+    /// The last changes of settled samples that this node knows, of the series that a read sees.
+    pub(crate) fn own_changes(&self, tenant: Option<&str>, metrics: &[String]) -> Vec<Change> {
+        if tenant.is_none() && metrics.is_empty() {
             return Change::of_cores(self.incarnation(), self.node.last_changes());
-        };
-        // The owner differs from those of the cores, whose numbers count other changes.
-        let owner = self.incarnation().wrapping_sub(1);
-        vec![Change { owner, number: self.shared.storage.tenant_changes.last(tenant) }]
+        }
+        // Numbers that count different changes have different owners, so that they are never
+        // compared. A primary of 4205cfd does not pass the metrics on to a second replica.
+        let owner = self.incarnation().wrapping_sub(1 + u64::from(!metrics.is_empty()));
+        vec![Change { owner, number: self.shared.storage.series_changes.last(tenant, metrics) }]
     }
 
     fn incarnation(&self) -> u64 {
@@ -486,7 +549,25 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
-    use super::{ShardSet, intersection};
+    use super::*;
+    use crate::rpc::RpcError;
+    use m3_peer::LinkError;
+
+    #[test]
+    fn an_oversized_result_fails_the_query_and_oversized_samples_only_the_second_replica() {
+        let error_from = |node: &str| {
+            let node = Arc::from(node);
+            let code = m3_peer::frame::TOO_LARGE;
+            let rejection =
+                LinkError::Rejected { node: Arc::clone(&node), code, text: String::new() };
+            EvaluateFragment::error_of_primary(
+                ReadError::rejected(&node, &RpcError::Link(rejection)),
+                "a",
+            )
+        };
+        assert!(matches!(error_from("a"), ReadError::Fetch(FetchError::Query(_))));
+        assert!(matches!(error_from("b"), ReadError::Node { .. }));
+    }
 
     #[test]
     fn an_intersection_has_the_hashes_of_both_sets() {

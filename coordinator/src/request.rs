@@ -117,6 +117,8 @@ pub struct QueryCost {
     pub fetched_until_ms: Option<i64>,
     /// The changes of settled samples that the result includes.
     pub changes: Changes,
+    /// The metrics that those changes are of; empty for all.
+    pub metrics: Vec<String>,
     /// Whether the result depends on other sites, whose changes are not known.
     pub has_other_sites: bool,
 }

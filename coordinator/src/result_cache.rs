@@ -1,14 +1,15 @@
 //! The cache of range query results, so that a refreshing dashboard waits for its new steps only.
 //!
 //! A step depends on the samples up to its time. So steps that lie some minutes back are *settled*.
-//! Writing or deleting a sample there counts as a *change*, which invalidates all earlier results.
+//! Writing or deleting a sample there counts as a *change*, which invalidates the earlier results
+//! that read its tenant and metric.
 //!
 //! All cores share the cache, because a browser's requests reach any of them. The lock is held to
 //! look a result up, never to read or to change it.
 
 use m3_metric::fetch::FetchStats;
 use m3_metric::value::Series;
-use m3_metric::{Caller, Span};
+use m3_metric::{Caller, Span, slices};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,6 +23,10 @@ pub const SETTLED_AFTER: Span = Span::from_s(300);
 
 /// Bytes of a series beside its labels and samples, and of an entry, estimated.
 const OVERHEAD_BYTES: u64 = 128;
+/// By default the cache takes this fraction of the memory limit, within these bounds.
+const MEMORY_PART: u64 = 32;
+const DEFAULT_BYTES_MIN: u64 = 32 << 20;
+const DEFAULT_BYTES_MAX: u64 = 4 << 30;
 /// A single result may take this fraction of the cache: one in so many.
 const LARGEST_PART: u64 = 4;
 /// The most cached results, however small they are.
@@ -63,6 +68,8 @@ pub struct CachedResult {
     pub fetched: Option<FetchStats>,
     /// The changes that the result includes.
     pub changes: Changes,
+    /// The metrics that those changes are of; empty for all.
+    pub metrics: Vec<String>,
 }
 
 /// The number of the last change of settled samples that an owner of data knew.
@@ -155,6 +162,7 @@ impl Entries {
 #[derive(Default)]
 pub struct ResultCache {
     bytes_max: u64,
+    result_bytes_max: u64,
     found: AtomicU64,
     missed: AtomicU64,
     entries: Mutex<Entries>,
@@ -181,7 +189,15 @@ impl ResultCache {
     /// A cache of this size; 0 disables it.
     #[must_use]
     pub fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, ..Self::default() }
+        Self { bytes_max, result_bytes_max: bytes_max / LARGEST_PART, ..Self::default() }
+    }
+
+    /// The default cache of a node with this memory limit. Its largest result does not grow with
+    /// it, since a result is copied without a pause.
+    #[must_use]
+    pub fn for_memory(limit: u64) -> Self {
+        let bytes_max = (limit / MEMORY_PART).clamp(DEFAULT_BYTES_MIN, DEFAULT_BYTES_MAX);
+        Self { bytes_max, ..Self::new(DEFAULT_BYTES_MIN) }
     }
 
     #[must_use]
@@ -220,7 +236,7 @@ impl ResultCache {
     /// Whether a result with these series is small enough to be cached.
     #[must_use]
     pub fn has_room(&self, series: &[Series]) -> bool {
-        bytes_of(series) <= self.bytes_max / LARGEST_PART
+        bytes_of(series) <= self.result_bytes_max
     }
 
     /// Removes a result that includes exactly `changes`, to extend it.
@@ -276,14 +292,19 @@ impl ResultCache {
         drop(entries);
     }
 
-    /// Drops all results, to free their memory.
-    pub fn clear(&self) {
+    /// Drops all results, and frees their memory in slices.
+    pub async fn clear(&self) {
         let gone = {
             let mut entries = self.lock();
             entries.bytes = 0;
             std::mem::take(&mut entries.by_key)
         };
-        drop(gone);
+
+        // In an order that does not depend on the hasher, for the simulator.
+        let mut gone = Vec::from_iter(gone.into_values());
+        gone.sort_unstable_by_key(|entry| entry.turn);
+        let results = gone.into_iter().filter_map(|entry| Arc::into_inner(entry.kept));
+        slices::drop_all(results.flat_map(|result| result.series)).await;
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {

@@ -5,7 +5,7 @@ use crate::jobs::Job;
 use crate::message::{Message, TenantMessage};
 use crate::rpc::{Dispatcher, ExemplarsStored};
 use m3_dbnode::request::StoreExemplars;
-use m3_io::{CoreId, boxed, spawn, time};
+use m3_io::{CoreId, boxed, in_slices, spawn, time};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ impl Coordinator {
         loop {
             time::tick(every).await;
             if self.shared.storage.memory.is_scarce() {
-                self.shared.results.clear();
+                in_slices(self.shared.results.clear()).await;
             }
         }
     }
@@ -78,6 +78,9 @@ impl Coordinator {
             }),
             Message::Exemplars(job) => spawn(async move { node.exemplars.query(job).await }),
             Message::Fragment(job) => spawn(async move { node.reads.fragment(job).await }),
+            Message::Compute(job) => {
+                spawn(async move { job.serve(&node, &coordinator.shared.storage.memory).await })
+            }
             Message::Read(job) => spawn(async move { node.reads.series(job).await }),
             Message::Raw(job) => spawn(async move { node.reads.raw(job).await }),
             Message::Metadata(job) => spawn(async move { node.reads.metadata(job).await }),

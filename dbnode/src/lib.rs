@@ -6,6 +6,7 @@
 //! [`replica`], [`cluster_time`] and [`wire`] matter only in a cluster.
 
 pub mod catalog;
+pub mod changes;
 pub mod cluster_time;
 pub mod downsample;
 pub mod error;

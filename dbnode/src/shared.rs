@@ -1,9 +1,9 @@
 //! Storage state that all cores of a node share.
 
+use crate::changes::SeriesChanges;
 use crate::memory::Memory;
 use crate::query_memory::QueriesMemory;
 use crate::recent::RecentReads;
-use crate::tenant::TenantChanges;
 use m3_io::CoreId;
 use m3_shard::ShardMap;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ pub struct Shared {
     pub cores_rejecting: AtomicU32,
     /// Increases whenever old samples of a core change, which invalidates cached query results.
     pub changes: CoreCounters,
-    pub tenant_changes: TenantChanges,
+    pub series_changes: SeriesChanges,
     /// How many corrupt files a core had when it last looked. It looks whenever it finds one.
     pub corrupt_files: CoreCounters,
 }

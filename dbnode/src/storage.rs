@@ -69,17 +69,18 @@ pub use windows::WindowManager;
 pub use crate::read_range::range_ns;
 
 use crate::catalog::Catalog;
+use crate::changes::{ChangedSeries, SeriesValues};
 use crate::cluster_time::{ClockReading, ClusterTime};
 use crate::downsample::RawTarget;
 use crate::request::{Destination, Origin, WriteJob, WriteResponse};
 use crate::shared::Shared;
-use crate::tenant::{SeriesTenants, TenantHash};
 use crate::turn::QueryTurns;
 use find::Scanner;
 use m3_io::budget::WAIT_MAX;
 use m3_io::panics::{self, Panicked, abort_on_panic_future};
 use m3_io::time::Monotonic;
 use m3_io::{boxed, failpoint, time};
+use m3_metric::labels::METRIC_NAME;
 use m3_metric::samples::SampleRange;
 use m3_metric::{Extra, Labels, NamespaceId, Sample, Samples, SeriesOrdinal, Span};
 use m3_shard::commitlog::{CommitLog, LogFailed, LogRejection, Payload};
@@ -111,7 +112,8 @@ const END_WITHIN: Duration = Duration::from_secs(2);
 pub struct DbNode {
     state: Rc<CoreState>,
     scanner: Rc<Scanner>,
-    series_tenants: RefCell<SeriesTenants>,
+    series_tenants: RefCell<SeriesValues>,
+    series_metrics: RefCell<SeriesValues>,
     pub files: Rc<BlockFiles>,
     pub flusher: Rc<FlushManager>,
     pub compactor: Rc<Compactor>,
@@ -169,6 +171,7 @@ impl DbNode {
                 windows.clone(),
             ),
             series_tenants: RefCell::default(),
+            series_metrics: RefCell::default(),
             state,
             scanner,
             files,
@@ -271,6 +274,7 @@ impl DbNode {
         self.windows.downsampler.borrow_mut().set(downsampling, self.state.now_ns());
         *self.state.catalog.borrow_mut() = catalog;
         self.series_tenants.take();
+        self.series_metrics.take();
         self.state.note_change();
         self.retention.note_hidden();
     }
@@ -315,10 +319,10 @@ impl DbNode {
     }
 
     /// Invalidates cached query results if a sample at `first_ns` is older than [`LATE_AFTER`].
-    /// Other tenants keep theirs, if the `tenants` of the late samples are known.
-    pub fn note_if_late(&self, first_ns: i64, tenants: Option<&[TenantHash]>) {
+    /// Those of other tenants and metrics stay, if the `series` of the late samples are known.
+    pub fn note_if_late(&self, first_ns: i64, series: Option<&ChangedSeries>) {
         if first_ns < self.late_before_ns() {
-            self.state.note_change_of(tenants);
+            self.state.note_change_of(series);
         }
     }
 
@@ -326,20 +330,30 @@ impl DbNode {
         self.state.cluster_time().latest_ns().saturating_sub(LATE_AFTER.0)
     }
 
-    /// The tenants whose samples are late, or will be before a write of them has ended. `None` if
-    /// the one at `first_ns` is not, or if there are no tenants.
+    /// The series whose samples are late, or will be before a write of them has ended. `None` if
+    /// the one at `first_ns` is not, or if no read would gain from knowing them.
     #[must_use]
-    pub fn late_tenants(
+    pub fn late_series(
         &self,
         store: &NamespaceStore,
         samples: (&[Sample], &[u8]),
         first_ns: i64,
-    ) -> Option<Vec<TenantHash>> {
-        let catalog = self.state.catalog.borrow();
-        let label = &catalog.tenants.as_ref()?.label;
+    ) -> Option<ChangedSeries> {
+        if !self.state.shared.series_changes.is_read() {
+            return None;
+        }
         let late_ns = self.late_before_ns().saturating_add(LATE_AFTER.0 / 2);
-        (first_ns < late_ns)
-            .then(|| self.series_tenants.borrow_mut().of_late(store, label, samples, late_ns))
+        if first_ns >= late_ns {
+            return None;
+        }
+
+        let catalog = self.state.catalog.borrow();
+        let tenants = catalog.tenants.as_ref().map(|tenancy| {
+            self.series_tenants.borrow_mut().of_late(store, &tenancy.label, samples, late_ns)
+        });
+        let metrics =
+            self.series_metrics.borrow_mut().of_late(store, METRIC_NAME, samples, late_ns);
+        Some(ChangedSeries { tenants: tenants.unwrap_or_default(), metrics })
     }
 
     /// Invalidates the cached query results and block digests that `samples` affect.
@@ -347,8 +361,8 @@ impl DbNode {
     fn note_late(&self, store: &NamespaceStore, samples: &[Sample], buffer: &[u8]) {
         let namespace = store.id();
         let first_ns = samples.iter().map(|sample| sample.timestamp.0).fold(i64::MAX, i64::min);
-        let tenants = self.late_tenants(store, (samples, buffer), first_ns);
-        self.note_if_late(first_ns, tenants.as_deref());
+        let series = self.late_series(store, (samples, buffer), first_ns);
+        self.note_if_late(first_ns, series.as_ref());
         if self.state.digests.borrow().reaches(first_ns) {
             self.state.invalidate_digests(namespace, samples);
         }

@@ -27,8 +27,10 @@ pub const CONTINUED: u16 = 1;
 pub const GREETING_VERSION: u8 = 0;
 /// The protocol versions that this release speaks.
 pub const VERSIONS: std::ops::RangeInclusive<u8> = 2..=2;
-/// The code of a rejection that has no more specific one. The server's handler defines the others.
+/// The code of a rejection that has no more specific one. The server's handler defines more.
 pub const REJECTED: u8 = 1;
+/// The code of a response that is larger than the client takes.
+pub const TOO_LARGE: u8 = 255;
 
 const MAGIC: [u8; 4] = *b"M3RN";
 

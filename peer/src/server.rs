@@ -12,7 +12,7 @@ use m3_io::{Gate, Notify, race};
 
 use crate::connection::{Connection, EndReason};
 use crate::counts::update;
-use crate::frame::{FrameError, Kind, Message, REJECTED};
+use crate::frame::{FrameError, Kind, Message, REJECTED, TOO_LARGE};
 use crate::greeting::Welcome;
 use crate::incoming::Incoming;
 use crate::outgoing::Withdrawn;
@@ -304,7 +304,8 @@ impl ServerLink {
             }
             _ if bytes as u64 > self.response_bytes_max => {
                 let max = self.response_bytes_max;
-                self.reject(number, &format!("the response has {bytes} bytes; {max} are allowed"));
+                let text = format!("the response has {bytes} bytes; {max} are allowed");
+                self.connection.send(Message::rejection(number, TOO_LARGE, &text));
             }
             _ if waiting > 0 && waiting + bytes > self.options.waiting_bytes_max => {
                 let text = format!(

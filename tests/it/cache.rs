@@ -94,3 +94,40 @@ fn the_query_cache_can_be_disabled() {
     (0..3).for_each(|_| drop(query_range(&mut client, "panel", now, "")));
     assert_eq!(found(&node), 0.0);
 }
+
+/// Checks that a late sample invalidates the cached results that read its metric, and only those.
+pub fn check_invalidation_by_metric(node: &Node) {
+    let mut client = node.client();
+    let old_s = now_ms() / 1000 - 1800;
+    let value = |client: &mut Client, query: &str| {
+        let query = encode_form(&[("query", query)]);
+        let path = format!("/api/v1/query_range?{query}&start={old_s}&end={old_s}&step=60");
+        client.get(&path).expect(200).json()["data"]["result"][0]["values"][0][1].clone()
+    };
+    client.write("steady", &[(old_s * 1000, 1.0)]).expect(200);
+
+    // In a cluster, the last replica may store that sample a little later.
+    let mut written = 0;
+    let mut hits_in_a_row = 0;
+    while hits_in_a_row < 5 {
+        written += 1;
+        assert!(written < 200, "the cached result does not outlast the samples of another metric");
+        client.write("tardy", &[(old_s * 1000 - written, 1.0)]).expect(200);
+        for query in [
+            "count_over_time(tardy[5m])",
+            "steady * count_over_time(tardy[5m])",
+            "steady * count_over_time({__name__=~'tard.'}[5m])",
+        ] {
+            assert_eq!(value(&mut client, query), written.to_string(), "{query}");
+        }
+
+        let before = found(node);
+        assert_eq!(value(&mut client, "steady"), "1");
+        hits_in_a_row = if found(node) > before { hits_in_a_row + 1 } else { 0 };
+    }
+}
+
+#[test]
+fn late_samples_leave_the_cached_results_of_other_metrics() {
+    check_invalidation_by_metric(&Node::start(&["--cores", "0,1"]));
+}

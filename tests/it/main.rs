@@ -96,5 +96,6 @@ mod tidy;
 mod tls;
 mod upgrade;
 mod web_ui;
+mod wide_queries;
 mod windows;
 mod writes;

@@ -20,6 +20,8 @@ use crate::{Config, LogFormat, LogLevel};
 
 /// The value of an optional setting that is not set.
 const NONE: &str = "none";
+/// The text of a value that the node chooses.
+const AUTO: &str = "auto";
 /// The most steps by which a range is shifted, in either direction.
 const STEPS_MAX: i64 = 10_000;
 
@@ -55,6 +57,7 @@ pub(super) enum Target {
     /// A size without an upper bound. It is printed without a unit, as M3 and earlier versions
     /// expect it.
     Bytes(Field<u64>),
+    AutoBytes(Field<Option<u64>>),
     Text(Field<String>),
     /// A list of `host:port`.
     Hosts(Field<Vec<String>>),
@@ -108,6 +111,7 @@ impl Target {
                 let max = print_size(*max as u64);
                 format!("a size from {min} to {max}")
             }
+            Self::AutoBytes(_) => format!("a size, as in 64MiB, or {AUTO}"),
             Self::Bytes(_) => "a size, as in 64MiB".to_string(),
             Self::Count(_, min, max) => format!("a whole number from {min} to {max}"),
             Self::OptionalNumber(_) => format!("a whole number of at least 0, or {NONE}"),
@@ -167,6 +171,8 @@ impl Target {
             }
             Self::Number(field, min, max) => *field(config) = within(text.parse().ok()?, min, max)?,
             Self::Factor(field, min, max) => *field(config) = within(text.parse().ok()?, min, max)?,
+            Self::AutoBytes(field) if text == AUTO => *field(config) = None,
+            Self::AutoBytes(field) => *field(config) = Some(read_size(text)?),
             Self::Bytes(field) => *field(config) = read_size(text)?,
             Self::Text(field) => *field(config) = text.to_string(),
             Self::Hosts(field) => *field(config) = read_hosts(text)?,
@@ -209,6 +215,9 @@ impl Target {
             Self::OptionalNumber(field) => print_optional(*field(config)),
             Self::Number(field, ..) => field(config).to_string(),
             Self::Factor(field, ..) => field(config).to_string(),
+            Self::AutoBytes(field) => {
+                field(config).map_or_else(|| AUTO.to_owned(), |bytes| bytes.to_string())
+            }
             Self::Bytes(field) => field(config).to_string(),
             Self::Rate(field, ..) => print_size(*field(config)),
             Self::Text(field) | Self::OneOf(field, _) => field(config).clone(),

@@ -13,9 +13,9 @@ use crate::rpc::{
     BatchHeader, BatchId, Cause, JournalCursor, JournalEntry, Recipient, RpcError, WriteHeader,
 };
 use m3_cluster::topology::journal::{CatchUp, JournalExtent, JournalPosition};
+use m3_dbnode::changes::ChangedSeries;
 use m3_dbnode::replica::Period;
 use m3_dbnode::request::{WriteJob, WriteResponse};
-use m3_dbnode::tenant::TenantHash;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Epoch, Notify};
 use m3_metric::murmur3::murmur3_32;
@@ -260,8 +260,8 @@ impl Cluster {
 
         let period = Period::of_samples(job.to.namespace, job.samples.as_slice());
         let samples = (job.samples.as_slice(), &job.buffer[..]);
-        let late_tenants = |store: &_| self.node.late_tenants(store, samples, period.first_ns);
-        let tenants = self.node.store().namespace(job.to.namespace).and_then(late_tenants);
+        let late_series = |store: &_| self.node.late_series(store, samples, period.first_ns);
+        let late = self.node.store().namespace(job.to.namespace).and_then(late_series);
         let _storing = self.journal.storing.borrow().clone();
         let latency = &self.shared.health.own_writes;
         let is_timed = latency.begin(time::now());
@@ -279,7 +279,7 @@ impl Cluster {
         let is_complete = missing == 0 && result.panicked.is_none();
         if is_complete || result.counts.accepted > 0 {
             let entry = JournalEntry { batch: is_complete.then_some(id), period };
-            self.record(entry, others, tenants.as_deref());
+            self.record(entry, others, late.as_ref());
         }
         result
     }
@@ -290,12 +290,12 @@ impl Cluster {
         position == JournalPosition { log: self.journal.id, frame: end }
     }
 
-    /// `tenants` are those with late samples, if they are known.
+    /// `late` are the series with late samples, if they are known.
     pub(crate) fn record(
         &self,
         entry: JournalEntry,
         others: Vec<Recipient>,
-        tenants: Option<&[TenantHash]>,
+        late: Option<&ChangedSeries>,
     ) {
         self.journal.add(entry, others, time::now());
         let count = self.journal.records.borrow().len();
@@ -306,7 +306,7 @@ impl Cluster {
         self.shared.journal_ends.set(self.port.core(), self.journal.extent(count).end);
         // Since the samples were stored, a result from a replica that lacks them may have been
         // cached.
-        self.node.note_if_late(entry.period.first_ns, tenants);
+        self.node.note_if_late(entry.period.first_ns, late);
     }
 }
 

@@ -110,8 +110,17 @@ impl Cluster {
             is_exclusive: owner.is_exclusive,
         });
         let settings = self.settings();
-        let header =
-            ReadHeader { second, series_max, owners, settings, epoch, tenant, is_internal };
+        let metrics = limits.metrics.clone();
+        let header = ReadHeader {
+            second,
+            series_max,
+            owners,
+            settings,
+            epoch,
+            tenant,
+            is_internal,
+            metrics,
+        };
         let response = self.call(node, (header, request), limits.deadline).await?;
         let ReadResponse { status, results: responses } = response;
         let changes = status.into_result().map_err(|error| self.attribute(error, node))?;

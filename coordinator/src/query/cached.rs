@@ -9,8 +9,13 @@ use crate::result_cache::{CachedResult, Key, SETTLED_AFTER, joined};
 use crate::usage::names_of_stats;
 use m3_metric::value::Value;
 use m3_metric::{Caller, Timestamp};
+use m3_query::Plan;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Every request for a fragment carries the names of all metrics of its query.
+const METRICS_BYTES_MAX: usize = 1 << 10;
 
 impl QueryEngine {
     /// Evaluates a query, or only its new steps if the others are cached.
@@ -47,7 +52,11 @@ impl QueryEngine {
             let fetched = output.notes.fetched.clone();
             let start_ms = request.start_ms;
             let changes = output.cost.changes.clone();
-            cache.keep(key, CachedResult { start_ms, end_ms, series, infos, fetched, changes });
+            let metrics = output.cost.metrics.clone();
+            cache.keep(
+                key,
+                CachedResult { start_ms, end_ms, series, infos, fetched, changes, metrics },
+            );
         }
         Ok(output)
     }
@@ -82,9 +91,10 @@ impl QueryEngine {
             self.uses.borrow_mut().record(std::iter::empty(), metrics);
 
             let mut notes = Notes::default();
-            let mut cost = QueryCost::default();
+            let mut cost = QueryCost { metrics: kept.metrics.clone(), ..QueryCost::default() };
             if !kept.changes.is_empty() {
-                let limits = self.fetcher.context(&request.fetch, permit).tenant_limits();
+                let mut limits = self.fetcher.context(&request.fetch, permit).tenant_limits();
+                limits.metrics.clone_from(&kept.metrics);
                 let changes = self
                     .fetcher
                     .reader(&request.fetch)
@@ -98,7 +108,8 @@ impl QueryEngine {
             QueryOutput { value: Value::Matrix(Vec::new()), notes, cost }
         };
 
-        if output.cost.changes != kept.changes {
+        // A subquery without a step in the new range has no fragment there.
+        if output.cost.changes != kept.changes || output.cost.metrics != kept.metrics {
             return Ok(None);
         }
 
@@ -129,6 +140,16 @@ impl QueryEngine {
         }
         Ok(Some(output))
     }
+}
+
+/// The metrics that a plan reads; empty unless every selector names one.
+pub(super) fn metrics_of(plan: &Plan) -> Vec<String> {
+    let names = plan.fragments().iter().map(|fragment| fragment.selection.metric());
+    let names = names.collect::<Option<BTreeSet<_>>>().unwrap_or_default();
+    if names.iter().map(|name| name.len()).sum::<usize>() > METRICS_BYTES_MAX {
+        return Vec::new();
+    }
+    names.into_iter().map(str::to_owned).collect()
 }
 
 /// A range query of which a part is cached.

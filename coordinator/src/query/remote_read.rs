@@ -1,7 +1,8 @@
 //! Raw samples of whole series, of all sites: for remote read and federation, and for queries that
 //! are not pushed down.
 
-use super::{QueryEngine, check_limits};
+use super::QueryEngine;
+use super::fragments::check_limits;
 use crate::CoordinatorError;
 use crate::fan_out::RequestLimits;
 use crate::fetch::{ReadContext, ReadKind};
@@ -298,7 +299,7 @@ impl QueryEngine {
         let is_charged = is_for_query || context.memory.owner().is_some();
         let budget = is_charged.then(|| Arc::clone(&context.memory));
         let read =
-            owners.read_shards(request, None, RequestLimits { deadline: context.deadline, budget });
+            owners.read_shards(request, None, RequestLimits { budget, ..context.deadline.into() });
         let responses = Vec::from_iter(read.all().await?);
         let mut series =
             Vec::with_capacity(responses.iter().flatten().map(|of| of.series.len()).sum());

@@ -3,8 +3,9 @@
 //! If no series is asked for at two sites, each evaluates the fragments, and the partial results
 //! are combined like those of cores. Otherwise raw series are merged and evaluated on this core.
 
+use super::QueryEngine;
+use super::fragments::warn_of_resolution;
 use super::remote_read::RawRead;
-use super::{QueryEngine, warn_of_resolution};
 use crate::CoordinatorError;
 use crate::fetch::ReadContext;
 use crate::read_permit::ReadPermit;

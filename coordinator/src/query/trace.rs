@@ -1,12 +1,13 @@
 //! The trace of a query: its steps as a tree with durations (`trace=1`).
 
+use super::fragments::awaited;
 use crate::fan_out::NodeResults;
 use crate::remote::wire::FragmentResult;
 use m3_dbnode::request::FragmentResponse;
 use m3_dbnode::trace::FragmentSteps;
 use m3_io::time::{self, Monotonic};
 use m3_metric::trace::TraceSpan;
-use m3_query::Fragment;
+use m3_query::{Fragment, Reads};
 use std::time::Duration;
 
 /// Where the time of each core of a node went, by its name; nothing unless the query is traced.
@@ -44,10 +45,18 @@ impl TraceBuilder {
     pub(super) fn note_fetch(
         &mut self,
         fragments: &[Fragment],
+        reads: &Reads,
         results: &[FragmentResult],
         of_sites: Vec<TraceSpan>,
     ) {
-        let each = fragments.iter().zip(results).map(|(what, one)| of_fragment(what, &one.traces));
+        let each = fragments.iter().zip(results).enumerate().map(|(at, (planned, result))| {
+            let awaited = awaited(reads, results, at);
+            let mut span = of_fragment(&reads.fragment(at, planned, awaited), &result.traces);
+            if reads.is_copy(at, awaited) {
+                span.message += ", copied from an equal selector";
+            }
+            span
+        });
         self.note_with(|| TraceSpan {
             message: match fragments.len() {
                 1 => "fetch 1 selector".to_owned(),

@@ -27,7 +27,7 @@ impl Replica {
     /// A node that may not be read returns `None` here, and gives the reason when its samples are
     /// requested.
     pub(super) async fn read_digest(&self, request: ReadDigest) -> Option<JournalDigest> {
-        let ReadDigest { owners, periods, cursors, settings, epoch, tenant } = request;
+        let ReadDigest { owners, periods, cursors, settings, epoch, tenant, metrics } = request;
         let cluster = &self.cluster;
         // These checks come before the journals, which list what was restored until then.
         self.check_readable(owners, epoch, settings).ok()?;
@@ -36,7 +36,7 @@ impl Replica {
             // Its warning comes with its samples.
             return None;
         }
-        let changes = self.reader.own_changes(tenant.as_deref());
+        let changes = self.reader.own_changes(tenant.as_deref(), &metrics);
         let mut replies = Vec::new();
         for cursor in cursors {
             let is_known =

@@ -125,7 +125,12 @@ impl Replica {
     ) -> Result<ReadResponse<R>, RpcError> {
         let (reader, limits) = self.admit_read(&header, incoming)?;
         let second = header.second.into_iter().map(Arc::from).collect();
-        let read = reader.read_as_primary(request, second, header.series_max, &limits);
+        let read = async {
+            let mut results =
+                reader.read_as_primary(request, second, header.series_max, &limits).await?;
+            R::merge(&mut results.responses, &reader, &limits).await?;
+            Ok(results)
+        };
         respond(read, incoming).await
     }
 
@@ -148,7 +153,7 @@ impl Replica {
     ) -> Result<ReadResponse<ReadRaw>, RpcError> {
         let (reader, limits) = self.admit_read(&header, incoming)?;
         let read = async {
-            let changes = reader.own_changes(limits.exclusive_tenant());
+            let changes = reader.own_changes(limits.exclusive_tenant(), &limits.metrics);
             Ok(NodeResults { changes, ..reader.read_local(&request, &limits).await? })
         };
         respond(read, incoming).await
@@ -171,7 +176,8 @@ impl Replica {
         });
         let owner = owner.or_else(|| header.is_internal.then(QueryOwner::internal));
         let budget = Some(shared.storage.queries_memory.begin_for(owner));
-        Ok((reader, RequestLimits { deadline: time::now().plus(incoming.time_left), budget }))
+        let deadline = time::now().plus(incoming.time_left);
+        Ok((reader, RequestLimits { deadline, budget, metrics: header.metrics.clone() }))
     }
 
     pub(super) fn check_readable(

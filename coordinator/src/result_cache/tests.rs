@@ -121,7 +121,7 @@ fn results_from_before_a_change_do_not_mix_with_later_ones() {
     // A query that began before the change ends last.
     keep(&cache, "a", &before, 1);
     assert_eq!(cache.find(&key("a"), 5).unwrap().series.len(), 2);
-    cache.clear();
+    slices::complete(cache.clear());
     assert!(cache.find(&key("a"), 5).is_none());
     assert_eq!(cache.stats().bytes, 0);
 }
@@ -160,5 +160,13 @@ fn a_tenant_that_fills_the_cache_evicts_only_its_own_results() {
 
         let keys = [of("quiet", 0), of("busy", 0), of("busy", ENTRIES_MAX)];
         assert_eq!(keys.map(|key| cache.find(&key, 0).is_some()), [true, false, true]);
+    }
+}
+
+#[test]
+fn the_default_size_follows_the_memory_limit_and_the_largest_result_does_not() {
+    for (limit, bytes) in [(256 << 20, 32 << 20), (32 << 30, 1 << 30), (u64::MAX, 4 << 30)] {
+        let cache = ResultCache::for_memory(limit);
+        assert_eq!((cache.bytes_max, cache.result_bytes_max), (bytes, 8 << 20));
     }
 }

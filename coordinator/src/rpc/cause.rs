@@ -3,7 +3,7 @@
 //! It travels beside the text of the error, which is only for people.
 
 use m3_metric::wire::{Reader, Wire, WireError};
-use m3_peer::frame::REJECTED;
+use m3_peer::frame::{REJECTED, TOO_LARGE};
 
 /// Why a replica has failed a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub enum Cause {
     Bucket = 4,
     /// The replica cannot read a block file.
     Disk = 5,
+    /// The response is larger than a link carries.
+    TooLarge = TOO_LARGE,
 }
 
 impl Cause {
@@ -33,6 +35,7 @@ impl Cause {
             3 => Self::Unreachable,
             4 => Self::Bucket,
             5 => Self::Disk,
+            TOO_LARGE => Self::TooLarge,
             _ => Self::Other,
         }
     }
@@ -78,7 +81,7 @@ mod tests {
     #[test]
     fn every_cause_survives_a_message() {
         use Cause::{Bucket, Disk, Other, StalePlacement, Unreachable, Unstated};
-        for cause in [Unstated, Other, StalePlacement, Unreachable, Bucket, Disk] {
+        for cause in [Unstated, Other, StalePlacement, Unreachable, Bucket, Disk, Cause::TooLarge] {
             let mut bytes = Vec::new();
             WriteAck { round: 7, result: None, cause }.write(&mut bytes);
 

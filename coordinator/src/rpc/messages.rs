@@ -62,6 +62,8 @@ messages! {
         tenant: Option<ReadTenant> = 6,
         /// Whether a read without a tenant is for a rule or a window, and not for a client.
         is_internal: bool = 7,
+        /// As in [`GetChanges`].
+        metrics: Vec<String> = 8,
     }
 
     /// The tenant that a read is charged to, as in `QueryOwner`.
@@ -121,6 +123,8 @@ messages! {
     GetChanges {
         /// Only the changes that concern this tenant.
         tenant: Option<String> = 1,
+        /// Only those that concern these metrics, if there are any. 4205cfd ignores this.
+        metrics: Vec<String> = 2,
     }
     LastChanges { changes: Vec<Change> = 1 }
 
@@ -206,6 +210,7 @@ messages! {
         epoch: i64 = 5,
         /// As in [`GetChanges`].
         tenant: Option<String> = 6,
+        metrics: Vec<String> = 7,
     }
 
     JournalDigest {

@@ -108,7 +108,7 @@ fn shared() -> Shared {
         recent: RecentReads::new(&RecentConfig::default()),
         cores_rejecting: AtomicU32::new(0),
         changes: CoreCounters::new(SHARDS.core_count),
-        tenant_changes: Default::default(),
+        series_changes: Default::default(),
         corrupt_files: CoreCounters::new(SHARDS.core_count),
     });
 

@@ -2,13 +2,13 @@
 
 use super::batches::Batches;
 use crate::catalog::Catalog;
+use crate::changes::ChangedSeries;
 use crate::cluster_time::PeerClocks;
 use crate::error::FetchError;
 use crate::replica::Period;
 use crate::replica::cache::DigestCache;
 use crate::retention::Cutoffs;
 use crate::shared::Shared;
-use crate::tenant::TenantHash;
 use m3_bucket::store::ObjectStore;
 use m3_io::panics::abort_on_panic_future;
 use m3_io::time::Monotonic;
@@ -88,9 +88,9 @@ impl CoreState {
         self.note_change_of(None);
     }
 
-    /// Invalidates the cached query results that may include series of `tenants`, or else all.
-    pub(super) fn note_change_of(&self, tenants: Option<&[TenantHash]>) {
-        self.shared.tenant_changes.note(tenants);
+    /// Invalidates the cached query results that may include these `series`, or else all.
+    pub(super) fn note_change_of(&self, series: Option<&ChangedSeries>) {
+        self.shared.series_changes.note(series);
         self.shared.changes.set(self.core, self.last_change() + 1);
     }
 

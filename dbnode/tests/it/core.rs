@@ -72,7 +72,7 @@ impl Core {
             recent: RecentReads::new(&RecentConfig::default()),
             cores_rejecting: AtomicU32::new(0),
             changes: CoreCounters::new(shards.core_count),
-            tenant_changes: Default::default(),
+            series_changes: Default::default(),
             corrupt_files: CoreCounters::new(shards.core_count),
         });
 

@@ -2,6 +2,7 @@
 
 use super::machines::{TestCluster, prepare};
 use crate::harness::{now_ms, wait_until, write_body};
+use crate::{cache, wide_queries};
 
 const SERIES: usize = 200;
 const ROUNDS: i64 = 5;
@@ -54,4 +55,30 @@ fn a_backlog_from_before_the_start_of_the_replicas_is_sent_once() {
     };
     let counts = Vec::from_iter((0..5).map(times_stored));
     assert!(counts.contains(&1.0), "{counts:?}");
+}
+
+#[test]
+#[ignore = "system"]
+fn a_node_sends_each_group_once_however_many_workers_it_has() {
+    let Some((etcd, specs)) = prepare() else { return };
+    specs.iter().for_each(|spec| spec.configure("io: {workers: 8}"));
+    let cluster = TestCluster::start_some(etcd, specs, 3, 1, 63);
+    let mut client = cluster.client(0);
+    let end_s = now_ms() / 1000;
+    wide_queries::write(&mut client, end_s);
+    wide_queries::check_responses(&mut client, end_s);
+
+    let received = || cluster.node(0).metric("m3ring_link_bytes_total{direction=\"in\"}");
+    let before = received();
+    wide_queries::query(&mut client, wide_queries::BY_POD, end_s, "");
+    // Two nodes send 200 groups of 361 steps, with 24 bytes for each.
+    let ratio = (received() - before) / f64::from(2 * 200 * 361 * 24);
+    assert!((0.9..1.2).contains(&ratio), "{ratio}");
+}
+
+#[test]
+#[ignore = "system"]
+fn late_samples_leave_the_cached_results_of_other_metrics() {
+    let Some((etcd, specs)) = prepare() else { return };
+    cache::check_invalidation_by_metric(TestCluster::start_with_cold_writes(etcd, specs).node(0));
 }

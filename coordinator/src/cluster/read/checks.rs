@@ -59,8 +59,15 @@ impl Cluster {
         let periods = periods.to_vec();
         let settings = self.settings();
         let tenant = limits.exclusive_tenant().map(str::to_owned);
-        let request =
-            ReadDigest { owners, periods, cursors: cursors.clone(), settings, epoch, tenant };
+        let request = ReadDigest {
+            owners,
+            periods,
+            cursors: cursors.clone(),
+            settings,
+            epoch,
+            tenant,
+            metrics: limits.metrics.clone(),
+        };
         let digest = self.call(second, request, limits.deadline).await?;
         let Some(mut digest) = digest.filter(|digest| digest.batches.len() == cursors.len()) else {
             return Ok(None);

@@ -1,0 +1,301 @@
+//! Reads the fragments of a query from the cores and nodes of this site.
+
+use super::QueryEngine;
+use super::trace::traces_of;
+use crate::CoordinatorError;
+use crate::fan_out::{NodeResults, RequestLimits};
+use crate::fetch::{Limits, ReadContext};
+use crate::read::owners::{Owners, Pending};
+use crate::remote::wire::{FragmentResult, FragmentsResponse};
+use crate::request::{Limited, Notes, RESOLUTION_WARNING};
+use crate::result_cache::{Change, Changes};
+use crate::usage::names_of_stats;
+use m3_dbnode::catalog::Source;
+use m3_dbnode::request::{EvaluateFragment, FragmentResponse};
+use m3_metric::Span;
+use m3_metric::fetch::{FetchStats, MetricStats};
+use m3_query::Reads;
+use m3_query::{Fragment, Partial};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// The fragments of one query that are in progress. Each takes turns and slots of links.
+const FRAGMENTS_AT_ONCE: usize = 16;
+
+/// The state of a fetch from this site's cores.
+struct Running<'a> {
+    context: &'a ReadContext<'a>,
+    /// The namespaces that serve each fragment.
+    sources: Vec<Vec<Source>>,
+    /// The changes that the owners had seen when they responded.
+    changes: Changes,
+}
+
+impl QueryEngine {
+    /// The partial results of this site, and the changes of settled samples that they include.
+    pub(super) async fn fetch_local(
+        &self,
+        fragments: &[Fragment],
+        context: &ReadContext<'_>,
+    ) -> Result<(FragmentsResponse, Changes), CoordinatorError> {
+        let ReadContext { fetch, memory, .. } = context;
+        let mut earlier_bytes = None;
+
+        let fetched = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
+            // What was fetched before a node failed is gone.
+            let earlier_bytes = *earlier_bytes.get_or_insert(memory.left_bytes());
+            memory.free_left(memory.left_bytes().saturating_sub(earlier_bytes));
+
+            let selections = fragments.iter().map(|fragment| &fragment.selection);
+            let sources = selections
+                .map(|of| self.fetcher.sources_of(fetch, &of.matchers, (of.start_ms, of.end_ms)));
+            let sources = sources.collect::<Result<_, _>>()?;
+            let mut running = Running { context, sources, changes: Changes::default() };
+            let response = self.fetch(fragments, &mut running, owners).await?;
+            Ok((response, running.changes))
+        });
+
+        let ((mut response, changes), unmet) = fetched.await?;
+        response.notes.add_unmet(unmet);
+        Ok((response, changes))
+    }
+
+    /// The partial results of every fragment from all cores, in the order of the cores.
+    async fn fetch(
+        &self,
+        fragments: &[Fragment],
+        running: &mut Running<'_>,
+        owners: &Owners,
+    ) -> Result<FragmentsResponse, CoordinatorError> {
+        let mut results = Vec::from_iter(fragments.iter().map(|_| FragmentResult::default()));
+        let mut notes = Notes::default();
+        if fragments.is_empty() {
+            return Ok(FragmentsResponse { results, notes });
+        }
+
+        let context = running.context;
+        let reads = &context.reads;
+        let order = reads.order(fragments.len());
+        let mut pending = VecDeque::new();
+        // For each fragment that is done, the memory of its result.
+        let mut sizes = vec![None; fragments.len()];
+
+        let mut fetched_series = 0;
+        let mut metrics = BTreeMap::new();
+        let namespaces = self.fetcher.names(running.sources.iter().flatten().copied());
+        let mut stats = FetchStats { namespaces, ..FetchStats::default() };
+
+        for (done, &at) in order.iter().enumerate() {
+            for &next in &order[done + pending.len()..order.len().min(done + FRAGMENTS_AT_ONCE)] {
+                if reads.waits_for(next).is_some_and(|other| sizes[other].is_none()) {
+                    break;
+                }
+                let is_read = !reads.is_copy(next, awaited(reads, &results, next));
+                let read =
+                    is_read.then(|| running.read_fragment(fragments, &results, next, owners, None));
+                pending.push_back(if next == at { read } else { read.map(Pending::spawn) });
+            }
+
+            let Some(of_fragment) = pending.pop_front().expect("the fragment was begun") else {
+                let original = reads.waits_for(at).expect("a copy has an original");
+                let bytes = sizes[original].expect("the original is done");
+                results[at].partials =
+                    Box::pin(self.copy(&mut results[original].partials, bytes, context)).await?;
+                continue;
+            };
+            let (nodes, owners) = of_fragment.by_node(owners).await?;
+            let mut nodes = running.take(nodes)?;
+            let matched = nodes.iter().flat_map(|node| &node.responses).map(|of| of.matched);
+            fetched_series += matched.sum::<u64>().min(context.limits.series);
+            context.tenants.check_series(fetched_series)?;
+
+            if let Some(quotas) = over_limit(&nodes, &context.limits)? {
+                notes.add_series_limit();
+                let responses = nodes.iter().flat_map(|node| &node.responses);
+                context.memory.free_left(responses.map(|response| response.held_bytes).sum());
+                let again = running.read_fragment(fragments, &results, at, &owners, Some(quotas));
+                nodes = running.take(again.by_node(&owners).await?.0)?;
+            }
+
+            let traces = nodes.iter().flat_map(traces_of).collect();
+            let responses: Vec<_> = nodes.into_iter().flat_map(|node| node.responses).collect();
+            for response in &responses {
+                response.warnings.iter().for_each(|warning| notes.add_warning(warning.clone()));
+                add_stats(&mut stats, &mut metrics, response);
+            }
+
+            if let Some(range_ms) = fragments[at].range_ms() {
+                let resolutions = responses.iter().flat_map(|response| &response.resolutions_ms);
+                warn_of_resolution(&mut notes, range_ms, resolutions.copied());
+            }
+            sizes[at] = Some(responses.iter().map(|response| response.held_bytes).sum());
+            let partials = responses.into_iter().map(|response| response.partial);
+            results[at] = FragmentResult { partials: partials.collect::<Result<_, _>>()?, traces };
+        }
+
+        stats.metrics = metrics.into_iter().collect();
+        let selectors = fragments.iter().map(|fragment| fragment.selection.matchers.as_slice());
+        self.uses.borrow_mut().record(selectors, names_of_stats(&stats.metrics));
+        notes.fetched = Some(stats);
+        Ok(FragmentsResponse { results, notes })
+    }
+
+    async fn copy(
+        &self,
+        partials: &mut Vec<Partial>,
+        bytes: u64,
+        context: &ReadContext<'_>,
+    ) -> Result<Vec<Partial>, CoordinatorError> {
+        let mut held = context.memory.hold();
+        held.grow_to(bytes)?;
+        _ = held.leave();
+
+        let cores = self.cores(context);
+        let pool = cores.pool();
+        Ok(cores.run(Partial::copy_all(partials, &pool), &pool).await?)
+    }
+}
+
+/// The result that a fragment waits for, if any.
+pub(super) fn awaited<'a>(
+    reads: &Reads,
+    results: &'a [FragmentResult],
+    at: usize,
+) -> &'a [Partial] {
+    reads.waits_for(at).map_or(&[], |other| &results[other].partials)
+}
+
+impl Running<'_> {
+    fn read_fragment(
+        &self,
+        fragments: &[Fragment],
+        results: &[FragmentResult],
+        at: usize,
+        owners: &Owners,
+        quotas: Option<Vec<Vec<u64>>>,
+    ) -> Pending<FragmentResponse> {
+        let ReadContext { deadline, memory, is_traced, reads, metrics, .. } = self.context;
+        let request = EvaluateFragment {
+            sources: self.sources[at].clone(),
+            fragment: reads.fragment(at, &fragments[at], awaited(reads, results, at)),
+            series_max: self.context.series_max(),
+            cut: quotas.is_some(),
+            is_traced: *is_traced,
+            shards: None,
+        };
+
+        let budget = Some(Arc::clone(memory));
+        owners.read_shards(
+            request,
+            quotas,
+            RequestLimits { deadline: *deadline, budget, metrics: metrics.clone() },
+        )
+    }
+
+    /// Accounts for the memory of other nodes' results, and notes the changes that the owners had
+    /// seen.
+    fn take(
+        &mut self,
+        mut nodes: Vec<NodeResults<FragmentResponse>>,
+    ) -> Result<Vec<NodeResults<FragmentResponse>>, CoordinatorError> {
+        for node in &mut nodes {
+            if node.changes.is_empty() {
+                let numbers = node.responses.iter().map(|response| response.change);
+                node.changes = Change::of_cores(0, numbers);
+            }
+
+            self.changes.note(node.changes.iter().copied());
+            if node.node.is_some() {
+                for response in &mut node.responses {
+                    let mut held = self.context.memory.hold();
+                    held.grow_to(response.held_bytes)?;
+                    response.held_bytes = held.leave();
+                }
+            }
+        }
+        Ok(nodes)
+    }
+}
+
+/// How many series each core of each node may fetch, if together they found more than the limit and
+/// the result may be truncated.
+fn over_limit(
+    nodes: &[NodeResults<FragmentResponse>],
+    limits: &Limits,
+) -> Result<Option<Vec<Vec<u64>>>, CoordinatorError> {
+    let responses = || nodes.iter().flat_map(|node| &node.responses);
+    let matched = responses().map(|response| response.matched).sum();
+    let docs = responses().map(|response| response.docs).sum();
+    let Some(mut left) = check_limits(matched, docs, limits)? else { return Ok(None) };
+    let mut take = |response: &FragmentResponse| {
+        let quota = response.matched.min(left);
+        left -= quota;
+        quota
+    };
+    Ok(Some(nodes.iter().map(|node| node.responses.iter().map(&mut take).collect()).collect()))
+}
+
+/// Rejects a fetch that exceeds a limit, or returns to how many series it is truncated.
+pub(super) fn check_limits(
+    matched: u64,
+    docs: u64,
+    limits: &Limits,
+) -> Result<Option<u64>, CoordinatorError> {
+    // As in M3, a limit counts as exceeded when it is reached exactly.
+    if matched < limits.series && docs < limits.docs {
+        return Ok(None);
+    }
+    if limits.exhaustive {
+        let shown = |limit: u64| if limit == u64::MAX { 0 } else { limit };
+        return Err(CoordinatorError::Invalid(format!(
+            "query exceeded limit: require_exhaustive=true, series_limit={}, series_matched={matched}, \
+             docs_limit={}, docs_matched={docs}: narrow the selector, raise M3-Limit-Max-Series or \
+             M3-Limit-Max-Docs, or accept a truncated result with M3-Limit-Require-Exhaustive: false",
+            shown(limits.series),
+            shown(limits.docs)
+        )));
+    }
+
+    let per_doc = docs.div_ceil(matched.max(1)).max(1);
+    Ok(Some(limits.series.min(limits.docs / per_doc)))
+}
+
+/// Adds M3's warning if samples lie further apart than a selector's range is long. The result is
+/// then an estimate from the neighboring samples ([`m3_query::resolution`]).
+pub(super) fn warn_of_resolution(
+    notes: &mut Notes,
+    range_ms: i64,
+    resolutions_ms: impl Iterator<Item = i64>,
+) {
+    let longer: BTreeSet<i64> = resolutions_ms.filter(|ms| *ms > range_ms).collect();
+    if longer.is_empty() {
+        return;
+    }
+
+    let longer: Vec<_> = longer.into_iter().map(|ms| Span::from_ms(ms).to_string()).collect();
+    let range = Span::from_ms(range_ms);
+    let resolutions = longer.join(", ");
+    let text = format!("{RESOLUTION_WARNING}_range: {range}, resolutions: {resolutions}");
+    if !notes.warnings.contains(&text) {
+        notes.warnings.push(text.clone());
+        notes.limited.push(Limited::Resolution(text));
+    }
+}
+
+fn add_stats(
+    stats: &mut FetchStats,
+    metrics: &mut BTreeMap<String, MetricStats>,
+    response: &FragmentResponse,
+) {
+    stats.responses += 1;
+    stats.bytes += response.bytes;
+    stats.series_with_samples += response.with_samples;
+
+    let fetched: u64 =
+        response.metrics.iter().map(|(_, metric)| metric.with_samples + metric.no_samples).sum();
+    stats.series_no_samples += fetched.saturating_sub(response.with_samples);
+    stats.series_aggregated += response.aggregated;
+    for (name, of_core) in &response.metrics {
+        *metrics.entry(name.clone()).or_default() += *of_core;
+    }
+}
