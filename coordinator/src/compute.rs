@@ -3,23 +3,16 @@
 //! Always holds: a job runs in the turns of its query's tenant, and ends with its query. No core
 //! holds a turn while it waits for another.
 
-use crate::message::Message;
+use crate::message::{ComputeRequest, Message};
 use m3_dbnode::DbNode;
 use m3_dbnode::error::FetchError;
 use m3_dbnode::memory::Memory;
 use m3_dbnode::tenant::QueryOwner;
 use m3_io::mesh::Port;
-use m3_io::{CoreId, ReplyTo, all_settled, oneshot, panics};
+use m3_io::{CoreId, all_settled, oneshot, panics};
 use m3_metric::slices;
 use m3_query::{Job, Pool};
 use std::pin::pin;
-
-/// A part of a query's evaluation, with its input.
-pub struct ComputeRequest {
-    job: Job,
-    owner: Option<QueryOwner>,
-    reply: ReplyTo<Result<(), FetchError>>,
-}
 
 impl ComputeRequest {
     pub(crate) async fn serve(self, node: &DbNode, memory: &Memory) {

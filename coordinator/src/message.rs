@@ -11,7 +11,6 @@ pub mod retention;
 pub mod windows;
 
 use crate::CoordinatorError;
-use crate::compute::ComputeRequest;
 use crate::queries::TrackerRequest;
 use crate::rpc::{
     GetTenantUsage, Job, ReportTenants, TenantUsageList, TenantsReported, WindowStatus,
@@ -25,6 +24,7 @@ use m3_dbnode::request::{
 };
 use m3_dbnode::storage::inventory::InventoryJob;
 use m3_dbnode::storage::{PurgeResult, RewrittenFile};
+use m3_dbnode::tenant::QueryOwner;
 use m3_io::{CoreId, ReplyTo};
 use m3_metric::{Matcher, NamespaceId, ShardSet};
 use m3_shard::block::BlockError;
@@ -96,6 +96,13 @@ pub enum Message {
     Uses(ReplyTo<Uses>),
     /// A request about the usage of tenants.
     Tenants(TenantMessage),
+}
+
+/// A part of a query's evaluation, with its input.
+pub struct ComputeRequest {
+    pub(crate) job: m3_query::Job,
+    pub(crate) owner: Option<QueryOwner>,
+    pub(crate) reply: ReplyTo<Result<(), FetchError>>,
 }
 
 pub enum TenantMessage {

@@ -18,9 +18,11 @@ use m3_metric::wire::{Reader, Wire, WireError, record, write_list};
 use std::collections::HashMap;
 
 mod histogram;
+mod partition;
 mod parts;
 
 use histogram::HistogramCells;
+pub(crate) use partition::Partitioning;
 pub(crate) use parts::FoldPart;
 
 /// How series are grouped.

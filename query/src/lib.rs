@@ -23,7 +23,6 @@ mod matrix;
 mod names;
 mod number;
 mod operator;
-mod partition;
 pub mod pattern;
 pub mod plan;
 mod pool;

@@ -103,7 +103,7 @@ fn bodies_over_a_limit_are_rejected_with_the_limit() {
         let size = (300_u64 << 20).to_le_bytes().to_vec();
         let error = links.call(To::node("b"), SIZED, || size, LONG).await.unwrap_err();
         assert!(error.to_string().contains("the response has 314572800 bytes"), "{error}");
-        assert!(matches!(error, crate::LinkError::Rejected { code: crate::frame::TOO_LARGE, .. }));
+        assert!(matches!(error, LinkError::Rejected { code: crate::frame::TOO_LARGE, .. }));
         links.call(To::node("b"), ECHO, || vec![0; 1000], LONG).await.unwrap();
         until(|| links.counts().in_progress == 0).await;
     });

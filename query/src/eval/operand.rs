@@ -1,8 +1,8 @@
 //! The result of a node while it waits for its consumer: whole, or in parts for several cores.
 
 use crate::error::QueryError;
+use crate::fold::Partitioning;
 use crate::matrix::{Data, Row, merge_equal};
-use crate::partition::Partitioning;
 use crate::pool::{Pool, transpose};
 use m3_metric::slices;
 

@@ -8,10 +8,9 @@ use super::operand::{Divided, Operand, Part, count_samples};
 use super::operate::Operation;
 use crate::aggregate::{self, AggregateCall, VISIT_CELLS, quantile_of};
 use crate::error::QueryError;
-use crate::fold::{Fold, FoldPart};
+use crate::fold::{Fold, FoldPart, Partitioning};
 use crate::fragment::{Body, Counting, Partial};
 use crate::matrix::{Data, Row};
-use crate::partition::Partitioning;
 use crate::plan::division::Division;
 use crate::plan::node::Op;
 use crate::pool::transpose;
@@ -20,6 +19,8 @@ use m3_metric::slices;
 
 /// Each core gets a copy of the scalars, and has buffers for all steps.
 const STEPS_MAX: usize = 20_000;
+
+type RowsResult = Result<Vec<Row>, QueryError>;
 
 /// What one core gets of an input.
 enum Input {
@@ -231,7 +232,7 @@ impl Evaluator {
         &mut self,
         inputs: Vec<T>,
         by: Partitioning,
-        work: impl AsyncFnOnce(T, &mut Context) -> Result<Vec<Row>, QueryError> + Clone + Send + 'static,
+        work: impl AsyncFnOnce(T, &mut Context) -> RowsResult + Clone + Send + 'static,
     ) -> Result<Divided, QueryError> {
         let counted = async move |input, cx: &mut Context| {
             let rows = work(input, cx).await?;

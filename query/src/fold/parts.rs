@@ -2,8 +2,7 @@
 //!
 //! Always holds: the cells of a group are merged in the order of the folds, as on one core.
 
-use super::{Column, Fold};
-use crate::partition::Partitioning;
+use super::{Column, Fold, Partitioning};
 use crate::pool::{Pool, transpose};
 use crate::work::ROW_CELLS;
 use m3_metric::Labels;

@@ -2,8 +2,7 @@
 
 use super::eval::ROW_BYTES;
 use super::{Body, Counting, Partial, SAMPLE_BYTES};
-use crate::fold::{Fold, FoldPart};
-use crate::partition::Partitioning;
+use crate::fold::{Fold, FoldPart, Partitioning};
 use crate::pool::Pool;
 use crate::work::ROW_CELLS;
 use m3_metric::slices::{self, Pace};

@@ -61,7 +61,9 @@ fn a_backlog_from_before_the_start_of_the_replicas_is_sent_once() {
 #[ignore = "system"]
 fn a_node_sends_each_group_once_however_many_workers_it_has() {
     let Some((etcd, specs)) = prepare() else { return };
-    specs.iter().for_each(|spec| spec.configure("io: {workers: 8}"));
+    specs.iter().for_each(|spec| {
+        spec.configure("io: {workers: 8}\ncoordinator: {query: {dialect: prometheus}}")
+    });
     let cluster = TestCluster::start_some(etcd, specs, 3, 1, 63);
     let mut client = cluster.client(0);
     let end_s = now_ms() / 1000;

@@ -3,7 +3,7 @@
 //! Always holds: the name, type and unit of a metric never count. So series that become equal when
 //! they lose those are in the same part.
 
-use crate::fold::Grouping;
+use super::Grouping;
 use crate::matrix::METADATA;
 use crate::number::xxh64;
 use m3_metric::{Labels, slices};
