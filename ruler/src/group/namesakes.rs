@@ -125,6 +125,15 @@ async fn check_other_groups(
     let stored = reader.range(&selector, now_ms - group.tolerance_ms(), now_ms).await?;
 
     let changed_ms = backend.rules().edits(&group.tenant, &rule.source.name).changed_ms;
+    // A repeated resolution may meet another rule's first page, whose sample is not stored yet.
+    let is_repeat = rule
+        .state
+        .borrow_mut()
+        .alerts
+        .due(Status::Resolved, group, now_ms)
+        .all(|(_, alert)| alert.sent_ms.is_some());
+    let runs_all = is_repeat && others.len() <= NAMESAKES_MAX;
+
     let mut runs = 0;
     for other in others {
         let header = &other.group.header;
@@ -144,7 +153,8 @@ async fn check_other_groups(
 
         // Its samples may still have the times of the group that it came from.
         let is_new = changed_ms > Some(backend.now_ms() - 2 * grid.interval_ms());
-        if fired_ms.is_empty() && !is_new || runs == NAMESAKES_MAX {
+        let may_fire_unseen = is_new || runs_all;
+        if fired_ms.is_empty() && !may_fire_unseen || runs == NAMESAKES_MAX {
             continue;
         }
 
@@ -158,7 +168,7 @@ async fn check_other_groups(
         let samples = withhold(group, rule, now_ms, |labels| {
             let gives = |all: &BTreeSet<Labels>| all.contains(labels);
             let Some(last_ms) = fired_ms.get(labels) else {
-                return is_new && results.as_ref().is_some_and(gives);
+                return may_fire_unseen && results.as_ref().is_some_and(gives);
             };
             // The alerts of a failing rule keep firing too.
             results.as_ref().is_none_or(gives) || keep_ms > 0 && *last_ms >= current_ms

@@ -249,3 +249,14 @@ fn a_new_rule_for_a_recorded_metric_delays_no_resolution() {
     world.late_inputs = block_on(late_inputs(&id_of(&reader), at(&reader, 1), &world, read));
     assert_eq!(world.run(&reader, 1..2), "1-A");
 }
+
+#[test]
+fn a_resolution_is_not_repeated_while_another_rule_is_about_to_fire() {
+    let mut world = World::new(&["x 1 0x5", "y 0 0 1x5"]);
+    let groups = world.start("{alert: A, expr: x > 0}", "{alert: A, expr: y > 0}");
+    world.clock_ms.set(at(&groups[0], 0));
+    assert_eq!(world.changes(&groups, 0..2), "1-A");
+
+    // The second group's turn has yet to store its alert.
+    assert_eq!(world.run(&groups[0], 4..5), "");
+}
