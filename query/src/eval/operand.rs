@@ -43,7 +43,7 @@ pub(super) async fn count_samples(rows: &[Row]) -> u64 {
 }
 
 impl Divided {
-    /// Divides the rows of at least one part anew. See [`Part::may_collide`].
+    /// Repartitions the rows of one or more parts. See [`Part::may_collide`].
     pub(super) async fn exchange(
         parts: Vec<Part>,
         by: Partitioning,
