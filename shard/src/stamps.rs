@@ -7,11 +7,11 @@
 //! Always holds: a stamp is stored with its sample: in the same generation of memory, the same
 //! frame of the commit log, the same block file.
 
+mod page;
+
 use crate::series_map::SeriesMap;
 use m3_metric::{Histogram, Matcher, NamespaceId};
-
-/// Stamps per page, which bounds the cost of an insertion.
-const PAGE_STAMPS: usize = 512;
+use page::Page;
 
 /// The key by which samples with the same series and timestamp are compared.
 #[derive(Clone, Copy, Debug)]
@@ -94,76 +94,71 @@ impl DeletionScope {
 #[derive(Default)]
 pub(crate) struct Stamps {
     by_series: SeriesMap<Pages>,
-    count: usize,
+    /// The sum of [`Pages::memory_bytes`].
+    bytes: usize,
 }
 
-/// The stamps of one series. No page is empty, and times ascend through all of them.
+/// The stamps of one series. Times ascend through all pages.
 struct Pages {
-    earlier: Vec<Vec<Stamp>>,
+    earlier: Vec<Page>,
     /// A backlog appends to this page, without having to read it or the others.
-    last: Vec<Stamp>,
-    /// No stamp has a later time.
-    newest_ns: i64,
+    last: Page,
 }
 
 impl Pages {
-    /// The number of the page that has the stamp at `ts_ns`, or would get it.
-    fn number_of(&self, ts_ns: i64) -> usize {
-        if self.earlier.is_empty() || self.last[0].ts_ns <= ts_ns {
-            return self.earlier.len();
-        }
-        self.earlier[1..].partition_point(|page| page[0].ts_ns <= ts_ns)
+    /// The pages, beginning with the first that may have a stamp from `from_ns` on.
+    fn since(&self, from_ns: i64) -> impl Iterator<Item = &Page> {
+        let first = self.earlier.partition_point(|page| page.last_ns() < from_ns);
+        self.earlier[first..].iter().chain([&self.last])
     }
 
-    /// Keeps a stamp. Returns false if it replaces one.
+    fn memory_bytes(&self) -> usize {
+        self.since(i64::MIN).map(Page::memory_bytes).sum()
+    }
+
+    /// Keeps a stamp, and updates the `bytes` that include these pages.
     #[inline]
-    fn set(&mut self, stamp: Stamp) -> bool {
-        if stamp.ts_ns <= self.newest_ns {
-            return self.insert(stamp);
-        }
-        if self.last.len() == PAGE_STAMPS {
-            self.earlier.push(std::mem::take(&mut self.last));
-        }
-        self.last.push(stamp);
-        self.newest_ns = stamp.ts_ns;
-        true
-    }
-
-    fn insert(&mut self, stamp: Stamp) -> bool {
-        let number = self.number_of(stamp.ts_ns);
+    fn set(&mut self, stamp: Stamp, bytes: &mut usize) {
+        let number = match self.last.first_ns() <= stamp.ts_ns {
+            true => self.earlier.len(),
+            false => self
+                .earlier
+                .partition_point(|page| page.first_ns() <= stamp.ts_ns)
+                .saturating_sub(1),
+        };
         let page = self.earlier.get_mut(number).unwrap_or(&mut self.last);
-        match page.binary_search_by_key(&stamp.ts_ns, |held| held.ts_ns) {
-            Ok(at) => {
-                page[at] = stamp;
-                return false;
-            }
-            Err(at) => page.insert(at, stamp),
-        }
 
-        if page.len() > PAGE_STAMPS {
-            let lower = page.drain(..PAGE_STAMPS / 2).collect();
-            page.shrink_to_fit();
+        *bytes -= page.memory_bytes();
+        let lower = page.set(stamp);
+        *bytes += page.memory_bytes();
+
+        if let Some(lower) = lower {
+            *bytes += lower.memory_bytes();
             self.earlier.insert(number, lower);
         }
-        true
     }
 }
 
 impl Stamps {
     /// Bytes of memory held, roughly.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.by_series.memory_bytes() + (self.count * size_of::<Stamp>() * 3 / 2) as u64
+        self.by_series.memory_bytes() + self.bytes as u64
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
-        self.count == 0
+        self.bytes == 0
     }
 
     /// Keeps a stamp, in place of the one that its sample had.
     pub(crate) fn set(&mut self, series: u32, stamp: Stamp) {
-        let empty = || Pages { earlier: Vec::new(), last: Vec::new(), newest_ns: i64::MIN };
-        let pages = self.by_series.entry(series).get_or_insert_with(empty);
-        self.count += usize::from(pages.set(stamp));
+        match self.by_series.entry(series) {
+            Some(pages) => pages.set(stamp, &mut self.bytes),
+            none => {
+                self.bytes += none
+                    .insert(Pages { earlier: Vec::new(), last: Page::new(stamp) })
+                    .memory_bytes()
+            }
+        }
     }
 
     /// The stamps of `series` in `from_ns..=to_ns`, in order of time.
@@ -172,37 +167,29 @@ impl Stamps {
         series: u32,
         (from_ns, to_ns): (i64, i64),
     ) -> impl Iterator<Item = Stamp> + '_ {
-        let pages =
-            self.by_series.get(series).filter(|pages| pages.newest_ns >= from_ns).into_iter();
+        let pages = self.by_series.get(series).filter(|pages| pages.last.last_ns() >= from_ns);
         pages
-            .flat_map(move |pages| {
-                pages.earlier[pages.number_of(from_ns)..].iter().chain([&pages.last])
-            })
-            .flat_map(move |page| &page[page.partition_point(|held| held.ts_ns < from_ns)..])
-            .copied()
+            .into_iter()
+            .flat_map(move |pages| pages.since(from_ns))
+            .flat_map(Page::stamps)
+            .skip_while(move |held| held.ts_ns < from_ns)
             .take_while(move |held| held.ts_ns <= to_ns)
     }
 
     /// Drops the stamps of `series` at whose times `is_gone` holds. Returns their size in bytes.
     pub(crate) fn remove(&mut self, series: u32, is_gone: impl Fn(i64) -> bool) -> u64 {
         let before = self.memory_bytes();
-        let Some(pages) = self.by_series.get_mut(series) else { return 0 };
-        for page in pages.earlier.iter_mut().chain([&mut pages.last]) {
-            self.count -= page.extract_if(.., |held| is_gone(held.ts_ns)).count();
-        }
+        let Some(pages) = self.by_series.remove(series) else { return 0 };
+        self.bytes -= pages.memory_bytes();
 
-        pages.earlier.retain(|page| !page.is_empty());
-        if pages.last.is_empty() {
-            match pages.earlier.pop() {
-                Some(page) => pages.last = page,
-                None => drop(self.by_series.remove(series)),
-            }
-        }
+        let all = pages.since(i64::MIN).flat_map(Page::stamps);
+        all.filter(|held| !is_gone(held.ts_ns)).for_each(|held| self.set(series, held));
+
         if self.is_empty() {
-            debug_assert!(self.by_series.values().next().is_none(), "every stamp is counted");
+            debug_assert!(self.by_series.values().next().is_none(), "every page is counted");
             self.by_series.clear();
         }
-        before - self.memory_bytes()
+        before.saturating_sub(self.memory_bytes())
     }
 
     /// Moves the stamps of `series` to the series `to`, which has none.
@@ -219,6 +206,26 @@ mod tests {
     use super::{Stamp, Stamps};
     use m3_testing::Random;
     use std::collections::BTreeMap;
+
+    #[test]
+    fn a_backlog_takes_a_few_bytes_a_sample() {
+        let mut random = Random::new("a_backlog_takes_a_few_bytes_a_sample");
+        let mut stamps = Stamps::default();
+        for at in 0..10_000 {
+            let ts_ns = (1_800_000_000_000 + at * 15_000 + random.below(5_i64)) * 1_000_000;
+            stamps.set(7, Stamp { ts_ns, stamp_ms: 1_900_000_000_000 + at * 40 });
+        }
+        assert!(stamps.memory_bytes() < 4 * 10_000, "{}", stamps.memory_bytes());
+    }
+
+    #[test]
+    fn extreme_times_and_stamps_are_kept() {
+        let all = [(i64::MIN, i64::MAX), (-1, 1), (0, i64::MIN), (3_000_001, 7), (i64::MAX, 1)];
+        let all = all.map(|(ts_ns, stamp_ms)| Stamp { ts_ns, stamp_ms });
+        let mut stamps = Stamps::default();
+        all.iter().rev().for_each(|stamp| stamps.set(7, *stamp));
+        assert!(stamps.of(7, (i64::MIN, i64::MAX)).eq(all));
+    }
 
     #[test]
     fn pages_hold_what_a_map_does() {
