@@ -4,6 +4,7 @@
 //! size is bounded.
 
 use crate::filter::{Candidates, Filter};
+use m3_metric::go_regex::quote;
 use m3_metric::{MatchOp, Matcher};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,17 +79,4 @@ impl Cover {
         };
         Some(self.labels?.into_iter().map(matcher).collect())
     }
-}
-
-/// Escapes `text` for use in a regular expression.
-#[must_use]
-pub fn quote(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(letter) {
-            quoted.push('\\');
-        }
-        quoted.push(letter);
-    }
-    quoted
 }

@@ -25,7 +25,7 @@ pub mod untimed;
 pub mod windows;
 mod wire;
 
-pub use cover::{Cover, quote};
+pub use cover::Cover;
 pub use filter::Filter;
 pub use kinds::{Aggregation, MetricKind};
 pub use plan::{Output, Plan, Reach, Rollup, Source, Target};

@@ -4,7 +4,6 @@ use super::Context;
 use super::error::reject;
 use m3_config::HaConfig;
 use m3_coordinator::queries::QueryGuard;
-use m3_coordinator::remote::any_of;
 use m3_coordinator::request::{
     FetchOptions, Limited, Notes, QueryCost, QueryRequest, ReadRequest, SearchRequest, Selection,
     Selectors,
@@ -13,6 +12,7 @@ use m3_http::api::{
     self, ApiError, HeldMemory, MetadataCall, QueryCall, QueryOptions, QueryRangeCall, QueryStats,
     ReadResult, RemoteReadCall, Reply, SERIES_LIMIT_APPLIED, SearchCall, StatsLevel, StepSamples,
 };
+use m3_metric::go_regex::any_of;
 use m3_metric::{MatchOp, Matcher};
 use m3_query::SampleCounts;
 use std::collections::BTreeSet;

@@ -2,9 +2,10 @@
 
 use super::{Context, Membership};
 use m3_config::RemoteConfig;
-use m3_coordinator::remote::{Owns, RemoteCall, RemoteLimits, RemoteSearch, SearchTarget, any_of};
+use m3_coordinator::remote::{Owns, RemoteCall, RemoteLimits, RemoteSearch, SearchTarget};
 use m3_coordinator::request::{FetchOptions, SearchRequest, Selectors};
 use m3_io::{boxed, time};
+use m3_metric::go_regex::any_of;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::quote::quote;
 use m3_metric::time::TIME_MS_MIN;

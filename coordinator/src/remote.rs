@@ -13,7 +13,6 @@ pub mod wire;
 
 pub use crate::error::RemoteError;
 pub use external::ExternalLabels;
-pub use fan_out::any_of;
 pub use site::{
     RemoteCall, RemoteFuture, RemoteLimits, RemoteReply, RemoteSearch, RemoteSite, SearchTarget,
     SeriesQuery,

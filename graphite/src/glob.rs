@@ -9,7 +9,7 @@
 
 mod tokens;
 
-use m3_metric::go_regex::{Anchor, Captures, Regex};
+use m3_metric::go_regex::{Anchor, Captures, Regex, push_literal};
 use m3_metric::limits::{LABELS_PER_SERIES_MAX, QUERY_BYTES_MAX};
 use m3_metric::{MatchOp, Matcher};
 use std::fmt;
@@ -211,12 +211,7 @@ fn node_of(tokens: &[Token]) -> Node {
 /// `.*` that `[^.]*` would miss.
 fn push_pattern(pattern: &mut String, token: &Token) {
     match token {
-        Token::Character(character) => {
-            if r"\.+*?()|[]{}^$".contains(*character) {
-                pattern.push('\\');
-            }
-            pattern.push(*character);
-        }
+        Token::Character(character) => push_literal(pattern, *character),
         Token::Dot | Token::DotInBraces => pattern.push_str(r"\."),
         Token::AnyText | Token::AnyNodes => pattern.push_str(".*"),
         Token::AnyCharacter => pattern.push('.'),

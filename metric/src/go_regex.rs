@@ -17,10 +17,12 @@ mod cost;
 mod dfa;
 mod engine;
 mod escape;
+mod literal;
 
 pub use budget::{Budget, TooExpensive};
 pub use cost::{compile_cost, compile_cost_of_all};
 pub use engine::{Anchor, Groups, Regex, RegexError, parse};
+pub use literal::{any_of, push_literal, quote};
 
 use std::collections::BTreeSet;
 

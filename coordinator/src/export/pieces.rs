@@ -6,6 +6,7 @@
 //!
 //! Invariant: the pieces cover the day once, and of two with a common series the earlier is first.
 
+use m3_metric::go_regex::any_of;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::{MatchOp, Matcher, ShardSet};
 use std::collections::BTreeSet;
@@ -62,19 +63,7 @@ impl Piece {
             return Matcher::new(MatchOp::Equal, METRIC_NAME, name);
         }
 
-        let mut pattern = String::new();
-        for name in &self.names {
-            for letter in name.chars() {
-                if r"\.+*?()|[]{}^$".contains(letter) {
-                    pattern.push('\\');
-                }
-                pattern.push(letter);
-            }
-            pattern.push('|');
-        }
-
-        pattern.pop();
-        Matcher::new(MatchOp::Regex, METRIC_NAME, pattern)
+        Matcher::new(MatchOp::Regex, METRIC_NAME, any_of(self.names.iter().map(String::as_str)))
     }
 
     /// Its classes of hashes; `None` for all.

@@ -19,7 +19,7 @@ use m3_dbnode::query_memory::{QueryMemory, Reservation};
 use m3_index::Matchers;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, yield_now};
-use m3_metric::go_regex::{Budget, TooExpensive};
+use m3_metric::go_regex::{Budget, TooExpensive, any_of};
 use m3_metric::trace::TraceSpan;
 use m3_metric::value::Series;
 use m3_metric::{ErrorCode, slices};
@@ -392,13 +392,6 @@ fn owned_by<'a>(remotes: impl IntoIterator<Item = &'a Remote>, is_owned: bool) -
 
     let op = if is_owned { MatchOp::Regex } else { MatchOp::NotRegex };
     Some(Matcher::new(op, label, any_of(values.into_iter().map(String::as_str))))
-}
-
-/// The regular expression that matches exactly these values.
-pub fn any_of<'a>(values: impl IntoIterator<Item = &'a str>) -> String {
-    let escape = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
-    let literals = values.into_iter().map(|value| value.chars().flat_map(escape).collect());
-    literals.collect::<Vec<String>>().join("|")
 }
 
 /// A text as an HTTP header may have it.

@@ -2,8 +2,8 @@
 //! many by searches of their index.
 
 use super::{Class, Policy, Retentions};
-use m3_aggregator::quote;
 use m3_index::{IndexError, LabelTable, Matchers, Postings};
+use m3_metric::go_regex::quote;
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::{MatchOp, Matcher, Span};
 use m3_shard::NamespaceStore;

@@ -8,7 +8,7 @@
 use super::Plan;
 use crate::annotation::Pos;
 use crate::fragment::{Body, Counting, Fragment, Partial, SeriesWork};
-use m3_metric::go_regex::compile_cost_of_all;
+use m3_metric::go_regex::{any_of, compile_cost_of_all};
 use m3_metric::limits::PATTERNS_COST_MAX;
 use m3_metric::{Labels, MatchOp, Matcher};
 use std::collections::BTreeSet;
@@ -159,23 +159,8 @@ fn labels_if_few(partials: &[Partial]) -> Option<Vec<&Labels>> {
 
 /// A matcher for at least the values that `series` have for a label, if they are few.
 fn any_value(name: &str, series: &[&Labels]) -> Option<Matcher> {
-    let mut seen = BTreeSet::new();
-    let mut pattern = String::new();
-    for value in series.iter().map(|labels| labels.get(name).unwrap_or_default()) {
-        if !seen.insert(value) {
-            continue;
-        }
-        if pattern.len() + value.len() > VALUES_BYTES_MAX {
-            return None;
-        }
-
-        for c in value.chars() {
-            pattern.extend(r"\.+*?()|[]{}^$".contains(c).then_some('\\'));
-            pattern.push(c);
-        }
-        pattern.push('|');
-    }
-
-    pattern.pop();
-    Some(Matcher::new(MatchOp::Regex, name, pattern))
+    let values =
+        BTreeSet::from_iter(series.iter().map(|labels| labels.get(name).unwrap_or_default()));
+    let bytes: usize = values.iter().map(|value| value.len() + 1).sum();
+    (bytes <= VALUES_BYTES_MAX).then(|| Matcher::new(MatchOp::Regex, name, any_of(values)))
 }

@@ -9,6 +9,7 @@
 //!
 //! Always holds: restoring writes and sends nothing, and can be repeated.
 
+use m3_metric::go_regex::any_of;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -144,11 +145,7 @@ impl<'a, B: Backend> Restorer<'a, B> {
 
     /// Matchers for the tenant's series in which `label` is one of `names`.
     fn select(&self, label: &str, names: &[&str]) -> String {
-        let escape = |name: &&str| -> String {
-            let backslash = |c| r"\.+*?()|[]{}^$".contains(c).then_some('\\');
-            name.chars().flat_map(|c| backslash(c).into_iter().chain([c])).collect()
-        };
-        let pattern = names.iter().map(escape).collect::<Vec<_>>().join("|");
+        let pattern = any_of(names.iter().copied());
         format!("{}{label}=~{}", matchers(self.group.tenant.iter()), quote(&pattern))
     }
 
