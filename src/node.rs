@@ -52,6 +52,7 @@ use crate::data_dir;
 use m3_config::Config;
 use m3_coordinator::message::Message;
 use m3_coordinator::result_cache::ResultCache;
+use m3_coordinator::sync_pacer::SyncPacer;
 use m3_coordinator::tenants::registry::Registry;
 use m3_dbnode::memory::Memory;
 use m3_dbnode::query_memory::QueriesMemory;
@@ -67,6 +68,7 @@ use m3_io::{IoError, blocking, driver, file};
 use m3_listeners::LineAddresses;
 use m3_remotes::SiteId;
 use m3_shard::ShardMap;
+use m3_shard::commitlog::Ack;
 use m3_shard::commitlog::segment::Listing;
 use m3_shard::owner::LOCAL_SHARDS;
 use m3_shard::volumes::BLOCKS_DIR;
@@ -307,6 +309,10 @@ fn shared(
             ),
             journal_ends: CoreCounters::new(core_count),
             journal_activity: Default::default(),
+            syncs: SyncPacer::new(match settings.config.ack {
+                Ack::Durable => settings.config.syncs_per_second,
+                Ack::Buffered => 0,
+            }),
             late_writes: Default::default(),
             health: Default::default(),
         }),

@@ -137,6 +137,7 @@ impl WriteHandler {
             is_forwarded,
             source: Source { tenant, has_pairs: true, skips_rules },
             memory_wait: Duration::ZERO,
+            idle: options.idle,
             traffic: traffic_of(call),
             has_fingerprints: call.format.has_fingerprints(),
             may_split: true,

@@ -135,6 +135,7 @@ pub struct Config {
     pub direct: bool,
     /// Size of a core's commit log at which its samples are flushed to block files.
     pub flush_bytes: usize,
+    pub syncs_per_second: usize,
     /// Period in which every block file is read once to detect corruption; zero disables it.
     pub scrub_every: Duration,
     /// Retention while no unaggregated namespace has been created; zero means forever.
@@ -297,6 +298,7 @@ impl Default for Config {
             ack: Ack::Durable,
             direct: true,
             flush_bytes: FLUSH_BYTES,
+            syncs_per_second: 250,
             scrub_every: SCRUB_EVERY,
             retention: Duration::ZERO,
             free_after: FREE_AFTER,

@@ -185,6 +185,11 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Whether a durable commit log uses direct I/O (O_DIRECT, O_DSYNC) on ext4, XFS, btrfs and
     /// f2fs. Otherwise it is written through the page cache and synced.
     "commitlog.direct" | "db.commitlog.direct", flag "commitlog.direct" => Flag(direct);
+    /// Syncs per second above which a node with three or more worker threads delays writes, so that
+    /// they share syncs. A write waits for at most a quarter of the time that its connection was
+    /// idle, and 250ms. So busy senders can exceed the rate. 0 disables this.
+    "commitlog.syncsPerSecond", flag "commitlog.syncsPerSecond"
+        => Count(syncs_per_second, 0, 1_000_000);
     /// Size of a worker thread's commit log, not counting labels, at which its samples are flushed
     /// to block files. It applies per million active series if the thread has more, as far as
     /// `memory.limit` allows. A restart replays about ten million samples per second.

@@ -44,6 +44,7 @@ pub mod search;
 mod serve;
 pub mod shared;
 pub mod stats;
+pub mod sync_pacer;
 pub mod tenant_leader;
 pub mod tenants;
 pub mod token_bucket;

@@ -5,6 +5,7 @@ use crate::journal_activity::JournalActivity;
 use crate::late_writes::LateWrites;
 use crate::result_cache::ResultCache;
 use crate::routes::Routes;
+use crate::sync_pacer::SyncPacer;
 use crate::tenants::registry::Registry;
 use m3_dbnode::shared::CoreCounters;
 use m3_metric::labels::LabelLimits;
@@ -29,6 +30,7 @@ pub struct Shared {
     pub journal_ends: CoreCounters,
     pub journal_activity: JournalActivity,
     pub late_writes: LateWrites,
+    pub syncs: SyncPacer,
     pub health: Health,
 }
 

@@ -89,12 +89,14 @@ pub struct Destination {
     pub is_forwarded: bool,
     /// Whether an aggregator tier gets samples that storage does not, whatever the rules say.
     pub is_only_copy: bool,
+    /// Until when the write may wait for others, to share their syncs.
+    pub may_wait_until: Option<Monotonic>,
 }
 
 impl Destination {
     #[must_use]
     pub const fn new(namespace: NamespaceId, origin: Origin) -> Self {
-        Self { namespace, origin, is_forwarded: false, is_only_copy: false }
+        Self { namespace, origin, is_forwarded: false, is_only_copy: false, may_wait_until: None }
     }
 }
 

@@ -12,6 +12,7 @@ use m3_metric::User;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A request's method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -188,6 +189,8 @@ pub struct Request {
     pub user: Option<Arc<User>>,
     /// The request's connection, to see whether the client still waits.
     pub connection: Option<TcpStream>,
+    /// The time since the previous response on the connection; zero for its first request.
+    pub idle: Duration,
 }
 
 impl Request {

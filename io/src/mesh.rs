@@ -22,6 +22,8 @@ pub struct Port<M> {
     inbox: flume::Receiver<M>,
     /// Has a message when the inbox has reached its [`Peer::awaited`] length.
     filled: flume::Receiver<()>,
+    /// Nobody waits for these messages, so they do not wake the core.
+    deferred: flume::Receiver<M>,
     peers: Arc<[Peer<M>]>,
 }
 
@@ -33,6 +35,7 @@ struct Peer<M> {
     /// The number of messages that the core waits for in [`Port::wait_for`]; otherwise 0.
     awaited: AtomicUsize,
     filled: flume::Sender<()>,
+    deferred: flume::Sender<M>,
 }
 
 impl<M> Peer<M> {
@@ -60,13 +63,23 @@ pub fn mesh<M: Send>(cores: usize, capacity: usize) -> Vec<Port<M>> {
     let channels = |_| {
         let (inbox, received) = flume::bounded(capacity.max(1));
         let (filled, is_filled) = flume::bounded(1);
-        (Peer { inbox, awaited: AtomicUsize::new(0), filled }, (received, is_filled))
+        let (deferred, waiting) = flume::bounded(capacity.max(1));
+        (
+            Peer { inbox, awaited: AtomicUsize::new(0), filled, deferred },
+            (received, is_filled, waiting),
+        )
     };
     let (peers, receivers): (Vec<_>, Vec<_>) = (0..cores).map(channels).unzip();
     let peers: Arc<[_]> = peers.into();
 
     let ids = (0..=u16::MAX).map(CoreId);
-    let port = |(core, (inbox, filled))| Port { core, inbox, filled, peers: Arc::clone(&peers) };
+    let port = |(core, (inbox, filled, deferred))| Port {
+        core,
+        inbox,
+        filled,
+        deferred,
+        peers: Arc::clone(&peers),
+    };
     ids.zip(receivers).map(port).collect()
 }
 
@@ -163,6 +176,24 @@ impl<M> Port<M> {
         })?;
         peer.wake_if_filled();
         Ok(())
+    }
+
+    /// Leaves a message for a core's [`Self::take_deferred`], without waking the core.
+    ///
+    /// # Errors
+    /// Returns the message if too many wait, or if the core has stopped or does not exist.
+    pub fn defer(&self, to: CoreId, message: M) -> Result<(), M> {
+        let Some(peer) = self.peers.get(to.index()) else { return Err(message) };
+        peer.deferred.try_send(message).map_err(flume::TrySendError::into_inner)
+    }
+
+    /// The cores for which deferred messages wait.
+    pub fn with_deferred(&self) -> impl Iterator<Item = CoreId> {
+        self.peers().filter(|core| !self.peers[core.index()].deferred.is_empty())
+    }
+
+    pub fn take_deferred(&self) -> impl Iterator<Item = M> {
+        self.deferred.drain()
     }
 
     /// Waits until the inbox has `count` messages or is full, or until `deadline`. The messages

@@ -90,6 +90,8 @@ messages! {
         /// As in the samples' `Destination`.
         is_forwarded: bool = 6,
         is_only_copy: bool = 7,
+        /// How long the write may wait for others, to share their syncs.
+        delay_max_ms: u32 = 8,
     }
 
     WriteAck {

@@ -142,7 +142,8 @@ impl Writer {
         let owners = layout.owners;
         let epoch = layout.topology.epoch();
         let settings = cluster.settings();
-        let Destination { is_forwarded, is_only_copy, .. } = to;
+        let Destination { is_forwarded, is_only_copy, may_wait_until, .. } = to;
+        let delay_max = may_wait_until.map_or(Duration::ZERO, |until| until.since(time::now()));
 
         let header = |batch| WriteHeader {
             round: 0,
@@ -152,6 +153,7 @@ impl Writer {
             epoch,
             is_forwarded,
             is_only_copy,
+            delay_max_ms: delay_max.as_millis() as u32,
         };
 
         let headers =
@@ -198,11 +200,12 @@ impl Writer {
     }
 
     /// Stores the shares of this node's cores.
-    async fn write_local(&self, write: ReplicaWrite) -> WriteResponse {
+    async fn write_local(self: &Rc<Self>, write: ReplicaWrite) -> WriteResponse {
         let ReplicaWrite { to, layout, shares, buffer } = write;
         let count = shares.len();
         let mut own = None;
         let mut pending = Vec::with_capacity(count);
+        let sender = self.share_sender(count, to.may_wait_until);
 
         for (slot, share, header) in shares {
             let core = layout.slots[usize::from(slot)].core;
@@ -216,11 +219,11 @@ impl Writer {
             let (reply, response) = oneshot();
             let work = ShareWork::Local(WriteJob { to, buffer, samples, epoch }, header, reply);
             // If the job cannot be sent, its reply channel is dropped with it.
-            let _ = self.send_share(core, work, count).await;
+            let _ = sender.send(core, work).await;
             pending.push(((slot, round), unresolved, response));
         }
 
-        drop(buffer);
+        drop((buffer, sender));
         let mut total = WriteResponse::default();
         if let Some((slot, unresolved, samples, buffer, epoch)) = own {
             let mut response = self.node.write(to, &samples, &buffer).await;

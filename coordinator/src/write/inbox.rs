@@ -5,7 +5,8 @@
 //! sleeps until as many shares wait as it had for its last sync, and stores them together
 //! (decision 0057).
 //!
-//! Invariant: a share that arrives at an idle core does not wait.
+//! Invariant: a share that arrives at an idle core does not wait, unless the node has deferred
+//! its write ([`crate::sync_pacer`]).
 
 use super::Writer;
 use crate::cluster::Cluster;
@@ -37,6 +38,37 @@ pub(super) enum ShareWork {
     Local(WriteJob, Option<WriteHeader>, ReplyTo<WriteResponse>),
     /// From another node, whose ordinals may be stale.
     Remote(WriteHeader, StoreSamples, ReplyTo<WriteAck>),
+    /// Only wakes the core, for its deferred shares.
+    Release,
+}
+
+/// Sends the shares of one write to the cores of this node. Dropping it schedules the release of
+/// deferred ones.
+pub(super) struct ShareSender<'a> {
+    writer: &'a Rc<Writer>,
+    is_wide: bool,
+    deferred_until: Option<Monotonic>,
+}
+
+impl ShareSender<'_> {
+    pub(super) async fn send(&self, core: CoreId, work: ShareWork) -> Result<(), Gone> {
+        let mut job = ShareJob { work, is_wide: self.is_wide };
+        if self.deferred_until.is_some() {
+            let Err(rejected) = self.writer.shares.defer(core, job) else { return Ok(()) };
+            job = rejected;
+        }
+        self.writer.shares.send(core, job).await
+    }
+}
+
+impl Drop for ShareSender<'_> {
+    fn drop(&mut self) {
+        if let Some(due) = self.deferred_until
+            && self.writer.shared.syncs.schedule(due)
+        {
+            spawn(Rc::clone(self.writer).release_at(due));
+        }
+    }
 }
 
 impl Writer {
@@ -45,15 +77,33 @@ impl Writer {
         !self.node.log().options().gathers_requests()
     }
 
-    /// Sends a core one of the `count` shares that a write has for this node.
-    pub(super) async fn send_share(
-        &self,
-        core: CoreId,
-        work: ShareWork,
+    /// Begins a write that has `count` shares for this node.
+    pub(super) fn share_sender(
+        self: &Rc<Self>,
         count: usize,
-    ) -> Result<(), Gone> {
-        let is_wide = count * 4 >= self.shares.peers().len() * 3;
-        self.shares.send(core, ShareJob { work, is_wide }).await
+        may_wait_until: Option<Monotonic>,
+    ) -> ShareSender<'_> {
+        let latest = may_wait_until.filter(|_| self.gathers_shares());
+        ShareSender {
+            writer: self,
+            is_wide: count * 4 >= self.shares.peers().len() * 3,
+            deferred_until: latest
+                .and_then(|latest| self.shared.syncs.admit(count, latest, time::now())),
+        }
+    }
+
+    async fn release_at(self: Rc<Self>, due: Monotonic) {
+        time::sleep(due.since(time::now())).await;
+        if !self.shared.syncs.release(due) {
+            return;
+        }
+
+        self.shared.syncs.note_syncs(self.shares.with_deferred().count(), time::now());
+        for core in self.shares.with_deferred() {
+            // A core with a full inbox wakes anyway.
+            let _ =
+                self.shares.try_send(core, ShareJob { work: ShareWork::Release, is_wide: false });
+        }
     }
 
     /// Stores the shares that arrive; never returns.
@@ -66,7 +116,8 @@ impl Writer {
             self.shares.wait_for(expected, until).await;
             let count = self.shares.recv_batch(&mut jobs, SHARES_AT_ONCE).await;
             let wide = jobs.iter().filter(|job| job.is_wide).count();
-            jobs.drain(..).for_each(|job| spawn(Rc::clone(&self).store(job.work)));
+            let all = self.shares.take_deferred().chain(jobs.drain(..));
+            all.for_each(|job| spawn(Rc::clone(&self).store(job.work)));
             if !self.gathers_shares() {
                 continue;
             }
@@ -92,6 +143,7 @@ impl Writer {
             ShareWork::Remote(header, samples, reply) => {
                 reply.send(self.store_remote(header, samples).await);
             }
+            ShareWork::Release => {}
         }
     }
 
@@ -122,18 +174,24 @@ impl Writer {
     /// Has the cores of this node store the shares that another node has sent. Returns their
     /// acknowledgments in the same order.
     pub(crate) async fn store_for_peer(
-        &self,
+        self: &Rc<Self>,
         shares: Vec<CoreShare>,
     ) -> Result<Vec<WriteAck>, Gone> {
         let count = shares.len();
+        let delay_max_ms =
+            shares.first().map(|share| share.header.delay_max_ms).filter(|ms| *ms > 0);
+        let latest = delay_max_ms.map(|ms| time::now().plus(Duration::from_millis(ms.into())));
+        let sender = self.share_sender(count, latest);
+
         let mut replies = Vec::with_capacity(count);
         for CoreShare { core, header, samples } in shares {
             let core = CoreId(u16::try_from(core).map_err(|_| Gone)?);
             let (reply, ack) = oneshot();
-            self.send_share(core, ShareWork::Remote(header, samples, reply), count).await?;
+            sender.send(core, ShareWork::Remote(header, samples, reply)).await?;
             replies.push(ack);
         }
 
+        drop(sender);
         all_settled(&replies).await;
         let mut acks = Vec::with_capacity(replies.len());
         for reply in replies {

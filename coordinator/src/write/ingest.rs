@@ -16,6 +16,7 @@ use super::limit::TenantWrite;
 use super::rewrite::{Removed, Source};
 use crate::CoordinatorError;
 use crate::fetch::namespace;
+use crate::sync_pacer;
 use m3_dbnode::forward::ThrottledTenant;
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
 use m3_io::boxed;
@@ -43,6 +44,8 @@ pub struct IngestRequest<'a> {
     pub source: Source<'a>,
     /// How long the write waits at the memory limit, for protocols that cannot ask for a retry.
     pub memory_wait: Duration,
+    /// How long the sender's connection was idle, which shows how long the write may be deferred.
+    pub idle: Duration,
     pub traffic: Traffic,
     /// Whether the batches have the fingerprints of their label bytes, which the router then
     /// learns.
@@ -162,7 +165,12 @@ impl Writer {
             None => Origin::Client,
         };
         let namespace = namespace(&self.node, storage)?.id;
-        let to = Destination { is_forwarded, ..Destination::new(namespace, origin) };
+        let is_import = matches!(traffic, Traffic::Import | Traffic::StreamedImport);
+        let delay_max = sync_pacer::delay_max(request.idle).filter(|_| !is_import);
+        let may_wait_until = delay_max.map(|delay| begun.plus(delay));
+
+        let to =
+            Destination { is_forwarded, may_wait_until, ..Destination::new(namespace, origin) };
         let tenants = TenantWrite::begin(self, to, traffic);
         Ok(Ingest { writer: self, to, request, begun, tenants })
     }

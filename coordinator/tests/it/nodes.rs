@@ -121,6 +121,7 @@ fn shared() -> Shared {
         tenants: Registry::new(1, Duration::from_secs(1200)),
         journal_ends: CoreCounters::new(SHARDS.core_count),
         journal_activity: Default::default(),
+        syncs: m3_coordinator::sync_pacer::SyncPacer::new(0),
         late_writes: Default::default(),
         health: Default::default(),
     }

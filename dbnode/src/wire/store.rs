@@ -30,7 +30,7 @@ impl Request for StoreSamples {
 
 numbers!(Origin { Client = 0, Direct = 1, AggregateOnly = 2, Windows = 3, Replica = 4, Copy = 5 });
 // The flags are in the header of the request, which can gain fields.
-record!(Destination { namespace, origin } not sent: is_forwarded, is_only_copy);
+record!(Destination { namespace, origin } not sent: is_forwarded, is_only_copy, may_wait_until);
 
 impl Wire for WriteResponse {
     fn write(&self, out: &mut Vec<u8>) {

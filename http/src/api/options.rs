@@ -190,6 +190,7 @@ pub fn write_options(request: &Request) -> Result<WriteOptions, ApiError> {
         window_ms: window_ms.and_then(|ms| ms.parse().ok()),
         is_import,
         continues_import: false,
+        idle: request.idle,
     })
 }
 

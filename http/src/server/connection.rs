@@ -120,14 +120,22 @@ struct Connection<'a, H> {
     start: usize,
     outbound: Vec<u8>,
     request: Request,
+    responded_at: Option<Monotonic>,
 }
 
 /// Serves a connection until it closes.
 pub(super) async fn run<H: Handler>(shared: &ServerState<H>, stream: TcpStream, peer: SocketAddr) {
     let request =
         Request { peer: Some(peer), connection: Some(stream.clone()), ..Request::default() };
-    let mut connection =
-        Connection { shared, stream, inbound: Vec::new(), start: 0, outbound: Vec::new(), request };
+    let mut connection = Connection {
+        shared,
+        stream,
+        inbound: Vec::new(),
+        start: 0,
+        outbound: Vec::new(),
+        request,
+        responded_at: None,
+    };
 
     loop {
         let last = match connection.serve_one().await {
@@ -160,8 +168,15 @@ pub(super) async fn reject<H: Handler>(shared: &ServerState<H>, stream: TcpStrea
     response.push_header("Retry-After", "1");
 
     let request = Request::default();
-    let mut connection =
-        Connection { shared, stream, inbound: Vec::new(), start: 0, outbound: Vec::new(), request };
+    let mut connection = Connection {
+        shared,
+        stream,
+        inbound: Vec::new(),
+        start: 0,
+        outbound: Vec::new(),
+        request,
+        responded_at: None,
+    };
     if connection.send(response, Method::Get, false, true).await.is_ok() {
         connection.linger().await;
     }
@@ -172,6 +187,8 @@ impl<H: Handler> Connection<'_, H> {
     async fn serve_one(&mut self) -> Result<bool, CloseReason> {
         let head = caught(pin!(self.read_head())).await?;
         let begun = time::now();
+        self.request.idle = begun.since(self.responded_at.take().unwrap_or(begun));
+
         let mut response = match self.admit().await? {
             Ok(()) if self.shared.handler.streams_body(&self.request) => {
                 Box::pin(self.respond_to_stream(&head, begun)).await?
@@ -207,7 +224,8 @@ impl<H: Handler> Connection<'_, H> {
         let status = response.status;
         let method = self.request.method;
         let sent = self.send(response, method, keep_alive, head.is_1_1).await;
-        self.shared.stats.note_response(route, status, time::now().since(begun));
+        let ended = *self.responded_at.insert(time::now());
+        self.shared.stats.note_response(route, status, ended.since(begun));
         sent?;
         Ok(keep_alive)
     }

@@ -71,6 +71,7 @@ pub(in crate::wire) fn request(random: &mut Random) -> StoreSamples {
             Origin::Windows,
         ]),
         is_forwarded: false,
+        may_wait_until: None,
         is_only_copy: false,
     };
     StoreSamples { to, samples, buffer: Arc::new(buffer) }
