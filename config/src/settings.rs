@@ -191,8 +191,9 @@ pub static SETTINGS: &[Setting] = settings! {
     "commitlog.syncsPerSecond", flag "commitlog.syncsPerSecond"
         => Count(syncs_per_second, 0, 1_000_000);
     /// Size of a worker thread's commit log, not counting labels, at which its samples are flushed
-    /// to block files. It applies per million active series if the thread has more, as far as
-    /// `memory.limit` allows. A restart replays about ten million samples per second.
+    /// to block files. Four or more threads share twice this size, down to 8MiB each. A thread gets
+    /// at least this size per million of its active series, as far as `memory.limit` allows. A
+    /// start after a crash replays about ten million samples per second.
     "commitlog.flushBytes", flag "commitlog.flushBytes" => Size(flush_bytes, 1 << 16, 1 << 40);
     /// Period in which every block file is read once to detect corruption; 0s disables it.
     "blocks.scrubEvery", flag "blocks.scrubEvery" => Duration(scrub_every, Duration::ZERO, EVER);

@@ -1,29 +1,46 @@
 //! Signals, which core 0 handles for the whole node.
 
 use m3_config::Config;
+use m3_dbnode::DbNode;
 use m3_http::api::ruler::{RulerAction, RulerCall};
 use m3_io::mesh::Port;
-use m3_io::{CoreId, spawn};
+use m3_io::{CoreId, spawn, time};
 use m3_metric::Tenant;
 use m3_state::message::NodeMessage;
 use m3_state::ruler::RulerMessage;
 use std::rc::Rc;
+use std::time::Duration;
+
+/// How long after the signal shutdown waits for flushes. Docker kills a process after ten seconds.
+const FLUSH_WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// On SIGTERM or SIGINT, hands downsampling over, has long logs flushed and then stops all cores:
-/// first their servers, then what lines have left to be stored, and the logs after all are done,
-/// because a write may involve two cores.
-pub(super) fn stop_all(port: Rc<Port<NodeMessage>>) {
+/// first their servers, then what lines have left to be stored. The logs are flushed and closed
+/// after all are done, because a write may involve two cores.
+pub(super) fn stop_all(port: Rc<Port<NodeMessage>>, node: Rc<DbNode>) {
     spawn(async move {
         match m3_io::signal::terminate().await {
             Ok(signal) => tracing::info!(?signal, "stopping"),
             Err(error) => tracing::error!(%error, "cannot wait for signals: stopping"),
         }
 
+        let until = time::now().plus(FLUSH_WAIT_MAX);
+        let shorten_logs = async |bytes_max| {
+            let sizes = port.call_all(|back| NodeMessage::ShortenLog(bytes_max, until, back)).await;
+            sizes.into_iter().flatten().sum::<u64>()
+        };
+
         // Core 0 responds unless it has stopped.
         let _ = port.call(CoreId::FIRST, NodeMessage::Withdraw).await;
-        for step in [NodeMessage::ShortenLog, NodeMessage::Drain, NodeMessage::FinishLines] {
+        let bytes = shorten_logs(node.flusher.serving_bytes_max()).await;
+        for step in [NodeMessage::Drain, NodeMessage::FinishLines] {
             // A core that has stopped has nothing left to do.
             let _ = port.call_all(step).await;
+        }
+
+        if node.flusher.is_worth_emptying(bytes) {
+            let bytes = shorten_logs(0).await;
+            tracing::info!(bytes, "left in the commit log for the next start to replay");
         }
 
         for core in port.peers() {

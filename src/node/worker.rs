@@ -23,6 +23,7 @@ use m3_io::budget::Budget;
 use m3_io::mesh::Port;
 use m3_io::net::tls::CurrentTls;
 use m3_io::net::{Options, TcpListener, UdpReservation};
+use m3_io::time::Monotonic;
 use m3_io::{CoreId, Either, Gate, ReplyTo, race, spawn, time};
 use m3_listeners::Lines;
 use m3_metric::Caller;
@@ -136,7 +137,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         }
 
         first_core::watch_files(&core, worker.access.clone());
-        signals::stop_all(Rc::clone(&core.port));
+        signals::stop_all(Rc::clone(&core.port), Rc::clone(&core.node));
         signals::reload_on_hangups(Rc::clone(&core.port), &plan.shared.settings.config);
     }
     worker.serve(begun.early, begun.replay, &plan.listing).await
@@ -405,7 +406,9 @@ impl Worker {
                 spawn(async move { node.snapshotter.join(*job).await });
             }
             NodeMessage::Stats(back) => back.send(Box::new(self.stats())),
-            NodeMessage::ShortenLog(back) => self.shorten_log(back),
+            NodeMessage::ShortenLog(bytes_max, until, back) => {
+                self.shorten_log(bytes_max, until, back)
+            }
             NodeMessage::Drain(back) => self.drain(back),
             NodeMessage::Cluster(view, back) => {
                 if let Err(why) = self.adopt_view(&view) {
@@ -436,11 +439,14 @@ impl Worker {
         });
     }
 
-    fn shorten_log(&self, back: ReplyTo<()>) {
+    fn shorten_log(&self, bytes_max: u64, until: Monotonic, back: ReplyTo<u64>) {
         if !self.core.lifecycle.is_replayed() {
-            return back.send(());
+            return back.send(0);
         }
-        respond(back, &self.core.node, async |node| node.flusher.shorten_log().await);
+        respond(back, &self.core.node, async move |node| {
+            node.flusher.shorten_log(bytes_max, until).await;
+            node.flusher.log_bytes()
+        });
     }
 
     fn stats(&self) -> CoreStats {

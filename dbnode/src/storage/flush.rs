@@ -13,7 +13,7 @@ use crate::memory;
 use m3_io::budget::PendingRelease;
 use m3_io::idle::Helper;
 use m3_io::time::Monotonic;
-use m3_io::{Semaphore, boxed, file, time, yield_now};
+use m3_io::{Notify, Semaphore, boxed, file, race, time, yield_now};
 use m3_metric::NamespaceId;
 use m3_shard::NamespaceStore;
 use m3_shard::block::{self, FinishedFile, Volume};
@@ -46,8 +46,9 @@ const SCARCE_PART: u64 = 8;
 const LONG_LOG_FACTOR: u64 = 2;
 /// An idle core waits so many times as long between two looks.
 const IDLE_LOOKS_APART: u32 = 5;
-/// How long shutdown waits for that flush. Docker kills a process after ten seconds.
-const STOP_WAIT_MAX: Duration = Duration::from_secs(8);
+/// Commit logs that together are shorter than this stay at shutdown. Their replay takes a
+/// millisecond, and a flush would leave a tiny file for each core and block.
+const SHORT_LOGS_BYTES: u64 = 64 << 10;
 /// Bytes of exemplars that are rewritten to the commit log at once.
 const LOG_BYTES_AT_ONCE: u64 = 1 << 20;
 /// The memory that is free when a flush begins is enough for new series with labels of this size.
@@ -98,8 +99,10 @@ pub struct FlushManager {
     replayed_labels: Cell<u64>,
     /// Commit log bytes that a flush has cut off but not yet released.
     unreleased_bytes: Cell<u64>,
-    /// Whether shutdown is waiting for the commit log to shrink.
-    is_stopping: Cell<bool>,
+    /// While shutdown waits for the commit log to shrink: the size that it may keep.
+    stop_bytes_max: Cell<Option<u64>>,
+    /// Ends the wait for the next look.
+    hurry: Notify,
     /// Whether nothing was written between the last two looks, and no flush is needed soon.
     is_idle: Cell<bool>,
     /// Bytes of exemplars that were rewritten to the commit log since the last cut.
@@ -180,7 +183,8 @@ impl FlushManager {
             replayed_bytes: Cell::new(0),
             replayed_labels: Cell::new(0),
             unreleased_bytes: Cell::new(0),
-            is_stopping: Cell::new(false),
+            stop_bytes_max: Cell::new(None),
+            hurry: Notify::new(),
             is_idle: Cell::new(false),
             repeated_bytes: Cell::new(0),
             are_old_logs_gone: Cell::new(false),
@@ -288,13 +292,13 @@ impl FlushManager {
         loop {
             let bytes = self.state.log.stats().bytes;
             self.is_idle.set(logged_bytes.replace(bytes) == Some(bytes) && !self.is_needed_soon());
-            self.next_look(self.options.look_every).await;
+            race(self.next_look(self.options.look_every), self.hurry.notified()).await;
 
             if self.is_flush_due() {
                 // The next log generation redefines all series, so renumbering them now costs
                 // nothing. An unreleased log may have samples of series that have none in memory,
                 // and deleting those requires the series to exist.
-                let may_evict = self.is_log_released.get();
+                let may_evict = self.is_log_released.get() && !self.is_stopping();
                 let (wanted, _) = self.cleanups.get();
                 if may_evict {
                     self.evict_series(self.is_cleanup_pending()).await;
@@ -320,7 +324,7 @@ impl FlushManager {
     }
 
     fn is_needed_soon(&self) -> bool {
-        self.is_stopping.get() || self.is_cleanup_pending() || self.state.shared.memory.is_scarce()
+        self.is_stopping() || self.is_cleanup_pending() || self.state.shared.memory.is_scarce()
     }
 
     /// Waits for the next run of a task that checks something `every` so often while the core
@@ -329,31 +333,53 @@ impl FlushManager {
         time::tick(if self.is_idle.get() { every * IDLE_LOOKS_APART } else { every }).await;
     }
 
-    /// Before shutdown, waits for a long commit log to be flushed. The node keeps serving during a
-    /// flush, which it cannot do while it replays the log at the next startup.
+    /// The longest commit log with which shutdown stops serving. A longer one is flushed first.
+    #[must_use]
+    pub const fn serving_bytes_max(&self) -> u64 {
+        self.options.log_bytes_max.saturating_mul(LONG_LOG_FACTOR)
+    }
+
+    /// Whether a node that stops with so many bytes in all its commit logs flushes them.
+    #[must_use]
+    pub fn is_worth_emptying(&self, bytes: u64) -> bool {
+        bytes >= SHORT_LOGS_BYTES.min(self.options.log_bytes_max)
+    }
+
+    /// For shutdown: flushes while the commit log has more than `bytes_max`, at most `until` then.
     #[boxed]
-    pub async fn shorten_log(&self) {
+    pub async fn shorten_log(&self, bytes_max: u64, until: Monotonic) {
         let before = self.stats.get();
-        let until = time::now().plus(STOP_WAIT_MAX);
+        // Peers may go on writing. The first flush of a run does not release the log.
+        let flushes_max = 2 + u64::from(self.is_writing.get());
         let should_stop = || {
             let stats = self.stats.get();
-            // The first flush of a run does not release the log.
-            let are_done = stats.flushes >= before.flushes + 2;
+            // Unless all cores empty their logs, those of earlier runs may stay.
+            let is_stuck = bytes_max > 0 && self.awaits_other_cores();
+            let are_done = is_stuck || stats.flushes >= before.flushes + flushes_max;
             are_done || stats.failures > before.failures || time::now() >= until
         };
 
-        self.is_stopping.set(true);
-        while self.is_log_long() && !should_stop() {
-            time::sleep(self.options.look_every).await;
+        self.stop_bytes_max.set(Some(bytes_max));
+        while self.log_bytes() > bytes_max && !should_stop() {
+            self.hurry.notify_waiters();
+            time::sleep(QUERIES_EVERY).await;
         }
-
-        self.is_stopping.set(false);
+        self.stop_bytes_max.set(None);
     }
 
-    /// Whether replaying the commit log would take long.
-    fn is_log_long(&self) -> bool {
-        let bytes = self.unflushed_bytes() + self.unreleased_bytes.get();
-        bytes >= self.options.log_bytes_max.saturating_mul(LONG_LOG_FACTOR)
+    /// After its first flush a core waits for the others, since it cannot release its log yet.
+    const fn awaits_other_cores(&self) -> bool {
+        !self.are_old_logs_gone.get() && self.stats.get().flushes > 0
+    }
+
+    const fn is_stopping(&self) -> bool {
+        self.stop_bytes_max.get().is_some()
+    }
+
+    /// The bytes that the next start would replay, without exemplars.
+    #[must_use]
+    pub fn log_bytes(&self) -> u64 {
+        self.unflushed_bytes() + self.unreleased_bytes.get()
     }
 
     /// Delays a write or a query while memory is short and a flush is about to free some, at most
@@ -456,13 +482,8 @@ impl FlushManager {
             count.fetch_add(change, Ordering::Relaxed);
         }
 
-        if self.is_stopping.get() && self.is_log_long() {
-            return true;
-        }
-
-        // After its first flush a core waits for the others, since it cannot release its log yet.
-        let is_waiting = !self.are_old_logs_gone.get() && self.stats.get().flushes > 0;
-        if self.is_cleanup_pending() && !is_waiting {
+        let delays_stop = self.stop_bytes_max.get().is_some_and(|most| self.log_bytes() > most);
+        if (delays_stop || self.is_cleanup_pending()) && !self.awaits_other_cores() {
             return true;
         }
         if self.unflushed_bytes() == 0 {

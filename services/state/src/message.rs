@@ -19,6 +19,7 @@ use m3_ha::arbiter::{Decision, Request};
 use m3_ha::election::Election;
 use m3_http::api::InfluxDatabase;
 use m3_io::ReplyTo;
+use m3_io::time::Monotonic;
 use m3_metric::NamespaceId;
 use m3_metric::family::{FamilyFilter, FamilyMetadata};
 use m3_peer::HandedConnection;
@@ -108,8 +109,9 @@ pub enum NodeMessage {
     Serve(Option<Arc<ClusterView>>),
     /// Respond when all cores have sent this. To core 0.
     Barrier(ReplyTo<()>),
-    /// The node is about to stop: respond when the commit log is short enough. From core 0 to all.
-    ShortenLog(ReplyTo<()>),
+    /// The node is about to stop: flush until the commit log has at most so many bytes, or until
+    /// this time, and respond with its size. From core 0 to all.
+    ShortenLog(u64, Monotonic, ReplyTo<u64>),
     /// Accept no more requests, and respond when those in progress are done. From core 0 to all.
     Drain(ReplyTo<()>),
     /// Close the commit log and exit. From core 0 to all, once all have drained.
@@ -214,7 +216,7 @@ impl NodeMessage {
             Self::Adopt(_) => "adopt",
             Self::Serve(_) => "serve",
             Self::Barrier(_) => "barrier",
-            Self::ShortenLog(_) => "shorten log",
+            Self::ShortenLog(..) => "shorten log",
             Self::Drain(_) => "drain",
             Self::Close => "close",
         }

@@ -20,6 +20,8 @@ use std::time::Duration;
 
 /// A flush begins at the latest when the commit logs of all cores reach 1/N of the memory limit.
 const FLUSH_MEMORY_PART: u64 = 8;
+/// However many cores there are, a smaller commit log is not worth a flush.
+const LOG_BYTES_MIN: u64 = 8 << 20;
 
 /// Why a configuration cannot be used on this machine.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +76,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The flush options, with a threshold that shrinks with the memory limit.
+    /// The flush options, with a threshold that shrinks with the memory limit and with the cores.
     #[must_use]
     pub fn flush_options(&self) -> FlushOptions {
         // Samples take about as much space in memory as in the commit log. Memory holds the samples
@@ -83,8 +85,16 @@ impl Settings {
             0 => u64::MAX,
             limit => limit / FLUSH_MEMORY_PART / self.cpus.len().max(1) as u64,
         };
-        let log_bytes_max = self.flush.log_bytes_max.min(most);
-        FlushOptions { log_bytes_max, grown_log_bytes_max: most, ..self.flush }
+
+        // More than two cores share the size of two logs. It grows again with a core's series.
+        let part =
+            (self.cpus.len() as u64 / 2).min(self.flush.log_bytes_max / LOG_BYTES_MIN).max(1);
+        FlushOptions {
+            log_bytes_max: (self.flush.log_bytes_max / part).min(most),
+            series_per_log: self.flush.series_per_log.div_ceil(part),
+            grown_log_bytes_max: most,
+            ..self.flush
+        }
     }
 
     /// Resolves a configuration for this machine, and reads the files that it names.
