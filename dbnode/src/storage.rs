@@ -35,6 +35,7 @@ pub mod inventory;
 mod late_windows;
 mod measure;
 mod merge;
+mod opener;
 mod peer_series;
 mod read;
 mod reader;

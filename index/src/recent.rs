@@ -4,6 +4,7 @@
 const ENTRIES_MAX: usize = 128;
 
 /// The most recently used entry is the last.
+#[derive(Debug)]
 pub(crate) struct Recent<K, V>(Vec<(K, V)>);
 
 impl<K, V> Default for Recent<K, V> {

@@ -22,16 +22,20 @@ mod layout;
 mod listing;
 mod numbers;
 mod packed;
+mod partial;
 mod runs;
 mod search;
 mod texts;
 
 pub use builder::{TableBuilder, metric_name, table_order};
 
+use crate::recent::Recent;
 use layout::{Column, Group, Layout, MetricRows, Values};
 use m3_metric::labels::{varint_len, write_varint};
+use numbers::Numbers;
 use packed::{Packed, packed_bytes, width_of};
 use runs::RunEnds;
+use std::sync::{Arc, Mutex};
 use texts::append_short;
 
 /// Most rows of a label table.
@@ -51,13 +55,19 @@ pub struct LabelTable {
     bytes: Vec<u8>,
     layout: Layout,
     runs: RunEnds,
+    /// The values that recent patterns have matched. Only the table's core takes the lock.
+    scans: Mutex<Recent<Arc<str>, Numbers>>,
 }
 
 impl LabelTable {
     /// Reads the directory of a table. Values and rows are read when they are needed.
     pub fn parse(bytes: Vec<u8>) -> Result<Self, CorruptTable> {
         let layout = Layout::read(&bytes)?;
-        Ok(Self { runs: RunEnds::new(&layout), bytes, layout })
+        Ok(Self::with_layout(bytes, layout))
+    }
+
+    fn with_layout(bytes: Vec<u8>, layout: Layout) -> Self {
+        Self { runs: RunEnds::new(&layout), scans: Mutex::default(), bytes, layout }
     }
 
     #[must_use]
@@ -73,7 +83,9 @@ impl LabelTable {
             + columns.capacity() * size_of::<Column>()
             + groups.capacity() * size_of::<Group>()
             + parts.capacity() * size_of::<MetricRows>();
-        (self.bytes.capacity() + directory + self.runs.memory_bytes()) as u64
+        let scans =
+            self.scans.lock().map_or(0, |all| all.values().map(Numbers::memory_bytes).sum());
+        (self.bytes.capacity() + directory + scans + self.runs.memory_bytes()) as u64
     }
 
     /// Appends the canonical label bytes of `row` to `out`, exactly as they were pushed.
@@ -93,8 +105,7 @@ impl LabelTable {
         if row >= self.layout.rows {
             return Err(CorruptTable("it has no such row"));
         }
-        let part = self.layout.parts.partition_point(|part| part.start <= row) - 1;
-        let part = self.layout.parts[part];
+        let part = self.part_of(row);
         let group = &self.layout.groups[part.group as usize];
 
         // The metric name has its place among the other names.
@@ -137,6 +148,10 @@ impl LabelTable {
             write_long_label(out, &self.bytes[name.text.clone()], &value);
         }
         Ok(())
+    }
+
+    fn part_of(&self, row: u32) -> MetricRows {
+        self.layout.parts[self.layout.parts.partition_point(|part| part.start <= row) - 1]
     }
 
     fn columns(&self, group: &Group) -> &[Column] {

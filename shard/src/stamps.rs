@@ -179,17 +179,27 @@ impl Stamps {
     /// Drops the stamps of `series` at whose times `is_gone` holds. Returns their size in bytes.
     pub(crate) fn remove(&mut self, series: u32, is_gone: impl Fn(i64) -> bool) -> u64 {
         let before = self.memory_bytes();
-        let Some(pages) = self.by_series.remove(series) else { return 0 };
-        self.bytes -= pages.memory_bytes();
-
+        let Some(pages) = self.take(series) else { return 0 };
         let all = pages.since(i64::MIN).flat_map(Page::stamps);
         all.filter(|held| !is_gone(held.ts_ns)).for_each(|held| self.set(series, held));
+        before.saturating_sub(self.memory_bytes())
+    }
 
+    /// As [`Self::remove`], for all its stamps.
+    pub(crate) fn remove_all(&mut self, series: u32) -> u64 {
+        let before = self.memory_bytes();
+        self.take(series);
+        before.saturating_sub(self.memory_bytes())
+    }
+
+    fn take(&mut self, series: u32) -> Option<Pages> {
+        let pages = self.by_series.remove(series)?;
+        self.bytes -= pages.memory_bytes();
         if self.is_empty() {
             debug_assert!(self.by_series.values().next().is_none(), "every page is counted");
             self.by_series.clear();
         }
-        before.saturating_sub(self.memory_bytes())
+        Some(pages)
     }
 
     /// Moves the stamps of `series` to the series `to`, which has none.

@@ -6,7 +6,7 @@
 
 mod file;
 
-pub use file::VolumeFile;
+pub use file::{ExtractKey, VolumeFile};
 
 use crate::block::{self, Access, BlockError, BlockFile, BlockName, FinishedFile};
 use crate::block::{DeletedSamples, ObjectReader};
@@ -31,7 +31,7 @@ pub const BLOCKS_DIR: &str = "blocks";
 /// The file in each namespace directory that identifies the namespace.
 pub const NAMESPACE_FILE: &str = "namespace.json";
 /// Most files of a namespace whose labels stay in memory on a core when no query needs them.
-const OPEN_MAX: usize = 512;
+const OPEN_MAX: usize = 4096;
 /// Out-of-order files are compacted with their block once they reach this fraction of its size.
 const LATE_PART: u64 = 8;
 
@@ -75,6 +75,14 @@ impl VolumeList {
     #[must_use]
     pub fn without_rows(self, name: BlockName, rows: Postings) -> Self {
         Self { omitted: Some(Rc::new((name, rows))), ..self }
+    }
+
+    /// Whether [`Self::deleted`] is empty for a volume, so that its rows may be renumbered.
+    #[must_use]
+    pub fn hides_nothing_of(&self, volume: &VolumeFile) -> bool {
+        !volume.name.is_stub()
+            && self.omitted.is_none()
+            && !self.tombstones.concern(&volume.name, volume.purged.get())
     }
 
     /// The samples of `volume` that are deleted; `file` is that volume.
@@ -164,7 +172,8 @@ impl Volumes {
         }
     }
 
-    pub(crate) const fn filter(&self) -> &Arc<SeriesFilter> {
+    #[must_use]
+    pub const fn filter(&self) -> &Arc<SeriesFilter> {
         &self.filter
     }
 
@@ -288,6 +297,7 @@ impl Volumes {
             dir,
             namespace,
             open: RefCell::default(),
+            last_extract: RefCell::default(),
             used: Cell::default(),
             uses,
             health: Rc::default(),
@@ -548,8 +558,7 @@ impl Volumes {
     /// Closes the files that were not used for the longest time, until the open ones take at most
     /// `bytes_max` bytes and are no more than [`OPEN_MAX`].
     pub fn close_unused(&self, bytes_max: u64) {
-        let mut open: Vec<_> =
-            self.visible.iter().filter(|file| file.open.borrow().is_some()).collect();
+        let mut open: Vec<_> = self.visible.iter().filter(|file| file.memory_bytes() > 0).collect();
         let mut bytes = self.memory_bytes();
         open.sort_by_key(|file| Reverse(file.used.get()));
         while bytes > bytes_max || open.len() > OPEN_MAX {

@@ -3,6 +3,7 @@
 use super::budget::{ObjectUse, ReadBudget};
 use super::files::BlockFiles;
 use super::flush::FlushManager;
+use super::opener::Opener;
 use super::peer_series::PeerSeries;
 use super::state::CoreState;
 use crate::error::FetchError;
@@ -11,12 +12,12 @@ use crate::turn::QueryTurns;
 use m3_index::{Matchers, PatternCache, Postings, search_work_max};
 use m3_metric::go_regex::Budget;
 use m3_metric::{Matcher, NamespaceId, SeriesOrdinal, ShardSet, Timestamp};
-use m3_shard::block::DeletedSamples;
 use m3_shard::block::{Access, BlockError, BlockFile, BlockName, BlockSummary};
+use m3_shard::block::{Content, DeletedSamples, Extract};
 use m3_shard::select::Selection;
 use m3_shard::volumes::{VolumeFile, VolumeList};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -83,6 +84,7 @@ impl FileRows {
 /// What a search looks for in block files.
 struct FileSearch<'a> {
     namespace: NamespaceId,
+    written: &'a [&'a [Matcher]],
     selectors: &'a [Matchers],
     range_ns: (i64, i64),
     shards: Option<&'a ShardSet>,
@@ -176,6 +178,7 @@ impl Scanner {
         }
         let search = FileSearch {
             namespace,
+            written: selectors,
             selectors: &compiled,
             range_ns: (from_ns, to_ns),
             shards,
@@ -199,23 +202,37 @@ impl Scanner {
     ) -> Result<(), FetchError> {
         let FileSearch { namespace, range_ns: (from_ns, to_ns), purpose, .. } = *search;
         let volumes = found.volumes.clone();
-        // How much more memory the open files may take, once the search has opened one.
-        let mut room = None;
+        let skips_stubs = matches!(budget.objects, ObjectUse::Skipped);
+        let is_wanted =
+            |name: &BlockName| name.overlaps(from_ns, to_ns) && !(skips_stubs && name.is_stub());
+        let wanted = volumes.iter().filter(|volume| is_wanted(&volume.name));
+        let wanted = Vec::from_iter(wanted.map(|volume| (&**volume, volume.opened().is_some())));
 
-        for volume in volumes.iter().filter(|volume| volume.name.overlaps(from_ns, to_ns)) {
-            if volume.name.is_stub() && matches!(budget.objects, ObjectUse::Skipped) {
-                continue;
-            }
+        let closed = VecDeque::from_iter(
+            wanted.iter().filter(|(_, is_open)| !is_open).map(|(volume, _)| *volume),
+        );
+        // How much more memory the open files may take.
+        let mut room = if closed.is_empty() { 0 } else { self.room(namespace) };
+        let mut opener = Opener::new(&volumes, closed);
+        if purpose != Purpose::Replication {
+            opener.narrow_to(search.written, search.selectors);
+        }
 
-            let room =
-                volume.opened().is_none().then(|| room.get_or_insert_with(|| self.room(namespace)));
-            let Some(file) = self.open(namespace, volume, budget).await? else { continue };
+        for (volume, was_open) in wanted {
+            let extract = if was_open { None } else { opener.next(room > 0, budget).await? };
+            let is_counted = was_open && volume.opened().is_some();
+            let file = match extract {
+                Some(Extract::Empty) => None,
+                Some(Extract::Series(file)) => Some(file),
+                Some(Extract::TooLarge) | None => self.open(namespace, volume, budget).await?,
+            };
+            let Some(file) = file else { continue };
+
             volume.touch();
-            let stays_open = room.is_none_or(|room| {
-                let had_room = *room > 0;
-                *room = room.saturating_sub(file.memory_bytes());
-                had_room
-            });
+            let stays_open = is_counted || room > 0;
+            if !is_counted {
+                room = room.saturating_sub(file.memory_bytes());
+            }
 
             let matches = self.search_one(search, (&volumes, volume), file, budget).await;
             if !stays_open {

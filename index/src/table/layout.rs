@@ -15,6 +15,7 @@ use std::ops::Range;
 #[derive(Debug, Default)]
 pub(super) struct Layout {
     pub(super) rows: u32,
+    pub(super) directory_end: usize,
     /// In ascending order.
     pub(super) names: Vec<Name>,
     /// The index of `__name__` in `names`.
@@ -134,6 +135,7 @@ impl Layout {
         layout.read_groups(&mut reader)?;
         layout.read_parts(&mut reader)?;
 
+        layout.directory_end = reader.at;
         let end = layout.place(reader.at);
         if end.checked_add(PAD_BYTES) != Some(bytes.len()) {
             return Err(CorruptTable("its length is not what its directory says"));

@@ -17,6 +17,10 @@ impl Numbers {
         Self { words: vec![u64::MAX; max as usize / 64 + 1] }
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of_val(self.words.as_slice())
+    }
+
     /// Adds `number`, and returns whether it is new.
     #[inline]
     pub(super) fn insert(&mut self, number: u32) -> bool {

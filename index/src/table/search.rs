@@ -6,7 +6,7 @@
 //! from.
 //!
 //! Always holds: a pattern that must be tried on every value is tried only on those of the
-//! remaining groups, if they are fewer.
+//! remaining groups, if they are far fewer.
 
 use super::LabelTable;
 use super::layout::{Column, Group, Map, MetricRows, Values};
@@ -19,6 +19,10 @@ use m3_metric::go_regex::Budget;
 use roaring::RoaringBitmap;
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::{Arc, PoisonError};
+
+/// Fewer values are scanned about as fast as their matches are looked up.
+const REMEMBERED_VALUES_MIN: u32 = if cfg!(test) { 2 } else { 128 };
 
 /// A set of value numbers, and the only one in it if there is just one.
 struct ValueSet {
@@ -74,7 +78,7 @@ impl LabelTable {
                 (condition, Some(name)) if Some(name) == self.layout.metric => {
                     metrics = Some(self.fitting(name, condition, budget));
                 }
-                (condition, Some(name)) => conditions.push((name, condition)),
+                (condition, Some(name)) => conditions.push((name, condition, group.text.as_ref())),
             }
         }
 
@@ -93,9 +97,12 @@ impl LabelTable {
             || groups.iter().zip(&remains).filter(|(_, is)| **is).map(|(group, _)| group);
         let rows: u64 = remaining().map(|group| u64::from(group.rows)).sum();
 
-        let step = |(name, condition): (u32, &Condition)| {
+        let step = |(name, condition, text): (u32, &Condition, Option<&Arc<str>>)| {
             let count = self.layout.names[name as usize].texts.count;
-            let numbers = if must_scan(condition) && rows < u64::from(count) {
+            let is_remembered = count >= REMEMBERED_VALUES_MIN && rows >= u64::from(count / 2);
+            let numbers = if let Some(text) = text.filter(|_| is_remembered) {
+                self.remembered(text, budget, || self.fitting(name, condition, budget))
+            } else if must_scan(condition) && rows < u64::from(count) {
                 self.fitting_in(name, condition, remaining(), budget)
             } else {
                 self.fitting(name, condition, budget)
@@ -123,6 +130,21 @@ impl LabelTable {
         Some(result.finish())
     }
 
+    /// The result of `scan` for the matchers with this `text`, which it gave earlier if possible.
+    fn remembered(
+        &self,
+        text: &Arc<str>,
+        budget: &Budget,
+        scan: impl FnOnce() -> Numbers,
+    ) -> Numbers {
+        let mut scans = self.scans.lock().unwrap_or_else(PoisonError::into_inner);
+        let numbers = scans.take(text).unwrap_or_else(scan);
+        if budget.check().is_ok() {
+            scans.put(Arc::clone(text), numbers.clone());
+        }
+        numbers
+    }
+
     /// The index of a label name.
     pub(super) fn name(&self, name: &str) -> Option<u32> {
         let names = &self.layout.names;
@@ -132,7 +154,7 @@ impl LabelTable {
     }
 
     /// The value numbers of `name` that fit `condition`.
-    fn fitting(&self, name: u32, condition: &Condition, budget: &Budget) -> Numbers {
+    pub(super) fn fitting(&self, name: u32, condition: &Condition, budget: &Budget) -> Numbers {
         let count = self.layout.names[name as usize].texts.count;
         let (all, none, absent) = parts_of(condition);
         let mut fits = Numbers::new(count);

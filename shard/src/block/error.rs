@@ -2,6 +2,7 @@
 
 use super::object::ObjectId;
 use super::pages::PAGE_BYTES;
+use m3_index::CorruptTable;
 use std::io;
 
 #[derive(Debug, thiserror::Error)]
@@ -65,5 +66,11 @@ impl BlockError {
         } else {
             self
         }
+    }
+}
+
+impl From<CorruptTable> for BlockError {
+    fn from(_: CorruptTable) -> Self {
+        Self::Unknown("labels that cannot be decoded")
     }
 }

@@ -7,9 +7,11 @@ mod check;
 mod extract;
 mod load;
 mod open;
+mod partial;
 
 pub use load::LoadedRows;
 pub(super) use open::{Tail, read_footer, read_header};
+pub use partial::Extract;
 
 use super::builder::BlockSummary;
 use super::error::BlockError;
@@ -166,7 +168,8 @@ impl BlockFile {
     /// Bytes of memory used while the file is open.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        self.labels.memory_bytes()
+        (size_of::<Self>() + size_of::<LabelTable>()) as u64
+            + self.labels.memory_bytes()
             + self.rows.memory_bytes()
             + (self.timelines.capacity() * size_of::<Timeline>()) as u64
             + u64::from(self.summary.series) * size_of::<u32>() as u64

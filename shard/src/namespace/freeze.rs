@@ -168,7 +168,7 @@ impl NamespaceStore {
         let details = self.details[..states.len()].iter_mut();
         let stamps = self.stamps[..states.len()].iter_mut();
         cold.drop_written(frozen)
-            + stamps.map(|held| held.remove(series, |_| true)).sum::<u64>()
+            + stamps.map(|held| held.remove_all(series)).sum::<u64>()
             + histograms.map(|held| held.remove(series)).sum::<u64>()
             + details.map(|held| held.remove(series)).sum::<u64>()
     }

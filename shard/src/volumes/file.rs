@@ -1,14 +1,33 @@
 //! One block file of a namespace, with what a core remembers of it.
 
-use crate::block::{BlockError, BlockFile, BlockName, DeletedSamples, Health, ObjectReader};
+use crate::block::{
+    BlockError, BlockFile, BlockName, DeletedSamples, Extract, FinishedFile, Health, ObjectReader,
+};
 use crate::tombstones::Tombstones;
-use m3_index::Postings;
+use m3_index::{Matchers, Postings};
 use m3_io::file;
-use m3_metric::{NamespaceId, SeriesOrdinal};
+use m3_metric::{Matcher, NamespaceId, SeriesOrdinal};
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+
+/// The selectors by which a search extracts its series from closed files.
+#[derive(Debug)]
+pub struct ExtractKey {
+    pub selectors: Vec<Vec<Matcher>>,
+    /// Without the matchers that may be expensive.
+    pub compiled: Vec<Matchers>,
+}
+
+/// The last extract of a closed file.
+#[derive(Debug)]
+pub(super) struct LastExtract {
+    key: Rc<ExtractKey>,
+    extract: Extract,
+    /// How many there were.
+    count: u32,
+}
 
 /// A block file, opened when it is needed.
 #[derive(Debug)]
@@ -19,6 +38,7 @@ pub struct VolumeFile {
     pub(super) dir: Rc<Path>,
     pub(super) namespace: NamespaceId,
     pub(super) open: RefCell<Option<Rc<BlockFile>>>,
+    pub(super) last_extract: RefCell<Option<LastExtract>>,
     /// The last use, by a counter that all files of the namespace share.
     pub(super) used: Cell<u64>,
     pub(super) uses: Rc<Cell<u64>>,
@@ -59,7 +79,40 @@ impl VolumeFile {
 
         let open = Rc::new(opened.inspect_err(|error| self.health.note(error))?);
         *self.open.borrow_mut() = Some(Rc::clone(&open));
+        self.last_extract.take();
         Ok(open)
+    }
+
+    /// Reads the series of a search, and returns the bytes that [`Self::open`] would read.
+    pub async fn extract(&self, key: &Rc<ExtractKey>) -> Result<(Extract, u64), BlockError> {
+        let file = FinishedFile { name: self.name, bytes: self.bytes };
+        let health = Rc::clone(&self.health);
+        let (extract, bytes) =
+            BlockFile::open_partially(self.path(), self.namespace, file, &key.compiled, health)
+                .await?;
+
+        let last = LastExtract {
+            key: Rc::clone(key),
+            extract: extract.clone(),
+            count: self.extract_count().saturating_add(1),
+        };
+        self.last_extract.replace(Some(last));
+        Ok((extract, bytes))
+    }
+
+    /// The last result of [`Self::extract`], if that had the same selectors.
+    #[must_use]
+    pub fn known_extract(&self, key: &ExtractKey) -> Option<Extract> {
+        let last = self.last_extract.borrow();
+        let last = last.as_ref().filter(|last| last.key.selectors == key.selectors)?;
+        let is_gone = matches!(&last.extract, Extract::Series(file) if file.is_gone());
+        (!is_gone).then(|| last.extract.clone())
+    }
+
+    /// How often series were extracted since the file was closed.
+    #[must_use]
+    pub fn extract_count(&self) -> u32 {
+        self.last_extract.borrow().as_ref().map_or(0, |last| last.count)
     }
 
     /// Whether this core or another one has quarantined the file. Several cores read the files of a
@@ -73,6 +126,7 @@ impl VolumeFile {
     /// Closes the file. Current readers are unaffected.
     pub fn close(&self) {
         *self.open.borrow_mut() = None;
+        *self.last_extract.borrow_mut() = None;
         *self.deleted.borrow_mut() = None;
     }
 
@@ -135,6 +189,10 @@ impl VolumeFile {
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {
-        self.open.borrow().as_ref().map_or(0, |open| open.memory_bytes())
+        let of_extract = match &*self.last_extract.borrow() {
+            Some(LastExtract { extract: Extract::Series(file), .. }) => file.memory_bytes(),
+            _ => 0,
+        };
+        of_extract + self.open.borrow().as_ref().map_or(0, |open| open.memory_bytes())
     }
 }

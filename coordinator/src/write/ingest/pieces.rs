@@ -4,7 +4,7 @@
 //! its samples. Between two pieces other tasks run, and the memory limit is checked.
 
 use super::Ingest;
-use m3_dbnode::request::WriteResponse;
+use m3_dbnode::request::{Destination, WriteResponse};
 use m3_metric::{SeriesRef, WriteBatch};
 use std::ops::Range;
 
@@ -32,6 +32,8 @@ impl Ingest<'_> {
         let mut response = WriteResponse::default();
         let mut piece = WriteBatch::default();
         let mut begin = 0;
+        // A piece is worth its syncs, and would only wait for the next one.
+        let to = Destination { may_wait_until: None, ..self.to };
 
         while begin < batch.samples.len() && response.panicked.is_none() {
             let left = (batch.samples.len() - begin) as u64;
@@ -55,7 +57,7 @@ impl Ingest<'_> {
 
             let written = self
                 .writer
-                .write_and_learn(self.to, std::mem::take(&mut piece), |spare| piece = spare)
+                .write_and_learn(to, std::mem::take(&mut piece), |spare| piece = spare)
                 .await;
             response.counts += written.counts;
             response.panicked = written.panicked;

@@ -188,7 +188,7 @@ impl BlockFile {
     }
 
     /// Decodes labels and directories. The caller fills in what tells files from stubs.
-    fn parse(
+    pub(super) fn parse(
         Tail { footer, bytes: mut labels }: Tail,
         header: &Header,
         start_ns: i64,
@@ -202,8 +202,7 @@ impl BlockFile {
         let timelines = labels.split_off((timelines_at - labels_at) as usize);
         labels.shrink_to_fit();
 
-        let labels = LabelTable::parse(labels)
-            .map_err(|_| BlockError::Unknown("labels that cannot be decoded"))?;
+        let labels = LabelTable::parse(labels)?;
         let times_at = footer.times_at.get();
         let times = times_at..labels_at;
         let timelines = Timeline::parse_all(&timelines, footer.timelines.get(), start_ns, times)?;

@@ -1,0 +1,111 @@
+//! Opens the block files of a search ahead of it, several at a time.
+//!
+//! A search over many closed files extracts only its own series from each (decision 0072). Errors
+//! are ignored here: the search meets them again when it opens the file.
+
+use super::budget::ReadBudget;
+use crate::error::FetchError;
+use m3_index::{Matchers, required_values};
+use m3_io::join_all;
+use m3_metric::Matcher;
+use m3_metric::labels::METRIC_NAME;
+use m3_shard::block::Extract;
+use m3_shard::volumes::{ExtractKey, VolumeFile, VolumeList};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+const FILES_AT_ONCE: u64 = 16;
+/// About so many bytes of labels and directories are read and parsed at a time.
+const BYTES_AT_ONCE: u64 = 1 << 20;
+/// Fewer closed files are opened whole, since other queries probably need them too.
+const EXTRACTED_FILES_MIN: usize = 48;
+/// After so many extracts a file is opened whole, if it can stay open.
+const EXTRACTS_MAX: u32 = 8;
+/// Files keep the selectors of their last extract in memory.
+const SELECTORS_BYTES_MAX: usize = 4 << 10;
+
+pub(super) struct Opener<'a> {
+    volumes: &'a VolumeList,
+    /// The closed files that are not read yet, in the order of the search.
+    waiting: VecDeque<&'a VolumeFile>,
+    /// The results for the files before them.
+    ready: VecDeque<Option<Extract>>,
+    key: Option<Rc<ExtractKey>>,
+    /// The labels and directories of the largest file so far.
+    bytes_max: Option<u64>,
+}
+
+impl<'a> Opener<'a> {
+    pub(super) const fn new(volumes: &'a VolumeList, closed: VecDeque<&'a VolumeFile>) -> Self {
+        Self { volumes, waiting: closed, ready: VecDeque::new(), key: None, bytes_max: None }
+    }
+
+    /// Extracts the series of these selectors instead of opening the files, if that pays.
+    pub(super) fn narrow_to(&mut self, selectors: &[&[Matcher]], compiled: &[Matchers]) {
+        let names_metrics =
+            |one: &Matcher| one.name == METRIC_NAME && required_values(one).is_some();
+        let sizes = selectors.iter().copied().flatten().map(|one| one.name.len() + one.value.len());
+        if self.waiting.len() >= EXTRACTED_FILES_MIN
+            && sizes.sum::<usize>() <= SELECTORS_BYTES_MAX
+            && selectors.iter().all(|matchers| matchers.iter().any(names_metrics))
+        {
+            let selectors = selectors.iter().map(|matchers| matchers.to_vec()).collect();
+            let compiled = compiled.iter().map(Matchers::without_scans).collect();
+            self.key = Some(Rc::new(ExtractKey { selectors, compiled }));
+        }
+    }
+
+    /// The extract of the next closed file, if any. `has_room` tells whether files can stay open.
+    pub(super) async fn next(
+        &mut self,
+        has_room: bool,
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<Option<Extract>, FetchError> {
+        if self.ready.is_empty() {
+            let first = self.waiting[0];
+            if let Some(known) = self.key_for(first).and_then(|key| first.known_extract(key)) {
+                self.waiting.pop_front();
+                return Ok(Some(known));
+            }
+            Box::pin(self.read_some(has_room, budget)).await?;
+        }
+        Ok(self.ready.pop_front().expect("a file was read"))
+    }
+
+    async fn read_some(
+        &mut self,
+        has_room: bool,
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<(), FetchError> {
+        let count = self
+            .bytes_max
+            .map_or(1, |bytes| (BYTES_AT_ONCE / bytes.max(1)).clamp(1, FILES_AT_ONCE));
+        let files = Vec::from_iter(self.waiting.drain(..self.waiting.len().min(count as usize)));
+        let results =
+            budget.wait(join_all(files.into_iter().map(|file| self.read(file, has_room)))).await?;
+
+        for (extract, bytes) in results {
+            if matches!(extract, Some(Extract::TooLarge)) {
+                // The other files probably have as many series.
+                self.key = None;
+            }
+            self.bytes_max = self.bytes_max.max(Some(bytes));
+            self.ready.push_back(extract);
+        }
+        Ok(())
+    }
+
+    async fn read(&self, file: &VolumeFile, has_room: bool) -> (Option<Extract>, u64) {
+        let is_popular = has_room && file.extract_count() >= EXTRACTS_MAX;
+        match self.key_for(file).filter(|_| !is_popular) {
+            Some(key) => {
+                file.extract(key).await.map_or((None, 0), |(extract, bytes)| (Some(extract), bytes))
+            }
+            None => (None, file.open().await.map_or(0, |open| open.memory_bytes())),
+        }
+    }
+
+    fn key_for(&self, file: &VolumeFile) -> Option<&Rc<ExtractKey>> {
+        self.key.as_ref().filter(|_| self.volumes.hides_nothing_of(file))
+    }
+}
