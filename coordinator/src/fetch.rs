@@ -43,6 +43,10 @@ pub(crate) struct ReadContext<'a> {
     pub is_traced: bool,
     /// How the fragments of a query are read.
     pub reads: Reads,
+    /// For each fragment that was read, whether that happened as planned after all.
+    pub is_whole: RefCell<Vec<bool>>,
+    /// Whether the cores of each node aggregate one after the other, to save memory.
+    pub is_serial: bool,
     /// See [`RequestLimits::metrics`].
     pub metrics: Vec<String>,
     /// The memory of the raw series that a query has read from this site.
@@ -128,6 +132,8 @@ impl Fetcher {
             memory,
             is_traced: false,
             reads: Reads::default(),
+            is_whole: RefCell::default(),
+            is_serial: false,
             metrics: Vec::new(),
             raw,
         }

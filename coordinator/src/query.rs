@@ -14,7 +14,8 @@ use crate::CoordinatorError;
 use crate::compute::Cores;
 use crate::fetch::{Fetcher, ReadContext, ReadKind};
 use crate::read_permit::ReadPermit;
-use crate::remote::wire::FragmentsRequest;
+use crate::remote::fan_out::SiteFanOut;
+use crate::remote::wire::{FragmentsRequest, FragmentsResponse};
 use crate::request::{FetchOptions, Limited, Notes, QueryCost, QueryOutput, QueryRequest};
 use crate::restriction::restrict;
 use crate::result_cache::Changes;
@@ -28,7 +29,7 @@ use m3_io::time;
 use m3_io::{boxed, failpoint};
 use m3_metric::value::Value;
 use m3_metric::{Histogram, slices};
-use m3_query::{Evaluation, Partial, Plan, QueryError, QueryParams, Step};
+use m3_query::{Evaluation, Fragment, Partial, Plan, QueryError, QueryParams, Step};
 use m3_query::{Pool, promql};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -46,11 +47,13 @@ const RESERVED_STEPS_MIN: usize = 100_000;
 /// Prometheus' warning if its `limit` left results out.
 const WARNING_TRUNCATED: &str = "results truncated due to limit";
 
-/// Whether a query may read less than its text says, and be evaluated on several cores.
+/// How a query is evaluated. After an error that may be due to its strategy, it gets a later one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Rewrites {
-    On,
-    Off,
+struct Strategy {
+    /// Whether it may read less than its text says, and be evaluated on several cores.
+    rewrites: bool,
+    /// See [`ReadContext::is_serial`].
+    is_serial: bool,
 }
 
 /// Evaluates the PromQL queries and remote reads of one core's clients.
@@ -119,21 +122,24 @@ impl QueryEngine {
         request: &QueryRequest,
         permit: ReadPermit,
     ) -> Result<QueryOutput, CoordinatorError> {
-        for rewrites in [Rewrites::On, Rewrites::Off] {
-            if let Some(output) = self.attempt(request, permit, rewrites).await? {
-                return Ok(output);
+        let mut strategy = Strategy { rewrites: true, is_serial: false };
+        loop {
+            let mut next = strategy;
+            match self.attempt(request, permit, strategy, &mut next).await {
+                Err(_) if next != strategy => strategy = next,
+                result => return result,
             }
         }
-        unreachable!("without rewrites, an error is final")
     }
 
-    /// `None` after an error that may be due to the rewrites.
+    /// Changes `next` if another strategy may avoid an error, or report another one.
     async fn attempt(
         &self,
         request: &QueryRequest,
         permit: ReadPermit,
-        rewrites: Rewrites,
-    ) -> Result<Option<QueryOutput>, CoordinatorError> {
+        strategy: Strategy,
+        next: &mut Strategy,
+    ) -> Result<QueryOutput, CoordinatorError> {
         let QueryRequest { text, fetch, .. } = request;
         let begun = time::now();
         let mut trace = TraceBuilder::begin(request.is_traced);
@@ -157,6 +163,7 @@ impl QueryEngine {
         notes.limited.extend(range_max_ms.map(|_| Limited::Range));
         let mut context = self.fetcher.context(fetch, permit);
         context.is_traced = request.is_traced;
+        context.is_serial = strategy.is_serial;
         let _reserved = self.reserve_steps(&plan, &context)?;
 
         let shown_max = self.limit_series(request, &plan, is_for_m3, &mut context);
@@ -170,42 +177,39 @@ impl QueryEngine {
         let has_other_sites = sites.is_some();
 
         // Other sites plan the query themselves.
-        if rewrites == Rewrites::On && !has_other_sites {
+        if strategy.rewrites && !has_other_sites {
             context.reads = plan.reduce_reads();
         }
         if request.uses_cache && request.step_ms.is_some() && self.shared.results.is_on() {
             context.metrics = cached::metrics_of(&plan);
         }
 
-        let fragments = plan.fragments();
-        let mut of_sites = Vec::new();
-        let (response, changes) = match sites {
-            None => self.fetch_local(fragments, &context).await?,
-            Some(sites) => {
-                let query = FragmentsRequest {
-                    text: text.clone(),
-                    counts_samples: request.counts_samples,
-                    is_traced: request.is_traced,
-                    ..for_other_sites(fetch, self.params(request, is_for_m3), range_max_ms)
-                };
-                let fetch = Box::pin(self.fetch_from_sites(&sites, (fragments, &query), &context));
-                let mut response = fetch.await?;
-                of_sites = sites.finish(&mut response.notes);
-                context.raw.take();
-                (response, Changes::default())
-            }
+        let has_repeated_groups = self.has_repeated_groups(&plan);
+        let mut note_error =
+            |error: &_| next.is_serial |= has_repeated_groups && may_be_of_size(error);
+        let query = || FragmentsRequest {
+            text: text.clone(),
+            counts_samples: request.counts_samples,
+            is_traced: request.is_traced,
+            ..for_other_sites(fetch, self.params(request, is_for_m3), range_max_ms)
         };
-
+        let fetch_all = self.fetch_all(plan.fragments(), sites, query, &context, &mut trace);
+        let (response, changes) = fetch_all.await.inspect_err(&mut note_error)?;
         notes.append(response.notes);
-        trace.note_fetch(fragments, &context.reads, &response.results, of_sites);
 
         let fetched = time::now();
         let partials = response.results.into_iter().map(|result| result.partials).collect();
-        let Some(mut output) =
-            self.evaluate(plan, partials, &context, rewrites, &mut trace).await?
-        else {
-            return Ok(None);
-        };
+        let pool =
+            Rc::new(if strategy.rewrites { self.cores(&context).pool() } else { Pool::new(1) });
+        let evaluation = Evaluation::with_pool(plan, partials, Rc::clone(&pool), request.is_traced);
+        let evaluated = self.evaluate(evaluation, &pool, &context, &mut trace).await;
+        let mut output =
+            evaluated.inspect_err(&mut note_error)?.inspect_err(|error| match error {
+                QueryError::Execution(_) => {
+                    next.rewrites &= !pool.was_used() && !context.reads.is_narrowed()
+                }
+                _ => note_error(&error.clone().into()),
+            })?;
 
         let cost = QueryCost {
             fetched: fetched.since(begun),
@@ -232,7 +236,38 @@ impl QueryEngine {
         notes.trace = trace.end(text);
         let mut output = QueryOutput { value: output.value, notes, cost };
         self.reserve_response(&mut output)?;
-        Ok(Some(output))
+        Ok(output)
+    }
+
+    /// Whether several cores may each hold all groups of an aggregation.
+    fn has_repeated_groups(&self, plan: &Plan) -> bool {
+        let has_cores = self.fetcher.port.peers().len() > 1 || self.fetcher.cluster.get().is_some();
+        has_cores && plan.aggregates_on_cores()
+    }
+
+    /// The partial results of this site, and of other `sites`, which get the `query`.
+    async fn fetch_all(
+        &self,
+        fragments: &[Fragment],
+        sites: Option<SiteFanOut<'_>>,
+        query: impl FnOnce() -> FragmentsRequest,
+        context: &ReadContext<'_>,
+        trace: &mut TraceBuilder,
+    ) -> Result<(FragmentsResponse, Changes), CoordinatorError> {
+        let mut of_sites = Vec::new();
+        let (response, changes) = match sites {
+            None => self.fetch_local(fragments, context).await?,
+            Some(sites) => {
+                let mut response =
+                    Box::pin(self.fetch_from_sites(&sites, (fragments, &query()), context)).await?;
+                of_sites = sites.finish(&mut response.notes);
+                context.raw.take();
+                (response, Changes::default())
+            }
+        };
+
+        trace.note_fetch(fragments, context, &response.results, of_sites);
+        Ok((response, changes))
     }
 
     /// Sets how many series are fetched, and returns how many are shown.
@@ -287,26 +322,28 @@ impl QueryEngine {
         self.fetcher.hold(&mut output.notes, bytes)
     }
 
-    /// Combines the partial results, taking turns with other queries. See [`Self::attempt`].
+    /// Combines the partial results, taking turns with other queries. The inner error is that of
+    /// the evaluation itself.
     async fn evaluate(
         &self,
-        plan: Plan,
-        partials: Vec<Vec<Partial>>,
+        mut evaluation: Evaluation,
+        pool: &Pool,
         context: &ReadContext<'_>,
-        rewrites: Rewrites,
         trace: &mut TraceBuilder,
-    ) -> Result<Option<m3_query::QueryOutput>, CoordinatorError> {
+    ) -> Result<Result<m3_query::QueryOutput, QueryError>, CoordinatorError> {
         let cores = self.cores(context);
-        let pool = Rc::new(if rewrites == Rewrites::On { cores.pool() } else { Pool::new(1) });
         let mut held = context.memory.hold();
         let parts_bytes = context.memory.left_bytes();
         let mut turn = self.node.turns().begin_for(context.memory.owner()).await;
-        let mut evaluation = Evaluation::with_pool(plan, partials, Rc::clone(&pool));
+        let mut operations = TraceBuilder::begin(context.is_traced);
 
         loop {
             failpoint("evaluate", b"");
             match evaluation.step() {
                 Step::Yield => {
+                    if let Some(done) = evaluation.take_description() {
+                        operations.note(|| done);
+                    }
                     self.shared.storage.memory.admit_query()?;
                     // The parts become results one after the other.
                     held.grow_to(evaluation.held_bytes().saturating_sub(parts_bytes))?;
@@ -320,15 +357,13 @@ impl QueryEngine {
                         turn.next().await;
                     }
                 }
-                Step::Done(Err(QueryError::Execution(_)))
-                    if pool.was_used() || context.reads.is_narrowed() =>
-                {
-                    return Ok(None);
-                }
                 Step::Done(output) => {
                     let place = if pool.was_used() { ", on several cores" } else { "" };
-                    trace.note(|| format!("merge the partial results and evaluate{place}"));
-                    return Ok(Some(output?));
+                    trace.note_all(
+                        || format!("merge the partial results and evaluate{place}"),
+                        operations,
+                    );
+                    return Ok(output);
                 }
             }
         }
@@ -366,6 +401,15 @@ impl QueryEngine {
         let most_ms = self.fetcher.range_limit(fetch, end.saturating_sub(start))?;
         Ok(most_ms.inspect(|most_ms| plan.cut_range(*most_ms)))
     }
+}
+
+/// Whether an error outside of the evaluation may be that of a limit on memory or samples.
+const fn may_be_of_size(error: &CoordinatorError) -> bool {
+    matches!(
+        error,
+        CoordinatorError::Memory(_)
+            | CoordinatorError::Query(QueryError::Execution(_) | QueryError::TooManySamples)
+    )
 }
 
 /// What another site needs, besides the query itself, to plan it as this one has.

@@ -5,6 +5,7 @@
 //! replicas with their own. So the results of different nodes cover different series, and are
 //! combined like the results of cores.
 
+pub(crate) mod merge;
 pub(crate) mod owners;
 
 use crate::CoordinatorError;
@@ -66,6 +67,16 @@ pub(crate) trait Sharded: ToOwner + ReadRpc {
         BTreeMap::new()
     }
 
+    /// Returns the responses of at least one core, in order.
+    async fn send_to_cores(
+        requests: Vec<(CoreId, Self)>,
+        reader: &Reader,
+        limits: &RequestLimits,
+        second: Option<&Arc<SecondReplica>>,
+    ) -> Result<Vec<Self::Response>, Gone> {
+        send_each(&reader.port, requests, limits, second).await
+    }
+
     /// Makes the responses of a node's cores smaller before they are sent to another node.
     async fn merge(
         _: &mut [Self::Response],
@@ -120,12 +131,23 @@ sharded!(
     ) -> BTreeMap<CoreId, Self::Response> {
         node.reads.empty_fragments(self, second)
     },
+    async fn send_to_cores(
+        requests: Vec<(CoreId, Self)>,
+        reader: &Reader,
+        limits: &RequestLimits,
+        second: Option<&Arc<SecondReplica>>,
+    ) -> Result<Vec<Self::Response>, Gone> {
+        if requests[0].1.is_serial && requests.len() > 1 {
+            return Box::pin(merge::read_serially(requests, reader, limits, second)).await;
+        }
+        send_each(&reader.port, requests, limits, second).await
+    },
     async fn merge(
         responses: &mut [Self::Response],
         reader: &Reader,
         limits: &RequestLimits,
     ) -> Result<(), FetchError> {
-        Box::pin(merge_groups(responses, reader, limits)).await
+        Box::pin(merge::merge_groups(responses, reader, limits)).await
     },
     fn error_of_primary(error: ReadError, primary: &str) -> ReadError {
         oversized_as_query_error(error, primary)
@@ -148,25 +170,6 @@ sharded!(
         read.details.as_ref().is_some_and(|details| details.matched >= self.series_max)
     }
 );
-
-/// Nearly every core has nearly every group of an aggregation. The responses keep their number and
-/// their statistics, so a coordinator need not know whether they were merged.
-async fn merge_groups(
-    responses: &mut [FragmentResponse],
-    reader: &Reader,
-    limits: &RequestLimits,
-) -> Result<(), FetchError> {
-    let partials = responses.iter_mut().map(|response| response.partial.as_mut().ok());
-    let Some(partials) = partials.collect() else { return Ok(()) };
-
-    let cores = Cores { node: &reader.node, port: &reader.port, owner: limits.owner() };
-    let pool = cores.pool();
-    let sizes = cores.run(Partial::merge_groups(partials, &pool), &pool).await?;
-    for (response, bytes) in responses.iter_mut().zip(sizes.unwrap_or_default()) {
-        response.held_bytes = bytes;
-    }
-    Ok(())
-}
 
 /// Any other replica would have the same result, so the primary has not failed.
 fn oversized_as_query_error(error: ReadError, primary: &str) -> ReadError {
@@ -419,7 +422,7 @@ impl Reader {
             }
             (core, request)
         });
-        let work = send_each(&self.port, requests, limits, others);
+        let work = R::send_to_cores(requests.collect(), self, limits, others);
         let asked = self.if_intact(|| request.to_raw().periods(), work).await?;
         if known.is_empty() {
             return Ok(asked);

@@ -226,6 +226,10 @@ pub struct EvaluateFragment {
     pub is_traced: bool,
     /// Restricts the read to these shards; `None` reads all series of the core.
     pub shards: Option<Arc<ShardSet>>,
+    /// Whether to find out [`FragmentResponse::has_only_floats`].
+    pub checks_floats: bool,
+    /// Whether the cores of a node aggregate one after the other, to save memory.
+    pub is_serial: bool,
 }
 
 impl EvaluateFragment {
@@ -271,12 +275,15 @@ pub struct FragmentResponse {
     pub change: u64,
     /// Memory of the result, charged to the calling query.
     pub held_bytes: u64,
+    /// Whether no series of the metric has a native histogram, be it matched or not.
+    pub has_only_floats: bool,
     pub partial: Result<Partial, FetchError>,
 }
 
 impl FragmentResponse {
     /// A response that counts no series.
-    pub(crate) const fn new(change: u64, partial: Result<Partial, FetchError>) -> Self {
+    #[must_use]
+    pub const fn new(change: u64, partial: Result<Partial, FetchError>) -> Self {
         Self {
             matched: 0,
             docs: 0,
@@ -289,6 +296,7 @@ impl FragmentResponse {
             trace: None,
             change,
             held_bytes: 0,
+            has_only_floats: false,
             partial,
         }
     }

@@ -103,6 +103,7 @@ self_contained!(ReadRaw, SumWindows, ForwardSamples);
 
 message!(EvaluateFragment {
     sources = 1, fragment = 2, series_max = 3, cut = 4, is_traced = 5, shards = 6,
+    checks_floats = 7, is_serial = 8,
 });
 message!(ReadSeries {
     sources = 1, matchers = 2, start_ms = 3, end_ms = 4, series_max = 5, cut = 6, samples_max = 7,
@@ -161,6 +162,7 @@ impl DataRequest for EvaluateFragment {
             trace,
             change,
             held_bytes,
+            has_only_floats,
             partial,
         } = result;
 
@@ -178,8 +180,13 @@ impl DataRequest for EvaluateFragment {
             Err(error) => error.write(out),
         }
 
-        if let Some(steps) = trace.as_ref().filter(|steps| steps.bucket_requests > 0) {
+        if let Some(steps) =
+            trace.as_ref().filter(|steps| steps.bucket_requests > 0 || *has_only_floats)
+        {
             (steps.bucket_requests, steps.bucket_bytes).write(out);
+        }
+        if *has_only_floats {
+            has_only_floats.write(out);
         }
     }
 
@@ -197,6 +204,7 @@ impl DataRequest for EvaluateFragment {
             metrics: Wire::read(from)?,
             warnings: Wire::read(from)?,
             trace: Wire::read(from)?,
+            has_only_floats: false,
             partial: if bool::read(from)? {
                 Ok(from
                     .inner_in_slices(async |from| Partial::read(&self.fragment, from).await)
@@ -209,6 +217,7 @@ impl DataRequest for EvaluateFragment {
         if let Some(steps) = &mut result.trace {
             (steps.bucket_requests, steps.bucket_bytes) = read_appended(from)?;
         }
+        result.has_only_floats = read_appended(from)?;
         Ok(result)
     }
 

@@ -30,12 +30,24 @@ pub(crate) struct BinaryCall {
     /// Whether the operation sees only some series of its `many` side. It then rejects duplicates
     /// of the `one` side even at steps where those have no sample, which may be a false error.
     pub(crate) is_partial: bool,
+    /// Whether every core gets all series of [`Self::lookup_side`].
+    pub(crate) is_broadcast: bool,
 }
 
 impl BinaryCall {
     /// The labels by which series are paired.
     pub(crate) fn signature(&self) -> Grouping {
         Grouping::new(&self.matching.labels, !self.matching.on)
+    }
+
+    /// The side in which each series of the other side is looked up by itself, if there is one.
+    pub(crate) const fn lookup_side(&self) -> Option<usize> {
+        match (self.op, self.matching.card) {
+            _ if self.has_fill() => None,
+            (BinaryOp::And | BinaryOp::Unless, _) | (_, Cardinality::ManyToOne) => Some(1),
+            (_, Cardinality::OneToMany) => Some(0),
+            _ => None,
+        }
     }
 
     pub(crate) const fn has_fill(&self) -> bool {

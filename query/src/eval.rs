@@ -17,6 +17,7 @@ use m3_metric::{Histogram, slices};
 use operand::Operand;
 use operate::Operation;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,7 +32,11 @@ mod window;
 pub struct Evaluation {
     work: Pin<Box<dyn Future<Output = Result<QueryOutput, QueryError>>>>,
     live: Rc<Cell<u64>>,
+    description: Option<Description>,
 }
+
+/// What an evaluation has just done, and where.
+type Description = Rc<Cell<Option<String>>>;
 
 /// The state of an evaluation.
 struct Evaluator {
@@ -48,6 +53,9 @@ struct Evaluator {
     parts: usize,
     /// For each node, if there are several parts.
     demands: Vec<Demand>,
+    /// The nodes of subexpressions that need not be evaluated, with the results of their last ones.
+    repeated: BTreeMap<usize, Option<Operand>>,
+    description: Option<Description>,
 }
 
 /// The outcome of a step.
@@ -79,19 +87,25 @@ impl Evaluation {
     /// order of the cores.
     #[must_use]
     pub fn new(plan: Plan, partials: Vec<Vec<Partial>>) -> Self {
-        Self::with_pool(plan, partials, Rc::new(Pool::new(1)))
+        Self::with_pool(plan, partials, Rc::new(Pool::new(1)), false)
     }
 
     /// Like [`Self::new`], with jobs for other cores after some steps. If the pool was used, an
     /// [`QueryError::Execution`] may be false or have another text.
     #[must_use]
-    pub fn with_pool(plan: Plan, partials: Vec<Vec<Partial>>, pool: Rc<Pool>) -> Self {
+    pub fn with_pool(
+        plan: Plan,
+        partials: Vec<Vec<Partial>>,
+        pool: Rc<Pool>,
+        is_traced: bool,
+    ) -> Self {
         assert_eq!(partials.len(), plan.fragments.len(), "every fragment was evaluated");
         let slots = plan.nodes.iter().map(|_| None).collect();
         let QueryParams { delays_names, keeps_metric_names, .. } = plan.params;
         let context = Context { delays_names, keeps_metric_names, ..Context::default() };
 
         let live = Rc::default();
+        let description = is_traced.then(Rc::default);
         let evaluator = Evaluator {
             plan,
             partials,
@@ -102,8 +116,16 @@ impl Evaluation {
             pool,
             parts: 1,
             demands: Vec::new(),
+            repeated: BTreeMap::new(),
+            description: description.clone(),
         };
-        Self { work: Box::pin(evaluator.run()), live }
+        Self { work: Box::pin(evaluator.run()), live, description }
+    }
+
+    /// If it is traced, the operation that the last step has finished, and where that ran.
+    #[must_use]
+    pub fn take_description(&self) -> Option<String> {
+        self.description.as_ref()?.take()
     }
 
     /// Estimated bytes of the intermediate results.
@@ -124,8 +146,21 @@ impl Evaluation {
 impl Evaluator {
     async fn run(mut self) -> Result<QueryOutput, QueryError> {
         self.choose_parts().await;
+        let has_repeats = self.plan.nodes.iter().any(|node| node.original.is_some());
+
         for at in 0..self.plan.nodes.len() {
-            let data = self.evaluate(at).await?;
+            let repeated = self.repeated.remove(&at);
+            let is_copy = repeated.is_some();
+            let mut data = match repeated {
+                Some(None) => continue,
+                Some(Some(copy)) => copy,
+                None => self.evaluate(at).await?,
+            };
+            if has_repeats {
+                Box::pin(self.copy_to_repeats(at, &mut data)).await;
+            }
+            self.describe(at, is_copy).await;
+
             let samples = data.samples().await;
             self.live.update(|live| live.saturating_add(samples));
             self.live_max = self.live_max.max(self.live.get());
@@ -171,6 +206,44 @@ impl Evaluator {
             }
         };
         Ok(Operand::Whole(data))
+    }
+
+    /// Spares the evaluation of the subexpressions that repeat this one. With annotations they are
+    /// evaluated after all, since those name their places.
+    async fn copy_to_repeats(&mut self, original: usize, result: &mut Operand) {
+        if !self.context.annotations.is_empty() {
+            return;
+        }
+
+        for (at, node) in
+            self.plan.nodes.iter().enumerate().filter(|(_, node)| node.original == Some(original))
+        {
+            let mut inputs = node.args.clone();
+            while let Some(input) = inputs.pop() {
+                let node = &self.plan.nodes[input];
+                if let Op::Leaf { fragment, .. } | Op::RawLeaf { fragment } = node.op {
+                    Partial::free_all(std::mem::take(&mut self.partials[fragment]), &self.pool)
+                        .await;
+                }
+                inputs.extend(&node.args);
+                self.repeated.insert(input, None);
+            }
+            self.repeated.insert(at, Some(result.copy(&self.pool).await));
+        }
+    }
+
+    /// Pauses a traced evaluation, so that its caller can take the time of a node.
+    async fn describe(&self, at: usize, is_copy: bool) {
+        let Some(description) = &self.description else { return };
+        let cores = self.pool.take_cores_used();
+        let Some(what) = self.plan.nodes[at].op.describe() else { return };
+
+        description.set(Some(match cores {
+            _ if is_copy => format!("{what}, copied from an equal subexpression"),
+            0 | 1 => format!("{what}, on 1 core"),
+            _ => format!("{what}, on {cores} cores"),
+        }));
+        slices::pause().await;
     }
 
     /// Takes the result of an input; every node has one consumer.

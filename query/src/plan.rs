@@ -15,10 +15,12 @@ use node::{Node, Op};
 
 mod builder;
 mod counting;
+mod describe;
 pub(crate) mod division;
 mod narrow;
 pub(crate) mod node;
 mod reads;
+mod repeats;
 
 pub(crate) use builder::{Leaf, PlanBuilder};
 pub use reads::Reads;
@@ -140,8 +142,13 @@ impl Plan {
     /// Whether any part of the query is an aggregation.
     #[must_use]
     pub fn has_aggregation(&self) -> bool {
-        self.fragments.iter().any(|fragment| fragment.work.aggregation.is_some())
+        self.aggregates_on_cores()
             || self.nodes.iter().any(|node| matches!(node.op, Op::Aggregate(_)))
+    }
+
+    #[must_use]
+    pub fn aggregates_on_cores(&self) -> bool {
+        self.fragments.iter().any(|fragment| fragment.work.aggregation.is_some())
     }
 
     /// Adds `matchers` to every fragment and removes the labels `strip` from all series.

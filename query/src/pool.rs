@@ -20,6 +20,7 @@ pub struct Pool {
     cells_per_part: usize,
     jobs: RefCell<Vec<Job>>,
     was_used: Cell<bool>,
+    cores_used: Cell<usize>,
 }
 
 impl Pool {
@@ -32,6 +33,7 @@ impl Pool {
             cells_per_part: CELLS_PER_PART,
             jobs: RefCell::default(),
             was_used: Cell::new(false),
+            cores_used: Cell::new(0),
         }
     }
 
@@ -52,13 +54,19 @@ impl Pool {
         self.was_used.get()
     }
 
+    /// The most cores that have had jobs at once since the last call.
+    pub(crate) fn take_cores_used(&self) -> usize {
+        self.cores_used.take()
+    }
+
     /// Into how many parts the work on so many cells is divided.
-    pub(crate) fn parts_for(&self, cells: usize) -> usize {
+    #[must_use]
+    pub fn parts_for(&self, cells: usize) -> usize {
         (cells / self.cells_per_part).clamp(1, self.cores)
     }
 
     /// Calls `work` with each input in a job of its own, and returns the results in order.
-    pub(crate) async fn map<T: Send + 'static, U: Send + 'static>(
+    pub async fn map<T: Send + 'static, U: Send + 'static>(
         &self,
         inputs: Vec<T>,
         work: impl AsyncFnOnce(T) -> U + Clone + Send + 'static,
@@ -75,6 +83,7 @@ impl Pool {
         }
 
         self.was_used.set(true);
+        self.cores_used.update(|most| most.max(outputs.len()).min(self.cores));
         slices::pause().await;
 
         results.try_iter().for_each(|(at, output)| outputs[at] = Some(output));

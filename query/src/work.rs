@@ -6,6 +6,7 @@ use crate::error::QueryError;
 use crate::matrix::Data;
 use m3_metric::go_regex::{Budget, TooExpensive};
 use m3_metric::slices;
+use m3_metric::slices::Pace;
 
 /// The cells that are touched between two pauses; well below a millisecond.
 const CELLS_PER_SLICE: usize = 100_000;
@@ -71,4 +72,14 @@ pub(crate) trait Pieces: Sized {
         }
         self.finish(cx).await
     }
+}
+
+pub(crate) async fn copy_rows<T: Clone>(rows: &[T], samples: impl Fn(&T) -> usize) -> Vec<T> {
+    let mut copies = Vec::with_capacity(rows.len());
+    let mut pace = Pace::default();
+    for row in rows {
+        pace.count_series(samples(row)).await;
+        copies.push(row.clone());
+    }
+    copies
 }

@@ -34,6 +34,10 @@ impl Key {
         Self(metric.0.hash_one((name, value)))
     }
 
+    fn of_metric(metric: &[u8]) -> Self {
+        Self(FixedState::default().hash_one(metric))
+    }
+
     /// The word of a level that has the bits of the key.
     fn word(self, level: &[AtomicU64]) -> &AtomicU64 {
         &level[(self.0 >> 32) as usize & (level.len() - 1)]
@@ -86,6 +90,8 @@ impl RequiredKeys {
 pub struct SeriesFilter {
     levels: [OnceLock<Box<[AtomicU64]>>; LEVELS],
     key_count: AtomicUsize,
+    /// The keys of the metrics that have had native histograms, with any number of cores.
+    histograms: OnceLock<Box<[AtomicU64]>>,
     /// Up to this instant, block files may have series that were never in memory.
     unknown_until_ns: AtomicI64,
 }
@@ -94,6 +100,7 @@ impl Default for SeriesFilter {
     fn default() -> Self {
         Self {
             levels: Default::default(),
+            histograms: OnceLock::new(),
             key_count: AtomicUsize::new(0),
             unknown_until_ns: AtomicI64::new(i64::MIN),
         }
@@ -112,6 +119,30 @@ impl SeriesFilter {
         }
     }
 
+    /// Notes that the series with these canonical labels has a native histogram.
+    pub(crate) fn add_histogram(&self, canonical: &[u8]) {
+        let key = Key::of_metric(m3_index::metric_name(canonical));
+        let words = self
+            .histograms
+            .get_or_init(|| (0..FIRST_LEVEL_WORDS).map(|_| AtomicU64::new(0)).collect());
+        key.word(words).fetch_or(key.bits(), Ordering::Release);
+    }
+
+    /// False if a metric has only floats at the times that the filter [knows](Self::knows).
+    #[must_use]
+    pub fn may_have_histograms(&self, metric: &str) -> bool {
+        let key = Key::of_metric(metric.as_bytes());
+        self.histograms
+            .get()
+            .is_some_and(|words| key.word(words).load(Ordering::Acquire) & key.bits() == key.bits())
+    }
+
+    /// Whether all samples from `from_ns` on have been in memory.
+    #[must_use]
+    pub fn knows(&self, from_ns: i64) -> bool {
+        from_ns > self.unknown_until_ns.load(Ordering::Acquire)
+    }
+
     /// Notes that samples until `last_ns` may belong to series that were not added.
     pub(crate) fn add_unknown(&self, last_ns: i64) {
         self.unknown_until_ns.fetch_max(last_ns, Ordering::Release);
@@ -120,8 +151,7 @@ impl SeriesFilter {
     /// False if no series that matches has a sample from `from_ns` on.
     #[must_use]
     pub fn may_match(&self, RequiredKeys(lists): &RequiredKeys, from_ns: i64) -> bool {
-        from_ns <= self.unknown_until_ns.load(Ordering::Acquire)
-            || lists.iter().all(|keys| keys.iter().any(|key| self.contains(*key)))
+        !self.knows(from_ns) || lists.iter().all(|keys| keys.iter().any(|key| self.contains(*key)))
     }
 
     #[must_use]

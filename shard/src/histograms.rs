@@ -126,11 +126,14 @@ impl Histograms {
         found
     }
 
-    pub fn push(&mut self, series: u32, ts_ns: i64, histogram: &Histogram) {
+    /// Returns whether it is the first one of its series.
+    pub fn push(&mut self, series: u32, ts_ns: i64, histogram: &Histogram) -> bool {
         let held = self.by_series.entry(series).or_default();
+        let is_first = held.bytes == 0;
         self.bytes -= held.bytes;
         held.push(ts_ns, histogram);
         self.bytes += held.bytes;
+        is_first
     }
 
     /// Adds the histograms of `series` in `range_ns`, both ends included, to `out`.

@@ -27,6 +27,8 @@ struct Running<'a> {
     context: &'a ReadContext<'a>,
     /// The namespaces that serve each fragment.
     sources: Vec<Vec<Source>>,
+    /// For each fragment, whether it is read as planned, because narrowing could hide a warning.
+    is_whole: Vec<bool>,
     /// The changes that the owners had seen when they responded.
     changes: Changes,
 }
@@ -49,9 +51,15 @@ impl QueryEngine {
             let selections = fragments.iter().map(|fragment| &fragment.selection);
             let sources = selections
                 .map(|of| self.fetcher.sources_of(fetch, &of.matchers, (of.start_ms, of.end_ms)));
-            let sources = sources.collect::<Result<_, _>>()?;
-            let mut running = Running { context, sources, changes: Changes::default() };
+            let sources: Vec<Vec<_>> = sources.collect::<Result<_, _>>()?;
+            let is_whole = fragments
+                .iter()
+                .zip(&sources)
+                .map(|(fragment, of)| may_warn_of_resolution(fragment, of))
+                .collect();
+            let mut running = Running { context, sources, is_whole, changes: Changes::default() };
             let response = self.fetch(fragments, &mut running, owners).await?;
+            context.is_whole.replace(running.is_whole);
             Ok((response, running.changes))
         });
 
@@ -103,16 +111,14 @@ impl QueryEngine {
                     Box::pin(self.copy(&mut results[original].partials, bytes, context)).await?;
                 continue;
             };
-            let (nodes, owners) = of_fragment.by_node(owners).await?;
-            let mut nodes = running.take(nodes)?;
+            let (mut nodes, owners) = running.receive(of_fragment, (fragments, at), owners).await?;
             let matched = nodes.iter().flat_map(|node| &node.responses).map(|of| of.matched);
             fetched_series += matched.sum::<u64>().min(context.limits.series);
             context.tenants.check_series(fetched_series)?;
 
             if let Some(quotas) = over_limit(&nodes, &context.limits)? {
                 notes.add_series_limit();
-                let responses = nodes.iter().flat_map(|node| &node.responses);
-                context.memory.free_left(responses.map(|response| response.held_bytes).sum());
+                running.discard(nodes);
                 let again = running.read_fragment(fragments, &results, at, &owners, Some(quotas));
                 nodes = running.take(again.by_node(&owners).await?.0)?;
             }
@@ -177,7 +183,12 @@ impl Running<'_> {
         let ReadContext { deadline, memory, is_traced, reads, metrics, .. } = self.context;
         let request = EvaluateFragment {
             sources: self.sources[at].clone(),
-            fragment: reads.fragment(at, &fragments[at], awaited(reads, results, at)),
+            fragment: match self.is_whole[at] {
+                true => fragments[at].clone(),
+                false => reads.fragment(at, &fragments[at], awaited(reads, results, at)),
+            },
+            checks_floats: self.needs_floats(at),
+            is_serial: self.context.is_serial,
             series_max: self.context.series_max(),
             cut: quotas.is_some(),
             is_traced: *is_traced,
@@ -190,6 +201,37 @@ impl Running<'_> {
             quotas,
             RequestLimits { deadline: *deadline, budget, metrics: metrics.clone() },
         )
+    }
+
+    fn needs_floats(&self, at: usize) -> bool {
+        self.context.reads.needs_floats(at) && !self.is_whole[at]
+    }
+
+    /// Waits for the results of a fragment, and reads it again if it must not be narrowed.
+    async fn receive(
+        &mut self,
+        mut pending: Pending<FragmentResponse>,
+        (fragments, at): (&[Fragment], usize),
+        owners: &Owners,
+    ) -> Result<(Vec<NodeResults<FragmentResponse>>, Owners), CoordinatorError> {
+        loop {
+            let (nodes, owners) = pending.by_node(owners).await?;
+            let nodes = self.take(nodes)?;
+            let is_final = |one: &FragmentResponse| one.has_only_floats || one.partial.is_err();
+            if !self.needs_floats(at) || nodes.iter().flat_map(|node| &node.responses).all(is_final)
+            {
+                return Ok((nodes, owners));
+            }
+
+            self.discard(nodes);
+            self.is_whole[at] = true;
+            pending = self.read_fragment(fragments, &[], at, &owners, None);
+        }
+    }
+
+    fn discard(&self, nodes: Vec<NodeResults<FragmentResponse>>) {
+        let responses = nodes.into_iter().flat_map(|node| node.responses);
+        self.context.memory.free_left(responses.map(|response| response.held_bytes).sum());
     }
 
     /// Accounts for the memory of other nodes' results, and notes the changes that the owners had
@@ -258,6 +300,12 @@ pub(super) fn check_limits(
 
     let per_doc = docs.div_ceil(matched.max(1)).max(1);
     Ok(Some(limits.series.min(limits.docs / per_doc)))
+}
+
+fn may_warn_of_resolution(fragment: &Fragment, sources: &[Source]) -> bool {
+    fragment
+        .range_ms()
+        .is_some_and(|range_ms| sources.iter().any(|source| source.resolution_ms > range_ms))
 }
 
 /// Adds M3's warning if samples lie further apart than a selector's range is long. The result is

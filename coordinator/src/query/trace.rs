@@ -2,6 +2,7 @@
 
 use super::fragments::awaited;
 use crate::fan_out::NodeResults;
+use crate::fetch::ReadContext;
 use crate::remote::wire::FragmentResult;
 use m3_dbnode::request::FragmentResponse;
 use m3_dbnode::trace::FragmentSteps;
@@ -45,13 +46,17 @@ impl TraceBuilder {
     pub(super) fn note_fetch(
         &mut self,
         fragments: &[Fragment],
-        reads: &Reads,
+        context: &ReadContext<'_>,
         results: &[FragmentResult],
         of_sites: Vec<TraceSpan>,
     ) {
+        let reads = &context.reads;
         let each = fragments.iter().zip(results).enumerate().map(|(at, (planned, result))| {
             let awaited = awaited(reads, results, at);
-            let mut span = of_fragment(&reads.fragment(at, planned, awaited), &result.traces);
+            let mut span = match context.is_whole.borrow().get(at) {
+                Some(true) => of_fragment(planned, &result.traces),
+                _ => of_fragment(&reads.fragment(at, planned, awaited), &result.traces),
+            };
             if reads.is_copy(at, awaited) {
                 span.message += ", copied from an equal selector";
             }
@@ -65,6 +70,11 @@ impl TraceBuilder {
             took: Duration::ZERO,
             parts: each.chain(of_sites).collect(),
         });
+    }
+
+    /// As [`Self::note`], with the spans of `inner` as its children.
+    pub(super) fn note_all(&mut self, what: impl FnOnce() -> String, inner: Self) {
+        self.note_with(|| TraceSpan { message: what(), took: Duration::ZERO, parts: inner.parts });
     }
 
     fn note_with(&mut self, part: impl FnOnce() -> TraceSpan) {

@@ -12,6 +12,7 @@ use crate::message::forward::ForwardMessage;
 use crate::message::replica::{FileRequest, ReplicaMessage};
 use crate::message::windows::WindowsMessage;
 use crate::message::{DeleteJob, Message, StaleOrdinals};
+use crate::read::merge::merge_names;
 use crate::read::{Reader, Sharded};
 use crate::rpc::{
     AdmitSeries, CleanTombstones, DeleteSeries, Dispatcher, Empty, ForgetOrdinals, GetChanges,
@@ -49,7 +50,7 @@ impl Replica {
         rpcs.on(self, Self::read_shards::<ReadSeries>);
         rpcs.on(self, Self::read_shards::<SumWindows>);
         rpcs.on(self, Self::read_shards::<ForwardSamples>);
-        rpcs.on(self, Self::read_local::<SearchLabels>);
+        rpcs.on(self, Self::search_labels);
         rpcs.on(self, Self::read_local::<FindExemplars>);
         rpcs.on(self, Self::read_raw);
         rpcs.on(self, Self::forget_ordinals);
@@ -143,6 +144,17 @@ impl Replica {
         let (reader, limits) = self.admit_read(&header, incoming)?;
         let second: Vec<_> = header.second.into_iter().map(Arc::from).collect();
         respond(reader.read_after_deletions(&second, &request, &limits), incoming).await
+    }
+
+    async fn search_labels(
+        self: Rc<Self>,
+        request: (ReadHeader, SearchLabels),
+        incoming: &IncomingRequest,
+    ) -> Result<ReadResponse<SearchLabels>, RpcError> {
+        let (reader, limits) = self.admit_read(&request.0, incoming)?;
+        let mut response = self.read_local(request, incoming).await?;
+        reader.node.turns().run(limits.owner(), merge_names(&mut response.results)).await;
+        Ok(response)
     }
 
     /// Serves the samples that a primary merges with its own.

@@ -258,6 +258,37 @@ impl Scanner {
         Ok(())
     }
 
+    /// Whether a metric is known to have no native histograms in a range. Of files that this run
+    /// has not written, only the version can tell.
+    pub(super) async fn has_only_floats(
+        &self,
+        namespace: NamespaceId,
+        metric: &str,
+        (from_ns, to_ns): (i64, i64),
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<bool, FetchError> {
+        let known = self.state.with(namespace, |store| {
+            (Arc::clone(store.volumes().filter()), store.volumes().list())
+        });
+        let Some((filter, volumes)) = known else { return Ok(true) };
+        if filter.may_have_histograms(metric) {
+            return Ok(false);
+        }
+
+        let is_unknown =
+            |name: &BlockName| name.overlaps(from_ns, to_ns) && !filter.knows(name.start_ns);
+        for volume in volumes.iter().filter(|volume| is_unknown(&volume.name)) {
+            let has_only_floats = match volume.opened() {
+                Some(file) => file.content() == Content::Floats || file.summary().last_ns < from_ns,
+                None => budget.wait(volume.read_content()).await? == Some(Content::Floats),
+            };
+            if !has_only_floats {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// The memory that further open files of a namespace may take. Twice their limit is allowed
     /// until the next tick closes the unused ones, so that new files can replace those.
     fn room(&self, namespace: NamespaceId) -> u64 {

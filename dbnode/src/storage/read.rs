@@ -1,5 +1,6 @@
 //! Serves a core's read requests: query fragments, whole series, and raw series for other replicas.
 
+use super::budget::ReadBudget;
 use super::find::Scanner;
 use super::merge::SeriesReader;
 use super::peer_series::{Scope, too_long};
@@ -47,8 +48,18 @@ impl Reads {
     ) -> BTreeMap<CoreId, FragmentResponse> {
         let fragment = &request.fragment;
         let matchers = &fragment.selection.matchers;
-        let empty =
-            |change| FragmentResponse::new(change, Ok(FragmentEval::new(fragment).finish()));
+        let metric = fragment.selection.metric().filter(|_| request.checks_floats);
+        let has_only_floats = |core, source: &Source| {
+            let store = self.state.store.borrow();
+            let filter = store.namespace(source.namespace).and_then(|of| of.extent().filter(core));
+            filter.zip(metric).is_some_and(|(filter, metric)| !filter.may_have_histograms(metric))
+        };
+
+        let empty = |core, change| FragmentResponse {
+            has_only_floats: request.checks_floats
+                && request.sources.iter().all(|source| has_only_floats(core, source)),
+            ..FragmentResponse::new(change, Ok(FragmentEval::new(fragment).finish()))
+        };
         self.empty_responses(&request.sources, matchers, ReadRange::of(fragment), second, empty)
     }
 
@@ -60,7 +71,7 @@ impl Reads {
         second: Option<&SecondReplica>,
     ) -> BTreeMap<CoreId, Result<SeriesRead, FetchError>> {
         let details = |_| ReadDetails { matched: 0, docs: 0, series: Vec::new() };
-        let empty = |_| {
+        let empty = |_, _| {
             let details = request.for_query.map(details);
             Ok(SeriesRead { series: Vec::new(), warnings: Vec::new(), details })
         };
@@ -75,7 +86,7 @@ impl Reads {
         matchers: &[Matcher],
         reach: ReadRange,
         second: Option<&SecondReplica>,
-        empty: impl Fn(u64) -> T,
+        empty: impl Fn(CoreId, u64) -> T,
     ) -> BTreeMap<CoreId, T> {
         let core_count = self.state.shared.shards.core_count;
         let required = (core_count >= FILTERED_FROM_CORES).then(|| RequiredKeys::of(matchers));
@@ -94,7 +105,7 @@ impl Reads {
             // Before the filter, so that a series that is added later invalidates cached results.
             let change = self.state.shared.changes.get(core);
             if !sources.iter().any(|source| may_match(core, source)) {
-                responses.insert(core, empty(change));
+                responses.insert(core, empty(core, change));
             }
         }
         responses
@@ -125,6 +136,8 @@ impl Reads {
         trace.note_turn();
         let bucket = Rc::clone(&budget.bucket);
         budget.cancel_if(&is_canceled)?;
+        response.has_only_floats =
+            request.checks_floats && Box::pin(self.has_only_floats(request, &mut budget)).await?;
 
         let sources = &request.sources;
         let selectors = [fragment.selection.matchers.as_slice()];
@@ -193,6 +206,21 @@ impl Reads {
         response.trace = trace.end(&bucket);
         response.held_bytes = held.map_or(0, Reservation::leave);
         Ok(evaluation.finish())
+    }
+
+    async fn has_only_floats(
+        &self,
+        request: &EvaluateFragment,
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<bool, FetchError> {
+        let Some(metric) = request.fragment.selection.metric() else { return Ok(false) };
+        for source in &request.sources {
+            let range_ns = ReadRange::of(&request.fragment).at(source.resolution_ms, i64::MIN);
+            if !self.scanner.has_only_floats(source.namespace, metric, range_ns, budget).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     #[boxed]

@@ -4,6 +4,7 @@ use crate::error::QueryError;
 use crate::fold::Partitioning;
 use crate::matrix::{Data, Row, merge_equal};
 use crate::pool::{Pool, transpose};
+use crate::work::copy_rows;
 use m3_metric::slices;
 
 pub(super) enum Operand {
@@ -78,6 +79,31 @@ impl Operand {
         match self {
             Self::Whole(_) => None,
             Self::Divided(divided) => Some(&divided.by),
+        }
+    }
+
+    pub(super) async fn copy(&mut self, pool: &Pool) -> Self {
+        match self {
+            Self::Whole(Data::Matrix(rows)) => {
+                Self::Whole(Data::Matrix(copy_rows(rows, |row| row.values.len()).await))
+            }
+            Self::Whole(Data::Raw(rows)) => {
+                Self::Whole(Data::Raw(copy_rows(rows, |row| row.values.len()).await))
+            }
+            Self::Whole(small) => Self::Whole(small.clone()),
+            Self::Divided(Divided { parts, by, samples }) => {
+                let twice = async |Part { pieces, may_collide }| {
+                    let rows = slices::concat(pieces).await;
+                    let copy = copy_rows(&rows, |row| row.values.len()).await;
+                    (
+                        Part { pieces: vec![rows], may_collide },
+                        Part { pieces: vec![copy], may_collide },
+                    )
+                };
+                let copies;
+                (*parts, copies) = pool.map(std::mem::take(parts), twice).await.into_iter().unzip();
+                Self::Divided(Divided { parts: copies, by: by.clone(), samples: *samples })
+            }
         }
     }
 

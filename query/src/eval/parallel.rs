@@ -14,8 +14,9 @@ use crate::matrix::{Data, Row};
 use crate::plan::division::Division;
 use crate::plan::node::Op;
 use crate::pool::transpose;
-use crate::work::{Context, ROW_CELLS};
+use crate::work::{Context, ROW_CELLS, copy_rows};
 use m3_metric::slices;
+use std::sync::Arc;
 
 /// Each core gets a copy of the scalars, and has buffers for all steps.
 const STEPS_MAX: usize = 20_000;
@@ -26,6 +27,8 @@ type RowsResult = Result<Vec<Row>, QueryError>;
 enum Input {
     Scalar(Vec<f64>),
     Rows(Part),
+    /// The rows that every core needs.
+    Broadcast(Arc<Vec<Row>>),
 }
 
 impl Evaluator {
@@ -44,6 +47,7 @@ impl Evaluator {
             }
         }
         self.parts = parts;
+        self.plan.choose_broadcasts(parts, |fragment| Partial::row_count(&self.partials[fragment]));
         self.demands = self.plan.demands();
     }
 
@@ -130,9 +134,18 @@ impl Evaluator {
         inputs: Vec<Operand>,
         by: Partitioning,
     ) -> Result<Divided, QueryError> {
+        let broadcast = match &operation.op {
+            Op::Binary(call) if call.is_broadcast => call.lookup_side(),
+            _ => None,
+        };
+
         let mut of_inputs = Vec::new();
-        for input in inputs {
+        for (side, input) in inputs.into_iter().enumerate() {
             of_inputs.push(match input {
+                small if broadcast == Some(side) => {
+                    let rows = Arc::new(small.into_whole().await?.into_rows());
+                    (0..self.parts).map(|_| Input::Broadcast(Arc::clone(&rows))).collect()
+                }
                 Operand::Whole(Data::Scalar(values)) => {
                     (0..self.parts).map(|_| Input::Scalar(values.clone())).collect()
                 }
@@ -147,6 +160,9 @@ impl Evaluator {
             for input in inputs {
                 all.push(match input {
                     Input::Scalar(values) => Data::Scalar(values),
+                    Input::Broadcast(rows) => {
+                        Data::Matrix(copy_rows(&rows, |row| row.values.len()).await)
+                    }
                     Input::Rows(part) => Data::Matrix(part.into_rows().await?),
                 });
             }

@@ -17,6 +17,7 @@ use crate::samples::{Floats, Samples};
 use crate::window::{ScalarArg, Scratch, walk};
 use m3_metric::Labels;
 use m3_metric::labels::{METRIC_NAME, fields};
+use m3_metric::slices::{self, Pace};
 
 /// Bytes of a series in a result besides its samples, with labels of the usual length.
 pub(super) const ROW_BYTES: u64 = 512;
@@ -334,6 +335,39 @@ impl FragmentEval {
         let begun = if self.has_steps_left() { self.fragment.steps() as u64 } else { 0 };
         let samples = self.held.saturating_add(begun);
         samples.saturating_mul(SAMPLE_BYTES).saturating_add(rows as u64 * ROW_BYTES)
+    }
+
+    /// Takes over the series or groups of another core's result, in slices. Its annotations and
+    /// counts stay there.
+    pub async fn take_from(&mut self, other: &mut Partial) -> Result<(), QueryError> {
+        let empty = Self::new(&self.fragment).finish().body;
+        let mut pace = Pace::default();
+        match (std::mem::replace(&mut other.body, empty), &mut self.sink) {
+            (Body::Fold(more), Sink::Fold(fold)) => {
+                fold.merge(more).await;
+                while fold.unsettled() > 0 {
+                    pace.count_series(fold.settle_one()).await;
+                }
+                self.held = fold.cells() as u64;
+            }
+            (Body::Raw(more), Sink::Raw(rows)) => {
+                self.held += slices::sum(more.iter().map(|row| row.len() as u64)).await;
+                slices::for_each(more, |row| rows.push(row)).await;
+            }
+            (Body::Rows(more), _) => {
+                for row in more {
+                    pace.count_series(row.values.len()).await;
+                    self.take_row(row, 0)?;
+                }
+            }
+            _ => unreachable!("all cores evaluate the same fragment"),
+        }
+        self.check(0)
+    }
+
+    /// Gives all that was [taken](Self::take_from) to one of those results.
+    pub fn finish_into(self, other: &mut Partial) {
+        other.body = self.finish().body;
     }
 
     /// The results of this core.

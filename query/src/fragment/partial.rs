@@ -4,7 +4,7 @@ use super::eval::ROW_BYTES;
 use super::{Body, Counting, Partial, SAMPLE_BYTES};
 use crate::fold::{Fold, FoldPart, Partitioning};
 use crate::pool::Pool;
-use crate::work::ROW_CELLS;
+use crate::work::{ROW_CELLS, copy_rows};
 use m3_metric::slices::{self, Pace};
 
 impl Partial {
@@ -85,6 +85,16 @@ impl Partial {
         copies
     }
 
+    pub(crate) async fn free_all(partials: Vec<Self>, pool: &Pool) {
+        if pool.parts_for(partials.iter().map(Self::cost).sum()) > 1 {
+            pool.map(partials, Self::free).await;
+            return;
+        }
+        for partial in partials {
+            partial.free().await;
+        }
+    }
+
     async fn copy(&self) -> Self {
         let body = match &self.body {
             Body::Rows(rows) => Body::Rows(copy_rows(rows, |row| row.values.len()).await),
@@ -104,6 +114,15 @@ impl Partial {
         rows * (samples.unwrap_or(0) + ROW_CELLS)
     }
 
+    /// An estimate of the rows of all cores' results together.
+    pub(crate) fn row_count(partials: &[Self]) -> usize {
+        partials.iter().fold(0, |count, partial| match &partial.body {
+            Body::Rows(rows) => count + rows.len(),
+            Body::Raw(rows) => count + rows.len(),
+            Body::Fold(fold) => count.max(fold.group_count()),
+        })
+    }
+
     pub(crate) async fn has_histograms(&self) -> bool {
         let mut found = false;
         match &self.body {
@@ -117,14 +136,4 @@ impl Partial {
         }
         found
     }
-}
-
-async fn copy_rows<T: Clone>(rows: &[T], samples: impl Fn(&T) -> usize) -> Vec<T> {
-    let mut copies = Vec::with_capacity(rows.len());
-    let mut pace = Pace::default();
-    for row in rows {
-        pace.count_series(samples(row)).await;
-        copies.push(row.clone());
-    }
-    copies
 }

@@ -46,7 +46,7 @@ impl PlanBuilder {
     /// Adds an operation on nodes that have no consumer yet; returns its number.
     pub(crate) fn add(&mut self, op: Op, args: Vec<usize>, grid: Grid) -> usize {
         assert!(args.iter().all(|arg| *arg < self.nodes.len()), "inputs come first");
-        self.nodes.push(Node { op, args, grid, counting: Counting::No });
+        self.nodes.push(Node { op, args, grid, counting: Counting::No, original: None });
         self.nodes.len() - 1
     }
 

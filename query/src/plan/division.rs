@@ -6,6 +6,9 @@ use crate::fold::{Fold, Grouping};
 use crate::functions::histogram::{BUCKET_LABEL, HistogramFunction};
 use crate::operator::AggregateOp;
 
+/// A larger side has enough values of its labels to divide a join evenly.
+const BROADCAST_ROWS_MAX: usize = 256;
+
 /// How the input series of an operation may be divided.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Division {
@@ -30,6 +33,10 @@ impl Division {
         match op {
             Op::Window(_) | Op::Negate | Op::VectorScalar(_) | Op::Map(_) | Op::Label(_) => {
                 Self::Series
+            }
+            // Series collide if they differ only in labels that the other side overwrites.
+            Op::Binary(call) if call.is_broadcast => {
+                Self::Groups(Grouping::new(&call.matching.include, true))
             }
             Op::Binary(call) => Self::Groups(call.signature()),
             Op::Aggregate(call) if Fold::merges(call.op) => Self::Series,
@@ -58,6 +65,27 @@ impl Division {
 }
 
 impl Plan {
+    /// Marks the joins whose lookup side is cheaper to copy for so many `parts` than the other side
+    /// is to read. They use all cores, however few values their labels have.
+    pub(crate) fn choose_broadcasts(&mut self, parts: usize, rows_of: impl Fn(usize) -> usize) {
+        let mut rows: Vec<usize> = Vec::new();
+        for Node { op, args, .. } in &mut self.nodes {
+            if let Op::Binary(call) = op
+                && let Some(side) = call.lookup_side()
+            {
+                let small = rows[args[side]];
+                call.is_broadcast =
+                    small <= BROADCAST_ROWS_MAX && small * parts <= rows[args[1 - side]];
+            }
+
+            rows.push(match op {
+                Op::Leaf { fragment, .. } | Op::RawLeaf { fragment } => rows_of(*fragment),
+                Op::Aggregate(call) if call.grouping.is_single() && Fold::can(call.op) => 1,
+                _ => args.iter().map(|arg| rows[*arg]).sum(),
+            });
+        }
+    }
+
     /// The demand for each node. The result of a range query is sorted in the end.
     pub(crate) fn demands(&self) -> Vec<Demand> {
         let of_result = Demand { division: Division::Never, needs_order: self.params.instant };

@@ -26,6 +26,8 @@ struct Side<'a> {
     groupings: Vec<&'a Grouping>,
     /// Whether a series that matches nothing may still raise an error or an annotation.
     has_effects: bool,
+    /// Whether its samples reach the join as they are stored.
+    is_selector: bool,
 }
 
 impl Side<'_> {
@@ -84,7 +86,8 @@ impl Plan {
         }
     }
 
-    fn side(&self, mut at: usize) -> Option<Side<'_>> {
+    fn side(&self, top: usize) -> Option<Side<'_>> {
+        let mut at = top;
         let mut groupings = Vec::new();
         let mut has_effects = false;
         loop {
@@ -103,7 +106,9 @@ impl Plan {
                     let leaf = &self.fragments[fragment];
                     groupings.extend(leaf.work.aggregation.as_ref().map(|of| &of.grouping));
                     has_effects |= leaf_has_effects(leaf);
+                    let is_instant = matches!(leaf.work.series, SeriesWork::Instant { .. });
                     return Some(Side {
+                        is_selector: at == top && is_instant && groupings.is_empty(),
                         fragment,
                         matchers: &leaf.selection.matchers,
                         groupings,
@@ -159,5 +164,10 @@ fn narrow(call: &BinaryCall, side: &Side<'_>, other: &Side<'_>, may_wait: bool) 
         Vec::from_iter(listed.filter(|name| is_joined(name)).take(VALUE_LABELS_MAX).cloned());
     let knows_more = other.filters(side).any(|matcher| !matchers.contains(matcher));
     let waits = may_wait && knows_more && !labels.is_empty();
-    Read { matchers, source: waits.then_some(Source::Values { fragment: other.fragment, labels }) }
+    let needs_floats = !side.is_selector && (waits || !matchers.is_empty());
+    Read {
+        matchers,
+        needs_floats,
+        source: waits.then_some(Source::Values { fragment: other.fragment, labels }),
+    }
 }

@@ -23,6 +23,8 @@ pub(crate) struct Node {
     pub(crate) grid: Grid,
     /// How the node's samples are counted.
     pub(crate) counting: Counting,
+    /// An earlier node that has the same result.
+    pub(crate) original: Option<usize>,
 }
 
 /// The operations, with their inputs in order.

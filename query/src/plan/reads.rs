@@ -30,6 +30,8 @@ pub(super) struct Read {
     /// The matchers that it gets from the other side.
     pub(super) matchers: Vec<Matcher>,
     pub(super) source: Option<Source>,
+    /// See [`Reads::needs_floats`].
+    pub(super) needs_floats: bool,
 }
 
 /// A fragment whose result is needed first.
@@ -69,6 +71,8 @@ impl Plan {
                 reads.0[at].source = (0..at).find(is_original).map(Source::Original);
             }
         }
+
+        self.find_repeats(&reads.0);
         reads
     }
 }
@@ -116,6 +120,13 @@ impl Reads {
         self.0.iter().any(|read| {
             !read.matchers.is_empty() || matches!(read.source, Some(Source::Values { .. }))
         })
+    }
+
+    /// Whether the fragment has to be read as planned if its metric has native histograms. Those
+    /// may raise annotations, even if they match nothing.
+    #[must_use]
+    pub fn needs_floats(&self, at: usize) -> bool {
+        self.0.get(at).is_some_and(|read| read.needs_floats)
     }
 
     /// What the cores get for the `planned` fragment. `awaited` is as in [`Self::is_copy`].

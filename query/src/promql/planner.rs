@@ -219,6 +219,7 @@ impl Planner {
                     steps: grid.count,
                     pos,
                     is_partial: false,
+                    is_broadcast: false,
                 })
             }
             [scalar_left, _] => {

@@ -184,7 +184,7 @@ impl Store {
             };
         }
 
-        let mut evaluation = Evaluation::with_pool(plan, partials, Rc::clone(&pool));
+        let mut evaluation = Evaluation::with_pool(plan, partials, Rc::clone(&pool), false);
         loop {
             match evaluation.step() {
                 Step::Done(result) => return result,

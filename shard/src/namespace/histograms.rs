@@ -52,8 +52,15 @@ impl NamespaceStore {
             // The sample may be of an earlier generation, and a content needs one in its own.
             self.append_late(series, self.blocks.number_of(ts_ns), ts_ns, PLACEHOLDER);
         }
-        self.histograms[State::Current as usize].push(series, ts_ns, histogram);
+        self.push_histogram(series, ts_ns, histogram);
         true
+    }
+
+    /// Stores the content of a sample.
+    pub(super) fn push_histogram(&mut self, series: u32, ts_ns: i64, histogram: &Histogram) {
+        if self.histograms[State::Current as usize].push(series, ts_ns, histogram) {
+            self.volumes.filter().add_histogram(&self.table.labels(series));
+        }
     }
 
     /// Adds a histogram from the commit log, unless it has expired.

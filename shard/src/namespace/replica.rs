@@ -164,7 +164,7 @@ impl NamespaceStore {
     #[cold]
     fn set_content(&mut self, series: u32, ts_ns: i64, histogram: Option<&Histogram>) {
         if let Some(histogram) = histogram {
-            return self.histograms[State::Current as usize].push(series, ts_ns, histogram);
+            return self.push_histogram(series, ts_ns, histogram);
         }
         // A float with the bits of the placeholder would be mistaken for a histogram that it
         // replaces.

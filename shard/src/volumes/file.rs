@@ -1,7 +1,8 @@
 //! One block file of a namespace, with what a core remembers of it.
 
 use crate::block::{
-    BlockError, BlockFile, BlockName, DeletedSamples, Extract, FinishedFile, Health, ObjectReader,
+    BlockError, BlockFile, BlockName, Content, DeletedSamples, Extract, FinishedFile, Health,
+    ObjectReader,
 };
 use crate::tombstones::Tombstones;
 use m3_index::{Matchers, Postings};
@@ -98,6 +99,11 @@ impl VolumeFile {
         };
         self.last_extract.replace(Some(last));
         Ok((extract, bytes))
+    }
+
+    /// Reads the header. `None` after an error, and for a stub.
+    pub async fn read_content(&self) -> Option<Content> {
+        BlockFile::read_content(&self.dir, self.namespace, &self.name).await
     }
 
     /// The last result of [`Self::extract`], if that had the same selectors.

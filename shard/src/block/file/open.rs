@@ -137,6 +137,18 @@ impl BlockFile {
         Some((footer.series.get().into(), bytes))
     }
 
+    /// Like [`Self::read_first_ns`], for the version in the header.
+    #[boxed]
+    pub(crate) async fn read_content(
+        dir: &Path,
+        namespace: NamespaceId,
+        name: &BlockName,
+    ) -> Option<Content> {
+        let file = KeptFile::open(dir.join(name.file_name())).await.ok()?;
+        let header = read_header(&file, name.identity(namespace), name.is_stub()).await.ok()?;
+        Content::of_version(header.version.get())
+    }
+
     /// Like [`Self::open`], for a file that has been renamed.
     #[boxed]
     pub async fn open_at(
