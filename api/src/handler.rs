@@ -16,9 +16,10 @@ use m3_coordinator::queries::{QueryDetails, QueryGuard};
 use m3_formats::Format;
 use m3_http::api::route::{Admission, OriginCheck, import_kind};
 use m3_http::api::{Api, ApiError, Call, ErrorKind, Listener, Reply, WriteCall, source_of};
+use m3_http::gzip;
 use m3_http::message::{Method, Request, Response, TransferGuard};
-use m3_http::reply::ReplyFormat;
-use m3_http::server::{self, BodyStream, Handler, ServerLimits, ServerStats, gzip};
+use m3_http::reply::{ReplyFormat, Writers};
+use m3_http::server::{self, BodyStream, Handler, ServerLimits, ServerStats};
 use m3_io::budget::Budget;
 use m3_io::net::{AcceptError, TcpListener};
 use m3_io::panics::{self, Panicked};
@@ -149,14 +150,25 @@ impl HttpHandler {
         request: &Request,
     ) -> Response {
         failpoint("render", b"");
-        let render = shape.render_in_slices(reply);
-        if self.calls.core.coordinator.catalog().tenants.is_none() {
+        let coordinator = &self.calls.core.coordinator;
+        let scope = request.user.as_ref().and_then(|user| user.tenants.as_ref());
+        let tenants = scope.map_or(&[][..], |of| &of.names);
+
+        let pool = coordinator.pool();
+        if let Reply::Value { value, .. } = &reply
+            && let Some(writers) = Writers::of(value, &pool, gzip::is_accepted(request))
+        {
+            let render = Box::pin(shape.render_in_slices(reply, Some(writers)));
+            let rendered = coordinator.compute(tenants, render, &pool).await;
+            return rendered.unwrap_or_else(|error| shape.render(Err(api_error(error))));
+        }
+
+        let render = shape.render_in_slices(reply, None);
+        if coordinator.catalog().tenants.is_none() {
             return in_slices(render).await;
         }
 
-        let scope = request.user.as_ref().and_then(|user| user.tenants.as_ref());
-        let mut turn = self.calls.core.coordinator.turn_of(scope.map_or(&[], |of| &of.names)).await;
-
+        let mut turn = coordinator.turn_of(tenants).await;
         let mut response = turn.run(render).await;
         gzip::deflate_in_slices(request, &mut response, async || turn.next_if_over().await).await;
         response

@@ -1,7 +1,7 @@
 //! The files that the binary embeds for browsers: the web UI, which `ui/` builds, and the manual.
 
 use m3_http::api::{ApiError, WebUiCall, WebUiFile};
-use m3_http::server::gzip;
+use m3_http::gzip;
 use m3_metric::Hex;
 use sha2::{Digest, Sha256};
 use std::sync::OnceLock;

@@ -62,6 +62,7 @@ pub use write::{
     ShareJob, Stored, Traffic, Writer, rewrite,
 };
 
+use crate::compute::Cores;
 use cluster::{Cluster, ClusterCell, Membership};
 use fetch::Fetcher;
 use forward::Forwarder;
@@ -74,6 +75,7 @@ use m3_io::file::{self, DiskSpace};
 use m3_io::mesh::Port;
 use m3_io::{CoreId, ReplyTo};
 use m3_metric::{Tenant, TenantScope};
+use m3_query::Pool;
 use message::Message;
 use polls::{Polls, Subject};
 use queries::Queries;
@@ -172,6 +174,24 @@ impl Coordinator {
     /// Waits for a turn of the tenants with these names, or else of the operators.
     pub async fn turn_of(&self, names: &[String]) -> QueryTurn {
         self.node.turns().begin_for(self.limits_of(names).owner(false).as_ref()).await
+    }
+
+    /// The cores of this node, for [`Self::compute`].
+    #[must_use]
+    pub fn pool(&self) -> Pool {
+        Pool::new(self.port.peers().len())
+    }
+
+    /// Runs a computation and the jobs of its `pool`, in turns as [`Self::turn_of`] gives them.
+    pub async fn compute<F: Future>(
+        &self,
+        names: &[String],
+        work: F,
+        pool: &Pool,
+    ) -> Result<F::Output, CoordinatorError> {
+        let owner = self.limits_of(names).owner(false);
+        let cores = Cores { node: &self.node, port: &self.port, owner: owner.as_ref() };
+        Ok(cores.run(work, pool).await?)
     }
 
     /// The scope whose limits apply to `tenant`, if it has the label `tenants.label`.

@@ -12,10 +12,12 @@ use crate::api::{
     ApiError, EngineName, ErrorKind, FetchLimits, Notes, QueryOptions, ReadResult, Readiness,
     ReadyNamespace, Reply, WARNING_TRUNCATED,
 };
+use crate::gzip;
 use crate::message::{Request, Response};
 use m3_formats::remote_read::{encode_response_in_slices, streamed};
 use m3_metric::fetch::{FetchStats, MetricStats};
 use m3_metric::slices::{self, Pace};
+use m3_metric::value::Value;
 use m3_metric::{ErrorCode, MatchOp, Span, Timestamp};
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -24,11 +26,13 @@ use std::time::Duration;
 pub mod export;
 mod exposition;
 pub mod json;
+mod parallel;
 pub mod pprof;
 mod value;
 mod web_ui;
 mod write;
 
+pub use parallel::Writers;
 pub use write::push_dropped;
 pub mod zip;
 
@@ -143,14 +147,14 @@ impl ReplyFormat {
     #[must_use]
     pub fn render(&self, result: Result<Reply, ApiError>) -> Response {
         self.complete(match result {
-            Ok(reply) => slices::complete(self.reply(reply)),
+            Ok(reply) => slices::complete(self.reply(reply, None)),
             Err(error) => self.error(&error),
         })
     }
 
     /// As [`Self::render`], in [`slices`]: for the reply to a read, which may be large.
-    pub async fn render_in_slices(&self, reply: Reply) -> Response {
-        self.complete(self.reply(reply).await)
+    pub async fn render_in_slices(&self, reply: Reply, writers: Option<Writers<'_>>) -> Response {
+        self.complete(self.reply(reply, writers).await)
     }
 
     /// Adds the headers of all responses.
@@ -193,7 +197,21 @@ impl ReplyFormat {
         response
     }
 
-    async fn reply(&self, reply: Reply) -> Response {
+    async fn value(&self, value: Value, notes: &Notes, writers: Option<Writers<'_>>) -> Response {
+        let is_compressed = writers.as_ref().is_some_and(Writers::is_compressed);
+        let (body, returned) =
+            value::result(value, notes, &self.limits, self.step_size_ms, writers).await;
+
+        let mut response = Response::with_body(200, JSON, body);
+        self.push_cost(&mut response, notes);
+        response.push_header("M3-Returned-Data-Limited", returned.header());
+        if is_compressed {
+            gzip::push_headers(&mut response);
+        }
+        response
+    }
+
+    async fn reply(&self, reply: Reply, writers: Option<Writers<'_>>) -> Response {
         match reply {
             Reply::Write(outcome) => write::response(self.family, &outcome),
             Reply::Filtered(outcome, dropped) => write::filtered(self.family, &outcome, dropped),
@@ -203,13 +221,7 @@ impl ReplyFormat {
                 response
             }
             Reply::Done => Response::new(204),
-            Reply::Value { value, notes } => {
-                let (body, returned) =
-                    value::result(value, &notes, &self.limits, self.step_size_ms).await;
-                let mut response = self.ok(body, &notes);
-                response.push_header("M3-Returned-Data-Limited", returned.header());
-                response
-            }
+            Reply::Value { value, notes } => self.value(value, &notes, writers).await,
             Reply::Names { names, notes } => self.names(names, notes).await,
             Reply::Series { series, notes } => self.series(series, notes).await,
             Reply::Search { tags, notes } => self.search(tags, &notes).await,

@@ -25,7 +25,6 @@ use std::time::Duration;
 mod body;
 mod connection;
 mod date;
-pub mod gzip;
 mod response;
 mod stats;
 mod stream;

@@ -118,9 +118,19 @@ pub fn push_list<T>(out: &mut String, items: &[T], mut push: impl FnMut(&mut Str
 pub async fn push_long_list<T>(
     out: &mut String,
     items: impl IntoIterator<Item = T>,
-    mut push: impl FnMut(&mut String, T),
+    push: impl FnMut(&mut String, T),
 ) {
     out.push('[');
+    push_items(out, items, push).await;
+    out.push(']');
+}
+
+/// Like [`push_long_list`], without the brackets.
+pub(super) async fn push_items<T>(
+    out: &mut String,
+    items: impl IntoIterator<Item = T>,
+    mut push: impl FnMut(&mut String, T),
+) {
     slices::write_each(out, items.into_iter().enumerate(), |out, (index, item)| {
         if index > 0 {
             out.push(',');
@@ -128,7 +138,6 @@ pub async fn push_long_list<T>(
         push(out, item);
     })
     .await;
-    out.push(']');
 }
 
 /// Like [`push_strings`], in [`slices`]. It frees the strings.

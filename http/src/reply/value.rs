@@ -1,9 +1,10 @@
 //! Query results as JSON, within the `returned_*` limits of the request.
 
 use super::json::{
-    Object, push_labels, push_list, push_long_list, push_notes, push_number, push_seconds,
-    push_string,
+    Object, push_items, push_labels, push_list, push_long_list, push_notes, push_number,
+    push_seconds, push_string,
 };
+use super::parallel::Writers;
 use crate::api::{FetchLimits, Notes, QueryStats, StepSamples};
 use m3_io::time;
 use m3_metric::trace::TraceSpan;
@@ -71,10 +72,12 @@ pub(super) async fn result(
     notes: &Notes,
     limits: &FetchLimits,
     step_size_ms: Option<i64>,
-) -> (String, ReturnedCounts) {
+    mut writers: Option<Writers<'_>>,
+) -> (Vec<u8>, ReturnedCounts) {
     let begun = notes.trace.as_ref().map(|_| time::now());
     let mut body = String::with_capacity(256);
     let mut returned = ReturnedCounts::default();
+    let mut cores = 1;
     body.push_str("{\"status\":\"success\",\"data\":{\"resultType\":");
 
     match value {
@@ -93,18 +96,25 @@ pub(super) async fn result(
             returned = choose(elements.iter().map(|_| 1), limits);
             slices::truncate(&mut elements, returned.series).await;
             body.push_str("\"vector\",\"result\":");
-            push_long_list(&mut body, elements, |body, one| push_element(body, &one)).await;
+            let write = async |body: &mut String, elements: Vec<Element>| {
+                push_items(body, elements, |body, one| push_element(body, &one)).await;
+            };
+            cores = push_result(&mut body, elements, write, writers.as_mut()).await;
         }
         Value::Matrix(mut series) => {
             let lengths = series.iter().map(|one| one.points.len() + one.histograms.len());
             returned = choose(lengths, limits);
             slices::truncate(&mut series, returned.series).await;
 
-            let steps = StepTexts::of(&series);
             body.push_str("\"matrix\",\"result\":");
-            body.reserve(returned.samples * SAMPLE_BYTES_MIN);
-            let push = |body: &mut String, one| push_series(body, &one, &steps, step_size_ms);
-            push_long_list(&mut body, series, push).await;
+            let bytes_each = returned.samples * SAMPLE_BYTES_MIN / returned.series.max(1);
+            let write = async move |body: &mut String, series: Vec<Series>| {
+                let steps = StepTexts::of(&series);
+                body.reserve(series.len() * bytes_each);
+                push_items(body, series, |body, one| push_series(body, &one, &steps, step_size_ms))
+                    .await;
+            };
+            cores = push_result(&mut body, series, write, writers.as_mut()).await;
         }
     }
 
@@ -116,11 +126,31 @@ pub(super) async fn result(
     body.push('}');
     push_notes(&mut body, notes);
     if let (Some(trace), Some(begun)) = (&notes.trace, begun) {
-        push_trace(&mut body, trace, time::now().since(begun), &returned);
+        push_trace(&mut body, trace, time::now().since(begun), &returned, cores);
     }
 
     body.push_str("}\n");
-    (body, returned)
+    match writers {
+        Some(writers) => (Box::pin(writers.finish(body)).await, returned),
+        None => (body.into_bytes(), returned),
+    }
+}
+
+/// See [`Writers::push_list`].
+async fn push_result<T: Send + 'static>(
+    body: &mut String,
+    items: Vec<T>,
+    write: impl AsyncFnOnce(&mut String, Vec<T>) + Copy + Send + 'static,
+    writers: Option<&mut Writers<'_>>,
+) -> usize {
+    if let Some(writers) = writers {
+        return Box::pin(writers.push_list(body, items, write)).await;
+    }
+
+    body.push('[');
+    write(body, items).await;
+    body.push(']');
+    1
 }
 
 /// How many series fit. A series that does not fit as a whole is omitted, with all series after it.
@@ -184,9 +214,18 @@ fn push_stats(body: &mut String, stats: &QueryStats) {
 }
 
 /// Appends the query trace, as `VictoriaMetrics` does; serializing the response took `written`.
-fn push_trace(body: &mut String, query: &TraceSpan, written: Duration, returned: &ReturnedCounts) {
-    let message =
+fn push_trace(
+    body: &mut String,
+    query: &TraceSpan,
+    written: Duration,
+    returned: &ReturnedCounts,
+    cores: usize,
+) {
+    let mut message =
         format!("write {} series with {} samples as JSON", returned.series, returned.samples);
+    if cores > 1 {
+        message += &format!(", on {cores} cores");
+    }
     let message = TraceSpan::new(message, written);
     let all = TraceSpan { took: query.took + written, ..query.clone() };
     body.push_str(",\"trace\":");

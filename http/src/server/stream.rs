@@ -2,8 +2,8 @@
 //!
 //! Always holds: only a complete body gets the final chunk, so every client notices a failure.
 
-use super::gzip::Gzip;
 use super::response;
+use crate::gzip::Gzip;
 use crate::message::Response;
 use std::io::Write;
 
@@ -27,7 +27,7 @@ impl Chunks {
     /// Adds the headers of the encoding to `response`.
     pub(super) fn begin(response: &mut Response, accepts_gzip: bool) -> Self {
         if accepts_gzip {
-            super::gzip::push_headers(response);
+            crate::gzip::push_headers(response);
         }
         Self { gzip: accepts_gzip.then(|| (Gzip::fast(), Vec::new())) }
     }
@@ -52,7 +52,7 @@ impl Chunks {
             content.extend(crate::reply::error_body(None, why));
         }
         if let Some((gzip, plain)) = &mut self.gzip {
-            gzip.push(plain, out, is_last, super::gzip::yielding()).await?;
+            gzip.push(plain, out, is_last, crate::gzip::yielding()).await?;
             plain.clear();
         }
 

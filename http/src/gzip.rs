@@ -5,6 +5,7 @@
 use crate::message::{HeaderValue, Method, Request, Response};
 use crate::wire::head::accepts_gzip;
 use flate2::{Compress, Compression, Crc, FlushCompress, Status};
+use m3_metric::slices;
 use std::cell::Cell;
 
 /// Responses below this many bytes are sent as they are.
@@ -13,6 +14,12 @@ pub const COMPRESS_BYTES_MIN: usize = 1024;
 const SLICE_BYTES: usize = 16 << 10;
 /// Slices before other tasks of the core may run, unless the caller decides that.
 const SLICES_PER_YIELD: usize = 4;
+/// Compressed bytes that are copied at once.
+const COPIED_BYTES: usize = 128 << 10;
+/// That of RFC 1952, without a name or a time.
+const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 0xff];
+/// Ends a stream of RFC 1951 whose blocks so far fill whole bytes.
+const EMPTY_LAST_BLOCK: [u8; 2] = [3, 0];
 
 thread_local! {
     /// The compressor of this core's last response. Setting one up takes longer than a small query.
@@ -21,7 +28,7 @@ thread_local! {
 
 /// Compresses the body of `response` if that is worthwhile, and yields to other tasks between
 /// slices.
-pub(super) async fn deflate_response(response: &mut Response) {
+pub(crate) async fn deflate_response(response: &mut Response) {
     deflate(response, yielding()).await;
 }
 
@@ -31,17 +38,66 @@ pub async fn deflate_in_slices(
     response: &mut Response,
     pause: impl AsyncFnMut(),
 ) {
-    let accepted = request.headers.get("accept-encoding").unwrap_or_default();
-    if response.rest.is_none()
-        && request.method != Method::Head
-        && accepts_gzip(accepted.as_bytes())
-    {
+    if response.rest.is_none() && is_accepted(request) {
         deflate(response, pause).await;
     }
 }
 
+/// Whether the body of the response to a request may be compressed.
+#[must_use]
+pub fn is_accepted(request: &Request) -> bool {
+    let accepted = request.headers.get("accept-encoding").unwrap_or_default();
+    request.method != Method::Head && accepts_gzip(accepted.as_bytes())
+}
+
+/// A part of a body that is compressed by itself, on any core.
+pub(crate) struct Deflated {
+    bytes: Vec<u8>,
+    crc: Crc,
+}
+
+impl Deflated {
+    /// Works in [`slices`].
+    pub(crate) async fn of(part: &[u8]) -> Self {
+        let mut gzip = Gzip::fast();
+        let mut bytes = Vec::new();
+        let pushed = gzip.push(part, &mut bytes, false, slices::pause).await;
+        pushed.expect("a new stream takes any bytes");
+
+        gzip.stream.reset();
+        SPARE.set(Some(gzip.stream));
+        Self { bytes, crc: gzip.crc }
+    }
+
+    /// Joins the parts of a body to a single gzip member, since some clients read only one.
+    pub(crate) async fn join(parts: Vec<Self>) -> Vec<u8> {
+        let mut crc = Crc::new();
+        let mut body = Vec::with_capacity(
+            HEADER.len() + parts.iter().map(|part| part.bytes.len()).sum::<usize>(),
+        );
+        body.extend_from_slice(&HEADER);
+
+        for part in parts {
+            crc.combine(&part.crc);
+            for slice in part.bytes[HEADER.len()..].chunks(COPIED_BYTES) {
+                body.extend_from_slice(slice);
+                slices::pause().await;
+            }
+        }
+
+        body.extend_from_slice(&EMPTY_LAST_BLOCK);
+        push_trailer(&crc, &mut body);
+        body
+    }
+}
+
+fn push_trailer(crc: &Crc, out: &mut Vec<u8>) {
+    out.extend_from_slice(&crc.sum().to_le_bytes());
+    out.extend_from_slice(&crc.amount().to_le_bytes());
+}
+
 /// A pause that yields to other tasks now and then.
-pub(super) fn yielding() -> impl AsyncFnMut() {
+pub(crate) fn yielding() -> impl AsyncFnMut() {
     let mut slices = 0_usize;
     async move || {
         slices += 1;
@@ -68,7 +124,7 @@ async fn deflate(response: &mut Response, pause: impl AsyncFnMut()) {
 }
 
 /// Says that the body of `response` is compressed.
-pub(super) fn push_headers(response: &mut Response) {
+pub(crate) fn push_headers(response: &mut Response) {
     response.headers.push(("Content-Encoding", HeaderValue::Borrowed("gzip")));
     response.headers.push(("Vary", HeaderValue::Borrowed("Accept-Encoding")));
 }
@@ -83,19 +139,19 @@ pub async fn pack(file: &[u8]) -> Option<Vec<u8>> {
 
 /// Compresses one body. The gzip frame is written by hand, because only the raw stream (with a
 /// window of 15 bits) can be fed in slices.
-pub(super) struct Gzip {
+pub(crate) struct Gzip {
     stream: Compress,
     crc: Crc,
 }
 
 impl Gzip {
-    pub(super) fn fast() -> Self {
+    pub(crate) fn fast() -> Self {
         let stream = SPARE.take().unwrap_or_else(|| Compress::new(Compression::fast(), false));
         Self { stream, crc: Crc::new() }
     }
 
     /// Appends the next part of the body to `out`, so that the client can decode all of it.
-    pub(super) async fn push(
+    pub(crate) async fn push(
         &mut self,
         part: &[u8],
         out: &mut Vec<u8>,
@@ -104,7 +160,7 @@ impl Gzip {
     ) -> Option<()> {
         let Self { stream, crc } = self;
         if stream.total_out() == 0 {
-            out.extend_from_slice(&[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 0xff]);
+            out.extend_from_slice(&HEADER);
         }
 
         for (index, slice) in part.chunks(SLICE_BYTES).enumerate() {
@@ -120,8 +176,7 @@ impl Gzip {
         }
 
         push(stream, &[], out, FlushCompress::Finish)?;
-        out.extend_from_slice(&crc.sum().to_le_bytes());
-        out.extend_from_slice(&crc.amount().to_le_bytes());
+        push_trailer(crc, out);
         Some(())
     }
 }
