@@ -2,11 +2,12 @@
 //!
 //! A step depends on the samples up to its time. So steps that lie some minutes back are *settled*.
 //! Writing or deleting a sample there counts as a *change*, which invalidates the earlier results
-//! that read its tenant and metric.
+//! that read its tenant and metric, from about its time on.
 //!
 //! All cores share the cache, because a browser's requests reach any of them. The lock is held to
 //! look a result up, never to read or to change it.
 
+use m3_dbnode::changes::AGES;
 use m3_metric::fetch::FetchStats;
 use m3_metric::value::Series;
 use m3_metric::{Caller, Span, slices};
@@ -33,6 +34,10 @@ const LARGEST_PART: u64 = 4;
 const ENTRIES_MAX: usize = 4096;
 /// Finding the least recently used results visits all. So one in so many is evicted at once.
 const EVICTED_PART: usize = 64;
+
+/// Added to an owner, it gives the owner of those of its changes that are beyond the next of
+/// [`AGES`]. To a node of 4205cfd that is just one more owner.
+const OLDER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The cache key: range queries with the same key have results that can be joined.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -68,6 +73,8 @@ pub struct CachedResult {
     pub fetched: Option<FetchStats>,
     /// The changes that the result includes.
     pub changes: Changes,
+    /// The time that was settled before they were read.
+    pub settled_ms: i64,
     /// The metrics that those changes are of; empty for all.
     pub metrics: Vec<String>,
 }
@@ -81,6 +88,13 @@ pub struct Change {
 }
 
 impl Change {
+    /// The changes of any age, and those beyond each of [`AGES`].
+    #[must_use]
+    pub fn by_age(owner: u64, numbers: [u64; AGES.len() + 1]) -> Vec<Self> {
+        let owners = (0..).map(|age| owner.wrapping_add(OLDER.wrapping_mul(age)));
+        owners.zip(numbers).map(|(owner, number)| Self { owner, number }).collect()
+    }
+
     /// The changes of a node's cores, from their numbers in the order of the cores.
     #[must_use]
     pub fn of_cores(incarnation: u64, numbers: impl IntoIterator<Item = u64>) -> Vec<Self> {
@@ -111,13 +125,32 @@ impl Changes {
         self.0.is_empty()
     }
 
+    fn number(&self, owner: u64) -> Option<u64> {
+        let at = self.0.binary_search_by_key(&owner, |known| known.owner).ok()?;
+        Some(self.0[at].number)
+    }
+
     /// Whether an owner has had a change since `other`.
     fn is_after(&self, other: &Self) -> bool {
-        let before = |one: &Change| {
-            let found = other.0.binary_search_by_key(&one.owner, |known| known.owner);
-            found.map_or(one.number, |at| other.0[at].number)
-        };
-        self.0.iter().any(|one| one.number > before(one))
+        self.0.iter().any(|one| other.number(one.owner).is_some_and(|before| one.number > before))
+    }
+
+    /// The greatest age at which a sample may have changed since `earlier`; `None` for any.
+    fn age_since(&self, earlier: &Self) -> Option<Span> {
+        if !self.0.iter().map(|one| one.owner).eq(earlier.0.iter().map(|one| one.owner)) {
+            return None;
+        }
+
+        let mut oldest = 0;
+        for (changed, _) in self.0.iter().zip(&earlier.0).filter(|(a, b)| a != b) {
+            let mut owner = changed.owner;
+            let age = AGES.iter().position(|_| {
+                owner = owner.wrapping_add(OLDER);
+                self.number(owner).is_some_and(|number| earlier.number(owner) == Some(number))
+            });
+            oldest = oldest.max(age?);
+        }
+        Some(AGES[oldest])
     }
 }
 
@@ -361,6 +394,16 @@ fn within<T>(samples: &[(i64, T)], start_ms: i64, end_ms: i64) -> &[(i64, T)] {
 }
 
 impl CachedResult {
+    /// The time up to which it is valid if its owners now have these `changes`.
+    #[must_use]
+    pub fn valid_until(&self, changes: &Changes) -> Option<i64> {
+        if *changes == self.changes {
+            return Some(self.end_ms);
+        }
+        let age = changes.age_since(&self.changes)?;
+        Some(self.end_ms.min(self.settled_ms.saturating_sub(age.to_ms())))
+    }
+
     /// Adds the steps up to `end_ms` of `later`, and drops those before `start_ms` when they have
     /// become many.
     pub fn extend(&mut self, later: &[Series], start_ms: i64, end_ms: i64) {

@@ -1,4 +1,4 @@
-//! Counts the changes of settled samples by tenant and metric, which invalidate cached results.
+//! Counts the changes of settled samples by tenant, metric and age, to invalidate cached results.
 //!
 //! Always holds: a change raises the number of every read that it can affect. It may raise others,
 //! since counters are shared by hash.
@@ -6,15 +6,18 @@
 use m3_metric::caller::ANONYMOUS;
 use m3_metric::labels::read_label;
 use m3_metric::murmur3::murmur3_32;
-use m3_metric::{NamespaceId, Sample, SeriesOrdinal};
+use m3_metric::{NamespaceId, Sample, SeriesOrdinal, Span};
 use m3_shard::NamespaceStore;
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 /// A change of more pairs of tenant and metric counts for all metrics of its tenants.
 const PAIRS_MAX: usize = 256;
+
+/// Changes of samples beyond each of these ages are counted once more. Peers rely on the values.
+pub const AGES: [Span; 3] = [Span::from_s(20 * 60), Span::from_s(2 * 3600), Span::from_s(86_400)];
 
 /// A hash of the name of a tenant or a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,19 +46,25 @@ impl ValueHash {
 pub struct ChangedSeries {
     pub(crate) tenants: Vec<ValueHash>,
     pub(crate) metrics: Vec<ValueHash>,
+    /// The time of their oldest changed sample.
+    pub(crate) first_ns: i64,
 }
+
+/// The changes of any age, and those beyond each of [`AGES`].
+type Counters = [AtomicU32; AGES.len() + 1];
 
 /// The counters of all cores together.
 #[derive(Debug, Default)]
 pub struct SeriesChanges {
     /// The changes that may concern any series.
     common: AtomicU64,
-    by_hash: OnceLock<Box<[AtomicU64]>>,
+    by_hash: OnceLock<Box<[Counters]>>,
 }
 
 impl SeriesChanges {
-    fn counter(&self, tenant: ValueHash, metric: ValueHash) -> &AtomicU64 {
-        let all = self.by_hash.get_or_init(|| (0..=u16::MAX).map(|_| AtomicU64::new(0)).collect());
+    fn counters(&self, tenant: ValueHash, metric: ValueHash) -> &Counters {
+        let all =
+            self.by_hash.get_or_init(|| (0..=u16::MAX).map(|_| Counters::default()).collect());
         // With an odd factor, the tenants of one metric collide no more than their hashes do.
         &all[usize::from(tenant.0.get().wrapping_mul(0x9e37).wrapping_add(metric.0.get()))]
     }
@@ -66,31 +75,37 @@ impl SeriesChanges {
     }
 
     /// Counts a change of some series, or else of all.
-    pub(crate) fn note(&self, series: Option<&ChangedSeries>) {
-        let Some(ChangedSeries { tenants, metrics }) = series else {
+    pub(crate) fn note(&self, series: Option<&ChangedSeries>, now_ns: i64) {
+        let Some(ChangedSeries { tenants, metrics, first_ns }) = series else {
             self.common.fetch_add(1, Ordering::Release);
             return;
         };
 
+        let ages = AGES.partition_point(|age| now_ns.saturating_sub(*first_ns) >= age.0);
         let are_few = tenants.len().max(1) * metrics.len() <= PAIRS_MAX;
         for tenant in keys_of_change(tenants) {
             for metric in keys_of_change(if are_few { metrics } else { &[] }) {
-                self.counter(tenant, metric).fetch_add(1, Ordering::Release);
+                // Against the order of reading, so that whoever sees a change also sees its age.
+                for counter in self.counters(tenant, metric)[..=ages].iter().rev() {
+                    counter.fetch_add(1, Ordering::Release);
+                }
             }
         }
     }
 
-    /// A number that grows whenever settled samples of a read may have changed. No `metrics` are
-    /// all of them.
+    /// Numbers that grow whenever settled samples of a read may have changed: those of any age, and
+    /// those beyond each of [`AGES`]. No `metrics` are all of them.
     #[must_use]
-    pub fn last(&self, tenant: Option<&str>, metrics: &[String]) -> u64 {
-        let mut sum = self.common.load(Ordering::Acquire);
+    pub fn last(&self, tenant: Option<&str>, metrics: &[String]) -> [u64; AGES.len() + 1] {
+        let mut sums = [self.common.load(Ordering::Acquire); _];
         for tenant in keys_of_read(tenant.as_slice()) {
             for metric in keys_of_read(metrics) {
-                sum += self.counter(tenant, metric).load(Ordering::Acquire);
+                for (sum, counter) in sums.iter_mut().zip(self.counters(tenant, metric)) {
+                    *sum += u64::from(counter.load(Ordering::Acquire));
+                }
             }
         }
-        sum
+        sums
     }
 }
 
@@ -166,13 +181,19 @@ mod tests {
 
         for change in scopes() {
             let changes = SeriesChanges::default();
-            changes.note(Some(&ChangedSeries {
-                tenants: hashes(change.0),
-                metrics: hashes(change.1),
-            }));
+            changes.note(
+                Some(&ChangedSeries {
+                    tenants: hashes(change.0),
+                    metrics: hashes(change.1),
+                    first_ns: 0,
+                }),
+                AGES[0].0,
+            );
 
             for read in scopes() {
-                let is_raised = changes.last(read.0, read.1.map(str::to_owned).as_slice()) > 0;
+                let numbers = changes.last(read.0, read.1.map(str::to_owned).as_slice());
+                let is_raised = numbers[0] > 0;
+                assert_eq!(numbers[1..], [numbers[0], 0, 0]);
                 assert_eq!(
                     is_raised,
                     meet(change.0, read.0) && meet(change.1, read.1),

@@ -319,12 +319,6 @@ impl DbNode {
         self.state.shared.changes.all()
     }
 
-    /// The last change on any core that concerns a tenant, some metrics, or both.
-    #[must_use]
-    pub fn last_change_of(&self, tenant: Option<&str>, metrics: &[String]) -> u64 {
-        self.state.shared.series_changes.last(tenant, metrics)
-    }
-
     /// Invalidates cached query results if a sample at `first_ns` is older than [`LATE_AFTER`].
     /// Those of other tenants and metrics stay, if the `series` of the late samples are known.
     pub fn note_if_late(&self, first_ns: i64, series: Option<&ChangedSeries>) {
@@ -360,7 +354,7 @@ impl DbNode {
         });
         let metrics =
             self.series_metrics.borrow_mut().of_late(store, METRIC_NAME, samples, late_ns);
-        Some(ChangedSeries { tenants: tenants.unwrap_or_default(), metrics })
+        Some(ChangedSeries { tenants: tenants.unwrap_or_default(), metrics, first_ns })
     }
 
     /// Invalidates the cached query results and block digests that `samples` affect.

@@ -32,33 +32,45 @@ impl QueryEngine {
 
         // Read before the query, since samples may arrive while it runs.
         let settled_ms = self.settled_ms();
-        if let Some(kept) = cache.find(&key, request.start_ms) {
-            let refresh = Refresh { request, key: &key, last_ms, settled_ms, permit };
-            if let Some(output) = self.refresh(refresh, kept).await? {
-                cache.count(true);
-                return Ok(output);
-            }
+        let refresh = Refresh { request, key: &key, last_ms, settled_ms, permit };
+        if let Some(kept) = cache.find(&key, request.start_ms)
+            && let Some(output) = self.refresh(refresh, kept).await?
+        {
+            cache.count(true);
+            return Ok(output);
         }
         cache.count(false);
 
         let output = self.evaluate_uncached(request, permit).await?;
-        if let Value::Matrix(series) = &output.value
-            && let steps = (request.start_ms, last_ms, key.step_ms)
-            && let Some(end_ms) = settled_until(&output, steps, settled_ms.min(self.settled_ms()))
-            && cache.has_room(series)
-        {
-            let series = joined(series, (request.start_ms, end_ms), &[]);
-            let infos = output.notes.infos.clone();
-            let fetched = output.notes.fetched.clone();
-            let start_ms = request.start_ms;
-            let changes = output.cost.changes.clone();
-            let metrics = output.cost.metrics.clone();
-            cache.keep(
-                key,
-                CachedResult { start_ms, end_ms, series, infos, fetched, changes, metrics },
-            );
-        }
+        self.keep(refresh, &output);
         Ok(output)
+    }
+
+    /// Caches the settled steps of a whole result.
+    fn keep(
+        &self,
+        Refresh { request, key, last_ms, settled_ms, .. }: Refresh<'_>,
+        output: &QueryOutput,
+    ) {
+        let start_ms = request.start_ms;
+        let settled_ms = settled_ms.min(self.settled_ms());
+        if let Value::Matrix(series) = &output.value
+            && let Some(end_ms) =
+                settled_until(output, (start_ms, last_ms, key.step_ms), settled_ms)
+            && self.shared.results.has_room(series)
+        {
+            let result = CachedResult {
+                start_ms,
+                end_ms,
+                series: joined(series, (start_ms, end_ms), &[]),
+                infos: output.notes.infos.clone(),
+                fetched: output.notes.fetched.clone(),
+                changes: output.cost.changes.clone(),
+                settled_ms,
+                metrics: output.cost.metrics.clone(),
+            };
+            self.shared.results.keep(key.clone(), result);
+        }
     }
 
     /// The time up to which samples are settled. It is read again after a query, since the
@@ -68,57 +80,73 @@ impl QueryEngine {
         now_ms.saturating_sub(SETTLED_AFTER.to_ms())
     }
 
-    /// Evaluates the steps that follow a cached result; `None` if its samples have changed since.
+    /// Evaluates the steps after `known_ms`. If there are none, it only asks for changes.
+    async fn evaluate_after(
+        &self,
+        Refresh { request, key, last_ms, permit, .. }: Refresh<'_>,
+        kept: &CachedResult,
+        known_ms: i64,
+    ) -> Result<QueryOutput, CoordinatorError> {
+        debug_assert_eq!(
+            known_ms.rem_euclid(key.step_ms),
+            key.phase_ms,
+            "it is a step of the request"
+        );
+        if known_ms < last_ms {
+            let new = QueryRequest { start_ms: known_ms + key.step_ms, ..request.clone() };
+            return self.evaluate_uncached(&new, permit).await;
+        }
+
+        let metrics = kept.fetched.iter().flat_map(|fetched| names_of_stats(&fetched.metrics));
+        self.uses.borrow_mut().record(std::iter::empty(), metrics);
+
+        let mut notes = Notes::default();
+        let mut cost = QueryCost { metrics: kept.metrics.clone(), ..QueryCost::default() };
+        if !kept.changes.is_empty() {
+            let mut limits = self.fetcher.context(&request.fetch, permit).tenant_limits();
+            limits.metrics.clone_from(&kept.metrics);
+            let reader = self.fetcher.reader(&request.fetch);
+            let changes = reader.with_owners(&request.fetch, async |owners| {
+                Ok(owners.last_changes(&limits).await?)
+            });
+            let (changes, unmet) = changes.await?;
+            cost.changes.note(changes);
+            notes.add_unmet(unmet);
+        }
+        Ok(QueryOutput { value: Value::Matrix(Vec::new()), notes, cost })
+    }
+
+    /// Evaluates the steps that follow the valid part of a cached result; `None` if it has none.
     async fn refresh(
         &self,
         refresh: Refresh<'_>,
         kept: Arc<CachedResult>,
     ) -> Result<Option<QueryOutput>, CoordinatorError> {
-        let Refresh { request, key, last_ms, settled_ms, permit } = refresh;
+        let Refresh { request, key, last_ms, settled_ms, .. } = refresh;
         let cache = &self.shared.results;
-        debug_assert_eq!(
-            kept.end_ms.rem_euclid(key.step_ms),
-            key.phase_ms,
-            "a cached result ends on a step of the request"
-        );
-        let new_ms = kept.end_ms + key.step_ms;
+        let mut known_ms = kept.end_ms;
 
-        let mut output = if new_ms <= last_ms {
-            let new = QueryRequest { start_ms: new_ms, ..request.clone() };
-            self.evaluate_uncached(&new, permit).await?
-        } else {
-            let metrics = kept.fetched.iter().flat_map(|fetched| names_of_stats(&fetched.metrics));
-            self.uses.borrow_mut().record(std::iter::empty(), metrics);
-
-            let mut notes = Notes::default();
-            let mut cost = QueryCost { metrics: kept.metrics.clone(), ..QueryCost::default() };
-            if !kept.changes.is_empty() {
-                let mut limits = self.fetcher.context(&request.fetch, permit).tenant_limits();
-                limits.metrics.clone_from(&kept.metrics);
-                let changes = self
-                    .fetcher
-                    .reader(&request.fetch)
-                    .with_owners(&request.fetch, async |owners| {
-                        Ok(owners.last_changes(&limits).await?)
-                    });
-                let (changes, unmet) = changes.await?;
-                cost.changes.note(changes);
-                notes.add_unmet(unmet);
+        // Only an evaluation tells the changes. Each round goes back by another one of a few ages.
+        let mut output = loop {
+            let output = self.evaluate_after(refresh, &kept, known_ms).await?;
+            // A subquery without a step in the new range has no fragment there.
+            let is_comparable = output.cost.metrics == kept.metrics;
+            match kept.valid_until(&output.cost.changes).filter(|_| is_comparable) {
+                Some(valid_ms) if valid_ms >= known_ms => break output,
+                // An info may be about a step that has changed.
+                Some(valid_ms) if valid_ms >= request.start_ms && kept.infos.is_empty() => {
+                    known_ms = valid_ms - (valid_ms - request.start_ms) % key.step_ms;
+                }
+                _ => return Ok(None),
             }
-            QueryOutput { value: Value::Matrix(Vec::new()), notes, cost }
         };
 
-        // A subquery without a step in the new range has no fragment there.
-        if output.cost.changes != kept.changes || output.cost.metrics != kept.metrics {
-            return Ok(None);
-        }
-
         let settled_ms = settled_ms.min(self.settled_ms());
-        let end_ms = settled_until(&output, (new_ms, last_ms, key.step_ms), settled_ms);
+        let end_ms =
+            settled_until(&output, (known_ms + key.step_ms, last_ms, key.step_ms), settled_ms);
         let Value::Matrix(series) = &mut output.value else { return Ok(Some(output)) };
-        let settled = (request.start_ms, kept.end_ms.min(last_ms));
         let new = std::mem::take(series);
-        *series = joined(&kept.series, settled, &new);
+        *series = joined(&kept.series, (request.start_ms, known_ms.min(last_ms)), &new);
 
         let missing = kept.infos.iter().filter(|info| !output.notes.infos.contains(info));
         let missing: Vec<_> = missing.cloned().collect();
@@ -126,7 +154,10 @@ impl QueryEngine {
         output.notes.fetched.clone_from(&kept.fetched);
         self.reserve_response(&mut output)?;
 
-        let known_ms = kept.end_ms;
+        if output.cost.changes != kept.changes {
+            self.keep(refresh, &output);
+            return Ok(Some(output));
+        }
         drop(kept);
 
         if let Some(end_ms) = end_ms
@@ -135,6 +166,7 @@ impl QueryEngine {
             // Another core may have been faster.
             if kept.end_ms == known_ms {
                 kept.extend(&new, request.start_ms, end_ms);
+                kept.settled_ms = settled_ms;
             }
             cache.keep(key.clone(), kept);
         }
@@ -152,7 +184,8 @@ pub(super) fn metrics_of(plan: &Plan) -> Vec<String> {
     names.into_iter().map(str::to_owned).collect()
 }
 
-/// A range query of which a part is cached.
+/// A range query that may be cached.
+#[derive(Clone, Copy)]
 struct Refresh<'a> {
     request: &'a QueryRequest,
     key: &'a Key,

@@ -90,7 +90,7 @@ impl CoreState {
 
     /// Invalidates the cached query results that may include these `series`, or else all.
     pub(super) fn note_change_of(&self, series: Option<&ChangedSeries>) {
-        self.shared.series_changes.note(series);
+        self.shared.series_changes.note(series, self.cluster_time().latest_ns());
         self.shared.changes.set(self.core, self.last_change() + 1);
     }
 
