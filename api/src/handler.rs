@@ -9,6 +9,7 @@
 
 mod import;
 
+use crate::error::reject;
 use crate::status::rejections::WriteFailure;
 use crate::{CallHandler, HalfStored, listing};
 use m3_access::{Access, Denied};
@@ -160,7 +161,7 @@ impl HttpHandler {
         {
             let render = Box::pin(shape.render_in_slices(reply, Some(writers)));
             let rendered = coordinator.compute(tenants, render, &pool).await;
-            return rendered.unwrap_or_else(|error| shape.render(Err(api_error(error))));
+            return rendered.unwrap_or_else(|error| shape.render(Err(reject(error))));
         }
 
         let render = shape.render_in_slices(reply, None);

@@ -29,7 +29,7 @@ use m3_io::time;
 use m3_io::{boxed, failpoint};
 use m3_metric::value::Value;
 use m3_metric::{Histogram, slices};
-use m3_query::{Evaluation, Fragment, Partial, Plan, QueryError, QueryParams, Step};
+use m3_query::{Evaluation, Fragment, Plan, QueryError, QueryParams, Step};
 use m3_query::{Pool, promql};
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -8,7 +8,7 @@ use m3_dbnode::request::FragmentResponse;
 use m3_dbnode::trace::FragmentSteps;
 use m3_io::time::{self, Monotonic};
 use m3_metric::trace::TraceSpan;
-use m3_query::{Fragment, Reads};
+use m3_query::Fragment;
 use std::time::Duration;
 
 /// Where the time of each core of a node went, by its name; nothing unless the query is traced.

@@ -198,6 +198,8 @@ impl Query {
                     series_max: u64::MAX,
                     cut: false,
                     is_traced: false,
+                    checks_floats: false,
+                    is_serial: false,
                     shards: shards.clone(),
                 };
                 for response in replica.fragments(&request, *second).await {
@@ -511,6 +513,8 @@ fn series_of_the_second_replica_count_for_the_limit() {
             series_max,
             cut: false,
             is_traced: false,
+            checks_floats: false,
+            is_serial: false,
             shards: None,
         };
 

@@ -2,9 +2,10 @@
 //! body, call the handler, write the response, repeat.
 
 use super::stream::{self, Chunks};
-use super::{BodyStream, Handler, ServerState, gzip, response};
+use super::{BodyStream, Handler, ServerState, response};
 use crate::api::route::write_format;
 use crate::api::{ApiError, NO_MEMORY_RETRY_S};
+use crate::gzip;
 use crate::message::{Method, Request, Response, TransferGuard};
 use crate::wire::WireError;
 use crate::wire::body::Chunked;

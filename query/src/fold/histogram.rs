@@ -156,6 +156,11 @@ impl Fold {
         }
     }
 
+    /// Whether [`Self::settle_one`] has histograms of another core to merge.
+    pub(crate) const fn has_unmerged(&self) -> bool {
+        !self.histograms.others.is_empty()
+    }
+
     /// How many calls of [`Self::settle_one`] are left.
     pub(crate) fn unsettled(&self) -> usize {
         self.histograms.left()

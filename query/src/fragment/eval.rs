@@ -345,7 +345,7 @@ impl FragmentEval {
         match (std::mem::replace(&mut other.body, empty), &mut self.sink) {
             (Body::Fold(more), Sink::Fold(fold)) => {
                 fold.merge(more).await;
-                while fold.unsettled() > 0 {
+                while fold.has_unmerged() {
                     pace.count_series(fold.settle_one()).await;
                 }
                 self.held = fold.cells() as u64;

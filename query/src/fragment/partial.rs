@@ -5,7 +5,7 @@ use super::{Body, Counting, Partial, SAMPLE_BYTES};
 use crate::fold::{Fold, FoldPart, Partitioning};
 use crate::pool::Pool;
 use crate::work::{ROW_CELLS, copy_rows};
-use m3_metric::slices::{self, Pace};
+use m3_metric::slices::{self};
 
 impl Partial {
     /// Combines the results of one fragment where that makes them smaller: the aggregates of

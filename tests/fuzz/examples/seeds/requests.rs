@@ -123,6 +123,7 @@ pub(super) fn put_all() {
         settings: None,
         epoch: 7,
         is_forwarded: true,
+        delay_max_ms: 20,
         is_only_copy: false,
     };
     let share = CoreShare { core: 0, header, samples: samples(namespace, &series) };
@@ -178,6 +179,7 @@ fn evaluation(source: Source, fragment: Fragment) -> Vec<u8> {
     let aggregated = 0;
 
     let response = FragmentResponse {
+        has_only_floats: true,
         matched,
         docs,
         with_samples,
@@ -197,6 +199,15 @@ fn evaluation(source: Source, fragment: Fragment) -> Vec<u8> {
     let cut = false;
     let is_traced = true;
     let shards = Some(Arc::new(ShardSet::all(9)));
-    let request = EvaluateFragment { sources, fragment, series_max, cut, is_traced, shards };
+    let request = EvaluateFragment {
+        sources,
+        fragment,
+        series_max,
+        cut,
+        is_traced,
+        shards,
+        checks_floats: true,
+        is_serial: false,
+    };
     read_input(&request, response)
 }
