@@ -298,6 +298,7 @@ fn shared(
         queries: Arc::new(m3_coordinator::shared::Shared {
             storage: Arc::clone(&storage),
             query: query.defaults(),
+            cells_per_part: settings.cells_per_part,
             labels: settings.config.labels,
             results: query
                 .results_bytes_max

@@ -155,7 +155,7 @@ impl HttpHandler {
         let scope = request.user.as_ref().and_then(|user| user.tenants.as_ref());
         let tenants = scope.map_or(&[][..], |of| &of.names);
 
-        let pool = coordinator.pool();
+        let pool = self.calls.core.shared.queries.pool();
         if let Reply::Value { value, .. } = &reply
             && let Some(writers) = Writers::of(value, &pool, gzip::is_accepted(request))
         {

@@ -45,10 +45,6 @@ pub(crate) struct Cores<'a> {
 }
 
 impl Cores<'_> {
-    pub(crate) fn pool(&self) -> Pool {
-        Pool::new(self.port.peers().len())
-    }
-
     /// Runs a computation of [`slices`] and its jobs. Its first slice needs no turn.
     pub(crate) async fn run<F: Future>(
         &self,

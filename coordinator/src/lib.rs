@@ -176,12 +176,6 @@ impl Coordinator {
         self.node.turns().begin_for(self.limits_of(names).owner(false).as_ref()).await
     }
 
-    /// The cores of this node, for [`Self::compute`].
-    #[must_use]
-    pub fn pool(&self) -> Pool {
-        Pool::new(self.port.peers().len())
-    }
-
     /// Runs a computation and the jobs of its `pool`, in turns as [`Self::turn_of`] gives them.
     pub async fn compute<F: Future>(
         &self,

@@ -199,8 +199,7 @@ impl QueryEngine {
 
         let fetched = time::now();
         let partials = response.results.into_iter().map(|result| result.partials).collect();
-        let pool =
-            Rc::new(if strategy.rewrites { self.cores(&context).pool() } else { Pool::new(1) });
+        let pool = Rc::new(if strategy.rewrites { self.shared.pool() } else { Pool::new(1) });
         let evaluation = Evaluation::with_pool(plan, partials, Rc::clone(&pool), request.is_traced);
         let evaluated = self.evaluate(evaluation, &pool, &context, &mut trace).await;
         let mut output =

@@ -9,6 +9,7 @@ use crate::sync_pacer::SyncPacer;
 use crate::tenants::registry::Registry;
 use m3_dbnode::shared::CoreCounters;
 use m3_metric::labels::LabelLimits;
+use m3_query::Pool;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ pub struct Shared {
     pub storage: Arc<m3_dbnode::Shared>,
     /// The defaults for queries.
     pub query: QueryDefaults,
+    /// The least work for which a query wakes another core; `None` is the default.
+    pub cells_per_part: Option<usize>,
     /// The limits on the labels of new series.
     pub labels: LabelLimits,
     /// Where the series that clients have sent are stored.
@@ -32,6 +35,15 @@ pub struct Shared {
     pub late_writes: LateWrites,
     pub syncs: SyncPacer,
     pub health: Health,
+}
+
+impl Shared {
+    /// The cores of the node, for one computation.
+    #[must_use]
+    pub fn pool(&self) -> Pool {
+        let pool = Pool::new(self.storage.shards.core_count.into());
+        self.cells_per_part.into_iter().fold(pool, Pool::with_cells_per_part)
+    }
 }
 
 /// Whose PromQL semantics queries have (decision 0009).

@@ -7,6 +7,7 @@
 use crate::client::{Connection, Target};
 use crate::load;
 use crate::options::Options;
+use crate::process::ThreadTimes;
 use crate::queries::escape;
 use crate::record::Record;
 use crate::report::median;
@@ -96,6 +97,43 @@ const WIDE: &[Query] = &[
     ("sum of gauges, 24 h", r#"sum by (namespace) ({__name__=~"go_.+"})"#, DAY_S, 30),
 ];
 
+/// Section `cores`: what a node divides among its cores, or need not read.
+const CORES: &[Query] = &[
+    ("few groups", "sum by (namespace) (rate(http_requests_total[5m]))", 3000, 60),
+    ("many groups", "sum by (pod) (rate(http_requests_total[5m]))", 3000, 60),
+    (
+        "histogram_quantile",
+        "histogram_quantile(0.9, sum by (le, job) (rate(http_request_duration_seconds_bucket[5m])))",
+        3000,
+        60,
+    ),
+    ("ratio", "max(rate(http_requests_total[5m]) / (1 + http_requests_total))", 3000, 60),
+    (
+        "join",
+        "sum(rate(http_requests_total[5m]) * on (pod, instance) group_left () go_threads)",
+        3000,
+        60,
+    ),
+    (
+        "narrow join",
+        r#"sum(http_requests_total and on (pod) go_threads{namespace="team-1"})"#,
+        3000,
+        60,
+    ),
+    ("subquery", "max(max_over_time(rate(http_requests_total[5m])[10m:1m]))", 3000, 60),
+    ("quantile", "quantile(0.9, rate(http_requests_total[5m]))", 3000, 60),
+    ("many series as JSON", "rate(http_requests_total[5m])", 3000, 60),
+    ("regular expression", r#"count(go_threads{pod=~".*worker.*"})"#, 0, 0),
+];
+
+/// Section `year`: few series beside many others.
+const YEAR: &[Query] = &[(
+    "few series, 364 d",
+    r#"max_over_time(go_threads{namespace="team-1"}[1d])"#,
+    364 * DAY_S,
+    DAY_S,
+)];
+
 /// Section `capture`: dashboards of node_exporter, etcd and Prometheus.
 const CAPTURE: &[Query] = &[
     ("one series", r#"node_load1{instance="10.0.0.0:9100"}"#, 3000, 15),
@@ -124,6 +162,8 @@ fn queries_of(section: &str) -> &'static [Query] {
     match section {
         "month" => MONTH,
         "wide" => WIDE,
+        "cores" => CORES,
+        "year" => YEAR,
         "capture" => CAPTURE,
         _ => DAY,
     }
@@ -294,13 +334,18 @@ fn measure(sides: &mut [Side], path: &str, visible: Instant) -> Result<Option<Ve
             std::thread::sleep(POLL);
             found = side.rows(path)?;
         }
-        by_side.push(Timed { turns_ms: Vec::new(), is_equal: are_equal(&expected, &found) });
+        by_side.push(Timed { is_equal: are_equal(&expected, &found), ..Timed::default() });
     }
 
+    let before = Vec::from_iter(sides.iter().map(|side| ThreadTimes::of(side.pid)));
     for _ in 0..TURNS {
         for (side, timed) in sides.iter_mut().zip(&mut by_side) {
             timed.turns_ms.push(side.turn(&side.target.get(path))?);
         }
+    }
+
+    for ((side, timed), before) in sides.iter().zip(&mut by_side).zip(before) {
+        timed.busiest_share = ThreadTimes::of(side.pid).busiest_share_since(&before);
     }
     Ok(Some(by_side))
 }
@@ -312,7 +357,10 @@ pub(crate) struct Figures {
 }
 
 /// What one query took on one server.
+#[derive(Default)]
 pub(crate) struct Timed {
+    /// The fraction of the CPU time that the busiest thread has used.
+    pub(crate) busiest_share: Option<f64>,
     /// CPU milliseconds of a request, in each turn; none if the server rejects the query.
     pub(crate) turns_ms: Vec<f64>,
     /// Whether the result is that of the first server.
@@ -357,6 +405,7 @@ pub(crate) fn records(
 /// ratios.
 fn record_figures(record: &mut Record, figures: &[Figures], pair: [usize; 2]) {
     let mut by_query = Record::default();
+    let mut shares = Record::default();
     let mut ratios = Vec::new();
     for Figures { query, by_side } in figures {
         let timed = pair.map(|at| &by_side[at]);
@@ -367,12 +416,18 @@ fn record_figures(record: &mut Record, figures: &[Figures], pair: [usize; 2]) {
         let ratio = ms / other_ms;
         let is_equal = timed.iter().all(|timed| timed.is_equal);
         ratios.push(ratio);
+        if let Some(share) = timed[0].busiest_share {
+            shares.number(query, share, 3);
+        }
         by_query.raw(query, &format!("[{ms:.3},{other_ms:.3},{ratio:.3},{is_equal}]"));
     }
 
     let mean = (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64).exp();
     let worst = ratios.into_iter().fold(f64::NAN, f64::max);
     record.number("cpu_of_other", mean, 3).number("cpu_of_other_max", worst, 3);
+    if figures.iter().any(|of| of.by_side[pair[0]].busiest_share.is_some()) {
+        record.raw("busiest_share", &shares.line());
+    }
     record.raw("cpu_ms", &by_query.line());
 }
 
@@ -426,8 +481,9 @@ mod tests {
 
     #[test]
     fn all_queries_are_promql() {
-        for (name, query, ..) in
-            ["queries", "month", "wide", "capture"].into_iter().flat_map(queries_of)
+        for (name, query, ..) in ["queries", "month", "wide", "cores", "year", "capture"]
+            .into_iter()
+            .flat_map(queries_of)
         {
             m3_query::promql::parse(query).unwrap_or_else(|e| panic!("{name}: {e:?}"));
         }

@@ -151,7 +151,7 @@ fn measure(sides: &mut [Side], path: &str, end_s: i64) -> Result<Vec<Timed>, Str
         }
         // The first request warms the server up, unless it is the only one.
         let turns_ms = Vec::from_iter((first_ms > QUERY_CPU_MS_MAX).then_some(first_ms));
-        measured.push(Timed { turns_ms, is_equal });
+        measured.push(Timed { turns_ms, is_equal, busiest_share: None });
     }
 
     for _ in 0..TURNS {

@@ -3,6 +3,8 @@
 
 #![allow(unsafe_code, reason = "affinity, thread clocks and timer slack have no call in std")]
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -59,6 +61,30 @@ impl Usage {
 
     pub(crate) fn cpu_s(&self) -> f64 {
         self.user_s + self.system_s
+    }
+}
+
+/// The CPU nanoseconds of each thread of a process; none if the kernel does not tell.
+pub(crate) struct ThreadTimes(BTreeMap<OsString, u64>);
+
+impl ThreadTimes {
+    pub(crate) fn of(pid: u32) -> Self {
+        let threads =
+            std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        let times = threads.filter_map(|thread| {
+            let text = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            Some((thread.file_name(), text.split(' ').next()?.parse().ok()?))
+        });
+        Self(times.collect())
+    }
+
+    pub(crate) fn busiest_share_since(&self, before: &Self) -> Option<f64> {
+        let used = self
+            .0
+            .iter()
+            .map(|(thread, ns)| ns.saturating_sub(*before.0.get(thread).unwrap_or(&0)));
+        let most = used.clone().max().filter(|most| *most > 0)?;
+        Some(most as f64 / used.sum::<u64>() as f64)
     }
 }
 

@@ -234,6 +234,14 @@ fn queries(out: &mut String, record: &Value) {
         let _ = writeln!(out, "| {title} | | | {ratio:.3} | |");
     }
 
+    if let Some(shares) = record["busiest_share"].as_object().filter(|_| section == "cores") {
+        let _ = writeln!(out, "\n| {first} | % of the CPU on its busiest thread |\n|---|---|");
+        for (query, share) in shares {
+            let _ =
+                writeln!(out, "| {query} | {:.0} |", 100.0 * share.as_f64().unwrap_or(f64::NAN));
+        }
+    }
+
     if let Some(kinds) = record["equal_to_prometheus"].as_str() {
         let _ = writeln!(out, "\nPrometheus has the results of the first server for: {kinds}.");
     }

@@ -227,7 +227,7 @@ fn measure(
         }
     }
 
-    let timed = |is: &Option<bool>| Timed { turns_ms: Vec::new(), is_equal: *is == Some(true) };
+    let timed = |is: &Option<bool>| Timed { is_equal: *is == Some(true), ..Timed::default() };
     let mut by_side: Vec<_> = are_same.iter().map(timed).collect();
 
     for _ in 0..TURNS {

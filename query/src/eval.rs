@@ -14,8 +14,10 @@ use crate::pool::Pool;
 use crate::work::{Context, ROW_CELLS};
 use m3_metric::value::{Element, Series, Value};
 use m3_metric::{Histogram, slices};
-use operand::Operand;
+use operand::{Divided, Operand};
 use operate::Operation;
+use parallel::SORT_PARTS_MIN;
+use result::{owned, series_of, sorted_series};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -26,6 +28,7 @@ mod leaf;
 mod operand;
 mod operate;
 mod parallel;
+mod result;
 mod window;
 
 /// An evaluation in progress.
@@ -159,7 +162,7 @@ impl Evaluator {
             if has_repeats {
                 Box::pin(self.copy_to_repeats(at, &mut data)).await;
             }
-            self.describe(at, is_copy).await;
+            self.describe(|| self.plan.nodes[at].op.describe(), is_copy).await;
 
             let samples = data.samples().await;
             self.live.update(|live| live.saturating_add(samples));
@@ -172,8 +175,26 @@ impl Evaluator {
             self.context.spend(usize::try_from(samples).unwrap_or(usize::MAX)).await;
         }
 
-        let result = self.take(self.plan.nodes.len() - 1).into_whole().await?;
-        Ok(self.output(result).await)
+        let last = self.plan.nodes.len() - 1;
+        let ranges_of = |divided: &Divided, pool: &Pool| pool.parts_for(divided.sort_cost());
+        let value = match self.take(last) {
+            Operand::Divided(divided) if ranges_of(&divided, &self.pool) >= SORT_PARTS_MIN => {
+                debug_assert!(!self.plan.params.instant, "an instant's result needs its order");
+                let ranges = ranges_of(&divided, &self.pool);
+                Value::Matrix(
+                    Box::pin(sorted_series(
+                        divided,
+                        self.plan.nodes[last].grid,
+                        ranges,
+                        &self.pool,
+                    ))
+                    .await?,
+                )
+            }
+            result => self.value(result.into_whole().await?).await,
+        };
+        self.describe(|| Some("build the result".to_owned()), false).await;
+        Ok(self.output(value))
     }
 
     /// Evaluates a node whose inputs are evaluated.
@@ -233,10 +254,10 @@ impl Evaluator {
     }
 
     /// Pauses a traced evaluation, so that its caller can take the time of a node.
-    async fn describe(&self, at: usize, is_copy: bool) {
+    async fn describe(&self, what: impl FnOnce() -> Option<String>, is_copy: bool) {
         let Some(description) = &self.description else { return };
         let cores = self.pool.take_cores_used();
-        let Some(what) = self.plan.nodes[at].op.describe() else { return };
+        let Some(what) = what() else { return };
 
         description.set(Some(match cores {
             _ if is_copy => format!("{what}, copied from an equal subexpression"),
@@ -266,13 +287,13 @@ impl Evaluator {
         Value::Matrix(all)
     }
 
-    async fn output(&mut self, data: Data) -> QueryOutput {
+    async fn value(&mut self, data: Data) -> Value {
         let last = self.plan.nodes.len() - 1;
         let grid = self.plan.nodes[last].grid;
         let time_ms = self.plan.params.start_ms;
         let instant = self.plan.params.instant;
 
-        let value = match (data, self.plan.value_type) {
+        match (data, self.plan.value_type) {
             (Data::Text(text), _) => Value::String { time_ms, text: text.to_string() },
             (Data::Scalar(values), _) if instant => {
                 Value::Scalar { time_ms, value: values.first().copied().unwrap_or(f64::NAN) }
@@ -302,28 +323,18 @@ impl Evaluator {
                 });
                 self.matrix(series.map(Some)).await
             }
-        };
+        }
+    }
 
+    fn output(&mut self, value: Value) -> QueryOutput {
+        let last = self.plan.nodes.last().expect("a plan has a result");
         let annotations: Annotations = std::mem::take(&mut self.context.annotations);
         let (warnings, infos) = annotations.texts(self.plan.text.as_deref());
-        let counts = match self.plan.nodes[last].counting {
+        let counts = match last.counting {
             Counting::No => Vec::new(),
-            _ => self.context.counts.take(grid.count),
+            _ => self.context.counts.take(last.grid.count),
         };
         let samples_held_max = self.live_max;
         QueryOutput { value, warnings, infos, counts, samples_held_max }
     }
-}
-
-fn series_of(mut row: Row, grid: Grid) -> Series {
-    let histograms = row.take_histograms();
-    let histograms = histograms.iter().map(|(step, found)| (grid.time(*step), found.clone()));
-    let histograms = owned(histograms.collect());
-    let mut points = Vec::with_capacity(row.values.len());
-    points.extend(row.samples().map(|(step, v)| (grid.time(step), v)));
-    Series { labels: row.labels, points, histograms }
-}
-
-fn owned(histograms: Vec<(i64, Arc<Histogram>)>) -> Vec<(i64, Histogram)> {
-    histograms.into_iter().map(|(time, found)| (time, Arc::unwrap_or_clone(found))).collect()
 }

@@ -157,7 +157,7 @@ impl QueryEngine {
         _ = held.leave();
 
         let cores = self.cores(context);
-        let pool = cores.pool();
+        let pool = self.shared.pool();
         Ok(cores.run(Partial::copy_all(partials, &pool), &pool).await?)
     }
 }

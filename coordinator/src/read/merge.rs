@@ -27,7 +27,7 @@ pub(super) async fn merge_groups(
     let Some(partials) = partials.collect() else { return Ok(()) };
 
     let cores = Cores { node: &reader.node, port: &reader.port, owner: limits.owner() };
-    let pool = cores.pool();
+    let pool = reader.shared.pool();
     let sizes = cores.run(Partial::merge_groups(partials, &pool), &pool).await?;
     for (response, bytes) in responses.iter_mut().zip(sizes.unwrap_or_default()) {
         response.held_bytes = bytes;

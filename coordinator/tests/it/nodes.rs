@@ -122,6 +122,7 @@ fn shared() -> Shared {
         journal_ends: CoreCounters::new(SHARDS.core_count),
         journal_activity: Default::default(),
         syncs: m3_coordinator::sync_pacer::SyncPacer::new(0),
+        cells_per_part: None,
         late_writes: Default::default(),
         health: Default::default(),
     }

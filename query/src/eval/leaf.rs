@@ -4,6 +4,7 @@
 //! turned into rows, and the rows are sorted.
 
 use super::Evaluator;
+use super::result::merge_sorted;
 use crate::error::QueryError;
 use crate::fold::Fold;
 use crate::fragment::Body;
@@ -45,10 +46,7 @@ impl Evaluator {
             slices::for_each(&mut rows, |row| row.drops_name = true).await;
         }
         if !planned.work.strip.is_empty() || renamed && !marks {
-            let pairs = rows.array_windows().map(|[a, b]| u64::from(a.labels == b.labels));
-            if slices::sum(pairs).await > 0 {
-                rows = merge_equal(rows).await?;
-            }
+            rows = merge_sorted(rows).await?;
         }
 
         if let Some(count) = repeat {

@@ -4,7 +4,7 @@ use crate::error::QueryError;
 use crate::fold::Partitioning;
 use crate::matrix::{Data, Row, merge_equal};
 use crate::pool::{Pool, transpose};
-use crate::work::copy_rows;
+use crate::work::{ROW_CELLS, copy_rows};
 use m3_metric::slices;
 
 pub(super) enum Operand {
@@ -21,9 +21,9 @@ pub(super) struct Divided {
 
 /// The rows for one core. It joins the pieces itself, so that the root touches no row.
 pub(super) struct Part {
-    pieces: Vec<Vec<Row>>,
+    pub(super) pieces: Vec<Vec<Row>>,
     /// Whether rows may have equal labels, and have yet to be merged.
-    may_collide: bool,
+    pub(super) may_collide: bool,
 }
 
 impl From<Vec<Row>> for Part {
@@ -44,6 +44,17 @@ pub(super) async fn count_samples(rows: &[Row]) -> u64 {
 }
 
 impl Divided {
+    pub(super) fn into_one(self) -> Part {
+        let may_collide = self.parts.iter().any(|part| part.may_collide);
+        Part { pieces: self.parts.into_iter().flat_map(|part| part.pieces).collect(), may_collide }
+    }
+
+    /// The work of sorting the rows and of copying their samples, in cells.
+    pub(super) fn sort_cost(&self) -> usize {
+        let rows: usize = self.parts.iter().flat_map(|part| &part.pieces).map(Vec::len).sum();
+        3 * ROW_CELLS * rows + self.samples as usize
+    }
+
     /// Repartitions the rows of one or more parts. See [`Part::may_collide`].
     pub(super) async fn exchange(
         parts: Vec<Part>,
@@ -110,11 +121,7 @@ impl Operand {
     pub(super) async fn into_whole(self) -> Result<Data, QueryError> {
         match self {
             Self::Whole(data) => Ok(data),
-            Self::Divided(Divided { parts, .. }) => {
-                let may_collide = parts.iter().any(|part| part.may_collide);
-                let pieces = parts.into_iter().flat_map(|part| part.pieces).collect();
-                Part { pieces, may_collide }.into_rows().await.map(Data::Matrix)
-            }
+            Self::Divided(divided) => divided.into_one().into_rows().await.map(Data::Matrix),
         }
     }
 

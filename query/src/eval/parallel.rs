@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// Each core gets a copy of the scalars, and has buffers for all steps.
 const STEPS_MAX: usize = 20_000;
+/// Fewer cores gain too little from sorting a result together.
+pub(super) const SORT_PARTS_MIN: usize = 3;
 
 type RowsResult = Result<Vec<Row>, QueryError>;
 
@@ -67,17 +69,18 @@ impl Evaluator {
         let demand = &self.demands[at];
         let are_folds = partials.iter().all(|partial| matches!(partial.body, Body::Fold(_)));
         let are_rows = partials.iter().all(|partial| matches!(partial.body, Body::Rows(_)));
-        let stays_divided = !demand.needs_order && demand.division != Division::Never;
+        let is_result = at == self.plan.nodes.len() - 1;
+        let stays_divided = !demand.needs_order && (!is_result || self.parts >= SORT_PARTS_MIN);
         let is_large = self.pool.parts_for(partials.iter().map(Partial::cost).sum()) > 1;
         if !is_large || !(are_folds || are_rows && stays_divided) {
             return Ok(None);
         }
 
-        let mut parts = Vec::new();
+        let mut lists = Vec::new();
         let mut folds = Vec::new();
         for body in self.take_bodies(fragment, None) {
             match body {
-                Body::Rows(rows) => parts.push(rows.into()),
+                Body::Rows(rows) => lists.push(rows),
                 Body::Fold(fold) => folds.push(fold),
                 Body::Raw(_) => unreachable!("the kinds were checked"),
             }
@@ -87,6 +90,18 @@ impl Evaluator {
         }
 
         let may_collide = renamed || !self.plan.fragments[fragment].work.strip.is_empty();
+        if is_result {
+            // Sorting repartitions the rows anyway.
+            let samples = slices::sum(lists.iter().flatten().map(|row| row.len() as u64)).await;
+            let parts = vec![Part { pieces: lists, may_collide }];
+            return Ok(Some(Operand::Divided(Divided {
+                parts,
+                by: Partitioning::new(None, 1),
+                samples,
+            })));
+        }
+
+        let parts = lists.into_iter().map(Part::from).collect();
         let divided = Divided::exchange(parts, self.partitioning_for(at), may_collide, &self.pool);
         Ok(Some(Operand::Divided(divided.await)))
     }

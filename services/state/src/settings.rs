@@ -71,6 +71,8 @@ pub struct Settings {
     pub tick_every: Duration,
     /// The limits of the links between nodes.
     pub links: m3_peer::Options,
+    /// Lets the simulator divide small queries among the cores.
+    pub cells_per_part: Option<usize>,
     /// `hashing.seed`.
     pub hash_seed: u32,
 }
@@ -142,6 +144,7 @@ impl Settings {
             },
             tick_every: Duration::from_secs(10),
             links: m3_peer::Options::default(),
+            cells_per_part: None,
             hash_seed: 0,
             config: config.clone(),
         })

@@ -424,6 +424,7 @@ fn settings(rng: &mut Rng) -> Settings {
     settings.tick_every = Duration::from_millis(rng.between(5, 500));
     settings.flush.tombstones_max = rng.below(6) as usize;
     settings.flush.unused_series_min = rng.between(1, 20) as u32;
+    settings.cells_per_part = settings.flush.unused_series_min.is_multiple_of(3).then_some(1);
     settings.memory_limit = u64::MAX;
     settings
 }

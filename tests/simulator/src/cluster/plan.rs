@@ -530,6 +530,7 @@ impl Plan {
         settings.flush.files_per_block_max = rng.between(2, 8) as usize;
         settings.flush.tombstones_max = rng.below(6) as usize;
         settings.flush.unused_series_min = rng.between(1, 10) as u32;
+        settings.cells_per_part = settings.flush.unused_series_min.is_multiple_of(3).then_some(1);
         settings.tick_every = Duration::from_millis(rng.between(500, 3000));
         settings.config.free_after = self.free_after.unwrap_or(settings.config.free_after);
 
