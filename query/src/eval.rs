@@ -6,14 +6,14 @@
 use crate::annotation::Annotations;
 use crate::error::QueryError;
 use crate::fragment::{Counting, Partial, SAMPLE_BYTES, SampleCounts};
-use crate::matrix::{Data, Grid, Row};
+use crate::matrix::{Data, Row};
 use crate::plan::division::Demand;
 use crate::plan::node::Op;
 use crate::plan::{Plan, QueryParams, ValueType};
 use crate::pool::Pool;
 use crate::work::{Context, ROW_CELLS};
+use m3_metric::slices;
 use m3_metric::value::{Element, Series, Value};
-use m3_metric::{Histogram, slices};
 use operand::{Divided, Operand};
 use operate::Operation;
 use parallel::SORT_PARTS_MIN;
@@ -22,7 +22,6 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 
 mod leaf;
 mod operand;

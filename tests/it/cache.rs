@@ -131,3 +131,26 @@ pub fn check_invalidation_by_metric(node: &Node) {
 fn late_samples_leave_the_cached_results_of_other_metrics() {
     check_invalidation_by_metric(&Node::start(&["--cores", "0,1"]));
 }
+
+/// Checks that a late sample shows, and that the cached steps well before it are still used.
+pub fn check_invalidation_by_time(node: &Node) {
+    let mut client = node.client();
+    let end_s = now_ms() / 1000;
+    let path =
+        format!("/api/v1/query_range?query=delayed&start={}&end={end_s}&step=60", end_s - 4 * 3600);
+    client.get(&path).expect(200);
+
+    let before = found(node);
+    for minutes in [6, 19, 21, 60, 119, 10, 130, 230, 7] {
+        client.write("delayed", &[((end_s - minutes * 60) * 1000, minutes as f64)]).expect(200);
+        let cached = client.get(&path).json();
+        assert_eq!(cached, client.get(&format!("{path}&nocache=1")).json(), "{minutes} minutes");
+    }
+    // Two are too old. In a cluster, other replicas may respond now and then.
+    assert!((4.0..=7.0).contains(&(found(node) - before)), "{}", found(node) - before);
+}
+
+#[test]
+fn late_samples_leave_the_cached_steps_before_them() {
+    check_invalidation_by_time(&Node::start(&["--cores", "0,1"]));
+}

@@ -53,6 +53,7 @@ mod ledger;
 mod limits;
 mod lines;
 mod live_copy;
+mod long_ranges;
 mod m3_recorded;
 mod m3_similar;
 mod m3msg;

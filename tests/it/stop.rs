@@ -2,8 +2,8 @@
 
 use crate::crash::core_lists;
 use crate::harness::{
-    Node, PATIENCE, Random, STOP_MAX, STOP_TAKES, TempDir, now_ms, parse_exposition, until,
-    varied_body, wait_until, write_body,
+    Node, PATIENCE, Random, STOP_MAX, STOP_TAKES, TempDir, now_ms, numbered_body, parse_exposition,
+    until, varied_body, wait_until, write_body,
 };
 use crate::ledger::{LastResponse, Ledger, Writer, under_load};
 use std::collections::BTreeSet;
@@ -94,6 +94,26 @@ fn a_stop_loses_nothing_and_is_quick() {
     }
 
     assert!(quickest < STOP_TAKES, "{quickest:?}");
+}
+
+#[test]
+fn a_stop_leaves_nothing_to_replay_of_this_run_or_of_one_that_crashed() {
+    let now = now_ms();
+    let write = |node: &Node, ms| {
+        node.client().remote_write(&numbered_body("up", 10_000, &[(ms, 1.0)])).expect(200)
+    };
+    let mut node = Node::start(&["--io.workers", "3"]);
+    write(&node, now - 1);
+    node.kill();
+
+    node.restart(&["--io.workers", "8"]);
+    write(&node, now);
+    assert_eq!(node.client().number("count(up)", now), 10_000.0);
+    assert_eq!(node.terminate().0.code(), Some(0));
+
+    node.restart(&["--io.workers", "2"]);
+    assert_eq!(node.client().number("sum(count_over_time(up[1h]))", now), 20_000.0);
+    assert_eq!(node.metric("m3ring_replay_samples_total"), 0.0);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use crate::{client, metrics};
 use m3_formats::remote_write::WriteRequestWriter;
-use m3_io::{spawn_join, time};
+use m3_io::{join_all, spawn_join, time};
 use m3_sim::client::Client;
 use m3_sim::session::Session;
 use std::cell::Cell;
@@ -120,6 +120,48 @@ fn a_request_takes_a_few_steps_for_each_core_however_many_there_are() {
         assert!(syncs <= cores as f64 / 16.0);
         assert!(after <= before + Duration::from_millis(2));
     }
+}
+
+/// Writes to all cores `count` times, with a pause before each. Returns the longest latency.
+async fn send_with_pauses(sender: u32, count: u32, pause: Duration) -> Duration {
+    time::sleep(Duration::from_millis(30) * sender).await;
+    let mut client = client(7201);
+    let mut longest = Duration::ZERO;
+    for _ in 0..count {
+        time::sleep(pause).await;
+        let begun = time::now();
+        write_pods(&mut client, sender * 100..(sender + 1) * 100, m3_sim::now_ms()).await;
+        longest = longest.max(time::now().since(begun));
+    }
+    longest
+}
+
+#[test]
+fn idle_senders_share_syncs_and_others_do_not_wait() {
+    Session::with(0, |session| {
+        let settings = session.settings_mut();
+        settings.segment_bytes = 1 << 20;
+        settings.flush.log_bytes_max = 1 << 40;
+        settings.config.syncs_per_second = 60;
+
+        session.run(8, |mut reader| async move {
+            send_with_pauses(0, 1, Duration::ZERO).await;
+            let usual = send_with_pauses(0, 30, Duration::from_millis(1)).await;
+
+            let before = syncs().await;
+            let pause = Duration::from_millis(900);
+            let waits = join_all((0..30).map(|sender| send_with_pauses(sender, 10, pause))).await;
+            let per_write = (syncs().await - before) as f64 / 300.0;
+            assert!(per_write < 3.0, "{per_write}");
+            assert!(waits.iter().all(|wait| *wait < pause / 4 + usual), "{waits:?}");
+
+            for ms in [50, 100, 2000] {
+                let lone = send_with_pauses(0, 3, Duration::from_millis(ms)).await;
+                assert!(lone <= usual + Duration::from_millis(2), "{lone:?}, {usual:?}");
+            }
+            assert_eq!(query_pod(&mut reader, 777).await.0, "10");
+        });
+    });
 }
 
 /// Writes a sample of the series `load{pod="POD"}` for each of `pods`.

@@ -1,10 +1,11 @@
 //! Compares the table with the index over the same series, and reads corrupt tables.
 
-use super::{LabelTable, TableBuilder, table_order};
+use super::{CorruptTable, LabelTable, TableBuilder, table_order};
 use crate::tests::random;
-use crate::{Index, Matchers};
-use m3_metric::{Labels, MatchOp, Matcher, SeriesOrdinal};
+use crate::{Index, Matchers, PatternCache, Postings};
+use m3_metric::{Labels, MatchOp, Matcher, SeriesOrdinal, slices};
 use m3_testing::Random;
+use std::ops::Range;
 
 mod measure;
 
@@ -80,6 +81,27 @@ fn random_matcher(random: &mut Random) -> Matcher {
     Matcher::new(random.of(&OPS), name, value)
 }
 
+/// Gives the search exactly the bytes that it asks for, and checks the labels of its rows.
+fn search_partially(whole: &LabelTable, series: &[Labels], matchers: Matchers) -> Postings {
+    let fill = async |bytes: &mut [u8], ranges: Vec<Range<usize>>| {
+        ranges
+            .into_iter()
+            .for_each(|range| bytes[range.clone()].copy_from_slice(&whole.bytes[range]));
+        Ok::<_, CorruptTable>(())
+    };
+    let selectors = [matchers];
+    let search = LabelTable::search_partially(whole.bytes.len(), &selectors, u64::MAX, fill);
+    let (rows, bytes) = slices::complete(search).unwrap().unwrap();
+
+    let table = LabelTable::parse(bytes).unwrap();
+    for SeriesOrdinal(row) in rows.iter() {
+        let mut labels = Vec::new();
+        table.labels(row, &mut labels).unwrap();
+        assert_eq!(labels, series[row as usize].as_bytes());
+    }
+    rows
+}
+
 /// The table must give the same results as the index.
 fn check(random: &mut Random, series: &[Labels], searches: usize) {
     let index = index(series);
@@ -105,6 +127,9 @@ fn check(random: &mut Random, series: &[Labels], searches: usize) {
         let compiled = Matchers::compile(&matchers).unwrap();
         let found = index.search(&compiled);
         assert_eq!(table.search(&compiled), found, "{matchers:?}");
+        let remembering = PatternCache::default().compile(&matchers).unwrap();
+        (0..2).for_each(|_| assert_eq!(table.search(&remembering), found, "{matchers:?}"));
+        assert_eq!(search_partially(&table, series, compiled), found, "{matchers:?}");
         assert_eq!(table.label_names(Some(&found)), index.label_names(Some(&found)));
         for name in ["__name__", "pod", "job", "A", "missing"] {
             let expected = index.label_values(name, Some(&found));

@@ -8,7 +8,7 @@ use super::result::merge_sorted;
 use crate::error::QueryError;
 use crate::fold::Fold;
 use crate::fragment::Body;
-use crate::matrix::{Data, merge_equal};
+use crate::matrix::Data;
 use crate::work::ROW_CELLS;
 use m3_metric::slices;
 

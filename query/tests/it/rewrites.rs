@@ -126,6 +126,8 @@ fn vector(random: &mut Random, depth: u32) -> String {
                 "($ > 2)",
                 "(time() - $)",
                 "($ + $)",
+                "($ - on () group_left () max($))",
+                "(topk(2, $) + $)",
                 "clamp_max($, 3)",
                 "sum_over_time(($)[4m:1m])",
                 "ceil(histogram_quantile(0.5, $))",

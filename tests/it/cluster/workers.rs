@@ -80,7 +80,9 @@ fn a_node_sends_each_group_once_however_many_workers_it_has() {
 
 #[test]
 #[ignore = "system"]
-fn late_samples_leave_the_cached_results_of_other_metrics() {
+fn late_samples_leave_the_cached_results_of_other_metrics_and_times() {
     let Some((etcd, specs)) = prepare() else { return };
-    cache::check_invalidation_by_metric(TestCluster::start_with_cold_writes(etcd, specs).node(0));
+    let cluster = TestCluster::start_with_cold_writes(etcd, specs);
+    cache::check_invalidation_by_metric(cluster.node(0));
+    cache::check_invalidation_by_time(cluster.node(0));
 }
