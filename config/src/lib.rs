@@ -298,7 +298,7 @@ impl Default for Config {
             ack: Ack::Durable,
             direct: true,
             flush_bytes: FLUSH_BYTES,
-            syncs_per_second: 250,
+            syncs_per_second: 125,
             scrub_every: SCRUB_EVERY,
             retention: Duration::ZERO,
             free_after: FREE_AFTER,

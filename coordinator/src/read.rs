@@ -541,7 +541,7 @@ impl Reader {
         // Numbers that count different changes have different owners, so that they are never
         // compared. A primary of 4205cfd does not pass the metrics on to a second replica.
         let owner = self.incarnation().wrapping_sub(1 + u64::from(!metrics.is_empty()));
-        Change::by_age(owner, self.shared.storage.series_changes.last(tenant, metrics))
+        Change::by_age(owner, self.node.last_changes_of(tenant, metrics))
     }
 
     fn incarnation(&self) -> u64 {

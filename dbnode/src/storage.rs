@@ -70,7 +70,7 @@ pub use windows::WindowManager;
 pub use crate::read_range::range_ns;
 
 use crate::catalog::Catalog;
-use crate::changes::{ChangedSeries, SeriesValues};
+use crate::changes::{AGES, ChangedSeries, SeriesValues};
 use crate::cluster_time::{ClockReading, ClusterTime};
 use crate::downsample::RawTarget;
 use crate::request::{Destination, Origin, WriteJob, WriteResponse};
@@ -317,6 +317,16 @@ impl DbNode {
     /// [`Self::last_change`] of all cores, which does not wake them.
     pub fn last_changes(&self) -> impl Iterator<Item = u64> {
         self.state.shared.changes.all()
+    }
+
+    /// The last changes on any core that concern a tenant, some metrics, or both, by their age.
+    #[must_use]
+    pub fn last_changes_of(
+        &self,
+        tenant: Option<&str>,
+        metrics: &[String],
+    ) -> [u64; AGES.len() + 1] {
+        self.state.shared.series_changes.last(tenant, metrics)
     }
 
     /// Invalidates cached query results if a sample at `first_ns` is older than [`LATE_AFTER`].

@@ -217,7 +217,7 @@ impl DataRequest for EvaluateFragment {
         if let Some(steps) = &mut result.trace {
             (steps.bucket_requests, steps.bucket_bytes) = read_appended(from)?;
         }
-        result.has_only_floats = read_appended(from)?;
+        result.has_only_floats = self.checks_floats && read_appended(from)?;
         Ok(result)
     }
 
