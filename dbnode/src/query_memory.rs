@@ -14,8 +14,10 @@ use m3_query::QueryError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Memory is counted in pieces of this size, so that few additions are shared between cores.
+/// Memory is counted up to this far ahead, so that few additions are shared between cores.
 const PIECE_BYTES: u64 = 64 << 10;
+/// It is also at most 1/N ahead, so that the results of many cores count no more than that of one.
+const AHEAD_PART: u64 = 128;
 /// Results that together take more than 1/N of `memory.limit` have to leave some of it free.
 const LARGE_PART: u64 = 8;
 /// A query leaves 1/N of its own size free, and the size of all others.
@@ -187,7 +189,7 @@ impl Reservation {
     }
 
     fn grow(&mut self, more: u64) -> Result<(), FetchError> {
-        let more = more.div_ceil(PIECE_BYTES).saturating_mul(PIECE_BYTES);
+        let more = more.max(PIECE_BYTES.min(self.bytes / AHEAD_PART));
         let QueryMemory { all, bytes, .. } = &*self.query;
         let of_one = bytes.fetch_add(more, Relaxed).saturating_add(more);
         let of_all = all.bytes.fetch_add(more, Relaxed).saturating_add(more);
@@ -250,7 +252,7 @@ mod tests {
         let all = QueriesMemory::new(Arc::new(Memory::new(0)), 2 * PIECE_BYTES, 0);
         let mut one = all.begin().hold();
         let mut other = all.begin().hold();
-        assert_eq!((one.grow_to(1), other.grow_to(1)), (Ok(()), Ok(())));
+        assert_eq!((one.grow_to(PIECE_BYTES), other.grow_to(1)), (Ok(()), Ok(())));
         assert!(matches!(other.grow_to(PIECE_BYTES + 1), Err(FetchError::Memory(_))));
         drop(other);
         assert_eq!(one.grow_to(2 * PIECE_BYTES), Ok(()));

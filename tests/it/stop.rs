@@ -6,6 +6,7 @@ use crate::harness::{
     until, varied_body, wait_until, write_body,
 };
 use crate::ledger::{LastResponse, Ledger, Writer, under_load};
+use crate::limits::start_with;
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -114,6 +115,21 @@ fn a_stop_leaves_nothing_to_replay_of_this_run_or_of_one_that_crashed() {
     node.restart(&["--io.workers", "2"]);
     assert_eq!(node.client().number("sum(count_over_time(up[1h]))", now), 20_000.0);
     assert_eq!(node.metric("m3ring_replay_samples_total"), 0.0);
+}
+
+#[test]
+fn series_stay_admitted_across_a_stop() {
+    let write = |node: &Node, name| {
+        node.client().remote_write(&numbered_body(name, 10_000, &[(now_ms(), 1.0)]))
+    };
+    let mut node = start_with("limits: {seriesPerNamespaceMax: 11000}\n", &[]);
+    write(&node, "known").expect(200);
+    node.terminate();
+
+    let config = node.dir().path().join("m3ring.yml");
+    node.restart(&["-f", config.to_str().unwrap()]);
+    write(&node, "new").expect(429);
+    write(&node, "known").expect(200);
 }
 
 #[test]

@@ -132,11 +132,19 @@ fn many_workers_reach_a_limit_on_memory_only_if_one_does() {
         let config = "coordinator: {limits: {perQuery: {maxMemoryBytes: 4MiB}}}\n";
         let node = start_with(config, &["--io.workers", workers]);
         write(&mut node.client(), end_s);
-        [BY_POD, "sum(topk by (pod) (1, wide_total))", "count(sum by (pod, le) (wide_total))"]
-            .map(|text| query(&mut node.client(), text, end_s, ""))
+        [
+            BY_POD,
+            "sum(topk by (pod) (1, wide_total))",
+            "sum(info * on (pod) wide_total{le='1'} * on (pod) wide_total{le='2'})",
+            "count(sum by (pod, le) (wide_total))",
+        ]
+        .map(|text| query(&mut node.client(), text, end_s, ""))
     });
 
-    assert_eq!(responses[0].each_ref().map(|one| &one["status"]), ["success", "success", "error"]);
+    assert_eq!(
+        responses[0].each_ref().map(|one| &one["status"]),
+        ["success", "success", "success", "error"]
+    );
     assert_eq!(responses[0], responses[1]);
 }
 

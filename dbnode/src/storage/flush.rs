@@ -339,10 +339,13 @@ impl FlushManager {
         self.options.log_bytes_max.saturating_mul(LONG_LOG_FACTOR)
     }
 
-    /// Whether a node that stops with so many bytes in all its commit logs flushes them.
+    /// Whether a node that stops with so many bytes in all its commit logs flushes them. With a
+    /// limit on series it does not: only the log tells the next start which series are admitted.
     #[must_use]
     pub fn is_worth_emptying(&self, bytes: u64) -> bool {
-        bytes >= SHORT_LOGS_BYTES.min(self.options.log_bytes_max)
+        let has_limit =
+            self.state.store.borrow().namespaces().any(NamespaceStore::has_series_limit);
+        !has_limit && bytes >= SHORT_LOGS_BYTES.min(self.options.log_bytes_max)
     }
 
     /// For shutdown: flushes while the commit log has more than `bytes_max`, at most `until` then.
