@@ -12,6 +12,9 @@
 use crate::Timestamp;
 use std::ops::Range;
 
+/// The samples of a usual request.
+const EXTRAS_RESERVED_MAX: usize = 2048;
+
 /// How a sample names its series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeriesRef {
@@ -210,6 +213,10 @@ impl Samples {
     /// If there are 2^32 samples.
     fn push_extra(&mut self, extra: Extra) {
         let position = u32::try_from(self.all.len()).expect("a request's samples are bounded");
+        if position == 0 {
+            // If the first sample has one, then usually all do, as the stamps of a backlog.
+            self.extras.reserve(self.all.capacity().min(EXTRAS_RESERVED_MAX));
+        }
         self.extras.push(PositionedExtra { position, extra });
     }
 
@@ -239,7 +246,7 @@ impl Samples {
             return;
         }
 
-        let mut extras = Vec::new();
+        let mut extras = Vec::with_capacity(self.all.len());
         for (position, (sample, extra)) in (0..).zip(self.iter()) {
             let mut extra = extra.copied().unwrap_or_default();
             if sample.timestamp <= last && extra.details.stamp_ms == 0 {

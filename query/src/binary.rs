@@ -344,6 +344,7 @@ impl ArithmeticTask {
     }
 
     /// Stores a result in its row; steps may come in any order.
+    #[inline]
     fn store(&mut self, out: usize, step: usize, value: f64) -> Result<(), QueryError> {
         let row = &mut self.out[out].1;
         if row.values.is_empty() || step >= row.span().end {
@@ -403,6 +404,7 @@ impl ArithmeticTask {
     }
 
     /// Records that a pair was combined; fails if the pairing is not unique.
+    #[inline]
     fn note(&mut self, seen: &mut MatchedSteps, step: usize, out: usize) -> Result<(), QueryError> {
         if self.call.matching.card == Cardinality::OneToOne {
             if self.matched[step] > 0 {
@@ -453,6 +455,9 @@ impl ArithmeticTask {
                     let other = one.map_or(&self.signatures[index], |o| &self.one[o].labels);
                     let labels = self.result_labels(&row.labels, other);
                     let out = self.output(labels, at, self.drops_name(row.drops_name));
+                    if partner.is_none() && !self.call.op.is_comparison() {
+                        self.out[out].1.values.reserve(row.span().end - step);
+                    }
                     partner = Some(MatchedRow { one, out });
                     out
                 }
@@ -513,14 +518,30 @@ impl ArithmeticTask {
 #[derive(Default)]
 struct MatchedSteps {
     steps: usize,
-    rows: HashMap<usize, Vec<bool>>,
+    /// The index of each row in `marks`.
+    rows: HashMap<usize, usize, RandomState>,
+    /// The entry of `rows` that was used last. A row's steps come one after the other.
+    last: Option<(usize, usize)>,
+    marks: Vec<Vec<bool>>,
 }
 
 impl MatchedSteps {
+    #[inline]
     fn insert(&mut self, out: usize, step: usize) -> bool {
-        let steps = self.steps;
-        let marks = self.rows.entry(out).or_insert_with(|| vec![false; steps]);
-        !std::mem::replace(&mut marks[step], true)
+        let at = match self.last {
+            Some((last, at)) if last == out => at,
+            _ => self.find(out),
+        };
+        !std::mem::replace(&mut self.marks[at][step], true)
+    }
+
+    fn find(&mut self, out: usize) -> usize {
+        let at = *self.rows.entry(out).or_insert(self.marks.len());
+        if at == self.marks.len() {
+            self.marks.push(vec![false; self.steps]);
+        }
+        self.last = Some((out, at));
+        at
     }
 }
 
@@ -555,7 +576,7 @@ impl Pieces for ArithmeticTask {
         self.matched.clear();
         self.matched.resize(steps, 0);
 
-        let mut seen = MatchedSteps { steps, rows: HashMap::new() };
+        let mut seen = MatchedSteps { steps, ..MatchedSteps::default() };
         for at in std::mem::take(&mut self.members[index][0]) {
             self.combine_many(index, at, &partner_at, &mut seen)?;
             cx.spend(steps + 4 * ROW_CELLS).await;

@@ -412,6 +412,7 @@ impl Fold {
         let mut rows = Vec::with_capacity(self.columns.len());
         for (labels, column) in self.groups.into_labels().await.into_iter().zip(self.columns) {
             let mut row = Row::new(labels);
+            row.values.reserve_exact(column.cells.len());
             for (i, cell) in column.cells.iter().enumerate() {
                 if cell.count != 0.0 {
                     row.push(column.first + i, result(op, cell));
@@ -493,6 +494,7 @@ fn add_variance(cell: &mut Cell, v: f64) {
     cell.value += delta * (v - cell.c);
 }
 
+#[inline(always)]
 fn merge_cell(op: AggregateOp, cell: &mut Cell, from: Cell) {
     if cell.count == 0.0 {
         *cell = from;

@@ -150,6 +150,7 @@ impl Stamps {
     }
 
     /// Keeps a stamp, in place of the one that its sample had.
+    #[inline]
     pub(crate) fn set(&mut self, series: u32, stamp: Stamp) {
         match self.by_series.entry(series) {
             Some(pages) => pages.set(stamp, &mut self.bytes),

@@ -25,7 +25,7 @@ fn one_series_is_read_without_the_labels_of_other_metrics() {
         let query = format!("sum(count_over_time({selector}[90d])) or vector(0)");
         node.client().number(&query, now) / DAYS as f64
     };
-    let open_bytes = || node.metric("m3ring_memory_bytes{namespace=\"default\"}");
+    let open_bytes = || node.metric("m3ring_memory_bytes{namespace=\"implicit\"}");
     for (selector, count) in [
         ("heat{room='a'}", 1.0),
         ("heat{room='a'}", 1.0),

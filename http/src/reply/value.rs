@@ -286,12 +286,20 @@ fn push_series(body: &mut String, series: &Series, shared: &StepTexts, step_size
     if !series.points.is_empty() || series.histograms.is_empty() {
         body.push_str(",\"values\":");
         let mut steps = shared.steps.iter();
+        // The last value and its place. Most series repeat values, and copying is faster.
+        let mut last = (None, 0..0);
         push_list(body, &series.points, |body, &(ms, value)| {
             match steps.next().filter(|(step_ms, _)| *step_ms == ms) {
                 Some((_, text)) => body.push_str(&shared.text[text.clone()]),
                 None => push_time(body, ms),
             }
-            push_number(body, value);
+            if last.0 == Some(value.to_bits()) {
+                body.extend_from_within(last.1.clone());
+            } else {
+                let begin = body.len();
+                push_number(body, value);
+                last = (Some(value.to_bits()), begin..body.len());
+            }
             body.push_str("\"]");
         });
     }

@@ -137,6 +137,14 @@ impl KeptFile {
         Ok(file)
     }
 
+    /// As [`Self::open`], for a few small reads at scattered places.
+    #[boxed]
+    pub async fn open_without_readahead(path: PathBuf) -> io::Result<KeptFile> {
+        let file = KeptFile { path, slot: Rc::default() };
+        file.begin().await?.file.file.disable_readahead();
+        Ok(file)
+    }
+
     /// Opens the file if necessary. Waits while the limit is reached and all files are in use.
     async fn begin(&self) -> io::Result<InUse> {
         let kept = KEPT.with(Rc::clone);

@@ -169,6 +169,13 @@ impl File {
         read == Ok(len)
     }
 
+    /// Asks the kernel to read no more than it is asked for.
+    pub(super) fn disable_readahead(&self) {
+        in_world!(self, _sim => ());
+        // It is only advice.
+        let _ = rustix::fs::fadvise(self.real(), 0, None, rustix::fs::Advice::Random);
+    }
+
     /// Appends exactly `len` bytes from `offset` to `buf`, growing it as needed.
     ///
     /// # Errors

@@ -273,6 +273,8 @@ impl FragmentEval {
             Sink::Rows(rows) => {
                 self.held += row.len() as u64;
                 row.values.shrink_to_fit();
+                // The next series probably has as many steps.
+                self.row.reserve_exact(row.values.len());
                 rows.push(row);
             }
             Sink::Fold(fold) => {

@@ -79,7 +79,7 @@ impl BlockFile {
         selectors: &[Matchers],
         health: Rc<Health>,
     ) -> Result<(Extract, u64), BlockError> {
-        let file = KeptFile::open(path).await?;
+        let file = KeptFile::open_without_readahead(path).await?;
         let identity = finished.name.identity(namespace);
         let page_count = pages::count(finished.bytes)?;
         let footer = super::read_footer(&file, identity, page_count).await?;
