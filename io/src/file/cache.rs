@@ -141,7 +141,8 @@ impl KeptFile {
     #[boxed]
     pub async fn open_without_readahead(path: PathBuf) -> io::Result<KeptFile> {
         let file = KeptFile { path, slot: Rc::default() };
-        file.begin().await?.file.file.disable_readahead();
+        // It is only advice.
+        let _ = file.begin().await?.file.file.disable_readahead();
         Ok(file)
     }
 

@@ -170,10 +170,9 @@ impl File {
     }
 
     /// Asks the kernel to read no more than it is asked for.
-    pub(super) fn disable_readahead(&self) {
-        in_world!(self, _sim => ());
-        // It is only advice.
-        let _ = rustix::fs::fadvise(self.real(), 0, None, rustix::fs::Advice::Random);
+    pub(super) fn disable_readahead(&self) -> io::Result<()> {
+        in_world!(self, _sim => Ok(()));
+        Ok(rustix::fs::fadvise(self.real(), 0, None, rustix::fs::Advice::Random)?)
     }
 
     /// Appends exactly `len` bytes from `offset` to `buf`, growing it as needed.
