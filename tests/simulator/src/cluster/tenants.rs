@@ -9,10 +9,11 @@ use super::readers::{END_MS, Level};
 use super::{Event, Simulation, now_ms, seconds, until, writers};
 use crate::client::{NoResponse, Response};
 use m3_formats::remote_write::WriteRequestWriter;
-use m3_io::{blocking, file, oneshot};
+use m3_io::{blocking, file, oneshot, time};
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 pub(super) const HEADER: &str = "X-Scope-OrgID";
 const FILE: &str = "/etc/overrides.yml";
@@ -21,6 +22,9 @@ const EXPLODING: &str = "exploding";
 const LIMIT: u64 = 20;
 /// The series that it has from the beginning, and keeps sending.
 const FIRST: Range<u64> = 0..10;
+/// A leader that cannot read the stored series for 20 seconds suspends the limit, as the manual
+/// says. So after this time without a rejection, new series are sent only once a read succeeds.
+const UNCOUNTED_MAX: Duration = Duration::from_secs(10);
 
 /// The section `tenants`.
 pub(super) fn settings() -> Value {
@@ -71,10 +75,20 @@ pub(super) async fn prepare(sim: &Simulation) {
 /// Sends the first series and new ones in turns, until the faults end.
 pub(super) async fn explode(sim: Rc<Simulation>) {
     let mut next = FIRST.end;
+    let mut counted = time::now();
     while sim.plan.has_tenants && !sim.is_calm.get() {
         let node = sim.any_node();
         if let Ok(response @ Response { status: 400..500, .. }) = send(node, FIRST).await {
             panic!("{node:?} rejects series that are active: {response}");
+        }
+
+        if time::now().since(counted) > UNCOUNTED_MAX {
+            let is_readable = query(&sim, "count").await.is_ok_and(|count| count > 0);
+            sim.pause(1000, 2000).await;
+            if !is_readable {
+                continue;
+            }
+            counted = time::now();
         }
 
         // Some were sent before, perhaps through another node.
@@ -84,6 +98,7 @@ pub(super) async fn explode(sim: Rc<Simulation>) {
         {
             assert!(next > LIMIT, "a tenant that has sent {next} series gets {response}");
             sim.count(Event::SeriesRejected, 1);
+            counted = time::now();
         }
         sim.pause(1, 400).await;
     }
