@@ -7,10 +7,12 @@ use super::Stamp;
 use crate::column::bits::{unzigzag, zigzag};
 use m3_metric::labels::{read_varint, write_varint};
 
-/// A page with so many bytes is full. An insertion decodes and encodes all of them.
+/// A page with so many bytes is full. A search decodes it from its beginning.
 const FULL_BYTES: usize = 120;
 /// The first allocation, which spares a page its smallest steps of growth.
 const FIRST_BYTES: usize = 32;
+/// What an insertion usually adds at most.
+const INSERTED_BYTES: usize = 16;
 const MILLISECOND_NS: i64 = 1_000_000;
 /// Precedes a change of the interval in nanoseconds. Any other number is one more than a change in
 /// milliseconds.
@@ -63,17 +65,43 @@ impl Page {
     }
 
     fn insert(&mut self, stamp: Stamp) -> Option<Self> {
-        let mut all = Vec::with_capacity(self.bytes.len() / 2 + 2);
-        all.extend(self.stamps());
-        match all.binary_search_by_key(&stamp.ts_ns, |held| held.ts_ns) {
-            Ok(at) => all[at] = stamp,
-            Err(at) => all.insert(at, stamp),
+        let mut page = Self::new(stamp);
+        page.bytes.reserve_exact(self.bytes.len() + INSERTED_BYTES);
+        let mut cursor = self.begin();
+
+        if let Some(before) = cursor.onward().take_while(|at| at.stamp.ts_ns < stamp.ts_ns).last() {
+            page = Self {
+                first: self.first,
+                last: before.stamp,
+                interval_ns: before.interval_ns,
+                ..page
+            };
+            page.bytes.extend_from_slice(&self.bytes[..self.bytes.len() - before.rest.len()]);
+            page.push(stamp);
+            cursor = before;
         }
 
-        let is_full = self.bytes.len() >= FULL_BYTES;
-        let (earlier, later) = all.split_at(if is_full { all.len() / 2 } else { 0 });
+        // Only the next two stamps have other differences now.
+        let mut rest: &[u8] = &[];
+        for later in cursor.onward().filter(|at| at.stamp.ts_ns > stamp.ts_ns).take(2) {
+            page.push(later.stamp);
+            rest = later.rest;
+        }
+        if !rest.is_empty() {
+            page.bytes.extend_from_slice(rest);
+            page = Self { last: self.last, interval_ns: self.interval_ns, ..page };
+        }
+
+        *self = page;
+        (self.bytes.len() > FULL_BYTES + INSERTED_BYTES).then(|| self.split())
+    }
+
+    /// Removes and returns the earlier half.
+    fn split(&mut self) -> Self {
+        let all = Vec::from_iter(self.stamps());
+        let (earlier, later) = all.split_at(all.len() / 2);
         *self = Self::of(later);
-        is_full.then(|| Self::of(earlier))
+        Self::of(earlier)
     }
 
     #[inline]
@@ -98,21 +126,39 @@ impl Page {
     }
 
     pub(super) fn stamps(&self) -> impl Iterator<Item = Stamp> + '_ {
-        let mut rest = self.bytes.as_slice();
-        let mut interval_ns = 0_i64;
+        self.begin().onward().map(|cursor| cursor.stamp)
+    }
 
-        std::iter::successors(Some(self.first), move |before| {
-            if rest.is_empty() {
-                return None;
-            }
-            let mut number = || read_varint(&mut rest).expect("a page has whole stamps");
-            interval_ns = interval_ns.wrapping_add(match number() {
-                IN_NANOSECONDS => unzigzag(number()),
-                change => unzigzag(change - 1) * MILLISECOND_NS,
-            });
+    fn begin(&self) -> Cursor<'_> {
+        Cursor { stamp: self.first, interval_ns: 0, rest: &self.bytes }
+    }
+}
 
-            let ts_ns = before.ts_ns.wrapping_add(interval_ns);
-            Some(Stamp { ts_ns, stamp_ms: before.stamp_ms.wrapping_add(unzigzag(number())) })
+/// One stamp of a page, and what decodes those after it.
+#[derive(Clone, Copy)]
+struct Cursor<'a> {
+    stamp: Stamp,
+    interval_ns: i64,
+    rest: &'a [u8],
+}
+
+impl Cursor<'_> {
+    /// This stamp and all later ones.
+    fn onward(self) -> impl Iterator<Item = Self> {
+        std::iter::successors(Some(self), |cursor| {
+            (!cursor.rest.is_empty()).then(|| cursor.advanced())
         })
+    }
+
+    #[inline]
+    fn advanced(mut self) -> Self {
+        let mut number = || read_varint(&mut self.rest).expect("a page has whole stamps");
+        self.interval_ns = self.interval_ns.wrapping_add(match number() {
+            IN_NANOSECONDS => unzigzag(number()),
+            change => unzigzag(change - 1) * MILLISECOND_NS,
+        });
+        self.stamp.ts_ns = self.stamp.ts_ns.wrapping_add(self.interval_ns);
+        self.stamp.stamp_ms = self.stamp.stamp_ms.wrapping_add(unzigzag(number()));
+        self
     }
 }
