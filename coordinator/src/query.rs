@@ -199,13 +199,13 @@ impl QueryEngine {
 
         let fetched = time::now();
         let partials = response.results.into_iter().map(|result| result.partials).collect();
-        let pool = Rc::new(if strategy.rewrites { self.shared.pool() } else { Pool::new(1) });
+        let pool = Rc::new(if strategy.rewrites { self.shared.pool() } else { Pool::in_order() });
         let evaluation = Evaluation::with_pool(plan, partials, Rc::clone(&pool), request.is_traced);
         let evaluated = self.evaluate(evaluation, &pool, &context, &mut trace).await;
         let mut output =
             evaluated.inspect_err(&mut note_error)?.inspect_err(|error| match error {
                 QueryError::Execution(_) => {
-                    next.rewrites &= !pool.was_used() && !context.reads.is_narrowed()
+                    next.rewrites &= !pool.has_reordered() && !context.reads.is_narrowed()
                 }
                 _ => note_error(&error.clone().into()),
             })?;

@@ -15,6 +15,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 /// A change of more pairs of tenant and metric counts for all metrics of its tenants.
 const PAIRS_MAX: usize = 256;
+/// The slots of the table that keeps most of a write's repeated values from being sorted.
+const RECENT_VALUES: usize = 2048;
 
 /// Changes of samples beyond each of these ages are counted once more. Peers rely on the values.
 pub const AGES: [Span; 3] = [Span::from_s(20 * 60), Span::from_s(2 * 3600), Span::from_s(86_400)];
@@ -144,6 +146,7 @@ impl SeriesValues {
         known.resize(ordinals.len(), None);
 
         let mut values = Vec::new();
+        let mut recent = [None; RECENT_VALUES];
         let mut last_labels = None;
         for sample in samples.iter().filter(|sample| sample.timestamp.0 < late_ns) {
             let value = if let Some(ordinal) = sample.series.to_ordinal() {
@@ -156,7 +159,7 @@ impl SeriesValues {
             } else {
                 ValueHash::of_series(label, sample.series.labels_in(buffer))
             };
-            if values.last() != Some(&value) {
+            if recent[usize::from(value.0.get()) % RECENT_VALUES].replace(value) != Some(value) {
                 values.push(value);
             }
         }

@@ -53,7 +53,7 @@ struct Evaluator {
     pool: Rc<Pool>,
     /// Among how many cores large operations are divided.
     parts: usize,
-    /// For each node, if there are several parts.
+    /// For each node, if the query is large.
     demands: Vec<Demand>,
     /// The nodes of subexpressions that need not be evaluated, with the results of their last ones.
     repeated: BTreeMap<usize, Option<Operand>>,
@@ -89,10 +89,10 @@ impl Evaluation {
     /// order of the cores.
     #[must_use]
     pub fn new(plan: Plan, partials: Vec<Vec<Partial>>) -> Self {
-        Self::with_pool(plan, partials, Rc::new(Pool::new(1)), false)
+        Self::with_pool(plan, partials, Rc::new(Pool::in_order()), false)
     }
 
-    /// Like [`Self::new`], with jobs for other cores after some steps. If the pool was used, an
+    /// Like [`Self::new`], with jobs for other cores after some steps. If the pool reorders, an
     /// [`QueryError::Execution`] may be false or have another text.
     #[must_use]
     pub fn with_pool(
@@ -207,7 +207,7 @@ impl Evaluator {
                 {
                     return Ok(divided);
                 }
-                self.leaf(fragment, repeats.then_some(self.plan.nodes[at].grid.count), renamed)
+                self.leaf(at, fragment, repeats.then_some(self.plan.nodes[at].grid.count), renamed)
                     .await?
             }
             Op::RawLeaf { fragment } => self.raw_leaf(fragment).await,

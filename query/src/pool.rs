@@ -20,6 +20,7 @@ pub struct Pool {
     cells_per_part: usize,
     jobs: RefCell<Vec<Job>>,
     was_used: Cell<bool>,
+    has_skipped_sort: Cell<bool>,
     cores_used: Cell<usize>,
 }
 
@@ -33,8 +34,15 @@ impl Pool {
             cells_per_part: CELLS_PER_PART,
             jobs: RefCell::default(),
             was_used: Cell::new(false),
+            has_skipped_sort: Cell::new(false),
             cores_used: Cell::new(0),
         }
+    }
+
+    /// One core, for which no work is large. So all rows keep their order.
+    #[must_use]
+    pub fn in_order() -> Self {
+        Self::new(1).with_cells_per_part(usize::MAX)
     }
 
     /// Divides smaller work too.
@@ -52,6 +60,21 @@ impl Pool {
     #[must_use]
     pub const fn was_used(&self) -> bool {
         self.was_used.get()
+    }
+
+    /// Whether an operation may have seen its rows in another order than that of their labels.
+    #[must_use]
+    pub const fn has_reordered(&self) -> bool {
+        self.was_used.get() || self.has_skipped_sort.get()
+    }
+
+    pub(crate) fn note_skipped_sort(&self) {
+        self.has_skipped_sort.set(true);
+    }
+
+    /// Whether so many cells would be divided if there were several cores.
+    pub(crate) const fn is_large(&self, cells: usize) -> bool {
+        cells / self.cells_per_part > 1
     }
 
     /// The most cores that have had jobs at once since the last call.

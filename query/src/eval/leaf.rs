@@ -8,16 +8,17 @@ use super::result::merge_sorted;
 use crate::error::QueryError;
 use crate::fold::Fold;
 use crate::fragment::Body;
-use crate::matrix::Data;
+use crate::matrix::{Data, merge_equal};
 use crate::work::ROW_CELLS;
 use m3_metric::slices;
 
 impl Evaluator {
-    /// The rows of all cores, in order of their labels. If `renamed`, the rows have lost labels
-    /// that distinguished them, and rows with equal labels are merged, from whichever core. The
-    /// only step is repeated over `repeat` steps.
+    /// The rows of all cores, in order of their labels unless the query is large and needs none. If
+    /// `renamed`, the rows have lost labels that distinguished them, and rows with equal labels are
+    /// merged, from whichever core. The only step is repeated over `repeat` steps.
     pub(super) async fn leaf(
         &mut self,
+        at: usize,
         fragment: usize,
         repeat: Option<usize>,
         renamed: bool,
@@ -39,14 +40,20 @@ impl Evaluator {
             lists.push(fold.finish(pos.unwrap_or_default(), &mut self.context).await);
         }
         let mut rows = slices::concat(lists).await;
-        slices::sort_by(&mut rows, |a, b| a.labels.cmp(&b.labels)).await;
+        let is_result = at == self.plan.nodes.len() - 1;
+        let is_sorted = is_result || self.demands.get(at).is_none_or(|demand| demand.needs_order);
+        if is_sorted {
+            slices::sort_by(&mut rows, |a, b| a.labels.cmp(&b.labels)).await;
+        } else {
+            self.pool.note_skipped_sort();
+        }
 
         let marks = renamed && planned.options.keeps_names;
         if marks {
             slices::for_each(&mut rows, |row| row.drops_name = true).await;
         }
         if !planned.work.strip.is_empty() || renamed && !marks {
-            rows = merge_sorted(rows).await?;
+            rows = if is_sorted { merge_sorted(rows).await? } else { merge_equal(rows).await? };
         }
 
         if let Some(count) = repeat {

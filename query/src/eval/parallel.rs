@@ -37,8 +37,12 @@ impl Evaluator {
     /// Decides among how many cores large operations are divided.
     pub(super) async fn choose_parts(&mut self) {
         let partials = || self.partials.iter().flatten();
-        let parts = self.pool.parts_for(partials().map(Partial::cost).sum());
-        if parts == 1 || self.plan.params.delays_names || self.plan.steps_max() > STEPS_MAX {
+        let cells = partials().map(Partial::cost).sum();
+        let parts = self.pool.parts_for(cells);
+        if !self.pool.is_large(cells)
+            || self.plan.params.delays_names
+            || self.plan.steps_max() > STEPS_MAX
+        {
             return;
         }
 
