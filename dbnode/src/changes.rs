@@ -35,6 +35,12 @@ impl ValueHash {
         Self(NonZeroU16::MIN.saturating_add((murmur3_32(0, name) as u16).clamp(1, u16::MAX - 2)))
     }
 
+    #[cold]
+    #[inline(never)]
+    fn of_stored(label: &str, store: &NamespaceStore, series: SeriesOrdinal) -> Self {
+        Self::of_series(label, &store.labels(series))
+    }
+
     /// The hash of a label's value in a series, whose label bytes may be unsorted.
     fn of_series(label: &str, mut bytes: &[u8]) -> Self {
         let mut pairs = std::iter::from_fn(|| read_label(&mut bytes).ok());
@@ -150,7 +156,7 @@ impl SeriesValues {
         let mut last_labels = None;
         for sample in samples.iter().filter(|sample| sample.timestamp.0 < late_ns) {
             let value = if let Some(ordinal) = sample.series.to_ordinal() {
-                let decode = || ValueHash::of_series(label, &store.labels(SeriesOrdinal(ordinal)));
+                let decode = || ValueHash::of_stored(label, store, SeriesOrdinal(ordinal));
                 // During an eviction, samples may have ordinals before the first.
                 let cached = known.get_mut(ordinal.wrapping_sub(ordinals.start) as usize);
                 cached.map_or_else(decode, |cached| *cached.get_or_insert_with(decode))
@@ -159,7 +165,9 @@ impl SeriesValues {
             } else {
                 ValueHash::of_series(label, sample.series.labels_in(buffer))
             };
-            if recent[usize::from(value.0.get()) % RECENT_VALUES].replace(value) != Some(value) {
+            let seen = &mut recent[usize::from(value.0.get()) % RECENT_VALUES];
+            if *seen != Some(value) {
+                *seen = Some(value);
                 values.push(value);
             }
         }

@@ -75,9 +75,13 @@ impl QueryTurns {
         loop {
             ticket.acquire().await;
             let now = time::now();
-            if now.since(self.ended.get()) >= OTHERS_MAX {
+            let pause = now.since(self.ended.replace(now));
+            if pause >= OTHERS_MAX {
                 // No query has run for as long as this one would give way.
                 self.others_ran.set(now);
+            } else {
+                // The time between turns is no part of a slice.
+                self.others_ran.update(|ran| ran.plus(pause).min(now));
             }
             if now.since(self.others_ran.get()) < SLICE {
                 return now;

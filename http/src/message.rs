@@ -106,7 +106,13 @@ impl Headers {
     /// The first value of `name`.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, v)| v)
+        // A request is searched for dozens of names, so only the value that is found becomes text.
+        let mut start = 0;
+        let (name_end, value_end) = self.ends.iter().find(|(name_end, value_end)| {
+            let start = std::mem::replace(&mut start, *value_end as usize);
+            self.text.as_bytes()[start..*name_end as usize].eq_ignore_ascii_case(name.as_bytes())
+        })?;
+        Some(&self.text[*name_end as usize..*value_end as usize])
     }
 
     /// The first value of `name` that is not empty, as M3 reads its headers.

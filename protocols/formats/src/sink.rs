@@ -21,6 +21,9 @@ use m3_metric::{
 use std::borrow::Cow;
 use std::ops::Range;
 
+/// A larger buffer of labels grows in larger steps, since each step copies it to fresh pages.
+const DOUBLED_BYTES_MAX: usize = 8 << 20;
+
 /// Rejects a body over the limit before it is read.
 pub(crate) const fn check_len(body: &[u8], limits: DecodeLimits) -> Result<(), FormatError> {
     let bytes = body.len();
@@ -256,6 +259,9 @@ impl<'a> Sink<'a> {
         let labels = self.batch.buffer.len().saturating_add(self.block.len());
         if labels.max(self.named_bytes) > decoded_bytes {
             return Err(too_large);
+        }
+        if labels > self.batch.buffer.capacity().max(DOUBLED_BYTES_MAX) {
+            self.batch.buffer.reserve_exact(decoded_bytes.min(labels.saturating_mul(4)));
         }
         self.batch.series_of_block(&self.block).ok_or(too_large)
     }
