@@ -7,8 +7,10 @@
 //! values have the window's end as their timestamp.
 
 use crate::kinds::Aggregation;
+use crate::summary::Summary;
 use crate::transform::Transform;
-use m3_metric::{Labels, StoragePolicy};
+use m3_metric::time::NS_PER_S;
+use m3_metric::{Labels, Span, StoragePolicy};
 
 /// The label of a series that a rule stores with one of several aggregations.
 pub const AGGREGATION_LABEL: &str = "agg";
@@ -99,6 +101,23 @@ pub enum Source {
     Samples,
     /// One value, which counts as one sample at the window's end.
     Value(Aggregation),
+    /// Likewise: the sum of deltas, divided by the window's seconds.
+    SumPerSecond,
+}
+
+impl Source {
+    /// The value of a window of this length; `None` if it has none, and for [`Self::Samples`].
+    #[must_use]
+    #[inline]
+    pub fn value(self, window: &Summary, length: Span) -> Option<f64> {
+        match self {
+            Self::Samples => None,
+            Self::Value(aggregation) => window.value(aggregation),
+            Self::SumPerSecond => {
+                Some(window.value(Aggregation::Sum)? * NS_PER_S as f64 / length.0 as f64)
+            }
+        }
+    }
 }
 
 /// Where an output goes.

@@ -16,7 +16,7 @@ use crate::plan::{Output, Plan, ROLLUP_LABEL, Reach, Rollup, Source, Target, wit
 use crate::rules::{Drop, MappingRule, Problem, RULES_MAX, RollupRule, RuleError, RuleKind, Step};
 use crate::transform::Transform;
 use index::FilterIndex;
-use m3_metric::labels::METRIC_NAME;
+use m3_metric::labels::{DELTA, METRIC_NAME, TEMPORALITY, is_delta};
 use m3_metric::{Labels, Span, StoragePolicy};
 
 /// Rules, ready for matching.
@@ -219,7 +219,7 @@ impl RuleSet {
         for (index, rule) in rules().filter(|(_, rule)| rule.drop == Drop::No) {
             let none = rule.aggregations.is_empty();
             let aggregations = if none { &defaults[..] } else { &rule.aggregations };
-            for aggregation in aggregations {
+            for aggregation in &adapted(aggregations, is_delta(labels.as_bytes())) {
                 let labels = labels::mapped(labels, &rule.labels, *aggregation);
                 let rows = rule
                     .policies
@@ -263,7 +263,13 @@ fn distinct(rows: &[Row]) -> Vec<(Origin, Output)> {
             other_policy == policy && other != aggregation && other_labels == labels
         };
         let is_shared = rows.iter().any(shares);
-        let own = if is_shared { with_aggregation(labels, *aggregation) } else { labels.clone() };
+        let mut own =
+            if is_shared { with_aggregation(labels, *aggregation) } else { labels.clone() };
+        // Only a sum of deltas is a delta.
+        if *aggregation != Aggregation::Sum && is_delta(own.as_bytes()) {
+            own = own.filtered(|name| name != TEMPORALITY);
+        }
+
         let source = Source::Value(*aggregation);
         let target = Target::Series(own);
         (*origin, Output { policy: *policy, source, transforms: Vec::new(), target })
@@ -273,9 +279,21 @@ fn distinct(rows: &[Row]) -> Vec<(Origin, Output)> {
 
 /// The default aggregation of the metric's kind. Prometheus' samples are gauges.
 fn default_aggregation(labels: &Labels) -> Aggregation {
-    let is_counter = labels.get(labels::TYPE_LABEL) == Some(MetricKind::Counter.name());
+    let is_counter = labels.get(labels::TYPE_LABEL) == Some(MetricKind::Counter.name())
+        || is_delta(labels.as_bytes());
     let kind = if is_counter { MetricKind::Counter } else { MetricKind::Gauge };
     kind.defaults()[0]
+}
+
+/// A rule's aggregations for its input. `Last` preserves a cumulative counter, and `Sum` does the
+/// same for deltas.
+fn adapted(aggregations: &[Aggregation], has_deltas: bool) -> Vec<Aggregation> {
+    let mut adapted = aggregations.to_vec();
+    if has_deltas && !adapted.contains(&Aggregation::Sum) {
+        let last = adapted.iter_mut().filter(|one| **one == Aggregation::Last);
+        last.for_each(|one| *one = Aggregation::Sum);
+    }
+    adapted
 }
 
 fn transforms_of(steps: &[Step]) -> impl Iterator<Item = &Transform> {
@@ -295,24 +313,46 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
     let mut source = Source::Value(default);
     let mut transforms = Vec::new();
     let mut rollups: Vec<Rollup> = Vec::new();
+    // Whether the values are still deltas at the current step.
+    let mut has_deltas = is_delta(series.as_bytes());
 
     for (index, step) in rule.steps.iter().enumerate() {
         match step {
-            Step::Aggregate(aggregation) => source = Source::Value(*aggregation),
-            Step::Transform(transform) => match rollups.last_mut() {
-                Some(rollup) => rollup.transforms.push(*transform),
-                None => transforms.push(*transform),
-            },
+            Step::Aggregate(aggregation) => {
+                source = Source::Value(adapted(&[*aggregation], has_deltas)[0]);
+                has_deltas &= source == Source::Value(Aggregation::Sum);
+            }
+            Step::Transform(Transform::Increase) if has_deltas => has_deltas = false,
+            // All steps so far were sums, so the division may come first.
+            Step::Transform(Transform::PerSecond) if has_deltas => {
+                source = Source::SumPerSecond;
+                has_deltas = false;
+            }
+            Step::Transform(transform) => {
+                has_deltas &= *transform != Transform::Add;
+                match rollups.last_mut() {
+                    Some(rollup) => rollup.transforms.push(*transform),
+                    None => transforms.push(*transform),
+                }
+            }
             Step::Rollup(step) => {
                 if index == 0 {
                     source = Source::Samples;
                 }
                 let none = step.aggregations.is_empty();
-                let aggregations = if none { vec![default] } else { step.aggregations.clone() };
+                let aggregations =
+                    if none { vec![default] } else { adapted(&step.aggregations, has_deltas) };
+                has_deltas &= aggregations == [Aggregation::Sum];
                 let labels = labels::rolled_up(series, step, &rule.labels);
                 rollups.push(Rollup { labels, aggregations, transforms: Vec::new(), next: None });
             }
         }
+    }
+
+    if let Some(last) = rollups.last_mut().filter(|_| has_deltas) {
+        let mut labels = last.labels.to_builder();
+        labels.set(TEMPORALITY, DELTA);
+        last.labels = labels.finish();
     }
 
     if transforms.contains(&Transform::Add) {

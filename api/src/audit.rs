@@ -15,7 +15,7 @@ use m3_dbnode::request::{Destination, Origin};
 use m3_ha::{Verdicts, selector};
 use m3_io::spawn;
 use m3_io::time::{self, Monotonic};
-use m3_metric::labels::METRIC_NAME;
+use m3_metric::labels::{METRIC_NAME, is_delta};
 use m3_metric::value::Series;
 use m3_metric::{Labels, MatchOp, Matcher, STALE_NAN_BITS, Timestamp, WriteBatch};
 use m3_status::problems::{Problems, Topic};
@@ -237,7 +237,7 @@ impl Audit {
 
 fn is_counter(labels: &Labels) -> bool {
     let name = labels.get(METRIC_NAME).unwrap_or_default();
-    COUNTER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+    COUNTER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) && !is_delta(labels.as_bytes())
 }
 
 /// Whether a counter falls at every second sample for a while, although the even samples by

@@ -11,7 +11,7 @@ mod template;
 
 use draft::Draft;
 use m3_metric::go_regex::{Budget, Captures, TooExpensive, compile_cost};
-use m3_metric::labels::METRIC_NAME;
+use m3_metric::labels::{METRIC_NAME, TEMPORALITY};
 use m3_metric::limits::{LABEL_BLOCK_BYTES_MAX, PATTERNS_COST_MAX};
 use m3_metric::{LabelError, Labels};
 use m3_query::pattern::PatternError;
@@ -201,7 +201,9 @@ impl Rules {
             return Ok(None);
         }
 
-        for (name, value) in fixed.iter() {
+        // A `labelkeep` must not turn deltas into a cumulative counter.
+        let temporality = labels.get(TEMPORALITY).map(|value| (TEMPORALITY, value));
+        for (name, value) in fixed.iter().chain(temporality) {
             draft.set(name.into(), value.into())?;
         }
 

@@ -32,7 +32,7 @@ impl ReadRange {
     pub fn of(fragment: &Fragment) -> Self {
         let selection = &fragment.selection;
         let (from_ns, last_ns) = range_ns(selection.start_ms, selection.end_ms);
-        let to_ns = if selection.open_end {
+        let to_ns = if fragment.reads_open_end() {
             Timestamp::from_ms_saturating(selection.end_ms).0.saturating_sub(1)
         } else {
             last_ns

@@ -22,6 +22,7 @@ mod clock;
 mod compact;
 mod compare;
 mod delete;
+mod deltas;
 mod digests;
 mod evict;
 mod exemplars;

@@ -22,6 +22,10 @@ use std::cmp::Ordering;
 use std::fmt;
 
 pub const METRIC_NAME: &str = "__name__";
+/// With the value [`DELTA`], this label marks a series whose samples each count what has happened
+/// since their writer's previous sample.
+pub const TEMPORALITY: &str = "__temporality__";
+pub const DELTA: &str = "delta";
 /// The most labels that [`sort_fields`] takes, so that it allocates nothing. VictoriaMetrics allows
 /// as many by default. [`Labels::parse`] sorts any number.
 pub const SORTED_FIELDS_MAX: usize = 40;
@@ -296,6 +300,15 @@ pub struct Field<'a> {
 #[inline]
 pub fn fields(bytes: &[u8]) -> impl Iterator<Item = Field<'_>> {
     Fields(bytes)
+}
+
+/// Whether canonical labels are those of a series of deltas.
+#[must_use]
+#[inline]
+pub fn is_delta(canonical: &[u8]) -> bool {
+    // Most names begin with a lowercase letter, which sorts after the underscore.
+    let mut first = fields(canonical).take_while(|field| field.name.first() <= Some(&b'_'));
+    first.any(|field| field.name == TEMPORALITY.as_bytes() && field.value == DELTA.as_bytes())
 }
 
 struct Fields<'a>(&'a [u8]);

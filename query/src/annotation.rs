@@ -91,6 +91,16 @@ impl Annotations {
         self.info(&text, pos);
     }
 
+    /// A counter function gets the deltas that were the newest at the steps of a subquery.
+    pub(crate) fn deltas_in_subquery(&mut self, metric: &str, pos: Pos) {
+        let text = format!(
+            "a subquery repeats or skips the samples of the delta metric {}: use a range selector, \
+             as in rate(x[5m])",
+            quote(metric)
+        );
+        self.warn(&text, pos);
+    }
+
     /// A counter's start timestamp is before the previous sample, so one series mixes several
     /// counters.
     pub(crate) fn overlapping_starts(&mut self, metric: &str, pos: Pos) {

@@ -12,7 +12,7 @@ use crate::operator::AggregateOp;
 use crate::work::{Context, ROW_CELLS};
 use foldhash::quality::RandomState;
 use m3_metric::Labels;
-use m3_metric::labels::{METRIC_NAME, compare_names, fields};
+use m3_metric::labels::{METRIC_NAME, TEMPORALITY, compare_names, fields};
 use m3_metric::slices::{self, Pace};
 use m3_metric::wire::{Reader, Wire, WireError, record, write_list};
 use std::collections::HashMap;
@@ -74,7 +74,11 @@ impl Grouping {
     /// Whether a group has this label of its series.
     pub(crate) fn keeps(&self, name: &str) -> bool {
         let is_listed = self.labels.iter().any(|label| label == name);
-        if self.without { !is_listed && name != METRIC_NAME } else { is_listed }
+        if self.without {
+            !is_listed && name != METRIC_NAME && name != TEMPORALITY
+        } else {
+            is_listed
+        }
     }
 
     /// The labels of the group that `labels` belongs to.
@@ -99,7 +103,9 @@ impl Grouping {
             };
 
             let is_kept = if self.without {
-                !is_listed && field.name != METRIC_NAME.as_bytes()
+                !is_listed
+                    && field.name != METRIC_NAME.as_bytes()
+                    && field.name != TEMPORALITY.as_bytes()
             } else {
                 is_listed
             };

@@ -15,10 +15,11 @@ use crate::fold::{Fold, Grouping};
 use crate::matrix::{Grid, RawRow, Row};
 use crate::operator::AggregateOp;
 use crate::window::RangeCall;
-use m3_metric::labels::METRIC_NAME;
+use m3_metric::labels::{METRIC_NAME, TEMPORALITY};
 use m3_metric::{MatchOp, Matcher};
 
 mod cost;
+mod deltas;
 mod describe;
 mod eval;
 mod instant;
@@ -168,8 +169,11 @@ impl Fragment {
     pub fn labels_used(&self) -> Option<Vec<String>> {
         // The results of a ranking are series, with all their labels.
         let fold = self.work.aggregation.as_ref().filter(|aggregation| !aggregation.is_ranked())?;
+        let mut names = fold.grouping.only_labels()?.to_vec();
         // Annotations name the metric.
-        Some([fold.grouping.only_labels()?, &[METRIC_NAME.to_owned()]].concat())
+        names.push(METRIC_NAME.to_owned());
+        names.extend(self.reads_counters().then(|| TEMPORALITY.to_owned()));
+        Some(names)
     }
 
     /// How many steps are evaluated of each series.
@@ -195,6 +199,13 @@ impl Fragment {
             }) => function.may_use_starts(),
             _ => false,
         }
+    }
+
+    /// Whether a read omits the samples at the selection's end. A delta of that time belongs to no
+    /// later window, so for counters the evaluation decides.
+    #[must_use]
+    pub const fn reads_open_end(&self) -> bool {
+        self.selection.open_end && !self.reads_counters()
     }
 
     /// The length of the selector's range in milliseconds, if it has one.

@@ -23,6 +23,17 @@ pub(crate) const fn is_end(histogram: &Histogram) -> bool {
     is_stale(histogram.sum)
 }
 
+/// Adds up histograms, without stale markers. `None` if there are none, or if some have exponential
+/// buckets and others custom ones.
+pub fn sum_of_deltas<'a>(all: impl Iterator<Item = &'a Histogram>) -> Option<Histogram> {
+    let mut live = all.filter(|histogram| !is_end(histogram));
+    let mut sum = Sum::new(live.next()?);
+    for histogram in live {
+        sum.add(histogram, 1.0).ok()?;
+    }
+    Some(sum.finish())
+}
+
 /// Multiplies everything by `factor`.
 pub(crate) fn scaled(histogram: &Histogram, factor: f64) -> Histogram {
     let mut scaled = changed(histogram, |count| count * factor);

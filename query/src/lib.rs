@@ -39,6 +39,7 @@ mod work;
 pub use error::QueryError;
 pub use eval::{Evaluation, QueryOutput, Step};
 pub use fragment::{Fragment, FragmentEval, Partial, SampleCounts, Selection};
+pub use histogram::sum_of_deltas;
 pub use plan::{Plan, QueryParams, Reads};
 pub use pool::{Job, Pool};
 pub use resolution::Resolutions;

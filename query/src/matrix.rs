@@ -12,6 +12,7 @@
 use crate::error::QueryError;
 use crate::literal::Literal;
 use foldhash::quality::RandomState;
+use m3_metric::labels::TEMPORALITY;
 use m3_metric::sample::{STALE_NAN_BITS, is_stale};
 use m3_metric::slices::{self, Pace};
 use m3_metric::{Histogram, Labels};
@@ -252,7 +253,7 @@ impl Data {
 }
 
 /// The labels that describe the values; they are dropped when values change.
-pub(crate) const METADATA: [&str; 3] = ["__name__", "__type__", "__unit__"];
+pub(crate) const METADATA: [&str; 4] = ["__name__", TEMPORALITY, "__type__", "__unit__"];
 
 pub(crate) fn is_metadata(name: &str) -> bool {
     METADATA.contains(&name)

@@ -28,6 +28,18 @@ impl<'a> Samples<'a> {
         Self { times_ms, values, ..Self::default() }
     }
 
+    /// Without the samples from `end_ms` on.
+    pub(crate) fn before(&self, end_ms: i64) -> Self {
+        let floats = self.times_ms.partition_point(|ms| *ms < end_ms);
+        let histograms = self.histograms.partition_point(|(ms, _)| *ms < end_ms);
+        Self {
+            times_ms: &self.times_ms[..floats],
+            values: &self.values[..floats],
+            histograms: &self.histograms[..histograms],
+            ..*self
+        }
+    }
+
     pub(crate) fn floats(&self) -> Floats<'a> {
         Floats { times: self.times_ms, values: self.values, resolutions: self.resolutions }
     }

@@ -15,6 +15,7 @@ use m3_metric::sample::is_stale;
 use std::ops::Range;
 
 mod bounds;
+mod deltas;
 mod differences;
 mod extremes;
 mod mixed;
@@ -24,6 +25,7 @@ mod starts;
 mod sums;
 
 pub(crate) use bounds::first_after;
+pub(crate) use deltas::DeltaCall;
 pub(crate) use mixed::{MixedSeries, walk_mixed};
 use regression::{deriv, double_exponential_smoothing, predict_linear};
 pub(crate) use starts::starts_along;

@@ -4,7 +4,7 @@ use crate::kinds::Aggregation;
 use crate::plan::ROLLUP_LABEL;
 use crate::rules::{Grouping, NAME_TEMPLATE, RollupStep};
 use m3_metric::Labels;
-use m3_metric::labels::{LabelsBuilder, METRIC_NAME};
+use m3_metric::labels::{LabelsBuilder, METRIC_NAME, TEMPORALITY};
 
 /// The kind of a metric, for filters.
 pub(super) const TYPE_LABEL: &str = "__m3_type__";
@@ -59,7 +59,7 @@ pub(super) fn rolled_up(series: &Labels, step: &RollupStep, added: &[(String, St
         Grouping::By(names) => series.filtered(|name| names.iter().any(|kept| kept == name)),
         Grouping::Without(names) => series.filtered(|name| !names.iter().any(|out| out == name)),
     };
-    let mut builder = stored(&kept).to_builder();
+    let mut builder = stored(&kept).filtered(|name| name != TEMPORALITY).to_builder();
     let name = series.get(METRIC_NAME).unwrap_or_default();
     builder.set(METRIC_NAME, &step.metric_name.replacen(NAME_TEMPLATE, name, 1));
     for (name, value) in added {

@@ -275,7 +275,7 @@ fn restricted<'a>(
 /// The read of the samples that a fragment needs.
 fn raw_read(fragment: &Fragment) -> RawRead {
     let selection = &fragment.selection;
-    let end_ms = selection.end_ms.saturating_sub(i64::from(selection.open_end));
+    let end_ms = selection.end_ms.saturating_sub(i64::from(fragment.reads_open_end()));
     let matchers = selection.matchers.clone();
     let start_ms = selection.start_ms;
     let reach = ReadRange::of(fragment);

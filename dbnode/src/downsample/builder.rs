@@ -343,8 +343,8 @@ impl WindowBuilder<'_> {
         let mut seen_ns = i64::MIN;
 
         for &(end_ns, mut part) in &self.windows {
-            if let Source::Value(aggregation) = output.source {
-                let value = part.value(aggregation).and_then(|value| {
+            if output.source != Source::Samples {
+                let value = output.source.value(&part, job.resolution).and_then(|value| {
                     // So the value does not depend on how many windows are computed together.
                     if end_ns.saturating_sub(seen_ns) > remembered_ns {
                         self.states.clear();

@@ -7,6 +7,7 @@ use m3_aggregator::plan::SUM_LABEL;
 use m3_aggregator::{Aggregation, Cover, Output, Plan, Reach, Source, Target};
 use m3_cluster::rules::{CompiledRules, Policies};
 use m3_io::time;
+use m3_metric::labels::is_delta;
 use m3_metric::{Labels, MatchOp, NamespaceId, Span, StoragePolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -130,7 +131,9 @@ impl Downsampling {
             let target = Target::Series(labels.clone());
             // A mapping rule may store the series there with another aggregation.
             if !plan.outputs.iter().any(|other| other.policy == policy && other.target == target) {
-                let source = Source::Value(Aggregation::Last);
+                let is_delta = is_delta(labels.as_bytes());
+                let source =
+                    Source::Value(if is_delta { Aggregation::Sum } else { Aggregation::Last });
                 plan.outputs.push(Output { policy, source, transforms: Vec::new(), target });
             }
         }

@@ -4,6 +4,7 @@
 //! different resolutions. All samples of the finest resolution are used. A coarser sample is used
 //! only if its window contains no finer one, so no time range counts twice.
 
+mod deltas;
 mod retention;
 
 use super::budget::ReadBudget;
@@ -32,6 +33,8 @@ pub(super) struct SeriesReader<'a> {
     /// One for each namespace, the finest resolution first.
     parts: Vec<NamespacePart<'a>>,
     len: usize,
+    /// The first instant that is needed, without the margins of aggregated namespaces.
+    from_ns: i64,
     /// Warnings about corrupt files.
     pub(super) warnings: Vec<String>,
     /// The resolutions of the current series.
@@ -49,6 +52,8 @@ pub(super) struct SeriesReader<'a> {
 struct NamespacePart<'a> {
     reader: NamespaceReader<'a>,
     resolution_ms: i64,
+    /// Whether the namespace gets every series.
+    holds_all: bool,
     /// The series' numbers among those of all namespaces, ascending; empty with one namespace.
     numbers: Vec<u32>,
     /// The index of the next series.
@@ -98,9 +103,16 @@ impl Scanner {
             let (reader, missing) =
                 self.reader(source.namespace, selectors, range_ns, scope, &mut budget).await?;
             warnings.extend(missing);
-            let resolution_ms = source.resolution_ms;
+            let Source { resolution_ms, holds_all, .. } = *source;
             let numbers = Vec::new();
-            parts.push(NamespacePart { reader, resolution_ms, numbers, next: 0, is_present: true });
+            parts.push(NamespacePart {
+                reader,
+                resolution_ms,
+                holds_all,
+                numbers,
+                next: 0,
+                is_present: true,
+            });
         }
 
         let len = match parts.as_slice() {
@@ -113,6 +125,7 @@ impl Scanner {
             budget,
             parts,
             len,
+            from_ns: reach.range_ns.0,
             warnings,
             resolutions: Vec::new(),
             merged: ReadBuffer::default(),
@@ -280,9 +293,16 @@ impl SeriesReader<'_> {
     pub(super) fn copy_samples(&self, out: &mut Vec<(i64, f64)>) {
         let present = || self.parts.iter().filter(|part| part.is_present);
         let mut has_histograms = false;
-        for ReadBuffer { runs, histograms, .. } in present().map(|part| &part.reader.buffer) {
+        for reader in present().map(|part| &part.reader) {
+            let ReadBuffer { runs, histograms, times_ms, values, .. } = &reader.buffer;
             out.extend(histograms.iter().map(|(ms, _)| (Span::from_ms(*ms).0, f64::NAN)));
-            out.extend(runs.times().iter().copied().zip(runs.values().iter().copied()));
+            if reader.has_sums {
+                out.extend(
+                    times_ms.iter().map(|ms| Span::from_ms(*ms).0).zip(values.iter().copied()),
+                );
+            } else {
+                out.extend(runs.times().iter().copied().zip(runs.values().iter().copied()));
+            }
             has_histograms |= !histograms.is_empty();
         }
 
@@ -306,12 +326,6 @@ impl SeriesReader<'_> {
     /// Merges the samples of the current series from all namespaces.
     fn merge(&mut self) {
         let parts = &self.parts;
-        self.choice.pieces.clear();
-        for part in (0..parts.len()).filter(|part| parts[*part].is_present) {
-            let times = |part: usize| parts[part].reader.buffer.times_ms.as_slice();
-            self.choice.add(part, parts[part].resolution_ms, times);
-        }
-
         self.merged.times_ms.clear();
         self.merged.values.clear();
         self.merged.histograms.clear();
@@ -321,6 +335,16 @@ impl SeriesReader<'_> {
                 self.merged.details.extend_from_slice(&part.reader.buffer.details);
             }
             add_histograms(&mut self.merged.histograms, &part.reader.buffer.histograms);
+        }
+
+        if let Some(labels) = self.downsampled_deltas() {
+            return self.merge_deltas(&labels);
+        }
+
+        self.choice.pieces.clear();
+        for part in (0..parts.len()).filter(|part| parts[*part].is_present) {
+            let times = |part: usize| parts[part].reader.buffer.times_ms.as_slice();
+            self.choice.add(part, parts[part].resolution_ms, times);
         }
 
         let mut pieces = self.choice.pieces.iter().peekable();

@@ -2,12 +2,15 @@
 
 use super::batches::HeldBatch;
 use super::budget::ReadBudget;
+use super::deltas;
 use super::find::{Purpose, Scanner, failed_load};
 use super::peer_series::{PeerSeries, Scope};
 use super::state::CoreState;
 use crate::error::FetchError;
 use crate::retention::Cutoffs;
 use m3_io::panics;
+use m3_metric::labels::is_delta;
+use m3_metric::time::NS_PER_MS;
 use m3_metric::{Matcher, NamespaceId};
 use m3_shard::block::{Access, ObjectReader};
 use m3_shard::select::{LoadedSamples, Selection};
@@ -33,6 +36,8 @@ pub(super) struct NamespaceReader<'a> {
     prefetched: usize,
     /// The samples of the series that was read last.
     pub(super) buffer: ReadBuffer,
+    /// Whether its values are sums of deltas, and so not those of its runs.
+    pub(super) has_sums: bool,
     /// The samples of other replicas.
     theirs: PeerSeries<'a>,
     /// The deletions of this replica and the others.
@@ -67,8 +72,19 @@ impl NamespaceReader<'_> {
         at: usize,
         budget: &mut ReadBudget<'_>,
     ) -> Result<bool, FetchError> {
-        if !self.gather(at, budget).await? {
-            return Ok(false);
+        loop {
+            if !self.gather(at, budget).await? {
+                return Ok(false);
+            }
+
+            // The newest sample of a series of deltas is the sum of its last millisecond.
+            let is_part = self.buffer.wants_newest
+                && self.buffer.runs.times().last().is_some_and(|ns| ns % NS_PER_MS != 0)
+                && has_deltas(self.state, self.namespace, &self.selection, at);
+            if !is_part {
+                break;
+            }
+            self.buffer.wants_newest = false;
         }
 
         if !self.theirs.is_empty() {
@@ -88,7 +104,8 @@ impl NamespaceReader<'_> {
             cutoffs.hide(&self.selection.labels(store, at), &mut self.buffer.runs);
         }
 
-        self.buffer.finish();
+        let is_delta = || has_deltas(self.state, self.namespace, &self.selection, at);
+        self.has_sums = deltas::finish(&mut self.buffer, is_delta);
         Ok(true)
     }
 
@@ -145,6 +162,12 @@ impl NamespaceReader<'_> {
     }
 }
 
+/// Whether series number `at` of a selection has deltas.
+fn has_deltas(state: &CoreState, namespace: NamespaceId, selection: &Selection, at: usize) -> bool {
+    let store = state.store.borrow();
+    store.namespace(namespace).is_some_and(|store| is_delta(&selection.labels(store, at)))
+}
+
 impl Scanner {
     /// Finds the series of some selectors in one namespace and prepares to read them. Also returns
     /// warnings about corrupt files.
@@ -189,6 +212,7 @@ impl Scanner {
             held: None,
             prefetched: 0,
             buffer,
+            has_sums: false,
             theirs,
             tombstones: self.tombstones_of_both(namespace, scope)?,
             disk_bytes: 0,

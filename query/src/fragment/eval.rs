@@ -16,7 +16,7 @@ use crate::rank::Ranking;
 use crate::samples::{Floats, Samples};
 use crate::window::{ScalarArg, Scratch, walk};
 use m3_metric::Labels;
-use m3_metric::labels::{METRIC_NAME, fields};
+use m3_metric::labels::{METRIC_NAME, fields, is_delta};
 use m3_metric::slices::{self, Pace};
 
 /// Bytes of a series in a result besides its samples, with labels of the usual length.
@@ -128,6 +128,13 @@ impl FragmentEval {
                 .push_floats(labels, Floats { times: &times, values: &starts, resolutions });
         }
 
+        if self.fragment.reads_counters() && is_delta(labels) {
+            return self.push_deltas(labels, samples);
+        }
+
+        let selection = &self.fragment.selection;
+        let is_read_past_end = selection.open_end && !self.fragment.reads_open_end();
+        let samples = if is_read_past_end { &samples.before(selection.end_ms) } else { samples };
         if self.fragment.options.uses_starts {
             self.scratch.starts.set(samples.starts);
         }

@@ -71,23 +71,34 @@ impl FragmentEval {
             SeriesWork::Start { .. } | SeriesWork::Raw { .. } => unreachable!("taken as floats"),
         }
 
+        if row.has_floats() {
+            self.check_counter_name(canonical);
+        }
+        self.end_portion(canonical, &samples, row, window_most)
+    }
+
+    /// Keeps the results of a series for its next portion, or passes them to the sink.
+    pub(super) fn end_portion(
+        &mut self,
+        canonical: &[u8],
+        samples: &Samples<'_>,
+        mut row: Row,
+        window_most: usize,
+    ) -> Result<(), QueryError> {
         if self.scratch.portion.has_more() {
             self.begun = Some(row);
             return self.check(window_most as u64);
         }
 
         if self.fragment.options.counting != Counting::No {
-            self.counts.add_floats(&self.fragment, &row, floats);
-            self.counts.add_histograms(&self.fragment, histograms);
+            self.counts.add_floats(&self.fragment, &row, samples.floats());
+            self.counts.add_histograms(&self.fragment, samples.histograms);
         }
         if row.values.is_empty() {
             self.row = row.values;
             return Ok(());
         }
 
-        if row.has_floats() {
-            self.check_counter_name(canonical);
-        }
         row.labels = self.output_labels(canonical);
         self.take_row(row, window_most as u64)
     }

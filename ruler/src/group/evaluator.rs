@@ -3,6 +3,7 @@
 //! Always holds: what an evaluation keeps over an `await`, and what it adds to the rule's state,
 //! is charged to the tenant first. Work that cannot pause runs on the core only if it is short.
 
+use m3_metric::labels::TEMPORALITY;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -364,8 +365,10 @@ fn to_samples(
     elements: Vec<Element>,
     time_ms: i64,
 ) -> Result<Vec<Sample>, RuleError> {
+    // A delta that is recorded at each evaluation would count several times.
+    let changes = || [(TEMPORALITY, "")].into_iter().chain(rule.fixed_labels());
     let samples = elements.into_iter().map(|element| Sample {
-        labels: with_labels(&element.labels, rule.fixed_labels()),
+        labels: with_labels(&element.labels, changes()),
         time_ms,
         value: element.value,
         histogram: element.histogram,

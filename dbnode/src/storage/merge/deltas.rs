@@ -1,0 +1,140 @@
+//! Merges the resolutions of a series of deltas.
+//!
+//! Invariant: each window counts once, either by its finer samples or by its sum. The sum counts if
+//! it is larger, since then some of the finer samples have expired.
+
+use super::{NamespacePart, SeriesReader};
+use m3_metric::labels::is_delta;
+use m3_metric::{Labels, Timestamp, is_stale};
+
+/// Sums of the same samples in another order differ by less than this factor.
+const ROUNDING: f64 = 1.0 + 1e-9;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Delta {
+    time_ms: i64,
+    value: f64,
+    /// Zero for a raw sample.
+    resolution_ms: i64,
+}
+
+impl Delta {
+    /// The time of the first raw sample that it may stand for.
+    const fn start_ms(&self) -> i64 {
+        self.time_ms.saturating_sub(self.resolution_ms)
+    }
+}
+
+impl SeriesReader<'_> {
+    /// The labels of the current series, if it has deltas in an aggregated namespace.
+    pub(super) fn downsampled_deltas(&self) -> Option<Labels> {
+        self.parts.iter().find(|part| part.is_present && part.resolution_ms > 0)?;
+        let store = self.state.store.borrow();
+        let labels = self.labels(&store)?;
+        is_delta(&labels).then(|| Labels::from_canonical(&labels))
+    }
+
+    /// Merges the floats of the current series.
+    pub(super) fn merge_deltas(&mut self, labels: &Labels) {
+        let mut chosen = Vec::new();
+        // A window that begins before the range also sums up finer samples that were not read.
+        let mut first_start_ms = i64::MIN;
+        for part in &self.parts {
+            if part.is_present {
+                let windows = deltas_of(part).filter(|one| one.start_ms() >= first_start_ms);
+                chosen = add_windows(&chosen, windows);
+            }
+            if self.has_start(part, labels) {
+                first_start_ms = Timestamp(self.from_ns).to_ms();
+            }
+        }
+
+        // A raw sample at the end of a window belongs to the next one.
+        chosen.sort_by_key(|one| one.time_ms);
+        for same in chosen.chunk_by(|a, b| a.time_ms == b.time_ms) {
+            let Delta { time_ms, resolution_ms, .. } = same[0];
+            self.merged.times_ms.push(time_ms);
+            self.merged.values.push(same.iter().map(|one| one.value).sum());
+            self.resolutions.pop_if(|(_, last)| *last == resolution_ms);
+            self.resolutions.push((time_ms, resolution_ms));
+        }
+    }
+
+    /// Whether a namespace has whatever was written to the series at the start of the range.
+    fn has_start(&self, part: &NamespacePart<'_>, labels: &Labels) -> bool {
+        let is_raw = part.resolution_ms == 0;
+        let mut cutoffs = part.reader.cutoffs.iter().chain(self.cutoffs.iter().filter(|_| is_raw));
+        let gets_series = || match is_raw {
+            true => self.state.catalog().downsampling.plan(labels).keep_raw,
+            false => part.holds_all,
+        };
+
+        part.reader.range_ns.0 <= self.from_ns
+            && cutoffs.all(|cutoffs| cutoffs.of(labels.as_bytes()) <= self.from_ns)
+            && (part.is_present || gets_series())
+    }
+}
+
+fn deltas_of(part: &NamespacePart<'_>) -> impl Iterator<Item = Delta> {
+    let resolution_ms = part.resolution_ms;
+    let samples = part.reader.buffer.times_ms.iter().zip(&part.reader.buffer.values);
+    let live = samples.filter(|(_, value)| !is_stale(**value));
+    live.map(move |(&time_ms, &value)| Delta { time_ms, value, resolution_ms })
+}
+
+/// The `finer` samples, with those of `windows` in their place that have more.
+fn add_windows(mut finer: &[Delta], windows: impl Iterator<Item = Delta>) -> Vec<Delta> {
+    let mut chosen = Vec::with_capacity(finer.len());
+    let mut take_before = |end_ms: i64| {
+        let (taken, rest) = finer.split_at(finer.partition_point(|one| one.start_ms() < end_ms));
+        finer = rest;
+        taken
+    };
+
+    for window in windows {
+        chosen.extend_from_slice(take_before(window.start_ms()));
+        let inside = take_before(window.start_ms().saturating_add(window.resolution_ms.max(1)));
+        let sum: f64 = inside.iter().map(|one| one.value).sum();
+        if inside.is_empty() || window.value.abs() > sum.abs() * ROUNDING {
+            chosen.push(window);
+        } else {
+            chosen.extend_from_slice(inside);
+        }
+    }
+
+    chosen.extend_from_slice(finer);
+    chosen
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use m3_testing::Random;
+
+    #[test]
+    fn every_event_counts_once_wherever_the_resolutions_begin_and_end() {
+        let mut random = Random::new("every_event_counts_once");
+        for _ in 0..500 {
+            let events: Vec<i64> = (0..120).filter(|_| random.below(4) == 0).collect();
+            let windows = |resolution_ms: i64| {
+                let groups = events.chunk_by(move |a, b| a / resolution_ms == b / resolution_ms);
+                groups.map(move |group| Delta {
+                    time_ms: (group[0] / resolution_ms + 1) * resolution_ms,
+                    value: group.len() as f64,
+                    resolution_ms,
+                })
+            };
+            let raw_from = random.below(90_i64);
+            let middle_from = random.below(90_i64);
+
+            let raw = events.iter().filter(|ms| **ms >= raw_from);
+            let raw = raw.map(|&time_ms| Delta { time_ms, value: 1.0, resolution_ms: 0 });
+            let middle = windows(5).filter(|one| (middle_from..110).contains(&one.time_ms));
+            let coarse = windows(30).filter(|one| one.time_ms <= 90);
+            let chosen = add_windows(&add_windows(&add_windows(&[], raw), middle), coarse);
+
+            let total: f64 = chosen.iter().map(|one| one.value).sum();
+            assert_eq!(total, events.len() as f64, "{events:?} {raw_from} {middle_from}");
+        }
+    }
+}
