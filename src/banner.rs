@@ -81,6 +81,7 @@ fn text(announcement: &Announcement) -> String {
     }
 
     let listeners = [
+        ("otlp", announcement.otlp),
         ("carbon", lines.carbon),
         ("pickle", lines.pickle),
         ("statsd", lines.statsd),

@@ -98,6 +98,7 @@ struct CorePlan {
     packets: Arc<Vec<UdpReservation>>,
     aggregator_addr: Option<SocketAddr>,
     sites_addr: Option<SocketAddr>,
+    otlp_addr: Option<SocketAddr>,
     probes_addr: Option<SocketAddr>,
     /// Where the other nodes of a cluster reach this one.
     node_addr: Option<SocketAddr>,
@@ -129,6 +130,8 @@ pub struct Announcement<'a> {
     pub aggregator: Option<SocketAddr>,
     /// Where the reads of other sites are served, if they have a listener of their own.
     pub sites: Option<SocketAddr>,
+    /// The additional listener for OTLP, if there is one.
+    pub otlp: Option<SocketAddr>,
     /// Where the other nodes of a cluster reach this one.
     pub nodes: Option<SocketAddr>,
 }
@@ -180,6 +183,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
     };
     let aggregator = reserve(settings.config.aggregator_listen)?;
     let sites = reserve(settings.config.sites.listen)?;
+    let otlp = reserve(settings.config.otlp.grpc_listen)?;
     let probes = reserve(settings.config.probes_listen)?;
     let is_cluster = settings.config.discovery.is_cluster();
     let nodes =
@@ -193,11 +197,12 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
     let api_addr = api.addr();
     let metrics_addr = metrics.addr();
     let (mut reserved, packets, lines_addr) = reserve_lines(&settings.config, &mut patience)?;
-    let [aggregator_addr, sites_addr, probes_addr, node_addr] =
-        [&aggregator, &sites, &probes, &nodes]
+    let [aggregator_addr, sites_addr, otlp_addr, probes_addr, node_addr] =
+        [&aggregator, &sites, &otlp, &probes, &nodes]
             .map(|reserved| reserved.as_ref().map(Reservation::addr));
-    reserved
-        .extend([Some(api), Some(metrics), aggregator, sites, probes, nodes].into_iter().flatten());
+    reserved.extend(
+        [Some(api), Some(metrics), aggregator, sites, otlp, probes, nodes].into_iter().flatten(),
+    );
     announce(&Announcement {
         settings,
         driver,
@@ -206,6 +211,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         metrics: metrics_addr,
         aggregator: aggregator_addr,
         sites: sites_addr,
+        otlp: otlp_addr,
         nodes: node_addr,
         lines: lines_addr,
     });
@@ -223,6 +229,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         packets: Arc::clone(&packets),
         aggregator_addr,
         sites_addr,
+        otlp_addr,
         probes_addr,
         node_addr,
         port,

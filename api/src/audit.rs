@@ -3,14 +3,18 @@
 //!
 //! - A sample that is dropped as a duplicate is one: the elected replica sends its series.
 //! - A stored counter has one source. Two scrapes of it may reach different nodes or sites.
+//! - The series of an OTLP resource have one writer (`audit/otlp.rs`).
 //!
 //! The work is bounded for each round of time, so a mistake that affects few series takes long to
 //! be found. The senders take turns.
+
+mod otlp;
 
 use m3_config::Config;
 use m3_coordinator::Coordinator;
 use m3_coordinator::request::{FetchOptions, ReadRequest, Selection};
 use m3_coordinator::rewrite::{Replica, Rewrite, Rewritten, Sender};
+use m3_coordinator::shared::Dialect;
 use m3_dbnode::request::{Destination, Origin};
 use m3_ha::{Verdicts, selector};
 use m3_io::spawn;
@@ -53,6 +57,8 @@ pub(super) struct Audit {
     turns: RefCell<Turns>,
     /// When a dropped series of a replica was last found not to be stored.
     misses: RefCell<HashMap<Rc<Replica>, Monotonic>>,
+    resources: RefCell<otlp::Resources>,
+    dialect: Dialect,
 }
 
 struct Turns {
@@ -75,6 +81,8 @@ impl Audit {
             round: if config.ha.is_enabled { config.ha.failover_timeout } else { ROUND },
             turns: RefCell::new(turns),
             misses: RefCell::default(),
+            resources: RefCell::default(),
+            dialect: config.query.dialect,
         }
     }
 
@@ -168,15 +176,24 @@ impl Audit {
             return None;
         }
 
+        let mut found = self.read(labels.iter(), range_ms).await?.into_iter();
+        Some(found.find(|series| series.labels == *labels).unwrap_or_default())
+    }
+
+    /// The stored series that have some labels; `None` unless the result is complete.
+    async fn read(
+        &self,
+        labels: impl Iterator<Item = (&str, &str)>,
+        (start_ms, end_ms): (i64, i64),
+    ) -> Option<Vec<Series>> {
         let equal = |(name, value)| Matcher::new(MatchOp::Equal, name, value);
-        let selection = Selection::Matchers(labels.iter().map(equal).collect());
-        let request = ReadRequest { selection, start_ms: range_ms.0, end_ms: range_ms.1 };
+        let selection = Selection::Matchers(labels.map(equal).collect());
+        let request = ReadRequest { selection, start_ms, end_ms };
         let fetch = FetchOptions { timeout: ROUND, is_check: true, ..FetchOptions::default() };
         let (outputs, notes) = self.coordinator.engine.read(&[request], &fetch).await.ok()?;
 
-        let mut found = outputs.into_iter().flat_map(|output| output.series);
-        let series = found.find(|series| series.labels == *labels).unwrap_or_default();
-        notes.limited.is_empty().then_some(series)
+        let found = outputs.into_iter().flat_map(|output| output.series);
+        notes.limited.is_empty().then(|| found.collect())
     }
 
     async fn check_dropped(self: Rc<Self>, replica: Rc<Replica>, labels: Labels, time: Timestamp) {

@@ -22,6 +22,7 @@ use m3_http::message::{Method, Request, Response, TransferGuard};
 use m3_http::reply::{ReplyFormat, Writers};
 use m3_http::server::{self, BodyStream, Handler, ServerLimits, ServerStats};
 use m3_io::budget::Budget;
+use m3_io::net::tls::Protocols;
 use m3_io::net::{AcceptError, TcpListener};
 use m3_io::panics::{self, Panicked};
 use m3_io::{Either, Gate, failpoint, in_slices, race};
@@ -214,6 +215,10 @@ fn internal(panicked: &Panicked) -> ApiError {
 }
 
 impl Handler for HttpHandler {
+    fn protocols(&self) -> Protocols {
+        self.listener.protocols()
+    }
+
     async fn admit(&self, request: &mut Request) -> Result<(), Response> {
         let authorized = match &self.access {
             Some(access) => self.authorize(access, request).await,

@@ -1,6 +1,7 @@
 //! The endpoints under `/api/v1/status`, in Prometheus' JSON format.
 
 mod daily;
+mod features;
 mod import;
 mod overview;
 pub(super) mod rejections;
@@ -17,8 +18,6 @@ use m3_http::reply::json::{Object, push_list, push_string};
 use m3_io::time;
 use m3_metric::promql_duration::write_ms;
 use m3_metric::{Timestamp, time::NS_PER_MS};
-use m3_query::promql::functions::FUNCTIONS;
-use m3_query::promql::{AggregateOp, BinaryOp};
 use m3_state::message::NodeMessage;
 use m3_state::shared::Shared;
 use m3_telemetry::NodeStats;
@@ -45,41 +44,6 @@ const DAILY_TIMEOUT: &str =
 
 /// The external label of a node that has none configured.
 const NODE_LABEL: &str = "m3ring_node";
-
-/// Supported API features, by their names in Prometheus.
-const API_FEATURES: [&str; 12] = [
-    "admin",
-    "label_values_match",
-    "otlp_write_receiver",
-    "query_stats",
-    "query_warnings",
-    "remote_write_receiver",
-    "search",
-    "search_fuzz_alg_jarowinkler",
-    "search_fuzz_alg_subsequence",
-    "time_range_labels",
-    "time_range_series",
-    "exclude_alerts",
-];
-/// Supported PromQL features, by their names in Prometheus.
-const LANGUAGE_FEATURES: [&str; 16] = [
-    "at_modifier",
-    "bool",
-    "by",
-    "duration_expr",
-    "fill",
-    "fill_left",
-    "fill_right",
-    "group_left",
-    "group_right",
-    "ignoring",
-    "negative_offset",
-    "offset",
-    "on",
-    "per_query_lookback_delta",
-    "subqueries",
-    "without",
-];
 
 /// Handles the calls that describe the node.
 pub struct StatusHandler {
@@ -115,7 +79,9 @@ impl StatusHandler {
                 site.plain("targets", sites.forwarding.targets.len()).end();
                 object.end();
             }
-            StatusCall::Features => push_features(&mut json),
+            StatusCall::Features => {
+                features::push_features(&mut json, &self.core.shared.settings.config)
+            }
             StatusCall::Blocks { storage } => {
                 let files = self.core.coordinator.inventory.block_files(storage.as_ref()).await;
                 let files = files.map_err(reject)?;
@@ -258,62 +224,6 @@ fn push_flags(json: &mut String, config: &Config) {
     for setting in SETTINGS {
         object.text(setting.names[0], &setting.value(config));
     }
-    object.end();
-}
-
-fn push_features(json: &mut String) {
-    use AggregateOp as A;
-    use BinaryOp as B;
-
-    let aggregations = [
-        A::Sum,
-        A::Avg,
-        A::Count,
-        A::Min,
-        A::Max,
-        A::Group,
-        A::Stddev,
-        A::Stdvar,
-        A::Topk,
-        A::Bottomk,
-        A::Quantile,
-        A::CountValues,
-        A::Limitk,
-        A::LimitRatio,
-    ];
-
-    let operators = [
-        B::Add,
-        B::Sub,
-        B::Mul,
-        B::Div,
-        B::Mod,
-        B::Pow,
-        B::Atan2,
-        B::Eql,
-        B::Neq,
-        B::Gtr,
-        B::Lss,
-        B::Gte,
-        B::Lte,
-        B::And,
-        B::Or,
-        B::Unless,
-    ];
-
-    let names = aggregations.map(A::name).into_iter().chain(operators.map(B::symbol));
-    let names = names.chain(["=~", "!~", "@"]);
-    let push = |object: &mut Object<'_>, group: &str, names: &mut dyn Iterator<Item = &str>| {
-        let mut features = Object::begin(object.key(group));
-        names.for_each(|name| _ = features.plain(name, true));
-        features.end();
-    };
-
-    let mut object = Object::begin(json);
-    push(&mut object, "api", &mut API_FEATURES.into_iter());
-    push(&mut object, "promql", &mut LANGUAGE_FEATURES.into_iter());
-    push(&mut object, "promql_functions", &mut FUNCTIONS.iter().map(|function| function.name));
-    push(&mut object, "promql_operators", &mut names.into_iter());
     object.end();
 }
 

@@ -12,8 +12,9 @@ use m3_http::reply::json::{Object, push_list, push_number, push_string, push_str
 use m3_query::QueryError;
 use m3_query::promql::functions::function;
 use m3_query::promql::{
-    AggregateOp, At, BinaryOp, Cardinality, DurationExpr, Edges, Expr, ExprKind, LabelMatcher,
-    Matching, Operation, ValueType, VectorSelector, parse, pretty,
+    AggregateOp, At, BinaryOp, Cardinality, DurationExpr, DurationNode, Edges, Expr, ExprKind,
+    LabelMatcher, Matching, Operation, ValueType, VectorSelector, parse, parse_with_notation,
+    pretty,
 };
 
 /// Approximate response bytes per byte of the query.
@@ -24,6 +25,7 @@ impl ReadHandler {
         let bytes = RESPONSE_BYTES_PER_BYTE * call.text.len() as u64;
         let admitted = self.core.shared.storage.memory.admit_response(bytes);
         let _reservation = admitted.map_err(|no_memory| reject(no_memory.into()))?;
+        let parse = if matches!(call.view, SyntaxView::Tree) { parse_with_notation } else { parse };
         let expr = parse(&call.text).map_err(|error| reject(QueryError::from(error).into()))?;
         let mut json = String::new();
         match call.view {
@@ -63,12 +65,15 @@ fn push_tree(out: &mut String, expr: &Expr) {
             push_selector(&mut object, selector);
         }
         ExprKind::Matrix { selector, range } => {
-            object.text("type", "matrixSelector").plain("range", ms(Some(range)));
+            object.text("type", "matrixSelector");
+            push_duration(&mut object, "range", Some(range));
             push_selector(&mut object, selector);
         }
         ExprKind::Subquery { expr, range, step, offset, at } => {
-            object.text("type", "subquery").plain("range", ms(Some(range)));
-            object.plain("offset", ms(offset.as_ref())).plain("step", ms(step.as_ref()));
+            object.text("type", "subquery");
+            push_duration(&mut object, "range", Some(range));
+            push_duration(&mut object, "offset", offset.as_ref());
+            push_duration(&mut object, "step", step.as_ref());
             push_at(&mut object, *at);
             push_tree(object.key("expr"), expr);
         }
@@ -113,22 +118,48 @@ fn push_chain(out: &mut String, first: &Expr, rest: &[Operation]) {
     push_nested(out, (first, rest), begin, push_tree, [",\"rhs\":", "}"]);
 }
 
+/// An operator of a chain, with the operand to its right.
+trait Link<T> {
+    fn op(&self) -> BinaryOp;
+    fn operand(&self) -> &T;
+}
+
+impl Link<Expr> for Operation {
+    fn op(&self) -> BinaryOp {
+        self.op
+    }
+
+    fn operand(&self) -> &Expr {
+        &self.operand
+    }
+}
+
+impl Link<DurationNode> for (BinaryOp, DurationNode) {
+    fn op(&self) -> BinaryOp {
+        self.0
+    }
+
+    fn operand(&self) -> &DurationNode {
+        &self.1
+    }
+}
+
 /// Appends a chain as one nested object per operator: `begin`, the left operand, `between`, the
 /// right operand, and `end`.
-fn push_nested(
+fn push_nested<T, L: Link<T>>(
     out: &mut String,
-    (first, rest): (&Expr, &[Operation]),
-    begin: impl Fn(&mut String, &Operation),
-    push_operand: fn(&mut String, &Expr),
+    (first, rest): (&T, &[L]),
+    mut begin: impl FnMut(&mut String, &L),
+    push_operand: fn(&mut String, &T),
     [between, end]: [&str; 2],
 ) {
-    if rest.first().is_some_and(|operation| operation.op.groups_from_right()) {
+    if rest.first().is_some_and(|operation| operation.op().groups_from_right()) {
         let mut left = first;
         for operation in rest {
             begin(out, operation);
             push_operand(out, left);
             out.push_str(between);
-            left = &operation.operand;
+            left = operation.operand();
         }
         push_operand(out, left);
         return out.extend(rest.iter().map(|_| end));
@@ -138,7 +169,7 @@ fn push_nested(
     push_operand(out, first);
     for operation in rest {
         out.push_str(between);
-        push_operand(out, &operation.operand);
+        push_operand(out, operation.operand());
         out.push_str(end);
     }
 }
@@ -196,7 +227,7 @@ const fn type_name(value_type: ValueType) -> &'static str {
 fn push_selector(object: &mut Object<'_>, selector: &VectorSelector) {
     let name = selector.metric_name.as_ref().map(ToString::to_string);
     object.text("name", &name.unwrap_or_default());
-    object.plain("offset", ms(selector.offset.as_ref()));
+    push_duration(object, "offset", selector.offset.as_ref());
     push_at(object, selector.at);
     object.plain("anchored", selector.edges == Some(Edges::Anchored));
     object.plain("smoothed", selector.edges == Some(Edges::Smoothed));
@@ -214,6 +245,64 @@ fn push_at(object: &mut Object<'_>, at: Option<At>) {
         Some(At::End) => object.plain("timestamp", "null").text("startOrEnd", "end"),
         None => object.plain("timestamp", "null").plain("startOrEnd", "null"),
     };
+}
+
+/// Adds a duration as milliseconds under `key`, and its expression beside that.
+fn push_duration(object: &mut Object<'_>, key: &str, duration: Option<&DurationExpr>) {
+    let out = object.plain(key, ms(duration)).key(&format!("{key}Expr"));
+    match duration {
+        Some(DurationExpr::Computed(node, _)) => push_duration_node(out, node, false),
+        _ => out.push_str("null"),
+    }
+}
+
+fn push_duration_node(out: &mut String, node: &DurationNode, is_wrapped: bool) {
+    use DurationNode as N;
+    let (op, left, right) = match node {
+        N::Paren(inner) => return push_duration_node(out, inner, true),
+        N::Binary(first, rest) => return push_duration_chain(out, first, rest, is_wrapped),
+        // A literal cannot say that it has parentheses.
+        N::Seconds(_) | N::WithUnit(_) if is_wrapped => ("+", None, Some(node)),
+        N::Seconds(seconds) | N::WithUnit(seconds) => {
+            let mut object = Object::begin(out);
+            object.text("type", "numberLiteral").text("val", &seconds.to_string());
+            return object.plain("duration", matches!(node, N::WithUnit(_))).end();
+        }
+        N::Step => ("step", None, None),
+        N::Range => ("range", None, None),
+        N::Negate(inner) => ("-", None, Some(&**inner)),
+        N::Min(left, right) => ("min_of", Some(&**left), Some(&**right)),
+        N::Max(left, right) => ("max_of", Some(&**left), Some(&**right)),
+    };
+
+    let mut object = begin_duration(out, op, is_wrapped);
+    for (key, side) in [("lhs", left), ("rhs", right)] {
+        match side {
+            Some(side) => push_duration_node(object.key(key), side, false),
+            None => _ = object.plain(key, "null"),
+        }
+    }
+    object.end();
+}
+
+fn push_duration_chain(
+    out: &mut String,
+    first: &DurationNode,
+    rest: &[(BinaryOp, DurationNode)],
+    mut is_wrapped: bool,
+) {
+    // Only the outermost operator, which is begun first, has the parentheses.
+    let begin = |out: &mut String, (op, _): &(BinaryOp, DurationNode)| {
+        begin_duration(out, op.symbol(), std::mem::take(&mut is_wrapped)).key("lhs");
+    };
+    let push_operand = |out: &mut String, node: &DurationNode| push_duration_node(out, node, false);
+    push_nested(out, (first, rest), begin, push_operand, [",\"rhs\":", "}"]);
+}
+
+fn begin_duration<'a>(out: &'a mut String, op: &str, is_wrapped: bool) -> Object<'a> {
+    let mut object = Object::begin(out);
+    object.text("type", "durationExpr").text("op", op).plain("wrapped", is_wrapped);
+    object
 }
 
 /// A duration in milliseconds; zero if there is none, or if it depends on the query's range and

@@ -335,6 +335,7 @@ impl HttpWrite<'_> {
             batch.map(|batch| (batch.exemplars.as_slice().len() as u64, Families::default(), batch))
         } else {
             let read = handler.reader.read_names(call, body);
+            let read = read.inspect(|read| handler.audit.note_deltas(read.deltas));
             read.map(|read| (read.outcome.exemplars_rejected, read.families, read.batch))
         };
         let Some((exemplars_sent, families, batch)) = read else { return Ok(None) };
@@ -347,7 +348,8 @@ impl HttpWrite<'_> {
 
     /// Stores a decoded body. The counts include what its decoder has rejected.
     async fn store(&mut self, body: Body) -> Result<Stored, ApiError> {
-        let Body { batch, outcome: mut counts, points, families, .. } = body;
+        let Body { batch, outcome: mut counts, points, families, deltas, .. } = body;
+        self.handler.audit.note_deltas(deltas);
         self.points = points;
 
         let mut stored = self.ingest.store(batch, &*self).await?;
@@ -404,6 +406,9 @@ impl Protocol for HttpWrite<'_> {
     }
 
     async fn observe(&self, batch: &WriteBatch) {
+        if matches!(self.call.format, Format::Otlp | Format::OtlpJson) {
+            self.handler.audit.watch_resources(batch);
+        }
         if let Some(database) = self.sampled {
             Box::pin(self.handler.sample_database(database, batch)).await;
         }

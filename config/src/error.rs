@@ -64,6 +64,11 @@ pub enum ConfigError {
     )]
     HaLabels,
     #[error(
+        "set either otlp.promote_resource_attributes, or otlp.promote_all_resource_attributes with \
+         an optional otlp.ignore_resource_attributes"
+    )]
+    OtlpPromotion,
+    #[error(
         "tenants.label is {0:?}. tenants.header and tenants.file need the name of the label whose \
          values are the tenants, such as tenant: letters, digits and _, and not __name__"
     )]

@@ -20,6 +20,7 @@ mod graphite;
 mod ha;
 mod lines;
 mod m3msg;
+mod otlp;
 mod proposal;
 mod quoting;
 mod relabel;
@@ -49,6 +50,7 @@ pub use ha::HaConfig;
 pub use lines::{CarbonConfig, StatsdConfig};
 pub use m3_yaml::nearest;
 pub use m3msg::M3msgConfig;
+pub use otlp::OtlpConfig;
 pub use proposal::Proposal as RetentionProposal;
 pub use relabel::read as read_relabeling;
 pub use repair::RepairConfig;
@@ -160,10 +162,7 @@ pub struct Config {
     pub series_per_namespace_max: u64,
     pub exemplars_max: usize,
     pub labels: LabelLimits,
-    /// Comma-separated OTLP resource attributes that become labels.
-    pub otlp_promoted: String,
-    /// Whether the scopes of OTLP metrics become labels of all series.
-    pub otlp_scopes: bool,
+    pub otlp: OtlpConfig,
     /// The label that gets the database or bucket of an Influx write; empty for none.
     pub influx_database_label: String,
     pub query: QueryConfig,
@@ -315,8 +314,7 @@ impl Default for Config {
             series_per_namespace_max: 0,
             exemplars_max: EXEMPLARS_MAX,
             labels: LabelLimits::default(),
-            otlp_promoted: String::new(),
-            otlp_scopes: false,
+            otlp: OtlpConfig::default(),
             influx_database_label: String::new(),
             query: QueryConfig::default(),
             rules: None,
@@ -515,13 +513,16 @@ impl Config {
         config.sites.settle();
         config.sites.choose_proxies(env)?;
 
-        // The API has all routes of that listener.
-        config.sites.listen.take_if(|addr| addr.port() != 0 && *addr == config.http_listen);
+        // The API has all routes of those listeners.
+        for listen in [&mut config.sites.listen, &mut config.otlp.grpc_listen] {
+            listen.take_if(|addr| addr.port() != 0 && *addr == config.http_listen);
+        }
         if config.discovery.is_cluster() {
             config.check_for_cluster()?;
         }
 
         config.ha.check()?;
+        config.otlp.check()?;
         ruler::check(&config)?;
         config.tenants.check()?;
         if config.http_listen.port() != 0 && config.http_listen == config.metrics_listen {

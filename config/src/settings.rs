@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use m3_metric::limits::{BODY_DECODED_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};
 
-use super::{Config, ConfigError, Location, discovery, repair, role, sites};
+use super::{Config, ConfigError, Location, discovery, otlp, repair, role, sites};
 use target::Target;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -52,7 +52,11 @@ impl Setting {
     pub(super) const fn is_text(&self) -> bool {
         matches!(
             self.target,
-            Target::Path(_) | Target::File(_) | Target::Files(_) | Target::Text(_)
+            Target::Path(_)
+                | Target::File(_)
+                | Target::Files(_)
+                | Target::Text(_)
+                | Target::Names(_)
         )
     }
 
@@ -65,6 +69,7 @@ impl Setting {
                 | Target::Origins(_)
                 | Target::Files(_)
                 | Target::Urls(_)
+                | Target::Names(_)
         )
     }
 
@@ -92,6 +97,7 @@ impl Setting {
             | Target::Factor(..) => "NUMBER",
             Target::Steps(_) | Target::OptionalSteps(_) => "STEPS",
             Target::Files(_) => "FILE,...",
+            Target::Names(_) => "NAME,...",
             Target::Urls(_) => "URL,...",
             Target::Hosts(_) => "HOST:PORT,...",
             Target::Origins(_) => "ORIGIN,...",
@@ -266,11 +272,33 @@ pub static SETTINGS: &[Setting] = settings! {
     "limits.labelNameBytesMax" => Size(labels.name_bytes, 1, LABEL_LITERAL_BYTES_MAX);
     /// Maximum length of a label value in a new series; a longer one is rejected with 400.
     "limits.labelValueBytesMax" => Size(labels.value_bytes, 1, LABEL_LITERAL_BYTES_MAX);
-    /// Comma-separated OTLP resource attributes that become labels of all the resource's series.
-    "otlp.promoteResourceAttributes" => Text(otlp_promoted);
+    /// Another listen address for OTLP, with the TLS and users of the HTTP API, which takes gRPC
+    /// too. The usual port is 4317.
+    "otlp.grpcListenAddress", flag "otlp.listen" => Listener(otlp.grpc_listen);
+    /// Whether OTLP points of delta temporality are stored or rejected. With auto they are stored,
+    /// by their start timestamps if the node keeps those.
+    "otlp.delta" => OneOf(otlp.deltas, otlp::DELTA_POLICIES);
+    /// OTLP resource attributes that form the label instance where service.instance.id is missing.
+    "otlp.instanceAttributes" => Names(otlp.instance_attributes);
+    /// Whether OTLP names get underscores in place of dots, and suffixes for their unit and type.
+    "otlp.translation_strategy" => OneOf(otlp.strategy, otlp::STRATEGIES);
+    /// OTLP resource attributes that become labels of all the resource's series.
+    "otlp.promoteResourceAttributes" | "otlp.promote_resource_attributes" => Names(otlp.promoted);
+    /// Whether all OTLP resource attributes become labels of all the resource's series.
+    "otlp.promote_all_resource_attributes" => Flag(otlp.promotes_all);
+    /// OTLP resource attributes that stay in target_info when all others are promoted.
+    "otlp.ignore_resource_attributes" => Names(otlp.ignored);
+    /// Whether target_info also has service.name, service.namespace and service.instance.id.
+    "otlp.keep_identifying_resource_attributes" => Flag(otlp.keeps_identifying);
     /// Whether every OTLP series gets its scope as labels. If false, only series that would
     /// otherwise collide do.
-    "otlp.promoteScopeMetadata" => Flag(otlp_scopes);
+    "otlp.promoteScopeMetadata" | "otlp.promote_scope_metadata" => Flag(otlp.promotes_scopes);
+    /// Whether OTLP histograms with explicit bounds become native histograms with custom buckets.
+    "otlp.convert_histograms_to_nhcb" => Flag(otlp.converts_histograms);
+    /// Whether an escaped OTLP label name that begins with one underscore gets the prefix key.
+    "otlp.label_name_underscore_sanitization" => Flag(otlp.prefixes_underscore);
+    /// Whether an escaped OTLP label name may have several underscores in a row.
+    "otlp.label_name_preserve_multiple_underscores" => Flag(otlp.keeps_underscores);
     /// The label that gets the database or bucket of an InfluxDB write, as in db. If it is empty,
     /// equal series of different databases are one series.
     "influx.databaseLabel" => Text(influx_database_label);

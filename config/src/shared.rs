@@ -52,7 +52,9 @@ impl Config {
         let of_role = if self.role.coordinates() { OF_COORDINATORS } else { &[] };
         let of_shards = if self.role.has_shards() { OF_REPLICAS } else { &[] };
         let prefixes = [of_role, of_shards].concat();
-        let is_shared = |key: &str| prefixes.iter().any(|prefix| key.starts_with(prefix));
+        let is_shared = |key: &str| {
+            prefixes.iter().any(|prefix| key.starts_with(prefix)) && !key.ends_with("ListenAddress")
+        };
 
         let plain = SETTINGS.iter().filter(|setting| is_shared(setting.names[0]));
         let plain = plain.map(|setting| (setting.names[0], setting.value(self)));

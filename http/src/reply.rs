@@ -34,6 +34,7 @@ mod write;
 
 pub use parallel::Writers;
 pub use write::push_dropped;
+pub(crate) use write::rpc_code;
 pub mod zip;
 
 use exposition::Exposition;

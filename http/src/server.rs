@@ -2,18 +2,19 @@
 //! stops gracefully.
 //!
 //! Suggested reading order: [`serve`], then `connection` (the loop of one connection), `body`
-//! (bodies of any length), [`gzip`], `stats`.
+//! (bodies of any length), `http2` and `grpc` (OTLP), [`gzip`], `stats`.
 //!
 //! Always holds: every wait on a client has a deadline and every buffer a bound; both are in
-//! [`ServerLimits`]. A connection serves one request at a time, so its responses leave in the order
-//! of the requests. A request that began before the shutdown gets its response.
+//! [`ServerLimits`]. A connection of HTTP/1 serves one request at a time, so its responses leave in
+//! the order of the requests. A request that began before the shutdown gets its response.
 
 use crate::message::{Request, Response, TransferGuard};
 use date::DateLine;
-use m3_io::Gate;
 use m3_io::budget::Budget;
 use m3_io::net::accept::{self, Admission, ConnectionCounter, ListenerTimeouts, Server};
+use m3_io::net::tls::Protocols;
 use m3_io::net::{AcceptError, TcpListener, TcpStream};
+use m3_io::{Gate, Semaphore};
 use m3_metric::limits::{BODY_BYTES_MAX, HEAD_BYTES_MAX};
 use std::cell::RefCell;
 use std::future::Future;
@@ -25,6 +26,9 @@ use std::time::Duration;
 mod body;
 mod connection;
 mod date;
+mod grpc;
+mod http2;
+mod receive;
 mod response;
 mod stats;
 mod stream;
@@ -92,6 +96,11 @@ impl Default for ServerLimits {
 
 /// Handles requests, on the core that accepted the connection.
 pub trait Handler: 'static {
+    /// With HTTP/2, each gRPC call of OTLP comes as a request to its HTTP endpoint.
+    fn protocols(&self) -> Protocols {
+        Protocols::Http1
+    }
+
     /// Authenticates and authorizes a request before its body is read, and sets its user. An error
     /// is the response that rejects it.
     fn admit(&self, _request: &mut Request) -> impl Future<Output = Result<(), Response>> {
@@ -143,6 +152,8 @@ struct ServerState<H> {
     /// The open connections; closed when the shutdown begins.
     connections: Gate,
     bodies: BodyPool,
+    /// The gRPC calls that wait while their message arrives.
+    waiting_calls: Semaphore,
     /// The memory budget for bodies that arrive.
     budget: Arc<Budget>,
 }
@@ -209,6 +220,7 @@ pub async fn serve<H: Handler>(
         stop: stop.clone(),
         connections: Gate::new(),
         bodies: BodyPool::default(),
+        waiting_calls: Semaphore::new(grpc::WAITING_CALLS_MAX),
         budget,
     });
 

@@ -19,6 +19,7 @@ mod check;
 mod duration;
 mod error;
 pub mod functions;
+mod hints;
 mod lexer;
 mod matcher;
 mod number;
@@ -37,7 +38,7 @@ pub(crate) use chain::group;
 pub use duration::DurationError;
 pub use error::{Location, ParseError};
 pub use matcher::LabelMatcher;
-pub use parser::{parse, parse_any_selector, parse_selector};
+pub use parser::{parse, parse_any_selector, parse_selector, parse_with_notation};
 pub use planner::plan;
 pub use pretty::pretty;
 pub use quote::quote;
@@ -165,4 +166,8 @@ pub enum DurationNode {
     Min(Box<DurationNode>, Box<DurationNode>),
     /// `max(x, y)`
     Max(Box<DurationNode>, Box<DurationNode>),
+    /// Seconds that were written with a unit. Only [`parse_with_notation`] makes this.
+    WithUnit(f64),
+    /// Only [`parse_with_notation`] makes this.
+    Paren(Box<DurationNode>),
 }

@@ -22,6 +22,7 @@ mod value;
 
 pub use error::{Problem, TemplateError};
 pub(crate) use floats::shortest;
+pub use functions::function_names;
 pub(crate) use functions::table_link;
 
 use m3_metric::value::Element;

@@ -13,7 +13,6 @@ use m3_api::CallHandler;
 use m3_api::handler::HttpHandler;
 use m3_config::Config;
 use m3_coordinator::Coordinator;
-use m3_formats::otlp::Options as OtlpOptions;
 use m3_http::api::route::OriginCheck;
 use m3_http::api::{Api, ApiSettings, Listener};
 use m3_http::ingest::BodyReader;
@@ -118,8 +117,10 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let limits = ServerLimits { drain_timeout: DRAIN, connections, ..http };
     let budget = plan.shared.storage.memory.budget();
     worker.listen(plan.api_addr, limits, &api, Listener::Api, budget)?;
-    if let Some(addr) = plan.sites_addr {
-        worker.listen(addr, limits, &api, Listener::Sites, budget)?;
+    for (addr, listener) in [(plan.sites_addr, Listener::Sites), (plan.otlp_addr, Listener::Otlp)] {
+        if let Some(addr) = addr {
+            worker.listen(addr, limits, &api, listener, budget)?;
+        }
     }
 
     worker.lines.listen(plan.lines_addr, &core.stop, &core.served)?;
@@ -169,10 +170,7 @@ fn api_settings(shared: &Shared) -> ApiSettings {
         body_decoded_bytes_max: config.body_decoded_bytes_max,
         budget: Arc::clone(shared.storage.memory.budget()),
         fingerprints: Some(Arc::clone(&shared.queries.routes.key)),
-        otlp: OtlpOptions {
-            promotes_scopes: config.otlp_scopes,
-            ..OtlpOptions::promoting(&config.otlp_promoted)
-        },
+        otlp: config.otlp.options(),
         influx_database_label: config.influx_database_label.clone(),
         keeps_starts: config.query.uses_starts,
         metric_stats_max: config.query.metric_stats_max,
@@ -223,9 +221,9 @@ impl Worker {
     ) -> Result<(), StartError> {
         let options = Options { reuse_port: true, ..Options::default() };
         let socket = TcpListener::bind(addr, options)?;
-        let socket = socket.with_tls(self.tls.clone());
+        let socket = socket.with_tls(self.tls.clone().with_protocols(listener.protocols()));
         let stats = match listener {
-            Listener::Api | Listener::Sites => Rc::clone(&self.api_stats),
+            Listener::Api | Listener::Sites | Listener::Otlp => Rc::clone(&self.api_stats),
             Listener::Metrics | Listener::Aggregator | Listener::Probes => {
                 Rc::clone(&self.metrics_stats)
             }

@@ -320,7 +320,7 @@ fn vmagent_s_zstd() {
 
 #[test]
 fn otlp() {
-    let node = start_with("otlp: { promoteResourceAttributes: host.name }\n", &[]);
+    let node = start_with("otlp: { promoteResourceAttributes: host.name, delta: reject }\n", &[]);
     let mut client = node.client();
     let ms = now_ms();
     let metric = |name: &str, temporality: u32, value: u32| {
@@ -354,7 +354,7 @@ fn otlp() {
     let both = export(&[metric("cpu.time", 2, 8), metric("delta", 1, 8)]);
     let partial = &client.post_json(OTLP, &both).expect(200).json()["partialSuccess"];
     assert_eq!(partial["rejectedDataPoints"], "1");
-    assert!(partial["errorMessage"].as_str().unwrap().contains("\"delta\": delta temporality"));
+    assert!(partial["errorMessage"].as_str().unwrap().contains("\"delta\": otlp.delta rejects"));
 
     let response = client.post_json(OTLP, &export(&[metric("delta", 1, 8)])).expect(400).json();
     assert_eq!(response["code"], 3);

@@ -63,6 +63,7 @@ mod memory;
 mod migration;
 mod misread_names;
 mod narrowing;
+mod otlp;
 mod overload;
 mod powercut;
 mod prometheus;

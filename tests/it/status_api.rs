@@ -747,3 +747,21 @@ fn promtool_queries_work() {
         assert!(output.status.success() && text.contains(wanted), "{args:?}: {text}");
     }
 }
+
+#[test]
+fn features_and_duration_expressions_are_listed_as_in_prometheus() {
+    let node = Node::start(&[]);
+    let mut client = node.client();
+    let features = client.get("/api/v1/features").expect(200).json();
+    for (group, name) in
+        [("promql", "anchored"), ("promql_operators", "</"), ("templating_functions", "humanize")]
+    {
+        assert_eq!(features["data"][group][name], true, "{group}.{name}");
+    }
+
+    let tree = client.post_form("/api/v1/parse_query", &[("query", "x[(step() + 1m) * 2]")]).json();
+    let number = |val, unit| json!({"type": "numberLiteral", "val": val, "duration": unit});
+    let node = |op, lhs, rhs, wrapped| json!({"type": "durationExpr", "op": op, "lhs": lhs, "rhs": rhs, "wrapped": wrapped});
+    let sum = node("+", node("step", json!(null), json!(null), false), number("60", true), true);
+    assert_eq!(tree["data"]["rangeExpr"], node("*", sum, number("2", false), false));
+}

@@ -1,6 +1,6 @@
 //! A few seeds with retention rules. More are run by `m3-sim --retention --seeds COUNT`.
 
-use m3_sim::cluster::run_retention;
+use m3_sim::cluster::{run_deltas, run_retention};
 use m3_sim::{Event, Summary, run_seeds};
 
 #[test]
@@ -22,6 +22,20 @@ fn retention_rules_hold_among_deletions_moves_restores_and_wrong_clocks() {
         Event::RestoredBackup,
         Event::WrongClock,
     ] {
+        assert!(report.count(event) > 0, "no {event:?}: {report:?}");
+    }
+}
+
+#[test]
+#[ignore = "system"]
+fn deltas_count_once_with_downsampling_moves_a_bucket_and_another_site() {
+    let Summary { report, failure, .. } = run_seeds(0..6, 2, run_deltas);
+    if let Some(failure) = failure {
+        panic!("{failure}");
+    }
+
+    for event in [Event::TotalCompared, Event::MoveWhileHidden, Event::LostDisk, Event::SiteOutage]
+    {
         assert!(report.count(event) > 0, "no {event:?}: {report:?}");
     }
 }

@@ -30,6 +30,7 @@ fn stored(set: &RuleSet, series: &str) -> (bool, Vec<String>) {
         let of = match output.source {
             Source::Value(aggregation) => aggregation.name(),
             Source::Samples => "all",
+            Source::SumPerSecond => "rate",
         };
         output
             .stored()
@@ -208,4 +209,35 @@ fn rules_report_their_reach_and_the_common_labels_of_rollups() {
     }
 
     assert_eq!(RuleSet::default().reach(), Reach::Window);
+}
+
+#[test]
+fn deltas_are_summed_and_only_their_sums_stay_deltas() {
+    let series = "__temporality__=delta app=a";
+    let mapping = |kind| {
+        let rule =
+            format!("{{mappingRules: [{{filter: 'app:a', aggregations: [{kind}], {MINUTE}}}]}}");
+        stored(&set(&rule), series).1
+    };
+    let summed = [r#"1m:1d Sum {__temporality__="delta",app="a"}"#];
+    assert_eq!(stored(&set("{}"), series).1, summed);
+    assert_eq!(mapping("Last"), summed);
+    assert_eq!(mapping("Max"), [r#"1m:1d Max {app="a"}"#]);
+
+    let rollup = "{rollup: {metricName: all, groupBy: [app], aggregations: [Sum]}}";
+    let [increase, rate, add] =
+        ["Increase", "PerSecond", "Add"].map(|kind| format!("{{transform: {{type: {kind}}}}}"));
+    for (steps, source, stays_delta) in [
+        (rollup.to_owned(), Source::Samples, true),
+        (format!("{{aggregate: {{type: Last}}}}, {rollup}"), Source::Value(Aggregation::Sum), true),
+        (format!("{increase}, {rollup}, {add}"), Source::Value(Aggregation::Sum), false),
+        (format!("{rate}, {rollup}"), Source::SumPerSecond, false),
+        (format!("{rollup}, {rate}"), Source::SumPerSecond, false),
+    ] {
+        let rule = format!("{{rollupRules: [{{filter: 'app:a', transforms: [{steps}], {TEN}}}]}}");
+        let output = set(&rule).plan(&labels(series)).outputs.pop().unwrap();
+        assert_eq!((output.source, output.transforms.len()), (source, 0), "{steps}");
+        assert_ne!(output.reach(), Reach::Next, "{steps}");
+        assert_eq!(is_delta(output.stored()[0].as_bytes()), stays_delta, "{steps}");
+    }
 }

@@ -59,6 +59,8 @@ pub(super) enum Target {
     Bytes(Field<u64>),
     AutoBytes(Field<Option<u64>>),
     Text(Field<String>),
+    /// A list, which is kept as a text with commas.
+    Names(Field<String>),
     /// A list of `host:port`.
     Hosts(Field<Vec<String>>),
     /// A list of paths, which a repeated flag extends.
@@ -122,6 +124,7 @@ impl Target {
             }
             Self::Factor(_, min, max) => format!("a number from {min} to {max}"),
             Self::Text(_) => "a string".to_string(),
+            Self::Names(_) => "names, as in host.name,process.pid".to_string(),
             Self::Hosts(_) => "hosts and ports, as in etcd0:2379,etcd1:2379".to_string(),
             Self::Files(_) => "paths, as in a.yml,b.yml".to_string(),
             Self::Urls(_) => "URLs, as in http://a:9093,http://b:9093".to_string(),
@@ -174,7 +177,7 @@ impl Target {
             Self::AutoBytes(field) if text == AUTO => *field(config) = None,
             Self::AutoBytes(field) => *field(config) = Some(read_size(text)?),
             Self::Bytes(field) => *field(config) = read_size(text)?,
-            Self::Text(field) => *field(config) = text.to_string(),
+            Self::Text(field) | Self::Names(field) => *field(config) = text.to_string(),
             Self::Hosts(field) => *field(config) = read_hosts(text)?,
             Self::Files(field) => field(config).extend(read_list(text)?),
             Self::Urls(field) => field(config).extend(read_list::<Url>(text)?),
@@ -220,7 +223,7 @@ impl Target {
             }
             Self::Bytes(field) => field(config).to_string(),
             Self::Rate(field, ..) => print_size(*field(config)),
-            Self::Text(field) | Self::OneOf(field, _) => field(config).clone(),
+            Self::Text(field) | Self::Names(field) | Self::OneOf(field, _) => field(config).clone(),
             Self::Hosts(field) => field(config).join(","),
             Self::Files(field) => print_list(field(config).iter().map(|path| path.display())),
             Self::Urls(field) => print_list(field(config).iter()),

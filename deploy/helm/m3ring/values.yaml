@@ -238,6 +238,8 @@ serviceAccount:
 
 service:
   type: ClusterIP
+  # The usual port of OTLP over gRPC; 0 for none. It leads to the whole API, like 7201.
+  otlpPort: 4317
   annotations: {}
   labels: {}
 

@@ -350,6 +350,8 @@ pub struct WriteOptions {
     pub is_import: bool,
     /// Whether earlier pieces of the same body are stored.
     pub continues_import: bool,
+    /// InfluxDB 3's `accept_partial=false`: one malformed line rejects the request.
+    pub needs_valid_lines: bool,
     /// How long the connection was idle before the request.
     pub idle: Duration,
 }

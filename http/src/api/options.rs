@@ -183,6 +183,7 @@ pub fn write_options(request: &Request) -> Result<WriteOptions, ApiError> {
     let forwarded_by = request.headers.get("m3-forwarded-by");
     let window_ms = request.headers.get("m3-forwarded-window");
     Ok(WriteOptions {
+        needs_valid_lines: false,
         storage: write_storage(request)?,
         aggregate_only,
         is_forwarded,

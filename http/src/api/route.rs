@@ -14,6 +14,7 @@ use super::{
 };
 use crate::message::{Method, Request};
 use crate::reply::{JSON, ReplyFormat};
+use m3_io::net::tls::Protocols;
 use m3_metric::limits::{ADMIN_BODY_BYTES_MAX, FORM_BYTES_MAX, READ_REQUEST_BYTES_MAX};
 use m3_metric::{Caller, Permission, Timestamp};
 
@@ -42,6 +43,7 @@ use lookup::Target;
 pub use lookup::routes;
 pub use origin::{AllowedOrigins, OriginCheck};
 pub use table::ImportKind;
+pub use table::OTLP_PATH;
 use table::{Kind, StatusEndpoint, about};
 pub use tenant::{TENANT_HEADER, identify_tenants};
 pub use write::{import_kind, write_format};
@@ -59,6 +61,20 @@ pub enum Listener {
     Sites,
     /// Port 9002 of a node with a coordinator: the probes of M3DB.
     Probes,
+    /// Port 4317: OTLP alone.
+    Otlp,
+}
+
+impl Listener {
+    /// HTTP/2 is only for gRPC, so browsers and Prometheus must not choose it.
+    #[must_use]
+    pub const fn protocols(self) -> Protocols {
+        match self {
+            Self::Api => Protocols::PreferHttp1,
+            Self::Otlp => Protocols::PreferHttp2,
+            Self::Metrics | Self::Aggregator | Self::Sites | Self::Probes => Protocols::Http1,
+        }
+    }
 }
 
 /// The router of one core.

@@ -25,7 +25,7 @@ use backoff::Backoff;
 use m3_formats::limits::SAMPLES_PER_REQUEST_MAX;
 use m3_formats::metadata::Families;
 use m3_formats::naming::{Naming, Output};
-use m3_formats::points::{PointTimes, Points};
+use m3_formats::points::{DeltaNotes, PointTimes, Points};
 use m3_formats::remote_write::{Decoder, Mode};
 use m3_formats::snappy::declared_len;
 use m3_formats::{
@@ -54,7 +54,7 @@ const USUAL_GROWTH: usize = 8;
 /// Advice for OTLP samples that overwrite each other. Usually they come from several unnamed
 /// resources, such as the pods of a cluster.
 const OTLP_HINT: &str = "; if their resources differ, service.instance.id tells them apart, or an \
-                         attribute that otlp.promoteResourceAttributes names";
+    attribute that otlp.promoteResourceAttributes names, or otlp.instanceAttributes";
 
 /// A decoded write body.
 #[derive(Debug)]
@@ -67,6 +67,7 @@ pub struct Body {
     pub families: Families,
     /// The data points, for formats in which one point becomes several samples.
     pub points: PointTimes,
+    pub deltas: DeltaNotes,
     /// Whether the labels are still unvalidated. If some turn out to be invalid, the body must be
     /// decoded again with [`BodyReader::read_strictly`].
     pub labels_unchecked: bool,
@@ -99,8 +100,9 @@ impl ValidatedBody {
 
 impl From<ValidatedBody> for Body {
     fn from(ValidatedBody { batch, decoded: (outcome, families, points) }: ValidatedBody) -> Self {
+        let deltas = points.deltas;
         let points = points.times(&batch);
-        Self { batch, outcome, families, points, labels_unchecked: false }
+        Self { batch, outcome, families, points, deltas, labels_unchecked: false }
     }
 }
 
@@ -255,6 +257,12 @@ impl BodyReader {
             let read = match call.format {
                 Format::Influx(precision) => {
                     let bad = influx::decode(body, precision, now, limits, to)?.rejected;
+                    if let Some(why) = bad.last.as_ref().filter(|_| call.options.needs_valid_lines)
+                    {
+                        let text = format!("no line is stored, as accept_partial is false: {why}");
+                        return Err(ApiError::bad_data(text));
+                    }
+
                     let outcome = WriteOutcome { bad, ..WriteOutcome::default() };
                     return Ok((outcome, Families::default(), Points::default()));
                 }
@@ -431,7 +439,14 @@ impl BodyReader {
         labels_unchecked: bool,
     ) -> Body {
         batch.date(call.arrival());
-        Body { batch, outcome, families, points: PointTimes::default(), labels_unchecked }
+        Body {
+            batch,
+            outcome,
+            families,
+            points: PointTimes::default(),
+            deltas: DeltaNotes::default(),
+            labels_unchecked,
+        }
     }
 
     /// Applies the request's extra labels and the user's tenant labels.

@@ -196,11 +196,12 @@ pub(super) fn push_version(family: Family, response: &mut Response) {
 }
 
 /// gRPC's code for a status.
-const fn rpc_code(status: u16) -> u64 {
+pub(crate) const fn rpc_code(status: u16) -> u64 {
     match status {
         401 => 16,
         403 => 7,
-        429 => 8,
+        413 | 429 => 8,
+        404 | 415 | 501 => 12,
         500 => 13,
         503 => 14,
         _ => 3,

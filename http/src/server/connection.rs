@@ -1,19 +1,19 @@
 //! The loop of one connection: read the head (request line and headers), authorize it, read the
 //! body, call the handler, write the response, repeat.
 
+use super::receive::{REJECTED_BODY_BYTES_MAX, SMALL_BODY_BYTES, grow};
 use super::stream::{self, Chunks};
-use super::{BodyStream, Handler, ServerState, response};
-use crate::api::route::write_format;
-use crate::api::{ApiError, NO_MEMORY_RETRY_S};
+use super::{BodyStream, Handler, ServerState, grpc, response};
 use crate::gzip;
-use crate::message::{Method, Request, Response, TransferGuard};
+use crate::message::{Method, Request, Response};
 use crate::wire::WireError;
 use crate::wire::body::Chunked;
 use crate::wire::head::{self, Framing, Head, Scanner};
 use crate::wire::target::PARAMS_MAX;
-use m3_io::budget::{MemoryReservation, WAIT_MAX};
-use m3_io::net::TcpStream;
+use m3_io::budget::MemoryReservation;
 use m3_io::net::tls::FIRST_BYTE as TLS_FIRST_BYTE;
+use m3_io::net::tls::Protocols;
+use m3_io::net::{PolledStream, TcpStream};
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, panics, race};
 use std::future::Future;
@@ -28,14 +28,7 @@ const READ_BYTES: usize = 8 << 10;
 const BODY_READ_BYTES: usize = 64 << 10;
 /// The size that a body of unknown length is admitted with.
 const CHUNKED_BYTES: usize = 1 << 20;
-const ADMISSION_CHECKED_EVERY: Duration = Duration::from_millis(50);
 
-/// Size of a body, or of a head to be parsed, up to which the memory limit is not checked: it may
-/// be a query, or an admin request that frees memory.
-const SMALL_BODY_BYTES: usize = 4 << 10;
-/// Size up to which the body of a rejected request is drained, so that the connection can be
-/// reused. An unauthenticated client must not make the node read more.
-const REJECTED_BODY_BYTES_MAX: usize = 64 << 10;
 /// Size of a head's buffer up to which the memory limit is not checked. A connection keeps no
 /// larger one between two requests.
 const SMALL_HEAD_BYTES: usize = 4 * READ_BYTES;
@@ -48,28 +41,17 @@ fn parsed_bytes_max(len: usize) -> u64 {
     (3 * len + 3 * params * size_of::<(String, String)>()) as u64
 }
 
-/// Makes room for `room` more bytes of a head or a body. Memory is reserved first for a buffer of
-/// more than `small` bytes, so that a large declared length or many clients at once cannot exceed
-/// the limit. Returns whether there was memory.
-fn grow(
-    buffer: &mut Vec<u8>,
-    room: usize,
-    small: usize,
-    reservation: &mut MemoryReservation,
-) -> bool {
-    if buffer.capacity() - buffer.len() >= room {
-        return true;
+/// Whether a connection that begins with these bytes is one of HTTP/2. Where that is preferred, it
+/// also reports the bytes that are no HTTP at all.
+fn is_http2(first: &[u8], protocols: Protocols) -> bool {
+    match protocols {
+        Protocols::Http1 => false,
+        Protocols::PreferHttp1 => first.starts_with(b"PRI * HTTP/2"),
+        Protocols::PreferHttp2 => first.iter().position(|byte| *byte == b' ').is_some_and(|end| {
+            let method = str::from_utf8(&first[..end]).ok().and_then(Method::from_name);
+            method.is_none() && first[0] != TLS_FIRST_BYTE
+        }),
     }
-
-    // The old buffer is freed only after its bytes are copied to the new one.
-    let whole = buffer.len() + room;
-    if whole > small && !reservation.extend(whole as u64) {
-        return false;
-    }
-
-    buffer.reserve_exact(room);
-    reservation.settle(buffer.len() as u64);
-    true
 }
 
 /// Extracts the method and path from an incomplete head, to recognize a write.
@@ -96,6 +78,14 @@ enum CloseReason {
     Reject(Response),
     /// Send this response, which is already counted, and close.
     Last(Response),
+    /// The client speaks HTTP/2.
+    Http2,
+}
+
+impl From<Response> for CloseReason {
+    fn from(response: Response) -> Self {
+        Self::Reject(response)
+    }
 }
 
 impl From<WireError> for CloseReason {
@@ -143,6 +133,12 @@ pub(super) async fn run<H: Handler>(shared: &ServerState<H>, stream: TcpStream, 
             Ok(true) => continue,
             Ok(false) => break,
             Err(CloseReason::Silent) => return,
+            Err(CloseReason::Http2) => {
+                let read = std::mem::take(&mut connection.inbound);
+                let stream = PolledStream::after(read, connection.stream.clone());
+                Box::pin(grpc::serve(shared, stream, peer)).await;
+                return connection.linger().await;
+            }
             Err(CloseReason::Reject(response)) => {
                 let is_tls = connection.inbound.first() == Some(&TLS_FIRST_BYTE);
                 shared.stats.note_bad_request(is_tls);
@@ -190,7 +186,7 @@ impl<H: Handler> Connection<'_, H> {
         let begun = time::now();
         self.request.idle = begun.since(self.responded_at.take().unwrap_or(begun));
 
-        let mut response = match self.admit().await? {
+        let mut response = match self.shared.admit_head(&mut self.request).await? {
             Ok(()) if self.shared.handler.streams_body(&self.request) => {
                 Box::pin(self.respond_to_stream(&head, begun)).await?
             }
@@ -231,25 +227,6 @@ impl<H: Handler> Connection<'_, H> {
         Ok(keep_alive)
     }
 
-    /// Lets the handler reject the request before its body is read.
-    async fn admit(&mut self) -> Result<Result<(), Response>, CloseReason> {
-        self.request.user = None;
-        if self.request.method == Method::Options {
-            return Ok(Ok(()));
-        }
-
-        let admitted = pin!(self.shared.handler.admit(&mut self.request));
-        match race(panics::catch_future(admitted), self.shared.connections.closed()).await {
-            Either::Left(Ok(admitted)) => Ok(admitted),
-            Either::Left(Err(panicked)) => {
-                Err(CloseReason::Reject(response::error_response(500, &panicked.to_string())))
-            }
-            Either::Right(()) => {
-                Err(CloseReason::Reject(response::error_response(503, "the node is stopping")))
-            }
-        }
-    }
-
     /// Drains the body of a rejected request if it is small. Otherwise the error is sent at once,
     /// and the connection is closed.
     async fn without_body(
@@ -282,7 +259,7 @@ impl<H: Handler> Connection<'_, H> {
         }
         // Boxed, so that an idle connection takes no memory for it.
         let handled = Box::pin(self.shared.handler.handle(&mut self.request));
-        Self::before_stop(self.shared, handled).await
+        Ok(self.shared.before_stop(handled).await?)
     }
 
     /// Lets the handler read the body as it arrives.
@@ -295,28 +272,13 @@ impl<H: Handler> Connection<'_, H> {
         let Self { shared, stream, inbound, request, .. } = self;
         let mut body = BodyStream::new(head, stream, inbound, &shared.limits, &shared.stats);
         let handled = shared.handler.handle_streamed(request, &mut body);
-        let response = caught(pin!(Self::before_stop(shared, handled))).await?;
+        let response = caught(pin!(async { Ok(shared.before_stop(handled).await?) })).await?;
         if body.is_complete() {
             return Ok(response);
         }
 
         shared.stats.note_response(response.route, response.status, time::now().since(begun));
         Err(CloseReason::Last(response))
-    }
-
-    /// Waits for a response until the drain deadline of a shutdown.
-    async fn before_stop(
-        shared: &ServerState<H>,
-        handled: impl Future<Output = Response>,
-    ) -> Result<Response, CloseReason> {
-        // The deadline is polled second: a response that is ready wins.
-        match race(handled, shared.drained()).await {
-            Either::Left(response) => Ok(response),
-            Either::Right(()) => Err(CloseReason::Reject(response::error_response(
-                503,
-                "the node is stopping and the request took too long to finish",
-            ))),
-        }
     }
 
     /// Reads until a head is complete. An idle connection may wait here, and is closed silently.
@@ -328,6 +290,9 @@ impl<H: Handler> Connection<'_, H> {
 
         loop {
             let waiting = &self.inbound[self.start..];
+            if self.responded_at.is_none() && is_http2(waiting, self.shared.handler.protocols()) {
+                return Err(CloseReason::Http2);
+            }
             if let Some(len) = scanner.scan(waiting, limits.head_bytes)? {
                 return self.parse_head(len, &mut reservation);
             }
@@ -416,7 +381,11 @@ impl<H: Handler> Connection<'_, H> {
             return Ok(());
         }
 
-        let _guard = self.admit_body(head).await?;
+        let bytes = match head.framing {
+            Framing::Length(len) => len,
+            Framing::Chunked => CHUNKED_BYTES,
+        };
+        let _guard = self.shared.admit_body(&self.request, bytes).await?;
         if self.request.body.capacity() == 0 {
             self.request.body = self.shared.bodies.take();
         }
@@ -440,28 +409,6 @@ impl<H: Handler> Connection<'_, H> {
         }
     }
 
-    /// Waits until the client has few enough other transfers.
-    async fn admit_body(&self, head: &Head) -> Result<TransferGuard, CloseReason> {
-        let bytes = match head.framing {
-            Framing::Length(len) => len,
-            Framing::Chunked => CHUNKED_BYTES,
-        };
-        let mut until = None;
-
-        loop {
-            let why = match self.shared.handler.admit_body(&self.request, bytes) {
-                Ok(guard) => return Ok(guard),
-                Err(why) => why,
-            };
-            let now = time::now();
-            if now >= *until.get_or_insert(now.plus(WAIT_MAX)) {
-                let error = ApiError::unavailable(why, NO_MEMORY_RETRY_S);
-                return Err(CloseReason::Reject(response::retry_later(&self.request, error)));
-            }
-            time::sleep(ADMISSION_CHECKED_EVERY).await;
-        }
-    }
-
     async fn read_length(&mut self, len: usize, mut begun: Monotonic) -> Result<(), CloseReason> {
         let here = len.min(self.inbound.len() - self.start);
         let mut body = std::mem::take(&mut self.request.body);
@@ -471,9 +418,11 @@ impl<H: Handler> Connection<'_, H> {
         let mut reservation = self.shared.budget.nothing();
         while body.len() < len {
             let room = body.len().max(BODY_READ_BYTES).min(len - body.len());
-            begun = begun.plus(self.grow_body(&mut body, room, &mut reservation).await?);
+            begun = begun.plus(
+                self.shared.grow_body(&self.request, &mut body, room, &mut reservation).await?,
+            );
 
-            let span = self.body_span(begun, body.len())?;
+            let span = self.shared.body_span(&self.request, begun, body.len())?;
             let read = time::timeout(span, self.stream.read(body)).await;
             let Ok((result, back)) = read else { return Err(self.body_too_slow()) };
             body = back;
@@ -511,7 +460,9 @@ impl<H: Handler> Connection<'_, H> {
             if body.capacity() - body.len() < input.len() {
                 let most = limit.saturating_sub(body.len());
                 let room = body.len().min(most).max(input.len());
-                begun = begun.plus(self.grow_body(&mut body, room, &mut reservation).await?);
+                begun = begun.plus(
+                    self.shared.grow_body(&self.request, &mut body, room, &mut reservation).await?,
+                );
             }
 
             let before = body.len();
@@ -525,55 +476,17 @@ impl<H: Handler> Connection<'_, H> {
             }
 
             self.compact();
-            let span = self.body_span(begun, received)?;
+            let span = self.shared.body_span(&self.request, begun, received)?;
             self.fill(span, false, Self::body_too_slow).await?;
         }
-    }
-
-    /// Makes room for `room` more bytes of a body. A write waits for memory that is about to become
-    /// free; returns how long it did.
-    async fn grow_body(
-        &self,
-        body: &mut Vec<u8>,
-        room: usize,
-        reservation: &mut MemoryReservation,
-    ) -> Result<Duration, CloseReason> {
-        if grow(body, room, SMALL_BODY_BYTES, reservation) {
-            return Ok(Duration::ZERO);
-        }
-
-        let waiting_since = time::now();
-        let whole = (body.len() + room) as u64;
-        if write_format(&self.request).is_none() || !reservation.extend_soon(whole).await {
-            return Err(self.no_memory(&self.request, "body", body.len()));
-        }
-
-        body.reserve_exact(room);
-        reservation.settle(body.len() as u64);
-        Ok(time::now().since(waiting_since))
     }
 
     fn no_memory(&self, request: &Request, what: &str, arrived: usize) -> CloseReason {
         CloseReason::Reject(response::no_memory(request, what, arrived, &self.shared.budget))
     }
 
-    /// How long the next piece of a body may take, before the average rate falls too low or the
-    /// whole takes too long.
-    fn body_span(&self, begun: Monotonic, received: usize) -> Result<Duration, CloseReason> {
-        let limits = &self.shared.limits;
-        let rate = limits.body_bytes_per_second.max(1);
-        let earned = Duration::from_secs(received as u64 / rate);
-        let allowed = limits.body_timeout.min(limits.body_grace + earned);
-        let span = begun.plus(allowed).since(time::now());
-        if span.is_zero() { Err(self.body_too_slow()) } else { Ok(span) }
-    }
-
     fn body_too_slow(&self) -> CloseReason {
-        let least = self.shared.limits.body_bytes_per_second;
-        let why = format!(
-            "the request's body arrived too slowly: at least {least} bytes a second are expected"
-        );
-        self.too_slow(&self.request, why)
+        self.shared.body_too_slow(&self.request).into()
     }
 
     fn too_slow(&self, request: &Request, why: String) -> CloseReason {

@@ -1,7 +1,6 @@
 //! A stream for code that polls: [`TcpStream`] behind tokio's traits, without its reactor.
 //!
-//! Operations here own their buffers, so bytes are copied once in each direction. That is fine for
-//! the control plane; samples use the stream directly.
+//! Operations here own their buffers, so bytes are copied once in each direction.
 
 use std::fmt;
 use std::future::Future;
@@ -15,6 +14,8 @@ use super::TcpStream;
 
 /// Bytes that are read or written at once.
 const BUFFER_BYTES: usize = 16 << 10;
+/// Bytes that are read at once after a read has filled its buffer.
+const BUSY_BUFFER_BYTES: usize = 128 << 10;
 
 /// An operation in flight, which gives its buffer back.
 type InFlight<T> = Pin<Box<dyn Future<Output = (io::Result<T>, Vec<u8>)>>>;
@@ -34,7 +35,11 @@ pub struct PolledStream {
 impl PolledStream {
     /// Takes a stream that nobody else reads or writes.
     pub fn new(stream: TcpStream) -> Self {
-        let read = Vec::new();
+        Self::after(Vec::new(), stream)
+    }
+
+    /// Like [`Self::new`], for a stream whose first bytes were `read` already.
+    pub fn after(read: Vec<u8>, stream: TcpStream) -> Self {
         let spare = Vec::new();
         Self { stream, reading: None, read, taken: 0, writing: None, spare }
     }
@@ -68,10 +73,19 @@ impl AsyncRead for PolledStream {
             let reading = this.reading.get_or_insert_with(|| {
                 let mut buffer = std::mem::take(&mut this.read);
                 this.taken = 0;
+                let was_full = buffer.len() >= buffer.capacity().max(BUFFER_BYTES);
+                let wanted = if was_full { BUSY_BUFFER_BYTES } else { BUFFER_BYTES };
                 buffer.clear();
-                buffer.reserve_exact(BUFFER_BYTES);
+                if buffer.capacity() != wanted {
+                    buffer = Vec::with_capacity(wanted);
+                }
+
                 let stream = this.stream.clone();
-                Box::pin(async move { stream.read(buffer).await })
+                Box::pin(async move {
+                    // The caller reads until it has to wait, which a fast peer could prevent.
+                    crate::yield_now().await;
+                    stream.read(buffer).await
+                })
             });
             let (read, buffer) = ready!(reading.as_mut().poll(cx));
             this.reading = None;

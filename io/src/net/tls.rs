@@ -37,8 +37,27 @@ pub use error::TlsError;
 pub use handshake::FIRST_BYTE;
 pub use options::{ClientAuth, Options, Version};
 
-/// The ALPN name of HTTP/1.1.
-const HTTP_1_1: &[u8] = b"http/1.1";
+/// The versions of HTTP that a listener serves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Protocols {
+    #[default]
+    Http1,
+    /// HTTP/2 only for clients that offer nothing else, as those of gRPC do.
+    PreferHttp1,
+    PreferHttp2,
+}
+
+impl Protocols {
+    /// Their ALPN names, the preferred one first.
+    fn names(self) -> Vec<Vec<u8>> {
+        let names: &[&[u8]] = match self {
+            Self::Http1 => &[b"http/1.1"],
+            Self::PreferHttp1 => &[b"http/1.1", b"h2"],
+            Self::PreferHttp2 => &[b"h2", b"http/1.1"],
+        };
+        names.iter().map(|name| name.to_vec()).collect()
+    }
+}
 
 /// Accepts connections with TLS. Clones share it, and the keys of its tickets.
 ///
@@ -81,7 +100,7 @@ impl Acceptor {
             None => builder.with_no_client_auth(),
         };
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-        config.alpn_protocols = vec![HTTP_1_1.to_vec()];
+        config.alpn_protocols = Protocols::Http1.names();
         config.session_storage = Arc::new(NoServerSessionStorage {});
 
         if requests_certificate {
@@ -104,23 +123,36 @@ impl Acceptor {
 ///
 /// A listener reads it for each new connection, so a change does not affect open connections.
 #[derive(Clone, Debug, Default)]
-pub struct CurrentTls(Arc<RwLock<Option<Acceptor>>>);
+pub struct CurrentTls {
+    acceptor: Arc<RwLock<Option<Acceptor>>>,
+    protocols: Protocols,
+}
 
 impl CurrentTls {
     /// Begins with `acceptor`; `None` is plain TCP.
     pub fn new(acceptor: Option<Acceptor>) -> Self {
-        Self(Arc::new(RwLock::new(acceptor)))
+        Self { acceptor: Arc::new(RwLock::new(acceptor)), protocols: Protocols::Http1 }
+    }
+
+    /// The same setting, for a listener that serves `protocols`.
+    #[must_use]
+    pub fn with_protocols(self, protocols: Protocols) -> Self {
+        Self { protocols, ..self }
     }
 
     /// Replaces the setting for future connections. Avoid replacing an acceptor whose options are
     /// unchanged: that invalidates its session tickets.
     pub fn set(&self, acceptor: Option<Acceptor>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = acceptor;
+        *self.acceptor.write().unwrap_or_else(PoisonError::into_inner) = acceptor;
     }
 
     /// The acceptor for a new connection.
     pub fn acceptor(&self) -> Option<Acceptor> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        let mut acceptor = self.acceptor.read().unwrap_or_else(PoisonError::into_inner).clone()?;
+        if self.protocols != Protocols::Http1 {
+            Arc::make_mut(&mut acceptor.config).alpn_protocols = self.protocols.names();
+        }
+        Some(acceptor)
     }
 }
 

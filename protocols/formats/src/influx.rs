@@ -58,11 +58,11 @@ const NS_FROM: u64 = 1_000 * US_FROM;
 impl Precision {
     pub fn parse(text: &str) -> Result<Self, FormatError> {
         let ns = match text {
-            "" => return Ok(Self::default()),
-            "n" | "ns" => 1,
-            "u" | "us" | "\u{b5}" | "\u{b5}s" => 1_000,
-            "ms" => 1_000_000,
-            "s" => NS_PER_S,
+            "" | "auto" => return Ok(Self::default()),
+            "n" | "ns" | "nanosecond" => 1,
+            "u" | "us" | "\u{b5}" | "\u{b5}s" | "microsecond" => 1_000,
+            "ms" | "millisecond" => 1_000_000,
+            "s" | "second" => NS_PER_S,
             "m" => 60 * NS_PER_S,
             "h" => 3600 * NS_PER_S,
             _ => return Err(FormatError::Precision(text.to_owned())),

@@ -1,4 +1,4 @@
-//! OTLP metrics, as OpenTelemetry's SDKs and collectors export them over HTTP.
+//! OTLP metrics, as OpenTelemetry's SDKs and collectors export them.
 //!
 //! Metrics are translated as Prometheus does it: names and units are translated (`otlp/names.rs`),
 //! `service.name` and `service.instance.id` are the labels `job` and `instance`, and the other
@@ -11,9 +11,8 @@
 //! memory. JSON is first converted to the same protobuf message (`otlp/json.rs`).
 //!
 //! Points of delta temporality, which count what has happened since the previous point, are stored
-//! as counters that were reset at their start. So `rate` and `increase` add them up, in any order
-//! of arrival and from any client, and no state is needed. This requires start timestamps; a node
-//! that does not keep them rejects such points.
+//! as they are, in series with the label `__temporality__="delta"`. Queries add them up, in any
+//! order of arrival and from any writer, and no state is needed (decision 0073).
 //!
 //! Always holds: every point is in the batch with all its samples, or counted with its reason.
 //!
@@ -31,7 +30,9 @@ use crate::sink::{CommonLabels, Rejection, Sink, check_len};
 use crate::{Contents, DecodeLimits, FormatError};
 use attributes::ResourceLabels;
 use m3_metric::labels::METRIC_NAME;
-use m3_metric::{Details, LabelError, STALE_NAN_BITS, Span, Timestamp};
+use m3_metric::murmur3::murmur3_32;
+use m3_metric::time::NS_PER_MS;
+use m3_metric::{Details, Histogram, HistogramError, LabelError, STALE_NAN_BITS, Span, Timestamp};
 use messages::{ExponentialPoint, HistogramPoint, Number, NumberPoint, SummaryPoint};
 use names::Kind;
 use prost::Message;
@@ -42,46 +43,31 @@ use std::fmt::Write;
 
 mod attributes;
 mod exemplars;
-mod exponential;
 mod json;
 mod messages;
 mod names;
+mod native;
+mod options;
 mod scopes;
 mod series;
 
 pub use json::JSON_BYTES_MAX;
+pub use names::Translation;
+pub use options::{DeltaPolicy, Options};
 
 /// Bytes of one point, or of a resource, in a request: its labels, its buckets and its exemplars.
 pub const POINT_BYTES_MAX: usize = 1 << 20;
 /// Time between two samples of `target_info`: half of the time that a query looks back.
 const TARGET_INFO_EVERY: Span = Span::from_s(150);
 /// Samples of `target_info` for one resource of a request; they reach back four hours.
-const TARGET_INFO_MAX: usize = 100;
+const TARGET_INFO_MAX: i64 = 100;
 
-/// Delta temporality: a point counts since the previous one.
-const DELTA: u64 = 1;
+/// The metric that has the attributes of resources.
+pub const TARGET_INFO: &str = "target_info";
 
-/// The OTLP settings.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Options {
-    /// Attributes of resources that become labels of all their series, by their OTLP names:
-    /// `deployment.environment`.
-    pub promoted: Vec<String>,
-    /// Whether the instrumentation scope becomes labels of every series, and not only where two
-    /// scopes have the same one.
-    pub promotes_scopes: bool,
-    /// Whether samples keep their start timestamps.
-    pub keeps_starts: bool,
-}
-
-impl Options {
-    /// Promotes the attributes of a list with commas.
-    #[must_use]
-    pub fn promoting(list: &str) -> Self {
-        let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
-        Self { promoted: names.map(str::to_owned).collect(), ..Self::default() }
-    }
-}
+/// OTLP's `AggregationTemporality`.
+const TEMPORALITY_DELTA: u64 = 1;
+const TEMPORALITY_CUMULATIVE: u64 = 2;
 
 /// What a request held besides its samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -127,6 +113,7 @@ fn read(
         scope: Scope::default(),
         shared: SharedPoints::default(),
         labels: CommonLabels::default(),
+        has_delta_label: false,
         times: None,
         text: String::new(),
     };
@@ -190,7 +177,17 @@ struct Metric<'a> {
     sent: &'a str,
     /// The name in Prometheus.
     name: String,
-    is_delta: bool,
+    temporality: Temporality,
+}
+
+/// How the points of a metric are stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Temporality {
+    /// Also that of gauges and summaries.
+    Cumulative,
+    LabeledDelta,
+    /// Each point is a counter that was reset at its start.
+    DeltaByStarts,
 }
 
 /// The state of reading a request.
@@ -210,6 +207,8 @@ struct Export<'a> {
     context: String,
     /// The attribute state of the current point.
     attributes: Attributes,
+    /// Whether the current point gets the label of deltas.
+    has_delta_label: bool,
     /// The labels of the current point.
     labels: CommonLabels,
     /// The first and last time of the resource's points.
@@ -240,7 +239,7 @@ impl Export<'_> {
 
         for field in messages(frame) {
             let (2, scope) = field? else { continue };
-            self.scope = Scope::read(scope)?;
+            self.scope = Scope::read(scope, self.options.translation)?;
             self.context.clear();
             for field in messages(scope) {
                 if let (2, metric) = field? {
@@ -254,12 +253,12 @@ impl Export<'_> {
 
     /// Reads the resource of an encoded `ResourceMetrics`.
     fn target_of(&self, frame: &[u8]) -> Result<ResourceLabels, FormatError> {
-        let mut target = ResourceLabels::default();
+        let mut target = ResourceLabels::new(&[], self.options);
         for field in messages(frame) {
             if let (1, resource) = field? {
                 let mut message = messages::Resource::default();
                 let resource = self.unpack(&[resource], &mut message)?;
-                target = ResourceLabels::new(&resource.attributes, &self.options.promoted);
+                target = ResourceLabels::new(&resource.attributes, self.options);
             }
         }
         Ok(target)
@@ -316,10 +315,12 @@ impl Export<'_> {
                 11 => (Kind::Other, MetricType::Summary),
                 _ => (Kind::Other, MetricType::Histogram),
             };
-            let name_here = names::metric(name, unit, kind);
-            let metric =
-                Metric { sent: name, name: name_here, is_delta: data.temporality == DELTA };
-            if let Some(why) = rejection(number, &data, &metric, self.options.keeps_starts) {
+            let metric = Metric {
+                sent: name,
+                name: self.options.translation.metric(name, unit, kind),
+                temporality: self.begin_temporality(number, &data),
+            };
+            if let Some(why) = rejection(number, &data, &metric, self.options.deltas) {
                 self.read.contents.rejected.add(data.points, why);
                 continue;
             }
@@ -363,6 +364,29 @@ impl Export<'_> {
         Ok(())
     }
 
+    /// Decides how the points of the kind of data `number` are stored.
+    fn begin_temporality(&mut self, number: u64, data: &MetricData<'_>) -> Temporality {
+        let Options { deltas, keeps_starts, converts_histograms, .. } = *self.options;
+        let is_delta = matches!(number, 7 | 9 | 10) && data.temporality == TEMPORALITY_DELTA;
+        let has_float_counters =
+            number == 7 && data.is_monotonic || number == 9 && !converts_histograms;
+        let temporality = match deltas {
+            _ if !is_delta => Temporality::Cumulative,
+            DeltaPolicy::Auto if keeps_starts && has_float_counters => Temporality::DeltaByStarts,
+            _ => Temporality::LabeledDelta,
+        };
+
+        let notes = &mut self.read.points.deltas;
+        notes.are_rejected |= is_delta && deltas == DeltaPolicy::Reject;
+        notes.are_by_starts |= temporality == Temporality::DeltaByStarts;
+
+        let has_label = temporality == Temporality::LabeledDelta;
+        if std::mem::replace(&mut self.has_delta_label, has_label) != has_label {
+            self.context.clear();
+        }
+        temporality
+    }
+
     fn number(&mut self, metric: &Metric<'_>, point: &NumberPoint) -> Result<(), Rejection> {
         let times = (point.start_ns, point.time_ns);
         let when = self.begin(metric, times, point.flags, &point.attributes)?;
@@ -385,6 +409,9 @@ impl Export<'_> {
     fn histogram(&mut self, metric: &Metric<'_>, point: &HistogramPoint) -> Result<(), Rejection> {
         let times = (point.start_ns, point.time_ns);
         let when = self.begin(metric, times, point.flags, &point.attributes)?;
+        if self.options.converts_histograms {
+            return self.native(metric, when, native::of_explicit(point), &point.exemplars);
+        }
 
         #[allow(clippy::cast_precision_loss, reason = "a sample is a double")]
         let number = |count: u64| count as f64;
@@ -421,16 +448,25 @@ impl Export<'_> {
     ) -> Result<(), Rejection> {
         let times = (point.start_ns, point.time_ns);
         let when = self.begin(metric, times, point.flags, &point.attributes)?;
+        self.native(metric, when, native::of_exponential(point), &point.exemplars)
+    }
+
+    fn native(
+        &mut self,
+        metric: &Metric<'_>,
+        when: PointTime,
+        histogram: Result<Histogram, HistogramError>,
+        exemplars: &[Bytes],
+    ) -> Result<(), Rejection> {
         let own = [(METRIC_NAME, metric.name.as_str())];
         if when.is_stale {
             self.add(when, &own, 0.0)?;
         } else {
-            let histogram = exponential::native(point)
-                .map_err(|why| format!("metric {:?}: {why}", metric.sent))?;
+            let histogram = histogram.map_err(|why| format!("metric {:?}: {why}", metric.sent))?;
             self.sink.add_histogram(&self.labels, &own, when.time, &histogram)?;
         }
 
-        self.exemplars(when, &point.exemplars, &own);
+        self.exemplars(when, exemplars, &own);
         Ok(())
     }
 
@@ -459,11 +495,12 @@ impl Export<'_> {
         attributes: &[Bytes],
     ) -> Result<PointTime, Rejection> {
         let start_ms = i64::try_from(start_ns).map_or(0, |ns| Timestamp(ns).to_ms());
-        let start_ms = if self.options.keeps_starts { start_ms } else { 0 };
+        let start_ms =
+            if self.options.keeps_starts && !self.has_delta_label { start_ms } else { 0 };
         self.sink.set_details(Details::begun(start_ms));
         self.label_point(metric, attributes)?;
 
-        let time = match i64::try_from(time_ns) {
+        let exact = match i64::try_from(time_ns) {
             Ok(0) => self.now,
             Ok(ns) => Timestamp(ns),
             Err(_) => {
@@ -473,15 +510,29 @@ impl Export<'_> {
         };
 
         // Prometheus knows milliseconds only, and samples at whole ones take less room.
-        let time = Timestamp::from_ms_saturating(time.to_ms());
-        if metric.is_delta && !(1..time.to_ms()).contains(&start_ms) {
+        let time = Timestamp::from_ms_saturating(exact.to_ms());
+        if metric.temporality == Temporality::DeltaByStarts
+            && !(1..time.to_ms()).contains(&start_ms)
+        {
             let why = "a point of delta temporality needs a start before its time";
             return Err(format!("metric {:?}: {why}", metric.sent).into());
         }
 
         let (first, last) = self.times.unwrap_or((time, time));
         self.times = Some((first.min(time), last.max(time)));
-        Ok(PointTime { time, is_stale: flags & 1 == 1 })
+
+        let offset =
+            if self.has_delta_label { self.offset_of_writer(start_ns, exact) } else { Span(0) };
+        Ok(PointTime { time: time + offset, is_stale: flags & 1 == 1 })
+    }
+
+    /// Where a delta is stored within its millisecond. Many clocks have no finer unit, so this
+    /// depends on the writer: a retry overwrites itself, and another writer's point does not. It is
+    /// never zero, which marks the sum of a millisecond.
+    fn offset_of_writer(&self, start_ns: u64, time: Timestamp) -> Span {
+        let writer = self.target.hash.wrapping_add(self.scope.hash);
+        let hash = i64::from(murmur3_32(writer, &start_ns.to_le_bytes()));
+        Span(time.0.wrapping_add(hash).rem_euclid(NS_PER_MS - 1).saturating_add(1))
     }
 
     /// Adds a sample of the current point, whose series has the additional labels `own`.
@@ -501,21 +552,22 @@ impl Export<'_> {
         self.sink.set_details(Details::NONE);
         self.read.points.end(self.sink.mark().samples());
 
-        let mut time = last;
-        for _ in 0..TARGET_INFO_MAX {
+        let mut time =
+            first.max(last - const { Span(TARGET_INFO_EVERY.0 * (TARGET_INFO_MAX - 1)) });
+        loop {
             let when = PointTime { time, is_stale: false };
-            match self.add(when, &[(METRIC_NAME, "target_info")], 1.0) {
+            match self.add(when, &[(METRIC_NAME, TARGET_INFO)], 1.0) {
                 Ok(()) => {}
                 // The points are stored without it.
                 Err(Rejection::Part(_)) => break,
                 Err(Rejection::Request(why)) => return Err(why),
             }
 
-            if time <= first {
+            if time >= last {
                 break;
             }
 
-            time = (time - TARGET_INFO_EVERY).max(first);
+            time = (time + TARGET_INFO_EVERY).min(last);
         }
 
         Ok(())
@@ -534,7 +586,6 @@ struct PointTime {
 struct MetricData<'a> {
     frame: &'a [u8],
     points: u64,
-    /// [`DELTA`], or 2 for cumulative.
     temporality: u64,
     is_monotonic: bool,
 }
@@ -561,26 +612,18 @@ fn rejection(
     number: u64,
     data: &MetricData<'_>,
     metric: &Metric<'_>,
-    keeps_starts: bool,
+    deltas: DeltaPolicy,
 ) -> Option<String> {
     let why = match (number, data.temporality) {
         _ if metric.name.is_empty() => {
             "the name has no character that is valid in a Prometheus name"
         }
-        (7, DELTA) if keeps_starts && data.is_monotonic => return None,
-        (9, DELTA) if keeps_starts => return None,
-        // No function adds up native histograms or sums that may fall.
-        (7 | 10, DELTA) if keeps_starts => {
-            "delta temporality is not supported yet for exponential histograms and for sums that are \
-             not monotonic; export cumulative values \
+        (7 | 9 | 10, TEMPORALITY_DELTA) if deltas == DeltaPolicy::Reject => {
+            "otlp.delta rejects delta temporality on this node; export cumulative values \
              (OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative)"
         }
-        (7 | 9 | 10, DELTA) => {
-            "delta temporality is not supported yet without start timestamps; export cumulative \
-             values (OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative), or set \
-             coordinator.query.prometheus.startTimestamps on this node"
-        }
-        (7 | 9 | 10, temporality) if temporality != 2 => "no aggregation temporality is given",
+        (_, TEMPORALITY_DELTA | TEMPORALITY_CUMULATIVE) => return None,
+        (7 | 9 | 10, _) => "no aggregation temporality is given",
         _ => return None,
     };
 

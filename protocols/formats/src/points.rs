@@ -6,7 +6,18 @@ use m3_metric::{Timestamp, WriteBatch};
 
 /// Which samples of a batch belong to which point. If empty, each sample is a point.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Points(Vec<PointStart>);
+pub struct Points {
+    starts: Vec<PointStart>,
+    pub deltas: DeltaNotes,
+}
+
+/// What an operator may have to know about the delta points of a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DeltaNotes {
+    pub are_rejected: bool,
+    /// Whether some are stored without their label, and so depend on their start timestamps.
+    pub are_by_starts: bool,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct PointStart {
@@ -19,22 +30,22 @@ struct PointStart {
 impl Points {
     /// Starts a new point at position `sample`.
     pub(crate) fn begin(&mut self, sample: usize) {
-        self.0.push(PointStart { sample, is_point: true });
+        self.starts.push(PointStart { sample, is_point: true });
     }
 
     /// Cancels the last point, which has no samples.
     pub(crate) fn cancel(&mut self) {
-        self.0.pop();
+        self.starts.pop();
     }
 
     /// Ends the last point at position `sample`.
     pub(crate) fn end(&mut self, sample: usize) {
-        self.0.push(PointStart { sample, is_point: false });
+        self.starts.push(PointStart { sample, is_point: false });
     }
 
     /// The number of points that have samples at these positions.
     pub(crate) fn count(&self, samples: impl ExactSizeIterator<Item = usize>) -> u64 {
-        if self.0.is_empty() {
+        if self.starts.is_empty() {
             return samples.len() as u64;
         }
         let mut points: Vec<usize> = samples.map(|sample| self.of(sample)).collect();
@@ -45,15 +56,15 @@ impl Points {
 
     fn of(&self, sample: usize) -> usize {
         // Points without samples begin where the next one does.
-        self.0.partition_point(|begin| begin.sample <= sample)
+        self.starts.partition_point(|begin| begin.sample <= sample)
     }
 
     /// How many points and samples `batch` has at which times.
     pub fn times(&self, batch: &WriteBatch) -> PointTimes {
         let mut times = PointTimes::default();
         let all = batch.samples.as_slice();
-        let ends = self.0.iter().skip(1).map(|next| next.sample).chain([all.len()]);
-        for (begin, end) in self.0.iter().zip(ends) {
+        let ends = self.starts.iter().skip(1).map(|next| next.sample).chain([all.len()]);
+        for (begin, end) in self.starts.iter().zip(ends) {
             let Some(samples) = all.get(begin.sample..end) else { continue };
             if let Some(first) = samples.first() {
                 times.add(first.timestamp, samples.len() as u64, begin.is_point.into());

@@ -92,7 +92,8 @@ impl DurationNode {
     fn seconds(&self, step: f64, range: f64) -> Result<f64, DurationProblem> {
         let value = |node: &Self| node.seconds(step, range);
         Ok(match self {
-            Self::Seconds(seconds) => *seconds,
+            Self::Seconds(seconds) | Self::WithUnit(seconds) => *seconds,
+            Self::Paren(inner) => value(inner)?,
             Self::Step => step,
             Self::Range => range,
             Self::Negate(inner) => -inner.seconds(step, range)?,

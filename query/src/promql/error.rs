@@ -25,19 +25,27 @@ pub struct ParseError {
     /// The start of `pos` as line and column.
     pub place: Location,
     pub message: String,
+    /// What to write instead, if the text looks like MetricsQL or has a variable of Grafana.
+    pub hint: Option<String>,
 }
 
 impl ParseError {
     #[must_use]
     pub fn new(text: &str, pos: Pos, message: impl Into<String>) -> Self {
         let place = if text.is_empty() { Location::Unknown } else { location_of(text, pos.start) };
-        Self { pos, place, message: message.into() }
+        Self { pos, place, message: message.into(), hint: None }
+    }
+
+    /// Prometheus' text, and then the hint.
+    #[must_use]
+    pub fn with_hint(&self) -> String {
+        self.hint.as_ref().map_or_else(|| self.to_string(), |hint| format!("{self}; {hint}"))
     }
 
     /// An error about a whole parameter, shown without a position.
     #[must_use]
     pub fn whole(message: impl Into<String>) -> Self {
-        Self { pos: Pos::default(), place: Location::Whole, message: message.into() }
+        Self { pos: Pos::default(), place: Location::Whole, message: message.into(), hint: None }
     }
 }
 
@@ -66,6 +74,6 @@ impl fmt::Display for Location {
 
 impl From<ParseError> for QueryError {
     fn from(error: ParseError) -> Self {
-        Self::Parse(error.to_string())
+        Self::Parse(error.with_hint())
     }
 }

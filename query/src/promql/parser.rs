@@ -18,6 +18,7 @@ mod selector;
 
 use super::check::check;
 use super::duration::parse_seconds;
+use super::hints::hint_for;
 use super::lexer::Lexer;
 use super::number::parse_number;
 use super::quote::unquote;
@@ -33,11 +34,21 @@ use m3_metric::limits::{
 /// # Errors
 /// The first error, with Prometheus' text, or the limit that the query exceeds.
 pub fn parse(text: &str) -> Result<Expr, ParseError> {
+    parse_by(Parser::new(text))
+}
+
+/// Like [`parse`], but duration expressions keep their units and parentheses.
+pub fn parse_with_notation(text: &str) -> Result<Expr, ParseError> {
+    parse_by(Parser { keeps_notation: true, ..Parser::new(text) })
+}
+
+fn parse_by(mut parser: Parser<'_>) -> Result<Expr, ParseError> {
+    let text = parser.text;
     check_length(text)?;
-    let mut parser = Parser::new(text);
-    let result = parser.whole_expr().map_err(|failure| failure.into_error(text));
-    let mut expr = result?;
-    check(text, &parser.match_all, &mut expr)?;
+
+    let with_hint = |error| ParseError { hint: hint_for(text, &error), ..error };
+    let mut expr = parser.whole_expr().map_err(|failure| with_hint(failure.into_error(text)))?;
+    check(text, &parser.match_all, &mut expr).map_err(with_hint)?;
     Ok(expr)
 }
 
@@ -122,6 +133,7 @@ fn precedence(op: BinaryOp) -> u8 {
 
 struct Parser<'a> {
     text: &'a str,
+    keeps_notation: bool,
     lexer: Lexer<'a>,
     ahead: Option<Token>,
     /// The end of the last token.
@@ -144,6 +156,7 @@ impl<'a> Parser<'a> {
     fn new(text: &'a str) -> Self {
         Self {
             text,
+            keeps_notation: false,
             lexer: Lexer::new(text),
             ahead: None,
             end: 0,

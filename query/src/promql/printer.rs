@@ -159,7 +159,10 @@ impl Display for DurationExpr {
 
 fn write_node(f: &mut Formatter<'_>, node: &DurationNode) -> Result {
     match node {
-        DurationNode::Seconds(seconds) => write_number(f, *seconds),
+        DurationNode::Seconds(seconds) | DurationNode::WithUnit(seconds) => {
+            write_number(f, *seconds)
+        }
+        DurationNode::Paren(inner) => write_operand(f, inner, true),
         DurationNode::Step => f.write_str("step()"),
         DurationNode::Range => f.write_str("range()"),
         DurationNode::Negate(inner) => {

@@ -63,7 +63,7 @@ pub enum Reason {
     Duration { key: String, source: BadDuration },
     #[error("interval must be at least {INTERVAL_MS_MIN}ms")]
     ShortInterval,
-    #[error("invalid expr: {0}")]
+    #[error("invalid expr: {}", .0.with_hint())]
     Expression(ParseError),
     #[error("invalid template in {name:?}: {message}")]
     Template { name: String, message: String },

@@ -366,9 +366,9 @@ fn to_samples(
     time_ms: i64,
 ) -> Result<Vec<Sample>, RuleError> {
     // A delta that is recorded at each evaluation would count several times.
-    let changes = || [(TEMPORALITY, "")].into_iter().chain(rule.fixed_labels());
+    let removed = [(TEMPORALITY, "")];
     let samples = elements.into_iter().map(|element| Sample {
-        labels: with_labels(&element.labels, changes()),
+        labels: with_labels(&element.labels, removed.into_iter().chain(rule.fixed_labels())),
         time_ms,
         value: element.value,
         histogram: element.histogram,

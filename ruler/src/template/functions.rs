@@ -103,6 +103,11 @@ pub(super) fn all() -> impl Iterator<Item = &'static Function> {
     BUILTINS.iter().chain(FUNCTIONS)
 }
 
+/// The names of the functions that Prometheus adds to those of Go.
+pub fn function_names() -> impl Iterator<Item = &'static str> {
+    FUNCTIONS.iter().map(|function| function.name)
+}
+
 pub(super) fn find(name: &str) -> Result<&'static Function, Problem> {
     let found = all().find(|function| function.name == name);
     found.ok_or_else(|| Problem::UnknownFunction(name.to_owned()))

@@ -25,6 +25,7 @@ pub enum Topic {
     Rules,
     Tenants,
     Retention,
+    Otlp,
     /// A peer runs a release that is too old.
     Upgrade,
     /// One that a later release reports.
@@ -33,13 +34,14 @@ pub enum Topic {
 }
 
 impl Topic {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Sites,
         Self::Ha,
         Self::Relabeling,
         Self::Rules,
         Self::Tenants,
         Self::Retention,
+        Self::Otlp,
         Self::Upgrade,
     ];
 
@@ -52,6 +54,7 @@ impl Topic {
             Self::Rules => "rules",
             Self::Tenants => "tenants",
             Self::Retention => "retention",
+            Self::Otlp => "otlp",
             Self::Upgrade => "upgrade",
             Self::Other => "other",
         }

@@ -63,6 +63,7 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
         packets: Arc::default(),
         aggregator_addr: None,
         sites_addr: None,
+        otlp_addr: None,
         probes_addr: None,
         node_addr: None,
         port,

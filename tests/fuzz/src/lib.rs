@@ -23,6 +23,8 @@ pub mod fragment;
 pub mod graphite;
 pub mod graphite_eval;
 pub mod ha_election;
+#[cfg(debug_assertions)]
+pub mod http2;
 pub mod http_head;
 pub mod http_response;
 pub mod import;
@@ -72,6 +74,8 @@ pub const TARGETS: &[Target] = &[
     ("graphite", graphite::run),
     ("graphite_eval", graphite_eval::run),
     ("ha_election", ha_election::run),
+    #[cfg(debug_assertions)]
+    ("http2", http2::run),
     ("http_head", http_head::run),
     ("http_response", http_response::run),
     ("import_csv", import::csv),

@@ -43,7 +43,7 @@ pub fn run(data: &[u8]) {
 
 fn options(promotes_scopes: bool) -> Options {
     let promoted = vec!["a".to_owned(), "host.name".to_owned()];
-    Options { promoted, promotes_scopes, keeps_starts: true }
+    Options { promoted, promotes_scopes, keeps_starts: true, ..Options::default() }
 }
 
 fn read(data: &[u8], promotes_scopes: bool) -> Option<(Vec<Sample>, u64)> {

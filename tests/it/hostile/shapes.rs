@@ -43,8 +43,8 @@ fn heads_and_targets() {
 
     let tls = b"\x16\x03\x01\x02\0\x01\0\x01\xfc\x03\x03".repeat(8);
     arena.shots("a TLS hello", count, &[400], "malformed request", &tls);
-    let http2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-    arena.shots("an HTTP/2 preface", count, &[400, 501, 505], "", http2);
+    let http3 = b"PRI * HTTP/3.0\r\n\r\nSM\r\n\r\n";
+    arena.shots("the preface of an unknown version", count, &[400, 501, 505], "", http3);
 }
 
 /// Two parties must not disagree about where a request ends. It is rejected, the connection is

@@ -57,6 +57,11 @@ impl Client {
         Self { addr, stream: None }
     }
 
+    #[must_use]
+    pub const fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
     pub fn close(&mut self) {
         self.stream = None;
     }

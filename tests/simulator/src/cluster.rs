@@ -21,6 +21,7 @@ mod admin;
 mod bucket;
 mod changes;
 mod counts;
+mod deltas;
 mod etcd;
 mod ledger;
 mod losses;
@@ -112,6 +113,14 @@ pub fn run_progress(seed: u64) -> Result<Report, Failure> {
 /// As [`run`], and if a hidden sample is read, or one is freed too early or never.
 pub fn run_retention(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--retention ", |rng| Plan::for_retention(seed, rng))
+}
+
+/// Runs `seed` with writers of OTLP deltas.
+///
+/// # Errors
+/// As [`run`], and if a point does not count exactly once.
+pub fn run_deltas(seed: u64) -> Result<Report, Failure> {
+    run_seed(seed, "--deltas ", |rng| Plan::for_deltas(seed, rng))
 }
 
 /// Runs `seed` with a bucket whose requests are slow, lost and late.
@@ -214,6 +223,9 @@ impl Simulation {
         self.start_all();
         if self.plan.moves == Moves::Scripted(plan::Scenario::RetentionRules) {
             return Box::pin(retention::play(&self)).await;
+        }
+        if self.plan.moves == Moves::Scripted(plan::Scenario::Deltas) {
+            return Box::pin(deltas::play(&self)).await;
         }
         if self.plan.moves == Moves::Scripted(plan::Scenario::Pages) {
             return Box::pin(ruler::pages::play(&self)).await;

@@ -16,3 +16,6 @@ spec:
   ports:
     - {name: api, port: 7201, targetPort: api}
     - {name: metrics, port: 7203, targetPort: metrics}
+    {{- with .Values.service.otlpPort }}
+    - {name: grpc-otlp, port: {{ . }}, targetPort: api, appProtocol: grpc}
+    {{- end }}

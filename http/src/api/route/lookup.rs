@@ -2,8 +2,8 @@
 
 use super::placements::{PLACEMENTS, SERVICES};
 use super::table::{
-    ADMIN, AGGREGATOR_TABLE, GET_POST, Kind, METRICS_TABLE, Methods, PROBES_TABLE, READ, TABLE,
-    about,
+    ADMIN, AGGREGATOR_TABLE, GET_POST, Kind, METRICS_TABLE, Methods, OTLP_TABLE, PROBES_TABLE,
+    READ, TABLE, about,
 };
 use super::{Listener, graphite, rules};
 use crate::api::{AdminRoute, ApiError, EngineName, ErrorKind, Service};
@@ -39,6 +39,7 @@ pub(super) fn find(
         Listener::Metrics => METRICS_TABLE,
         Listener::Aggregator => AGGREGATOR_TABLE,
         Listener::Probes => PROBES_TABLE,
+        Listener::Otlp => OTLP_TABLE,
     };
 
     let (engine, rest) = split_prefix(path);
@@ -77,6 +78,10 @@ pub(super) fn find(
              port of the HTTP API",
         )
         .with_code(ErrorCode::NoEndpoint));
+    }
+    if listener == Listener::Otlp {
+        let text = "otlp.grpcListenAddress only takes OTLP metrics: use the port of the HTTP API";
+        return Err(ApiError::not_found(text).with_code(ErrorCode::NoEndpoint));
     }
 
     Err(no_route(path))

@@ -306,6 +306,14 @@ pub(super) static TABLE: &[Entry] = &[
     prefixed("/metrics", GET_POST, READ, Kind::Metrics),
     entry("/ping", GET, OPEN, Kind::InfluxPing),
     entry("/query", GET_POST, WRITE, Kind::InfluxQuery),
+    entry(OTLP_PATH, POST, WRITE, Kind::OtlpWrite),
+    entry("/opentelemetry/v1/metrics", POST, WRITE, Kind::OtlpWrite),
+    entry("/opentelemetry/api/v1/push", POST, WRITE, Kind::OtlpWrite),
+    entry("/api/v3/write_lp", POST, WRITE, Kind::InfluxWrite),
+    entry("/influx/write", POST, WRITE, Kind::InfluxWrite),
+    entry("/influx/api/v2/write", POST, WRITE, Kind::Influx2Write),
+    entry("/influx/query", GET_POST, WRITE, Kind::InfluxQuery),
+    entry("/influx/ping", GET, OPEN, Kind::InfluxPing),
     entry("/", GET, READ, Kind::WebUi),
     entry("/graph", GET, READ, Kind::WebUi),
     entry("/routes", GET, OPEN, Kind::Routes),
@@ -350,6 +358,12 @@ const BUCKET_DOWNLOAD: Kind = Kind::Status(StatusEndpoint::BucketDownload);
 const RULER_CONFIG: Kind = Kind::Ruler(RulerEndpoint::Config);
 const BOOTSTRAPPED: &str = "/bootstrappedinplacementornoplacement";
 
+/// The path that OpenTelemetry's exporters append to their endpoint.
+pub const OTLP_PATH: &str = "/v1/metrics";
+
+/// The routes of `otlp.grpcListenAddress`.
+pub(super) static OTLP_TABLE: &[Entry] = &[entry(OTLP_PATH, POST, WRITE, Kind::OtlpWrite)];
+
 pub(super) static PROBES_TABLE: &[Entry] = &[
     entry("/health", GET, OPEN, Kind::Bootstrapped { is_required: false }),
     entry(BOOTSTRAPPED, GET, OPEN, Kind::Bootstrapped { is_required: true }),
@@ -367,7 +381,9 @@ pub(super) fn about(kind: Kind) -> Description {
     match kind {
         Kind::RemoteWrite => write(Family::Write, "Ingests Prometheus remote write.", &[EXTRA]),
         Kind::JsonWrite => write(Family::JsonWrite, "Ingests one sample as JSON.", &[EXTRA]),
-        Kind::InfluxWrite => write(Family::Influx, "Ingests InfluxDB 1 line protocol.", &[EXTRA]),
+        Kind::InfluxWrite => {
+            write(Family::Influx, "Ingests InfluxDB 1 or 3 line protocol.", &[EXTRA])
+        }
         Kind::Influx2Write => write(Family::Influx2, "Ingests InfluxDB 2 line protocol.", &[EXTRA]),
         Kind::InfluxQuery => {
             per_tenant("write", "Handles InfluxQL's CREATE and SHOW DATABASES.", &[])

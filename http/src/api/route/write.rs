@@ -83,6 +83,11 @@ impl Api {
 
         let mut call =
             write_call(Format::Influx(precision), encoding_of(&request.headers)?, request, now)?;
+        call.options.needs_valid_lines = match request.query.filled("accept_partial") {
+            None | Some("true") => false,
+            Some("false") => true,
+            Some(_) => return Err(ApiError::bad_parameter("accept_partial", "use true or false")),
+        };
 
         let [db, bucket, policy, organization] =
             ["db", "bucket", "rp", "org"].map(|key| request.query.filled(key));

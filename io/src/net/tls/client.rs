@@ -15,7 +15,7 @@ use rustls::{
 };
 
 use super::explain::of_pair;
-use super::{HTTP_1_1, Options, TlsError, certificates_of, cryptography, key_of, malformed};
+use super::{Options, Protocols, TlsError, certificates_of, cryptography, key_of, malformed};
 
 /// Connects to servers with TLS.
 #[derive(Clone, Debug)]
@@ -25,13 +25,13 @@ impl Client {
     /// Accepts servers whose certificate is in this PEM text, or matches their host name and is
     /// signed by a certificate in the text.
     pub fn trusting(signers: &[u8]) -> Result<Self, TlsError> {
-        config(ServerVerifier::signed_by(signers)?, None, vec![HTTP_1_1.to_vec()]).map(Self)
+        config(ServerVerifier::signed_by(signers)?, None, Protocols::Http1.names()).map(Self)
     }
 
     /// Accepts servers that match their host name and are signed by one of these authorities.
     pub fn trusting_anchors(anchors: &[TrustAnchor<'static>]) -> Result<Self, TlsError> {
         let roots = RootCertStore { roots: anchors.to_vec() };
-        config(ServerVerifier::of(roots, Vec::new())?, None, vec![HTTP_1_1.to_vec()]).map(Self)
+        config(ServerVerifier::of(roots, Vec::new())?, None, Protocols::Http1.names()).map(Self)
     }
 
     /// A connector for cores that trusts the same servers.
@@ -43,14 +43,14 @@ impl Client {
     /// Like [`Self::trusting`], with a client certificate and its key, both in PEM.
     pub fn trusting_as(signers: &[u8], chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         let shown = Some((certificates_of("cert", chain)?, key));
-        config(ServerVerifier::signed_by(signers)?, shown, vec![HTTP_1_1.to_vec()]).map(Self)
+        config(ServerVerifier::signed_by(signers)?, shown, Protocols::Http1.names()).map(Self)
     }
 
     /// For health probes, which send nothing secret: accepts any server. Presents the certificate
     /// of `node`, if there is one that matches its key.
     pub fn for_probe(node: Option<&Options>) -> Result<Self, TlsError> {
         let presenting =
-            |shown| config(ServerVerifier::any(), shown, vec![HTTP_1_1.to_vec()]).map(Self);
+            |shown| config(ServerVerifier::any(), shown, Protocols::Http1.names()).map(Self);
         let own = node.and_then(|node| {
             Some((certificates_of("cert", &node.certificates).ok()?, &node.key[..]))
         });

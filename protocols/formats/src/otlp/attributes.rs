@@ -2,13 +2,15 @@
 #![warn(clippy::arithmetic_side_effects)]
 
 use super::messages::{Any, AnyValue, KeyValue};
-use super::{names, text};
+use super::{Options, Translation, text};
 use crate::number::push_number;
 use crate::proto::{Field, Reader, Value};
 use crate::sink::CommonLabels;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use m3_metric::LabelError;
+use m3_metric::limits::LABELS_PER_SERIES_MAX;
+use m3_metric::murmur3::murmur3_32;
 use prost::Message;
 use prost::bytes::Bytes;
 use serde_json::Value as Json;
@@ -27,40 +29,49 @@ pub(super) struct ResourceLabels {
     /// `job` and `instance`, as far as the resource has them.
     identity: Vec<(&'static str, String)>,
     /// Attributes that become labels of every series.
-    promoted: Vec<(String, String)>,
-    /// All other attributes, for `target_info`.
-    others: Vec<(String, String)>,
+    promoted: BTreeMap<String, String>,
+    /// The labels of `target_info`; empty if the resource has only identifying attributes.
+    others: BTreeMap<String, String>,
+    translation: Translation,
+    /// A hash of all attributes, which is the same on all nodes and in any order.
+    pub(super) hash: u32,
 }
 
 impl ResourceLabels {
     /// Classifies the attributes of a resource.
-    pub(super) fn new(attributes: &[Bytes], promoted: &[String]) -> Self {
-        let mut target = Self::default();
-        let mut name = None;
-        let mut namespace = None;
-
-        for attribute in attributes {
-            // An invalid attribute does not affect the resource's others.
-            let Ok((key, value)) = pair(attribute) else { continue };
-            let value = value.into_owned();
-
-            match key {
-                NAME => name = Some(value),
-                NAMESPACE => namespace = Some(value),
-                INSTANCE => target.identity.push(("instance", value)),
-                _ => {
-                    let label = names::label(key).into_owned();
-                    if promoted.iter().any(|wanted| wanted == key) {
-                        target.promoted.push((label.clone(), value.clone()));
-                    }
-                    target.others.push((label, value));
-                }
+    pub(super) fn new(attributes: &[Bytes], options: &Options) -> Self {
+        let translation = options.translation;
+        let mut target = Self { translation, ..Self::default() };
+        // An invalid attribute does not affect the resource's others.
+        let mut pairs: Vec<_> = attributes.iter().filter_map(|bytes| pair(bytes).ok()).collect();
+        for (key, value) in &pairs {
+            target.hash = target.hash.wrapping_add(hash_of_pair(key, value));
+            if options.promotes(key) {
+                target.promoted.insert(translation.label(key).into_owned(), value.to_string());
             }
         }
 
-        if let Some(name) = name {
-            let job = namespace.map_or_else(|| name.clone(), |space| format!("{space}/{name}"));
-            target.identity.push(("job", job));
+        target.promoted.retain(|_, value| !value.is_empty());
+
+        let value_of = |key: &str| pairs.iter().rfind(|pair| pair.0 == key).map(|pair| &*pair.1);
+        let instance = match value_of(INSTANCE) {
+            None | Some("") => {
+                let parts = options.instance_attributes.iter().filter_map(|key| value_of(key));
+                parts.collect::<Vec<_>>().join(":")
+            }
+            Some(id) => id.to_owned(),
+        };
+        let job = match (value_of(NAMESPACE), value_of(NAME)) {
+            (Some(namespace), Some(name)) => format!("{namespace}/{name}"),
+            (_, name) => name.unwrap_or_default().to_owned(),
+        };
+        target.identity = vec![("instance", instance), ("job", job)];
+        target.identity.retain(|(_, value)| !value.is_empty());
+
+        let is_identifying = |key: &str| [NAME, NAMESPACE, INSTANCE].contains(&key);
+        if !pairs.iter().all(|(key, _)| is_identifying(key)) {
+            pairs.retain(|(key, _)| options.keeps_identifying || !is_identifying(key));
+            target.others = joined(pairs, translation);
         }
         target
     }
@@ -87,7 +98,7 @@ impl ResourceLabels {
         labels.clear();
         for attribute in attributes {
             let (key, value) = pair(attribute)?;
-            let name = names::label(key);
+            let name = self.translation.label(key);
             if !is_own(&name) {
                 labels.push(&name, &value);
             }
@@ -100,20 +111,8 @@ impl ResourceLabels {
             result => return result,
         }
 
-        // Different attributes can map to the same label name. Prometheus joins their values.
-        let mut sorted =
-            attributes.iter().map(|bytes| pair(bytes)).collect::<Result<Vec<_>, _>>()?;
-        sorted.sort_by_key(|(key, _)| *key);
-
-        let mut joined = BTreeMap::<String, String>::new();
-        for (key, value) in sorted {
-            let entry = joined.entry(names::label(key).into_owned()).or_default();
-            if !entry.is_empty() {
-                entry.push(';');
-            }
-            entry.push_str(&value);
-        }
-
+        let pairs = attributes.iter().map(|bytes| pair(bytes)).collect::<Result<_, _>>()?;
+        let joined = joined(pairs, self.translation);
         labels.clear();
         joined.iter().filter(|(name, _)| !is_own(name)).for_each(|(name, value)| {
             labels.push(name, value);
@@ -129,7 +128,8 @@ impl ResourceLabels {
 
     /// Adds the resource's labels to those of a point, which take precedence over promoted ones.
     fn finish(&self, labels: &mut CommonLabels) {
-        for (name, value) in &self.promoted {
+        // The series is rejected if it has more, so they need not be compared.
+        for (name, value) in self.promoted.iter().take(LABELS_PER_SERIES_MAX + 1) {
             if !labels.has(name) && !self.is_identity(name) {
                 labels.push(name, value);
             }
@@ -140,20 +140,43 @@ impl ResourceLabels {
     /// Puts the labels of `target_info` into `labels`. Returns false if this resource has none:
     /// nothing identifies it, or it has no other attributes.
     pub(super) fn info(&self, labels: &mut CommonLabels) -> bool {
-        if self.identity.is_empty() || self.others.is_empty() {
+        if self.others.is_empty() {
             return false;
         }
 
         labels.clear();
         for (name, value) in &self.others {
-            if !labels.has(name) && !self.is_identity(name) {
+            if !self.is_identity(name) {
                 labels.push(name, value);
             }
         }
 
         self.identity.iter().for_each(|(name, value)| labels.push(name, value));
-        labels.seal().is_ok()
+        (labels.has("job") || labels.has("instance")) && labels.seal().is_ok()
     }
+}
+
+/// Attributes by the names of their labels. Several can have the same one, and then their values
+/// are joined, as in Prometheus.
+fn joined(
+    mut pairs: Vec<(&str, Cow<'_, str>)>,
+    translation: Translation,
+) -> BTreeMap<String, String> {
+    pairs.sort_by_key(|(key, _)| *key);
+
+    let mut joined = BTreeMap::<String, String>::new();
+    for (key, value) in pairs {
+        let entry = joined.entry(translation.label(key).into_owned()).or_default();
+        if !entry.is_empty() {
+            entry.push(';');
+        }
+        entry.push_str(&value);
+    }
+    joined
+}
+
+pub(super) fn hash_of_pair(key: &str, value: &str) -> u32 {
+    murmur3_32(murmur3_32(0, key.as_bytes()), value.as_bytes())
 }
 
 /// The fast path of [`pair`] for a short key and a short string, as in most attributes: every

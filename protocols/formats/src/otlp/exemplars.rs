@@ -68,7 +68,7 @@ fn read(message: &Bytes, of_point: Timestamp) -> Option<Exemplar> {
         Observed::Int(value) => value as f64,
     };
     let timestamp = match point.time_ns {
-        0 => of_point,
+        0 => Timestamp::from_ms_saturating(of_point.to_ms()),
         // Prometheus knows milliseconds only.
         ns => Timestamp::from_ms_saturating(Timestamp(i64::try_from(ns).ok()?).to_ms()),
     };

@@ -1,10 +1,10 @@
 //! Translates OTLP metric and label names as Prometheus does.
 //!
-//! `http.server.duration` in `s` becomes `http_server_duration_seconds`, and a counter ends in
-//! `_total`.
+//! By default `http.server.duration` in `s` becomes `http_server_duration_seconds`, and a counter
+//! ends in `_total`.
 //!
 //! Format: "Prometheus and OpenMetrics Compatibility" of OpenTelemetry's specification, as
-//! Prometheus' translation strategy `UnderscoreEscapingWithSuffixes` has it.
+//! Prometheus' translation strategies have it.
 
 use std::borrow::Cow;
 
@@ -58,38 +58,126 @@ const UNITS_PER: [(&str, &str); 7] = [
     ("y", "year"),
 ];
 
-/// The name of a metric. Empty if `name` has no valid character.
-pub(super) fn metric(name: &str, unit: &str, kind: Kind) -> String {
+/// How names are changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Translation {
+    /// Whether underscores replace the characters that PromQL would have to quote.
+    pub escapes: bool,
+    /// Whether the name of a metric ends in its unit and its type.
+    pub adds_suffixes: bool,
+    /// Whether an escaped label name that begins with one underscore gets the prefix `key`.
+    pub prefixes_underscore: bool,
+    /// Whether an escaped label name may have several underscores in a row.
+    pub keeps_underscores: bool,
+}
+
+impl Default for Translation {
+    fn default() -> Self {
+        Self {
+            escapes: true,
+            adds_suffixes: true,
+            prefixes_underscore: true,
+            keeps_underscores: true,
+        }
+    }
+}
+
+impl Translation {
+    /// The name of a metric. Empty if `name` has no valid character.
+    pub(super) fn metric(self, name: &str, unit: &str, kind: Kind) -> String {
+        let type_suffix = match kind {
+            Kind::Counter => "total",
+            // Counters often have the unit 1, but are not ratios.
+            Kind::Gauge if unit == "1" => "ratio",
+            _ => "",
+        };
+        let escaped = match (self.escapes, self.adds_suffixes) {
+            (false, true) if !name.is_empty() => return with_suffixes(name, unit, type_suffix),
+            (false, _) => return name.to_owned(),
+            (true, true) => escaped_with_suffixes(name, unit, type_suffix),
+            (true, false) => {
+                let parts = name.split(|c: char| !c.is_ascii_alphanumeric() && !":_".contains(c));
+                parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("_")
+            }
+        };
+        if starts_with_digit(&escaped) { format!("_{escaped}") } else { escaped }
+    }
+
+    /// The name of a label.
+    pub(super) fn label(self, name: &str) -> Cow<'_, str> {
+        if !self.escapes {
+            return name.into();
+        }
+
+        let is_valid = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        let mut clean: Cow<'_, str> = if name.bytes().all(|byte| is_valid(char::from(byte))) {
+            name.into()
+        } else {
+            name.chars().map(|c| if is_valid(c) { c } else { '_' }).collect::<String>().into()
+        };
+        if !self.keeps_underscores && clean.contains("__") {
+            let is_reserved = name.strip_prefix("__").is_some_and(|rest| rest.ends_with("__"));
+            let edge = if is_reserved { "__" } else { "" };
+            let mut inner: Vec<char> = clean.chars().skip(edge.len()).collect();
+            inner.truncate(inner.len().saturating_sub(edge.len()));
+            inner.dedup_by(|a, b| *a == '_' && *b == '_');
+            clean = format!("{edge}{}{edge}", String::from_iter(inner)).into();
+        }
+
+        if starts_with_digit(&clean) {
+            return format!("key_{clean}").into();
+        }
+        if self.prefixes_underscore && clean.starts_with('_') && !clean.starts_with("__") {
+            return format!("key{clean}").into();
+        }
+        clean
+    }
+}
+
+fn starts_with_digit(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_digit())
+}
+
+/// An unescaped name with those suffixes that it does not end in yet.
+fn with_suffixes(name: &str, unit: &str, type_suffix: &str) -> String {
+    let (main, per) = unit_names(unit, str::to_owned);
+    let mut stem = name;
+    for suffix in [type_suffix, &per].into_iter().filter(|suffix| !suffix.is_empty()) {
+        // Any character before the suffix counts as its delimiter.
+        let mut before = stem.strip_suffix(suffix).unwrap_or_default().chars();
+        if before.next_back().is_some() && !before.as_str().is_empty() {
+            stem = before.as_str();
+        }
+    }
+
+    let main = if stem.ends_with(&main) { "" } else { &main };
+    let parts = [stem, main, &per, type_suffix].into_iter().filter(|part| !part.is_empty());
+    parts.collect::<Vec<_>>().join("_")
+}
+
+fn escaped_with_suffixes(name: &str, unit: &str, type_suffix: &str) -> String {
     let mut words: Vec<Cow<'_, str>> = words(name).map(Cow::Borrowed).collect();
     if words.is_empty() {
         return String::new();
     }
 
-    let (main, per) = unit_names(unit);
+    let (main, per) = unit_names(unit, escaped_unit);
     for unit in [main, per] {
         if !unit.is_empty() && !words.iter().any(|word| *word == unit) {
             words.push(unit.into());
         }
     }
 
-    let last = match kind {
-        Kind::Counter => "total",
-        // Counters often have the unit 1, but are not ratios.
-        Kind::Gauge if unit == "1" => "ratio",
-        _ => "",
-    };
-    if !last.is_empty() {
-        words.retain(|word| word != last);
-        words.push(last.into());
+    if !type_suffix.is_empty() {
+        words.retain(|word| word != type_suffix);
+        words.push(type_suffix.into());
     }
-
-    let joined = words.join("_");
-    if joined.starts_with(|c: char| c.is_ascii_digit()) { format!("_{joined}") } else { joined }
+    words.join("_")
 }
 
 /// The unit as it appears in names, for metadata: `seconds`, `bytes_per_second`.
 pub(super) fn unit(unit: &str) -> String {
-    let (main, per) = unit_names(unit);
+    let (main, per) = unit_names(unit, escaped_unit);
     let both = [main, per];
     both.iter().filter(|part| !part.is_empty()).map(String::as_str).collect::<Vec<_>>().join("_")
 }
@@ -99,7 +187,12 @@ pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != ':').filter(|word| !word.is_empty())
 }
 
-fn unit_names(unit: &str) -> (String, String) {
+fn escaped_unit(unit: &str) -> String {
+    words(unit).collect::<Vec<_>>().join("_")
+}
+
+/// The names of a unit's parts before and after its slash.
+fn unit_names(unit: &str, name_unknown: fn(&str) -> String) -> (String, String) {
     let (main, per) = unit.split_once('/').unwrap_or((unit, ""));
     let name = |unit: &str, names: &[(&str, &'static str)]| {
         let unit = unit.trim();
@@ -109,32 +202,13 @@ fn unit_names(unit: &str) -> (String, String) {
         }
         match names.iter().find(|(known, _)| *known == unit) {
             Some((_, name)) => (*name).to_owned(),
-            None => words(unit).collect::<Vec<_>>().join("_"),
+            None => name_unknown(unit),
         }
     };
 
     let main = name(main, &UNITS);
     let per = name(per, &UNITS_PER);
     (main, if per.is_empty() { per } else { format!("per_{per}") })
-}
-
-/// The name of a label.
-pub(super) fn label(name: &str) -> Cow<'_, str> {
-    let may_stand = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let clean: Cow<'_, str> = if name.bytes().all(|byte| may_stand(char::from(byte))) {
-        name.into()
-    } else {
-        name.chars().map(|c| if may_stand(c) { c } else { '_' }).collect::<String>().into()
-    };
-
-    if clean.starts_with(|c: char| c.is_ascii_digit()) {
-        return format!("key_{clean}").into();
-    }
-    if clean.starts_with('_') && !clean.starts_with("__") {
-        return format!("key{clean}").into();
-    }
-
-    clean
 }
 
 #[cfg(test)]
@@ -174,7 +248,11 @@ mod tests {
             ),
             ("@#$%", "s", Counter, ""),
         ] {
-            assert_eq!(metric(name, unit, kind), wanted, "{name} {unit} {kind:?}");
+            assert_eq!(
+                Translation::default().metric(name, unit, kind),
+                wanted,
+                "{name} {unit} {kind:?}"
+            );
         }
 
         assert_eq!((unit("By/s").as_str(), unit("1").as_str()), ("bytes_per_second", ""));
@@ -190,7 +268,7 @@ mod tests {
             ("k\u{fc}che", "k_che"),
             ("", ""),
         ] {
-            assert_eq!(label(name), wanted);
+            assert_eq!(Translation::default().label(name), wanted);
         }
     }
 }

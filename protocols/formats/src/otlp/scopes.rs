@@ -8,8 +8,8 @@
 //! them to all (decision 0027).
 #![warn(clippy::arithmetic_side_effects)]
 
-use super::attributes::pair;
-use super::{Export, POINT_BYTES_MAX, malformed, messages, names};
+use super::attributes::{hash_of_pair, pair};
+use super::{Export, POINT_BYTES_MAX, Translation, malformed, messages, names};
 use crate::FormatError;
 use crate::sink::CommonLabels;
 use foldhash::fast::RandomState;
@@ -28,12 +28,14 @@ const POINTS_MAX: usize = 1 << 20;
 pub(super) struct Scope {
     labels: Vec<(String, String)>,
     has_name: bool,
+    /// A hash of the labels, which is the same on all nodes.
+    pub(super) hash: u32,
 }
 
 impl Scope {
     /// Reads the scope of an encoded `ScopeMetrics`: `InstrumentationScope` has 1 name, 2 version,
     /// 3 attributes.
-    pub(super) fn read(frame: &[u8]) -> Result<Self, FormatError> {
+    pub(super) fn read(frame: &[u8], translation: Translation) -> Result<Self, FormatError> {
         let text =
             |bytes| std::str::from_utf8(bytes).map_err(|_| malformed("a scope is not UTF-8"));
         let mut scope = Self::default();
@@ -51,8 +53,13 @@ impl Scope {
                             (2, version) => scope.set("otel_scope_version", text(version)?),
                             // As with a resource, an invalid attribute does not affect the others.
                             (3, attribute) => {
-                                if let Ok((key, value)) = pair(attribute) {
-                                    scope.set(&names::label(&format!("otel_scope_{key}")), &value);
+                                if let Ok((key, value)) = pair(attribute)
+                                    && !["name", "version", "schema_url"].contains(&key)
+                                {
+                                    scope.set(
+                                        &translation.label(&format!("otel_scope_{key}")),
+                                        &value,
+                                    );
                                 }
                             }
                             _ => {}
@@ -65,6 +72,8 @@ impl Scope {
         }
 
         scope.labels.sort();
+        let hashes = scope.labels.iter().map(|(name, value)| hash_of_pair(name, value));
+        scope.hash = hashes.fold(0, u32::wrapping_add);
         Ok(scope)
     }
 
@@ -148,7 +157,9 @@ impl Export<'_> {
                     // A scope that is split into several messages is still one scope, even if a
                     // collector has not merged the messages of its resource.
                     let next = scopes.len();
-                    let number = *scopes.entry(Scope::read(frame)?).or_insert(next);
+                    let number = *scopes
+                        .entry(Scope::read(frame, self.options.translation)?)
+                        .or_insert(next);
                     frames.push((resource, number, frame));
                 }
             }

@@ -4,6 +4,7 @@ use super::{Export, Metric, POINT_BYTES_MAX};
 use crate::naming::Spelling;
 use crate::proto::Reader;
 use m3_metric::LabelError;
+use m3_metric::labels::{DELTA, TEMPORALITY};
 use prost::bytes::Bytes;
 use std::ops::Range;
 
@@ -63,6 +64,7 @@ impl Export<'_> {
             let always: &[_] =
                 if self.options.promotes_scopes { self.scope.promoted() } else { &[] };
             self.context = self.target.describe(always);
+            self.context.extend(self.has_delta_label.then_some(DELTA));
         }
 
         self.sink.set_sent(Spelling::Otlp, self.context.as_bytes(), &point[span.clone()]);
@@ -90,6 +92,11 @@ impl Export<'_> {
         if self.shared.has(metric.sent, &self.labels) {
             self.target.labels_of(attributes, self.scope.labels(), &mut self.labels)?;
         }
+        if self.has_delta_label {
+            self.labels.push(TEMPORALITY, DELTA);
+            self.labels.seal()?;
+        }
+
         if self.attributes == Attributes::Unnamed {
             self.sink.set_sent(Spelling::Canonical, &[], self.labels.as_bytes());
         }

@@ -167,7 +167,10 @@ fn resources_become_labels_and_target_info() {
         ]
     );
 
-    let promoted = Options::promoting("a, deployment.environment");
+    let promoted = Options {
+        promoted: vec!["a".into(), "deployment.environment".into()],
+        ..Options::default()
+    };
     let (samples, ..) = run_with(&body, &promoted).unwrap();
     assert_eq!(
         samples[0].0,
@@ -303,13 +306,15 @@ fn exponential_histograms_become_native_ones() {
 fn what_cannot_be_stored_is_counted_with_its_name() {
     let points = [number(1.0, vec![]), number(2.0, vec![])];
     for (kind, temporality, name, wanted) in [
-        (7, 1, "a.b", "metric \"a.b\": delta temporality is not supported yet"),
-        (9, 1, "a.b", "metric \"a.b\": delta temporality"),
+        (7, 1, "a.b", "metric \"a.b\": otlp.delta rejects delta temporality"),
+        (9, 1, "a.b", "metric \"a.b\": otlp.delta rejects delta temporality"),
         (7, 0, "a.b", "metric \"a.b\": no aggregation temporality"),
-        (10, 1, "a.b", "metric \"a.b\": delta temporality"),
+        (10, 1, "a.b", "metric \"a.b\": otlp.delta rejects delta temporality"),
         (5, 0, "\u{fc}", "no character that is valid"),
     ] {
-        let (samples, contents, _) = run(&export(&[], name, "", kind, temporality, &points));
+        let options = Options { deltas: DeltaPolicy::Reject, ..Options::default() };
+        let (samples, contents, _) =
+            run_with(&export(&[], name, "", kind, temporality, &points), &options).unwrap();
         let bad = contents.outcome().bad;
         assert!(samples.is_empty() && bad.count == 2, "{bad:?}");
         assert!(bad.last.as_ref().unwrap().contains(wanted), "{bad:?}");
@@ -490,7 +495,8 @@ fn deltas_are_stored_as_counters_that_reset() {
     let details = batch.samples.extra(0).unwrap().details;
     assert_eq!(details.start_ms, start_ns as i64 / 1_000_000);
 
-    // Nothing adds up native histograms by their starts.
-    let (_, contents, _) = run_with(&export(&[], "e", "", 10, 1, &[vec![]]), &options).unwrap();
-    assert!(contents.rejected.last.unwrap().contains("delta temporality is not supported yet"));
+    // Nothing adds up native histograms by their starts, so they get the label.
+    let body = export(&[], "e", "", 10, 1, &[vec![]]);
+    decode(&body, &options, NOW, DecodeLimits::default(), &mut batch).unwrap();
+    assert!(m3_metric::labels::is_delta(batch.labels_of(&batch.samples.as_slice()[0])));
 }

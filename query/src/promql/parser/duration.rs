@@ -19,7 +19,9 @@ impl Duration {
     /// Converts to a range or a subquery's step, which must be positive.
     pub(super) fn positive(self) -> Outcome<DurationExpr> {
         match self.node {
-            DurationNode::Seconds(seconds) if self.literal && seconds <= 0.0 => {
+            DurationNode::Seconds(seconds) | DurationNode::WithUnit(seconds)
+                if self.literal && seconds <= 0.0 =>
+            {
                 fail(self.pos, "duration must be greater than 0")
             }
             _ => Ok(self.any()),
@@ -29,7 +31,9 @@ impl Duration {
     /// Converts to an offset, which may have any sign.
     pub(super) fn any(self) -> DurationExpr {
         match self.node {
-            DurationNode::Seconds(seconds) if self.literal => DurationExpr::Ms(literal_ms(seconds)),
+            DurationNode::Seconds(seconds) | DurationNode::WithUnit(seconds) if self.literal => {
+                DurationExpr::Ms(literal_ms(seconds))
+            }
             node => DurationExpr::Computed(Box::new(node), self.pos),
         }
     }
@@ -39,11 +43,15 @@ impl Duration {
     }
 
     fn is_literal_zero(&self) -> bool {
-        self.literal && matches!(self.node, DurationNode::Seconds(seconds) if seconds == 0.0)
+        self.literal
+            && matches!(self.node, DurationNode::Seconds(seconds) | DurationNode::WithUnit(seconds) if seconds == 0.0)
     }
 
     /// The duration in parentheses that open at `start`.
-    fn wrapped(mut self, start: u32) -> Self {
+    fn wrapped(mut self, start: u32, keeps_notation: bool) -> Self {
+        if keeps_notation && !matches!(self.node, DurationNode::Paren(_)) {
+            self.node = DurationNode::Paren(Box::new(self.node));
+        }
         if self.literal {
             self.literal = false;
             self.pos.start = start;
@@ -170,7 +178,7 @@ impl Parser<'_> {
         let open = self.take()?;
         let inner = self.duration(0)?;
         self.expect(Kind::RightParen)?;
-        Ok(inner.wrapped(open.start))
+        Ok(inner.wrapped(open.start, self.keeps_notation))
     }
 
     /// `step()`, `range()`, `max_of(a, b)`, `min_of(a, b)`.
@@ -206,12 +214,16 @@ impl Parser<'_> {
             return fail(pos_of(sign.unwrap_or(token)), "duration out of range");
         }
         let pos = Pos { start: sign.unwrap_or(token).start, end: token.end };
-        Ok(Duration { node: DurationNode::Seconds(seconds), literal: true, pos, height: 1 })
+        let node = match token.kind {
+            Kind::Duration if self.keeps_notation => DurationNode::WithUnit(seconds),
+            _ => DurationNode::Seconds(seconds),
+        };
+        Ok(Duration { node, literal: true, pos, height: 1 })
     }
 
     fn signed(&self, sign: Token, mut inner: Duration) -> Outcome<Duration> {
         let negative = sign.kind == Kind::Op(BinaryOp::Sub);
-        if let DurationNode::Seconds(seconds) = &mut inner.node
+        if let DurationNode::Seconds(seconds) | DurationNode::WithUnit(seconds) = &mut inner.node
             && inner.literal
         {
             *seconds = if negative { -*seconds } else { *seconds };
@@ -252,7 +264,7 @@ impl Parser<'_> {
                         let inner = self.duration(0)?;
                         self.expect(Kind::RightParen)?;
                         let start = inner.pos.start;
-                        self.signed(token, inner.wrapped(start))
+                        self.signed(token, inner.wrapped(start, self.keeps_notation))
                     }
                     Kind::Key(key) => {
                         let mut inner = self.duration_call(next, key)?;

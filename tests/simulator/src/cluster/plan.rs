@@ -4,7 +4,9 @@
 //! recovery from one fault would hide that another is never repaired.
 
 use super::machine::{API_PORT, NODE_PORT, name_of};
-use super::{ProgressScenario, RulerScenario, bucket, etcd, ruler, site, statsd, tenants, windows};
+use super::{
+    ProgressScenario, RulerScenario, bucket, deltas, etcd, ruler, site, statsd, tenants, windows,
+};
 use m3_io::descriptors::DescriptorShares;
 use m3_io::sim::{HostId, Rng};
 use m3_state::settings::Settings;
@@ -65,6 +67,7 @@ pub(super) enum Scenario {
     Pages,
     Progress(ProgressScenario),
     RetentionRules,
+    Deltas,
     /// A random schedule against a bucket, or a directed one.
     Bucket(Option<bucket::Race>),
 }
@@ -237,6 +240,12 @@ impl Plan {
         let (nodes, replicas) = [(1, 1), (3, 1), (4, 3), (4, 3)][seed as usize % 4];
         let plan = Self::scripted((Scenario::RetentionRules, &[replicas]), rng);
         Self { nodes, has_repair: rng.chance(700), ..plan }
+    }
+
+    /// Three replicas, a spare node and a second site. Every third seed has a bucket.
+    pub(super) fn for_deltas(seed: u64, rng: &mut Rng) -> Self {
+        let plan = Self::scripted((Scenario::Deltas, &[3]), rng);
+        Self { nodes: 4, has_repair: true, has_bucket: seed % 3 == 2, ..plan }.with_site()
     }
 
     /// Standalone nodes, which cost least, and clusters of one to three replicas. A few seeds have
@@ -541,7 +550,7 @@ impl Plan {
             settings.flush.log_bytes_max = 64;
         }
 
-        if self.moves == Moves::Scripted(Scenario::RetentionRules) {
+        if matches!(self.moves, Moves::Scripted(Scenario::RetentionRules | Scenario::Deltas)) {
             // Replicas free the same samples at different times.
             settings.config.free_after =
                 Duration::from_secs(rng.between(FREE_AFTER_S, 2 * FREE_AFTER_S));
@@ -557,7 +566,7 @@ impl Plan {
             settings.config.scrub_every = Duration::from_secs(5);
         }
 
-        if self.has_bucket {
+        if self.has_bucket && self.site.is_none_or(|site| host.0 < site.0) {
             let collects = matches!(self.moves, Moves::Scripted(Scenario::Bucket(_)));
             settings.bucket = Some(bucket::setup(rng, collects));
             settings.flush.look_every /= if collects { 3 } else { 1 };
@@ -626,6 +635,9 @@ impl Plan {
         if self.has_windows {
             file["coordinator"]["downsample"] =
                 json!({ "rules": windows::model::rules(self.has_rollup_rates) });
+        }
+        if self.moves == Moves::Scripted(Scenario::Deltas) {
+            file["retentionRules"] = deltas::retention_rules();
         }
         if self.has_tenants {
             file["tenants"] = tenants::settings();

@@ -31,7 +31,7 @@ const SERIES: u32 = 12;
 const MISSING: &str = "remote_store_other_fetch_data_error";
 
 pub(super) struct Site {
-    node: Rc<Machine>,
+    pub node: Rc<Machine>,
     /// The ledger of the site's own series.
     ledger: RefCell<Ledger>,
     roaming: Roaming,

@@ -1,12 +1,12 @@
-//! Converts exponential histograms to native histograms.
+//! Converts OTLP's histograms to native histograms.
 //!
-//! Both have the same buckets, but OTLP numbers a bucket by its lower bound and Prometheus by its
-//! upper one. Scales that are finer than any schema are downscaled.
+//! Exponential ones have the same buckets, but OTLP numbers a bucket by its lower bound and
+//! Prometheus by its upper one. Scales that are finer than any schema are downscaled.
 #![warn(clippy::arithmetic_side_effects)]
 
-use super::messages::{ExponentialBuckets, ExponentialPoint};
+use super::messages::{ExponentialBuckets, ExponentialPoint, HistogramPoint};
 use crate::histogram::set_schema;
-use m3_metric::histogram::Buckets;
+use m3_metric::histogram::{Buckets, SCHEMA_CUSTOM};
 use m3_metric::{Histogram, HistogramError};
 
 /// Prometheus' default zero threshold.
@@ -16,7 +16,7 @@ const ZERO_THRESHOLD: f64 = 1e-128;
 ///
 /// # Errors
 /// The point is not a valid histogram, or its buckets are too coarse or too many.
-pub(super) fn native(point: &ExponentialPoint) -> Result<Histogram, HistogramError> {
+pub(super) fn of_exponential(point: &ExponentialPoint) -> Result<Histogram, HistogramError> {
     let threshold = point.zero_threshold;
     let mut histogram = Histogram {
         zero_threshold: if threshold > 0.0 { threshold } else { ZERO_THRESHOLD },
@@ -28,6 +28,25 @@ pub(super) fn native(point: &ExponentialPoint) -> Result<Histogram, HistogramErr
         ..Histogram::default()
     };
     set_schema(&mut histogram, point.scale.into());
+    histogram.check()?;
+    histogram.check_count()?;
+    Ok(histogram)
+}
+
+/// Converts a point with explicit bounds to a native histogram with custom buckets.
+pub(super) fn of_explicit(point: &HistogramPoint) -> Result<Histogram, HistogramError> {
+    // A point without buckets has all observations in the implicit one.
+    let counts =
+        if point.bucket_counts.is_empty() { &[point.count][..] } else { &point.bucket_counts };
+    let filled = (0..).zip(counts).filter(|(_, count)| **count > 0);
+    let histogram = Histogram {
+        schema: SCHEMA_CUSTOM,
+        count: number(point.count),
+        sum: point.sum.unwrap_or_default(),
+        positive: filled.map(|(index, count)| (index, number(*count))).collect(),
+        bounds: point.bounds.strip_suffix(&[f64::INFINITY]).unwrap_or(&point.bounds).to_vec(),
+        ..Histogram::default()
+    };
     histogram.check()?;
     histogram.check_count()?;
     Ok(histogram)

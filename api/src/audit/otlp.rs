@@ -1,0 +1,191 @@
+//! Reports what makes the results of OTLP metrics wrong or incomplete.
+//!
+//! Replicas of a service without `service.instance.id` write to the same series, but each has its
+//! own `target_info`. A new series always arrives with its labels, so a resource is watched from
+//! then on, until it would have overlapped with another one for long enough. Writes of known series
+//! cost nothing.
+
+use super::{Audit, ROUND};
+use m3_coordinator::shared::Dialect;
+use m3_formats::otlp::TARGET_INFO;
+use m3_formats::points::DeltaNotes;
+use m3_ha::selector;
+use m3_io::spawn;
+use m3_io::time::{self, Monotonic};
+use m3_metric::labels::{METRIC_NAME, fields, is_delta};
+use m3_metric::value::Series;
+use m3_metric::{Labels, Sample, WriteBatch};
+use m3_status::problems::Topic;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Resources that overlap for less are taken for a rolling restart.
+const OVERLAP_MIN_MS: i64 = 600_000;
+/// How long a resource is watched, and how far `target_info` is read around its time.
+const WATCHED_FOR: Duration = Duration::from_secs(900);
+/// The time between two checks of one resource, and between any two of a core.
+const CHECKED_EVERY: Duration = Duration::from_secs(240);
+const PAUSE: Duration = Duration::from_millis(500);
+/// The resources that a core watches. Those with an instance are rarely shared, and get an eighth.
+const RESOURCES_MAX: usize = 512;
+/// Bytes of the labels by which a resource is watched.
+const LABEL_BYTES_MAX: usize = 4096;
+
+/// The watched resources, by the labels that their `target_info` shares with their other series.
+/// A task checks them as long as there are any.
+pub(super) type Resources = BTreeMap<Labels, Watch>;
+
+#[derive(Clone, Copy)]
+pub(super) struct Watch {
+    /// The time of a sample, and when it arrived.
+    time_ms: i64,
+    seen_at: Monotonic,
+    due_at: Monotonic,
+}
+
+impl Audit {
+    /// Reports deltas that are lost, or that some queries cannot add up.
+    pub(crate) fn note_deltas(&self, notes: DeltaNotes) {
+        if notes.are_rejected {
+            let text = "OTLP points of delta temporality are rejected, and their senders may not \
+                log that: export cumulative values, or set otlp.delta to store";
+            self.problems.note(Topic::Otlp, "rejected deltas", text.to_owned());
+        }
+        if !notes.are_by_starts {
+            return;
+        }
+
+        let catalog = self.coordinator.catalog();
+        let place = match self.dialect {
+            _ if catalog.downsampling.is_used() => "after downsampling",
+            Dialect::Prometheus => return,
+            Dialect::Auto if !catalog.unaggregated().has_m3_dialect => return,
+            Dialect::Auto | Dialect::M3 => "in M3's dialect",
+        };
+        let text = format!(
+            "OTLP deltas are stored by their start timestamps, so their rates are wrong {place}: \
+             set otlp.delta to store"
+        );
+        self.problems.note(Topic::Otlp, "deltas by starts", text);
+    }
+
+    /// Watches the resources of an OTLP batch with labels. Each one's `target_info` follows its
+    /// other samples.
+    pub(crate) fn watch_resources(self: &Rc<Self>, batch: &WriteBatch) {
+        let is_info = |sample: &Sample| {
+            let name =
+                || fields(batch.labels_of(sample)).find(|one| one.name == METRIC_NAME.as_bytes());
+            sample.value_bits == 1.0_f64.to_bits()
+                && name().is_some_and(|name| name.value == TARGET_INFO.as_bytes())
+        };
+        let mut resources = self.resources.borrow_mut();
+        let is_checking = !resources.is_empty();
+        let now = time::now();
+
+        for samples in batch.samples.as_slice().split_inclusive(is_info) {
+            let Some((info, others)) = samples.split_last().filter(|last| is_info(last.0)) else {
+                continue;
+            };
+            // The deltas of several writers add up.
+            let Some(other) = others.iter().rfind(|one| !is_delta(batch.labels_of(one))) else {
+                continue;
+            };
+            let Some(shared) = shared_labels(batch.labels_of(info), batch.labels_of(other)) else {
+                continue;
+            };
+
+            let room =
+                if shared.get("instance").is_some() { RESOURCES_MAX / 8 } else { RESOURCES_MAX };
+            let known = resources.get(&shared).map(|watch| watch.due_at);
+            if known.is_some() || resources.len() < room {
+                let due_at = known.unwrap_or(now.plus(ROUND));
+                resources.insert(
+                    shared,
+                    Watch { time_ms: info.timestamp.to_ms(), seen_at: now, due_at },
+                );
+            }
+        }
+
+        if !is_checking && !resources.is_empty() {
+            spawn(Rc::clone(self).check_resources());
+        }
+    }
+
+    async fn check_resources(self: Rc<Self>) {
+        while !self.resources.borrow().is_empty() {
+            time::sleep(PAUSE).await;
+            let now = time::now();
+            let Some((shared, watch)) = self.due_resource(now) else { continue };
+
+            let time_ms = watch.time_ms.saturating_add(now.since(watch.seen_at).as_millis() as i64);
+            let is_mixed = self.check_resource(&shared, time_ms).await;
+
+            let mut resources = self.resources.borrow_mut();
+            let watch = resources.get_mut(&shared).expect("only this task removes resources");
+            watch.due_at = now.plus(CHECKED_EVERY);
+            if !is_mixed && now.since(watch.seen_at) >= WATCHED_FOR {
+                resources.remove(&shared);
+            }
+        }
+    }
+
+    fn due_resource(&self, now: Monotonic) -> Option<(Labels, Watch)> {
+        let resources = self.resources.borrow();
+        let (shared, watch) = resources.iter().min_by_key(|(_, watch)| watch.due_at)?;
+        (watch.due_at <= now).then(|| (shared.clone(), *watch))
+    }
+
+    /// Reports, and returns, whether several resources have these labels around a time.
+    async fn check_resource(&self, shared: &Labels, time_ms: i64) -> bool {
+        let reach_ms = WATCHED_FOR.as_millis() as i64;
+        let range_ms = (time_ms.saturating_sub(reach_ms), time_ms.saturating_add(reach_ms));
+        let identity = ["job", "instance"].map(|name| (name, shared.get(name).unwrap_or_default()));
+        let labels = shared.iter().chain(identity).chain([(METRIC_NAME, TARGET_INFO)]);
+        let found = self.read(labels, range_ms).await.unwrap_or_default();
+        let Some([one, other]) = overlapping(&found) else { return false };
+
+        let names = one.iter().chain(other.iter()).map(|(name, _)| name);
+        let differing: BTreeSet<_> =
+            names.filter(|name| one.get(name) != other.get(name)).collect();
+        let remedy = match shared.get("instance") {
+            None => "otlp.instanceAttributes, as in [host.name, process.pid]",
+            Some(_) => "otlp.promote_resource_attributes",
+        };
+        let service = selector(shared.iter());
+        let text = format!(
+            "several OTLP resources write the series of {service}, so their rates are wrong. Their \
+             target_info differs in {}. Give each its own service.instance.id, or name those \
+             attributes in {remedy}",
+            Vec::from_iter(differing).join(", "),
+        );
+        self.problems.note(Topic::Otlp, &format!("mixed {service}"), text);
+        true
+    }
+}
+
+/// The labels that a `target_info` has in common with another series; `None` if that is of another
+/// resource.
+fn shared_labels(info: &[u8], other: &[u8]) -> Option<Labels> {
+    let info = Labels::from_canonical(info);
+    let other = Labels::from_canonical(other);
+    let is_shared = |name: &str| info.get(name) == other.get(name);
+    let shared = info.filtered(is_shared);
+    (is_shared("job") && is_shared("instance") && shared.as_bytes().len() <= LABEL_BYTES_MAX)
+        .then_some(shared)
+}
+
+/// The labels of two series that exist side by side for [`OVERLAP_MIN_MS`].
+fn overlapping(all: &[Series]) -> Option<[&Labels; 2]> {
+    let spans = all
+        .iter()
+        .filter_map(|one| Some((one.points.first()?.0..one.points.last()?.0, &one.labels)));
+    let mut long: Vec<_> =
+        spans.filter(|(span, _)| span.end - span.start >= OVERLAP_MIN_MS).collect();
+    long.sort_by_key(|(span, _)| span.start);
+
+    let [first, second] = long
+        .array_windows()
+        .find(|[first, second]| first.0.end - second.0.start >= OVERLAP_MIN_MS)?;
+    Some([first.1, second.1])
+}

@@ -1,0 +1,85 @@
+//! The settings of OTLP.
+
+use super::{ConfigError, HaConfig};
+use m3_formats::otlp::{DeltaPolicy, Options, Translation};
+use std::net::SocketAddr;
+
+pub(super) const DELTA_POLICIES: &[&str] = &["auto", "store", "reject"];
+/// Prometheus' translation strategies.
+pub(super) const STRATEGIES: &[&str] = &[
+    "UnderscoreEscapingWithSuffixes",
+    "UnderscoreEscapingWithoutSuffixes",
+    "NoUTF8EscapingWithSuffixes",
+    "NoTranslation",
+];
+
+/// The keys below `otlp`, as they are written. Lists have commas. [`Options`] explains the fields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OtlpConfig {
+    pub grpc_listen: Option<SocketAddr>,
+    pub(super) deltas: String,
+    pub(super) strategy: String,
+    pub(super) prefixes_underscore: bool,
+    pub(super) keeps_underscores: bool,
+    pub(super) promoted: String,
+    pub(super) promotes_all: bool,
+    pub(super) ignored: String,
+    pub(super) instance_attributes: String,
+    pub(super) keeps_identifying: bool,
+    pub(super) promotes_scopes: bool,
+    pub(super) converts_histograms: bool,
+}
+
+impl Default for OtlpConfig {
+    fn default() -> Self {
+        Self {
+            grpc_listen: None,
+            deltas: DELTA_POLICIES[0].to_owned(),
+            strategy: STRATEGIES[0].to_owned(),
+            prefixes_underscore: true,
+            keeps_underscores: true,
+            promoted: String::new(),
+            promotes_all: false,
+            ignored: String::new(),
+            instance_attributes: String::new(),
+            keeps_identifying: false,
+            promotes_scopes: false,
+            converts_histograms: false,
+        }
+    }
+}
+
+impl OtlpConfig {
+    /// Rejects a list of attributes that would have no effect.
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let unused = if self.promotes_all { &self.promoted } else { &self.ignored };
+        if unused.is_empty() { Ok(()) } else { Err(ConfigError::OtlpPromotion) }
+    }
+
+    /// The options of the decoder, without start timestamps.
+    #[must_use]
+    pub fn options(&self) -> Options {
+        let names = |list| HaConfig::names(list).map(str::to_owned).collect();
+        Options {
+            translation: Translation {
+                escapes: self.strategy.starts_with("UnderscoreEscaping"),
+                adds_suffixes: self.strategy.ends_with("WithSuffixes"),
+                prefixes_underscore: self.prefixes_underscore,
+                keeps_underscores: self.keeps_underscores,
+            },
+            promoted: names(&self.promoted),
+            promotes_all: self.promotes_all,
+            ignored: names(&self.ignored),
+            instance_attributes: names(&self.instance_attributes),
+            keeps_identifying: self.keeps_identifying,
+            promotes_scopes: self.promotes_scopes,
+            converts_histograms: self.converts_histograms,
+            keeps_starts: false,
+            deltas: match self.deltas.as_str() {
+                "store" => DeltaPolicy::Store,
+                "reject" => DeltaPolicy::Reject,
+                _ => DeltaPolicy::Auto,
+            },
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The settings of the translation.
+
+use super::names::Translation;
+
+/// The OTLP settings. Attributes are named as in OTLP: `deployment.environment`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Options {
+    pub translation: Translation,
+    /// Attributes of resources that become labels of all their series.
+    pub promoted: Vec<String>,
+    /// Whether all attributes of resources do, except those that are `ignored`.
+    pub promotes_all: bool,
+    pub ignored: Vec<String>,
+    /// Attributes that form `instance` if a resource has no `service.instance.id`.
+    pub instance_attributes: Vec<String>,
+    /// Whether `target_info` also has the attributes that `job` and `instance` come from.
+    pub keeps_identifying: bool,
+    /// Whether the instrumentation scope becomes labels of every series, and not only where two
+    /// scopes have the same one.
+    pub promotes_scopes: bool,
+    /// Whether a histogram with explicit bounds becomes a native one with custom buckets.
+    pub converts_histograms: bool,
+    /// Whether samples keep their start timestamps.
+    pub keeps_starts: bool,
+    pub deltas: DeltaPolicy,
+}
+
+/// What happens to points of delta temporality.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DeltaPolicy {
+    /// Like `Store`. But with start timestamps, counters and classic histograms get no label, and
+    /// each of their points is a counter reset.
+    #[default]
+    Auto,
+    /// Their series get the label `__temporality__="delta"`.
+    Store,
+    Reject,
+}
+
+impl Options {
+    pub(super) fn promotes(&self, attribute: &str) -> bool {
+        let is_in = |list: &[String]| list.iter().any(|name| name == attribute);
+        if self.promotes_all { !is_in(&self.ignored) } else { is_in(&self.promoted) }
+    }
+}

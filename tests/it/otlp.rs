@@ -1,0 +1,151 @@
+//! OpenTelemetry: deltas, the settings of the translation, and the paths that clients assume.
+
+mod grpc;
+
+use crate::harness::{Node, assert_contains, now_ms, wait_until};
+use crate::limits::start_with;
+use serde_json::{Value, json};
+
+const MINUTE_MS: i64 = 60_000;
+
+fn attributes(pairs: &[(&str, &str)]) -> Value {
+    pairs.iter().map(|(key, value)| json!({"key": key, "value": {"stringValue": value}})).collect()
+}
+
+/// A metric with one point, of the minute before `ms`.
+fn metric(name: &str, kind: &str, is_delta: bool, ms: i64, mut point: Value) -> Value {
+    point["startTimeUnixNano"] = json!(format!("{}000000", ms - MINUTE_MS));
+    point["timeUnixNano"] = json!(format!("{ms}000000"));
+    let temporality = if is_delta { 1 } else { 2 };
+    let data =
+        json!({"aggregationTemporality": temporality, "isMonotonic": true, "dataPoints": [point]});
+    json!({"name": name, kind: data})
+}
+
+fn export(node: &Node, resource: &[(&str, &str)], metrics: &[Value]) {
+    let resource = json!({"attributes": attributes(resource)});
+    let body = json!({"resourceMetrics": [{"resource": resource, "scopeMetrics": [{"metrics": metrics}]}]});
+    let response = node.client().post_json("/v1/metrics", &body.to_string());
+    assert_eq!(response.expect(200).json(), json!({}));
+}
+
+#[test]
+fn deltas_of_writers_with_equal_times_add_up_and_copies_do_not() {
+    let ms = now_ms() - 10 * MINUTE_MS;
+    let exponential = json!({"count": 2, "sum": 3, "positive": {"bucketCounts": [2]}});
+    let metrics = [
+        metric("orders", "sum", true, ms, json!({"asInt": 3})),
+        metric("sizes", "exponentialHistogram", true, ms, exponential),
+    ];
+    let check_orders = |node: &Node| {
+        let mut client = node.client();
+        assert_eq!(client.number("orders_total", ms), 30.0);
+        assert_eq!(client.number("sum(increase(orders_total[1m]))", ms), 30.0);
+        assert_eq!(client.number("rate(orders_total[1m] offset 1m)", ms + MINUTE_MS), 0.5);
+        assert_eq!(client.number("absent(increase(orders_total[1m]))", ms + MINUTE_MS), 1.0);
+    };
+
+    for dialect in ["prometheus", "m3"] {
+        let mut node = start_with(&format!("coordinator: {{query: {{dialect: {dialect}}}}}"), &[]);
+        for pid in (0..20).map(|attempt| (attempt % 10).to_string()) {
+            export(&node, &[("service.name", "shop"), ("process.pid", &pid)], &metrics);
+        }
+        check_orders(&node);
+
+        node.kill();
+        node.restart(&[]);
+        assert_eq!(node.client().number("histogram_count(increase(sizes[1m]))", ms), 20.0);
+
+        let exported = node.client().get("/api/v1/export?match[]=orders_total").expect(200).text();
+        for target in [&node, &Node::start(&[])] {
+            target.client().post_json("/api/v1/import", &exported).expect(204);
+            check_orders(target);
+        }
+    }
+}
+
+#[test]
+fn the_settings_of_prometheus_change_names_and_labels() {
+    let ms = now_ms();
+    let resource = [("service.name", "shop"), ("host.name", "a"), ("process.pid", "7")];
+    let point = json!({"asInt": 1, "attributes": attributes(&[("_a..b", "c")])});
+    let mut counter = metric("cpu.time", "sum", false, ms, point);
+    counter["unit"] = json!("s");
+    let buckets = json!({"count": 1, "bucketCounts": [1, 0], "explicitBounds": [5]});
+    let metrics = [counter, metric("span", "histogram", false, ms, buckets)];
+
+    for (settings, query) in [
+        ("translation_strategy: NoTranslation", r#"{"cpu.time", "_a..b"="c"}"#),
+        ("translation_strategy: NoUTF8EscapingWithSuffixes", r#"{"cpu.time_seconds_total"}"#),
+        ("translation_strategy: UnderscoreEscapingWithoutSuffixes", r#"cpu_time{key_a__b="c"}"#),
+        ("label_name_underscore_sanitization: false", r#"{_a__b="c"}"#),
+        ("label_name_preserve_multiple_underscores: false", r#"{key_a_b="c"}"#),
+        ("promote_resource_attributes: [service.name]", r#"span_count{service_name="shop"}"#),
+        (
+            "promote_all_resource_attributes: true, ignore_resource_attributes: [host.name]",
+            r#"span_count{process_pid="7", host_name=""}"#,
+        ),
+        ("keep_identifying_resource_attributes: true", r#"target_info{service_name="shop"}"#),
+        ("convert_histograms_to_nhcb: true", "histogram_fraction(0, 5, span)"),
+        ("instanceAttributes: [host.name, process.pid]", r#"span_count{instance="a:7"}"#),
+    ] {
+        let node = start_with(&format!("otlp: {{{settings}}}"), &[]);
+        export(&node, &resource, &metrics);
+        assert_eq!(node.client().number(query, ms), 1.0, "{settings}");
+    }
+}
+
+#[test]
+fn only_replicas_that_mix_their_counters_are_reported() {
+    let node = start_with("otlp: {promote_resource_attributes: [zone]}", &["--cores", "0"]);
+    let first_ms = now_ms() - 20 * MINUTE_MS;
+    // Resources are checked in this order.
+    for (job, attribute) in [
+        ("deltas", "host.name"),
+        ("promoted", "zone"),
+        ("restarted", "host.name"),
+        ("shop", "host.name"),
+    ] {
+        for (minute, replica) in (0..14).flat_map(|minute| [(minute, "a"), (minute, "b")]) {
+            let replica = if job == "restarted" && minute > 2 { "b" } else { replica };
+            let ms = first_ms + minute * MINUTE_MS;
+            let orders = metric("orders", "sum", job == "deltas", ms, json!({"asInt": minute}));
+            export(&node, &[("service.name", job), (attribute, replica)], &[orders]);
+        }
+    }
+
+    wait_until("the replicas are reported", || node.stderr().contains("several OTLP resources"));
+    assert_contains(&node.stderr(), &["shop", "differs in host_name", "otlp.instanceAttributes"]);
+    assert_eq!(node.metric("m3ring_problems{topic=\"otlp\"}"), 1.0);
+}
+
+#[test]
+fn deltas_by_start_timestamps_keep_their_series_and_are_reported_where_they_are_wrong() {
+    let ms = now_ms();
+    let starts = "coordinator: {query: {dialect: m3, prometheus: {startTimestamps: true}}}";
+    for (policy, label, problems) in [("auto", "", 1.0), ("store", "delta", 0.0)] {
+        let node = start_with(&format!("{starts}\notlp: {{delta: {policy}}}"), &[]);
+        export(&node, &[], &[metric("orders", "sum", true, ms, json!({"asInt": 3}))]);
+
+        let query = format!("orders_total{{__temporality__=\"{label}\"}}");
+        assert_eq!(node.client().number(&query, ms), 3.0);
+        assert_eq!(node.metric("m3ring_problems{topic=\"otlp\"}"), problems);
+    }
+}
+
+#[test]
+fn influx_clients_find_the_paths_of_other_databases() {
+    let node = Node::start(&[]);
+    let mut client = node.client();
+    let ms = now_ms();
+    for path in ["/influx/write", "/influx/api/v2/write", "/api/v3/write_lp"] {
+        let line = format!("m,path={path} v=1 {ms}");
+        client
+            .send("POST", &format!("{path}?precision=millisecond"), &[], line.as_bytes())
+            .expect(204);
+    }
+
+    let lines = format!("m v=1 {ms}\nbroken");
+    client.send("POST", "/api/v3/write_lp?accept_partial=false", &[], lines.as_bytes()).expect(400);
+    assert_eq!(client.number("count(m_v)", ms), 3.0);
+}

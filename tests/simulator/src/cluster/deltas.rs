@@ -1,0 +1,199 @@
+//! Random schedules against OTLP deltas: writers share series and milliseconds and repeat their
+//! requests, while nodes crash, lose their disks and are replaced. A retention rule downsamples old
+//! points, and the cluster forwards to a second site that fails too.
+//!
+//! Always holds: no count exceeds what was sent, and that of raw points is exact at once. Windows
+//! and the second site become exact.
+
+use super::machine::Machine;
+use super::moves::Operation;
+use super::readers::{Level, list};
+use super::retention::add_namespace;
+use super::retention::model::HOUR_MS;
+use super::{EPOCH_MS, Event, Simulation, admin, now_ms, seconds, site, until, within};
+use m3_io::{spawn_join, time};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+const STEPS: usize = 10;
+const SERIES: u64 = 6;
+/// The rule's cutoff is in the middle of a window, which has points on both sides.
+const KEEP_MINUTES: i64 = 570;
+const AGES_MINUTES: [i64; 6] = [60, 125, 545, 595, 900, 1800];
+/// No window is computed until the hour before the run has closed.
+const FIRST_WINDOW_AFTER: Duration = Duration::from_secs(120);
+
+/// The counts by series.
+type Totals = BTreeMap<u64, u64>;
+
+struct Point {
+    series: u64,
+    time_ms: i64,
+    count: u64,
+}
+
+struct Run<'a> {
+    sim: &'a Rc<Simulation>,
+    sent: Vec<Point>,
+}
+
+pub(super) fn retention_rules() -> Value {
+    json!([{ "selector": "simulated", "keep": format!("{KEEP_MINUTES}m"), "then": ["1h:100h"], "force": true }])
+}
+
+pub(super) async fn play(sim: &Rc<Simulation>) {
+    let mut run = Run { sim, sent: Vec::new() };
+    admin::create(sim).await;
+    let attributes = json!({ "resolutionDuration": "1h", "downsampleOptions": { "all": false } });
+    let aggregation = json!({ "aggregated": true, "attributes": attributes });
+    add_namespace(&sim.machines[0], "hours", 100, aggregation).await;
+    let site_tasks = site::start(sim);
+    time::sleep(FIRST_WINDOW_AFTER).await;
+
+    for _ in 0..STEPS {
+        let fault = spawn_join(disturb(Rc::clone(sim)));
+        for _ in 0..8 {
+            run.write().await;
+            sim.pause(0, 700).await;
+        }
+        fault.await;
+        run.check().await;
+    }
+
+    sim.is_calm.set(true);
+    for task in site_tasks {
+        task.await;
+    }
+    run.check_final().await;
+}
+
+fn any_member(sim: &Simulation) -> Rc<Machine> {
+    Rc::clone(sim.one_of(&sim.members()))
+}
+
+async fn disturb(sim: Rc<Simulation>) {
+    sim.pause(0, 1500).await;
+    let node = any_member(&sim);
+    if sim.chance(300) {
+        let joiner = sim.spares().pop().expect("one node is outside of the placement");
+        let operation = Operation::Replace { leaver: node, joiner };
+        until("no move begins", async || operation.send(&any_member(&sim), false).await).await;
+        let has_ended = async || (!sim.is_moving()).then_some(()).ok_or_else(String::new);
+        until("a move does not end", has_ended).await;
+        sim.count(Event::MoveWhileHidden, 1);
+    } else {
+        sim.end_somehow(&node).await;
+        if sim.chance(200) {
+            sim.lose_disk(&node);
+        }
+        sim.pause(0, 2000).await;
+    }
+
+    sim.start_all();
+    for node in sim.members() {
+        until("a node is not ready", async || node.ready().await).await;
+    }
+}
+
+/// The request of a writer. Its sum is not monotonic, so that its name is one that is forwarded.
+fn request_of(writer: usize, points: &[Point]) -> String {
+    let attribute = |key, value: u64| json!([{ "key": key, "value": { "intValue": value } }]);
+    let points = points.iter().map(|point| {
+        json!({ "attributes": attribute("n", point.series), "asInt": point.count,
+            "timeUnixNano": format!("{}000000", point.time_ms) })
+    });
+    let sum = json!({ "aggregationTemporality": 1, "dataPoints": Vec::from_iter(points) });
+    let scope = json!({ "metrics": [{ "name": "simulated", "sum": sum }] });
+    let resource = json!({ "attributes": attribute("process.pid", writer as u64) });
+    json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [scope] }] }).to_string()
+}
+
+/// The increases from `hours` before the run on.
+async fn increases(node: &Machine, hours: i64) -> Result<Totals, String> {
+    let end = seconds(EPOCH_MS + HOUR_MS);
+    let path = format!("/api/v1/query?query=increase(simulated[{}h])&time={end}", hours + 1);
+    let response = node.send("GET", &path, &[Level::Majority.header()], b"").await?.json();
+    let number = |text: &Value| text.as_str().and_then(|text| text.parse().ok()).expect("a count");
+    let all = list(&response["data"]["result"]);
+    Ok(all.map(|one| (number(&one["metric"]["n"]), number(&one["value"][1]))).collect())
+}
+
+impl Run<'_> {
+    /// Sends the points of a new writer until they are acknowledged, and at times again.
+    async fn write(&mut self) {
+        let sim = self.sim;
+        let points = Vec::from_iter((0..SERIES).filter(|_| sim.chance(600)).map(|series| {
+            let old_ms = EPOCH_MS - sim.one_of(&AGES_MINUTES) * 60_000;
+            let time_ms = if sim.chance(400) { now_ms() / 2000 * 2000 } else { old_ms };
+            Point { series, time_ms, count: 1 + sim.below(1000) }
+        }));
+        let body = request_of(self.sent.len(), &points);
+        self.sent.extend(points);
+
+        let headers = [("Content-Type", "application/json")];
+        for _ in 0..=sim.below(2) {
+            let send = async || {
+                any_member(sim).send("POST", "/v1/metrics", &headers, body.as_bytes()).await
+            };
+            assert_eq!(until("deltas are not accepted", send).await.json(), json!({}));
+        }
+    }
+
+    fn expected(&self, hours: i64) -> Totals {
+        let mut totals = Totals::new();
+        for point in self.sent.iter().filter(|point| point.time_ms > EPOCH_MS - hours * HOUR_MS) {
+            *totals.entry(point.series).or_default() += point.count;
+        }
+        totals
+    }
+
+    async fn check(&self) {
+        let node = any_member(self.sim);
+        for hours in [1, 2, 9] {
+            let found =
+                until("a node does not serve", async || increases(&node, hours).await).await;
+            assert_eq!(found, self.expected(hours), "the last {hours} hours at {node:?}");
+            self.sim.count(Event::TotalCompared, found.len() as u64);
+        }
+
+        let sent = self.expected(40);
+        let found = until("a node does not serve", async || increases(&node, 40).await).await;
+        assert!(
+            found.iter().all(|(series, count)| *count <= sent[series]),
+            "{found:?} of {sent:?}"
+        );
+    }
+
+    async fn check_final(&self) {
+        let sim = self.sim;
+        let site = &sim.site.as_ref().expect("the run has a site").node;
+        let of_cluster = sim.members().into_iter().map(|node| (node, 40));
+
+        for (node, hours) in of_cluster.chain([(Rc::clone(site), 9)]) {
+            let sent = self.expected(hours);
+            within(2 * FIRST_WINDOW_AFTER, "the counts are wrong", async || {
+                let found = increases(&node, hours).await?;
+                (found == sent).then_some(()).ok_or(format!("{found:?} of {sent:?} at {node:?}"))
+            })
+            .await;
+        }
+
+        // Only a window has a sample at this hour.
+        let path =
+            format!("/api/v1/query?query=simulated[20h]&time={}", seconds(EPOCH_MS - 12 * HOUR_MS));
+        let window = json!((EPOCH_MS - 14 * HOUR_MS) / 1000);
+        within(2 * FIRST_WINDOW_AFTER, "old points are not downsampled", async || {
+            let response = any_member(sim).get(&path).await?;
+            let mut samples =
+                list(&response["data"]["result"]).flat_map(|one| list(&one["values"]));
+            samples.any(|sample| sample[0] == window).then_some(()).ok_or(response.to_string())
+        })
+        .await;
+
+        for node in sim.machines.iter().chain([site]) {
+            sim.end(node, None).await;
+        }
+    }
+}
