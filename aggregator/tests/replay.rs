@@ -93,6 +93,7 @@ impl Node {
             let Some((_, summary)) = found.first() else { continue };
             for (output, states) in &mut member.outputs {
                 let summary = match output.source {
+                    Source::SumPerSecond => unreachable!("M3 has no deltas"),
                     Source::Samples => *summary,
                     Source::Value(aggregation) => {
                         let value = summary.value(aggregation).unwrap();
