@@ -16,7 +16,7 @@ use crate::plan::{Output, Plan, ROLLUP_LABEL, Reach, Rollup, Source, Target, wit
 use crate::rules::{Drop, MappingRule, Problem, RULES_MAX, RollupRule, RuleError, RuleKind, Step};
 use crate::transform::Transform;
 use index::FilterIndex;
-use m3_metric::labels::{DELTA, METRIC_NAME, TEMPORALITY, is_delta};
+use m3_metric::labels::{DELTA, DELTA_STATISTIC, METRIC_NAME, TEMPORALITY, is_delta};
 use m3_metric::{Labels, Span, StoragePolicy};
 
 /// Rules, ready for matching.
@@ -214,12 +214,19 @@ impl RuleSet {
             return Vec::new();
         }
 
+        let has_deltas = is_delta(labels.as_bytes());
         let defaults = [default_aggregation(labels)];
         let mut series = Vec::new();
         for (index, rule) in rules().filter(|(_, rule)| rule.drop == Drop::No) {
             let none = rule.aggregations.is_empty();
             let aggregations = if none { &defaults[..] } else { &rule.aggregations };
-            for aggregation in &adapted(aggregations, is_delta(labels.as_bytes())) {
+            let mut aggregations = adapted(aggregations, has_deltas);
+            // Without their sums, deltas would have no rate.
+            if has_deltas && !aggregations.contains(&Aggregation::Sum) {
+                aggregations.push(Aggregation::Sum);
+            }
+
+            for aggregation in &aggregations {
                 let labels = labels::mapped(labels, &rule.labels, *aggregation);
                 let rows = rule
                     .policies
@@ -263,18 +270,25 @@ fn distinct(rows: &[Row]) -> Vec<(Origin, Output)> {
             other_policy == policy && other != aggregation && other_labels == labels
         };
         let is_shared = rows.iter().any(shares);
-        let mut own =
-            if is_shared { with_aggregation(labels, *aggregation) } else { labels.clone() };
-        // Only a sum of deltas is a delta.
-        if *aggregation != Aggregation::Sum && is_delta(own.as_bytes()) {
-            own = own.filtered(|name| name != TEMPORALITY);
-        }
+        let own = match (is_delta(labels.as_bytes()), *aggregation) {
+            // It continues the raw series, so that queries count each window once.
+            (true, Aggregation::Sum) => labels.clone(),
+            (true, other) => with_temporality(&with_aggregation(labels, other), DELTA_STATISTIC),
+            (false, any) if is_shared => with_aggregation(labels, any),
+            (false, _) => labels.clone(),
+        };
 
         let source = Source::Value(*aggregation);
         let target = Target::Series(own);
         (*origin, Output { policy: *policy, source, transforms: Vec::new(), target })
     };
     rows.iter().map(output).collect()
+}
+
+fn with_temporality(labels: &Labels, value: &str) -> Labels {
+    let mut builder = labels.to_builder();
+    builder.set(TEMPORALITY, value);
+    builder.finish()
 }
 
 /// The default aggregation of the metric's kind. Prometheus' samples are gauges.
@@ -350,9 +364,7 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
     }
 
     if let Some(last) = rollups.last_mut().filter(|_| has_deltas) {
-        let mut labels = last.labels.to_builder();
-        labels.set(TEMPORALITY, DELTA);
-        last.labels = labels.finish();
+        last.labels = with_temporality(&last.labels, DELTA);
     }
 
     if transforms.contains(&Transform::Add) {

@@ -67,7 +67,7 @@ fn every_text_setting_is_read_as_written() {
         let is_text = expected == "a string" || expected.starts_with("a path");
         // These need a second setting, or are label names. `STRUCTURES` has them.
         if !is_text
-            || setting.is_under(&["tenants.label", "tenants.file"])
+            || setting.is_under(&["tenants.label", "tenants.file", "otlp.ignore_"])
             || setting.is_under(&["db.discovery.m3dbCluster.tls", "db.discovery.m3dbCluster.auth"])
         {
             continue;
@@ -176,6 +176,8 @@ fn the_dump_of_every_setting_loads_back() {
         "local_only",
         "allow_none",
         "only_compare",
+        "store",
+        "NoTranslation",
     ];
 
     let defaults = Config::default();

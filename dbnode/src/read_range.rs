@@ -53,6 +53,12 @@ impl ReadRange {
     }
 }
 
+/// Widens a range to whole milliseconds, since the deltas of one are read as their sum.
+#[must_use]
+pub fn whole_milliseconds((first_ns, last_ns): (i64, i64)) -> (i64, i64) {
+    range_ns(Timestamp(first_ns).to_ms(), Timestamp(last_ns).to_ms())
+}
+
 /// The nanoseconds of a range of whole milliseconds, both ends included.
 #[must_use]
 pub fn range_ns(start_ms: i64, end_ms: i64) -> (i64, i64) {

@@ -26,6 +26,8 @@ pub const METRIC_NAME: &str = "__name__";
 /// since their writer's previous sample.
 pub const TEMPORALITY: &str = "__temporality__";
 pub const DELTA: &str = "delta";
+/// The [`TEMPORALITY`] of other aggregates of deltas than their sums. They count nothing.
+pub const DELTA_STATISTIC: &str = "statistic";
 /// The most labels that [`sort_fields`] takes, so that it allocates nothing. VictoriaMetrics allows
 /// as many by default. [`Labels::parse`] sorts any number.
 pub const SORTED_FIELDS_MAX: usize = 40;
@@ -302,13 +304,20 @@ pub fn fields(bytes: &[u8]) -> impl Iterator<Item = Field<'_>> {
     Fields(bytes)
 }
 
+/// The value of [`TEMPORALITY`] in canonical labels.
+#[must_use]
+#[inline]
+pub fn temporality(canonical: &[u8]) -> Option<&[u8]> {
+    // Most names begin with a lowercase letter, which sorts after the underscore.
+    let mut first = fields(canonical).take_while(|field| field.name.first() <= Some(&b'_'));
+    first.find(|field| field.name == TEMPORALITY.as_bytes()).map(|field| field.value)
+}
+
 /// Whether canonical labels are those of a series of deltas.
 #[must_use]
 #[inline]
 pub fn is_delta(canonical: &[u8]) -> bool {
-    // Most names begin with a lowercase letter, which sorts after the underscore.
-    let mut first = fields(canonical).take_while(|field| field.name.first() <= Some(&b'_'));
-    first.any(|field| field.name == TEMPORALITY.as_bytes() && field.value == DELTA.as_bytes())
+    temporality(canonical) == Some(DELTA.as_bytes())
 }
 
 struct Fields<'a>(&'a [u8]);

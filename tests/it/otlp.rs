@@ -65,6 +65,25 @@ fn deltas_of_writers_with_equal_times_add_up_and_copies_do_not() {
 }
 
 #[test]
+fn merged_streams_of_deltas_add_up_however_they_are_batched() {
+    let node = Node::start(&[]);
+    let mut client = node.client();
+    let ms = now_ms();
+    let scope = |name: &str, zone: &str, flags: u32| {
+        let point = json!({"count": 1, "zeroCount": 1, "flags": flags, "attributes": attributes(&[("zone", zone)])});
+        json!({"scope": {"name": name}, "metrics": [metric("sizes", "exponentialHistogram", true, ms, point)]})
+    };
+    let mut scopes = vec![scope("a", "x", 0), scope("b", "x", 0), scope("a", "y", 0)];
+    scopes.extend((0..20).map(|n| scope("without a value", &n.to_string(), 1)));
+
+    for batch in scopes.chunks(1).chain([&scopes[..]]) {
+        let body = json!({"resourceMetrics": [{"scopeMetrics": batch}]});
+        client.post_json("/v1/metrics?extra_label=zone=all", &body.to_string()).expect(200);
+    }
+    assert_eq!(client.number("sum(histogram_count(increase(sizes[1m])))", ms), 3.0);
+}
+
+#[test]
 fn the_settings_of_prometheus_change_names_and_labels() {
     let ms = now_ms();
     let resource = [("service.name", "shop"), ("host.name", "a"), ("process.pid", "7")];

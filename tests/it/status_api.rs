@@ -61,7 +61,7 @@ fn syntax_as_prometheus_and_m3_show_it() {
     let name = |name: &str| json!({"name": "__name__", "type": "=", "value": name});
     let selector = json!({
         "type": "vectorSelector", "name": "a", "offset": 0, "timestamp": null, "startOrEnd": null,
-        "anchored": false, "smoothed": false,
+        "anchored": false, "smoothed": false, "offsetExpr": null,
         "matchers": [name("a"), {"name": "b", "type": "=~", "value": "c"}],
     });
     let wanted = json!({

@@ -222,7 +222,8 @@ fn deltas_are_summed_and_only_their_sums_stay_deltas() {
     let summed = [r#"1m:1d Sum {__temporality__="delta",app="a"}"#];
     assert_eq!(stored(&set("{}"), series).1, summed);
     assert_eq!(mapping("Last"), summed);
-    assert_eq!(mapping("Max"), [r#"1m:1d Max {app="a"}"#]);
+    let largest = r#"1m:1d Max {__temporality__="statistic",agg="max",app="a"}"#;
+    assert_eq!(mapping("Max"), [largest, summed[0]]);
 
     let rollup = "{rollup: {metricName: all, groupBy: [app], aggregations: [Sum]}}";
     let [increase, rate, add] =

@@ -39,6 +39,16 @@ const SUMS_KEPT: Span = Span::from_s(3600);
 /// digest of the rules and the last window. In a cluster another leader may have changed them.
 pub(super) type LastSums = RefCell<BTreeMap<Span, ((u32, i64), StoredSums)>>;
 
+/// Removes the sums whose windows have a larger `stored` one. Returns whether there were any.
+fn remove_smaller(sums: &mut BTreeMap<i64, f64>, stored: &Series) -> bool {
+    let count = sums.len();
+    sums.retain(|end_ns, sum| {
+        let at = stored.points.binary_search_by_key(&Timestamp(*end_ns).to_ms(), |point| point.0);
+        !at.is_ok_and(|at| stored.points[at].1.abs() > sum.abs())
+    });
+    sums.len() < count
+}
+
 impl WindowEvaluator {
     /// Puts rollups together from the shares of all shards, and stores their values.
     pub(super) async fn store_rollups(
@@ -141,7 +151,7 @@ impl WindowEvaluator {
         stamp_ms: i64,
     ) -> Result<(), WindowsError> {
         if window_job.is_recompute {
-            self.mark_lost(&mut values, window_job).await?;
+            self.compare_with_stored(&mut values, window_job).await?;
         }
 
         for (namespace, batch) in values.stored {
@@ -198,24 +208,32 @@ impl WindowEvaluator {
         self.writer.write(to, again, drop).await
     }
 
-    /// Adds a marker for every stored value whose window has none any more.
-    async fn mark_lost(
+    /// Adds a marker for every stored value whose window has none any more, and the incomplete
+    /// sums that are no smaller than the stored ones.
+    async fn compare_with_stored(
         &self,
         values: &mut WindowValues,
         window_job: &WindowJob,
     ) -> Result<(), WindowsError> {
         let lost = std::mem::take(&mut values.lost);
+        let mut incomplete = std::mem::take(&mut values.incomplete);
         let mut wanted: BTreeMap<NamespaceId, Vec<Labels>> = BTreeMap::new();
-        for (namespace, labels) in lost.keys() {
+        for (namespace, labels) in lost.keys().chain(incomplete.keys()) {
             wanted.entry(*namespace).or_default().push(Labels::from_canonical(labels));
         }
 
         let range_ns = (window_job.first_ns, window_job.reach_ns);
+        let mut left_out = None;
         for (namespace, all) in wanted {
             for some in all.chunks(SERIES_AT_ONCE) {
                 for series in self.read_values(namespace, some, range_ns).await? {
                     let labels = series.labels.as_bytes();
-                    let Some(ends_ns) = lost.get(&(namespace, labels.to_vec())) else { continue };
+                    let key = (namespace, labels.to_vec());
+                    if incomplete.get_mut(&key).is_some_and(|sums| remove_smaller(sums, &series)) {
+                        left_out = Some(series.labels.quoted_id());
+                    }
+
+                    let Some(ends_ns) = lost.get(&key) else { continue };
                     let valid = series.points.iter().filter(|(_, value)| !is_stale(*value));
                     let stored = valid.map(|(ms, _)| Span::from_ms(*ms).0);
                     for end_ns in stored.filter(|end_ns| ends_ns.contains(end_ns)) {
@@ -225,6 +243,14 @@ impl WindowEvaluator {
             }
         }
 
+        if let Some(series) = left_out {
+            let why = "a retention rule has freed the other points of their window";
+            tracing::warn!(%series, why, "late deltas may not be counted");
+        }
+        for ((namespace, labels), sums) in incomplete {
+            sums.into_iter()
+                .for_each(|(end_ns, sum)| values.store(namespace, &labels, end_ns, sum));
+        }
         Ok(())
     }
 

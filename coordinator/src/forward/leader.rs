@@ -12,6 +12,7 @@ use crate::read::Sharded;
 use crate::rpc::{self, Rpc, RpcError};
 use m3_dbnode::catalog::Source;
 use m3_dbnode::forward::{BacklogRequest, LateNotes, SampleSet};
+use m3_dbnode::read_range::whole_milliseconds;
 use m3_dbnode::request::{CoreRequest, ForwardSamples, LateSamplesRequest, NotForwarded, ReadRaw};
 use m3_io::{boxed, spawn_join, time};
 use m3_metric::{ShardSet, Span};
@@ -256,7 +257,7 @@ impl Job<'_> {
         let read = ReadRaw {
             sources: vec![source],
             matchers: self.target.sender.settings.matchers.clone(),
-            reach: samples.range_ns()?.into(),
+            reach: whole_milliseconds(samples.range_ns()?).into(),
             has_details: false,
             shards: None,
         };

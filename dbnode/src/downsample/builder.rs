@@ -6,8 +6,10 @@ use super::job::{INCREASES_REMEMBER_NS, NEAR_NS, merge_window, remembered_ns};
 use super::targets::{NumberedRollup, Targets};
 use super::{ChangedSeries, Downsampler, Lookback, RollupShare, WindowJob, WindowValues};
 use crate::retention::Cutoffs;
-use m3_aggregator::{Cover, Reach, Rollup, Source, Summary, TransformState, transform};
-use m3_metric::labels::iter_canonical;
+use m3_aggregator::{
+    Aggregation, Cover, Reach, Rollup, Source, Summary, TransformState, transform,
+};
+use m3_metric::labels::{is_delta, iter_canonical};
 use m3_metric::{Labels, Matcher, NamespaceId};
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
@@ -253,7 +255,8 @@ impl WindowBuilder<'_> {
         let changed = self.changed.remove(series.labels);
         let level = self.level;
         let kept_ns = if series.is_dropped { self.job.inputs_first_ns } else { i64::MIN };
-        let cutoffs = self.cutoffs.as_ref().filter(|_| changed.is_some());
+        let cutoffs =
+            self.cutoffs.as_ref().filter(|_| changed.is_some() || is_delta(series.labels));
         let from = (kept_ns, cutoffs.map_or(i64::MIN, |cutoffs| cutoffs.of(series.labels)));
 
         for output in series.outputs.iter().filter(|output| output.level == level) {
@@ -295,9 +298,15 @@ impl WindowBuilder<'_> {
         let has_losses = changed.is_some_and(|changed| changed.has_losses);
         for end_ns in job.ends(first_ns.max(kept_ns), last_ns) {
             let at = self.windows.binary_search_by_key(&end_ns, |window| window.0).ok();
-            match at.and_then(|at| self.windows[at].1.value(aggregation)) {
+            let is_expired = end_ns - job.resolution.0 < cutoff_ns;
+            let value_of = |aggregation| self.windows[at?].1.value(aggregation);
+            let may_fall = || has_losses || value_of(Aggregation::Min) < Some(0.0);
+            match value_of(aggregation) {
+                Some(sum) if is_expired && is_delta(labels) && !may_fall() => {
+                    out.raise(namespace, labels, end_ns, sum)
+                }
                 Some(value) => out.store(namespace, labels, end_ns, value),
-                None if end_ns - job.resolution.0 < cutoff_ns => {}
+                None if is_expired => {}
                 // A stale marker may have replaced the window's only sample.
                 None if has_losses || at.is_some() => out.lose(namespace, labels, end_ns),
                 None => {}

@@ -11,6 +11,9 @@ pub struct WindowValues {
     /// The ends of windows without a value, by namespace and labels. A stored value must be
     /// removed.
     pub lost: BTreeMap<(NamespaceId, Vec<u8>), Vec<i64>>,
+    /// Sums of deltas whose raw samples may be freed in part, by namespace, labels and the window's
+    /// end. They must not replace larger ones.
+    pub incomplete: BTreeMap<(NamespaceId, Vec<u8>), BTreeMap<i64, f64>>,
     /// The number of samples to store or remove.
     pub count: usize,
 }
@@ -23,6 +26,12 @@ impl WindowValues {
         let timestamp = Timestamp(ts_ns);
         let value_bits = value.to_bits();
         batch.samples.push(Sample { series, timestamp, value_bits });
+        self.count += 1;
+    }
+
+    /// Like [`Self::store`], for a sum that may be [incomplete](Self::incomplete).
+    pub fn raise(&mut self, namespace: NamespaceId, labels: &[u8], end_ns: i64, sum: f64) {
+        self.incomplete.entry((namespace, labels.to_vec())).or_default().insert(end_ns, sum);
         self.count += 1;
     }
 

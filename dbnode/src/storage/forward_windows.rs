@@ -6,6 +6,7 @@ use crate::error::FetchError;
 use crate::forward::{
     BacklogRequest, Instants, LateSamples, SampleSet, TargetId, TenantSpan, hull,
 };
+use crate::read_range::whole_milliseconds;
 use crate::request::{CoreRequest, Destination, ForwardSamples, LateSamplesRequest, Origin};
 use hashbrown::HashMap;
 use m3_io::{CoreId, boxed};
@@ -222,6 +223,7 @@ impl WindowManager {
 
         let scope = Scope { shards, second: pending.second.as_deref() };
         let selectors = [read.matchers.as_slice()];
+        let range_ns = whole_milliseconds(range_ns);
         let reader = self.scanner.reader(namespace, &selectors, range_ns, scope, &mut budget);
         let (mut reader, _) = reader.await?;
         reader.read_for_query(false);

@@ -35,6 +35,7 @@ use m3_formats::{
 use m3_io::budget::MemoryReservation;
 use m3_metric::{FingerprintKey, Labels, Relabeled, Sample, SeriesRef, WriteBatch, WriteOutcome};
 use pool::SpareBatches;
+use std::borrow::Cow;
 use std::cell::RefCell;
 
 mod backoff;
@@ -256,7 +257,7 @@ impl BodyReader {
 
             let read = match call.format {
                 Format::Influx(precision) => {
-                    let bad = influx::decode(body, precision, now, limits, to)?.rejected;
+                    let bad = influx::decode(&body, precision, now, limits, to)?.rejected;
                     if let Some(why) = bad.last.as_ref().filter(|_| call.options.needs_valid_lines)
                     {
                         let text = format!("no line is stored, as accept_partial is false: {why}");
@@ -267,11 +268,11 @@ impl BodyReader {
                     return Ok((outcome, Families::default(), Points::default()));
                 }
                 Format::PrometheusText => {
-                    let (contents, families) = prometheus_text::decode(body, now, limits, to)?;
+                    let (contents, families) = prometheus_text::decode(&body, now, limits, to)?;
                     return Ok((contents.outcome(), families, Points::default()));
                 }
-                Format::OtlpJson => otlp::decode_json(body, &self.otlp, now, limits, to)?,
-                _ => otlp::decode(body, &self.otlp, now, limits, to)?,
+                Format::OtlpJson => otlp::decode_json(&body, &self.otlp, now, limits, to)?,
+                _ => otlp::decode_cow(body, &self.otlp, now, limits, to)?,
             };
             Ok((read.contents.outcome(), read.families, read.points))
         })
@@ -298,14 +299,14 @@ impl BodyReader {
             Format::RemoteWrite2 => self
                 .plain(call, body, |body, limits, batch| {
                     let mut decoder = self.remote_write2.borrow_mut();
-                    let (contents, families) = decoder.read(body, limits.decoded_bytes, batch)?;
+                    let (contents, families) = decoder.read(&body, limits.decoded_bytes, batch)?;
                     Ok((contents.outcome(), families, Points::default()))
                 })
                 .map(Body::from),
             Format::Json => self
                 .plain(call, body, |body, _, batch| {
                     batch.clear();
-                    json_write::decode(body, batch)?;
+                    json_write::decode(&body, batch)?;
                     Ok(Default::default())
                 })
                 .map(Body::from),
@@ -332,7 +333,7 @@ impl BodyReader {
         &self,
         call: &WriteCall,
         body: &[u8],
-        decode: impl Fn(&[u8], DecodeLimits, &mut WriteBatch) -> DecodedPoints,
+        decode: impl Fn(Cow<'_, [u8]>, DecodeLimits, &mut WriteBatch) -> DecodedPoints,
     ) -> Result<ValidatedBody, ApiError> {
         let limit = self.limits.decoded_bytes;
         if body.len() > limit && limit < self.settings.body_decoded_bytes_max {
@@ -340,15 +341,11 @@ impl BodyReader {
         }
 
         let (mut batch, decoded) = self.within(body.len(), |limits, batch| {
-            let decoded = if call.encoding == Encoding::Identity {
-                decode(body, limits, batch)?
-            } else {
-                decode(
-                    &call.encoding.unpack(body, limits.decoded_bytes.min(limit))?,
-                    limits,
-                    batch,
-                )?
+            let content = match call.encoding {
+                Encoding::Identity => Cow::Borrowed(body),
+                encoding => encoding.unpack(body, limits.decoded_bytes.min(limit))?.into(),
             };
+            let decoded = decode(content, limits, batch)?;
             self.map_labels(call, batch)?;
             Ok(decoded)
         })?;

@@ -26,6 +26,9 @@ use std::pin::pin;
 const EXPORT: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 /// Before a message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
+/// What a call counts at least for its client's share of memory. Smaller bodies are not counted,
+/// but a client may have far more streams than connections.
+const CALL_BYTES_MIN: usize = 64 << 10;
 /// Calls of a core that wait for a login or for memory. Each may have a full window of bytes that
 /// no reservation covers. More get UNAVAILABLE.
 pub(super) const WAITING_CALLS_MAX: usize = 64;
@@ -126,7 +129,7 @@ impl<H: Handler> Client<'_, H> {
             return Err(super::response::wire_error(&WireError::BodyTooLong { limit }));
         }
 
-        let _guard = self.wait(self.shared.admit_body(request, len)).await?;
+        let _guard = self.wait(self.shared.admit_body(request, len.max(CALL_BYTES_MIN))).await?;
         let mut reservation = self.shared.budget.nothing();
         let mut body = self.shared.bodies.take();
         incoming.begun = time::now();

@@ -39,6 +39,7 @@ use prost::Message;
 use prost::bytes::Bytes;
 use scopes::{Scope, SharedPoints};
 use series::Attributes;
+use std::borrow::Cow;
 use std::fmt::Write;
 
 mod attributes;
@@ -90,9 +91,20 @@ pub fn decode<'a>(
     limits: DecodeLimits,
     batch: impl Into<Output<'a>>,
 ) -> Result<Exported, FormatError> {
+    decode_cow(body.into(), options, now, limits, batch)
+}
+
+/// Like [`decode`], without a copy of a body that is owned.
+pub fn decode_cow<'a>(
+    body: Cow<'_, [u8]>,
+    options: &Options,
+    now: Timestamp,
+    limits: DecodeLimits,
+    batch: impl Into<Output<'a>>,
+) -> Result<Exported, FormatError> {
     let sink = Sink::new(batch, limits);
-    check_len(body, limits)?;
-    read(Bytes::copy_from_slice(body), options, now, sink)
+    check_len(&body, limits)?;
+    read(body.into_owned().into(), options, now, sink)
 }
 
 fn read(
@@ -114,6 +126,7 @@ fn read(
         shared: SharedPoints::default(),
         labels: CommonLabels::default(),
         has_delta_label: false,
+        writer: 0,
         times: None,
         text: String::new(),
     };
@@ -209,6 +222,8 @@ struct Export<'a> {
     attributes: Attributes,
     /// Whether the current point gets the label of deltas.
     has_delta_label: bool,
+    /// For such a point: a hash of its resource, scope, metric and attributes.
+    writer: u32,
     /// The labels of the current point.
     labels: CommonLabels,
     /// The first and last time of the resource's points.
@@ -341,6 +356,7 @@ impl Export<'_> {
                 let before = self.sink.mark();
                 self.read.points.begin(before.samples());
 
+                self.identify_writer(&metric, number, point);
                 let parts = self.name_point(number, point);
                 let added = match number {
                     9 => self.histogram(&metric, self.unpack(&parts, &mut histogram)?),
@@ -530,13 +546,17 @@ impl Export<'_> {
     /// depends on the writer: a retry overwrites itself, and another writer's point does not. It is
     /// never zero, which marks the sum of a millisecond.
     fn offset_of_writer(&self, start_ns: u64, time: Timestamp) -> Span {
-        let writer = self.target.hash.wrapping_add(self.scope.hash);
-        let hash = i64::from(murmur3_32(writer, &start_ns.to_le_bytes()));
+        let hash = i64::from(murmur3_32(self.writer, &start_ns.to_le_bytes()));
         Span(time.0.wrapping_add(hash).rem_euclid(NS_PER_MS - 1).saturating_add(1))
     }
 
     /// Adds a sample of the current point, whose series has the additional labels `own`.
     fn add(&mut self, when: PointTime, own: &[(&str, &str)], value: f64) -> Result<(), Rejection> {
+        // One writer of deltas does not end the series of all.
+        if when.is_stale && self.has_delta_label {
+            return Ok(());
+        }
+
         let value = if when.is_stale { f64::from_bits(STALE_NAN_BITS) } else { value };
         self.sink.add(&self.labels, own, when.time, value)
     }

@@ -8,7 +8,7 @@ use crate::samples::Samples;
 use crate::window::{DeltaCall, RangeCall};
 
 impl FragmentEval {
-    /// Adds a series of deltas to a fragment that [reads counters](super::Fragment::reads_counters).
+    /// Adds a series of deltas to a fragment that reads counters.
     #[inline(never)]
     pub(super) fn push_deltas(
         &mut self,

@@ -16,7 +16,7 @@ use crate::rank::Ranking;
 use crate::samples::{Floats, Samples};
 use crate::window::{ScalarArg, Scratch, walk};
 use m3_metric::Labels;
-use m3_metric::labels::{METRIC_NAME, fields, is_delta};
+use m3_metric::labels::{DELTA, DELTA_STATISTIC, METRIC_NAME, fields, temporality};
 use m3_metric::slices::{self, Pace};
 
 /// Bytes of a series in a result besides its samples, with labels of the usual length.
@@ -128,8 +128,10 @@ impl FragmentEval {
                 .push_floats(labels, Floats { times: &times, values: &starts, resolutions });
         }
 
-        if self.fragment.reads_counters() && is_delta(labels) {
-            return self.push_deltas(labels, samples);
+        match self.fragment.reads_counters().then(|| temporality(labels)).flatten() {
+            Some(kind) if kind == DELTA.as_bytes() => return self.push_deltas(labels, samples),
+            Some(kind) if kind == DELTA_STATISTIC.as_bytes() => return Ok(()),
+            _ => {}
         }
 
         let selection = &self.fragment.selection;

@@ -7,12 +7,12 @@ use super::ParseError;
 /// Functions and keywords of MetricsQL, and their closest forms in PromQL. A name that ends in an
 /// underscore is a prefix, and the first match applies.
 const WORDS: &[(&[&str], &str)] = &[
-    (&["default"], "a or b, or a or vector(0) for a number"),
+    (&["default"], "a or b; for a single series and a number, a or on () vector(0)"),
     (&["if"], "a and b"),
     (&["ifnot"], "a unless b"),
     (&["limit"], "limitk(n, ...) or topk(n, ...)"),
     (&["with"], "the expressions in place of their names, or a recording rule"),
-    (&["keep_metric_names"], "it without that, and set coordinator.query.keepMetricNames"),
+    (&["keep_metric_names"], "label_replace(..., \"__name__\", \"x\", \"\", \"\") for each metric"),
     (&["integrate"], "avg_over_time(x[1h]) * 3600"),
     (&["increase_pure", "increase_prometheus", "rollup_increase"], "increase(x[5m])"),
     (&["rate_prometheus", "rollup_rate"], "rate(x[5m])"),
@@ -26,15 +26,18 @@ const WORDS: &[(&[&str], &str)] = &[
     (&["tlast_over_time"], "ts_of_last_over_time(x[5m])"),
     (&["lag"], "time() - ts_of_last_over_time(x[5m])"),
     (&["now"], "time()"),
-    (&["union"], "a or b"),
+    (&["union"], "{__name__=~\"a|b\"}, or a or b if other labels differ too"),
+    (&["count_gt_over_time", "count_le_over_time"], "count_over_time((x > 5)[1h:]), or with <="),
+    (&["share_gt_over_time", "share_le_over_time"], "avg_over_time((x > bool 5)[1h:]), or with <="),
+    (&["label_copy", "label_move"], "label_replace(x, \"to\", \"$1\", \"from\", \"(.*)\")"),
     (&["histogram_share"], "histogram_fraction(0, le, x)"),
-    (&["topk_"], "x and topk(k, max_over_time(x[range()] @ end())), or another _over_time"),
-    (&["bottomk_"], "x and bottomk(k, min_over_time(x[range()] @ end())), or another _over_time"),
+    (&["topk_"], "x and topk(k, max_over_time(x[1h] @ end())), or another _over_time"),
+    (&["bottomk_"], "x and bottomk(k, min_over_time(x[1h] @ end())), or another _over_time"),
     (&["label_del"], "sum without (name) (x), or label_replace with an empty value"),
     (&["label_keep"], "sum by (name) (x)"),
     (&["label_match", "label_mismatch"], "a matcher, as in x{name=~\"a.*\"}"),
     (&["alias", "label_"], "label_replace(x, \"name\", \"value\", \"\", \"\"), or label_join"),
-    (&["range_"], "avg_over_time(x[range()] @ end()), or another _over_time function"),
+    (&["range_"], "avg_over_time(x[1h] @ end()), or another _over_time function"),
     (&["running_"], "sum_over_time(x[1d]), or another _over_time function, with a fixed range"),
 ];
 
@@ -50,8 +53,10 @@ const MESSAGES: &[(&[&str], &str)] = &[
     (&["set operator", "scalar expression"], "use vector(), as in x or vector(0)"),
     (&["ranges only allowed for vector selectors"], "a subquery has a colon, as in (a + b)[5m:]"),
     (&["offset modifier must be preceded"], "put it after each selector, as in sum(x offset 1h)"),
-    (&["arguments for aggregate expression", "expected 1,"], "join them, as in sum(a or b)"),
-    (&["bad number or duration syntax", "i\""], "for steps write step(), as in x[5 * step()]"),
+    (
+        &["arguments for aggregate expression", "expected 1,"],
+        "join them: sum({__name__=~\"a|b\"}), or sum(a or b) if other labels differ too",
+    ),
     (
         &["unexpected identifier \"or\" in label matching"],
         "join selectors: x{a=\"1\"} or x{b=\"2\"}",
@@ -77,6 +82,10 @@ pub(super) fn hint_for(text: &str, error: &ParseError) -> Option<String> {
     }
     if message.starts_with("binary expression must contain only") && rest.contains('[') {
         return Some(RANGE_AS_VECTOR.to_owned());
+    }
+    let after_digits = rest.trim_start_matches(|c: char| c.is_ascii_digit());
+    if message.starts_with("bad number or duration") && after_digits.starts_with('i') {
+        return Some("write a duration, or x[5 * step()] in a range query".to_owned());
     }
     if !message.starts_with("unexpected") && !message.starts_with("unknown function") {
         return None;
@@ -117,14 +126,10 @@ fn of_variable(rest: &str) -> &'static str {
             "only Grafana replaces $__rate_interval: write a duration such as 5m"
         }
         Some("__interval") => {
-            "only Grafana replaces $__interval: write step(), or a duration such as 1m"
+            "only Grafana replaces $__interval: write 1m, or step() in a range query"
         }
-        Some("__range") => {
-            "only Grafana replaces $__range: write range(), or a duration such as 1h"
-        }
-        _ => {
-            "a variable of Grafana was not replaced: define it in the dashboard, or write its value"
-        }
+        Some("__range") => "only Grafana replaces $__range: write 1h, or range() in a range query",
+        _ => "a variable of Grafana was not replaced: write its value, or check its name",
     }
 }
 
@@ -154,7 +159,7 @@ mod tests {
             ("integrate(x[1h])", "avg_over_time"),
             ("topk_max(3, x)", "topk(k"),
             ("1 + label_set(x, \"a\", \"b\")", "label_replace"),
-            ("range_avg(x)", "range()"),
+            ("range_avg(x)", "@ end()"),
             ("running_sum(x)", "sum_over_time"),
             ("http.requests", "quote names"),
             ("x{host.name=\"a\"}", "quote names"),

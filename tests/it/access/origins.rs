@@ -34,7 +34,8 @@ fn a_page_of_another_origin_reads_and_changes_nothing() {
     ] {
         let mut count = 0;
         for (method, path, permission) in &routes {
-            let is_safe = method == "GET" && !path.starts_with("/query?");
+            let is_safe =
+                method == "GET" && !path.trim_start_matches("/influx").starts_with("/query?");
             let changes =
                 !is_safe && matches!(permission.as_deref(), Some("write" | "rules" | "admin"));
             if changes || !path.starts_with("/debug/") {

@@ -1,8 +1,9 @@
 //! Tests of the merge of two sources of a series.
 
 use super::*;
-use m3_metric::Histogram;
+use m3_metric::labels::{DELTA, TEMPORALITY};
 use m3_metric::sample::STALE_NAN_BITS;
+use m3_metric::{Histogram, Labels};
 use m3_testing::Random;
 
 const STALE: f64 = f64::from_bits(STALE_NAN_BITS);
@@ -178,5 +179,23 @@ fn different_counters_with_equal_labels_are_noticed_and_do_not_jump() {
         let increase = points[points.len() - 1].1 - points[0].1;
         assert!(points.len() > own.len() && points.is_sorted_by(|a, b| a.1 <= b.1), "{points:?}");
         assert!((increase - 290.0).abs() < 0.001, "{from}: {increase}");
+    }
+}
+
+#[test]
+fn deltas_of_two_sources_count_once_in_either_order() {
+    let source = |points: &[(i64, f64)], resolutions: &[(i64, i64)]| DetailedSeries {
+        series: Series {
+            labels: Labels::from_pairs([(TEMPORALITY, DELTA)]).unwrap(),
+            ..floats(points)
+        },
+        details: SeriesDetails { resolutions: resolutions.to_vec(), starts: Vec::new() },
+    };
+    let raw = || source(&[(3, 1.0), (7, 2.0), (12, 4.0), (13, 8.0)], &[]);
+    let downsampled = || source(&[(10, 3.0), (12, 4.0), (14, 16.0)], &[(10, 10)]);
+
+    for (mut first, later) in [(raw(), downsampled()), (downsampled(), raw())] {
+        merge(&mut first, later, true);
+        assert_eq!(first.series.points, [(10, 3.0), (12, 4.0), (13, 8.0), (14, 16.0)]);
     }
 }

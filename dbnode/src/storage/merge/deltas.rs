@@ -60,6 +60,22 @@ impl SeriesReader<'_> {
         }
     }
 
+    /// Whether the raw deltas of the current series exceed one of their windows, which then has yet
+    /// to be recomputed.
+    pub(super) fn has_unsummed_deltas(&self) -> bool {
+        if self.downsampled_deltas().is_none() {
+            return false;
+        }
+
+        let (raw, aggregated) = self.parts.split_first().expect("an aggregated part is present");
+        let raw: Vec<_> = deltas_of(raw).collect();
+        let before = |ms| raw.partition_point(|one| one.time_ms < ms);
+        aggregated.iter().filter(|part| part.is_present).flat_map(deltas_of).any(|window| {
+            let inside = &raw[before(window.start_ms())..before(window.time_ms)];
+            inside.iter().map(|one| one.value).sum::<f64>().abs() > window.value.abs() * ROUNDING
+        })
+    }
+
     /// Whether a namespace has whatever was written to the series at the start of the range.
     fn has_start(&self, part: &NamespacePart<'_>, labels: &Labels) -> bool {
         let is_raw = part.resolution_ms == 0;

@@ -99,7 +99,7 @@ impl SeriesReader<'_> {
             let mut samples = buffer.times_ms.iter().zip(&buffer.values);
             samples.all(|(ms, value)| *ms < from_ms || value.is_nan() || windows.cover(*ms))
         };
-        buffer.histograms.is_empty() && targets.iter().all(has_all)
+        buffer.histograms.is_empty() && targets.iter().all(has_all) && !self.has_unsummed_deltas()
     }
 }
 

@@ -235,7 +235,7 @@ pub(super) static TABLE: &[Entry] = &[
     prefixed("/api/v1/otlp/v1/metrics", POST, WRITE, Kind::OtlpWrite),
     entry("/otlp/v1/metrics", POST, WRITE, Kind::OtlpWrite),
     entry("/api/v1/push/influx/write", POST, WRITE, Kind::InfluxWrite),
-    entry("/api/v1/import/prometheus", POST, WRITE, Kind::TextWrite),
+    prefixed("/api/v1/import/prometheus", POST, WRITE, Kind::TextWrite),
     prefixed("/api/v1/import", POST_PUT, WRITE, Kind::Import(ImportKind::JsonLines)),
     prefixed("/api/v1/import/csv", POST_PUT, WRITE, Kind::Import(ImportKind::Csv)),
     prefixed("/api/v1/import/native", POST_PUT, WRITE, Kind::Import(ImportKind::Native)),

@@ -456,6 +456,7 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/-/healthy",
         "/-/ready",
         "/ping",
+        "/influx/ping",
         "/routes",
         "/api/v1/openapi",
         "/api/v1/openapi.yaml",
@@ -483,6 +484,13 @@ fn expected_permission(path: &str) -> Option<Permission> {
         "/prometheus/api/v1/push",
         "/api/v1/push/influx/write",
         "/otlp/v1/metrics",
+        "/v1/metrics",
+        "/opentelemetry/v1/metrics",
+        "/opentelemetry/api/v1/push",
+        "/api/v3/write_lp",
+        "/influx/write",
+        "/influx/api/v2/write",
+        "/influx/query",
     ];
 
     const ADMIN: &[&str] = &[

@@ -95,6 +95,7 @@ impl Translation {
             (false, true) if !name.is_empty() => return with_suffixes(name, unit, type_suffix),
             (false, _) => return name.to_owned(),
             (true, true) => escaped_with_suffixes(name, unit, type_suffix),
+            (true, false) if words(name).next().is_none() => String::new(),
             (true, false) => {
                 let parts = name.split(|c: char| !c.is_ascii_alphanumeric() && !":_".contains(c));
                 parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("_")

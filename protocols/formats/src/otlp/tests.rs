@@ -184,7 +184,7 @@ fn resources_become_labels_and_target_info() {
     });
     let (samples, ..) = run(&export(&resource, "hits", "", 5, 0, &points));
     assert_eq!(samples.len(), 2 + TARGET_INFO_MAX as usize);
-    assert_eq!(samples[2].1 - samples[3].1, 150_000_000_000);
+    assert_eq!(samples[3].1 - samples[2].1, 150_000_000_000);
 }
 
 #[test]

@@ -44,7 +44,7 @@ impl Duration {
 
     fn is_literal_zero(&self) -> bool {
         self.literal
-            && matches!(self.node, DurationNode::Seconds(seconds) | DurationNode::WithUnit(seconds) if seconds == 0.0)
+            && matches!(self.node, DurationNode::Seconds(0.0) | DurationNode::WithUnit(0.0))
     }
 
     /// The duration in parentheses that open at `start`.

@@ -21,7 +21,9 @@ const STEPS: usize = 10;
 const SERIES: u64 = 6;
 /// The rule's cutoff is in the middle of a window, which has points on both sides.
 const KEEP_MINUTES: i64 = 570;
-const AGES_MINUTES: [i64; 6] = [60, 125, 545, 595, 900, 1800];
+const AGES_MINUTES: &[i64] = &[60, 125, 545, 595];
+/// Points of these ages are freed as soon as their windows exist.
+const EXPIRED_MINUTES: &[i64] = &[900, 1800];
 /// No window is computed until the hour before the run has closed.
 const FIRST_WINDOW_AFTER: Duration = Duration::from_secs(120);
 
@@ -50,17 +52,24 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     let aggregation = json!({ "aggregated": true, "attributes": attributes });
     add_namespace(&sim.machines[0], "hours", 100, aggregation).await;
     let site_tasks = site::start(sim);
+    for _ in 0..8 {
+        run.write(EXPIRED_MINUTES).await;
+    }
     time::sleep(FIRST_WINDOW_AFTER).await;
 
     for _ in 0..STEPS {
         let fault = spawn_join(disturb(Rc::clone(sim)));
         for _ in 0..8 {
-            run.write().await;
+            run.write(AGES_MINUTES).await;
             sim.pause(0, 700).await;
         }
         fault.await;
         run.check().await;
     }
+
+    // A very late retry must not replace the sum of a window whose other points are freed.
+    run.send(0, &run.sent[..1]).await;
+    sim.pause(20_000, 21_000).await;
 
     sim.is_calm.set(true);
     for task in site_tasks {
@@ -121,17 +130,22 @@ async fn increases(node: &Machine, hours: i64) -> Result<Totals, String> {
 }
 
 impl Run<'_> {
-    /// Sends the points of a new writer until they are acknowledged, and at times again.
-    async fn write(&mut self) {
+    /// Sends the points of a new writer.
+    async fn write(&mut self, ages_minutes: &[i64]) {
         let sim = self.sim;
         let points = Vec::from_iter((0..SERIES).filter(|_| sim.chance(600)).map(|series| {
-            let old_ms = EPOCH_MS - sim.one_of(&AGES_MINUTES) * 60_000;
+            let old_ms = EPOCH_MS - sim.one_of(ages_minutes) * 60_000;
             let time_ms = if sim.chance(400) { now_ms() / 2000 * 2000 } else { old_ms };
             Point { series, time_ms, count: 1 + sim.below(1000) }
         }));
-        let body = request_of(self.sent.len(), &points);
+        self.send(self.sent.len(), &points).await;
         self.sent.extend(points);
+    }
 
+    /// Sends a request until it is acknowledged, and at times again.
+    async fn send(&self, writer: usize, points: &[Point]) {
+        let sim = self.sim;
+        let body = request_of(writer, points);
         let headers = [("Content-Type", "application/json")];
         for _ in 0..=sim.below(2) {
             let send = async || {
