@@ -24,7 +24,8 @@ fn metric(name: &str, kind: &str, is_delta: bool, ms: i64, mut point: Value) -> 
 
 fn export(node: &Node, resource: &[(&str, &str)], metrics: &[Value]) {
     let resource = json!({"attributes": attributes(resource)});
-    let body = json!({"resourceMetrics": [{"resource": resource, "scopeMetrics": [{"metrics": metrics}]}]});
+    let scopes = json!([{"metrics": metrics}]);
+    let body = json!({"resourceMetrics": [{"resource": resource, "scopeMetrics": scopes}]});
     let response = node.client().post_json("/v1/metrics", &body.to_string());
     assert_eq!(response.expect(200).json(), json!({}));
 }
@@ -70,8 +71,10 @@ fn merged_streams_of_deltas_add_up_however_they_are_batched() {
     let mut client = node.client();
     let ms = now_ms();
     let scope = |name: &str, zone: &str, flags: u32| {
-        let point = json!({"count": 1, "zeroCount": 1, "flags": flags, "attributes": attributes(&[("zone", zone)])});
-        json!({"scope": {"name": name}, "metrics": [metric("sizes", "exponentialHistogram", true, ms, point)]})
+        let zone = attributes(&[("zone", zone)]);
+        let point = json!({"count": 1, "zeroCount": 1, "flags": flags, "attributes": zone});
+        let sizes = metric("sizes", "exponentialHistogram", true, ms, point);
+        json!({"scope": {"name": name}, "metrics": [sizes]})
     };
     let mut scopes = vec![scope("a", "x", 0), scope("b", "x", 0), scope("a", "y", 0)];
     scopes.extend((0..20).map(|n| scope("without a value", &n.to_string(), 1)));

@@ -761,7 +761,10 @@ fn features_and_duration_expressions_are_listed_as_in_prometheus() {
 
     let tree = client.post_form("/api/v1/parse_query", &[("query", "x[(step() + 1m) * 2]")]).json();
     let number = |val, unit| json!({"type": "numberLiteral", "val": val, "duration": unit});
-    let node = |op, lhs, rhs, wrapped| json!({"type": "durationExpr", "op": op, "lhs": lhs, "rhs": rhs, "wrapped": wrapped});
+    let node = |op, lhs, rhs, wrapped| {
+        json!({"type": "durationExpr", "op": op, "wrapped": wrapped,
+            "lhs": lhs, "rhs": rhs})
+    };
     let sum = node("+", node("step", json!(null), json!(null), false), number("60", true), true);
     assert_eq!(tree["data"]["rangeExpr"], node("*", sum, number("2", false), false));
 }

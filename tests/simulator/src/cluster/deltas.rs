@@ -42,7 +42,8 @@ struct Run<'a> {
 }
 
 pub(super) fn retention_rules() -> Value {
-    json!([{ "selector": "simulated", "keep": format!("{KEEP_MINUTES}m"), "then": ["1h:100h"], "force": true }])
+    let keep = format!("{KEEP_MINUTES}m");
+    json!([{ "selector": "simulated", "keep": keep, "then": ["1h:100h"], "force": true }])
 }
 
 pub(super) async fn play(sim: &Rc<Simulation>) {
