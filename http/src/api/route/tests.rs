@@ -450,7 +450,7 @@ fn parameters_of_a_text_import() {
 
 /// The permission that a user would expect a path to require.
 fn expected_permission(path: &str) -> Option<Permission> {
-    const OPEN: [&str; 8] = [
+    const OPEN: [&str; 9] = [
         "/health",
         "/ready",
         "/-/healthy",
