@@ -53,6 +53,9 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     let aggregation = json!({ "aggregated": true, "attributes": attributes });
     add_namespace(&sim.machines[0], "hours", 100, aggregation).await;
     let site_tasks = site::start(sim);
+
+    // Points from before the rule is in force would need a backfill.
+    sim.pause(5000, 6000).await;
     for _ in 0..8 {
         run.write(EXPIRED_MINUTES).await;
     }
