@@ -308,9 +308,16 @@ pub fn fields(bytes: &[u8]) -> impl Iterator<Item = Field<'_>> {
 #[must_use]
 #[inline]
 pub fn temporality(canonical: &[u8]) -> Option<&[u8]> {
-    // Most names begin with a lowercase letter, which sorts after the underscore.
-    let mut first = fields(canonical).take_while(|field| field.name.first() <= Some(&b'_'));
-    first.find(|field| field.name == TEMPORALITY.as_bytes()).map(|field| field.value)
+    for field in fields(canonical) {
+        // Most names begin with a lowercase letter, which sorts after the underscore.
+        if matches!(field.name, [b'a'.., ..]) {
+            break;
+        }
+        if field.name == TEMPORALITY.as_bytes() {
+            return Some(field.value);
+        }
+    }
+    None
 }
 
 /// Whether canonical labels are those of a series of deltas.

@@ -290,7 +290,7 @@ fn push_series(body: &mut String, series: &Series, shared: &StepTexts, step_size
         let mut last = (None, 0..0);
         push_list(body, &series.points, |body, &(ms, value)| {
             match steps.next().filter(|(step_ms, _)| *step_ms == ms) {
-                Some((_, text)) => body.push_str(&shared.text[text.clone()]),
+                Some((_, text)) => push_short(body, &shared.text[text.start..], text.len()),
                 None => push_time(body, ms),
             }
             if last.0 == Some(value.to_bits()) {
@@ -309,6 +309,20 @@ fn push_series(body: &mut String, series: &Series, shared: &StepTexts, step_size
         write!(body, ",\"step_size_ms\":{step}").expect("writing to a String succeeds");
     }
     body.push('}');
+}
+
+/// Appends the first `len` bytes of `text`. Copying a fixed length takes no call.
+#[inline]
+fn push_short(body: &mut String, text: &str, len: usize) {
+    const FIXED: usize = 24;
+    match text.get(..FIXED) {
+        Some(fixed) if len <= FIXED => {
+            let end = body.len() + len;
+            body.push_str(fixed);
+            body.truncate(end);
+        }
+        _ => body.push_str(&text[..len]),
+    }
 }
 
 /// Appends the native histograms of a series after its other keys, if it has any.

@@ -6,6 +6,9 @@
 use super::{LabelRef, LabelStore};
 use m3_metric::labels::{compare_names, fields};
 
+/// More names are found by binary search.
+const SCANNED_NAMES_MAX: usize = 8;
+
 /// Picks labels for one query. All series that it is used for have to be in memory from its first
 /// use to its last: it caches ranges of a base by address.
 #[derive(Debug, Default)]
@@ -85,14 +88,24 @@ impl PickedRange {
 /// Appends the labels that have one of `names`. Returns whether more of them may follow.
 #[inline(always)]
 fn append_named(labels: &[u8], names: &[String], out: &mut Vec<u8>) -> bool {
+    let Some((last, others)) = names.split_last() else { return false };
     for label in fields(labels) {
-        let found = names.binary_search_by(|name| compare_names(name.as_bytes(), label.name));
-        if found.is_ok() {
+        let order = compare_names(label.name, last.as_bytes());
+        if order.is_eq() || order.is_lt() && is_among(label.name, others) {
             out.extend_from_slice(label.bytes);
         }
-        if found.map_or_else(|passed| passed, |at| at + 1) == names.len() {
+        if order.is_ge() {
             return false;
         }
     }
     true
+}
+
+#[inline(always)]
+fn is_among(name: &[u8], sorted: &[String]) -> bool {
+    // Most names differ in their lengths, which is quicker to see than their order.
+    if sorted.len() <= SCANNED_NAMES_MAX {
+        return sorted.iter().any(|one| one.as_bytes() == name);
+    }
+    sorted.binary_search_by(|one| compare_names(one.as_bytes(), name)).is_ok()
 }
