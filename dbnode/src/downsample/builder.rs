@@ -22,6 +22,9 @@ pub struct WindowBuilder<'a> {
     pub look: Lookback,
     /// In a recomputation, what retention rules may have freed.
     pub cutoffs: Option<Cutoffs>,
+    /// Whether samples may have been freed since their windows were stored. This node's cutoffs do
+    /// not tell: they may be behind those of another replica, or of an earlier rule.
+    may_lack_samples: bool,
     /// [`Downsampler::version`] and [`Downsampler::changes`] at the start.
     pub(super) version: u32,
     pub(super) changes: u64,
@@ -72,6 +75,8 @@ impl Downsampler {
             level: self.level_of(job.resolution)? as u8,
             look: Lookback::Near,
             cutoffs: None,
+            may_lack_samples: job.is_recompute
+                && self.config.retentions.as_ref().is_some_and(|all| all.downsamples()),
             version: self.version,
             changes: self.changes,
             changed: job.changed.iter().map(|one| (one.labels.as_bytes(), one)).collect(),
@@ -255,8 +260,7 @@ impl WindowBuilder<'_> {
         let changed = self.changed.remove(series.labels);
         let level = self.level;
         let kept_ns = if series.is_dropped { self.job.inputs_first_ns } else { i64::MIN };
-        let cutoffs =
-            self.cutoffs.as_ref().filter(|_| changed.is_some() || is_delta(series.labels));
+        let cutoffs = self.cutoffs.as_ref().filter(|_| changed.is_some());
         let from = (kept_ns, cutoffs.map_or(i64::MIN, |cutoffs| cutoffs.of(series.labels)));
 
         for output in series.outputs.iter().filter(|output| output.level == level) {
@@ -298,15 +302,14 @@ impl WindowBuilder<'_> {
         let has_losses = changed.is_some_and(|changed| changed.has_losses);
         for end_ns in job.ends(first_ns.max(kept_ns), last_ns) {
             let at = self.windows.binary_search_by_key(&end_ns, |window| window.0).ok();
-            let is_expired = end_ns - job.resolution.0 < cutoff_ns;
             let value_of = |aggregation| self.windows[at?].1.value(aggregation);
             let may_fall = || has_losses || value_of(Aggregation::Min) < Some(0.0);
             match value_of(aggregation) {
-                Some(sum) if is_expired && is_delta(labels) && !may_fall() => {
+                Some(sum) if self.may_lack_samples && is_delta(labels) && !may_fall() => {
                     out.raise(namespace, labels, end_ns, sum)
                 }
                 Some(value) => out.store(namespace, labels, end_ns, value),
-                None if is_expired => {}
+                None if end_ns - job.resolution.0 < cutoff_ns => {}
                 // A stale marker may have replaced the window's only sample.
                 None if has_losses || at.is_some() => out.lose(namespace, labels, end_ns),
                 None => {}

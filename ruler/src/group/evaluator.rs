@@ -7,6 +7,9 @@ use m3_metric::labels::TEMPORALITY;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// No result of a rule has this label. A delta that is stored at each evaluation is none any more.
+const REMOVED: [(&str, &str); 1] = [(TEMPORALITY, "")];
+
 use m3_metric::Labels;
 use m3_metric::value::{Element, Series, Value};
 
@@ -161,7 +164,10 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         for (element, expanded) in elements.iter().zip(expanded) {
             self.backend.pause().await;
             let expanded = expanded.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-            let labels = with_labels(&element.labels, expanded.chain(rule.fixed_labels()));
+            let labels = with_labels(
+                &element.labels,
+                REMOVED.into_iter().chain(expanded).chain(rule.fixed_labels()),
+            );
 
             let bytes = labels.as_bytes().len();
             self.count_expanded(bytes)?;
@@ -365,10 +371,8 @@ fn to_samples(
     elements: Vec<Element>,
     time_ms: i64,
 ) -> Result<Vec<Sample>, RuleError> {
-    // A delta that is recorded at each evaluation would count several times.
-    let removed = [(TEMPORALITY, "")];
     let samples = elements.into_iter().map(|element| Sample {
-        labels: with_labels(&element.labels, removed.into_iter().chain(rule.fixed_labels())),
+        labels: with_labels(&element.labels, REMOVED.into_iter().chain(rule.fixed_labels())),
         time_ms,
         value: element.value,
         histogram: element.histogram,

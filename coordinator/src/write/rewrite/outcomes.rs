@@ -13,7 +13,7 @@ use crate::write::known::KnownSeries;
 use hashbrown::hash_map::Entry;
 use hashbrown::{HashMap, HashSet};
 use m3_io::time::Monotonic;
-use m3_metric::labels::{LabelChange, LabelEditor, changes};
+use m3_metric::labels::{LabelChange, LabelEditor, changes, is_delta};
 use m3_metric::{Fingerprint, Labels};
 use std::hash::Hash;
 use std::rc::Rc;
@@ -236,6 +236,11 @@ impl Outcomes {
     /// Records that `sent` is stored as `stored`. Returns whether another series of the same
     /// `replica` is too, once.
     pub(super) fn is_new_merge(&mut self, sent: &Labels, stored: &Labels, replica: &str) -> bool {
+        // Merged deltas add up.
+        if is_delta(stored.as_bytes()) {
+            return false;
+        }
+
         let seed = XxHash64::oneshot(0, replica.as_bytes());
         let hash = |labels: &Labels| XxHash64::oneshot(seed, labels.as_bytes());
         let sent = hash(sent);
