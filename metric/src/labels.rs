@@ -310,7 +310,7 @@ pub fn fields(bytes: &[u8]) -> impl Iterator<Item = Field<'_>> {
 pub fn temporality(canonical: &[u8]) -> Option<&[u8]> {
     for field in fields(canonical) {
         // Most names begin with a lowercase letter, which sorts after the underscore.
-        if matches!(field.name, [b'a'.., ..]) {
+        if field.name.first() > Some(&b'_') {
             break;
         }
         if field.name == TEMPORALITY.as_bytes() {
