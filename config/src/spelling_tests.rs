@@ -67,7 +67,7 @@ fn every_text_setting_is_read_as_written() {
         let is_text = expected == "a string" || expected.starts_with("a path");
         // These need a second setting, or are label names. `STRUCTURES` has them.
         if !is_text
-            || setting.is_under(&["tenants.label", "tenants.file", "otlp.ignore_"])
+            || setting.is_under(&["tenants.label", "tenants.file"])
             || setting.is_under(&["db.discovery.m3dbCluster.tls", "db.discovery.m3dbCluster.auth"])
         {
             continue;
@@ -196,6 +196,7 @@ fn the_dump_of_every_setting_loads_back() {
     let is_special = |setting: &super::Setting| {
         setting.expected().starts_with("only ")
             || setting.is_under(&["db.discovery.", "db.hostID.resolver"])
+            || setting.is_under(&["otlp.ignore_resource_attributes"])
             || setting.is_under(&["tenants.header", "tenants.file"])
     };
     unchanged.retain(|setting| !is_special(setting));

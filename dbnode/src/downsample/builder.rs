@@ -303,13 +303,15 @@ impl WindowBuilder<'_> {
         for end_ns in job.ends(first_ns.max(kept_ns), last_ns) {
             let at = self.windows.binary_search_by_key(&end_ns, |window| window.0).ok();
             let value_of = |aggregation| self.windows[at?].1.value(aggregation);
-            let may_fall = || has_losses || value_of(Aggregation::Min) < Some(0.0);
+            let is_expired = end_ns - job.resolution.0 < cutoff_ns;
+            // After a restart, all changed series count as having lost samples.
+            let may_fall = || has_losses && !is_expired || value_of(Aggregation::Min) < Some(0.0);
             match value_of(aggregation) {
                 Some(sum) if self.may_lack_samples && is_delta(labels) && !may_fall() => {
                     out.raise(namespace, labels, end_ns, sum)
                 }
                 Some(value) => out.store(namespace, labels, end_ns, value),
-                None if end_ns - job.resolution.0 < cutoff_ns => {}
+                None if is_expired => {}
                 // A stale marker may have replaced the window's only sample.
                 None if has_losses || at.is_some() => out.lose(namespace, labels, end_ns),
                 None => {}
