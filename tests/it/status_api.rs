@@ -81,7 +81,7 @@ fn syntax_as_prometheus_and_m3_show_it() {
         "args": [{
             "type": "matrixSelector", "name": "e", "range": 300_000, "offset": 60_000,
             "timestamp": null, "startOrEnd": null, "anchored": false, "smoothed": false,
-            "matchers": [name("e")],
+            "matchers": [name("e")], "rangeExpr": null, "offsetExpr": null,
         }],
     });
     assert_eq!(tree["rhs"]["lhs"], wanted);
