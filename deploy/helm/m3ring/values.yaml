@@ -238,8 +238,8 @@ serviceAccount:
 
 service:
   type: ClusterIP
-  # The usual port of OTLP over gRPC; 0 for none. It leads to the whole API, like 7201.
-  otlpPort: 4317
+  # Another port for OTLP over gRPC, usually 4317; 0 for none. It leads to the whole API, like 7201.
+  otlpPort: 0
   annotations: {}
   labels: {}
 
