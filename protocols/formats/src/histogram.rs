@@ -10,7 +10,7 @@
 //! 2 length).
 #![warn(clippy::arithmetic_side_effects)]
 
-use crate::proto::{Reader, Value, put_bytes, put_fixed64, put_varint, unzigzag, zigzag};
+use crate::proto::{Field, Reader, Value, put_bytes, put_fixed64, put_varint, unzigzag, zigzag};
 use m3_metric::histogram::{BUCKETS_MAX, Buckets, SCHEMA_CUSTOM, SCHEMA_MAX};
 use m3_metric::labels::{read_varint, write_varint};
 use m3_metric::{Histogram, HistogramError, ResetHint, is_stale};
@@ -38,6 +38,15 @@ struct Side {
 
 /// Decodes a `Histogram` message. Fails only if the protobuf is malformed.
 pub fn decode(message: &[u8]) -> Result<HistogramSample, &'static str> {
+    decode_fields(message, |field| field.number)
+}
+
+/// Decodes a message that has the same fields under other numbers. `number_of` gives the number
+/// that a field has in remote write, or 0 to skip it.
+pub(crate) fn decode_fields(
+    message: &[u8],
+    number_of: impl Fn(Field<'_>) -> u64,
+) -> Result<HistogramSample, &'static str> {
     let mut histogram = Histogram::default();
     let mut ms = 0;
     let mut start_ms = 0;
@@ -47,7 +56,7 @@ pub fn decode(message: &[u8]) -> Result<HistogramSample, &'static str> {
     let mut reader = Reader::new(message);
 
     while let Some(field) = reader.next()? {
-        match (field.number, field.value) {
+        match (number_of(field), field.value) {
             (1, Value::Varint(count)) => histogram.count = count as f64,
             (2, Value::Fixed64(bits)) => {
                 histogram.count = f64::from_bits(bits);
@@ -191,28 +200,32 @@ pub(crate) fn set_schema(histogram: &mut Histogram, schema: i64) {
     let max = i64::from(SCHEMA_MAX);
     if schema > max && schema <= SCHEMA_SENT_MAX {
         let shift = schema.saturating_sub(max);
-        for side in [&mut histogram.positive, &mut histogram.negative] {
-            let mut coarse = Buckets::with_capacity(side.len());
-            for (index, count) in side.iter() {
-                // Bucket `i` ends at 2^(i/2^schema), so a coarser bucket takes all those up to its
-                // own end.
-                let index = i64::from(*index).saturating_sub(1) >> shift;
-                let index = i32::try_from(index.saturating_add(1)).unwrap_or(i32::MAX);
-                match coarse.last_mut() {
-                    Some((last, all)) if *last == index => *all += count,
-                    _ => coarse.push((index, *count)),
-                }
-            }
-
-            *side = coarse;
-        }
-
+        merge_buckets(histogram, shift);
         histogram.schema = SCHEMA_MAX;
         return;
     }
 
     let clamped = schema.clamp(i64::from(i8::MIN), i64::from(i8::MAX));
     histogram.schema = i8::try_from(clamped).unwrap_or(i8::MAX);
+}
+
+/// Gives the buckets the indexes of a schema that is coarser by `shift`.
+pub fn merge_buckets(histogram: &mut Histogram, shift: i64) {
+    for side in [&mut histogram.positive, &mut histogram.negative] {
+        let mut coarse = Buckets::with_capacity(side.len());
+        for (index, count) in side.iter() {
+            // Bucket `i` ends at 2^(i/2^schema), so a coarser bucket takes all those up to its
+            // own end.
+            let index = i64::from(*index).saturating_sub(1) >> shift;
+            let index = i32::try_from(index.saturating_add(1)).unwrap_or(i32::MAX);
+            match coarse.last_mut() {
+                Some((last, all)) if *last == index => *all += count,
+                _ => coarse.push((index, *count)),
+            }
+        }
+
+        *side = coarse;
+    }
 }
 
 /// Encodes a message: with integer counts if all are integers and add up.

@@ -7,7 +7,8 @@
 //! Suggested reading order: [`error`], [`limits`], [`format`]; [`json_write`], the smallest format;
 //! `sink`, which the formats below share; [`influx`], [`prometheus_text`], [`otlp`]; [`proto`],
 //! [`remote_write`], [`remote_write2`], [`remote_read`]; [`encoding`], how bodies are compressed;
-//! [`carbon`] and [`statsd`], which have no responses; [`m3msg`]; [`import`], for streams.
+//! [`carbon`] and [`statsd`], which have no responses; [`m3msg`]; [`import`], for streams;
+//! [`scrape`], for the responses of targets.
 //!
 //! Always holds: no I/O and no clock. A decoder never panics on bytes, takes memory only within the
 //! limits it is given, and allocates nothing per sample.
@@ -38,6 +39,7 @@ pub mod proto;
 pub mod remote_read;
 pub mod remote_write;
 pub mod remote_write2;
+pub mod scrape;
 mod sink;
 pub mod snappy;
 pub mod statsd;

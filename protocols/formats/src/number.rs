@@ -72,6 +72,21 @@ fn parse_short(text: &[u8]) -> Option<f64> {
     Some(if is_negative { -value } else { value })
 }
 
+/// OpenMetrics' canonical number: Go's shortest `%g`, with `.0` after an integer.
+pub(crate) fn bound_text(bound: f64) -> String {
+    let scientific = format!("{bound:e}");
+    let Some((digits, exponent)) = scientific.split_once('e') else {
+        return scientific.replace("-inf", "-Inf").replace("inf", "+Inf");
+    };
+
+    match exponent.parse::<i32>().expect("an exponent is a number") {
+        _ if bound == 0.0 => "0.0".to_owned(),
+        -4..6 if bound.fract() == 0.0 => format!("{bound}.0"),
+        -4..6 => bound.to_string(),
+        exponent => format!("{digits}e{exponent:+03}"),
+    }
+}
+
 /// Appends a number as Go's shortest form: an exponent below 1e-6 and from 1e21 on.
 pub fn push_number(out: &mut String, value: f64) {
     if value.is_nan() {

@@ -198,15 +198,43 @@ impl Parser {
     }
 }
 
+/// Collects the labels of a series.
+pub(crate) trait LabelList {
+    /// Whether labels must have commas between them.
+    const NEEDS_COMMAS: bool;
+
+    fn clear(&mut self);
+    fn push(&mut self, name: &str, value: &str);
+    fn has(&self, name: &str) -> bool;
+}
+
+impl LabelList for CommonLabels {
+    const NEEDS_COMMAS: bool = true;
+
+    fn clear(&mut self) {
+        self.clear();
+    }
+
+    fn push(&mut self, name: &str, value: &str) {
+        self.push(name, value);
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.has(name)
+    }
+}
+
 /// Reads the labels of a line. Returns their text, and what follows.
 pub(crate) fn read_series<'a>(
-    labels: &mut CommonLabels,
+    labels: &mut impl LabelList,
     line: &'a str,
 ) -> Result<(&'a str, &'a str), Rejection> {
     labels.clear();
     let mut rest = line;
     let name = take_while(&mut rest, is_metric_byte);
-    labels.push(METRIC_NAME, name);
+    if !name.is_empty() {
+        labels.push(METRIC_NAME, name);
+    }
     if let Some(after) = rest.trim_start_matches([' ', '\t']).strip_prefix('{') {
         rest = after;
         braces(labels, &mut rest)?;
@@ -228,7 +256,7 @@ fn guess_series(mut line: &str) -> (&str, &str) {
 }
 
 /// Reads labels up to the closing brace.
-pub(crate) fn braces(labels: &mut CommonLabels, rest: &mut &str) -> Result<(), Rejection> {
+pub(crate) fn braces<L: LabelList>(labels: &mut L, rest: &mut &str) -> Result<(), Rejection> {
     loop {
         skip_blanks(rest);
         if let Some(after) = rest.strip_prefix('}') {
@@ -261,7 +289,7 @@ pub(crate) fn braces(labels: &mut CommonLabels, rest: &mut &str) -> Result<(), R
         skip_blanks(rest);
         match rest.strip_prefix(',') {
             Some(after) => *rest = after,
-            None if rest.starts_with('}') => {}
+            None if rest.starts_with('}') || !L::NEEDS_COMMAS => {}
             None => return Err(expected(", or } after a label", rest)),
         }
     }
@@ -316,7 +344,7 @@ fn quoted<'a>(rest: &mut &'a str) -> Result<Option<Cow<'a, str>>, Rejection> {
 }
 
 /// Replaces `\\`, `\"` and `\n`; any other backslash is literal.
-fn unescape(text: &str) -> Cow<'_, str> {
+pub(crate) fn unescape(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
     }

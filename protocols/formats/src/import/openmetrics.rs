@@ -5,6 +5,7 @@
 
 use super::record::{Fault, Step, is_storable, value_of, with_line};
 use super::rows::{NOTE_ROUNDED, Rows};
+use crate::number::bound_text;
 use crate::prometheus_text::{expected, read_series};
 use crate::sink::CommonLabels;
 use crate::time;
@@ -124,21 +125,6 @@ impl Parser {
 
         rows.push(&self.series, &[ms], &[value]);
         Ok(())
-    }
-}
-
-/// OpenMetrics' canonical number: Go's shortest `%g`, with `.0` after an integer.
-fn bound_text(bound: f64) -> String {
-    let scientific = format!("{bound:e}");
-    let Some((digits, exponent)) = scientific.split_once('e') else {
-        return scientific.replace("-inf", "-Inf").replace("inf", "+Inf");
-    };
-
-    match exponent.parse::<i32>().expect("an exponent is a number") {
-        _ if bound == 0.0 => "0.0".to_owned(),
-        -4..6 if bound.fract() == 0.0 => format!("{bound}.0"),
-        -4..6 => bound.to_string(),
-        exponent => format!("{digits}e{exponent:+03}"),
     }
 }
 
