@@ -119,6 +119,9 @@ fn text(announcement: &Announcement) -> String {
     if !settings.config.discovery.is_cluster() {
         line(format!("  retention  {}", retention(settings.config.retention)));
     }
+    if let Some(limit) = settings.config.retention_size {
+        line(format!("  disk       at most {limit} (--retention.size)"));
+    }
 
     line(format!("  cores      {} (cpus {:?})", settings.cpus.len(), settings.cpus));
     line(format!("  I/O        {}", driver.driver));
@@ -128,8 +131,12 @@ fn text(announcement: &Announcement) -> String {
         return out;
     }
 
-    line("next: in prometheus.yml".to_owned());
-    line(format!("  remote_write: [{{ url: {http}://{url}/api/v1/prom/remote/write }}]"));
+    if settings.config.scrape.jobs.is_configured {
+        line(format!("next: see the targets at {http}://{url}/?view=targets"));
+    } else {
+        line("next: in prometheus.yml".to_owned());
+        line(format!("  remote_write: [{{ url: {http}://{url}/api/v1/prom/remote/write }}]"));
+    }
     line(format!(
         "then: curl '{http}://{url}/api/v1/query?query=up'   or Grafana, Prometheus data source, {http}://{url}"
     ));

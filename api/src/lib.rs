@@ -54,7 +54,8 @@ use m3_config::LogLevel;
 use m3_coordinator::Coordinator;
 use m3_coordinator::admission::{Admission, Fingerprint};
 use m3_coordinator::queries::{Canceled, QueryDetails, QueryGuard};
-use m3_http::api::ruler::RulerCall;
+use m3_http::api::ruler::{RulerAction, RulerCall};
+use m3_http::api::scrape::ScrapeCall;
 use m3_http::api::{ApiError, Call, Readiness, ReadyNamespace, Reply};
 use m3_http::ingest::BodyReader;
 use m3_http::message::Request;
@@ -64,6 +65,7 @@ use m3_io::{CoreId, Semaphore, time};
 use m3_metric::{Caller, Timestamp};
 use m3_state::message::NodeMessage;
 use m3_state::ruler::{RulerMessage, RulerReply};
+use m3_state::scrape::ScrapeMessage;
 use m3_state::shared::Shared;
 use m3_status::problems::Problems;
 use m3_telemetry::log;
@@ -220,6 +222,7 @@ impl CallHandler {
             Call::Retention(call, caller) => Box::pin(self.admin.retention(call, &caller)).await,
             Call::Bucket(call, caller) => Box::pin(self.admin.bucket(call, &caller)).await,
             Call::Ruler(call) => Box::pin(self.ruler(*call)).await,
+            Call::Scrape(call) => Box::pin(self.scrape(call)).await,
             Call::Profile(span) => Box::pin(self.status.profile(span)).await,
             Call::Dump(caller) => {
                 check_sees_all(&caller)?;
@@ -264,10 +267,25 @@ impl CallHandler {
         }
     }
 
+    async fn scrape(&self, call: ScrapeCall) -> Result<Reply, ApiError> {
+        let body =
+            self.core.call_first_core(|reply| ScrapeMessage::Call(call, reply).into()).await??;
+        Ok(Reply::Admin { status: 200, content_type: "application/json", body })
+    }
+
     async fn ruler(&self, call: RulerCall) -> Result<Reply, ApiError> {
+        // A mistake in the jobs must not keep the rules from being reloaded.
+        let mut jobs = Ok(false);
+        if matches!(call.action, RulerAction::Reload) {
+            jobs = self.core.call_first_core(|reply| ScrapeMessage::Reload(reply).into()).await?;
+        }
+
         let message = |reply| NodeMessage::Ruler(Box::new(RulerMessage::Call(call, reply)));
-        let RulerReply { status, content_type, body } =
+        let RulerReply { status, content_type, mut body } =
             self.core.call_first_core(message).await??;
+        if jobs.map_err(ApiError::internal)? {
+            body.insert_str(0, "The scrape jobs are reloaded. ");
+        }
         Ok(Reply::Admin { status, content_type, body: body.into_bytes() })
     }
 

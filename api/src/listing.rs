@@ -73,6 +73,7 @@ pub(crate) fn details_of(call: &Call) -> Option<QueryDetails> {
         | Call::Retention(..)
         | Call::Bucket(..)
         | Call::Ruler(_)
+        | Call::Scrape(_)
         | Call::Profile(_)
         | Call::Dump(_)
         | Call::Digests(_)

@@ -9,7 +9,7 @@ use m3_dbnode::catalog::{Catalog, IMPLICIT_RETENTION};
 use m3_dbnode::read_range::range_ns;
 use m3_dbnode::request::LateRequest;
 use m3_dbnode::retention::{
-    Change, Policy, Precision, Retentions, TenantRetentions, Usage, duration_text,
+    Change, Policy, Precision, Retentions, SizeReport, TenantRetentions, Usage, duration_text,
 };
 use m3_http::api::{ApiError, Reply, RetentionCall};
 use m3_io::time;
@@ -140,6 +140,7 @@ impl AdminHandler {
             proposal.map_err(|why| ApiError::bad_data(why.to_string()))
         };
         let proposal = self.core.parse_rules(text, parse).await?;
+        let size = self.try_size(&proposal).await?;
 
         let catalog = self.core.coordinator.catalog();
         let raw = catalog.unaggregated();
@@ -178,7 +179,7 @@ impl AdminHandler {
         });
         let namespace = json!({ "name": raw.name, "keep": duration_text(base) });
 
-        let data = json!({
+        let mut data = json!({
             "rules": rules.collect::<Value>(),
             "tenants": tenants.collect::<Value>(),
             "namespace": with_usage(namespace, report.namespace),
@@ -187,7 +188,25 @@ impl AdminHandler {
             "needsForce": needs_force,
             "warnings": warnings,
         });
+        if let Some(size) = size {
+            data["size"] = json!(size);
+            data["needsForce"] = (needs_force || size.needs_force()).into();
+            data["inForce"] = (is_in_force && size.deleted_bytes == 0).into();
+        }
         Ok(Reply::Data(data.to_string()))
+    }
+
+    /// What `retentionSize` would delete, if the proposed configuration has it.
+    async fn try_size(&self, proposal: &RetentionProposal) -> Result<Option<SizeReport>, ApiError> {
+        let config = match proposal {
+            RetentionProposal::Config(config) => config,
+            _ => &self.core.shared.settings.config,
+        };
+        let Some(limit) = config.retention_size else { return Ok(None) };
+
+        let message = |back| NodeMessage::TrySize(limit, config.retention_size_keep, back);
+        let report = self.core.call_first_core(message).await?;
+        report.map(Some).map_err(|error| ApiError::internal(error.to_string()))
     }
 
     async fn measure(

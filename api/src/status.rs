@@ -19,6 +19,7 @@ use m3_io::time;
 use m3_metric::promql_duration::write_ms;
 use m3_metric::{Timestamp, time::NS_PER_MS};
 use m3_state::message::NodeMessage;
+use m3_state::scrape::ScrapeMessage;
 use m3_state::shared::Shared;
 use m3_telemetry::NodeStats;
 use std::fmt::from_fn;
@@ -71,8 +72,13 @@ impl StatusHandler {
             StatusCall::Flags => push_flags(&mut json, &self.core.shared.settings.config),
             StatusCall::Config => {
                 let sites = &self.core.shared.settings.config.sites;
+                let jobs =
+                    self.core.call_first_core(|reply| ScrapeMessage::Jobs(reply).into()).await?;
+                let mut config = self.named_config();
+                config.scrape.jobs = jobs;
+
                 let mut object = Object::begin(&mut json);
-                object.text("yaml", &self.named_config().text());
+                object.text("yaml", &config.text());
                 let mut site = Object::begin(object.key("site"));
                 site.text("id", &self.membership.site().get().to_string())
                     .plain("remotes", sites.remotes.len());
@@ -145,6 +151,7 @@ impl StatusHandler {
         let mut has_bad_file = false;
         for stats in self.core.core_stats().await? {
             has_bad_file |= stats.ruler.are_files_bad
+                || stats.scraping.is_file_bad
                 || stats.relabeling.is_file_bad
                 || stats.tenants.is_file_bad
                 || stats.access.is_file_bad;

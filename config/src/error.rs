@@ -59,6 +59,11 @@ pub enum ConfigError {
     )]
     RetentionInCluster,
     #[error(
+        "retentionSize (--retention.size) is for a standalone node. Replicas would delete different \
+         blocks, and repair would bring them back: shorten the namespace's retention, or add a bucket"
+    )]
+    RetentionSizeInCluster,
+    #[error(
         "ha.clusterLabels and ha.replicaLabels must each name at least one label, and no label may \
          be in both"
     )]

@@ -232,13 +232,5 @@ pub(super) const NOT_OURS: &[(&str, &str)] = &[
         "an object of Kubernetes: give the file that it holds (m3dbnode.yml of a ConfigMap) as a \
          file of its own",
     ),
-    (
-        "global.scrape_interval",
-        "for Prometheus, which scrapes and sends here by its remote_write: remove the key",
-    ),
-    (
-        "scrape_configs",
-        "Prometheus' own configuration: let Prometheus send here by its remote_write",
-    ),
     ("services", "a file of docker compose: give the configuration that it mounts into a service"),
 ];

@@ -21,16 +21,19 @@ mod ha;
 mod lines;
 mod m3msg;
 mod otlp;
+pub mod prometheus;
 mod proposal;
 mod quoting;
 mod relabel;
 pub mod relabel_file;
 mod repair;
 mod retention;
+mod retention_size;
 mod role;
 pub mod ruler;
 mod rules;
 mod schema;
+pub mod scrape;
 mod settings;
 mod shared;
 mod sites;
@@ -54,6 +57,7 @@ pub use otlp::OtlpConfig;
 pub use proposal::Proposal as RetentionProposal;
 pub use relabel::read as read_relabeling;
 pub use repair::RepairConfig;
+pub use retention_size::SizeLimit;
 pub use role::Role;
 pub use rules::read_pasted as read_rules;
 pub use settings::{SETTINGS, Setting};
@@ -101,6 +105,8 @@ pub struct Sources {
     pub files: Vec<PathBuf>,
     /// The settings that flags give, in order.
     pub flags: Vec<(&'static Setting, String)>,
+    /// Flags of Prometheus that have no effect, each with the reason.
+    pub unfollowed_flags: Vec<String>,
     /// The key prefixes of the settings that the command uses; `None` means all. Any other setting
     /// keeps its default if its value has an unset variable, so that a command can use a node's
     /// file without the node's environment.
@@ -142,6 +148,9 @@ pub struct Config {
     pub scrub_every: Duration,
     /// Retention while no unaggregated namespace has been created; zero means forever.
     pub retention: Duration,
+    pub retention_size: Option<SizeLimit>,
+    /// The newest samples, which are never deleted for their size.
+    pub retention_size_keep: Duration,
     /// How long expired data, deleted namespaces and shards that have moved away stay on disk.
     pub free_after: Duration,
     pub bucket: m3_bucket::BucketOptions,
@@ -188,6 +197,7 @@ pub struct Config {
     pub ha: HaConfig,
     pub tenants: tenants::TenantsConfig,
     pub ruler: ruler::RulerConfig,
+    pub scrape: scrape::ScrapeConfig,
     /// Where the other nodes of a cluster reach this one.
     pub node_listen: SocketAddr,
     /// Configured keys that have no meaning here: pools and tuning of M3's runtime.
@@ -300,6 +310,8 @@ impl Default for Config {
             syncs_per_second: 125,
             scrub_every: SCRUB_EVERY,
             retention: Duration::ZERO,
+            retention_size: None,
+            retention_size_keep: Duration::from_secs(24 * 3600),
             free_after: FREE_AFTER,
             bucket: m3_bucket::BucketOptions::default(),
             backup: BackupConfig::default(),
@@ -334,6 +346,7 @@ impl Default for Config {
             ha: HaConfig::default(),
             tenants: tenants::TenantsConfig::default(),
             ruler: ruler::RulerConfig::default(),
+            scrape: scrape::ScrapeConfig::default(),
             // Whoever reaches this port can read and write everything.
             node_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9000)),
             ignored_keys: Vec::new(),
@@ -480,13 +493,21 @@ impl Config {
         config.discovery.kind.clear();
 
         let mut sections = role::Sections::default();
-        for tree in trees {
-            schema::apply(&mut config, &tree)?;
-            sections.add_file(tree);
+        for tree in &trees {
+            schema::apply(&mut config, tree)?;
+            sections.add_file(tree.clone());
         }
+        if sources.needed.is_none() {
+            config.scrape.jobs = scrape::Jobs::read(&trees, &config, env, read_file)?;
+        }
+        config.unsupported_keys.extend(config.scrape.jobs.unfollowed_keys());
+        config.unsupported_keys.extend_from_slice(&sources.unfollowed_flags);
 
         for (setting, value) in &sources.flags {
-            let location = Location::Flag(format!("--{}", setting.flag));
+            let location = Location::Flag(match setting.flag {
+                "" => "the command line".to_owned(),
+                flag => format!("--{flag}"),
+            });
             setting.set(&mut config, setting.names[0], value, location)?;
             sections.add_flag(setting);
             config.flag_keys.push(setting.names[0]);
@@ -538,6 +559,9 @@ impl Config {
             // Replicas with different values would return different results.
             return Err(ConfigError::RetentionInCluster);
         }
+        if self.retention_size.is_some() {
+            return Err(ConfigError::RetentionSizeInCluster);
+        }
         Ok(())
     }
 
@@ -579,6 +603,12 @@ impl Config {
     pub fn unsupported_keys_line(&self) -> Option<String> {
         list_keys("this version does not support these keys", &self.unsupported_keys)
     }
+}
+
+/// Reads a configuration file from the disk. Blocks.
+pub fn read_file(path: &Path) -> io::Result<String> {
+    let bytes = m3_io::blocking::read_file(path, FILE_BYTES_MAX as u64)?;
+    String::from_utf8(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 fn list_keys(introduction: &str, keys: &[String]) -> Option<String> {

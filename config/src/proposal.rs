@@ -46,7 +46,8 @@ impl Proposal {
 }
 
 fn read_config(tree: &Tree, running: &Config) -> Result<Config, ConfigError> {
-    let is_relevant = |key: &str| key.starts_with("retention") || key.starts_with("tenants");
+    let is_relevant =
+        |key: &str| ["retention", "storage", "tenants"].iter().any(|of| key.starts_with(of));
     let mut config = Config::default();
 
     // Other settings may have variables, which only the node's environment defines.
@@ -65,6 +66,7 @@ fn read_config(tree: &Tree, running: &Config) -> Result<Config, ConfigError> {
     for key in &running.flag_keys {
         match *key {
             "retention" => config.retention = running.retention,
+            "retentionSize" => config.retention_size = running.retention_size,
             "tenants.label" => config.tenants.label.clone_from(&running.tenants.label),
             "tenants.file" => config.tenants.file.clone_from(&running.tenants.file),
             "tenants.enforce" => config.tenants.is_enforced = running.tenants.is_enforced,

@@ -6,7 +6,7 @@ mod glob;
 mod tests;
 
 pub use alertmanagers::{AlertmanagerConfig, DnsConfig, DnsKind};
-pub(super) use alertmanagers::{print_alertmanagers, read_alertmanagers};
+pub(super) use alertmanagers::{print_alertmanagers, read_alertmanagers, read_dns};
 pub use glob::expand_glob;
 
 use super::findings::bad_value;

@@ -12,7 +12,7 @@ use super::findings::{bad_value, push_once, warn_of};
 use super::foreign::{IGNORED, NOT_OURS, UNSUPPORTED};
 use super::structured::{DEFAULTS, STRUCTURED};
 use super::yaml::{Entry, Located, Node, Tree};
-use super::{Config, ConfigError, SETTINGS, Setting, lines};
+use super::{Config, ConfigError, SETTINGS, Setting, lines, prometheus, scrape};
 use m3_yaml::nearest;
 
 /// A section that enables its listener even if it is empty.
@@ -63,9 +63,11 @@ fn keys() -> impl Iterator<Item = &'static str> {
     settings
         .chain(IGNORED)
         .chain(UNSUPPORTED)
+        .chain(scrape::GLOBAL_KEYS)
         .copied()
         .chain(STRUCTURED.iter().map(|one| one.key))
         .chain(fixed)
+        .chain(prometheus::UNFOLLOWED.iter().map(|one| one.key))
 }
 
 /// Whether a key is known, or is a prefix of known keys.
@@ -185,6 +187,14 @@ impl Section {
         if let Some(structured) = STRUCTURED.iter().find(|one| one.key == key) {
             return (structured.read)(config, &written, &entry.value);
         }
+        if scrape::GLOBAL_KEYS.contains(&key.as_str()) {
+            // They are read with the jobs, whose defaults they are.
+            return Ok(());
+        }
+        if let Some(unfollowed) = prometheus::UNFOLLOWED.iter().find(|one| one.key == key) {
+            return unfollowed.note(config, &entry.value);
+        }
+
         if let Some((_, value)) = FIXED.iter().find(|(fixed, _)| fixed == key) {
             if entry.value.canonical() != *value {
                 push_once(&mut config.unsupported_keys, key);

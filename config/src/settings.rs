@@ -34,7 +34,8 @@ pub struct Setting {
 }
 
 impl Setting {
-    pub(super) fn of_key(key: &str) -> Option<&'static Self> {
+    #[must_use]
+    pub fn of_key(key: &str) -> Option<&'static Self> {
         SETTINGS.iter().find(|setting| setting.names.contains(&key))
     }
 
@@ -80,6 +81,7 @@ impl Setting {
             Target::File(_) => "FILE",
             Target::Address(_) | Target::Listener(_) => "ADDR",
             Target::Policy(_) => "POLICY",
+            Target::Space(_) => "BYTES|PERCENT",
             Target::Cores(_) => "LIST",
             Target::Driver(_) => "auto|io_uring|epoll",
             Target::Ack(_) => "durable|buffered",
@@ -163,7 +165,13 @@ pub static SETTINGS: &[Setting] = settings! {
     "dataDir" | "db.filesystem.filePathPrefix", flag "data-dir" => Path(data_dir);
     /// How long a standalone node keeps samples, as in 30d; 0s means forever. A namespace that is
     /// created through the API has its own retention.
-    "retention", flag "retention" => Duration(retention, Duration::ZERO, CENTURY);
+    "retention" | "storage.tsdb.retention.time", flag "retention" =>
+        Duration(retention, Duration::ZERO, CENTURY);
+    /// How much disk space a standalone node uses, as in 500GB, or 80% of the file system. Beyond
+    /// that it deletes its oldest blocks, even if they are within their retention.
+    "retentionSize", flag "retention.size" => Space(retention_size);
+    /// The newest samples, which are never deleted because of retentionSize.
+    "retentionSizeKeep" => Duration(retention_size_keep, MINUTE, CENTURY);
     /// Listen address of the HTTP API and the web UI.
     "coordinator.listenAddress", flag "http.listen" => Address(http_listen);
     /// Listen address of the node's own /metrics.
@@ -265,7 +273,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// series are rejected with 429 (vmagent gets 400 or 409). 0 means no limit.
     "limits.seriesPerNamespaceMax" => Number(series_per_namespace_max, 0, u64::MAX);
     /// Number of most recent exemplars that the node keeps; 0 disables exemplars.
-    "limits.exemplarsMax" => Count(exemplars_max, 0, 100_000_000);
+    "limits.exemplarsMax" | "storage.exemplars.max_exemplars" =>
+        Count(exemplars_max, 0, 100_000_000);
     /// Maximum number of labels of a new series; more are rejected with 400.
     "limits.labelsPerSeriesMax" => Count(labels.count, 1, LABELS_PER_SERIES_MAX);
     /// Maximum length of a label name in a new series; a longer one is rejected with 400.
@@ -348,6 +357,12 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Maximum number of rule groups that a worker thread evaluates at a time. A group stops
     /// counting after 100ms, so that slow ones delay no others.
     "ruler.concurrency" => Count(ruler.concurrency, 1, 1024);
+    /// Maximum number of scrapes that a worker thread runs at a time. A scrape stops counting after
+    /// 100ms, so that slow targets delay no others.
+    "scrape.concurrency" => Count(scrape.concurrency, 1, 100_000);
+    /// Memory for scrapes that cannot be stored yet, as while a cluster has no quorum. Beyond that,
+    /// the oldest ones are dropped.
+    "scrape.bufferBytes" => Size(scrape.buffer_bytes, 1, 1 << 40);
     /// The interval of rule groups that have none, and the step of subqueries that have none.
     "global.evaluation_interval" => Duration(query.evaluation_interval, SECOND, DAY);
     /// How far in the past rules are evaluated, so that the samples have arrived. A

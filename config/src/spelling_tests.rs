@@ -178,6 +178,7 @@ fn the_dump_of_every_setting_loads_back() {
         "only_compare",
         "store",
         "NoTranslation",
+        "80%",
     ];
 
     let defaults = Config::default();

@@ -5,7 +5,7 @@ use super::quoting::{json, quoted_always};
 use super::yaml::{Entry, Node, Tree};
 use super::{
     Config, ConfigError, RestrictMatcher, RestrictTags, document, graphite, lines, m3msg, relabel,
-    retention, ruler, rules, sites,
+    retention, retention_size, ruler, rules, scrape, sites,
 };
 use std::collections::BTreeMap;
 
@@ -143,6 +143,37 @@ pub static STRUCTURED: &[Structured] = &[
                    headers, basicAuth, bearerToken, bearerTokenFile, tls}",
         read: sites::read_targets,
         print: sites::print_targets,
+    },
+    Structured {
+        key: scrape::JOBS,
+        about: "The jobs to scrape, with static, file, DNS or HTTP discovery. As in Prometheus, \
+                global has their defaults, such as scrape_interval. A change takes effect within \
+                seconds.",
+        expected: "a list of jobs in Prometheus' format",
+        // Jobs are read after all files, since any of those may have their defaults.
+        read: |_, _, _| Ok(()),
+        print: |config| config.scrape.jobs.print(),
+    },
+    Structured {
+        key: scrape::JOB_FILES,
+        about: "Files with more scrape_configs.",
+        expected: "a list of paths, whose last parts may have wildcards",
+        read: |_, _, _| Ok(()),
+        print: |_| None,
+    },
+    Structured {
+        key: "storage.tsdb.retention.size",
+        about: "Prometheus' form of retentionSize, in which 1KB is 1024 bytes.",
+        expected: retention_size::SIZE,
+        read: retention_size::read_prometheus_size,
+        print: |_| None,
+    },
+    Structured {
+        key: "storage.tsdb.retention.percentage",
+        about: "Prometheus' form of retentionSize as a part of the file system. It overrides a size.",
+        expected: retention_size::PERCENTAGE,
+        read: retention_size::read_prometheus_percentage,
+        print: |_| None,
     },
     Structured {
         key: "rule_files",

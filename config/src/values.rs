@@ -50,8 +50,12 @@ impl Word for Dialect {
 }
 
 impl Word for LogFormat {
-    const WORDS: &'static [(&'static str, Self)] =
-        &[("text", Self::Text), ("json", Self::Json), ("console", Self::Text)];
+    const WORDS: &'static [(&'static str, Self)] = &[
+        ("text", Self::Text),
+        ("json", Self::Json),
+        ("console", Self::Text),
+        ("logfmt", Self::Text),
+    ];
 }
 
 impl Word for LogLevel {

@@ -106,7 +106,17 @@ fn remove_unset(
     key: &str,
     is_optional: &dyn Fn(&str) -> bool,
 ) -> Result<(), ConfigError> {
+    let is_template =
+        key.ends_with("_configs.replacement") || key.ends_with("_configs.target_label");
     match &mut tree.node {
+        // In a relabeling rule it is a named group of the regular expression.
+        Node::Scalar(text) if is_template => {
+            let parts = text.split(UNSET).zip([false, true].into_iter().cycle());
+            let restore = |(part, is_name): (&str, _)| {
+                if is_name { format!("${{{part}}}") } else { part.to_owned() }
+            };
+            *text = parts.map(restore).collect::<String>().into();
+        }
         Node::Scalar(text) => match text.split(UNSET).nth(1).map(str::to_owned) {
             Some(_) if is_optional(key) => tree.node = Node::Null,
             Some(name) => {
@@ -162,6 +172,11 @@ fn check_length(file: &Path, text: &str) -> Result<(), ConfigError> {
 /// Parses a text without replacing variables. `file` is its name in errors.
 pub(super) fn parse_verbatim(file: &Path, text: &str) -> Result<Tree, ConfigError> {
     check_length(file, text)?;
+    parse_any_length(file, text)
+}
+
+/// Like [`parse_verbatim`], within the limits of the parser only.
+pub(super) fn parse_any_length(file: &Path, text: &str) -> Result<Tree, ConfigError> {
     m3_yaml::parse(file, text, Limits::DEFAULT).and_then(Document::only).map_err(|error| {
         ConfigError::Yaml { location: location(file, error.line), reason: error.kind.to_string() }
     })

@@ -315,7 +315,10 @@ impl BucketManager {
     /// `None` while a node of a cluster has no placement.
     fn situation(&self, is_cleaning: bool) -> Option<Situation> {
         let now_ns = self.node.now_ns();
-        let after_ns = i64::try_from(self.store.setup.options.after.as_nanos()).unwrap_or(i64::MAX);
+        let after = self.store.setup.options.after;
+        let after =
+            self.node.retention.uploads_early_after.get().map_or(after, |early| early.min(after));
+        let after_ns = i64::try_from(after.as_nanos()).unwrap_or(i64::MAX);
         let storage = self.node.shared();
         // An upload has the labels of all its files in memory, a few percent of their bytes.
         let memory = Some(storage.memory.limit()).filter(|limit| *limit > 0).unwrap_or(u64::MAX);

@@ -58,7 +58,7 @@ pub use export::Export;
 pub use graphite::GraphiteEngine;
 pub use query::QueryEngine;
 pub use write::{
-    BatchForm, Examination, Imported, Ingest, IngestRequest, NeedsLabels, Protocol, Routed,
+    BatchForm, Examination, Imported, Ingest, IngestRequest, NeedsLabels, Plain, Protocol, Routed,
     ShareJob, Stored, Traffic, Writer, rewrite,
 };
 

@@ -19,6 +19,8 @@ pub enum Work<'a> {
     Named(&'a str),
     /// The rule group with this hash.
     RuleGroup(u64),
+    /// The scrape target with this id.
+    Target(u64),
     /// The check of a change of retention, which the node with the least id does.
     RetentionCheck,
 }
@@ -29,7 +31,7 @@ impl Work<'_> {
         let node = node.as_bytes();
         let hash = match self {
             Self::Named(name) => XxHash64::oneshot(XxHash64::oneshot(0, node), name.as_bytes()),
-            Self::RuleGroup(hash) => XxHash64::oneshot(hash, node),
+            Self::RuleGroup(hash) | Self::Target(hash) => XxHash64::oneshot(hash, node),
             Self::RetentionCheck => 0,
         };
         hash.max(1)

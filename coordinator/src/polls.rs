@@ -18,6 +18,7 @@ pub enum Subject {
     Deletions = 1,
     Objects = 2,
     RulerCandidacy = 3,
+    ScrapeCandidacy = 4,
 }
 
 /// State that each node has, and that the others follow.

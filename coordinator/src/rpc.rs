@@ -165,6 +165,8 @@ table! {
     218 Control: PutEtcdCopy => Empty;
     219 Control: ClaimHaTerm => Document;
     220 Status: CallRuler => Document;
+    221 Status: CallScraper => Document;
+    222 Admin: FetchTarget => FetchedTarget;
 }
 
 /// Why an RPC failed. A server sends the text and the [`Cause`] of its error, which reach the

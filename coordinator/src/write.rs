@@ -25,7 +25,7 @@ mod tier;
 pub use imported::Imported;
 pub use inbox::ShareJob;
 pub use ingest::{
-    BatchForm, Examination, Ingest, IngestRequest, NeedsLabels, Protocol, Stored, Traffic,
+    BatchForm, Examination, Ingest, IngestRequest, NeedsLabels, Plain, Protocol, Stored, Traffic,
 };
 
 use crate::cluster::layout::{Layout, Side};
@@ -338,11 +338,11 @@ impl Writer {
         let catalog = self.node.catalog();
         let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace)?;
         let is_aggregate_only = to.origin == Origin::AggregateOnly;
-        Some(SampleValidator {
-            options: catalog.write_options(namespace),
-            now_ns,
-            is_aggregate_only,
-        })
+        let mut options = catalog.write_options(namespace);
+        if let Some(extent) = catalog.extents.get(&to.namespace) {
+            options.retention = options.retention.min(Span(now_ns.saturating_sub(extent.cutoff())));
+        }
+        Some(SampleValidator { options, now_ns, is_aggregate_only })
     }
 
     /// Removes the samples that the namespace rejects from a batch, and counts them.

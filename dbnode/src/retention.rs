@@ -13,6 +13,7 @@ mod holds;
 mod raised;
 mod report;
 mod rule;
+mod size;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ pub use holds::Holds;
 pub use raised::FreedUntil;
 pub use report::{Precision, Report, Usage};
 pub use rule::{RULES_MAX, Rule, RuleError, duration_text};
+pub use size::{DiskUsage, NamespaceUsage, SizePlan, SizeReport};
 
 use crate::namespace::Namespace;
 use m3_cluster::tenants::{Tenancy, TenantLimits};

@@ -599,3 +599,22 @@ tests:
           - {labels: '{alertname="M3ringBucketBacklog",instance="ill",severity="warning"}', value: 1}
           - {labels: '{alertname="M3ringBucketObjectsMissing",instance="ill",severity="critical"}', value: 1}
           - {labels: '{alertname="M3ringBucketStaleClaims",cluster="ill",severity="warning"}', value: 1}
+
+  - name: scraping
+    interval: 1m
+    input_series:
+      - {series: 'm3ring_scrape_config_is_good{instance="well"}', values: '1x120'}
+      - {series: 'm3ring_scrape_config_is_good{instance="ill"}', values: '0x120'}
+      - {series: 'm3ring_scrapes_dropped_total{instance="well"}', values: '0x120'}
+      - {series: 'm3ring_scrapes_dropped_total{instance="ill"}', values: '0x120'}
+      - {series: 'm3ring_scrape_rejected_samples_total{instance="well"}', values: '0x120'}
+      - {series: 'm3ring_scrape_rejected_samples_total{instance="ill"}', values: '0+5x120'}
+      - {series: 'm3ring_scrapes_through_peers_total{instance="well"}', values: '0x60 20x59'}
+      - {series: 'm3ring_scrapes_through_peers_total{instance="ill"}', values: '0+4x120'}
+    promql_expr_test:
+      - expr: group without (alertstate) (count_over_time(ALERTS{alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{alertname="M3ringScrapeConfigBad",instance="ill",severity="warning"}', value: 1}
+          - {labels: '{alertname="M3ringScrapesNotStored",instance="ill",severity="warning"}', value: 1}
+          - {labels: '{alertname="M3ringScrapesThroughPeers",instance="ill",severity="warning"}', value: 1}

@@ -70,6 +70,33 @@ groups:
           description: "The previous rules stay in effect, and the node would not start with this file. The server log names the invalid line."
           runbook: docs/relabeling.md#change-rules-without-a-restart
           runbook_url: http://localhost:7201/?view=docs&page=relabeling&section=change-rules-without-a-restart
+      - alert: M3ringScrapeConfigBad
+        expr: m3ring_scrape_config_is_good == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load its scrape jobs."
+          description: "The previous jobs stay in effect, and the node would not start with this file. The server log names the invalid line."
+          runbook: docs/scraping.md#reload
+          runbook_url: http://localhost:7201/?view=docs&page=scraping&section=reload
+      - alert: M3ringScrapesNotStored
+        expr: increase(m3ring_scrapes_dropped_total[10m]) + increase(m3ring_scrape_rejected_samples_total[10m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not store all samples of the job {{ $labels.scrape_job }}."
+          description: "No sender retries a scrape, so they are lost. The Targets view has the reason."
+          runbook: docs/scraping.md#failed-scrapes
+          runbook_url: http://localhost:7201/?view=docs&page=scraping&section=failed-scrapes
+      - alert: M3ringScrapesThroughPeers
+        expr: increase(m3ring_scrapes_through_peers_total[10m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not reach targets of the job {{ $labels.scrape_job }} that its peers reach."
+          description: "The peers send its requests, so no sample is missing yet. Check the node's routes, the targets' firewalls, and its credentials."
+          runbook: docs/scraping.md#in-a-cluster
+          runbook_url: http://localhost:7201/?view=docs&page=scraping&section=in-a-cluster
       - alert: M3ringConnectionsRefused
         expr: increase(m3ring_http_connections_refused_total[10m]) + increase(m3ring_http_accept_exhausted_total[10m]) > 0
         for: 10m
@@ -518,7 +545,7 @@ groups:
     rules:
       - alert: M3ringSetupProblem
         # A failing bucket, invalid files, undelivered alerts and pending retentions are problems too, but have their own alerts.
-        expr: m3ring_problems{topic!="bucket"} > 0 unless (m3ring_problems{topic="rules"} and on (job, instance) (m3ring_rule_files_are_good == 0 or rate(m3ring_notifications_errors_total[5m]) / rate(m3ring_notifications_sent_total[5m]) > 0.1 or increase(m3ring_notifications_dropped_total[10m]) > 0 or increase(m3ring_notifications_invalid_total[10m]) > 0)) unless (m3ring_problems{topic="tenants"} and on (job, instance) m3ring_tenants_config_is_good == 0) unless (m3ring_problems{topic="retention"} and on (job, instance) m3ring_retention_change_pending == 1)
+        expr: m3ring_problems{topic!="bucket"} > 0 unless (m3ring_problems{topic="rules"} and on (job, instance) (m3ring_rule_files_are_good == 0 or rate(m3ring_notifications_errors_total[5m]) / rate(m3ring_notifications_sent_total[5m]) > 0.1 or increase(m3ring_notifications_dropped_total[10m]) > 0 or increase(m3ring_notifications_invalid_total[10m]) > 0)) unless (m3ring_problems{topic="scraping"} and on (job, instance) m3ring_scrape_config_is_good == 0) unless (m3ring_problems{topic="tenants"} and on (job, instance) m3ring_tenants_config_is_good == 0) unless (m3ring_problems{topic="retention"} and on (job, instance) m3ring_retention_change_pending == 1)
         for: 15m
         labels: {severity: warning}
         annotations:

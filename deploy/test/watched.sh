@@ -31,7 +31,8 @@ watch_a_node() {
   ip link set lo up
   start_alertmanager
   echo 'defaults: {max_global_series_per_user: 1000000, max_fetched_series_per_query: 1000000}' >"$work/tenants.yml"
-  "$program" --data-dir "$work/data" --rules 'deploy/docker/rules/*.yml' --alertmanager http://127.0.0.1:9093 \
+  echo 'scrape_configs: [{job_name: own, scrape_interval: 1d, static_configs: [{targets: ["127.0.0.1:7203"]}]}]' >"$work/scrape.yml"
+  "$program" -f "$work/scrape.yml" --data-dir "$work/data" --rules 'deploy/docker/rules/*.yml' --alertmanager http://127.0.0.1:9093 \
     --tenants.label team --tenants.file "$work/tenants.yml" >"$work/log" 2>&1 &
   for _ in $(seq 300); do curl -sf http://127.0.0.1:7203/metrics | grep '^m3ring_rule_group_rules{' >/dev/null && break; sleep 0.1; done
   now=$(date +%s) watched_at=$now

@@ -19,6 +19,7 @@ pub mod options;
 pub mod reply;
 pub mod route;
 pub mod ruler;
+pub mod scrape;
 pub mod settings;
 pub mod source;
 pub mod time;

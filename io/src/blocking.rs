@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::error::{IoError, at_path};
 use crate::file::is_full;
+use crate::file::{DiskSpace, space};
 
 /// The addresses of `host:port`; never empty. The host is a name, an IPv4 address or an IPv6
 /// address in brackets.
@@ -175,6 +176,11 @@ fn sync_ancestors(path: &Path) -> io::Result<()> {
 fn is_foreign(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
     matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput)
+}
+
+/// Space on the file system that holds `path`.
+pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
+    space::statvfs(path).map_err(|e| at_path("query the free space of", path, e))
 }
 
 /// The entries of a directory, sorted by name.

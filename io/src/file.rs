@@ -13,7 +13,7 @@ mod cache;
 mod direct;
 mod link;
 mod open;
-mod space;
+pub(crate) mod space;
 #[cfg(test)]
 mod tests;
 mod tree;

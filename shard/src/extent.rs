@@ -20,6 +20,7 @@ pub struct Extent {
     first_ns: AtomicI64,
     last_ns: AtomicI64,
     free_before_ns: AtomicI64,
+    cutoff_ns: AtomicI64,
     /// By core. They are weak, so that none is used after its store has ceased to update it.
     filters: OnceLock<Box<[OnceLock<Weak<SeriesFilter>>]>>,
 }
@@ -30,6 +31,7 @@ impl Default for Extent {
             first_ns: AtomicI64::new(i64::MAX),
             last_ns: AtomicI64::new(i64::MIN),
             free_before_ns: AtomicI64::new(i64::MIN),
+            cutoff_ns: AtomicI64::new(i64::MIN),
             filters: OnceLock::new(),
         }
     }
@@ -66,13 +68,24 @@ impl Extent {
     #[must_use]
     pub fn kept_from(&self, now_ns: i64, retention: Span) -> i64 {
         let newest_ns = self.range_ns().map_or(now_ns, |(_, last_ns)| last_ns.min(now_ns));
-        newest_ns.saturating_sub(retention.0)
+        newest_ns.saturating_sub(retention.0).max(self.cutoff())
+    }
+
+    /// Samples before this time are deleted to make room, without a grace period.
+    #[inline]
+    #[must_use]
+    pub fn cutoff(&self) -> i64 {
+        self.cutoff_ns.load(Ordering::Relaxed)
+    }
+
+    pub fn advance_cutoff(&self, cutoff_ns: i64) {
+        self.cutoff_ns.fetch_max(cutoff_ns, Ordering::Relaxed);
     }
 
     /// Data before this time has been hidden for the grace period and may be freed.
     #[must_use]
     pub fn free_before(&self) -> i64 {
-        self.free_before_ns.load(Ordering::Relaxed)
+        self.free_before_ns.load(Ordering::Relaxed).max(self.cutoff())
     }
 
     pub fn set_free_before(&self, limit_ns: i64) {

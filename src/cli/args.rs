@@ -7,16 +7,13 @@ use super::commands::{COMMANDS, Command, FLAGS, Flag, NODE};
 use super::{Outcome, env, help, node, show};
 use crate::node::misread;
 use m3_config::{
-    Config, ConfigError, FILE_BYTES_MAX, SETTINGS, Setting, Sources, nearest, without_hashes,
+    Config, ConfigError, SETTINGS, Setting, Sources, nearest, prometheus, without_hashes,
 };
-use m3_io::blocking;
-use std::io::{self, ErrorKind};
-use std::path::Path;
 
 /// Maximum number of `-f` flags.
 const FILES_MAX: usize = 16;
 /// The long flags that are neither settings nor in [`FLAGS`].
-const OTHER_FLAGS: [&str; 3] = ["check", "help", "version"];
+const OTHER_FLAGS: [&str; 4] = ["check", "config.file", "help", "version"];
 
 /// An invalid command line.
 #[derive(Debug, thiserror::Error)]
@@ -51,6 +48,8 @@ pub(super) enum UsageError {
     UnexpectedArgument(String),
     #[error("usage: {}; see m3ring {} --help", help::usages(.0), .0.name)]
     Arguments(&'static Command),
+    #[error(transparent)]
+    Prometheus(#[from] prometheus::FlagError),
 }
 
 /// A parsed command line.
@@ -89,17 +88,21 @@ impl Invocation {
                 || matches!(name, "-d" | "--check" | "-h" | "--help" | "-V" | "--version");
 
             match (name, own) {
-                ("-f", _) if sources.files.len() == FILES_MAX => {
+                ("-f" | "--config.file", _) if sources.files.len() == FILES_MAX => {
                     return Err(UsageError::TooManyFiles);
                 }
-                ("-f", _) => sources.files.push(value()?.into()),
+                ("-f" | "--config.file", _) => sources.files.push(value()?.into()),
                 _ if is_switch && inline.is_some() => {
                     return Err(UsageError::UnexpectedValue(name.to_owned()));
                 }
                 (_, Some(flag)) if is_switch => given.push((flag.name, String::new())),
                 (_, Some(flag)) => given.push((flag.name, value()?)),
                 _ if is_switch => switches.push(arg),
-                _ => sources.flags.push((setting_of(name)?, value()?)),
+                _ => match prometheus::Flag::named(name).filter(|_| setting_of(name).is_err()) {
+                    Some(flag) if flag.takes_value() => flag.apply(&value()?, &mut sources)?,
+                    Some(flag) => flag.apply(inline.unwrap_or_default(), &mut sources)?,
+                    None => sources.flags.push((setting_of(name)?, value()?)),
+                },
             }
         }
 
@@ -179,10 +182,7 @@ impl Invocation {
     /// Loads the configuration from the files, the flags and the process's environment. The second
     /// one is that of [`Config::load_with_misread`].
     pub(super) fn load(&self) -> Result<(Config, Option<Config>), ConfigError> {
-        Config::load_with_misread(&self.sources, env, |path: &Path| {
-            let bytes = blocking::read_file(path, FILE_BYTES_MAX as u64)?;
-            String::from_utf8(bytes).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
-        })
+        Config::load_with_misread(&self.sources, env, m3_config::read_file)
     }
 }
 
@@ -210,7 +210,8 @@ fn setting_of(name: &str) -> Result<&'static Setting, UsageError> {
     let found = with_flags.clone().find(|setting| name.strip_prefix("--") == Some(setting.flag));
     found.ok_or_else(|| {
         let flags = with_flags.map(|setting| setting.flag).chain(OTHER_FLAGS);
-        let flags = flags.chain(FLAGS.iter().map(|flag| flag.name));
+        let flags =
+            flags.chain(FLAGS.iter().map(|flag| flag.name)).chain(prometheus::Flag::names());
         match nearest(name.trim_start_matches('-'), flags) {
             Some(flag) => UsageError::MisspelledFlag(name.to_owned(), flag),
             None => UsageError::UnknownFlag(name.to_owned()),

@@ -46,7 +46,7 @@ fn subcommands(command: &Command) -> impl Iterator<Item = &'static Command> {
 fn flags_of(command: &Command) -> Vec<[String; 2]> {
     let mut rows = Vec::new();
     if command.has_settings() {
-        rows.push(row("-f FILE.yml", "A configuration file, ours or M3's. May be repeated."));
+        rows.push(row("-f FILE.yml", "A file of ours, M3's or Prometheus'. May be repeated."));
     }
 
     let defaults = Config::default();

@@ -14,6 +14,8 @@ enum StartError {
     Cpu(IoError),
     #[error("cannot grant the capability CAP_CHOWN: {0}")]
     Grant(std::io::Error),
+    #[error("job {0:?}: {1}")]
+    Job(String, m3_remotes::CredentialsError),
 }
 
 pub(super) fn run(invocation: &Invocation) -> Outcome {
@@ -76,6 +78,11 @@ pub(super) fn check(invocation: &Invocation) -> Outcome {
     let settings = Settings::from_config(&config)?;
     check_cpus(&settings)?;
     data_dir::check(&config.data_dir)?;
+    // A start does not fail for these files: only the scrapes of their job do.
+    for job in &config.scrape.jobs.all {
+        let checked = m3_remotes::check_credentials(&job.client.connection);
+        checked.map_err(|why| StartError::Job(job.name.clone(), why))?;
+    }
 
     let notes = [
         config.ignored_keys_line(),

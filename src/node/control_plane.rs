@@ -23,6 +23,7 @@ mod retention;
 mod retention_changes;
 mod retention_rules;
 mod rules;
+mod size_cutoffs;
 pub(crate) mod tenants;
 
 use cluster_store::{ClusterStore, decode_numbers, numbers_of};
@@ -56,6 +57,7 @@ use retention::Retention;
 use retention_changes::RetentionChanges;
 use retention_rules::RetentionRules;
 use rules::Configured;
+use size_cutoffs::SizeCutoffs;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -102,6 +104,7 @@ pub(super) struct ControlPlane {
     retention: Retention,
     retention_rules: Box<RetentionRules>,
     retention_changes: Box<RetentionChanges>,
+    size_cutoffs: RefCell<SizeCutoffs>,
     configured: Box<Configured>,
     tenants: Box<TenantsFile>,
     /// The rules in the KV.
@@ -193,7 +196,15 @@ impl ControlPlane {
         let usage = usage.and_then(|found| Usage::decode(&found.value));
         let usage = usage.unwrap_or_else(Self::no_usage);
 
+        // A replica that was a standalone node must serve the same as its peers.
+        let size_cutoffs = if cluster_store.is_none() {
+            SizeCutoffs::load(&kv).await?
+        } else {
+            SizeCutoffs::default()
+        };
+
         let control_plane = Self {
+            size_cutoffs: RefCell::new(size_cutoffs),
             usage: RefCell::new(usage),
             is_usage_new: Cell::new(false),
             families: RefCell::new(families.unwrap_or_default()),
@@ -295,6 +306,7 @@ impl ControlPlane {
         let extent = |(id, _)| (id, extents.get(&id).cloned().unwrap_or_default());
         *extents = catalog.storage().into_iter().map(extent).collect();
         catalog.extents.clone_from(&extents);
+        self.size_cutoffs.borrow().apply(&mut catalog);
         catalog
     }
 

@@ -12,13 +12,14 @@ use super::metadata::Metadata;
 use super::moves::Moves;
 use super::old_logs::OldLogs;
 use super::retention::Retention;
+use super::retention_size::SizeRetention;
 use super::snapshot::Snapshots;
 use super::windows::Downsampling;
 use super::{admin, bootstrap, bucket, grace_period, tier, usage};
 use m3_access::{Access, Rules};
 use m3_config::relabel_file::RelabelingChange;
 use m3_io::{Notify, Semaphore};
-use m3_state::message::NodeMessage;
+use m3_state::message::{NodeMessage, NotInForce};
 use m3_telemetry::CoreStats;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -36,6 +37,7 @@ pub(super) struct FirstCore {
     metadata: Rc<Metadata>,
     old_logs: Rc<OldLogs>,
     retention: Rc<Retention>,
+    size: Rc<SizeRetention>,
     snapshots: Rc<Snapshots>,
     /// Files that were missing at the start.
     missing: u64,
@@ -68,6 +70,7 @@ impl FirstCore {
             freeing: Rc::new(Freeing::new(core(), plane())),
             old_logs: Rc::new(OldLogs::new(core())),
             retention: Rc::new(Retention { core: core(), control_plane: plane() }),
+            size: Rc::new(SizeRetention::new(core(), plane())),
             metadata,
             snapshots,
             missing,
@@ -91,6 +94,7 @@ impl FirstCore {
             grace_period::run_grace_periods(&this.core, &this.control_plane).await
         });
         self.retention.start();
+        self.size.start();
         tasks.spawn("tenants-file", self, async |this| {
             let Core { port, problems, stop, .. } = &*this.core;
             this.control_plane.watch_overrides(port, problems, stop).await;
@@ -172,8 +176,21 @@ impl FirstCore {
             NodeMessage::AcceptLoss(back) => respond(back, self, async |this| {
                 bootstrap::accept_loss(&this.core, &this.control_plane).await
             }),
-            NodeMessage::ForceRetention(back) => {
-                respond(back, &self.retention, async |of| of.change_retention(true).await)
+            NodeMessage::ForceRetention(back) => respond(back, self, async |this| {
+                // One confirmation is for one change, since that of the size cannot be undone.
+                match this.retention.change_retention(true).await {
+                    Err(NotInForce::Unchanged) => this.size.check(true).await,
+                    outcome => outcome,
+                }
+            }),
+            // The periodic check reports failures.
+            NodeMessage::CheckSize(back) => {
+                respond(back, &self.size, async |size| drop(size.check(false).await))
+            }
+            NodeMessage::TrySize(limit, keep, back) => {
+                respond(back, &self.size, async move |size| {
+                    size.plan(limit, keep).await.map(|plan| plan.report)
+                })
             }
             NodeMessage::Resign(back) => respond(back, election, async |of| of.resign(false).await),
             NodeMessage::Withdraw(back) => {
@@ -188,6 +205,7 @@ impl FirstCore {
 
     pub(super) fn add_stats(&self, stats: &mut CoreStats) {
         stats.missing = self.missing;
+        stats.size = self.size.report.get();
         stats.to_free.0 = self.freeing.waiting().into();
         stats.election = self.election.stats.get();
         stats.tenants = self.metadata.tenant_stats();

@@ -158,6 +158,7 @@ impl Worker {
 
         let mut rpcs = self.core.coordinator.dispatcher();
         self.serve_node_rpcs(&mut rpcs);
+        self.scraper.serve_peers(&mut rpcs);
         self.lines.statsd.join((Arc::clone(&me.node), me.incarnation), &links, &mut rpcs);
 
         let port = Rc::clone(&self.core.port);

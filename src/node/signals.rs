@@ -8,6 +8,7 @@ use m3_io::{CoreId, spawn, time};
 use m3_metric::Tenant;
 use m3_state::message::NodeMessage;
 use m3_state::ruler::RulerMessage;
+use m3_state::scrape::ScrapeMessage;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -49,8 +50,8 @@ pub(super) fn stop_all(port: Rc<Port<NodeMessage>>, node: Rc<DbNode>) {
     });
 }
 
-/// On SIGHUP, reads the rule files again. The configuration is read only at the start, and a
-/// terminal that closes must not stop the node.
+/// On SIGHUP, reads the scrape jobs and the rule files again. Other settings are read only at the
+/// start, and a terminal that closes must not stop the node.
 pub(super) fn reload_on_hangups(port: Rc<Port<NodeMessage>>, config: &Config) {
     let has_rules = !config.ruler.files().is_empty();
     let mut hangups = match m3_io::signal::Hangups::new() {
@@ -60,13 +61,14 @@ pub(super) fn reload_on_hangups(port: Rc<Port<NodeMessage>>, config: &Config) {
     spawn(async move {
         let mut is_reported = false;
         while hangups.next().await.is_ok() {
+            let jobs = port.call(CoreId::FIRST, |reply| ScrapeMessage::Reload(reply).into()).await;
             if has_rules {
                 tracing::info!("SIGHUP: reading the rule files; other settings need a restart");
                 let call = RulerCall { tenant: Tenant::default(), action: RulerAction::Reload };
                 let message = |reply| NodeMessage::Ruler(Box::new(RulerMessage::Call(call, reply)));
                 // A reload logs its own errors.
                 let _ = port.call(CoreId::FIRST, message).await;
-            } else if !std::mem::replace(&mut is_reported, true) {
+            } else if matches!(jobs, Ok(Ok(false))) && !std::mem::replace(&mut is_reported, true) {
                 tracing::info!("SIGHUP is ignored: restart the node to read the configuration");
             }
         }

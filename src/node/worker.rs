@@ -6,6 +6,7 @@ use super::error::StartError;
 use super::first_core::{self, FirstCore};
 use super::member::Member;
 use super::ruler::Ruler;
+use super::scraper::Scraper;
 use super::start::{self, Replay};
 use super::{forward, replay, retention, signals};
 use m3_access::Access;
@@ -90,6 +91,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     });
     let worker = Rc::new(Worker {
         ruler: Ruler::new(&core, control_plane.clone(), plan.api_addr.port()),
+        scraper: Scraper::new(&core),
         first: control_plane.map(|plane| Rc::new(FirstCore::new(&core, &plane, begun.missing))),
         core: Rc::clone(&core),
         calls,
@@ -203,6 +205,7 @@ pub(super) struct Worker {
     /// The core's cluster state, once it has joined a cluster.
     pub member: OnceCell<Member>,
     pub ruler: Ruler,
+    pub scraper: Scraper,
     /// `None` on all cores but the first.
     pub first: Option<Rc<FirstCore>>,
     replay: RefCell<ReplayStats>,
@@ -319,6 +322,7 @@ impl Worker {
         tasks.spawn("scrub", node, async move |node| node.scrubber.run(scrub_every).await);
         tasks.spawn("bucket-cache", node, async |node| node.fit_cache_always().await);
         self.ruler.start(tasks);
+        self.scraper.start(tasks);
 
         if let Some(first) = &self.first {
             first.start();
@@ -363,6 +367,11 @@ impl Worker {
                 }
                 self.core.node.end_eviction(namespace).await;
             }
+
+            if self.core.shared.settings.config.retention_size.is_some() {
+                // This fails only while the node stops.
+                let _ = self.core.port.call(CoreId::FIRST, NodeMessage::CheckSize).await;
+            }
         }
     }
 
@@ -388,6 +397,14 @@ impl Worker {
             }
             NodeMessage::Statsd(request) => self.lines.statsd.serve(*request),
             NodeMessage::Ruler(message) => self.ruler.serve(*message),
+            NodeMessage::Scrape(message) => self.scraper.serve(*message),
+            NodeMessage::DirtyFrom(back) => {
+                back.send(self.core.node.windows.downsampler().dirty_from_ns())
+            }
+            NodeMessage::Expire(back) if !self.core.lifecycle.is_replayed() => back.send(()),
+            NodeMessage::Expire(back) => {
+                respond(back, &self.core.node, async |node| node.retention.expire().await)
+            }
             NodeMessage::FinishLines(back) => {
                 respond(back, &self.lines, async |lines| lines.finish().await)
             }
@@ -458,6 +475,7 @@ impl Worker {
         stats.lines = self.lines.stats();
         stats.ha = self.calls.writes.ha_stats();
         stats.ruler = self.ruler.stats();
+        stats.scraping = self.scraper.stats();
         stats.relabeling = self.calls.relabeling.relabel_stats();
         stats.rejections = self.calls.writes.rejections();
         stats.admission = self.calls.admission_counts();

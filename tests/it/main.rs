@@ -74,11 +74,13 @@ mod resolutions;
 mod retention;
 mod retention_changes;
 mod retention_rules;
+mod retention_size;
 mod round_trip;
 mod rpc;
 mod rule_commands;
 mod ruler;
 mod running_reads;
+mod scraping;
 #[path = "../../query/tests/it/script.rs"]
 mod script;
 mod scripts;

@@ -20,6 +20,7 @@ mod panics;
 mod progress;
 mod retention;
 mod ruler;
+mod scraping;
 mod seeds;
 mod start;
 mod windows;

@@ -7,6 +7,7 @@ import { ExploreView } from './explore/view'
 import { NodeView } from './node/view'
 import { QueryView } from './query/view'
 import { AlertsView, RulesView } from './rules/view'
+import { TargetsView } from './targets/view'
 import { TenantsView } from './tenants/view'
 
 /** A view's URL parameters, which it changes with `go` of `ui/router`. */
@@ -36,6 +37,7 @@ export const views: readonly [View, ...View[]] = [
   { name: 'explore', title: 'Explore', component: ExploreView, help: ['Explore view', 'Cardinality'] },
   { name: 'alerts', title: 'Alerts', component: AlertsView, help: ['Alerts view', 'Alerting'] },
   { name: 'rules', title: 'Rules', component: RulesView, help: ['Rules view', 'Alerting'] },
+  { name: 'targets', title: 'Targets', component: TargetsView, help: ['Targets view', 'Scraping'] },
   { name: 'tenants', title: 'Tenants', component: TenantsView, help: ['Tenants view', 'Tenants and limits'] },
   {
     name: 'node',

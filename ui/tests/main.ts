@@ -22,6 +22,7 @@ import { pictures } from './pictures'
 import { query } from './query'
 import { rules } from './rules'
 import { type Node, start } from './server'
+import { targets } from './targets'
 import { tenants } from './tenants'
 
 /** Checks that run concurrently. */
@@ -55,7 +56,7 @@ export async function main(args: readonly string[]): Promise<number> {
     return 2
   }
   const wanted = rest.find((arg) => !arg.startsWith('--')) ?? ''
-  const ofNodes = [...node, ...bucket, ...pairs(binary), ...rules(binary), ...tenants(binary), ...cluster(binary)]
+  const ofNodes = [...node, ...bucket, ...pairs(binary), ...rules(binary), ...targets(binary), ...tenants(binary), ...cluster(binary)]
   const all = [...query, ...graphite(binary), ...explore, ...ofNodes, ...docs, ...pictures]
   const checks = all.filter(({ name }) => name.includes(wanted))
   const browser = await launch()

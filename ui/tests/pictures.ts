@@ -28,6 +28,7 @@ const URLS: Record<string, [place: string, text: string | RegExp]> = {
   'explore-unused': ['?view=explore&part=unread', 'Last queried'],
   'alerts-empty': ['?view=alerts', 'No alerting rules'],
   'rules-preview': ['?view=rules&preview=&expr=hostile_total&for=5m', 'onerror'],
+  'targets-empty': ['?view=targets', 'No scrape targets'],
   'tenants-off': ['?view=tenants', '--tenants.label'],
   node: ['?view=node&series=node_cpu_seconds_total{cpu="0"}', /Namespace[^]*Matches/],
   'docs-start': ['?view=docs', 'Connect to this node'],

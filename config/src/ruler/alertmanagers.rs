@@ -66,6 +66,8 @@ pub enum DnsKind {
     Srv,
     A(u16),
     Aaaa(u16),
+    Mx(u16),
+    Ns(u16),
 }
 
 impl AlertmanagerConfig {
@@ -135,7 +137,7 @@ fn duration(fields: &Fields<'_>, key: &str) -> Result<Option<Duration>, ConfigEr
     fields.parsed(key, "a duration with a unit, as in 10s", positive)
 }
 
-fn read_dns(fields: &Fields<'_>) -> Result<Vec<DnsConfig>, ConfigError> {
+pub(crate) fn read_dns(fields: &Fields<'_>) -> Result<Vec<DnsConfig>, ConfigError> {
     fields.check_keys(&["names", "type", "port", "refresh_interval"], false)?;
     let refresh_interval = duration(fields, "refresh_interval")?.unwrap_or(REFRESH_INTERVAL);
     let port = fields.parsed("port", "a port", |text| text.parse().ok())?;
@@ -143,7 +145,9 @@ fn read_dns(fields: &Fields<'_>) -> Result<Vec<DnsConfig>, ConfigError> {
         ("SRV", _) => DnsKind::Srv,
         ("A", Some(port)) => DnsKind::A(port),
         ("AAAA", Some(port)) => DnsKind::Aaaa(port),
-        _ => return Err(fields.error("type", "expected SRV, or A or AAAA with a port")),
+        ("MX", Some(port)) => DnsKind::Mx(port),
+        ("NS", Some(port)) => DnsKind::Ns(port),
+        _ => return Err(fields.error("type", "expected SRV, or A, AAAA, MX or NS with a port")),
     };
 
     let config = |name: &Tree| match name.text() {
@@ -172,6 +176,8 @@ pub(crate) fn print_alertmanagers(config: &Config) -> Option<String> {
             DnsKind::Srv => ("SRV", None),
             DnsKind::A(port) => ("A", Some(port)),
             DnsKind::Aaaa(port) => ("AAAA", Some(port)),
+            DnsKind::Mx(port) => ("MX", Some(port)),
+            DnsKind::Ns(port) => ("NS", Some(port)),
         };
         let interval = print_duration(one.refresh_interval);
         json!({ "names": [one.name], "type": kind, "port": port, "refresh_interval": interval })

@@ -16,7 +16,7 @@ use super::{CENTURY, EVER};
 use crate::values::{
     Word, print_duration, print_size, read_address, read_duration, read_hosts, read_size,
 };
-use crate::{Config, LogFormat, LogLevel};
+use crate::{Config, LogFormat, LogLevel, SizeLimit};
 
 /// The value of an optional setting that is not set.
 const NONE: &str = "none";
@@ -35,6 +35,7 @@ pub(super) enum Target {
     Address(Field<SocketAddr>),
     Listener(Field<Option<SocketAddr>>),
     Policy(Field<Option<StoragePolicy>>),
+    Space(Field<Option<SizeLimit>>),
     Cores(Field<Option<Vec<usize>>>),
     Driver(Field<DriverChoice>),
     Ack(Field<Ack>),
@@ -84,6 +85,7 @@ impl Target {
                 format!("an IP address and a port, as in 0.0.0.0:6001, or {NONE}")
             }
             Self::Policy(_) => format!("resolution:retention, as in 10s:2d, or {NONE}"),
+            Self::Space(_) => format!("a size from 1MiB, as in 500GB, a percentage, or {NONE}"),
             Self::Cores(_) => "a list of CPU numbers, as in 0-3,8, or all".to_string(),
             Self::Driver(_) => "auto, io_uring or epoll".to_string(),
             Self::Ack(_) => "durable or buffered".to_string(),
@@ -146,6 +148,7 @@ impl Target {
             Self::Address(field) => *field(config) = read_address(text)?,
             Self::Listener(field) => *field(config) = read_optional(text, read_address)?,
             Self::Policy(field) => *field(config) = read_optional(text, |text| text.parse().ok())?,
+            Self::Space(field) => *field(config) = SizeLimit::read(text)?,
             Self::Cores(field) => {
                 *field(config) = match text {
                     "" | "all" => None,
@@ -199,6 +202,7 @@ impl Target {
             Self::Address(field) => field(config).to_string(),
             Self::Listener(field) => print_optional(*field(config)),
             Self::Policy(field) => print_optional(*field(config)),
+            Self::Space(field) => print_optional(*field(config)),
             Self::Cores(field) => field(config).as_ref().map_or("all".to_string(), |cores| {
                 let cores: Vec<String> = cores.iter().map(usize::to_string).collect();
                 cores.join(",")

@@ -11,9 +11,9 @@ use std::path::PathBuf;
 /// The keys of a [`Connection`], besides `headers`.
 pub(super) const KEYS: &[&str] = &["basicAuth", "bearerToken", "bearerTokenFile", "tls"];
 /// What a dump shows in place of a secret, as in Prometheus.
-const HIDDEN: &str = "<secret>";
+pub(crate) const HIDDEN: &str = "<secret>";
 /// Headers that describe a request's body or its connection, and so are the client's to set.
-const RESERVED_HEADERS: [&str; 5] =
+pub(crate) const RESERVED_HEADERS: [&str; 5] =
     ["connection", "content-length", "expect", "transfer-encoding", "upgrade"];
 
 /// The names of the keys of a [`Connection`].
@@ -28,6 +28,8 @@ pub(crate) struct Names {
     key_file: &'static str,
     server_name: &'static str,
     insecure_skip_verify: &'static str,
+    /// Keys of `tls_config` that the caller reads.
+    other_tls_keys: &'static [&'static str],
 }
 
 const OURS: Names = Names {
@@ -41,6 +43,7 @@ const OURS: Names = Names {
     key_file: "keyFile",
     server_name: "serverName",
     insecure_skip_verify: "insecureSkipVerify",
+    other_tls_keys: &[],
 };
 
 pub(crate) const PROMETHEUS: Names = Names {
@@ -54,13 +57,19 @@ pub(crate) const PROMETHEUS: Names = Names {
     key_file: "key_file",
     server_name: "server_name",
     insecure_skip_verify: "insecure_skip_verify",
+    other_tls_keys: &[],
 };
+
+pub(crate) const OF_SCRAPES: Names =
+    Names { other_tls_keys: &["ca", "cert", "key", "min_version", "max_version"], ..PROMETHEUS };
 
 /// How requests to another site are sent.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Connection {
     /// Valid names and values. The values may be secrets.
     pub headers: Vec<(String, String)>,
+    /// Headers whose values are in files.
+    pub header_files: Vec<(String, PathBuf)>,
     pub login: Option<Login>,
     pub tls: ClientTls,
     /// The URLs that are reached through a proxy, each with that.
@@ -69,8 +78,20 @@ pub struct Connection {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Login {
-    Basic { username: String, password: Secret },
+    Basic {
+        username: String,
+        password: Secret,
+    },
     Bearer(Secret),
+    Other {
+        scheme: String,
+        credentials: Secret,
+    },
+    /// Like `Basic`, but both parts are percent-encoded first.
+    OAuth2Client {
+        id: String,
+        secret: Secret,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -80,12 +101,16 @@ pub enum Secret {
 }
 
 /// The TLS settings for `https` URLs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct ClientTls {
     /// `None` is the system's list.
     pub ca_file: Option<PathBuf>,
     /// The client's certificate and its key.
     pub identity: Option<(PathBuf, PathBuf)>,
+    /// The PEM text that takes the place of `ca_file`.
+    pub ca: Option<String>,
+    /// The PEM texts that take the place of `identity`.
+    pub inline_identity: Option<(String, String)>,
     pub server_name: Option<String>,
     pub skips_verification: bool,
 }
@@ -132,7 +157,7 @@ impl Connection {
             );
             return Err(fields.error(names.tls_config, words));
         }
-        Ok(Self { headers, login, tls, proxies: Vec::new() })
+        Ok(Self { headers, login, tls, ..Self::default() })
     }
 
     pub(super) fn choose_proxies<'a>(
@@ -165,13 +190,21 @@ impl Connection {
         };
 
         match &self.login {
-            Some(Login::Basic { username, password }) => {
+            Some(
+                Login::Basic { username, password }
+                | Login::OAuth2Client { id: username, secret: password },
+            ) => {
                 let (text, file) = keys(password);
                 entry[names.basic_auth] =
                     json!({ "username": username, "password": text, names.password_file: file });
             }
             Some(Login::Bearer(token)) => {
                 (entry[names.bearer_token], entry[names.bearer_token_file]) = keys(token);
+            }
+            Some(Login::Other { scheme, credentials }) => {
+                let (text, file) = keys(credentials);
+                entry["authorization"] =
+                    json!({ "type": scheme, "credentials": text, "credentials_file": file });
             }
             None => {}
         }
@@ -181,7 +214,7 @@ impl Connection {
         }
 
         if self.tls != ClientTls::default() {
-            let ClientTls { ca_file, identity, server_name, skips_verification } = &self.tls;
+            let ClientTls { ca_file, identity, server_name, skips_verification, .. } = &self.tls;
             entry[names.tls_config] = json!({
                 names.ca_file: ca_file.as_ref().map(shown),
                 names.cert_file: identity.as_ref().map(|(certificate, _)| shown(certificate)),
@@ -194,6 +227,12 @@ impl Connection {
     }
 }
 
+/// Whether a text can be the name of a header or of an authentication scheme.
+pub(crate) fn is_token(text: &str) -> bool {
+    !text.is_empty()
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c))
+}
+
 fn read_headers(fields: &Fields<'_>) -> Result<Vec<(String, String)>, ConfigError> {
     let Some(tree) = fields.get("headers") else { return Ok(Vec::new()) };
     let section = Fields::new(fields.key("headers"), tree)?;
@@ -201,8 +240,7 @@ fn read_headers(fields: &Fields<'_>) -> Result<Vec<(String, String)>, ConfigErro
 
     for entry in tree.entries() {
         let name = &entry.key;
-        let is_of_token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
-        if name.is_empty() || !name.chars().all(is_of_token) {
+        if !is_token(name) {
             return Err(section.error("", "expected names and values, as in {X-Scope-OrgID: a}"));
         }
 
@@ -221,21 +259,29 @@ fn read_headers(fields: &Fields<'_>) -> Result<Vec<(String, String)>, ConfigErro
 }
 
 fn read_login(names: &Names, fields: &Fields<'_>) -> Result<Option<Login>, ConfigError> {
-    let token =
-        match fields.section("authorization", &["type", "credentials", "credentials_file"])? {
-            Some(header) => {
-                header.parsed("type", "Bearer", |word| {
-                    word.eq_ignore_ascii_case("bearer").then_some(())
-                })?;
-                read_secret(&header, "credentials", "credentials_file")?
+    let token = match fields
+        .section("authorization", &["type", "credentials", "credentials_file"])?
+    {
+        Some(header) => {
+            let is_scheme = |word: &str| is_token(word) && !word.eq_ignore_ascii_case("basic");
+            let expected = "a scheme such as Bearer; Basic has a section of its own";
+            let scheme =
+                header.parsed("type", expected, |word| is_scheme(word).then(|| word.to_owned()))?;
+            let credentials = read_secret(&header, "credentials", "credentials_file")?;
+            match scheme.filter(|scheme| !scheme.eq_ignore_ascii_case("bearer")) {
+                Some(scheme) => credentials.map(|credentials| Login::Other { scheme, credentials }),
+                None => credentials.map(Login::Bearer),
             }
-            None => read_secret(fields, names.bearer_token, names.bearer_token_file)?,
-        };
+        }
+        None => {
+            read_secret(fields, names.bearer_token, names.bearer_token_file)?.map(Login::Bearer)
+        }
+    };
 
     let Some(basic) =
         fields.section(names.basic_auth, &["username", "password", names.password_file])?
     else {
-        return Ok(token.map(Login::Bearer));
+        return Ok(token);
     };
     if token.is_some() {
         return Err(basic.error("", format!("give either {} or a bearer token", names.basic_auth)));
@@ -249,7 +295,11 @@ fn read_login(names: &Names, fields: &Fields<'_>) -> Result<Option<Login>, Confi
     Ok(Some(Login::Basic { username: username.to_owned(), password }))
 }
 
-fn read_secret(fields: &Fields<'_>, key: &str, file: &str) -> Result<Option<Secret>, ConfigError> {
+pub(crate) fn read_secret(
+    fields: &Fields<'_>,
+    key: &str,
+    file: &str,
+) -> Result<Option<Secret>, ConfigError> {
     let Some(tree) = fields.get(key) else { return Ok(fields.file(file)?.map(Secret::File)) };
     if fields.get(file).is_some() {
         return Err(fields.error(key, format!("give either {key} or {file}")));
@@ -271,7 +321,8 @@ fn read_tls(names: &Names, fields: &Fields<'_>) -> Result<ClientTls, ConfigError
         names.server_name,
         names.insecure_skip_verify,
     ];
-    let Some(tls) = fields.section(names.tls_config, &known)? else {
+    let Some(tls) = fields.section(names.tls_config, &[&known, names.other_tls_keys].concat())?
+    else {
         return Ok(ClientTls::default());
     };
     let certificate = tls.file(names.cert_file)?;
@@ -287,5 +338,6 @@ fn read_tls(names: &Names, fields: &Fields<'_>) -> Result<ClientTls, ConfigError
         identity: certificate.zip(key),
         server_name: tls.text(names.server_name)?.map(str::to_owned),
         skips_verification: tls.flag(names.insecure_skip_verify)?,
+        ..ClientTls::default()
     })
 }

@@ -1,9 +1,9 @@
-//! Reads the keys of a remote, a target or an Alertmanager. Unlike those of `document`, its errors
-//! quote a value only where that cannot be a secret.
+//! Reads the keys of a remote, a target, an Alertmanager or a job. Unlike those of `document`, its
+//! errors quote a value only where that cannot be a secret.
 
 use crate::ConfigError;
 use crate::findings::{bad_value, unknown_in};
-use crate::yaml::{Node, SettingErrors, Tree};
+use crate::yaml::{Entry, Node, SettingErrors, Tree};
 use m3_http::client::Url;
 use m3_yaml::nearest;
 use std::path::{Path, PathBuf};
@@ -104,14 +104,38 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// The maps in a list.
+    pub(crate) fn items(&self, name: &str) -> Result<Vec<Self>, ConfigError> {
+        let fields = |item: &'a Tree| match item.node {
+            Node::Null => Err(self.error(name, "an entry is empty")),
+            _ => Ok(Self::new(self.key(name), item)?.with_paths_from(self.base)),
+        };
+        self.list(name)?.iter().map(fields).collect()
+    }
+
+    pub(crate) fn texts(&self, name: &str) -> Result<Vec<String>, ConfigError> {
+        let all: Option<_> =
+            self.list(name)?.iter().map(|item| item.text().map(str::to_owned)).collect();
+        all.ok_or_else(|| self.error(name, "expected a list of texts"))
+    }
+
+    pub(crate) fn entries(&self) -> &'a [Entry] {
+        self.tree.entries()
+    }
+
+    /// A nested map with any keys.
+    pub(crate) fn map(&self, name: &str) -> Result<Option<Self>, ConfigError> {
+        let fields = |tree| Ok(Self::new(self.key(name), tree)?.with_paths_from(self.base));
+        self.get(name).map(fields).transpose()
+    }
+
     /// A nested map with the keys `known`.
     pub(crate) fn section(
         &self,
         name: &str,
         known: &[&'static str],
     ) -> Result<Option<Self>, ConfigError> {
-        let Some(tree) = self.get(name) else { return Ok(None) };
-        let section = Self::new(self.key(name), tree)?.with_paths_from(self.base);
+        let Some(section) = self.map(name)? else { return Ok(None) };
         section.check_keys(known, false)?;
         Ok(Some(section))
     }

@@ -381,6 +381,14 @@ messages! {
     /// A request about recording and alerting rules, in JSON.
     CallRuler { bytes: Vec<u8> = 1 }
 
+    /// A request about scrape targets, in JSON.
+    CallScraper { bytes: Vec<u8> = 1 }
+
+    /// Request the metrics of a target that the receiver has discovered too.
+    FetchTarget { id: u64 = 1 }
+
+    FetchedTarget { is_reached: bool = 1, content_type: String = 2, body: Vec<u8> = 3 }
+
     /// Report what a retention policy would do to the node's samples. Both are JSON.
     MeasureRetention { policy: Vec<u8> = 1, is_estimate: bool = 2 }
 

@@ -102,7 +102,7 @@ pub struct Ingest<'a> {
 
 /// A protocol that adds nothing to the steps.
 #[derive(Default)]
-struct Plain {
+pub struct Plain {
     spare: Cell<WriteBatch>,
 }
 

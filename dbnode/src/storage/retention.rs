@@ -73,6 +73,8 @@ pub struct Retention {
     pub postponed_bytes: Cell<u64>,
     /// On core 0: the node's expired bytes that stay because their windows are missing.
     pub waiting_bytes: Cell<u64>,
+    /// On core 0, while the node exceeds `retentionSize`: the age from which blocks are uploaded.
+    pub uploads_early_after: Cell<Option<Duration>>,
 }
 
 impl Retention {
@@ -84,6 +86,7 @@ impl Retention {
             expired_bytes: Cell::new(0),
             postponed_bytes: Cell::new(0),
             waiting_bytes: Cell::new(0),
+            uploads_early_after: Cell::new(None),
         }
     }
 
@@ -92,13 +95,18 @@ impl Retention {
     pub async fn run(&self, every: Duration) {
         loop {
             time::sleep(every).await;
-            self.note_hidden();
-            let is_held = !self.state.shared.free_after.is_zero();
-            let (freed, files) = self.state.store.borrow_mut().expire(time::wall_ns(), is_held);
-            self.expired_bytes.update(|bytes| bytes + freed);
-            self.free_caches();
-            self.remove(&files).await;
+            self.expire().await;
         }
+    }
+
+    #[boxed]
+    pub async fn expire(&self) {
+        self.note_hidden();
+        let is_held = !self.state.shared.free_after.is_zero();
+        let (freed, files) = self.state.store.borrow_mut().expire(time::wall_ns(), is_held);
+        self.expired_bytes.update(|bytes| bytes + freed);
+        self.free_caches();
+        self.remove(&files).await;
     }
 
     /// Removes expired block files, and counts their bytes.
@@ -192,7 +200,8 @@ impl Retention {
 
         for (id, hidden) in &now.hidden {
             let last_ns = before.hidden.get(id).map_or(i64::MIN, |before| before.range_ns.1);
-            if hidden.range_ns.1 > last_ns {
+            let cutoff_ns = catalog.extents.get(id).map_or(i64::MIN, |extent| extent.cutoff());
+            if hidden.range_ns.1 > last_ns.max(cutoff_ns) {
                 self.log_hidden(*id, hidden);
             }
         }

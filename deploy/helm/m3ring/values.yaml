@@ -15,6 +15,8 @@ fullnameOverride: ""
 # How long samples are kept, as in 90d or 1y. If it is empty, one node keeps them forever, and a cluster for
 # `cluster.init.retention`. A cluster takes it only at installation: README.md says how to change it later.
 retention: ""
+# The disk space at which one node deletes its oldest samples, as in 80% or 500GiB. Not for a cluster.
+retentionSize: ""
 # Other retentions for some series. The first match wins, and a change restarts the pods.
 #   - {selector: '{env="dev"}', keep: 7d}
 retentionRules: []
@@ -88,6 +90,11 @@ ha:
 
 # Rules for all writes, as in Prometheus' metric_relabel_configs. Only adding the first or removing the last restarts the pods.
 relabeling: []
+
+# Prometheus' scrape_configs, with static, DNS or HTTP discovery; `config.global` has their defaults. A cluster divides the
+# targets. Editing them restarts no pod; adding the first or removing the last does.
+#   - {job_name: node, dns_sd_configs: [{names: [_metrics._tcp.node-exporter.monitoring.svc]}]}
+scrapeConfigs: []
 
 # Recording and alerting rules. Editing them restarts no pod; adding the first of `files` or removing the last does.
 ruler:

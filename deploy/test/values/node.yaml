@@ -1,6 +1,8 @@
 # One node with every value that a cluster does not cover.
 fullnameOverride: metrics
 retention: 90d
+retentionSize: 80%
+scrapeConfigs: [{job_name: own, static_configs: [{targets: ["localhost:7203"]}]}]
 auth:
   users:
     alice: {rights: [read, rules], labels: {team: a}, passwordHash: "$2y$04$abcdefghijklmnopqrstuuinwY/tkBVrn3xrxQI/TgnMHhkvl85RW"}

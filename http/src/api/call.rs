@@ -7,6 +7,7 @@
 use super::database::InfluxDatabase;
 use super::reply::Reply;
 use super::ruler::RulerCall;
+use super::scrape::ScrapeCall;
 use crate::ingest::tag_map::TagMap;
 use crate::message::{Method, Params};
 use m3_formats::export::csv::CsvWriter;
@@ -68,6 +69,8 @@ pub enum Call {
     Bucket(BucketCall, Caller),
     /// Recording and alerting rules. Returns [`Reply::Admin`].
     Ruler(Box<RulerCall>),
+    /// Scrape targets. Returns [`Reply::Admin`].
+    Scrape(ScrapeCall),
     /// A CPU profile of this duration. Returns [`Reply::File`].
     Profile(Duration),
     /// The debug dump. Returns [`Reply::File`]. Has the caller, since it covers all tenants.

@@ -93,6 +93,34 @@ impl Url {
         &self.address
     }
 
+    /// The name or the IP address, without the port.
+    #[must_use]
+    pub fn host(&self) -> &str {
+        self.address.rsplit_once(':').map_or("", |(host, _)| host)
+    }
+
+    /// The URL without its login.
+    #[must_use]
+    pub fn with_query(&self) -> String {
+        format!("{self}{}", self.query)
+    }
+
+    /// The URL that a redirect from this one leads to.
+    pub fn join(&self, location: &str) -> Result<Self, UrlError> {
+        let scheme = if self.is_tls { "https" } else { "http" };
+        let directory = self.path.rsplit_once('/').map_or("", |(directory, _)| directory);
+        let base = match location.as_bytes() {
+            _ if location.split(['/', '?']).next().is_some_and(|first| first.ends_with(':')) => {
+                String::new()
+            }
+            [b'/', b'/', ..] => format!("{scheme}:"),
+            [b'/', ..] => format!("{scheme}://{}", self.authority),
+            [b'?', ..] => self.to_string(),
+            _ => format!("{scheme}://{}{directory}/", self.authority),
+        };
+        format!("{base}{}", location.trim_start_matches("./")).parse()
+    }
+
     /// The request target of `below`, a path with an optional query that is appended to the URL's.
     /// An empty one stands for the URL itself.
     pub(super) fn target(&self, below: &str) -> String {

@@ -22,7 +22,7 @@ pub fn is_full(error: &io::Error) -> bool {
 }
 
 /// Queries the file system that holds `path`. Blocks.
-pub(super) fn statvfs(path: &Path) -> io::Result<DiskSpace> {
+pub(crate) fn statvfs(path: &Path) -> io::Result<DiskSpace> {
     #[cfg(debug_assertions)]
     if let Some(world) = crate::sim::current() {
         return world.disk_space(path);

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::open::File;
-use super::space::{self, DiskSpace};
+use super::space::DiskSpace;
 use crate::blocking::{self, DirEntry, DirLock};
 use crate::error::{IoError, at_path};
 use crate::{descriptors, pool};
@@ -170,8 +170,5 @@ pub async fn lock_dir(path: impl AsRef<Path>) -> Result<DirLock, IoError> {
 /// Space on the file system that holds `path`.
 pub async fn disk_space(path: impl AsRef<Path>) -> io::Result<DiskSpace> {
     let path = path.as_ref().to_owned();
-    pool::run(move || {
-        space::statvfs(&path).map_err(|e| at_path("query the free space of", &path, e))
-    })
-    .await
+    pool::run(move || blocking::disk_space(&path)).await
 }

@@ -6,6 +6,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use m3_config::{ClientTls, Connection, Login, Secret};
+use m3_http::client::escape;
 use m3_io::net::tls::{Connector, TlsError};
 use m3_io::time::{self, Monotonic};
 use m3_io::{blocking, file, without_path};
@@ -48,6 +49,8 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 pub(super) struct Credentials {
     /// The value of the header `Authorization`.
     pub(super) authorization: Option<String>,
+    /// The configured headers.
+    pub(super) headers: Vec<(String, String)>,
     pub(super) tls: Option<Connector>,
     files: Files,
 }
@@ -107,7 +110,7 @@ impl CredentialsCache {
 }
 
 /// Validates the files that `connection` names, before the cores start.
-pub(super) fn check(connection: &Connection) -> Result<(), CredentialsError> {
+pub fn check(connection: &Connection) -> Result<(), CredentialsError> {
     let mut files = Files::new();
     for path in paths(connection) {
         let read = blocking::read_file(path, FILE_BYTES_MAX);
@@ -124,20 +127,24 @@ fn unreadable(path: &Path, reason: io::Error) -> CredentialsError {
 }
 
 const fn uses_system_ca(tls: &ClientTls) -> bool {
-    tls.ca_file.is_none() && !tls.skips_verification
+    tls.ca_file.is_none() && tls.ca.is_none() && !tls.skips_verification
 }
 
 /// The files that `connection` names.
 fn paths(connection: &Connection) -> Vec<&PathBuf> {
     let secret = match &connection.login {
         Some(
-            Login::Basic { password: Secret::File(path), .. } | Login::Bearer(Secret::File(path)),
+            Login::Basic { password: Secret::File(path), .. }
+            | Login::Bearer(Secret::File(path))
+            | Login::Other { credentials: Secret::File(path), .. }
+            | Login::OAuth2Client { secret: Secret::File(path), .. },
         ) => Some(path),
         _ => None,
     };
     let ClientTls { ca_file, identity, .. } = &connection.tls;
     let identity = identity.iter().flat_map(|(certificate, key)| [certificate, key]);
-    secret.into_iter().chain(ca_file).chain(identity).collect()
+    let headers = connection.header_files.iter().map(|(_, path)| path);
+    secret.into_iter().chain(ca_file).chain(identity).chain(headers).collect()
 }
 
 /// The value of `Authorization` for `user:password`.
@@ -165,18 +172,34 @@ fn load(
             Some(basic(&format!("{username}:{}", text(password)?)))
         }
         Some(Login::Bearer(token)) => Some(format!("Bearer {}", text(token)?)),
+        Some(Login::Other { scheme, credentials }) => {
+            Some(format!("{scheme} {}", text(credentials)?))
+        }
+        Some(Login::OAuth2Client { id, secret }) => {
+            Some(basic(&format!("{}:{}", escape(id), escape(&text(secret)?))))
+        }
         None => None,
     };
+    let mut headers = connection.headers.clone();
+    for (name, path) in &connection.header_files {
+        headers.push((name.clone(), text(&Secret::File(path.clone()))?));
+    }
+
     let tls = is_tls.then(|| connector(&connection.tls, &files)).transpose()?;
-    Ok(Credentials { authorization, tls, files })
+    Ok(Credentials { authorization, headers, tls, files })
 }
 
 fn connector(tls: &ClientTls, files: &Files) -> Result<Connector, CredentialsError> {
     const PROTOCOLS: &[&str] = &["http/1.1"];
     let shown = tls.identity.as_ref().map(|(chain, key)| (&files[chain][..], &files[key][..]));
-    let connector = match &tls.ca_file {
+    let inline =
+        tls.inline_identity.as_ref().map(|(chain, key)| (chain.as_bytes(), key.as_bytes()));
+    let shown = shown.or(inline);
+    let signers = tls.ca_file.as_ref().map(|path| &files[path][..]);
+
+    let connector = match signers.or(tls.ca.as_deref().map(str::as_bytes)) {
         _ if tls.skips_verification => Connector::unverified(shown, PROTOCOLS),
-        Some(path) => Connector::new(&files[path], shown, PROTOCOLS),
+        Some(signers) => Connector::new(signers, shown, PROTOCOLS),
         None => {
             let found = SYSTEM_CA_FILES.iter().find_map(|path| files.get(Path::new(path)));
             Connector::new(found.ok_or(CredentialsError::NoSystemCa)?, shown, PROTOCOLS)

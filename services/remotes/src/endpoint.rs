@@ -8,6 +8,7 @@ use m3_config::Connection;
 use m3_http::client::{Client, ClientError, ClientRequest, ClientResponse, Proxy, Url};
 use m3_io::time::{self, Monotonic};
 use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 const USER_AGENT: &str = concat!("m3ring/", env!("CARGO_PKG_VERSION"));
@@ -34,8 +35,34 @@ pub struct Endpoint {
     servers: Vec<Client>,
     /// The index of the server that is tried first.
     preferred: Cell<usize>,
-    headers: Vec<(String, String)>,
-    credentials: CredentialsCache,
+    credentials: Rc<CredentialsCache>,
+}
+
+/// Makes many endpoints with the same settings. They share one copy of the certificates.
+pub struct EndpointFactory {
+    plain: Rc<CredentialsCache>,
+    with_tls: Rc<CredentialsCache>,
+}
+
+impl EndpointFactory {
+    #[must_use]
+    pub fn new(connection: &Connection) -> Self {
+        let cache = |is_tls| Rc::new(CredentialsCache::new(connection.clone(), is_tls));
+        Self { plain: cache(false), with_tls: cache(true) }
+    }
+
+    #[must_use]
+    pub fn endpoint(&self, url: &Url, proxy: Option<&Url>) -> Endpoint {
+        let is_tls = url.is_tls || proxy.is_some_and(|proxy| proxy.is_tls);
+        let credentials = Rc::clone(if is_tls { &self.with_tls } else { &self.plain });
+        Endpoint { servers: vec![client(url, proxy)], preferred: Cell::new(0), credentials }
+    }
+}
+
+fn client(url: &Url, proxy: Option<&Url>) -> Client {
+    let of_url =
+        |url: &Url| Proxy { url: url.clone(), authorization: url.login.as_deref().map(basic) };
+    Client::new(url.clone(), proxy.map(of_url))
 }
 
 /// Prefers the next server, unless the attempt is marked as successful before it is dropped.
@@ -60,17 +87,14 @@ impl Endpoint {
     pub fn new(urls: &[Url], connection: &Connection) -> Self {
         let is_tls = urls.iter().any(|url| url.is_tls);
         let client = |url: &Url| {
-            let proxy = connection.proxies.iter().find(|(of, _)| of == url).map(|(_, proxy)| {
-                Proxy { url: proxy.clone(), authorization: proxy.login.as_deref().map(basic) }
-            });
-            Client::new(url.clone(), proxy)
+            let proxy = connection.proxies.iter().find(|(of, _)| of == url);
+            client(url, proxy.map(|(_, proxy)| proxy))
         };
 
         Self {
             servers: urls.iter().map(client).collect(),
             preferred: Cell::new(0),
-            headers: connection.headers.clone(),
-            credentials: CredentialsCache::new(connection.clone(), is_tls),
+            credentials: Rc::new(CredentialsCache::new(connection.clone(), is_tls)),
         }
     }
 
@@ -89,7 +113,7 @@ impl Endpoint {
             let client = &self.servers[server];
             let login = client.url().login.as_deref().map(basic);
             let authorization = credentials.authorization.as_deref().or(login.as_deref());
-            let headers = self.headers_of(request.headers, authorization);
+            let headers = Self::headers_of(request.headers, &credentials.headers, authorization);
             let request = ClientRequest { headers: &headers, ..request };
             let connect_timeout = (deadline.since(time::now()) / untried).min(CONNECT_TIMEOUT);
             let mut attempt = Attempt { endpoint: self, server, is_successful: false };
@@ -106,15 +130,20 @@ impl Endpoint {
 
     /// The headers of a request. Its own override the configured ones, and those the defaults.
     fn headers_of<'a>(
-        &'a self,
         own: &[(&'a str, &'a str)],
+        configured: &'a [(String, String)],
         authorization: Option<&'a str>,
     ) -> Vec<(&'a str, &'a str)> {
-        let configured = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let defaults = authorization.map(|value| ("Authorization", value));
+        let lacks = |all: &[(&str, &str)], name: &str| {
+            !all.iter().any(|(of, _)| of.eq_ignore_ascii_case(name))
+        };
+        let configured = configured.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let mut headers = own.to_vec();
-        for header in configured.chain(defaults).chain([("User-Agent", USER_AGENT)]) {
-            if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(header.0)) {
+        headers.extend(configured.filter(|(name, _)| lacks(own, name)));
+
+        let authorization = authorization.map(|value| ("Authorization", value));
+        for header in authorization.into_iter().chain([("User-Agent", USER_AGENT)]) {
+            if lacks(&headers, header.0) {
                 headers.push(header);
             }
         }

@@ -8,6 +8,7 @@
 //! it arrives, and no error shows a secret. Every core has its own connections.
 
 mod credentials;
+pub mod dns;
 pub mod endpoint;
 mod profile;
 mod read;
@@ -18,7 +19,7 @@ mod site;
 mod target;
 mod throttled;
 
-pub use credentials::CredentialsError;
+pub use credentials::{CredentialsError, check as check_credentials};
 pub use profile::Profile;
 pub use relay::Relay;
 pub use search::selector_text;

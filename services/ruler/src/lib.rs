@@ -2,8 +2,8 @@
 //! decides where and when (decision 0059).
 //!
 //! Core 0 has the [`Manager`]. It follows the definitions (`store`, `files`), `load`s them
-//! within their part of the `memory`, chooses the leaders (`leaders`), finds the Alertmanagers
-//! (`discovery`), and serves the endpoints (`status`, `config_api`).
+//! within their part of the `memory`, chooses the leaders (`leaders`), finds the Alertmanagers,
+//! and serves the endpoints (`status`, `config_api`).
 //!
 //! It assigns groups to the [`Scheduler`] of each core, which has a task for each
 //! (`runner`). Those query and write through `backend`, and send alerts through `notifier`.
@@ -15,7 +15,6 @@
 mod backend;
 mod candidacy;
 mod config_api;
-mod discovery;
 mod files;
 mod forwarding;
 mod impairment;

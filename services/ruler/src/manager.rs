@@ -2,7 +2,6 @@
 
 use crate::backend::Environment;
 use crate::candidacy::Candidacy;
-use crate::discovery::look_up;
 use crate::forwarding::warn_if_unlabeled;
 use crate::load::{Documents, Loaded, Loader, room_for};
 use crate::memory::{Part, Pools};
@@ -17,6 +16,7 @@ use m3_http::client::Url;
 use m3_io::time::Monotonic;
 use m3_io::{Notify, Semaphore, boxed, run_blocking, time};
 use m3_metric::Tenant;
+use m3_remotes::dns::look_up;
 use m3_ruler::file::RuleKind;
 use m3_ruler::id::GroupId;
 use m3_ruler::index::RuleIndex;

@@ -6,6 +6,7 @@
 pub mod message;
 pub mod quarantine;
 pub mod ruler;
+pub mod scrape;
 pub mod settings;
 pub mod shared;
 pub mod transfers;

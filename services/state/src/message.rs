@@ -2,8 +2,10 @@
 //! data are `m3_coordinator::message::Message`.
 
 use crate::ruler::RulerMessage;
+use crate::scrape::ScrapeMessage;
 use m3_access::Rules;
 use m3_cluster::admin::{AdminReply, AdminRequest};
+use m3_config::SizeLimit;
 use m3_config::relabel_file::RelabelingChange;
 use m3_coordinator::cluster::Heartbeat;
 use m3_coordinator::rpc::{
@@ -12,6 +14,7 @@ use m3_coordinator::rpc::{
 use m3_coordinator::usage::Usage;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::error::SnapshotError;
+use m3_dbnode::retention::SizeReport;
 use m3_dbnode::snapshots::SNAPSHOTS_MAX;
 use m3_dbnode::storage::SnapshotJob;
 use m3_formats::statsd::Values;
@@ -60,6 +63,7 @@ pub enum NodeMessage {
     Ha(Box<HaRequest>),
     /// A message about recording and alerting rules.
     Ruler(Box<RulerMessage>),
+    Scrape(Box<ScrapeMessage>),
     /// A request about the record of deletions. To core 0.
     Deletions(Box<DeletionRequest>),
     /// No more lines will arrive: store what is buffered. From core 0 to all, once all have
@@ -97,6 +101,14 @@ pub enum NodeMessage {
     AcceptLoss(ReplyTo<Result<AcceptedLoss, NotAccepted>>),
     /// Put the configured retentions into force, whatever they hide. To core 0.
     ForceRetention(ReplyTo<Result<(), NotInForce>>),
+    /// Apply `retentionSize` now, since a flush has ended. To core 0.
+    CheckSize(ReplyTo<()>),
+    /// Return what this `retentionSize` and `retentionSizeKeep` would do. To core 0.
+    TrySize(SizeLimit, Duration, ReplyTo<io::Result<SizeReport>>),
+    /// Return a time before which no window waits for recomputation. From core 0 to all.
+    DirtyFrom(ReplyTo<i64>),
+    /// Free what has expired now. From core 0 to all.
+    Expire(ReplyTo<()>),
     /// Finish the running downsampling job and hand the leadership to another node. To core 0.
     Resign(ReplyTo<()>),
     /// The node is about to stop: resign, and do not campaign again. To core 0.
@@ -193,6 +205,11 @@ impl NodeMessage {
             Self::Statsd(_) => "statsd",
             Self::Ha(_) => "HA pairs",
             Self::Ruler(_) => "ruler",
+            Self::Scrape(_) => "scrape",
+            Self::CheckSize(_) => "check size",
+            Self::TrySize(..) => "try size",
+            Self::DirtyFrom(_) => "dirty from",
+            Self::Expire(_) => "expire",
             Self::Deletions(_) => "deletions",
             Self::FinishLines(_) => "finish lines",
             Self::Deleted(_) => "deleted",
@@ -261,6 +278,11 @@ pub enum NotInForce {
          force: true to the rule, or call POST /api/v1/retention/force"
     )]
     NeedsForce { percent: u64 },
+    #[error(
+        "retentionSize is not in force, because it would delete {percent}% of the stored bytes for \
+         good. If that is right, call POST /api/v1/retention/force"
+    )]
+    SizeNeedsForce { percent: u64 },
     #[error(
         "retention by selector or tenant begins when all nodes are up and run a release that has \
          it: {0}"

@@ -22,6 +22,10 @@ use std::time::Duration;
 const FLUSH_MEMORY_PART: u64 = 8;
 /// However many cores there are, a smaller commit log is not worth a flush.
 const LOG_BYTES_MIN: u64 = 8 << 20;
+/// A flush also begins when the commit logs reach 1/N of `retentionSize`. They may take twice that.
+const FLUSH_DISK_PART: u64 = 16;
+/// The least that `retentionSize` leaves to a core's commit log.
+const LIMITED_LOG_BYTES_MIN: u64 = 64 << 10;
 
 /// Why a configuration cannot be used on this machine.
 #[derive(Debug, thiserror::Error)]
@@ -87,6 +91,7 @@ impl Settings {
             0 => u64::MAX,
             limit => limit / FLUSH_MEMORY_PART / self.cpus.len().max(1) as u64,
         };
+        let most = most.min(self.flush.grown_log_bytes_max);
 
         // More than two cores share the size of two logs. It grows again with a core's series.
         let part =
@@ -120,8 +125,10 @@ impl Settings {
 
         let shares = DescriptorShares::new(rlimits::open_files(), cpus.len());
         let relabeling = config.relabel_config_file.as_deref().map(LoadedRules::open);
+        let log_bytes_max = log_bytes_max(config, cpus.len());
         Ok(Self {
-            segment_bytes: m3_shard::commitlog::writer::segment_bytes(cpus.len()),
+            segment_bytes: m3_shard::commitlog::writer::segment_bytes(cpus.len())
+                .min(log_bytes_max / 2),
             cpus,
             shares,
             memory_limit: match config.memory_limit {
@@ -136,7 +143,7 @@ impl Settings {
             flush: FlushOptions {
                 log_bytes_max: config.flush_bytes as u64,
                 series_per_log: 1_000_000,
-                grown_log_bytes_max: u64::MAX,
+                grown_log_bytes_max: log_bytes_max,
                 look_every: Duration::from_millis(100),
                 files_per_block_max: 8,
                 tombstones_max: 32,
@@ -149,6 +156,16 @@ impl Settings {
             config: config.clone(),
         })
     }
+}
+
+/// The size of a core's commit log that leaves most of `retentionSize` to block files.
+fn log_bytes_max(config: &Config, cores: usize) -> u64 {
+    let Some(limit) = config.retention_size else { return u64::MAX };
+    // The data directory may not exist yet.
+    let dir = std::path::Path::new(".").join(&config.data_dir);
+    let space = dir.ancestors().find_map(|dir| m3_io::blocking::disk_space(dir).ok());
+    let bytes = limit.bytes(space.map_or(u64::MAX, |space| space.total));
+    (bytes / FLUSH_DISK_PART / cores as u64).max(LIMITED_LOG_BYTES_MIN)
 }
 
 /// Nodes without shards ignore the key, so that all nodes of a cluster can share one file.

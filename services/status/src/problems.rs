@@ -26,6 +26,7 @@ pub enum Topic {
     Tenants,
     Retention,
     Otlp,
+    Scraping,
     /// A peer runs a release that is too old.
     Upgrade,
     /// One that a later release reports.
@@ -34,7 +35,7 @@ pub enum Topic {
 }
 
 impl Topic {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Sites,
         Self::Ha,
         Self::Relabeling,
@@ -42,6 +43,7 @@ impl Topic {
         Self::Tenants,
         Self::Retention,
         Self::Otlp,
+        Self::Scraping,
         Self::Upgrade,
     ];
 
@@ -55,6 +57,7 @@ impl Topic {
             Self::Tenants => "tenants",
             Self::Retention => "retention",
             Self::Otlp => "otlp",
+            Self::Scraping => "scraping",
             Self::Upgrade => "upgrade",
             Self::Other => "other",
         }

@@ -21,6 +21,7 @@ type Section = (&'static str, fn(&mut Exposition, &Scrape<'_>));
 pub(super) const SECTIONS: &[Section] = &[
     ("Process", process),
     ("Writes", writes),
+    ("Scraping", super::scraping::scraping),
     ("Relabeling", relabel::relabeling),
     ("Queries", queries),
     ("HTTP", http),
@@ -367,6 +368,27 @@ fn retention_rules(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_retention_postponed_bytes", help, s.sum(|c| c.postponed_bytes) as f64);
     let help = "Bytes past a retention rule and blocks.freeAfter that are not downsampled yet.";
     text.gauge("m3ring_retention_waiting_bytes", help, s.sum(|c| c.waiting_bytes) as f64);
+
+    let size = s.cores.first().and_then(|core| core.size);
+    for (name, help, value) in [
+        (
+            "m3ring_retention_limit_bytes",
+            "The disk space that retentionSize allows.",
+            size.map(|of| of.limit_bytes),
+        ),
+        (
+            "m3ring_retention_used_bytes",
+            "The disk space that counts for retentionSize, without snapshots.",
+            size.map(|of| of.used_bytes),
+        ),
+        (
+            "m3ring_retention_effective_seconds",
+            "About how much history fits into retentionSize, up to the retention.",
+            size.and_then(|of| of.effective_seconds),
+        ),
+    ] {
+        text.family(GAUGE, name, [], help, value.map(|value| ([""; 0], value as f64)));
+    }
 }
 
 fn block_files(text: &mut Exposition, s: &Scrape<'_>) {

@@ -16,6 +16,7 @@ pub mod rejections;
 mod relabel;
 mod ruler;
 mod scrape;
+mod scraping;
 mod setup;
 mod sites;
 mod tenants;
@@ -24,6 +25,7 @@ pub use cluster::lost_files;
 pub use families::render;
 pub use ruler::{GroupStats, QueueStats, RulerStats};
 pub use scrape::NodeStats;
+pub use scraping::{PoolStats, ScrapingStats};
 pub use tenants::TenantStats;
 
 use crate::rejections::RejectionsByCause;
@@ -151,6 +153,9 @@ pub struct CoreStats {
     pub lines: LinesStats,
     pub ha: HaStats,
     pub ruler: RulerStats,
+    pub scraping: ScrapingStats,
+    /// On core 0, with `retentionSize`.
+    pub size: Option<m3_dbnode::retention::SizeReport>,
     pub access: AccessStats,
     pub relabeling: RelabelStats,
     pub tenants: TenantStats,

@@ -51,6 +51,7 @@ pub mod remote_write2;
 pub mod requests;
 pub mod rule_file;
 pub mod rules;
+pub mod scrape;
 pub mod site_fragments;
 pub mod statsd;
 pub mod template;
@@ -105,6 +106,7 @@ pub const TARGETS: &[Target] = &[
     ("requests", requests::run),
     ("rule_file", rule_file::run),
     ("rules", rules::run),
+    ("scrape", scrape::run),
     ("site_fragments", site_fragments::run),
     ("statsd", statsd::run),
     ("template", template::run),

@@ -38,6 +38,7 @@ mod retention;
 mod roaming;
 mod ruler;
 mod scenarios;
+mod scraping;
 mod settle;
 mod site;
 mod stage;
@@ -121,6 +122,14 @@ pub fn run_retention(seed: u64) -> Result<Report, Failure> {
 /// As [`run`], and if a point does not count exactly once.
 pub fn run_deltas(seed: u64) -> Result<Report, Failure> {
     run_seed(seed, "--deltas ", |rng| Plan::for_deltas(seed, rng))
+}
+
+/// Runs `seed` with scrape targets.
+///
+/// # Errors
+/// As [`run`], and if a fault of the cluster shows in the series of a target.
+pub fn run_scraping(seed: u64) -> Result<Report, Failure> {
+    run_seed(seed, "--scraping ", Plan::for_scraping)
 }
 
 /// Runs `seed` with a bucket whose requests are slow, lost and late.
@@ -226,6 +235,9 @@ impl Simulation {
         }
         if self.plan.moves == Moves::Scripted(plan::Scenario::Deltas) {
             return Box::pin(deltas::play(&self)).await;
+        }
+        if self.plan.moves == Moves::Scripted(plan::Scenario::Scraping) {
+            return Box::pin(scraping::play(&self)).await;
         }
         if self.plan.moves == Moves::Scripted(plan::Scenario::Pages) {
             return Box::pin(ruler::pages::play(&self)).await;

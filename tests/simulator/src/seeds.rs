@@ -5,7 +5,7 @@
 //! have a second data center. `--rules` plays scripts of faults against recording and alerting
 //! rules, `--retention` random schedules against retention rules, and `--bucket` against old blocks
 //! in object storage. `--progress` plays overload and half-broken nodes, and `--pages` counts what
-//! a pager gets. `--deltas` counts the points of OTLP writers.
+//! a pager gets. `--deltas` counts the points of OTLP writers, and `--scraping` checks targets.
 //! `--log` shows what the nodes log, and what is done to a cluster.
 
 use m3_sim::{RunSeed, Summary, cluster, run_seeds};
@@ -16,7 +16,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
 
 const USAGE: &str = "usage: m3-sim [--cluster | --sites | --rules | --pages | --retention | --bucket \
-                     | --progress | --deltas] \
+                     | --progress | --deltas | --scraping] \
                      [--log] (--seed N | --seeds COUNT [--from N] [--threads T])";
 
 #[derive(Debug, Default)]
@@ -83,6 +83,7 @@ fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {
             "--sites" => plan.run = Some(cluster::run_with_site),
             "--pages" => plan.run = Some(cluster::run_pages),
             "--rules" => plan.run = Some(cluster::run_rules),
+            "--scraping" => plan.run = Some(cluster::run_scraping),
             "--deltas" => plan.run = Some(cluster::run_deltas),
             "--retention" => plan.run = Some(cluster::run_retention),
             "--bucket" => plan.run = Some(cluster::run_bucket),

@@ -36,7 +36,7 @@
 
 {{- /* `config` and `args` would override these values without a word. */ -}}
 {{- define "m3ring.checkOverrides" -}}
-{{- $values := dict "retention" "retention" "web" "auth or tls" "relabel" "relabeling" "backup" "backup" "blocks" "bucket" "ha" "ha" "ruler" "ruler" "tenants" "tenants" "retentionRules" "retentionRules" }}
+{{- $values := dict "retention" "retention" "retentionSize" "retentionSize" "scrape_config_files" "scrapeConfigs" "web" "auth or tls" "relabel" "relabeling" "backup" "backup" "blocks" "bucket" "ha" "ha" "ruler" "ruler" "tenants" "tenants" "retentionRules" "retentionRules" }}
 {{- $flags := dict "web.configFile" "web.config.file" "relabel.configFile" "relabel.config.file" "ruler.files" "rules" "ruler.alertmanagers" "alertmanager" "blocks.bucket" "(bucket|blocks.bucket.[a-zA-Z]+)" }}
 {{- range $section, $settings := include "m3ring.features" . | fromYaml }}
   {{- $own := get ($.Values.config | default dict) $section }}
@@ -95,6 +95,9 @@
 {{- if and .Values.cluster.init.enabled (lt $groups $factor) }}
   {{- $kind := ternary "pods (cluster.replicas)" "zones (cluster.zones)" (empty .Values.cluster.zones) }}
   {{- fail (printf "cluster.init.replicationFactor %d needs at least as many %s, not %d" $factor $kind $groups) }}
+{{- end }}
+{{- if or .Values.retentionSize (.Values.config).retentionSize }}
+  {{- fail "retentionSize is for one node, since replicas would delete different blocks: set retention, or a bucket" }}
 {{- end }}
 {{- $retention := regexFind "--retention[= ][^ ]+" (join " " .Values.args) | default (toString ((.Values.config).retention | default 0)) }}
 {{- if regexMatch "[1-9]" $retention }}

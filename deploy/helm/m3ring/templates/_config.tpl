@@ -12,7 +12,7 @@
   {{- $config = $values.config }}
 {{- end }}
 {{- if ne .role "storage" }}
-  {{- $config = mustMergeOverwrite (omit $config "backup" "ruler") (deepCopy ((get $values .role).config | default dict)) (dict "role" .role) }}
+  {{- $config = mustMergeOverwrite (omit $config "backup" "ruler" "scrape_config_files") (deepCopy ((get $values .role).config | default dict)) (dict "role" .role) }}
 {{- end }}
 {{- toYaml $config }}
 {{- end }}
@@ -22,6 +22,13 @@
 {{- $cluster := (.Values.cluster).enabled }}
 {{- if and .Values.retention (not $cluster) }}
 retention: {{ .Values.retention }}
+{{- end }}
+{{- with .Values.retentionSize }}
+retentionSize: {{ quote . }}
+{{- end }}
+{{- /* A file of their own, so that editing the jobs restarts no pod. */}}
+{{- if .Values.scrapeConfigs }}
+scrape_config_files: [/etc/m3dbnode/scrape.yml]
 {{- end }}
 {{- with .Values.retentionRules }}
 retentionRules: {{ toJson . }}
@@ -131,6 +138,10 @@ metadata:
   labels:
     {{- include "m3ring.roleLabels" . | nindent 4 }}
 data:
+  {{- if and .root.Values.scrapeConfigs (eq .role "storage") }}
+  scrape.yml: |
+    {{- dict "scrape_configs" .root.Values.scrapeConfigs | toYaml | nindent 4 }}
+  {{- end }}
   {{- with .root.Values.relabeling }}
   relabel.yml: |
     {{- toYaml . | nindent 4 }}

@@ -156,3 +156,12 @@ pub(super) const OBJECT: Params = &[
 ];
 pub(super) const TENANT_NAME: Params =
     &[param("tenant", "string", "Only the tenant of this name.")];
+pub(super) const TARGET_FILTER: Params = &[
+    param("state", "string", "active, dropped or any."),
+    param("scrapePool", "string", "Only the targets of this job."),
+];
+pub(super) const TARGET_METADATA: Params = &[
+    param("match_target", "string", "A selector for the labels of targets."),
+    param("metric", "string", "Only this metric family."),
+    param("limit", "integer", "Maximum number of targets."),
+];

@@ -1,9 +1,9 @@
-//! Status endpoints: the node's state, active queries, and empty stand-ins for Prometheus' scrape
-//! status, since the node does not scrape.
+//! Status endpoints: the node's state, active queries and scrape targets.
 
 use super::table::StatusEndpoint;
 use super::{ADMIN_BODY_BYTES_MAX, Api, calls};
 use crate::api::options::{LimitParam, TIMEOUT_MAX, is_set};
+use crate::api::scrape::ScrapeCall;
 use crate::api::{
     ApiError, BucketCall, Call, QueriesCall, RelabelCall, Reply, RetentionCall, StatusCall,
     UsageCall, duration, narrowing,
@@ -90,6 +90,48 @@ impl Api {
         }
         let range_ms = (request.method == Method::Post).then_some(calls::bounds(request, now)?);
         Ok(Call::Retention(RetentionCall::Backfill(range_ms), self.caller(request)))
+    }
+
+    fn scrape(&self, endpoint: StatusEndpoint, request: &Request) -> Result<Call, ApiError> {
+        let text = |name| request.query.filled(name).map(str::to_owned);
+        let (call, empty) = match endpoint {
+            StatusEndpoint::ScrapePools => (ScrapeCall::Pools, "{\"scrapePools\":[]}"),
+            StatusEndpoint::TargetMetadata => {
+                let limit = text("limit").map(|text| text.parse::<i64>()).transpose();
+                let limit =
+                    limit.map_err(|_| ApiError::bad_parameter("limit", "expected a number"))?;
+                let targets_max = limit.and_then(|limit| usize::try_from(limit).ok());
+                (
+                    ScrapeCall::Metadata {
+                        selector: text("match_target"),
+                        metric: text("metric"),
+                        targets_max,
+                    },
+                    "[]",
+                )
+            }
+            _ => {
+                // As in Prometheus, any other state lists no target.
+                let state =
+                    text("state").map(|state| state.to_lowercase()).filter(|state| state != "any");
+                let [lists_active, lists_dropped] = ["active", "dropped"]
+                    .map(|one| state.as_ref().is_none_or(|state| state == one));
+                let call =
+                    ScrapeCall::Targets { pool: text("scrapePool"), lists_active, lists_dropped };
+                (call, "{\"activeTargets\":[],\"droppedTargets\":[],\"droppedTargetCounts\":{}}")
+            }
+        };
+
+        // Targets belong to the operator, so whoever sees only some series has none.
+        let is_restricted = self.caller(request).restriction.is_some()
+            || request.user.as_ref().is_some_and(|user| user.is_tenant_restricted())
+            || request.headers.filled("m3-restrict-by-tags-json").is_some()
+            || !narrowing::matchers(request)?.is_empty();
+        Ok(if is_restricted {
+            Call::Immediate(Reply::Data(empty.to_owned()))
+        } else {
+            Call::Scrape(call)
+        })
     }
 
     /// Parses the parameters of a status endpoint.
@@ -184,10 +226,9 @@ impl Api {
             StatusEndpoint::Dump => {
                 Ok(Call::Dump(self.query_options(request, None, LimitParam::Fetch)?.caller))
             }
-            StatusEndpoint::Targets => {
-                data("{\"activeTargets\":[],\"droppedTargets\":[],\"droppedTargetCounts\":{}}")
-            }
-            StatusEndpoint::ScrapePools => data("{\"scrapePools\":[]}"),
+            StatusEndpoint::Targets
+            | StatusEndpoint::TargetMetadata
+            | StatusEndpoint::ScrapePools => self.scrape(endpoint, request),
         }
     }
 }

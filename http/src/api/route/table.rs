@@ -8,8 +8,8 @@ use super::description::{Description, all_tenants, per_tenant, write};
 use super::params::{
     AT, BY_GLOB, CSV, ENTRIES, EVALUATION, EXPORT, EXPRESSIONS, EXTRA, FETCH, FILTER, FROM_UNTIL,
     GLOB, GROUPS, HEAD, ID, JSON_STYLE, LIMIT, MATCH, NODES, OBJECT, Params, QUERY, RANGE, RELABEL,
-    RULE_FILTER, SAMPLED, SEARCH, STEP, TAG_PREFIX, TAG_VALUES, TAGGED, TARGETS, TENANT,
-    TENANT_NAME,
+    RULE_FILTER, SAMPLED, SEARCH, STEP, TAG_PREFIX, TAG_VALUES, TAGGED, TARGET_FILTER,
+    TARGET_METADATA, TARGETS, TENANT, TENANT_NAME,
 };
 use crate::api::{AdminRoute, FindKind, GraphiteEndpoint, RuleKind, RulesRoute, SyntaxView};
 use crate::message::Method;
@@ -121,6 +121,7 @@ pub(super) enum StatusEndpoint {
     Digests,
     Dump,
     Targets,
+    TargetMetadata,
     ScrapePools,
 }
 
@@ -286,7 +287,7 @@ pub(super) static TABLE: &[Entry] = &[
     ),
     status("/api/v1/features", GET, READ, StatusEndpoint::Features),
     status("/api/v1/targets", GET, READ, StatusEndpoint::Targets),
-    prefixed("/api/v1/targets/metadata", GET, READ, Kind::Nothing),
+    status("/api/v1/targets/metadata", GET, READ, StatusEndpoint::TargetMetadata),
     status("/api/v1/scrape_pools", GET, READ, StatusEndpoint::ScrapePools),
     prefixed("/api/v1/alertmanagers", GET, READ, Kind::Ruler(RulerEndpoint::Alertmanagers)),
     prefixed("/api/v1/notifications", GET, READ, Kind::Nothing),
@@ -507,7 +508,9 @@ const fn about_ruler(endpoint: RulerEndpoint) -> Description {
         RulerEndpoint::Config => {
             per_tenant("ruler", "Shows, sets or deletes rule groups, as Mimir does.", &[TENANT])
         }
-        RulerEndpoint::Reload => all_tenants("ruler", "Reads the rule files again.", &[]),
+        RulerEndpoint::Reload => {
+            all_tenants("ruler", "Reads rule files and scrape jobs again.", &[])
+        }
     }
 }
 
@@ -624,9 +627,11 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
             all_tenants("debugging", "Returns digests of a replica's own samples.", &[])
         }
         StatusEndpoint::Dump => all_tenants("debugging", "Returns a debug dump as one file.", &[]),
-        StatusEndpoint::Targets | StatusEndpoint::ScrapePools => {
-            per_tenant("status", "Always empty; for Prometheus clients.", &[])
+        StatusEndpoint::Targets => per_tenant("status", "Lists scrape targets.", &[TARGET_FILTER]),
+        StatusEndpoint::TargetMetadata => {
+            per_tenant("status", "Lists the metadata of scrape targets.", &[TARGET_METADATA])
         }
+        StatusEndpoint::ScrapePools => per_tenant("status", "Lists the scrape jobs.", &[]),
     }
 }
 

@@ -320,15 +320,10 @@ fn unknown_paths_and_methods() {
 
 #[test]
 fn static_endpoints_are_handled_by_the_router() {
-    for (target, want) in
-        [("/api/v1/notifications", "[]"), ("/api/v1/scrape_pools", "{\"scrapePools\":[]}")]
-    {
-        let routed = route_request(Method::Get, target, &[], b"");
-        let Ok(Call::Immediate(reply)) = routed.call else { panic!("{target}") };
-        let response = routed.shape.render(Ok(reply));
-        let want = format!("{{\"status\":\"success\",\"data\":{want}}}\n");
-        assert_eq!(String::from_utf8(response.body).unwrap(), want);
-    }
+    let routed = route_request(Method::Get, "/api/v1/notifications", &[], b"");
+    let Ok(Call::Immediate(reply)) = routed.call else { panic!() };
+    let response = routed.shape.render(Ok(reply));
+    assert_eq!(response.body, b"{\"status\":\"success\",\"data\":[]}\n");
 
     assert!(matches!(get("/ready?reads=false"), Call::Ready { reads: false, writes: true }));
     assert!(matches!(get("/health"), Call::Health));

@@ -82,11 +82,12 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     run.check_final().await;
 }
 
-fn any_member(sim: &Simulation) -> Rc<Machine> {
+pub(super) fn any_member(sim: &Simulation) -> Rc<Machine> {
     Rc::clone(sim.one_of(&sim.members()))
 }
 
-async fn disturb(sim: Rc<Simulation>) {
+/// Replaces a node, or ends and starts one, at times without its disk.
+pub(super) async fn disturb(sim: Rc<Simulation>) {
     sim.pause(0, 1500).await;
     let node = any_member(&sim);
     if sim.chance(300) {

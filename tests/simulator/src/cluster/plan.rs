@@ -68,6 +68,7 @@ pub(super) enum Scenario {
     Progress(ProgressScenario),
     RetentionRules,
     Deltas,
+    Scraping,
     /// A random schedule against a bucket, or a directed one.
     Bucket(Option<bucket::Race>),
 }
@@ -246,6 +247,10 @@ impl Plan {
     pub(super) fn for_deltas(seed: u64, rng: &mut Rng) -> Self {
         let plan = Self::scripted((Scenario::Deltas, &[3]), rng);
         Self { nodes: 4, has_repair: true, has_bucket: seed % 3 == 2, ..plan }.with_site()
+    }
+
+    pub(super) fn for_scraping(rng: &mut Rng) -> Self {
+        Self { has_tenants: true, ..Self::scripted((Scenario::Scraping, &[3]), rng) }
     }
 
     /// Standalone nodes, which cost least, and clusters of one to three replicas. A few seeds have
@@ -533,6 +538,8 @@ impl Plan {
         // All nodes of a world draw on the same ones, as they have one thread.
         settings.shares = DescriptorShares { files: 1000, connections: 1000 };
         settings.memory_limit = u64::MAX;
+        // The file is on no simulated disk, so it cannot be reloaded.
+        settings.config.files.clear();
         settings.segment_bytes = 16 << (10 + rng.below(3));
         settings.flush.log_bytes_max = 1 << rng.between(10, 15);
         settings.flush.look_every = Duration::from_millis(rng.between(200, 1000));
@@ -641,6 +648,9 @@ impl Plan {
         }
         if self.has_tenants {
             file["tenants"] = tenants::settings();
+        }
+        if self.moves == Moves::Scripted(Scenario::Scraping) {
+            super::scraping::configure(&mut file);
         }
         if let Some(other) = self.site {
             file["coordinator"]["writeForwarding"] = site::forwarding(other);

@@ -66,7 +66,11 @@ pub(super) async fn play(sim: &Rc<Simulation>, scenario: Scenario) {
         Scenario::StatsdTakeovers => statsd::takeovers(stage).await,
         Scenario::Ruler(scenario) => Box::pin(scenario.play(sim)).await,
         Scenario::Progress(scenario) => Box::pin(scenario.play(sim)).await,
-        Scenario::Pages | Scenario::RetentionRules | Scenario::Deltas | Scenario::Bucket(_) => {
+        Scenario::Pages
+        | Scenario::RetentionRules
+        | Scenario::Deltas
+        | Scenario::Scraping
+        | Scenario::Bucket(_) => {
             unreachable!("it has its own set-up and checks")
         }
         Scenario::Tier(schedule) => Box::pin(schedule.play(stage)).await,

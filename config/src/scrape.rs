@@ -1,0 +1,232 @@
+//! Prometheus' `scrape_configs` and `scrape_config_files`, with their defaults under `global`.
+//!
+//! Unlike other settings they are read again while the node runs ([`Reloaded`]).
+
+mod client;
+mod discovery;
+mod job;
+#[cfg(test)]
+mod tests;
+
+pub use client::{HttpClient, OAuth2};
+pub use discovery::{Discovery, TargetGroup};
+pub use job::{Job, Limits, is_legacy_name};
+
+use crate::prometheus::NO_FAILURE_LOG;
+use crate::quoting::json;
+use crate::ruler::expand_glob;
+use crate::sites::connection::HIDDEN;
+use crate::sites::fields::Fields;
+use crate::yaml::{self, Entry, Node, Tree};
+use crate::{Config, ConfigError, schema};
+use m3_http::client::Url;
+use m3_metric::promql_duration::parse_ms;
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) const JOBS: &str = "scrape_configs";
+pub(super) const JOB_FILES: &str = "scrape_config_files";
+/// The defaults of the keys of jobs that have the same names.
+pub(super) const GLOBAL_KEYS: &[&str] = &[
+    "global.always_scrape_classic_histograms",
+    "global.body_size_limit",
+    "global.convert_classic_histograms_to_nhcb",
+    "global.extra_scrape_metrics",
+    "global.keep_dropped_targets",
+    "global.label_limit",
+    "global.label_name_length_limit",
+    "global.label_value_length_limit",
+    "global.metric_name_escaping_scheme",
+    "global.metric_name_validation_scheme",
+    "global.sample_limit",
+    "global.scrape_interval",
+    "global.scrape_native_histograms",
+    "global.scrape_protocols",
+    "global.scrape_timeout",
+    "global.target_limit",
+];
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct ScrapeConfig {
+    pub jobs: Jobs,
+    /// Scrapes that one core runs at a time.
+    pub concurrency: usize,
+    /// The node's memory for scrapes that are not stored yet.
+    pub buffer_bytes: usize,
+}
+
+impl Default for ScrapeConfig {
+    fn default() -> Self {
+        Self { jobs: Jobs::default(), concurrency: 64, buffer_bytes: 64 << 20 }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Jobs {
+    /// Their names are unique.
+    pub all: Vec<Arc<Job>>,
+    /// The patterns of `scrape_config_files`.
+    pub files: Vec<PathBuf>,
+    /// Whether one of the two keys is present, be it without a job.
+    pub is_configured: bool,
+}
+
+impl Jobs {
+    /// Reads the jobs of the parsed files, whose other keys are in `config`.
+    pub(super) fn read(
+        trees: &[Tree],
+        config: &Config,
+        env: &impl Fn(&str) -> Option<String>,
+        read_file: &impl Fn(&Path) -> io::Result<String>,
+    ) -> Result<Self, ConfigError> {
+        let newest_first =
+            |key: &'static str| trees.iter().rev().filter_map(move |tree| tree.child(&[key]));
+        let globals = newest_first("global").map(|tree| Fields::new("global".to_owned(), tree));
+        let globals = globals.collect::<Result<Vec<_>, _>>()?;
+        job::check_globals(&globals, config)?;
+
+        let mut lists = Vec::from_iter(newest_first(JOBS).next().cloned());
+        let patterns = newest_first(JOB_FILES).next();
+        let is_configured = !lists.is_empty() || patterns.is_some();
+        let files =
+            patterns.map_or(Ok(Vec::new()), |list| discovery::read_patterns(JOB_FILES, list))?;
+
+        for pattern in &files {
+            let unreadable =
+                |file: &Path, reason| ConfigError::Read { file: file.to_owned(), reason };
+            for path in expand_glob(pattern).map_err(|reason| unreadable(pattern, reason))? {
+                let text = read_file(&path).map_err(|reason| unreadable(&path, reason))?;
+                let tree = yaml::parse(&path, &text, env, &|_| false)?;
+                Fields::new(JOB_FILES.to_owned(), &tree)?.check_keys(&[JOBS], false)?;
+                lists.extend(tree.child(&[JOBS]).cloned());
+            }
+        }
+
+        let mut all: Vec<Arc<Job>> = Vec::new();
+        for list in &lists {
+            for item in crate::rules::items(JOBS, list)? {
+                let fields = Fields::new(JOBS.to_owned(), item)?.with_paths_from(item.directory());
+                let job = Job::read(&fields, &globals, env)?;
+                if all.iter().any(|other| other.name == job.name) {
+                    return Err(
+                        fields.error("job_name", format!("another job is named {:?}", job.name))
+                    );
+                }
+                all.push(Arc::new(job));
+            }
+        }
+        Ok(Self { all, files, is_configured })
+    }
+
+    /// The keys of jobs that have no effect, each with the reason.
+    pub fn unfollowed_keys(&self) -> impl Iterator<Item = String> + use<> {
+        let has = |key: &str, is_idle: fn(&Json) -> bool| {
+            self.all.iter().any(|job| is_idle(&job.document[key]))
+        };
+        let failure_log = has("scrape_failure_log_file", Json::is_string)
+            .then(|| format!("{JOBS}.scrape_failure_log_file ({NO_FAILURE_LOG})"));
+        let http2 = has("enable_http2", |value| value == true)
+            .then(|| format!("{JOBS}.enable_http2 (scrapes use HTTP/1.1)"));
+        failure_log.into_iter().chain(http2)
+    }
+
+    pub(super) fn print(&self) -> Option<String> {
+        self.is_configured.then(|| json(&Vec::from_iter(self.all.iter().map(|job| &job.document))))
+    }
+}
+
+/// The configuration files as they are now.
+#[derive(Debug)]
+pub struct Reloaded {
+    pub jobs: Jobs,
+    /// The values that need a restart, by their keys.
+    pub others: BTreeMap<String, Json>,
+}
+
+impl Reloaded {
+    pub fn read(
+        files: &[PathBuf],
+        env: impl Fn(&str) -> Option<String>,
+        read_file: impl Fn(&Path) -> io::Result<String>,
+    ) -> Result<Self, ConfigError> {
+        let mut config = Config::default();
+        let mut trees = Vec::new();
+        for path in files {
+            let text = read_file(path)
+                .map_err(|reason| ConfigError::Read { file: path.clone(), reason })?;
+            let tree = yaml::parse(path, &text, &env, &|_| false)?;
+            schema::apply(&mut config, &tree)?;
+            trees.push(tree);
+        }
+
+        let mut others = BTreeMap::new();
+        for Entry { key, value, .. } in trees.iter().flat_map(Tree::entries) {
+            let nested =
+                value.entries().iter().map(|inner| (format!("{key}.{}", inner.key), &inner.value));
+            let whole = value.entries().is_empty().then(|| (key.clone(), value));
+            others.extend(nested.chain(whole).map(|(key, value)| (key, document("", value))));
+        }
+        others.retain(|key, value| {
+            !value.is_null() && ![JOBS, JOB_FILES].iter().chain(GLOBAL_KEYS).any(|of| of == key)
+        });
+
+        Ok(Self { jobs: Jobs::read(&trees, &config, &env, &read_file)?, others })
+    }
+}
+
+/// The value of `key` as it was written, but without secrets, and with the paths that it means.
+fn document(key: &str, tree: &Tree) -> Json {
+    const SECRETS: [&str; 6] =
+        ["password", "credentials", "bearer_token", "client_secret", "key", "secrets"];
+
+    match &tree.node {
+        Node::Null => Json::Null,
+        Node::List(items) => items.iter().map(|item| document(key, item)).collect(),
+        Node::Map(entries) => {
+            let has_own_names = matches!(key, "labels" | "params");
+            let value =
+                |entry: &Entry| document(if has_own_names { "" } else { &entry.key }, &entry.value);
+            entries.iter().map(|entry| (entry.key.clone(), value(entry))).collect()
+        }
+        Node::Scalar(text) if text.is_empty() => Json::from(""),
+        Node::Scalar(_) if SECRETS.contains(&key) => HIDDEN.into(),
+        Node::Scalar(text) if key.ends_with("url") => {
+            text.parse::<Url>().map_or(Json::Null, |url| url.to_string().into())
+        }
+        Node::Scalar(text) if key == "files" || key.ends_with("_file") => {
+            tree.directory().join(&**text).to_string_lossy().into()
+        }
+        Node::Scalar(text) => {
+            let plain = serde_json::from_str::<Json>(text).ok().filter(|_| !tree.is_text());
+            plain
+                .filter(|plain| plain.is_boolean() || plain.is_u64())
+                .unwrap_or_else(|| Json::from(&**text))
+        }
+    }
+}
+
+/// A duration as Prometheus writes it. Zero stands for the default.
+pub(super) fn duration(fields: &Fields<'_>, key: &str) -> Result<Option<Duration>, ConfigError> {
+    let ms = fields
+        .parsed(key, "a duration with a unit, as in 15s or 1m30s", |text| parse_ms(text).ok())?;
+    Ok(ms.filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.unsigned_abs())))
+}
+
+/// A boolean that is true unless it is set.
+fn flag_or_true(fields: &Fields<'_>, key: &str) -> Result<bool, ConfigError> {
+    Ok(fields.get(key).is_none() || fields.flag(key)?)
+}
+
+/// A map of texts.
+fn pairs(fields: &Fields<'_>, key: &str) -> Result<BTreeMap<String, String>, ConfigError> {
+    let Some(map) = fields.map(key)? else { return Ok(BTreeMap::new()) };
+    let pair = |entry: &Entry| match entry.key.as_str() {
+        "" => Err(map.error("", "a name is empty")),
+        name => Ok((name.to_owned(), map.text(name)?.unwrap_or_default().to_owned())),
+    };
+    map.entries().iter().map(pair).collect()
+}

@@ -1,0 +1,90 @@
+//! Jobs and their defaults, mistakes, and Prometheus' flags.
+
+use super::Discovery;
+use crate::prometheus::Flag;
+use crate::{Config, SizeLimit, Sources};
+use std::time::Duration;
+
+const FILE: &str = "\
+global: {scrape_interval: 5s, sample_limit: 7, body_size_limit: 1KB}
+scrape_configs:
+- job_name: a
+  scrape_interval: 1m
+  sample_limit: 0
+  file_sd_configs: [{files: [t/*.json]}]
+  relabel_configs: [{regex: '(?P<host>.*)', target_label: b, replacement: '${host}:${1}'}]
+- job_name: b
+  static_configs: [{targets: ['b:1'], labels: {key: no}}]
+  scrape_native_histograms: true
+";
+
+fn load(text: &str) -> Result<Config, String> {
+    let sources = Sources { files: vec!["/etc/p/p.yml".into()], ..Sources::default() };
+    Config::load(&sources, |_| None, |_| Ok(text.to_owned())).map_err(|error| error.to_string())
+}
+
+#[test]
+fn jobs_inherit_as_in_prometheus_and_their_dump_loads_back() {
+    let config = load(FILE).unwrap();
+    let [a, b] = &config.scrape.jobs.all[..] else { panic!("two jobs") };
+    assert_eq!([a.interval, a.timeout, b.interval], [60, 5, 5].map(Duration::from_secs));
+    assert_eq!((a.limits.samples, a.limits.body_bytes), (Some(7), Some(1024)));
+    assert_eq!(a.discoveries[1], Discovery::Files("/etc/p/t/*.json".into()));
+    assert_eq!(a.target_relabeling[0].replacement, "${host}:${1}");
+    assert!(!a.accept.contains("protobuf") && b.accept.contains("delimited;q=0.6"));
+
+    assert_eq!(load(&config.text()).unwrap().scrape, config.scrape);
+}
+
+#[test]
+fn a_dump_has_no_secret() {
+    for keys in [
+        "basic_auth: {username: u, password: hush}",
+        "authorization: {type: Token, credentials: hush}",
+        "oauth2: {client_id: u, client_secret: hush, token_url: 'http://a'}",
+        "http_headers: {X-Key: {secrets: [hush]}}",
+        "tls_config: {cert: c, key: hush}",
+        "proxy_url: 'http://u:hush@a'",
+        "http_sd_configs: [{url: 'http://a/?token=hush', bearer_token: hush}]",
+    ] {
+        let config = load(&format!("{FILE}  {keys}")).unwrap();
+        assert!(!format!("{}{config:?}", config.text()).contains("hush"), "{keys}");
+    }
+}
+
+#[test]
+fn a_mistake_names_its_line_and_what_is_right() {
+    for (right, wrong, line, advice) in [
+        ("file_sd", "consul_sd", 6, "http_sd_configs"),
+        ("t/*.json", "t/*.txt", 6, ".yaml"),
+        ("job_name: b", "job_name: a", 8, "another job"),
+        ("'b:1'", "'http://b:1'", 9, "HOST:PORT"),
+        ("sample_limit: 0", "scrape_timeout: 2m", 5, "scrape_interval"),
+        ("sample_limit: 0", "sample_limt: 0", 5, "sample_limit?"),
+        ("1KB", "1000", 1, "unit"),
+    ] {
+        let error = load(&FILE.replace(right, wrong)).unwrap_err();
+        assert!(error.contains(&format!("p.yml:{line}:")) && error.contains(advice), "{error}");
+    }
+}
+
+#[test]
+fn other_keys_of_prometheus_are_followed_or_named() {
+    let size = "storage: {tsdb: {retention: {size: 1GB}}}\n";
+    let config = load(&format!("{size}remote_write: [{{url: 'http://a'}}]")).unwrap();
+    assert_eq!(config.retention_size, Some(SizeLimit::Bytes(1 << 30)));
+    assert!(config.unsupported_keys_line().unwrap().contains("remote_write (nothing is sent"));
+
+    let cluster = "db: {discovery: {type: m3db_cluster, m3dbCluster: {endpoints: ['a:1']}}}";
+    assert!(load(&format!("{size}{cluster}")).unwrap_err().contains("for a standalone node"));
+}
+
+#[test]
+fn every_flag_with_a_value_has_an_effect_or_a_warning() {
+    for name in Flag::names().map(|name| format!("--{name}")) {
+        let mut sources = Sources::default();
+        let is_rejected = Flag::named(&name).unwrap().apply("1GB", &mut sources).is_err();
+        let effects = sources.flags.len() + sources.unfollowed_flags.len();
+        assert_eq!(effects + usize::from(is_rejected), 1, "{name}");
+    }
+}

@@ -1,0 +1,12 @@
+//! Requests about scrape targets.
+
+use serde::{Deserialize, Serialize};
+
+/// Nodes pass it on to their peers, in JSON.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum ScrapeCall {
+    Pools,
+    Targets { pool: Option<String>, lists_active: bool, lists_dropped: bool },
+    Metadata { selector: Option<String>, metric: Option<String>, targets_max: Option<usize> },
+}

@@ -1,0 +1,247 @@
+//! Finds targets in files, in DNS and by HTTP. Equal discoveries of several jobs run once.
+//!
+//! Always holds: a source that fails keeps the targets that it had.
+
+use crate::client::{Client, Request};
+use crate::environment::Environment;
+use crate::error::ScrapeError;
+use m3_config::ruler::{DnsConfig, DnsKind, expand_glob};
+use m3_config::scrape::{Discovery, TargetGroup};
+use m3_config::watch::{Rejection, WatchedFile};
+use m3_http::client::Url;
+use m3_io::{Gate, Notify, blocking, race, spawn, time};
+use m3_remotes::dns::{DnsError, look_up};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The bytes of a list of targets.
+const LIST_BYTES_MAX: usize = 16 << 20;
+const FILES_READ_EVERY: Duration = Duration::from_secs(2);
+/// The longest pause after a failure.
+const RETRY_AFTER: Duration = Duration::from_secs(15);
+
+#[derive(Debug, thiserror::Error)]
+enum DiscoveryError {
+    #[error(transparent)]
+    Request(#[from] ScrapeError),
+    #[error("the Content-Type is {0:?}, expected application/json")]
+    ContentType(String),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Dns(#[from] DnsError),
+    #[error("{0}")]
+    Files(String),
+}
+
+/// Groups by the file that has them. Other discoveries have one entry.
+pub(crate) type Found = BTreeMap<PathBuf, Arc<[TargetGroup]>>;
+/// The contents of files, or why they cannot be read.
+type Contents = Arc<BTreeMap<PathBuf, Result<Vec<u8>, String>>>;
+
+/// A running discovery.
+pub(crate) struct Source {
+    pub config: Discovery,
+    pub found: RefCell<Found>,
+    /// Grows whenever `found` changes.
+    pub version: Cell<u64>,
+    /// Closed when no job has the discovery any more.
+    pub stop: Gate,
+}
+
+impl Source {
+    pub(crate) fn start(
+        env: &Rc<Environment>,
+        config: &Discovery,
+        changed: &Rc<Notify>,
+    ) -> Rc<Self> {
+        let source = Rc::new(Self {
+            config: config.clone(),
+            found: RefCell::default(),
+            version: Cell::new(0),
+            stop: Gate::new(),
+        });
+        let (name, interval) = match config {
+            Discovery::Static(groups) => {
+                source.set_groups(groups.clone());
+                return source;
+            }
+            Discovery::Files(pattern) => (pattern.display().to_string(), FILES_READ_EVERY),
+            Discovery::Dns(dns) => (dns.name.clone(), dns.refresh_interval),
+            Discovery::Http { url, refresh_interval, .. } => (url.to_string(), *refresh_interval),
+        };
+
+        let this = Rc::clone(&source);
+        let env = Rc::clone(env);
+        let changed = Rc::clone(changed);
+        spawn(async move {
+            let stopped = race(this.stop.closed(), env.core.stop.closed());
+            race(stopped, this.run(&env, &name, interval, &changed)).await;
+            env.set_problem(&name, None);
+        });
+        source
+    }
+
+    async fn run(&self, env: &Environment, name: &str, interval: Duration, changed: &Notify) {
+        let watched = WatchedFile::default();
+        let mut client = None;
+        loop {
+            let version = self.version.get();
+            let refreshed = match &self.config {
+                Discovery::Static(_) => return,
+                Discovery::Files(pattern) => self.read_files(env, pattern, &watched).await,
+                Discovery::Dns(dns) => of_dns(dns).await.map(|groups| self.set_groups(groups)),
+                Discovery::Http { url, client: config, .. } => {
+                    let client = client.get_or_insert_with(|| Client::new(config));
+                    of_http(env, client, url, interval).await.map(|groups| self.set_groups(groups))
+                }
+            };
+            if self.version.get() != version {
+                changed.notify_waiters();
+            }
+
+            let node = &env.config().host.id;
+            let problem = |why: &DiscoveryError| {
+                format!("node {node} keeps the last targets of {name}: {:.500}", why.to_string())
+            };
+            env.set_problem(name, refreshed.as_ref().err().map(problem));
+            time::sleep(if refreshed.is_ok() { interval } else { interval.min(RETRY_AFTER) }).await;
+        }
+    }
+
+    fn set_groups(&self, groups: Vec<TargetGroup>) {
+        self.set(Found::from([(PathBuf::new(), groups.into())]));
+    }
+
+    fn set(&self, found: Found) {
+        if found != *self.found.borrow() {
+            self.found.replace(found);
+            self.version.update(|version| version + 1);
+        }
+    }
+
+    async fn read_files(
+        &self,
+        env: &Environment,
+        pattern: &Path,
+        watched: &WatchedFile<Contents>,
+    ) -> Result<(), DiscoveryError> {
+        let read = async || {
+            let pattern = pattern.to_owned();
+            env.offload(move || read_contents(&pattern)).await.map_err(|error| error.to_string())
+        };
+        let apply = async |contents: &Contents| {
+            let contents = Arc::clone(contents);
+            let before = self.found.borrow().clone();
+            let (found, error) = env.offload(move || parse_files(&contents, before)).await;
+            self.set(found);
+            error.map_or(Ok(()), |why| Err(Rejection::Invalid(why)))
+        };
+        watched.reload(read, apply).await.map_err(DiscoveryError::Files)
+    }
+}
+
+/// A file that does not exist has no targets. Blocks.
+fn read_contents(pattern: &Path) -> io::Result<Contents> {
+    let read = |path: PathBuf| match blocking::read_file(&path, LIST_BYTES_MAX as u64) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        read => Some((path, read.map_err(|error| error.to_string()))),
+    };
+    Ok(Arc::new(expand_glob(pattern)?.into_iter().filter_map(read).collect()))
+}
+
+/// Updates what was `found`, and returns the last error too.
+fn parse_files(contents: &Contents, mut found: Found) -> (Found, Option<String>) {
+    let mut error = None;
+    found.retain(|path, _| contents.contains_key(path));
+
+    for (path, bytes) in contents.iter() {
+        let is_json = path.extension().is_some_and(|one| one.eq_ignore_ascii_case("json"));
+        let groups =
+            bytes.as_ref().map_err(String::clone).and_then(|bytes| match str::from_utf8(bytes) {
+                Ok(text) if is_json => {
+                    TargetGroup::of_json(text.trim_start_matches('\u{feff}').as_bytes())
+                        .map_err(|why| format!("{}: {why}", path.display()))
+                }
+                Ok(text) => TargetGroup::of_yaml(path, text).map_err(|why| why.to_string()),
+                Err(_) => Err(format!("{} is not UTF-8", path.display())),
+            });
+
+        match groups {
+            Ok(groups) => {
+                found.insert(
+                    path.clone(),
+                    with_label(groups, "__meta_filepath", &path.to_string_lossy()).into(),
+                );
+            }
+            Err(why) => error = Some(why),
+        }
+    }
+    (found, error)
+}
+
+fn with_label(mut groups: Vec<TargetGroup>, name: &str, value: &str) -> Vec<TargetGroup> {
+    groups.retain(|group| !group.addresses.is_empty());
+    for group in &mut groups {
+        group.labels.insert(name.to_owned(), value.to_owned());
+    }
+    groups
+}
+
+async fn of_dns(config: &DnsConfig) -> Result<Vec<TargetGroup>, DiscoveryError> {
+    let addresses = match look_up(config).await {
+        Err(DnsError::NoRecords) => return Ok(Vec::new()),
+        found => found?,
+    };
+
+    let group = |address: String| {
+        let (host, port) = address.rsplit_once(':').expect("a record has a port");
+        let labels = match config.kind {
+            DnsKind::Srv => vec![
+                ("srv_record_target", format!("{host}.")),
+                ("srv_record_port", port.to_owned()),
+            ],
+            DnsKind::Mx(_) => vec![("mx_record_target", format!("{host}."))],
+            DnsKind::Ns(_) => vec![("ns_record_target", format!("{host}."))],
+            DnsKind::A(_) | DnsKind::Aaaa(_) => Vec::new(),
+        };
+        let labels = labels.into_iter().map(|(name, value)| (format!("__meta_dns_{name}"), value));
+        TargetGroup { addresses: vec![address], labels: labels.collect() }
+    };
+    Ok(with_label(addresses.into_iter().map(group).collect(), "__meta_dns_name", &config.name))
+}
+
+async fn of_http(
+    env: &Environment,
+    client: &Client,
+    url: &Url,
+    interval: Duration,
+) -> Result<Vec<TargetGroup>, DiscoveryError> {
+    let interval_s = interval.as_secs_f64().to_string();
+    let request = Request {
+        url,
+        headers: &[
+            ("Accept", "application/json"),
+            ("Accept-Encoding", "gzip"),
+            ("X-Prometheus-Refresh-Interval-Seconds", &interval_s),
+        ],
+        deadline: time::now().plus(interval),
+        usual_bytes: 0,
+        limit: (LIST_BYTES_MAX, "the most for a list of targets"),
+    };
+    let mut memory = env.allowance(LIST_BYTES_MAX);
+    let page =
+        time::timeout(interval, client.get(&client.endpoint(url), &request, &mut memory)).await;
+    let page = page.map_err(|_| ScrapeError::Timeout(interval))??;
+    if !page.content_type.to_ascii_lowercase().starts_with("application/json") {
+        return Err(DiscoveryError::ContentType(page.content_type));
+    }
+
+    let url = url.with_query();
+    env.offload(move || Ok(with_label(TargetGroup::of_json(&page.body)?, "__meta_url", &url))).await
+}

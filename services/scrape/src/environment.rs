@@ -1,0 +1,229 @@
+//! What the targets of one core share.
+
+use crate::client::Client;
+use crate::memory::{Allowance, growth_budget};
+use m3_config::Config;
+use m3_coordinator::Coordinator;
+use m3_coordinator::metadata::ForwardedMetadata;
+use m3_coordinator::relabel::Rules;
+use m3_dbnode::DbNode;
+use m3_formats::FormatError;
+use m3_formats::scrape::Metadata;
+use m3_io::background::Tasks;
+use m3_io::budget::Budget;
+use m3_io::mesh::Port;
+use m3_io::time::{self, Monotonic};
+use m3_io::{CoreId, Gate, Semaphore};
+use m3_metric::Timestamp;
+use m3_metric::family::FamilyMetadata;
+use m3_state::message::NodeMessage;
+use m3_state::scrape::{Assignment, Pool, Target};
+use m3_state::shared::Shared;
+use m3_status::others::OtherNodes;
+use m3_status::problems::{Problems, Topic};
+use m3_telemetry::PoolStats;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The requests that a core has other nodes send at a time. A link has room for more.
+const PEER_FETCHES_MAX: usize = 512;
+/// The scrapes that a core writes with their labels at a time.
+const LABELED_WRITES_MAX: usize = 16;
+/// How often unchanged metadata is offered to core 0, where it expires.
+const METADATA_RENEWED_EVERY: Duration = Duration::from_secs(60);
+
+/// The parts of a core that scraping uses.
+pub struct Context {
+    pub shared: Arc<Shared>,
+    pub node: Rc<DbNode>,
+    pub coordinator: Rc<Coordinator>,
+    pub problems: Rc<Problems>,
+    pub port: Rc<Port<NodeMessage>>,
+    /// `None` unless the node has joined a cluster.
+    pub others: Box<dyn Fn() -> Option<Rc<OtherNodes>>>,
+    /// Closed when the node stops.
+    pub stop: Gate,
+    /// The node closes its commit logs only after everybody has left this gate.
+    pub served: Gate,
+    pub tasks: Tasks,
+}
+
+/// A job on one core.
+pub(crate) struct LocalPool {
+    pub shared: Arc<Pool>,
+    /// A clone, which has its own caches.
+    pub metric_rules: Rules,
+    pub client: Client,
+    /// They outlive a change of the job.
+    pub stats: Rc<RefCell<PoolStats>>,
+}
+
+/// The metadata of some targets. Those that run the same exporter have one copy.
+pub(crate) struct Families {
+    pub all: Arc<[FamilyMetadata]>,
+    offered_at: Cell<Option<Monotonic>>,
+}
+
+pub(crate) struct Environment {
+    pub core: Context,
+    pub assignment: RefCell<Arc<Assignment>>,
+    /// By the names of their jobs.
+    pub pools: RefCell<BTreeMap<String, Rc<LocalPool>>>,
+    /// `scrape.concurrency`.
+    pub scrapes: Semaphore,
+    pub peer_fetches: Semaphore,
+    pub labeled_writes: Semaphore,
+    /// Held by a handover's read. Many targets move at once, and none of them is urgent.
+    pub reads: Semaphore,
+    /// Held by offloaded work. The core's other helper threads stay free for the disk.
+    helper: Semaphore,
+    pub buffered_bytes: Cell<usize>,
+    pub hasher: hashbrown::DefaultHashBuilder,
+    /// By their hashes.
+    families: RefCell<BTreeMap<u64, Weak<Families>>>,
+    forwarded: ForwardedMetadata,
+    /// The cluster's time minus the monotonic clock, when the clocks last had a majority.
+    agreed_offset_ns: Cell<Option<i64>>,
+}
+
+impl Environment {
+    pub(crate) fn new(core: Context) -> Self {
+        let assignment = Assignment {
+            targets: Arc::default(),
+            by_core: core.port.peers().map(|_| Default::default()).collect(),
+            of_peers: BTreeMap::new(),
+            growth: growth_budget(core.shared.storage.memory.budget()),
+        };
+        Self {
+            assignment: RefCell::new(Arc::new(assignment)),
+            pools: RefCell::default(),
+            scrapes: Semaphore::new(core.shared.settings.config.scrape.concurrency),
+            peer_fetches: Semaphore::new(PEER_FETCHES_MAX),
+            labeled_writes: Semaphore::new(LABELED_WRITES_MAX),
+            reads: Semaphore::new(2),
+            helper: Semaphore::new(1),
+            buffered_bytes: Cell::new(0),
+            hasher: Default::default(),
+            families: RefCell::default(),
+            forwarded: ForwardedMetadata::default(),
+            agreed_offset_ns: Cell::new(None),
+            core,
+        }
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.core.shared.settings.config
+    }
+
+    pub(crate) fn budget(&self) -> &Arc<Budget> {
+        self.core.shared.storage.memory.budget()
+    }
+
+    pub(crate) fn allowance(&self, usual_bytes: usize) -> Allowance {
+        Allowance::new(self.budget(), &self.assignment.borrow().growth, usual_bytes)
+    }
+
+    /// Runs work that blocks or cannot yield on a helper thread.
+    pub(crate) async fn offload<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let _helper = self.helper.acquire(1).await;
+        m3_io::run_blocking(work).await
+    }
+
+    pub(crate) fn set_problem(&self, subject: &str, text: Option<String>) {
+        self.core.problems.set(Topic::Scraping, subject, text);
+    }
+
+    pub(crate) fn has_quorum(&self) -> bool {
+        match self.core.coordinator.cluster() {
+            Some(cluster) => cluster.check_write_quorum().is_ok(),
+            None => !self.config().discovery.is_cluster(),
+        }
+    }
+
+    /// The cluster's time, which one wrong clock does not move.
+    pub(crate) fn now(&self) -> Timestamp {
+        let time = self.core.node.cluster_time();
+        let uptime_ns = time::now().0.cast_signed();
+        if time.tie_ns().is_none() && self.has_quorum() {
+            self.agreed_offset_ns.set(Some(time.now_ns() - uptime_ns));
+        }
+        Timestamp(
+            self.agreed_offset_ns.get().map_or(time.now_ns(), |offset_ns| offset_ns + uptime_ns),
+        )
+    }
+
+    /// The target with this id, if this core scrapes it.
+    pub(crate) fn owned(&self, id: u64) -> Option<Arc<Target>> {
+        let assignment = self.assignment.borrow();
+        let is_owned = assignment.by_core[self.core.port.core().index()].contains(&id);
+        is_owned.then(|| Arc::clone(&assignment.targets[&id]))
+    }
+
+    /// The other nodes that are up and have discovered a target.
+    pub(crate) fn peers_with(&self, id: u64) -> Vec<Arc<str>> {
+        let is_up = |node: &str| self.core.coordinator.cluster().is_some_and(|all| all.is_up(node));
+        let assignment = self.assignment.borrow();
+        let peers =
+            assignment.of_peers.iter().filter(|(node, ids)| ids.contains(&id) && is_up(node));
+        peers.map(|(node, _)| Arc::clone(node)).collect()
+    }
+
+    pub(crate) fn pool_of(&self, target: &Target) -> Rc<LocalPool> {
+        let job = &target.pool.job;
+        let mut pools = self.pools.borrow_mut();
+        let known = pools.get(&job.name);
+        if let Some(pool) = known.filter(|pool| Arc::ptr_eq(&pool.shared, &target.pool)) {
+            return Rc::clone(pool);
+        }
+
+        let pool = Rc::new(LocalPool {
+            shared: Arc::clone(&target.pool),
+            metric_rules: target.pool.metric_rules.clone(),
+            client: Client::new(&job.client),
+            stats: known.map(|pool| Rc::clone(&pool.stats)).unwrap_or_default(),
+        });
+        pools.insert(job.name.clone(), Rc::clone(&pool));
+        pool
+    }
+
+    pub(crate) fn families_of(&self, metadata: &Metadata<'_>) -> Result<Rc<Families>, FormatError> {
+        let hash = self.hasher.hash_one(metadata);
+        let mut all = self.families.borrow_mut();
+        if let Some(known) = all.get(&hash).and_then(Weak::upgrade) {
+            return Ok(known);
+        }
+
+        let families =
+            Rc::new(Families { all: metadata.decode()?.into(), offered_at: Cell::new(None) });
+        all.retain(|_, families| families.strong_count() > 0);
+        all.insert(hash, Rc::downgrade(&families));
+        Ok(families)
+    }
+
+    /// Keeps `/api/v1/metadata` current.
+    pub(crate) async fn offer(&self, families: &Families) {
+        let now = time::now();
+        if families.offered_at.get().is_some_and(|at| now.since(at) < METADATA_RENEWED_EVERY) {
+            return;
+        }
+        families.offered_at.set(Some(now));
+
+        self.forwarded.expire(now, self.config().tenants.active_window);
+        let new = self.forwarded.filter(
+            &families.all,
+            &[],
+            self.core.shared.queries.tenants.limits_changed(),
+        );
+        if !new.is_empty() {
+            // This fails only while the node stops.
+            let _ = self.core.port.send(CoreId::FIRST, NodeMessage::Families(new)).await;
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! Gets the response of a target, if necessary through another node.
+//!
+//! An owner that does not reach its target has peers send the request. If one succeeds, the scrape
+//! does, and the next ones go through that peer for a while.
+//!
+//! Invariant: a failure that may be local counts as the target's only on a node with a quorum, and
+//! after a peer that has the target has failed too. So a partition does not change `up`.
+
+use crate::client::{Page, Request};
+use crate::environment::{Environment, LocalPool};
+use crate::error::ScrapeError;
+use crate::memory::Allowance;
+use m3_coordinator::rpc::{self, FetchTarget, FetchedTarget, RpcError};
+use m3_io::time::{self, Monotonic};
+use m3_io::try_join_all;
+use m3_peer::To;
+use m3_remotes::endpoint::Endpoint;
+use m3_state::scrape::Target;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The most that `body_size_limit` allows.
+pub(crate) const BODY_BYTES_MAX: usize = 1 << 30;
+/// The peers that are asked after one failure. The next time others are.
+const PEERS_ASKED_MAX: usize = 2;
+/// How long the failure of peers stands for further ones.
+const CONFIRMED_FOR: Duration = Duration::from_secs(60);
+/// How long requests go through a peer until the owner tries by itself again.
+const DETOUR_FOR: Duration = Duration::from_secs(300);
+/// The time for the way to a peer and back.
+const PEER_MARGIN: Duration = Duration::from_secs(2);
+
+pub(crate) struct Fetched {
+    pub page: Result<Page, ScrapeError>,
+    /// When the request was sent whose result this is, and how long it took.
+    pub begun: Monotonic,
+    pub duration: Duration,
+    pub through: Option<Arc<str>>,
+    /// Whether a failure may be this node's alone.
+    pub is_in_doubt: bool,
+}
+
+/// The way to one target.
+#[derive(Default)]
+pub(crate) struct Fetcher {
+    endpoint: Option<(Rc<LocalPool>, Endpoint)>,
+    usual_bytes: usize,
+    /// The peer that reaches the target, and until when it is preferred.
+    detour: Option<(Arc<str>, Monotonic)>,
+    confirmed_until: Option<Monotonic>,
+    peers_asked: usize,
+}
+
+impl Fetcher {
+    pub(crate) async fn fetch(
+        &mut self,
+        env: &Environment,
+        target: &Target,
+        memory: &mut Allowance,
+    ) -> Fetched {
+        if let Some((peer, until)) = self.detour.take().filter(|(_, until)| time::now() < *until)
+            && let Ok(Some(fetched)) = Box::pin(through_peer(env, &peer, target)).await
+        {
+            self.detour = Some((peer, until));
+            return fetched;
+        }
+
+        let begun = time::now();
+        let page = self.request(env, target, memory).await;
+        let mut own = Fetched {
+            page,
+            begun,
+            duration: time::now().since(begun),
+            through: None,
+            is_in_doubt: false,
+        };
+        if !own.page.as_ref().is_err_and(ScrapeError::may_be_local) {
+            self.confirmed_until = None;
+            return own;
+        }
+
+        if self.confirmed_until.is_none_or(|until| time::now() >= until) {
+            match Box::pin(self.ask_peers(env, target)).await {
+                Ok(Some(fetched)) => return fetched,
+                Ok(None) => {}
+                Err(_) => own.is_in_doubt = true,
+            }
+        }
+        own.is_in_doubt |= !env.has_quorum();
+        own
+    }
+
+    /// The first response that a peer gets. Fails if no peer that was asked has responded.
+    async fn ask_peers(
+        &mut self,
+        env: &Environment,
+        target: &Target,
+    ) -> Result<Option<Fetched>, RpcError> {
+        let peers = env.peers_with(target.id);
+        let count = peers.len().min(PEERS_ASKED_MAX);
+        let asked = peers.iter().cycle().skip(self.peers_asked % peers.len().max(1)).take(count);
+        self.peers_asked += count;
+        self.confirmed_until = None;
+
+        // A success ends the wait for the others, so it takes the place of the error.
+        let ask = async |peer| match through_peer(env, peer, target).await {
+            Ok(Some(fetched)) => Err(Box::new(fetched)),
+            failed => Ok(failed.err()),
+        };
+        match try_join_all(PEERS_ASKED_MAX, asked.map(ask)).await {
+            Err(fetched) => {
+                self.detour =
+                    fetched.through.clone().map(|peer| (peer, time::now().plus(DETOUR_FOR)));
+                Ok(Some(*fetched))
+            }
+            Ok(errors) if errors.iter().any(Option::is_none) => {
+                self.confirmed_until = Some(time::now().plus(CONFIRMED_FOR));
+                Ok(None)
+            }
+            Ok(mut errors) => errors.pop().flatten().map_or(Ok(None), Err),
+        }
+    }
+
+    /// Sends the request from this node.
+    pub(crate) async fn request(
+        &mut self,
+        env: &Environment,
+        target: &Target,
+        memory: &mut Allowance,
+    ) -> Result<Page, ScrapeError> {
+        let url = target.url.as_ref().map_err(|why| ScrapeError::Target(why.clone()))?;
+        let job = &target.pool.job;
+        let pool = env.pool_of(target);
+        let kept = self.endpoint.take().filter(|(of, _)| Rc::ptr_eq(of, &pool));
+        let endpoint = kept.map_or_else(|| pool.client.endpoint(url), |(_, endpoint)| endpoint);
+
+        let timeout_s = target.timeout.as_secs_f64().to_string();
+        let of_node = (env.config().body_decoded_bytes_max, "http.bodyDecodedBytesMax");
+        let request = Request {
+            url,
+            headers: &[
+                ("Accept", &job.accept),
+                ("Accept-Encoding", if job.accepts_gzip { "gzip" } else { "identity" }),
+                ("X-Prometheus-Scrape-Timeout-Seconds", &timeout_s),
+            ],
+            deadline: time::now().plus(target.timeout),
+            usual_bytes: self.usual_bytes,
+            limit: job
+                .limits
+                .body_bytes
+                .map_or(of_node, |bytes| (bytes.min(BODY_BYTES_MAX), "body_size_limit")),
+        };
+        let page =
+            time::timeout(target.timeout, pool.client.get(&endpoint, &request, memory)).await;
+        let page = page.map_err(|_| ScrapeError::Timeout(target.timeout))??;
+
+        // Idle connections must leave file descriptors to the node's clients.
+        let targets = env.assignment.borrow().by_core[env.core.port.core().index()].len();
+        if targets < env.core.shared.settings.shares.connections / 2 {
+            self.endpoint = Some((pool, endpoint));
+        }
+        self.usual_bytes = page.body.len();
+        Ok(page)
+    }
+}
+
+/// `None` if the peer's request has failed.
+async fn through_peer(
+    env: &Environment,
+    peer: &Arc<str>,
+    target: &Target,
+) -> Result<Option<Fetched>, RpcError> {
+    let others = (env.core.others)().ok_or(RpcError::Stopping)?;
+    let _permit = env.peer_fetches.acquire(1).await;
+
+    let begun = time::now();
+    let call = rpc::call(
+        &others.links,
+        To::node(peer),
+        FetchTarget { id: target.id },
+        target.timeout + PEER_MARGIN,
+    );
+    let FetchedTarget { is_reached, content_type, body } = call.await?;
+    Ok(is_reached.then(|| Fetched {
+        page: Ok(Page { content_type, body }),
+        begun,
+        duration: time::now().since(begun),
+        through: Some(Arc::clone(peer)),
+        is_in_doubt: false,
+    }))
+}

@@ -1,0 +1,83 @@
+//! Gives a scraped series the labels of its target, relabels it, and checks the job's limits.
+
+use crate::environment::LocalPool;
+use crate::error::ScrapeError;
+use m3_config::scrape::is_legacy_name;
+use m3_formats::scrape::Key;
+use m3_metric::Labels;
+use m3_metric::labels::METRIC_NAME;
+use std::rc::Rc;
+
+/// A pure function from keys to labels.
+pub(crate) struct Labeler {
+    pub target: Labels,
+    /// `None` for `up` and the `scrape_*` series, to which neither rules nor limits apply.
+    pub pool: Option<Rc<LocalPool>>,
+}
+
+impl Labeler {
+    /// `None` if the series is dropped.
+    pub(crate) fn labels(&self, key: Key<'_>) -> Result<Option<Labels>, ScrapeError> {
+        let mut exposed = key.labels()?;
+        if !self.pool.as_ref().is_some_and(|pool| pool.shared.job.honors_labels) {
+            self.rename_conflicts(&mut exposed);
+        }
+
+        let own = exposed.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let added =
+            self.target.iter().filter(|(name, _)| exposed.iter().all(|(own, _)| own != name));
+        let labels = Labels::from_pairs(own.filter(|(_, value)| !value.is_empty()).chain(added))?;
+        let Some(pool) = &self.pool else { return Ok(Some(labels)) };
+
+        let relabeled = match &pool.metric_rules {
+            rules if rules.is_empty() => Some(labels),
+            rules => rules.apply(&labels, &Labels::default())?,
+        };
+        relabeled.iter().try_for_each(|labels| check(labels, pool))?;
+        Ok(relabeled)
+    }
+
+    /// Prefixes the labels that the target has too with `exported_`, the shortest first.
+    fn rename_conflicts(&self, exposed: &mut Vec<(String, String)>) {
+        exposed.retain(|(_, value)| !value.is_empty());
+        let mut conflicts =
+            Vec::from_iter(exposed.extract_if(.., |(name, _)| self.target.get(name).is_some()));
+        conflicts.sort_by_key(|(name, _)| name.len());
+
+        for (mut name, value) in conflicts {
+            while self.target.get(&name).is_some()
+                || exposed.iter().any(|(other, _)| *other == name)
+            {
+                name.insert_str(0, "exported_");
+            }
+            exposed.push((name, value));
+        }
+    }
+}
+
+fn check(labels: &Labels, pool: &LocalPool) -> Result<(), ScrapeError> {
+    let job = &pool.shared.job;
+    let metric = labels.get(METRIC_NAME).unwrap_or_default();
+    let is_legacy =
+        || is_legacy_name(metric, ":") && labels.iter().all(|(name, _)| is_legacy_name(name, ""));
+    if metric.is_empty() || job.needs_legacy_names && !is_legacy() {
+        return Err(ScrapeError::Name(labels.quoted_id()));
+    }
+
+    let check = |key, limit: Option<usize>, measure: &dyn Fn() -> Option<usize>| match limit
+        .and_then(|limit| Some((measure()?, limit)))
+    {
+        Some((found, limit)) if found > limit => {
+            Err(ScrapeError::LabelLimit { key, metric: metric.to_owned(), found, limit })
+        }
+        _ => Ok(()),
+    };
+    let limits = &job.limits;
+    check("label_limit", limits.labels, &|| Some(labels.iter().count()))?;
+    check("label_name_length_limit", limits.label_name_bytes, &|| {
+        labels.iter().map(|(name, _)| name.len()).max()
+    })?;
+    check("label_value_length_limit", limits.label_value_bytes, &|| {
+        labels.iter().map(|(_, value)| value.len()).max()
+    })
+}

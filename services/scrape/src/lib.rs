@@ -1,0 +1,35 @@
+//! Scrapes the targets of Prometheus' `scrape_configs` (decision 0075).
+//!
+//! Core 0 has the [`Manager`]. It follows the jobs (`reload`) and their `discovery`, relabels the
+//! `targets`, divides them among the nodes (`owners`), and serves the endpoints (`listing`).
+//!
+//! The [`Scheduler`] of each core has a `runner` for each of its targets. That gets a response
+//! (`fetch`, `client`), compares its `series` with those of the last one, gives the new ones their
+//! labels (`labeler`), and leaves the `samples` to the target's `queue`, which does the `write`.
+//!
+//! Always holds: scraping never waits for etcd. A target may have two owners for a while, which use
+//! the same timestamps. A change of the owner makes no series stale (`handover`).
+
+mod client;
+mod discovery;
+mod environment;
+mod error;
+mod fetch;
+mod handover;
+mod labeler;
+mod listing;
+mod manager;
+mod memory;
+mod owners;
+mod queue;
+mod reload;
+mod runner;
+mod samples;
+mod scheduler;
+mod series;
+mod targets;
+mod write;
+
+pub use environment::Context;
+pub use manager::Manager;
+pub use scheduler::Scheduler;

@@ -1,0 +1,263 @@
+//! What core 0 knows of all targets, and the assignments that it sends to the cores.
+
+use crate::discovery::Source;
+use crate::environment::Environment;
+use crate::listing::{self, Snapshot};
+use crate::owners::{Division, Owners, PeerRequest};
+use crate::reload::JobFiles;
+use crate::scheduler::Scheduler;
+use crate::targets::{Targets, compile};
+use m3_config::scrape::Jobs;
+use m3_coordinator::polls::Subject;
+use m3_coordinator::rpc::{CallScraper, Document, RpcError};
+use m3_http::api::ApiError;
+use m3_http::api::scrape::ScrapeCall;
+use m3_io::{Notify, Semaphore, boxed, race, time};
+use m3_state::scrape::{Assignment, Pool, ScrapeMessage, Target};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a node of a cluster looks which peers are up.
+const DIVIDE_EVERY: Duration = Duration::from_millis(500);
+/// The calls that a node handles at a time. Each may list all targets.
+const CALLS_MAX: usize = 2;
+
+/// A job that is in force.
+struct RunningJob {
+    pool: Arc<Pool>,
+    sources: Vec<Rc<Source>>,
+    /// The sum of the versions of `sources` when the targets were made.
+    version: Option<u64>,
+}
+
+pub struct Manager {
+    env: Rc<Environment>,
+    files: Rc<JobFiles>,
+    owners: Rc<Owners>,
+    /// By the names of their jobs.
+    targets: RefCell<BTreeMap<String, Arc<Targets>>>,
+    /// Notified when the jobs, their targets or the candidates have changed.
+    changed: Rc<Notify>,
+    calls: Semaphore,
+}
+
+impl Manager {
+    #[must_use]
+    pub fn new(scheduler: &Scheduler) -> Self {
+        let env = Rc::clone(&scheduler.env);
+        let changed = Rc::new(Notify::new());
+        Self {
+            files: Rc::new(JobFiles::new(&env, &changed)),
+            owners: Rc::new(Owners::new(&env, &changed)),
+            targets: RefCell::default(),
+            calls: Semaphore::new(CALLS_MAX),
+            env,
+            changed,
+        }
+    }
+
+    #[must_use]
+    pub fn jobs(&self) -> Jobs {
+        self.files.jobs.borrow().clone()
+    }
+
+    #[must_use]
+    pub fn is_file_bad(&self) -> bool {
+        self.files.is_bad.get()
+    }
+
+    /// Reads the jobs again, and returns whether any file configures them.
+    #[boxed]
+    pub async fn reload(&self) -> Result<bool, String> {
+        self.files.reload().await.map(|()| self.files.jobs.borrow().is_configured)
+    }
+
+    /// Keeps the assignments of the cores current. Without jobs it does nothing.
+    #[boxed]
+    pub async fn run(&self) {
+        let core = &self.env.core;
+        while !self.files.jobs.borrow().is_configured {
+            self.changed.notified().await;
+        }
+        core.tasks.spawn("scrape-files", &self.files, async |files| files.watch().await);
+
+        let mut running = BTreeMap::new();
+        let mut targets = None;
+        let mut division = None;
+        loop {
+            let changed = self.changed.notified();
+            let has_other_jobs = self.follow_jobs(&mut running).await;
+            let has_other_targets = self.follow_sources(&mut running).await;
+            let all = match targets.take().filter(|_| !has_other_jobs && !has_other_targets) {
+                Some(all) => all,
+                None => {
+                    division = None;
+                    self.publish_targets().await
+                }
+            };
+
+            let next = self.owners.division().await;
+            if division.as_ref() != Some(&next) {
+                self.assign(Arc::clone(&all), division.insert(next).clone()).await;
+            }
+            targets = Some(all);
+
+            if self.env.config().discovery.is_cluster() {
+                race(changed, time::tick(DIVIDE_EVERY)).await;
+            } else {
+                changed.await;
+            }
+        }
+    }
+
+    /// Starts and stops jobs and their discoveries. Returns whether a job has gone.
+    async fn follow_jobs(&self, running: &mut BTreeMap<String, RunningJob>) -> bool {
+        if !self.files.are_new.take() {
+            return false;
+        }
+
+        let mut before = std::mem::take(running);
+        let mut sources = Vec::from_iter(before.values().flat_map(|job| job.sources.clone()));
+        for job in self.jobs().all {
+            let name = job.name.clone();
+            if let Some(same) = before.remove(&name).filter(|old| old.pool.job == job) {
+                running.insert(name, same);
+                continue;
+            }
+
+            let mut own = Vec::new();
+            for config in &job.discoveries {
+                let known = sources.iter().find(|source| source.config == *config).cloned();
+                own.push(known.unwrap_or_else(|| Source::start(&self.env, config, &self.changed)));
+            }
+            sources.extend_from_slice(&own);
+            let pool = self.env.offload(move || compile(&job)).await;
+            running.insert(name, RunningJob { pool, sources: own, version: None });
+        }
+
+        let used =
+            BTreeSet::from_iter(running.values().flat_map(|job| &job.sources).map(Rc::as_ptr));
+        sources
+            .iter()
+            .filter(|source| !used.contains(&Rc::as_ptr(source)))
+            .for_each(|source| source.stop.close());
+        for name in before.keys() {
+            self.targets.borrow_mut().remove(name);
+            self.env.set_problem(&format!("job {name}"), None);
+        }
+        !before.is_empty()
+    }
+
+    /// Makes the targets of the jobs whose discoveries have news. Returns whether there were any.
+    async fn follow_sources(&self, running: &mut BTreeMap<String, RunningJob>) -> bool {
+        let mut has_changed = false;
+        for (name, job) in running {
+            let version = job.sources.iter().map(|source| source.version.get()).sum();
+            if job.version.replace(version) == Some(version) {
+                continue;
+            }
+
+            let lists = Vec::from_iter(
+                job.sources.iter().flat_map(|source| source.found.borrow().clone().into_values()),
+            );
+            let pool = Arc::clone(&job.pool);
+            let targets = self
+                .env
+                .offload(move || Targets::new(&pool, lists.iter().flat_map(|list| list.iter())))
+                .await;
+
+            self.env.set_problem(&format!("job {name}"), targets.problem.clone());
+            self.targets.borrow_mut().insert(name.clone(), Arc::new(targets));
+            has_changed = true;
+        }
+        has_changed
+    }
+
+    /// Tells the peers which targets this node has, and returns them by their ids.
+    async fn publish_targets(&self) -> Arc<BTreeMap<u64, Arc<Target>>> {
+        let by_job = self.targets.borrow().clone();
+        let collect = move || {
+            let all = by_job.values().flat_map(|targets| &targets.active);
+            BTreeMap::from_iter(all.map(|target| (target.id, Arc::clone(target))))
+        };
+        let all = self.env.offload(collect).await;
+
+        self.owners.set_targets(all.keys().copied().collect());
+        self.env.core.coordinator.polls.add(Subject::ScrapeCandidacy, &self.owners);
+        Arc::new(all)
+    }
+
+    async fn assign(&self, targets: Arc<BTreeMap<u64, Arc<Target>>>, division: Division) {
+        let port = &self.env.core.port;
+        let growth = Arc::clone(&self.env.assignment.borrow().growth);
+        let mut by_core = vec![BTreeSet::new(); port.peers().len()];
+        let divide = move || {
+            for id in
+                targets.keys().filter(|id| division.owner_of(**id).as_ref() == Some(&division.me))
+            {
+                // The low bits decide when a target is due.
+                let core = (id >> 32) as usize % by_core.len();
+                by_core[core].insert(*id);
+            }
+            let problem = division.problem_with(targets.values());
+            (
+                Arc::new(Assignment { targets, by_core, of_peers: division.of_peers, growth }),
+                problem,
+            )
+        };
+
+        let (assignment, problem) = self.env.offload(divide).await;
+        self.env.set_problem("owners", problem);
+        for core in port.peers() {
+            // This fails only while the node stops.
+            let _ = port.send(core, ScrapeMessage::Assign(Arc::clone(&assignment)).into()).await;
+        }
+    }
+
+    async fn snapshot(&self) -> Snapshot {
+        let statuses =
+            self.env.core.port.call_all(|reply| ScrapeMessage::Status(reply).into()).await;
+        Snapshot {
+            jobs: self.jobs().all.iter().map(|job| job.name.clone()).collect(),
+            targets: self.targets.borrow().clone(),
+            statuses: statuses.into_iter().flatten().flatten().collect(),
+            division: self.owners.known_division(),
+        }
+    }
+
+    /// The body of the response to a client, with the targets of all nodes.
+    #[boxed]
+    pub async fn handle(&self, call: ScrapeCall) -> Result<Vec<u8>, ApiError> {
+        let _permit = self.calls.acquire(1).await;
+        let mut of_peers = Vec::new();
+        if let Some(others) = (self.env.core.others)() {
+            of_peers = others.call_all(|| PeerRequest::List(call.clone()).encode()).await;
+        }
+
+        let of_peers = Vec::from_iter(
+            of_peers.into_iter().map(|one| (one.node, one.result.ok().map(|json| json.bytes))),
+        );
+        let snapshot = self.snapshot().await;
+        self.env.offload(move || listing::respond(&call, &snapshot, &of_peers)).await
+    }
+
+    /// Responds to the request of another node.
+    #[boxed]
+    pub async fn serve_peer(
+        &self,
+        CallScraper { bytes }: CallScraper,
+    ) -> Result<Document, RpcError> {
+        let bytes = match serde_json::from_slice(&bytes).map_err(RpcError::handler)? {
+            PeerRequest::Poll => self.owners.encode_candidacy(),
+            PeerRequest::List(call) => {
+                let snapshot = self.snapshot().await;
+                let listed = self.env.offload(move || listing::for_peer(&call, &snapshot)).await;
+                listed.map_err(|error| RpcError::handler(error.message))?
+            }
+        };
+        Ok(Document { bytes })
+    }
+}

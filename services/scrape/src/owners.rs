@@ -1,0 +1,230 @@
+//! Finds the nodes among which the targets are divided, as for rule groups (decision 0059).
+//!
+//! Each node discovers by itself, and tells the others what it has found. A target belongs to one
+//! of the nodes that have it, so none is left out while their files differ. A storage node that is
+//! cut off takes all of its targets, since it may be the last one.
+
+use crate::environment::Environment;
+use m3_coordinator::owner::Work;
+use m3_coordinator::polls::Polled;
+use m3_coordinator::rpc::CallScraper;
+use m3_http::api::scrape::ScrapeCall;
+use m3_io::time::{self, Monotonic};
+use m3_io::{BoxFuture, Notify, join_all};
+use m3_state::scrape::Target;
+use m3_status::others::OtherNodes;
+use serde::{Deserialize, Serialize};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a node that has started waits for a quorum, which also confirms its clock.
+const FIRST_QUORUM_WITHIN: Duration = Duration::from_secs(10);
+
+/// The body of [`CallScraper`].
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum PeerRequest {
+    /// Returns whether the node scrapes, and the ids of its targets.
+    Poll,
+    /// Returns the node's part of a response.
+    List(ScrapeCall),
+}
+
+impl PeerRequest {
+    pub(crate) fn encode(&self) -> CallScraper {
+        CallScraper { bytes: serde_json::to_vec(self).expect("texts are JSON") }
+    }
+}
+
+#[derive(Clone, Default)]
+struct Candidacy {
+    can_scrape: bool,
+    targets: Arc<BTreeSet<u64>>,
+    /// Of the ids, which are hashes.
+    sum: u64,
+}
+
+impl Candidacy {
+    fn new(can_scrape: bool, targets: BTreeSet<u64>) -> Self {
+        Self {
+            can_scrape,
+            sum: targets.iter().copied().fold(0, u64::wrapping_add),
+            targets: Arc::new(targets),
+        }
+    }
+
+    fn digest(&self) -> u64 {
+        self.sum ^ u64::from(self.can_scrape)
+    }
+}
+
+/// The nodes that scrape, as this one sees them.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Division {
+    pub me: Arc<str>,
+    /// The targets of the other nodes, whether they are candidates or not.
+    pub of_peers: BTreeMap<Arc<str>, Arc<BTreeSet<u64>>>,
+    candidates: Vec<Arc<str>>,
+    has_storage_role: bool,
+    /// Whether the nodes run on several machines.
+    is_distributed: bool,
+}
+
+impl Division {
+    /// The owner of a target that this node has.
+    pub(crate) fn owner_of(&self, id: u64) -> Option<Arc<str>> {
+        let has_it = |node: &&Arc<str>| **node == self.me || self.of_peers[*node].contains(&id);
+        Work::Target(id)
+            .owner_among(&Vec::from_iter(self.candidates.iter().filter(has_it).cloned()))
+            .cloned()
+    }
+
+    /// Describes a target that cannot work in this cluster.
+    pub(crate) fn problem_with<'a>(
+        &self,
+        mut targets: impl Iterator<Item = &'a Arc<Target>>,
+    ) -> Option<String> {
+        targets.find_map(|target| {
+            let url = target.url.as_ref().ok()?;
+            let is_shared = self.of_peers.values().any(|ids| ids.contains(&target.id));
+            if !self.has_storage_role && !is_shared {
+                return Some(format!(
+                    "nobody scrapes {url}, since only storage nodes scrape: add its job to their \
+                     files"
+                ));
+            }
+
+            // With relabeling it may be an exporter on each node that probes the real target.
+            let is_ambiguous = self.is_distributed
+                && is_shared
+                && target.labels.get("instance").is_some_and(is_loopback);
+            is_ambiguous.then(|| {
+                format!(
+                    "several nodes have the target {url}, which is another machine for each, but \
+                     only one of them scrapes it: name the machines instead"
+                )
+            })
+        })
+    }
+}
+
+fn is_loopback(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
+
+pub(crate) struct Owners {
+    env: Rc<Environment>,
+    own: RefCell<Candidacy>,
+    peers: RefCell<BTreeMap<Arc<str>, Candidacy>>,
+    /// Until when the node scrapes only with a quorum; `None` before its first division.
+    starting_until: Cell<Option<Monotonic>>,
+    changed: Rc<Notify>,
+}
+
+impl Polled for Owners {
+    fn own_digest(&self) -> Option<u64> {
+        Some(self.own.borrow().digest())
+    }
+
+    fn is_current(&self, peer: &str, digest: u64) -> bool {
+        self.peers.borrow().get(peer).map(Candidacy::digest) == Some(digest)
+    }
+
+    fn fetch<'a>(&'a self, peer: &'a Arc<str>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(others) = (self.env.core.others)() else { return };
+            let response = others.call(peer, PeerRequest::Poll.encode()).await.result.ok();
+            let Some((can_scrape, targets)) =
+                response.and_then(|json| serde_json::from_slice(&json.bytes).ok())
+            else {
+                return self.note_unreachable(peer);
+            };
+            self.peers.borrow_mut().insert(Arc::clone(peer), Candidacy::new(can_scrape, targets));
+            self.changed.notify_waiters();
+        })
+    }
+
+    fn note_unreachable(&self, peer: &Arc<str>) {
+        self.peers.borrow_mut().entry(Arc::clone(peer)).or_default().can_scrape = false;
+    }
+}
+
+impl Owners {
+    pub(crate) fn new(env: &Rc<Environment>, changed: &Rc<Notify>) -> Self {
+        Self {
+            env: Rc::clone(env),
+            own: RefCell::default(),
+            peers: RefCell::default(),
+            starting_until: Cell::new(None),
+            changed: Rc::clone(changed),
+        }
+    }
+
+    pub(crate) fn set_targets(&self, targets: BTreeSet<u64>) {
+        let can_scrape = self.own.borrow().can_scrape;
+        self.own.replace(Candidacy::new(can_scrape, targets));
+    }
+
+    pub(crate) fn encode_candidacy(&self) -> Vec<u8> {
+        let own = self.own.borrow();
+        serde_json::to_vec(&(own.can_scrape, &*own.targets)).expect("numbers are JSON")
+    }
+
+    fn is_storage_node(&self, others: &OtherNodes) -> bool {
+        let mut placed = others.view.topology.iter().flat_map(|topology| topology.instances());
+        placed.any(|node| *node == others.me)
+            && self.env.core.coordinator.cluster().is_some_and(|all| all.owns_address())
+    }
+
+    /// Waits for the peers that were never asked, since this node would take their targets.
+    pub(crate) async fn division(&self) -> Division {
+        let Some(others) = (self.env.core.others)() else { return self.known_division() };
+        let nodes = &others.view.addresses;
+        let is_new =
+            |node: &&Arc<str>| **node != others.me && !self.peers.borrow().contains_key(*node);
+        join_all(nodes.keys().filter(is_new).map(|node| self.fetch(node))).await;
+
+        // A node that comes back has to say again that it scrapes.
+        self.peers.borrow_mut().retain(|node, peer| {
+            peer.can_scrape &= others.links.peer(node).is_some_and(|link| link.is_up);
+            nodes.contains_key(node)
+        });
+
+        let now = time::now();
+        let can_scrape = self.env.has_quorum() && self.is_storage_node(&others);
+        self.own.borrow_mut().can_scrape = can_scrape && !self.env.budget().is_full();
+        self.starting_until.update(|until| {
+            if can_scrape { Some(now) } else { until.or(Some(now.plus(FIRST_QUORUM_WITHIN))) }
+        });
+        self.known_division()
+    }
+
+    pub(crate) fn known_division(&self) -> Division {
+        let config = self.env.config();
+        let others = (self.env.core.others)();
+        let has_started = self.starting_until.get().is_some_and(|until| time::now() >= until);
+        let scrapes = others
+            .as_ref()
+            .map_or(!config.discovery.is_cluster(), |all| has_started && self.is_storage_node(all));
+
+        let me: Arc<str> = config.host.id.as_str().into();
+        let peers = self.peers.borrow();
+        let able = peers.iter().filter(|(_, peer)| peer.can_scrape).map(|(node, _)| node);
+        Division {
+            candidates: able.chain(scrapes.then_some(&me)).cloned().collect(),
+            me,
+            of_peers: peers
+                .iter()
+                .map(|(node, peer)| (Arc::clone(node), Arc::clone(&peer.targets)))
+                .collect(),
+            has_storage_role: config.role.has_shards() && !config.role.is_aggregator(),
+            is_distributed: others
+                .is_some_and(|all| all.view.addresses.values().any(|one| !is_loopback(one))),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The scrapes of one target that wait to be stored.
+//!
+//! No sender would retry them, so they are kept while the node has no quorum, memory or disk space.
+//! Beyond the core's share of `scrape.bufferBytes`, a target's oldest ones are dropped.
+
+use crate::environment::Environment;
+use crate::handover;
+use crate::write::Scrape;
+use m3_io::{Backoff, race, spawn, time};
+use m3_state::scrape::Target;
+use m3_status::problems::Topic;
+use m3_telemetry::PoolStats;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
+/// Scrapes are written at multiples of this, so that those of many targets share a sync.
+const WRITE_EVERY: Duration = Duration::from_millis(500);
+/// A scrape waits for at most 1/N of its interval.
+const WAIT_PART: u32 = 10;
+
+pub(crate) struct Entry {
+    pub scrape: Scrape,
+    pub target: Arc<Target>,
+    /// Whether another node or an earlier run may have made the scrape before it.
+    pub is_first: bool,
+}
+
+pub(crate) struct Queue {
+    env: Rc<Environment>,
+    pub stats: Rc<RefCell<PoolStats>>,
+    /// Without the one that is being written.
+    entries: RefCell<VecDeque<Entry>>,
+    is_writing: Cell<bool>,
+    /// Why the last write was not complete.
+    pub error: RefCell<Option<String>>,
+}
+
+impl Queue {
+    pub(crate) fn new(env: &Rc<Environment>, target: &Target) -> Rc<Self> {
+        Rc::new(Self {
+            env: Rc::clone(env),
+            stats: Rc::clone(&env.pool_of(target).stats),
+            entries: RefCell::default(),
+            is_writing: Cell::new(false),
+            error: RefCell::default(),
+        })
+    }
+
+    pub(crate) fn push(self: &Rc<Self>, entry: Entry) {
+        let env = &self.env;
+        let share = env.config().scrape.buffer_bytes / env.core.port.peers().len();
+        let period = WRITE_EVERY.min(entry.target.interval / WAIT_PART);
+        env.buffered_bytes.update(|bytes| bytes + entry.scrape.memory_bytes());
+
+        let mut entries = self.entries.borrow_mut();
+        while env.buffered_bytes.get() > share
+            && let Some(oldest) = entries.pop_front()
+        {
+            self.release(&oldest);
+            let why =
+                self.error.borrow().clone().unwrap_or_else(|| "writes are too slow".to_owned());
+            self.note_dropped(&format!("scrape.bufferBytes is used up, since {why}"));
+        }
+        entries.push_back(entry);
+
+        if !self.is_writing.replace(true) {
+            spawn(Rc::clone(self).write_all(period));
+        }
+    }
+
+    pub(crate) fn note_dropped(&self, why: &str) {
+        self.stats.borrow_mut().dropped += 1;
+        let node = &self.env.config().host.id;
+        let text = format!("node {node} has dropped scrapes: {why}");
+        self.env.core.problems.note(Topic::Scraping, &format!("dropped by {node}"), text);
+    }
+
+    fn release(&self, entry: &Entry) {
+        self.env.buffered_bytes.update(|bytes| bytes - entry.scrape.memory_bytes());
+    }
+
+    async fn write_all(self: Rc<Self>, period: Duration) {
+        let stop = &self.env.core.stop;
+        let Some(_pass) = self.env.core.served.enter() else { return };
+        race(time::tick(period), stop.closed()).await;
+
+        let mut retries = RETRIES;
+        loop {
+            let Some(entry) = self.entries.borrow_mut().pop_front() else { break };
+            if Box::pin(self.write(&entry)).await {
+                self.release(&entry);
+                retries.reset();
+            } else {
+                self.entries.borrow_mut().push_front(entry);
+                race(time::sleep(retries.next_pause()), stop.closed()).await;
+                if stop.is_closed() {
+                    return;
+                }
+            }
+        }
+        self.is_writing.set(false);
+    }
+
+    /// Returns false if it has to be retried.
+    async fn write(&self, Entry { scrape, target, is_first }: &Entry) -> bool {
+        if !self.env.has_quorum() {
+            self.error.replace(Some("the node has no quorum".to_owned()));
+            return false;
+        }
+
+        let has_backlog = !self.entries.borrow().is_empty();
+        let outcome = scrape
+            .write(&self.env, if has_backlog { Duration::ZERO } else { target.interval })
+            .await;
+        if outcome.retryable_count() > 0 {
+            self.error.replace(outcome.retryable.last.or(outcome.unavailable.last));
+            return false;
+        }
+
+        self.stats.borrow_mut().rejected_samples += outcome.bad.count + outcome.exhausted.count;
+        if *is_first && outcome.is_whole() {
+            spawn(handover::end_missing_series(
+                Rc::clone(&self.env),
+                Arc::clone(target),
+                scrape.time,
+            ));
+        }
+        self.error.replace(outcome.exhausted.last.or(outcome.bad.last));
+        true
+    }
+}

@@ -1,0 +1,127 @@
+//! Reads the jobs again when their files change, on SIGHUP and on `POST /-/reload`.
+
+use crate::environment::Environment;
+use m3_config::read_file;
+use m3_config::ruler::expand_glob;
+use m3_config::scrape::{Jobs, Reloaded};
+use m3_config::watch::{Rejection, WatchedFile, poll_file};
+use m3_io::{Notify, Semaphore};
+use serde_json::Value as Json;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::rc::Rc;
+
+/// The texts of files; `None` for one that cannot be read.
+type Texts = BTreeMap<PathBuf, Option<String>>;
+
+pub(crate) struct JobFiles {
+    env: Rc<Environment>,
+    pub jobs: RefCell<Jobs>,
+    /// Set when `jobs` changes.
+    pub are_new: Cell<bool>,
+    pub is_bad: Cell<bool>,
+    watched: WatchedFile<Texts>,
+    /// The files that had contents when they were last accepted.
+    filled: RefCell<BTreeSet<PathBuf>>,
+    /// The other settings when the files were first read.
+    at_start: OnceCell<BTreeMap<String, Json>>,
+    turn: Semaphore,
+    changed: Rc<Notify>,
+}
+
+impl JobFiles {
+    pub(crate) fn new(env: &Rc<Environment>, changed: &Rc<Notify>) -> Self {
+        Self {
+            env: Rc::clone(env),
+            jobs: RefCell::new(env.config().scrape.jobs.clone()),
+            are_new: Cell::new(true),
+            is_bad: Cell::new(false),
+            watched: WatchedFile::default(),
+            filled: RefCell::new(env.config().files.iter().cloned().collect()),
+            at_start: OnceCell::new(),
+            turn: Semaphore::new(1),
+            changed: Rc::clone(changed),
+        }
+    }
+
+    pub(crate) async fn watch(&self) {
+        let Some(path) = self.env.config().files.last() else { return };
+        // The polls report an error.
+        let _ = self.reload().await;
+        poll_file(path, &self.env.core.stop, async || self.reload().await, async |_| {}).await;
+    }
+
+    pub(crate) async fn reload(&self) -> Result<(), String> {
+        let _turn = self.turn.acquire(1).await;
+        let read = async || {
+            let mut paths = self.env.config().files.clone();
+            let patterns = self.jobs.borrow().files.clone();
+            let read = move || {
+                paths.extend(patterns.iter().flat_map(|pattern| expand_glob(pattern)).flatten());
+                Texts::from_iter(paths.iter().map(|path| (path.clone(), read_file(path).ok())))
+            };
+            Ok(self.env.offload(read).await)
+        };
+
+        // The files of a node that does not scrape are read only at its start, and may be gone.
+        let is_configured =
+            self.jobs.borrow().is_configured || self.at_start.get().is_some() || self.is_bad.get();
+        if !is_configured
+            && !read().await?.values().flatten().any(|text| text.contains("scrape_config"))
+        {
+            return Ok(());
+        }
+
+        // The mistake may be in a file that only the new patterns name, so it is read again.
+        let apply = async |texts: &Texts| self.apply(texts).await.map_err(Rejection::Transient);
+        let result = self.watched.reload(read, apply).await;
+
+        let node = &self.env.config().host.id;
+        let problem = |why| format!("node {node} keeps its previous scrape jobs: {why}");
+        self.env.set_problem(&format!("files of {node}"), result.as_ref().err().map(problem));
+        self.is_bad.set(result.is_err());
+        result
+    }
+
+    async fn apply(&self, texts: &Texts) -> Result<(), String> {
+        let files = self.env.config().files.clone();
+        let read = move || Reloaded::read(&files, |name| std::env::var(name).ok(), read_file);
+        let Reloaded { jobs, others } =
+            self.env.offload(read).await.map_err(|error| error.to_string())?;
+
+        // A deployment that has failed halfway must not end all series.
+        let is_empty = |path: &&PathBuf| {
+            texts.get(*path).and_then(Option::as_ref).is_some_and(|text| text.trim().is_empty())
+        };
+        if jobs.all.len() < self.jobs.borrow().all.len()
+            && let Some(path) = self.filled.borrow().iter().find(is_empty)
+        {
+            return Err(format!(
+                "{} is empty; to remove its jobs, write scrape_configs: []",
+                path.display()
+            ));
+        }
+        self.filled.replace(texts.keys().filter(|path| !is_empty(path)).cloned().collect());
+
+        let at_start = self.at_start.get_or_init(|| others.clone());
+        let keys = BTreeSet::from_iter(at_start.keys().chain(others.keys()).map(String::as_str));
+        let differing =
+            Vec::from_iter(keys.into_iter().filter(|key| at_start.get(*key) != others.get(*key)));
+        let node = &self.env.config().host.id;
+        let problem = || {
+            format!("node {node} needs a restart to follow the change of {}", differing.join(", "))
+        };
+        self.env.set_problem(&format!("restart of {node}"), (!differing.is_empty()).then(problem));
+
+        if jobs != *self.jobs.borrow() {
+            tracing::info!(jobs = jobs.all.len(), "reloaded the scrape jobs");
+            jobs.unfollowed_keys()
+                .for_each(|key| tracing::warn!("this version does not support {key}"));
+            self.jobs.replace(jobs);
+            self.are_new.set(true);
+            self.changed.notify_waiters();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,236 @@
+//! The task of one target: when it is scraped, and what happens when it is gone.
+//!
+//! A target is due at a fixed offset in each interval, which follows from its id. A scrape that
+//! begins on time has that timestamp on every node.
+
+use crate::environment::Environment;
+use crate::fetch::{Fetched, Fetcher};
+use crate::handover::last_scrape_ms;
+use crate::queue::{Entry, Queue};
+use crate::samples::{Attempt, Sampler};
+use m3_io::time::{self, Monotonic};
+use m3_io::{Either, Notify, in_slices, race};
+use m3_metric::{Span, Timestamp};
+use m3_state::scrape::{Target, TargetStatus};
+use std::cell::RefCell;
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a scrape counts for `scrape.concurrency`.
+const COUNTED_FOR: Duration = Duration::from_millis(100);
+/// A scrape that is late by more than 1/N of its interval has its real time, since rates would be
+/// wrong otherwise.
+const LATE_PART: i64 = 10;
+/// How long another node may take to learn that it owns a target.
+const HANDOVER_WITHIN: Duration = Duration::from_secs(6);
+/// Characters of an error that a target keeps.
+const ERROR_CHARS_MAX: usize = 512;
+
+/// What the scheduler sees of a runner.
+pub(crate) struct Handle {
+    pub status: RefCell<Arc<TargetStatus>>,
+    pub queue: Rc<Queue>,
+    /// Notified when the core gains or loses the target, or its interval changes.
+    pub changed: Notify,
+}
+
+pub(crate) struct Runner {
+    env: Rc<Environment>,
+    handle: Rc<Handle>,
+    target: Arc<Target>,
+    fetcher: Fetcher,
+    sampler: Sampler,
+    /// When the last scrape was due; `None` if this core has not owned the target ever since.
+    due_ms: Option<i64>,
+    /// The time of the last scrape with samples.
+    stored: Option<Timestamp>,
+    is_successor: bool,
+    /// The memory of the last good scrape.
+    usual_bytes: usize,
+}
+
+impl Runner {
+    pub(crate) fn new(env: &Rc<Environment>, handle: Rc<Handle>, target: Arc<Target>) -> Self {
+        Self {
+            env: Rc::clone(env),
+            handle,
+            fetcher: Fetcher::default(),
+            sampler: Sampler::new(env, &target),
+            target,
+            due_ms: None,
+            stored: None,
+            is_successor: true,
+            usual_bytes: 0,
+        }
+    }
+
+    /// Returns when the core has lost the target, and nothing is left to do for it.
+    pub(crate) async fn run(&mut self) {
+        loop {
+            let changed = self.handle.changed.notified();
+            let Some(target) = self.env.owned(self.target.id) else {
+                self.due_ms = None;
+                self.is_successor = true;
+                self.fetcher = Fetcher::default();
+                match race(changed, Box::pin(self.retire())).await {
+                    Either::Left(()) => continue,
+                    Either::Right(()) => return,
+                }
+            };
+
+            self.target = target;
+            let now = self.env.now();
+            let due = Timestamp::from_ms_saturating(self.next_due_ms(now.to_ms()));
+            let wait = Duration::from_nanos((due - now).0.max(0).unsigned_abs());
+            if matches!(race(changed, time::sleep(wait)).await, Either::Right(()))
+                && let Some(target) = self.env.owned(self.target.id)
+            {
+                self.target = target;
+                Box::pin(self.scrape(due)).await;
+            }
+        }
+    }
+
+    const fn interval_ms(target: &Target) -> i64 {
+        target.interval.as_millis() as i64
+    }
+
+    fn next_due_ms(&self, now_ms: i64) -> i64 {
+        let interval_ms = Self::interval_ms(&self.target);
+        let offset_ms = (self.target.id % interval_ms.unsigned_abs()).cast_signed();
+        let latest_ms = now_ms - (now_ms - offset_ms).rem_euclid(interval_ms);
+
+        match self.due_ms {
+            // The last scrape has taken longer than its interval.
+            Some(due_ms) if due_ms + interval_ms <= latest_ms => latest_ms,
+            // The clock is slightly behind the timer.
+            Some(due_ms) if due_ms == latest_ms + interval_ms => due_ms + interval_ms,
+            _ => latest_ms + interval_ms,
+        }
+    }
+
+    /// The timestamp of a scrape that was `due`, and whose request was sent at `begun`.
+    fn time_of(&self, due: Timestamp, begun: Monotonic) -> Timestamp {
+        let sent = self.env.now() - Span(time::now().since(begun).as_nanos() as i64);
+        let is_punctual = (sent - due).abs().to_ms() <= Self::interval_ms(&self.target) / LATE_PART;
+        if is_punctual { due } else { Timestamp::from_ms_saturating(sent.to_ms()) }
+    }
+
+    async fn scrape(&mut self, due: Timestamp) {
+        let env = Rc::clone(&self.env);
+        let target = Arc::clone(&self.target);
+        if env.budget().is_full() {
+            // If no flush makes room, the scrape is dropped below.
+            let _ = env.core.shared.storage.memory.admit_write().await;
+        }
+
+        let permit = env.scrapes.acquire(1).await;
+        let counted = async move {
+            time::sleep(COUNTED_FOR).await;
+            drop(permit);
+            pending::<std::convert::Infallible>().await
+        };
+        let mut memory = env.allowance(self.usual_bytes);
+        let Either::Left(fetched) =
+            race(self.fetcher.fetch(&env, &target, &mut memory), counted).await;
+
+        let Fetched { page, begun, duration, through, is_in_doubt } = fetched;
+        let time = self.time_of(due, begun);
+        self.due_ms = Some(due.to_ms());
+        let sampled = match page {
+            Err(error) if is_in_doubt => Err(error),
+            page => {
+                in_slices(self.sampler.sample(
+                    &env,
+                    Attempt { target: &target, page, time, duration },
+                    &mut memory,
+                ))
+                .await
+            }
+        };
+
+        let mut status =
+            TargetStatus { time: Some(time), duration, through, ..TargetStatus::default() };
+        match sampled {
+            Ok((scrape, error)) => {
+                let is_first = std::mem::take(&mut self.is_successor);
+                self.handle.queue.push(Entry { scrape, target, is_first });
+                self.stored = Some(time);
+                status.is_up = Some(error.is_none());
+                match error {
+                    Some(error) => {
+                        status.error = format!("{:.ERROR_CHARS_MAX$}", error.to_string())
+                    }
+                    None => self.usual_bytes = memory.used,
+                }
+            }
+            Err(error) if is_in_doubt => {
+                status.error =
+                    format!("{error}; no other node has confirmed this, so up is not written")
+            }
+            Err(error) => {
+                status.error = error.to_string();
+                self.handle.queue.note_dropped(&status.error);
+            }
+        }
+
+        if let Some(families) = &self.sampler.families {
+            status.families = Arc::clone(&families.all);
+            env.offer(families).await;
+        }
+        self.report(status);
+    }
+
+    fn report(&self, status: TargetStatus) {
+        let is_down = status.is_up == Some(false);
+        if is_down && self.handle.status.borrow().is_up != Some(false) {
+            let instance = self.target.labels.get("instance");
+            tracing::info!(
+                job = self.target.pool.job.name,
+                instance,
+                error = status.error,
+                "a target is down"
+            );
+        }
+
+        let mut stats = self.handle.queue.stats.borrow_mut();
+        stats.scrapes += 1;
+        stats.failures += u64::from(is_down);
+        stats.through_peers += u64::from(status.through.is_some());
+        self.handle.status.replace(Arc::new(status));
+    }
+
+    /// Ends the series of a target that no node has any more. If somebody has scraped it since, or
+    /// another target with its labels, that is left to them.
+    async fn retire(&self) {
+        let Self { env, target, .. } = self;
+        let Some(stored) = self.stored else { return };
+        let ended = stored + Span::from_ms(Self::interval_ms(target));
+
+        let handover =
+            if env.config().discovery.is_cluster() { HANDOVER_WITHIN } else { Duration::ZERO };
+        time::sleep(handover + target.interval + target.timeout + target.interval / 4).await;
+
+        // After the lookback a marker changes no result.
+        let until = time::now().plus(env.config().query.lookback);
+        while time::now() < until {
+            let is_wanted = env.assignment.borrow().targets.contains_key(&target.id)
+                || !env.peers_with(target.id).is_empty();
+            let last_ms = last_scrape_ms(env, target, (stored.to_ms(), env.now().to_ms())).await;
+            match last_ms {
+                Ok(Some(last_ms)) if last_ms > stored.to_ms() => return,
+                Ok(_) if !is_wanted => {
+                    let entry = Entry {
+                        scrape: self.sampler.end(ended),
+                        target: Arc::clone(target),
+                        is_first: false,
+                    };
+                    return self.handle.queue.push(entry);
+                }
+                _ => time::sleep(target.interval.max(handover)).await,
+            }
+        }
+    }
+}

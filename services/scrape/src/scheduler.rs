@@ -1,0 +1,140 @@
+//! Runs the targets that are assigned to one core.
+
+use crate::environment::{Context, Environment};
+use crate::error::ScrapeError;
+use crate::fetch::Fetcher;
+use crate::queue::Queue;
+use crate::runner::{Handle, Runner};
+use m3_coordinator::rpc::{FetchTarget, FetchedTarget, RpcError};
+use m3_io::{Notify, boxed, in_slices, race, spawn};
+use m3_metric::slices;
+use m3_state::scrape::{Assignment, Target, TargetStatus};
+use m3_telemetry::ScrapingStats;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+pub struct Scheduler {
+    pub(crate) env: Rc<Environment>,
+    /// By the ids of their targets. Some have lost theirs, and are about to end.
+    runners: RefCell<BTreeMap<u64, Rc<Handle>>>,
+}
+
+impl Scheduler {
+    #[must_use]
+    pub fn new(core: Context) -> Self {
+        Self { env: Rc::new(Environment::new(core)), runners: RefCell::default() }
+    }
+
+    pub fn assign(self: &Rc<Self>, assignment: Arc<Assignment>) {
+        let core = self.env.core.port.core().index();
+        let before = self.env.assignment.replace(Arc::clone(&assignment));
+        let this = Rc::clone(self);
+
+        let apply = async move {
+            let mut jobs = BTreeSet::new();
+            let each = |id: &u64| {
+                let old = before.by_core[core].contains(id).then(|| before.targets[id].interval);
+                let target = this.env.owned(*id);
+                jobs.extend(assignment.targets.get(id).map(|target| &target.pool.job.name));
+
+                let handle = this.runners.borrow().get(id).cloned();
+                match (handle, target) {
+                    (None, Some(target)) => this.start(target),
+                    (Some(handle), new) if new.as_ref().map(|new| new.interval) != old => {
+                        handle.changed.notify_waiters()
+                    }
+                    _ => {}
+                }
+            };
+            slices::for_each(before.by_core[core].union(&assignment.by_core[core]), each).await;
+
+            if Arc::ptr_eq(&assignment, &this.env.assignment.borrow()) {
+                // Runners hold the counters of their job.
+                this.env
+                    .pools
+                    .borrow_mut()
+                    .retain(|name, pool| jobs.contains(name) || Rc::strong_count(&pool.stats) > 1);
+            }
+        };
+        spawn(in_slices(apply));
+    }
+
+    fn start(self: &Rc<Self>, target: Arc<Target>) {
+        let id = target.id;
+        let queue = Queue::new(&self.env, &target);
+        let handle = Rc::new(Handle { status: RefCell::default(), queue, changed: Notify::new() });
+        self.runners.borrow_mut().insert(id, Rc::clone(&handle));
+
+        let mut runner = Runner::new(&self.env, handle, target);
+        let this = Rc::clone(self);
+        spawn(async move {
+            race(this.env.core.stop.closed(), runner.run()).await;
+            this.runners.borrow_mut().remove(&id);
+        });
+    }
+
+    #[must_use]
+    pub fn status(&self) -> Vec<(u64, Arc<TargetStatus>)> {
+        let status = |(id, handle): (&u64, &Rc<Handle>)| {
+            self.env.owned(*id)?;
+            let mut status = Arc::clone(&handle.status.borrow());
+            if let Some(error) = handle.queue.error.borrow().clone() {
+                Arc::make_mut(&mut status).write_error = Some(error);
+            }
+            Some((*id, status))
+        };
+        self.runners.borrow().iter().filter_map(status).collect()
+    }
+
+    #[must_use]
+    pub fn stats(&self) -> ScrapingStats {
+        let pools = self.env.pools.borrow();
+        let mut pools = BTreeMap::from_iter(
+            pools.iter().map(|(job, pool)| (job.clone(), *pool.stats.borrow())),
+        );
+        for (id, handle) in self.runners.borrow().iter() {
+            if let Some(stats) =
+                self.env.owned(*id).and_then(|target| pools.get_mut(&target.pool.job.name))
+            {
+                stats.targets += 1;
+                stats.targets_down += u64::from(handle.status.borrow().is_up == Some(false));
+            }
+        }
+        ScrapingStats {
+            pools,
+            buffered_bytes: self.env.buffered_bytes.get() as u64,
+            is_file_bad: false,
+        }
+    }
+
+    /// Sends a request for a peer that does not reach its target. Only this node's own files decide
+    /// where it goes.
+    #[boxed]
+    pub async fn fetch_for_peer(
+        &self,
+        FetchTarget { id }: FetchTarget,
+    ) -> Result<FetchedTarget, RpcError> {
+        let env = &self.env;
+        let target = env.assignment.borrow().targets.get(&id).cloned();
+        let target = target.ok_or_else(|| RpcError::handler("the target is unknown"))?;
+
+        match Fetcher::default().request(env, &target, &mut env.allowance(0)).await {
+            Ok(page) => Ok(FetchedTarget {
+                is_reached: true,
+                content_type: page.content_type,
+                body: page.body,
+            }),
+            // Such a failure confirms nothing: this node may be as badly off as its peer.
+            Err(error) if matches!(error, ScrapeError::NoMemory(_)) || !env.has_quorum() => {
+                Err(RpcError::handler(error))
+            }
+            Err(_) => Ok(FetchedTarget {
+                is_reached: false,
+                content_type: String::new(),
+                body: Vec::new(),
+            }),
+        }
+    }
+}

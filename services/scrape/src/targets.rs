@@ -1,0 +1,244 @@
+//! Makes the targets of a job from what its discoveries have found, as Prometheus does.
+
+use m3_config::scrape::{Job, TargetGroup};
+use m3_coordinator::relabel::{RelabelError, RuleConfig, Rules};
+use m3_formats::scrape::Options;
+use m3_http::client::{Url, escape};
+use m3_metric::labels::METRIC_NAME;
+use m3_metric::promql_duration::{parse_ms, write_ms};
+use m3_metric::{LabelError, Labels};
+use m3_state::scrape::{Pool, Target};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use twox_hash::XxHash64;
+
+/// The targets of one job, with the dropped ones.
+const TARGETS_MAX: usize = 50_000;
+/// The bytes of their labels.
+const LABEL_BYTES_MAX: usize = 64 << 20;
+
+const ADDRESS: &str = "__address__";
+const SCHEME: &str = "__scheme__";
+const PATH: &str = "__metrics_path__";
+const PARAM: &str = "__param_";
+const INTERVAL: &str = "__scrape_interval__";
+const TIMEOUT: &str = "__scrape_timeout__";
+const NATIVE: &str = "__scrape_native_histograms__";
+const CLASSIC: &str = "__always_scrape_classic_histograms__";
+const CONVERTED: &str = "__convert_classic_histograms_to_nhcb__";
+
+#[derive(Debug, thiserror::Error)]
+enum TargetError {
+    #[error("{label} is {value:?}, expected {expected}")]
+    Label { label: &'static str, value: String, expected: &'static str },
+    #[error("relabel_configs: {0}")]
+    Relabel(#[from] RelabelError),
+    #[error(transparent)]
+    Labels(#[from] LabelError),
+    #[error("a job can have {TARGETS_MAX} targets with {} MiB of labels", LABEL_BYTES_MAX >> 20)]
+    TooMany,
+}
+
+#[derive(Default)]
+pub(crate) struct Targets {
+    pub active: Vec<Arc<Target>>,
+    /// The labels of those that relabeling drops, up to `keep_dropped_targets`.
+    pub dropped: Vec<Labels>,
+    pub dropped_count: usize,
+    /// Describes those that are invalid.
+    pub problem: Option<String>,
+}
+
+pub(crate) fn compile(job: &Arc<Job>) -> Arc<Pool> {
+    let rules = |configs: &[RuleConfig]| {
+        let mut rules = Rules::default();
+        configs
+            .iter()
+            .try_for_each(|rule| rules.push(rule.clone()))
+            .expect("loading has validated them");
+        rules
+    };
+    Arc::new(Pool {
+        job: Arc::clone(job),
+        target_rules: rules(&job.target_relabeling),
+        metric_rules: rules(&job.metric_relabeling),
+    })
+}
+
+pub(crate) fn duration_text(duration: Duration) -> String {
+    std::fmt::from_fn(|f| write_ms(f, duration.as_millis() as i64)).to_string()
+}
+
+impl Targets {
+    /// Takes long.
+    pub(crate) fn new<'a>(pool: &Arc<Pool>, groups: impl Iterator<Item = &'a TargetGroup>) -> Self {
+        let job = &pool.job;
+        let mut all = Self::default();
+        let mut active = BTreeMap::new();
+        let mut invalid = 0;
+        let mut example = None;
+        let mut bytes = 0;
+
+        let found =
+            groups.flat_map(|group| group.addresses.iter().map(move |address| (address, group)));
+        for (count, (address, group)) in found.enumerate() {
+            let mut add = || {
+                if count >= TARGETS_MAX || bytes > LABEL_BYTES_MAX {
+                    return Err(TargetError::TooMany);
+                }
+                bytes += group
+                    .labels
+                    .iter()
+                    .map(|(name, value)| name.len() + value.len())
+                    .sum::<usize>();
+
+                let discovered = discovered_labels(job, address, group)?;
+                if let Some(relabeled) = pool.target_rules.apply(&discovered, &Labels::default())? {
+                    let target = target_of(pool, discovered, &relabeled)?;
+                    bytes += relabeled.as_bytes().len();
+                    active.entry(target.id).or_insert(target);
+                } else {
+                    all.dropped_count += 1;
+                    all.dropped.push(discovered);
+                }
+                Ok(())
+            };
+
+            if let Err(error) = add() {
+                invalid += 1;
+                example.get_or_insert_with(|| {
+                    format!("{:?}: {:.300}", format!("{address:.100}"), error.to_string())
+                });
+            }
+        }
+
+        let count = active.len();
+        if let Some(limit) = job.limits.targets.filter(|limit| count > *limit) {
+            let error =
+                format!("target_limit exceeded (number of targets: {count}, limit: {limit})");
+            active.values_mut().for_each(|target| target.url = Err(error.clone()));
+        }
+
+        all.dropped.truncate(job.limits.dropped_targets.unwrap_or(usize::MAX));
+        all.active = active.into_values().map(Arc::new).collect();
+        all.problem = example.map(|one| {
+            format!("job {:?} leaves out {invalid} of its targets, such as {one}", job.name)
+        });
+        all
+    }
+}
+
+fn discovered_labels(job: &Job, address: &str, group: &TargetGroup) -> Result<Labels, LabelError> {
+    let defaults = [
+        ("job", job.name.clone()),
+        (SCHEME, job.scheme.to_owned()),
+        (PATH, job.metrics_path.clone()),
+        (INTERVAL, duration_text(job.interval)),
+        (TIMEOUT, duration_text(job.timeout)),
+        (NATIVE, job.options.reads_native_histograms.to_string()),
+        (CLASSIC, job.options.keeps_classic_histograms.to_string()),
+        (CONVERTED, job.options.converts_classic_histograms.to_string()),
+    ];
+    let mut all = BTreeMap::from_iter(defaults.map(|(name, value)| (name.to_owned(), value)));
+    all.extend(
+        job.params
+            .iter()
+            .filter_map(|(name, values)| Some((format!("{PARAM}{name}"), values.first()?.clone()))),
+    );
+    all.extend(group.labels.clone().into_iter().filter(|(_, value)| !value.is_empty()));
+    all.insert(ADDRESS.to_owned(), address.to_owned());
+
+    all.retain(|_, value| !value.is_empty());
+    Labels::from_pairs(all.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+}
+
+fn target_of(
+    pool: &Arc<Pool>,
+    discovered: Labels,
+    relabeled: &Labels,
+) -> Result<Target, TargetError> {
+    let job = &pool.job;
+    let value = |label| relabeled.get(label).unwrap_or_default();
+    let invalid =
+        |label, expected| TargetError::Label { label, value: value(label).to_owned(), expected };
+    let duration = |label| match parse_ms(value(label)) {
+        Ok(ms @ 1..) => Ok(Duration::from_millis(ms.unsigned_abs())),
+        _ => Err(invalid(label, "a duration above 0, as in 15s")),
+    };
+    let flag = |label, default| match value(label).to_lowercase().as_str() {
+        "" => Ok(default),
+        "1" | "t" | "true" => Ok(true),
+        "0" | "f" | "false" => Ok(false),
+        _ => Err(invalid(label, "true or false")),
+    };
+
+    let address = value(ADDRESS);
+    if address.is_empty() || address.contains(['/', '@', '?', '#']) {
+        return Err(invalid(ADDRESS, "HOST:PORT"));
+    }
+    if duration(TIMEOUT)? > duration(INTERVAL)? {
+        return Err(invalid(TIMEOUT, "at most the interval"));
+    }
+
+    // With the longest name that the node adds, since its series must be valid.
+    let public = relabeled.iter().filter(|(name, _)| !name.starts_with("__"));
+    let instance = value("instance").is_empty().then_some(("instance", address));
+    let name = (METRIC_NAME, "scrape_samples_post_metric_relabeling");
+    let labels = Labels::from_pairs(public.chain(instance).chain([name]))?
+        .filtered(|name| name != METRIC_NAME);
+
+    let url_text = url_of(job, relabeled);
+    let url = match value("__unix_socket__") {
+        "" => url_text.parse::<Url>().map_err(|why| format!("the URL is invalid: {why}")),
+        _ => Err("__unix_socket__ is not supported: let the target listen on a port".to_owned()),
+    };
+
+    let parts = [job.name.as_bytes(), labels.as_bytes(), url_text.as_bytes()];
+    Ok(Target {
+        id: parts.into_iter().fold(0, XxHash64::oneshot),
+        pool: Arc::clone(pool),
+        discovered,
+        labels,
+        url_text,
+        url,
+        interval: duration(INTERVAL)?,
+        timeout: duration(TIMEOUT)?,
+        options: Options {
+            honors_timestamps: job.options.honors_timestamps,
+            reads_native_histograms: flag(NATIVE, job.options.reads_native_histograms)?,
+            keeps_classic_histograms: flag(CLASSIC, job.options.keeps_classic_histograms)?,
+            converts_classic_histograms: flag(CONVERTED, job.options.converts_classic_histograms)?,
+        },
+    })
+}
+
+fn url_of(job: &Job, labels: &Labels) -> String {
+    let [scheme, address, path] =
+        [SCHEME, ADDRESS, PATH].map(|name| labels.get(name).unwrap_or_default());
+    let mut url = format!("{scheme}://{address}/");
+    for character in path.strip_prefix('/').unwrap_or(path).chars() {
+        match character {
+            '/' | ':' | '@' | '$' | '&' | '+' | ',' | ';' | '=' => url.push(character),
+            _ => url.push_str(&escape(character.encode_utf8(&mut [0; 4]))),
+        }
+    }
+
+    // A label replaces only the first value of its parameter.
+    let mut params = job.params.clone();
+    for (name, value) in
+        labels.iter().filter_map(|(name, value)| Some((name.strip_prefix(PARAM)?, value)))
+    {
+        let values = params.entry(name.to_owned()).or_default();
+        values.splice(..values.len().min(1), [value.to_owned()]);
+    }
+
+    let mut separator = '?';
+    for (name, values) in &params {
+        for value in values {
+            url += &format!("{separator}{}={}", escape(name), escape(value)).replace("%20", "+");
+            separator = '&';
+        }
+    }
+    url
+}

@@ -1,0 +1,278 @@
+//! Stores the samples of a scrape, through the same steps as those of any client.
+//!
+//! Series are written by their fingerprints. If the router does not know one, their labels are
+//! computed from their keys again.
+
+use crate::environment::Environment;
+use crate::labeler::Labeler;
+use crate::series::LABELING_ITEMS;
+use m3_coordinator::{IngestRequest, Plain};
+use m3_formats::scrape::{Keys, PackedKeys, Values};
+use m3_io::in_slices;
+use m3_metric::slices::Pace;
+use m3_metric::{
+    Fingerprint, STALE_NAN_BITS, SeriesExemplar, SeriesRef, Timestamp, WriteBatch, WriteOutcome,
+};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The series after which a batch ends.
+const BATCH_SERIES: usize = 8192;
+/// The label bytes after which a batch ends.
+const BATCH_BYTES: usize = 4 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// By relabeling.
+    Dropped,
+    /// It repeats an earlier row, or has too many buckets.
+    Skipped,
+    /// It gets a stale marker when it ends.
+    Tracked,
+    Untracked,
+}
+
+impl Role {
+    pub(crate) const fn is_stored(self) -> bool {
+        matches!(self, Self::Tracked | Self::Untracked)
+    }
+}
+
+/// The series of one piece of a response. After an error it has more keys than rows.
+pub(crate) struct Part {
+    pub labeler: Rc<Labeler>,
+    pub keys: PackedKeys,
+    pub ids: Vec<Fingerprint>,
+    pub roles: Vec<Role>,
+}
+
+impl Part {
+    pub(crate) fn new(labeler: &Rc<Labeler>, keys: &Keys, rows: usize) -> Self {
+        Self {
+            labeler: Rc::clone(labeler),
+            keys: keys.pack(),
+            ids: Vec::with_capacity(rows),
+            roles: Vec::with_capacity(rows),
+        }
+    }
+}
+
+/// Samples of some series of a part.
+pub(crate) struct Rows {
+    part: Rc<Part>,
+    /// Ascending; `None` for all that are stored.
+    selected: Option<Vec<usize>>,
+    /// `None` for stale markers.
+    values: Option<Rc<Values>>,
+    /// Whether the router cannot know the series.
+    are_new: bool,
+}
+
+impl Rows {
+    pub(crate) fn all(part: &Rc<Part>, values: Values) -> Self {
+        Self {
+            part: Rc::clone(part),
+            selected: None,
+            values: Some(Rc::new(values)),
+            are_new: false,
+        }
+    }
+
+    /// Stale markers for the series that have ended, if there are any.
+    pub(crate) fn markers(
+        part: &Rc<Part>,
+        has_ended: impl Fn(&Fingerprint) -> bool,
+    ) -> Option<Self> {
+        let rows = (0..part.ids.len())
+            .filter(|row| part.roles[*row] == Role::Tracked && has_ended(&part.ids[*row]));
+        let rows = Some(Vec::from_iter(rows)).filter(|rows| !rows.is_empty())?;
+        Some(Self { part: Rc::clone(part), selected: Some(rows), values: None, are_new: false })
+    }
+
+    /// Separates the new series from the others, which then need no labels.
+    pub(crate) fn split(self, new_rows: Vec<usize>) -> [Self; 2] {
+        let others = self.rows().filter(|row| new_rows.binary_search(row).is_err()).collect();
+        let new = Self {
+            part: Rc::clone(&self.part),
+            selected: Some(new_rows),
+            values: self.values.clone(),
+            are_new: true,
+        };
+        [new, Self { selected: Some(others), ..self }]
+    }
+
+    fn rows(&self) -> impl Iterator<Item = usize> {
+        let all = 0..if self.selected.is_none() { self.part.roles.len() } else { 0 };
+        all.filter(|row| self.part.roles[*row].is_stored())
+            .chain(self.selected.iter().flatten().copied())
+    }
+
+    fn len(&self) -> usize {
+        self.selected.as_ref().map_or(self.part.ids.len(), Vec::len)
+    }
+
+    /// A part counts for the scrape that has made it.
+    fn memory_bytes(&self) -> usize {
+        let own = match &self.values {
+            _ if self.are_new => self.part.keys.memory_bytes() + size_of_val(&*self.part.ids),
+            values => values.as_ref().map_or(0, |values| values.memory_bytes()),
+        };
+        size_of::<(Self, Values)>() + own + self.selected.as_deref().map_or(0, size_of_val)
+    }
+
+    #[inline]
+    fn append(&self, row: usize, series: SeriesRef, time: Timestamp, batch: &mut WriteBatch) {
+        batch.fingerprints.push(self.part.ids[row]);
+        let Some(values) = &self.values else {
+            return batch.append(series, time, f64::from_bits(STALE_NAN_BITS));
+        };
+
+        let time = values.time(row).unwrap_or(time);
+        match values.histogram(row) {
+            Some(histogram) => {
+                assert!(batch.append_histogram(series, time, histogram), "a batch is small")
+            }
+            None => batch.append(series, time, values.floats[row]),
+        }
+    }
+}
+
+/// All that one scrape stores.
+pub(crate) struct Scrape {
+    pub time: Timestamp,
+    pub rows: Vec<Rows>,
+    pub exemplars: Vec<SeriesExemplar>,
+}
+
+impl Scrape {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let exemplars = self
+            .exemplars
+            .iter()
+            .map(|one| one.series.as_bytes().len() + one.exemplar.memory_bytes());
+        self.rows.iter().map(Rows::memory_bytes).chain(exemplars).sum()
+    }
+
+    /// Stores the scrape, up to the first batch that has to be retried. A retry changes nothing
+    /// that is stored. `idle` is the time between the target's writes.
+    pub(crate) async fn write(&self, env: &Environment, idle: Duration) -> WriteOutcome {
+        let request = IngestRequest { idle, has_fingerprints: true, ..IngestRequest::default() };
+        let mut write = Write {
+            env,
+            request,
+            time: self.time,
+            exemplars: &self.exemplars,
+            outcome: WriteOutcome::default(),
+        };
+        let (new, known): (Vec<_>, Vec<_>) =
+            self.rows.iter().filter(|rows| rows.len() > 0).partition(|rows| rows.are_new);
+        if !new.is_empty() {
+            Box::pin(write.with_labels(&new)).await;
+        }
+
+        let mut rest = &known[..];
+        while !rest.is_empty() && !write.has_failed() {
+            let mut batch = WriteBatch::default();
+            let mut taken = 0;
+            while let Some(rows) = rest.get(taken).filter(|_| !is_full(&batch)) {
+                rows.rows().for_each(|row| {
+                    rows.append(row, SeriesRef::labels(0, 0), self.time, &mut batch)
+                });
+                taken += 1;
+            }
+
+            if !write.store(batch, false).await {
+                Box::pin(write.with_labels(&rest[..taken])).await;
+            }
+            rest = &rest[taken..];
+        }
+        write.outcome
+    }
+}
+
+fn is_full(batch: &WriteBatch) -> bool {
+    batch.samples.len() >= BATCH_SERIES || batch.buffer.len() >= BATCH_BYTES
+}
+
+/// One attempt to store a scrape.
+struct Write<'a> {
+    env: &'a Environment,
+    request: IngestRequest<'a>,
+    time: Timestamp,
+    /// They go with the first batch.
+    exemplars: &'a [SeriesExemplar],
+    outcome: WriteOutcome,
+}
+
+impl Write<'_> {
+    const fn has_failed(&self) -> bool {
+        self.outcome.retryable_count() > 0
+    }
+
+    async fn with_labels(&mut self, all: &[&Rows]) {
+        // After a restart or an outage all targets are here at once, and labels take much memory.
+        let _permit = self.env.labeled_writes.acquire(1).await;
+        let mut batch = WriteBatch::default();
+        self.request.idle = Duration::ZERO;
+
+        for rows in all {
+            let keys = rows.part.keys.unpack();
+            let keys = Vec::from_iter(keys.iter());
+            let mut left = rows.rows().peekable();
+
+            while left.peek().is_some() && !self.has_failed() {
+                let fill = async {
+                    let mut pace = Pace::default();
+                    while let Some(row) = left.next_if(|_| !is_full(&batch)) {
+                        // They were valid before, but a pattern's cost depends on its cache.
+                        if let Ok(Some(labels)) = rows.part.labeler.labels(keys[row]) {
+                            let series = batch.series(&labels).expect("a batch is small");
+                            rows.append(row, series, self.time, &mut batch);
+                        }
+                        pace.count(LABELING_ITEMS).await;
+                    }
+                };
+                in_slices(fill).await;
+
+                if is_full(&batch) {
+                    self.store(std::mem::take(&mut batch), true).await;
+                }
+            }
+        }
+
+        if !batch.samples.is_empty() {
+            self.store(batch, true).await;
+        }
+    }
+
+    /// Returns false if the batch needs labels.
+    async fn store(&mut self, mut batch: WriteBatch, has_labels: bool) -> bool {
+        let ingest = match self.env.core.coordinator.writer.admit(self.request).await {
+            Ok(ingest) => ingest,
+            Err(error) => {
+                self.outcome.fail(error.to_string());
+                return true;
+            }
+        };
+        for one in self.exemplars {
+            batch.exemplars.push(one.series.clone(), one.exemplar.clone());
+        }
+
+        let protocol = Plain::default();
+        let Ok(stored) = match has_labels {
+            true => Box::pin(ingest.store(batch, &protocol)).await.map(Some),
+            false => ingest.store_known(batch, &protocol).await,
+        };
+        let Some(mut stored) = stored else { return false };
+
+        let sent = std::mem::take(&mut self.exemplars).len() as u64;
+        stored.response.counts.note_exemplars(sent, stored.exemplars);
+        // A write that is half stored must end the process.
+        self.outcome += ingest
+            .finish(stored.response, &stored.removed)
+            .unwrap_or_else(|panicked| panic!("{panicked}"));
+        // Only the first batch waits for others, or a large target would take a whole interval.
+        self.request.idle = Duration::ZERO;
+        true
+    }
+}

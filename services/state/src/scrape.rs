@@ -1,0 +1,88 @@
+//! What cores tell each other about scraping.
+
+use crate::message::NodeMessage;
+use m3_config::scrape::{Job, Jobs};
+use m3_coordinator::relabel::Rules;
+use m3_formats::scrape::Options;
+use m3_http::api::ApiError;
+use m3_http::api::scrape::ScrapeCall;
+use m3_http::client::Url;
+use m3_io::ReplyTo;
+use m3_io::budget::Budget;
+use m3_metric::family::FamilyMetadata;
+use m3_metric::{Labels, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub enum ScrapeMessage {
+    /// From core 0 to all.
+    Assign(Arc<Assignment>),
+    /// Return the state of the core's targets, by their ids. From core 0 to all.
+    Status(ReplyTo<Vec<(u64, Arc<TargetStatus>)>>),
+    /// Return the body of the response. To core 0, like those below.
+    Call(ScrapeCall, ReplyTo<Result<Vec<u8>, ApiError>>),
+    /// Read the jobs again, and return whether any file configures them.
+    Reload(ReplyTo<Result<bool, String>>),
+    /// Return the jobs that are in force.
+    Jobs(ReplyTo<Jobs>),
+}
+
+impl From<ScrapeMessage> for NodeMessage {
+    fn from(message: ScrapeMessage) -> Self {
+        Self::Scrape(Box::new(message))
+    }
+}
+
+/// A job with its compiled rules.
+#[derive(Debug)]
+pub struct Pool {
+    pub job: Arc<Job>,
+    pub target_rules: Rules,
+    pub metric_rules: Rules,
+}
+
+#[derive(Debug)]
+pub struct Target {
+    /// A hash of the job's name, the labels and the URL, on which all nodes agree.
+    pub id: u64,
+    pub pool: Arc<Pool>,
+    /// The labels before relabeling.
+    pub discovered: Labels,
+    /// The labels that its series get.
+    pub labels: Labels,
+    pub url_text: String,
+    /// Or why every scrape fails without a request.
+    pub url: Result<Url, String>,
+    pub interval: Duration,
+    pub timeout: Duration,
+    pub options: Options,
+}
+
+/// What a node is to scrape.
+#[derive(Debug)]
+pub struct Assignment {
+    /// All that it has discovered, whichever node owns them.
+    pub targets: Arc<BTreeMap<u64, Arc<Target>>>,
+    /// For each core, the targets that it scrapes.
+    pub by_core: Vec<BTreeSet<u64>>,
+    /// The targets that other storage nodes had discovered when they last responded.
+    pub of_peers: BTreeMap<Arc<str>, Arc<BTreeSet<u64>>>,
+    /// The node's memory for responses that are larger than their targets' previous ones.
+    pub growth: Arc<Budget>,
+}
+
+/// The outcome of a target's last scrape.
+#[derive(Clone, Debug, Default)]
+pub struct TargetStatus {
+    pub time: Option<Timestamp>,
+    pub duration: Duration,
+    /// `None` before the first scrape, and if a failure may be that of the node.
+    pub is_up: Option<bool>,
+    pub error: String,
+    /// Why some of the samples are not stored.
+    pub write_error: Option<String>,
+    /// The peer that has sent the request.
+    pub through: Option<Arc<str>>,
+    pub families: Arc<[FamilyMetadata]>,
+}

@@ -1,0 +1,71 @@
+//! What `retentionSize` has deleted, in the node's store (`cluster/FORMAT.md`).
+//!
+//! Invariant: a cutoff only moves forward. Unless the disk is full, it is stored before any file is
+//! removed, so a crash between the removals of two cores leaves no half of a block visible.
+
+use super::{ControlError, ControlPlane};
+use m3_cluster::{Error, Kv};
+use m3_dbnode::catalog::Catalog;
+use m3_io::mesh::Port;
+use m3_metric::NamespaceId;
+use m3_state::message::NodeMessage;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+const KEY: &str = "_m3ring/size-cutoffs";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(in crate::node) struct SizeCutoffs {
+    /// The settings that are in force. Others may need a confirmation.
+    pub settings: Option<String>,
+    /// By the number of the namespace.
+    pub cutoffs_ns: BTreeMap<u32, i64>,
+}
+
+impl SizeCutoffs {
+    pub(super) async fn load(kv: &dyn Kv) -> Result<Self, Error> {
+        let stored = kv.get(KEY).await?;
+        Ok(stored.and_then(|found| serde_json::from_slice(&found.value).ok()).unwrap_or_default())
+    }
+
+    pub(super) fn apply(&self, catalog: &mut Catalog) {
+        for (number, cutoff_ns) in &self.cutoffs_ns {
+            if let Some(extent) = catalog.extents.get(&NamespaceId(*number)) {
+                extent.advance_cutoff(*cutoff_ns);
+                catalog.freed_until.note_namespace(*number, *cutoff_ns);
+            }
+        }
+    }
+}
+
+impl ControlPlane {
+    pub(in crate::node) fn size_cutoffs(&self) -> SizeCutoffs {
+        self.size_cutoffs.borrow().clone()
+    }
+
+    /// Stores the cutoffs, sends them to all cores as any change of retention, and frees the files.
+    pub(in crate::node) async fn set_size_cutoffs(
+        &self,
+        port: &Port<NodeMessage>,
+        cutoffs: SizeCutoffs,
+    ) -> Result<(), ControlError> {
+        let _turn = self.turn.acquire(1).await;
+        // This fails only while the node stops.
+        let expire = async || drop(port.call_all(NodeMessage::Expire).await);
+
+        let document = serde_json::to_vec(&cutoffs).expect("numbers are JSON");
+        if self.kv.set(KEY, document.clone()).await.is_err() {
+            // A full disk has no space for the store until files are removed.
+            cutoffs.apply(&mut self.catalog());
+            expire().await;
+            self.kv.set(KEY, document).await?;
+        }
+
+        self.size_cutoffs.replace(cutoffs);
+        self.is_behind.set(true);
+        let followed = self.follow(port).await;
+        expire().await;
+        followed
+    }
+}

@@ -1,0 +1,71 @@
+//! Connects scraping to a core.
+
+use super::core::{Core, respond};
+use m3_coordinator::rpc::{CallScraper, Dispatcher, FetchTarget};
+use m3_io::CoreId;
+use m3_io::background::Tasks;
+use m3_scrape::{Context, Manager, Scheduler};
+use m3_state::scrape::ScrapeMessage;
+use m3_telemetry::ScrapingStats;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// A core's part in scraping.
+pub(super) struct Scraper {
+    scheduler: Rc<Scheduler>,
+    /// On core 0.
+    manager: Option<Rc<Manager>>,
+}
+
+impl Scraper {
+    pub(super) fn new(core: &Core) -> Self {
+        let membership = Rc::clone(&core.membership);
+        let scheduler = Rc::new(Scheduler::new(Context {
+            shared: Arc::clone(&core.shared),
+            node: Rc::clone(&core.node),
+            coordinator: Rc::clone(&core.coordinator),
+            problems: Rc::clone(&core.problems),
+            port: Rc::clone(&core.port),
+            others: Box::new(move || membership.others()),
+            stop: core.stop.clone(),
+            served: core.served.clone(),
+            tasks: core.tasks.clone(),
+        }));
+        let manager =
+            (core.port.core() == CoreId::FIRST).then(|| Rc::new(Manager::new(&scheduler)));
+        Self { scheduler, manager }
+    }
+
+    pub(super) fn start(&self, tasks: &Tasks) {
+        if let Some(manager) = &self.manager {
+            tasks.spawn_until_stop("scrape-manager", manager, async |manager| manager.run().await);
+        }
+    }
+
+    pub(super) fn serve(&self, message: ScrapeMessage) {
+        let manager = || self.manager.as_ref().expect("this is sent to core 0");
+        match message {
+            ScrapeMessage::Assign(assignment) => self.scheduler.assign(assignment),
+            ScrapeMessage::Status(back) => back.send(self.scheduler.status()),
+            ScrapeMessage::Jobs(back) => back.send(manager().jobs()),
+            ScrapeMessage::Reload(back) => respond(back, manager(), async |of| of.reload().await),
+            ScrapeMessage::Call(call, back) => {
+                respond(back, manager(), async |of| of.handle(call).await)
+            }
+        }
+    }
+
+    pub(super) fn serve_peers(&self, rpcs: &mut Dispatcher) {
+        rpcs.on(&self.scheduler, async |of, request: FetchTarget, _| {
+            of.fetch_for_peer(request).await
+        });
+        if let Some(manager) = &self.manager {
+            rpcs.on(manager, async |of, request: CallScraper, _| of.serve_peer(request).await);
+        }
+    }
+
+    pub(super) fn stats(&self) -> ScrapingStats {
+        let is_file_bad = self.manager.as_ref().is_some_and(|manager| manager.is_file_bad());
+        ScrapingStats { is_file_bad, ..self.scheduler.stats() }
+    }
+}

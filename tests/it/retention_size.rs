@@ -1,0 +1,92 @@
+//! `retentionSize` in a real node.
+
+use crate::harness::{Node, assert_contains, now_ms, numbered_body, wait_until};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+const DAY_MS: i64 = 86_400_000;
+const SERIES: usize = 20;
+/// Of a series in a day, which then takes about 150 KiB.
+const SAMPLES: i64 = 1000;
+const LIMITED: [&str; 4] = ["--io.workers", "2", "--storage.tsdb.retention.size", "2MB"];
+
+/// A day of values that do not compress.
+fn body(day: i64) -> Vec<u8> {
+    let sample = |ms: i64| (ms, BuildHasherDefault::<DefaultHasher>::new().hash_one(ms) as f64);
+    let times = (0..SAMPLES).map(|at| day * DAY_MS + 1000 + at * 60_000);
+    numbered_body("m", SERIES, &Vec::from_iter(times.map(sample)))
+}
+
+/// How many days up to `last` are stored. They must all be complete.
+#[track_caller]
+fn kept_days(node: &Node, last: i64) -> i64 {
+    // One query, since the cutoff may move between two.
+    let path = format!(
+        "/api/v1/query_range?query=sum(count_over_time(m[1d]))&step=1d&start={}&end={}",
+        (last - 200) * 86_400,
+        (last + 1) * 86_400
+    );
+    let response = node.client().get(&path).expect(200).json();
+    let days = response["data"]["result"][0]["values"].as_array().unwrap();
+    for (day, age) in days.iter().rev().zip(0..) {
+        assert_eq!(day[0].as_f64(), Some(((last + 1 - age) * 86_400) as f64), "a hole: {response}");
+        assert_eq!(day[1], (SERIES as i64 * SAMPLES).to_string(), "{response}");
+    }
+    days.len() as i64
+}
+
+fn wait_until_it_fits(node: &Node) {
+    wait_until("the node is within its limit", || {
+        node.metrics_text().contains("\nm3ring_retention_used_bytes ")
+            && node.metric("m3ring_retention_used_bytes")
+                < node.metric("m3ring_retention_limit_bytes")
+    });
+}
+
+#[test]
+#[ignore = "system"]
+fn ten_times_the_limit_with_kills_fails_no_write_and_leaves_no_hole() {
+    let today = now_ms() / DAY_MS;
+    let mut node = Node::start(&LIMITED);
+    for day in today - 150..today {
+        node.client().remote_write(&body(day)).expect(200);
+        if day % 17 == 0 {
+            node.kill();
+            node.restart(&LIMITED);
+        }
+    }
+    wait_until_it_fits(&node);
+    assert!(node.metric("m3ring_retention_effective_seconds") < 15.0 * 86_400.0);
+
+    // What is deleted stays so, also without the limit.
+    node.kill();
+    node.restart(&[]);
+    assert!((2..15).contains(&kept_days(&node, today - 1)));
+    assert_contains(
+        &node.client().remote_write(&body(today - 50)).expect(400).text(),
+        &["out of retention"],
+    );
+}
+
+#[test]
+fn a_limit_that_deletes_most_samples_needs_a_confirmation() {
+    let today = now_ms() / DAY_MS;
+    let mut node = Node::start(&["--io.workers", "2", "--retention.size", "8MiB"]);
+    for day in today - 24..today {
+        node.client().remote_write(&body(day)).expect(200);
+    }
+    wait_until("the dry run sees the block files", || {
+        let response = node.client().send("POST", "/api/v1/retention/dry-run", &[], b"");
+        let size = &response.expect(200).json()["data"]["size"];
+        size["effectiveSeconds"].is_number() && size["deletedBytes"] == 0
+    });
+
+    node.terminate();
+    node.restart(&["--io.workers", "2", "--retention.size", "1MiB"]);
+    node.wait_for_log("retentionSize is not in force");
+    assert_eq!(kept_days(&node, today - 1), 24);
+
+    node.client().send("POST", "/api/v1/retention/force", &[], b"").expect(204);
+    node.kill();
+    node.restart(&[]);
+    assert!((2..12).contains(&kept_days(&node, today - 1)));
+}

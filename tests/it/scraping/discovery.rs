@@ -1,0 +1,75 @@
+//! Targets and jobs that come and go while the node runs.
+
+use super::{Exporter, config, data, start, targets, wait_for, write};
+use crate::harness::{assert_contains, wait_until};
+use serde_json::json;
+
+#[test]
+fn a_discovery_that_fails_keeps_its_targets() {
+    let exporter = Exporter::start(|request| {
+        let list = json!([{ "targets": [request.stream.local_addr().unwrap().to_string()] }]);
+        match request.path.as_str() {
+            "/list" if request.number < 3 => {
+                request.send("200 OK\r\nContent-Type: application/json", &list.to_string())
+            }
+            "/list" => request.send("500 Broken", ""),
+            _ => request.send_text("a 1\n"),
+        }
+    });
+    let addr = exporter.addr;
+    let by_http = json!({ "url": format!("http://{addr}/list"), "refresh_interval": "1s" });
+    let by_dns = json!({ "names": ["localhost"], "type": "A", "port": addr.port() });
+    let keep = json!({ "source_labels": ["zone"], "regex": "no", "action": "keep" });
+    let node = start(&config(&[
+        json!({ "job_name": "http", "http_sd_configs": [by_http] }),
+        json!({ "job_name": "dns", "dns_sd_configs": [by_dns] }),
+        json!({ "job_name": "file", "file_sd_configs": [{ "files": ["t*.yaml"] }], "relabel_configs": [keep] }),
+    ]));
+    let client = &mut node.client();
+
+    write(
+        node.dir(),
+        "t.yaml",
+        &format!("- {{targets: ['{addr}'], labels: {{zone: no}}}}\n- targets: [x]"),
+    );
+    wait_for(client, "count(a) == 3");
+    assert_eq!(data(client, "/api/v1/targets")["droppedTargetCounts"]["file"], 1);
+
+    write(node.dir(), "t.yaml", "- targets: [");
+    node.wait_for_log("keeps the last targets of t*.yaml");
+    node.wait_for_log("/list: server returned HTTP status 500");
+    assert_eq!(targets(client, "").len(), 3);
+
+    std::fs::remove_file(node.dir().path().join("t.yaml")).unwrap();
+    wait_for(client, "count(a) == 2 unless count({job='file'})");
+}
+
+#[test]
+fn a_reload_applies_good_files_and_names_what_needs_a_restart() {
+    let exporter = Exporter::start(|request| request.send_text("a 1\n"));
+    let node = start(&json!({}));
+    let client = &mut node.client();
+    let reload = |text: &str| {
+        write(node.dir(), "prometheus.yml", text);
+        node.client().send("POST", "/-/reload", &[], b"")
+    };
+
+    reload("[").expect(200);
+    reload(&config(&[exporter.job("j", json!({}))]).to_string()).expect(200);
+    wait_for(client, "a");
+
+    assert_contains(
+        &reload("scrape_configs: [{job: j}]").expect(500).text(),
+        &["prometheus.yml:1"],
+    );
+    assert_contains(&reload("").expect(500).text(), &["is empty"]);
+    assert_eq!((node.metric("m3ring_scrape_config_is_good"), targets(client, "").len()), (0.0, 1));
+
+    let rules = json!([{ "target_label": "added", "replacement": "later" }]);
+    let mut changed = config(&[exporter.job("j", json!({ "metric_relabel_configs": rules }))]);
+    changed["global"]["external_labels"] = json!({ "site": "eu" });
+    write(node.dir(), "prometheus.yml", &changed.to_string());
+    wait_for(client, "a{added='later'} unless on () a{added=''}");
+    node.wait_for_log("needs a restart to follow the change of global.external_labels");
+    wait_until("the file is good", || node.metric("m3ring_scrape_config_is_good") == 1.0);
+}
