@@ -165,7 +165,7 @@ impl HttpHandler {
             return rendered.unwrap_or_else(|error| shape.render(Err(reject(error))));
         }
 
-        let render = shape.render_in_slices(reply, None);
+        let render = pin!(shape.render_in_slices(reply, None));
         if coordinator.catalog().tenants.is_none() {
             return in_slices(render).await;
         }

@@ -58,7 +58,7 @@ pub struct ChangedSeries {
     pub(crate) first_ns: i64,
 }
 
-/// The changes of any age, and those beyond each of [`AGES`].
+/// The changes, by how many of [`AGES`] their oldest sample has reached.
 type Counters = [AtomicU32; AGES.len() + 1];
 
 /// The counters of all cores together.
@@ -93,10 +93,7 @@ impl SeriesChanges {
         let are_few = tenants.len().max(1) * metrics.len() <= PAIRS_MAX;
         for tenant in keys_of_change(tenants) {
             for metric in keys_of_change(if are_few { metrics } else { &[] }) {
-                // Against the order of reading, so that whoever sees a change also sees its age.
-                for counter in self.counters(tenant, metric)[..=ages].iter().rev() {
-                    counter.fetch_add(1, Ordering::Release);
-                }
+                self.counters(tenant, metric)[ages].fetch_add(1, Ordering::Release);
             }
         }
     }
@@ -108,8 +105,10 @@ impl SeriesChanges {
         let mut sums = [self.common.load(Ordering::Acquire); _];
         for tenant in keys_of_read(tenant.as_slice()) {
             for metric in keys_of_read(metrics) {
-                for (sum, counter) in sums.iter_mut().zip(self.counters(tenant, metric)) {
-                    *sum += u64::from(counter.load(Ordering::Acquire));
+                let mut older = 0;
+                for (sum, counter) in sums.iter_mut().zip(self.counters(tenant, metric)).rev() {
+                    older += u64::from(counter.load(Ordering::Acquire));
+                    *sum += older;
                 }
             }
         }
@@ -150,11 +149,16 @@ impl SeriesValues {
             *known = Vec::new();
         }
         known.resize(ordinals.len(), None);
+        let known = known.as_mut_slice();
 
         let mut values = Vec::new();
         let mut recent = [None; RECENT_VALUES];
         let mut last_labels = None;
-        for sample in samples.iter().filter(|sample| sample.timestamp.0 < late_ns) {
+        for sample in samples {
+            if sample.timestamp.0 >= late_ns {
+                continue;
+            }
+
             let value = if let Some(ordinal) = sample.series.to_ordinal() {
                 let decode = || ValueHash::of_stored(label, store, SeriesOrdinal(ordinal));
                 // During an eviction, samples may have ordinals before the first.

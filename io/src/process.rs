@@ -4,6 +4,9 @@
 mod tests;
 
 use crate::{blocking, cgroup};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::OnceLock;
 
 /// Figures from `/proc/self`. A figure that the kernel does not give is zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -32,10 +35,19 @@ pub fn resident_bytes() -> u64 {
     if let Some(world) = crate::sim::current() {
         return world.resident_bytes();
     }
+
     // Pages: all, then those that are resident. `/proc/self/status` takes the kernel longer.
-    let pages = blocking::read_text("/proc/self/statm").unwrap_or_default();
+    let mut text = [0; 128];
+    let len = statm().and_then(|file| file.read_at(&mut text, 0).ok()).unwrap_or(0);
+    let pages = str::from_utf8(&text[..len]).unwrap_or_default();
     let resident = pages.split(' ').nth(1).and_then(|pages| pages.parse().ok());
     resident.unwrap_or(0_u64).saturating_mul(rustix::param::page_size() as u64)
+}
+
+/// The file stays open, because opening it takes longer than reading it.
+fn statm() -> Option<&'static File> {
+    static FILE: OnceLock<File> = OnceLock::new();
+    FILE.get().or_else(|| File::open("/proc/self/statm").ok().map(|file| FILE.get_or_init(|| file)))
 }
 
 /// Allows or forbids transparent huge pages, and returns whether they were allowed before. They

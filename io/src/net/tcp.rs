@@ -286,6 +286,8 @@ impl Drop for InFlight<'_> {
 
 /// Time between two checks whether the peer has closed.
 const PEER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Time until the first check. Most queries end sooner, and save its system call.
+const PEER_CHECK_DELAY: Duration = Duration::from_millis(10);
 
 impl TcpStream {
     fn new(backend: StreamBackend, place: Option<ConnectionSlot>) -> Self {
@@ -470,6 +472,7 @@ impl TcpStream {
     /// Resolves within a quarter of a second after the peer has closed. Race it against work that
     /// is useless then, such as a long query.
     pub async fn peer_closed(&self) {
+        time::sleep(PEER_CHECK_DELAY).await;
         while !self.is_peer_closed() {
             time::sleep(PEER_CHECK_INTERVAL).await;
         }

@@ -20,7 +20,8 @@ impl LabelMatcher {
     pub fn to_matcher(&self) -> Matcher {
         let is_text = self.name.as_str().is_some() && self.value.as_str().is_some();
         let name = if is_text { self.name.as_label() } else { "" };
-        Matcher::new(self.op, name, self.value.to_string())
+        let value = self.value.as_str().map_or_else(|| self.value.to_string(), str::to_owned);
+        Matcher::new(self.op, name, value)
     }
 }
 
