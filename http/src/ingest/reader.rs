@@ -51,6 +51,11 @@ const SAMPLE_BYTES_MIN: usize = 16;
 const BATCH_BYTES_UNRESERVED: usize = 256 << 10;
 /// Typical upper bound on the ratio of a body's decoded size to its length.
 const USUAL_GROWTH: usize = 8;
+/// The steps in which the reservation for a large body grows. It takes much of the limit, so a guess
+/// that is far too high would reject a body that fits.
+const LARGE_GROWTH: usize = 2;
+/// A large body leaves 1/N of the memory limit to ordinary requests.
+const HEADROOM_PART: u64 = 8;
 
 /// Advice for OTLP samples that overwrite each other. Usually they come from several unnamed
 /// resources, such as the pods of a cluster.
@@ -113,8 +118,7 @@ pub struct BodyReader {
     settings: ApiSettings,
     /// Of the body itself. Labels that it repeats may take as much as the settings allow.
     limits: DecodeLimits,
-    /// The bytes of a body for which one sample is reserved.
-    sample_bytes: usize,
+    is_for_large_body: bool,
     remote_write: RefCell<Decoder>,
     remote_write2: RefCell<remote_write2::Decoder>,
     otlp: otlp::Options,
@@ -142,7 +146,7 @@ impl BodyReader {
     /// A reader for a body that was too large for this one, and may well have the most samples.
     #[must_use]
     pub fn for_large_body(&self) -> Self {
-        Self { sample_bytes: EMPTY_SAMPLE_BYTES, ..Self::new(&self.settings) }
+        Self { is_for_large_body: true, ..Self::new(&self.settings) }
     }
 
     fn with_limits(settings: &ApiSettings, mut limits: DecodeLimits) -> Self {
@@ -150,7 +154,7 @@ impl BodyReader {
         Self {
             settings: settings.clone(),
             limits,
-            sample_bytes: SAMPLE_BYTES_MIN,
+            is_for_large_body: false,
             remote_write: RefCell::new(Decoder::new(limits)),
             remote_write2: RefCell::new(
                 remote_write2::Decoder::new(limits, settings.fingerprints.clone())
@@ -361,7 +365,8 @@ impl BodyReader {
         mut read: impl FnMut(DecodeLimits, &mut WriteBatch) -> Result<T, ApiError>,
     ) -> Result<(WriteBatch, T), ApiError> {
         let mut batch = self.spare.take();
-        let mut bytes = len.saturating_mul(USUAL_GROWTH).max(BATCH_BYTES_UNRESERVED);
+        let growth = if self.is_for_large_body { LARGE_GROWTH } else { USUAL_GROWTH };
+        let mut bytes = len.saturating_mul(growth).max(BATCH_BYTES_UNRESERVED);
 
         loop {
             bytes = bytes.min(self.settings.body_decoded_bytes_max);
@@ -371,7 +376,7 @@ impl BodyReader {
                 Err(error)
                     if error.kind == ErrorKind::TooLarge && self.may_retry(bytes, &batch) =>
                 {
-                    bytes = bytes.saturating_mul(USUAL_GROWTH);
+                    bytes = bytes.saturating_mul(growth);
                 }
                 Err(error) => {
                     self.recycle(batch);
@@ -474,11 +479,16 @@ impl BodyReader {
     fn reserve(&self, declared: usize, batch: &WriteBatch) -> Result<MemoryReservation, ApiError> {
         let mut reservation = self.settings.budget.nothing();
         let bytes = declared.saturating_sub(batch.buffer.capacity());
-        let count = (declared / self.sample_bytes).min(self.limits.samples);
+        let sample_bytes =
+            if self.is_for_large_body { EMPTY_SAMPLE_BYTES } else { SAMPLE_BYTES_MIN };
+        let count = (declared / sample_bytes).min(self.limits.samples);
         let samples =
             if declared < BATCH_BYTES_UNRESERVED { 0 } else { count * 2 * size_of::<Sample>() };
         let wanted = (bytes + samples) as u64;
-        if wanted == 0 || reservation.extend(wanted) {
+        let headroom =
+            if self.is_for_large_body { self.settings.budget.limit() / HEADROOM_PART } else { 0 };
+        if wanted == 0 || reservation.extend(wanted + headroom) {
+            reservation.settle(headroom);
             return Ok(reservation);
         }
 

@@ -303,3 +303,17 @@ fn text_sent_as_remote_write_is_pointed_to_the_text_endpoints() {
         }
     }
 }
+
+#[test]
+fn a_large_body_reserves_little_more_than_it_needs_and_leaves_room() {
+    let body = format!("m,tag={} a=1\n", "x".repeat(1000)).repeat(15_000);
+    let call = call(Format::Influx(influx::Precision::default()));
+    let read = |limit, used| {
+        let budget = Budget::reading(limit, used);
+        let reader = BodyReader::new(&ApiSettings { budget, ..ApiSettings::default() });
+        reader.for_large_body().read(&call, body.as_bytes())
+    };
+
+    assert_eq!(read(100 << 20, || 0).unwrap().batch.samples.len(), 15_000);
+    assert_eq!(read(1000 << 20, || 850 << 20).unwrap_err().kind.status(), 503);
+}
