@@ -69,7 +69,9 @@ impl StatusHandler {
                 json = self.relabeling.relabel_status(&caller).await?
             }
             StatusCall::Runtime => self.runtime(&mut json).await?,
-            StatusCall::Flags => push_flags(&mut json, &self.core.shared.settings.config),
+            StatusCall::Flags => {
+                push_flags(&mut json, &self.core.shared.settings.config, &self.retention())
+            }
             StatusCall::Config => {
                 let sites = &self.core.shared.settings.config.sites;
                 let jobs =
@@ -145,6 +147,12 @@ impl StatusHandler {
         config
     }
 
+    /// The retention in force, as Prometheus writes it.
+    fn retention(&self) -> String {
+        let ms = self.core.coordinator.catalog().unaggregated().options.retention.0 / NS_PER_MS;
+        from_fn(|f| write_ms(f, ms)).to_string()
+    }
+
     /// Appends Prometheus' runtime information. Fields that only apply to Go are empty.
     pub(super) async fn runtime(&self, json: &mut String) -> Result<(), ApiError> {
         let mut corrupt = 0;
@@ -162,8 +170,6 @@ impl StatusHandler {
         let up = time::now().since(self.core.shared.started).as_nanos();
         let started = Timestamp(now.0.saturating_sub(i64::try_from(up).unwrap_or(i64::MAX)));
         let directory = std::env::current_dir().unwrap_or_default();
-        let retention_ms =
-            self.core.coordinator.catalog().unaggregated().options.retention.0 / NS_PER_MS;
         let mut object = Object::begin(json);
         object.text("startTime", &started.to_string());
         object.text("CWD", &directory.display().to_string());
@@ -176,7 +182,10 @@ impl StatusHandler {
         object.plain("GOMEMLIMIT", self.core.shared.storage.memory.limit());
         object.text("GOGC", "").text("GODEBUG", "");
 
-        let retention = from_fn(|f| write_ms(f, retention_ms)).to_string();
+        let mut retention = self.retention();
+        retention.extend(
+            self.core.shared.settings.config.retention_size.map(|size| format!(" or {size}")),
+        );
         object.text("storageRetention", &retention).end();
         Ok(())
     }
@@ -214,7 +223,7 @@ fn push_cardinality(mut object: Object<'_>, found: &Cardinality, uses: &Uses) {
     object.plain("totalLabelValuePairs", found.label_count).end();
 }
 
-fn push_flags(json: &mut String, config: &Config) {
+fn push_flags(json: &mut String, config: &Config, retention: &str) {
     let value = |name: &str| {
         let setting = SETTINGS.iter().find(|setting| setting.names.contains(&name));
         setting.map(|setting| setting.value(config)).unwrap_or_default()
@@ -223,6 +232,11 @@ fn push_flags(json: &mut String, config: &Config) {
     for (flag, name) in FLAGS {
         object.text(flag, &value(name));
     }
+
+    let size = config.retention_size.map_or_else(|| "0B".to_owned(), |size| size.to_string());
+    object
+        .text("storage.tsdb.retention.time", retention)
+        .text("storage.tsdb.retention.size", &size);
 
     for flag in FLAGS_ON {
         object.text(flag, "true");

@@ -26,6 +26,7 @@ mod proposal;
 mod quoting;
 mod relabel;
 pub mod relabel_file;
+mod reloaded;
 mod repair;
 mod retention;
 mod retention_size;
@@ -56,6 +57,7 @@ pub use m3msg::M3msgConfig;
 pub use otlp::OtlpConfig;
 pub use proposal::Proposal as RetentionProposal;
 pub use relabel::read as read_relabeling;
+pub use reloaded::Reloaded;
 pub use repair::RepairConfig;
 pub use retention_size::SizeLimit;
 pub use role::Role;
@@ -105,6 +107,8 @@ pub struct Sources {
     pub files: Vec<PathBuf>,
     /// The settings that flags give, in order.
     pub flags: Vec<(&'static Setting, String)>,
+    /// Prometheus' flags for retention. As in Prometheus, a file overrides them.
+    pub retention_flags: Vec<(&'static Setting, String)>,
     /// Flags of Prometheus that have no effect, each with the reason.
     pub unfollowed_flags: Vec<String>,
     /// The key prefixes of the settings that the command uses; `None` means all. Any other setting
@@ -210,6 +214,8 @@ pub struct Config {
     pub files: Vec<PathBuf>,
     /// The keys of the settings that flags have set.
     pub flag_keys: Vec<&'static str>,
+    /// The retention and its size unless a file sets them. See [`Sources::retention_flags`].
+    pub default_retention: (Duration, Option<SizeLimit>),
 }
 
 /// Limits and defaults of queries.
@@ -354,6 +360,7 @@ impl Default for Config {
             misread_names: Vec::new(),
             files: Vec::new(),
             flag_keys: Vec::new(),
+            default_retention: (Duration::ZERO, None),
         }
     }
 }
@@ -491,6 +498,12 @@ impl Config {
         let mut config = Self { files: sources.files.clone(), ..Self::default() };
         // Empty until a file sets it, because M3's long form alone implies a cluster.
         config.discovery.kind.clear();
+
+        for (setting, value) in &sources.retention_flags {
+            let location = Location::Flag("the command line".to_owned());
+            setting.set(&mut config, setting.names[0], value, location)?;
+        }
+        config.default_retention = (config.retention, config.retention_size);
 
         let mut sections = role::Sections::default();
         for tree in &trees {

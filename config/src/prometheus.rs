@@ -9,10 +9,12 @@ pub use flags::{Flag, FlagError};
 
 use crate::findings::{bad_value, push_once};
 use crate::rules::items;
-use crate::scrape::duration;
 use crate::sites::fields::Fields;
-use crate::yaml::Tree;
+use crate::yaml::{Node, Tree};
 use crate::{Config, ConfigError, relabel};
+use m3_metric::promql_duration::parse_ms;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 pub(super) const NO_FAILURE_LOG: &str = "failed scrapes are in /api/v1/targets and the node's log";
 const NO_TSDB: &str = "it tunes Prometheus' own storage";
@@ -74,12 +76,7 @@ fn check_remotes(key: &str, tree: &Tree) -> Result<(), ConfigError> {
             name => names.extend(name),
         }
 
-        for header in fields.map("headers")?.iter().flat_map(Fields::entries) {
-            let name = header.key.to_ascii_lowercase();
-            if name == "authorization" || name.starts_with("x-prometheus-remote-") {
-                return Err(fields.error("headers", format!("{name} is reserved")));
-            }
-        }
+        check_headers(&fields)?;
 
         let messages = ["prometheus.WriteRequest", "io.prometheus.write.v2.Request"];
         fields.parsed("protobuf_message", &messages.join(" or "), |name| {
@@ -89,6 +86,47 @@ fn check_remotes(key: &str, tree: &Tree) -> Result<(), ConfigError> {
         fields.map("queue_config")?.iter().try_for_each(check_queue)?;
     }
     Ok(())
+}
+
+fn check_headers(fields: &Fields<'_>) -> Result<(), ConfigError> {
+    for header in fields.map("headers")?.iter().flat_map(Fields::entries) {
+        let name = header.key.to_ascii_lowercase();
+        if name == "authorization" || name.starts_with("x-prometheus-remote-") {
+            return Err(fields.error("headers", format!("{name} is reserved")));
+        }
+    }
+    Ok(())
+}
+
+/// Applies Prometheus' checks to the keys whose readers accept more than it does.
+pub(super) fn check_shared(key: &str, tree: &Tree) -> Result<(), ConfigError> {
+    match (key, &tree.node) {
+        ("tracing", Node::Map(_)) => check_tracing(&Fields::new(key.to_owned(), tree)?),
+        (
+            "otlp.promote_resource_attributes" | "otlp.ignore_resource_attributes",
+            Node::List(items),
+        ) => {
+            let mut seen = BTreeSet::from([""]);
+            let invalid =
+                items.iter().find(|item| !seen.insert(item.text().unwrap_or_default().trim()));
+            invalid.map_or(Ok(()), |item| {
+                Err(bad_value(item, key, "distinct names that are not empty"))
+            })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_tracing(fields: &Fields<'_>) -> Result<(), ConfigError> {
+    // M3 has a section of the same name, with other keys.
+    if ["client_type", "endpoint", "sampling_fraction"].iter().all(|key| fields.get(key).is_none())
+    {
+        return Ok(());
+    }
+
+    fields.text("endpoint")?.ok_or_else(|| fields.error("", "it needs an endpoint"))?;
+    fields.parsed("compression", "gzip", |name| matches!(name, "" | "gzip").then_some(()))?;
+    check_headers(fields)
 }
 
 fn check_queue(queue: &Fields<'_>) -> Result<(), ConfigError> {
@@ -104,6 +142,13 @@ fn check_queue(queue: &Fields<'_>) -> Result<(), ConfigError> {
         return Err(queue.error("", "a minimum is above its maximum"));
     }
     Ok(())
+}
+
+/// A duration as Prometheus writes it. Zero stands for the default.
+pub(super) fn duration(fields: &Fields<'_>, key: &str) -> Result<Option<Duration>, ConfigError> {
+    let ms = fields
+        .parsed(key, "a duration with a unit, as in 15s or 1m30s", |text| parse_ms(text).ok())?;
+    Ok(ms.filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.unsigned_abs())))
 }
 
 /// Parses a size as Prometheus does: it needs a unit, and `KB` is the same as `KiB`.

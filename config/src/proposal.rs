@@ -49,6 +49,7 @@ fn read_config(tree: &Tree, running: &Config) -> Result<Config, ConfigError> {
     let is_relevant =
         |key: &str| ["retention", "storage", "tenants"].iter().any(|of| key.starts_with(of));
     let mut config = Config::default();
+    (config.retention, config.retention_size) = running.default_retention;
 
     // Other settings may have variables, which only the node's environment defines.
     schema::check_top_keys(tree)?;

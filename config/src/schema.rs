@@ -11,7 +11,7 @@
 use super::findings::{bad_value, push_once, warn_of};
 use super::foreign::{IGNORED, NOT_OURS, UNSUPPORTED};
 use super::structured::{DEFAULTS, STRUCTURED};
-use super::yaml::{Entry, Located, Node, Tree};
+use super::yaml::{self, Entry, Located, Node, Tree};
 use super::{Config, ConfigError, SETTINGS, Setting, lines, prometheus, scrape};
 use m3_yaml::nearest;
 
@@ -174,6 +174,7 @@ impl Section {
             return Ok(());
         };
 
+        prometheus::check_shared(&written, &entry.value)?;
         if let Some(setting) = Setting::of_key(key) {
             return match apply_setting(config, setting, &written, &entry.value) {
                 Err(error) if setting.is_under(&LENIENT) => {
@@ -185,7 +186,15 @@ impl Section {
         }
 
         if let Some(structured) = STRUCTURED.iter().find(|one| one.key == key) {
-            return (structured.read)(config, &written, &entry.value);
+            let mut value = entry.value.clone();
+            if key == yaml::EXTERNAL_LABELS {
+                for name in yaml::blank_unset(&mut value) {
+                    let note =
+                        format!("${{{name}}} in {key} (the variable is not set, and is empty)");
+                    push_once(&mut config.unsupported_keys, &note);
+                }
+            }
+            return (structured.read)(config, &written, &value);
         }
         if scrape::GLOBAL_KEYS.contains(&key.as_str()) {
             // They are read with the jobs, whose defaults they are.

@@ -1,6 +1,6 @@
 //! Prometheus' `scrape_configs` and `scrape_config_files`, with their defaults under `global`.
 //!
-//! Unlike other settings they are read again while the node runs ([`Reloaded`]).
+//! Unlike other settings they are read again while the node runs ([`crate::Reloaded`]).
 
 mod client;
 mod discovery;
@@ -12,21 +12,19 @@ pub use client::{HttpClient, OAuth2};
 pub use discovery::{Discovery, TargetGroup};
 pub use job::{Job, Limits, is_legacy_name};
 
-use crate::prometheus::NO_FAILURE_LOG;
+use crate::prometheus::{NO_FAILURE_LOG, duration};
 use crate::quoting::json;
 use crate::ruler::expand_glob;
 use crate::sites::connection::HIDDEN;
 use crate::sites::fields::Fields;
 use crate::yaml::{self, Entry, Node, Tree};
-use crate::{Config, ConfigError, schema};
+use crate::{Config, ConfigError};
 use m3_http::client::Url;
-use m3_metric::promql_duration::parse_ms;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 pub(super) const JOBS: &str = "scrape_configs";
 pub(super) const JOB_FILES: &str = "scrape_config_files";
@@ -139,47 +137,8 @@ impl Jobs {
     }
 }
 
-/// The configuration files as they are now.
-#[derive(Debug)]
-pub struct Reloaded {
-    pub jobs: Jobs,
-    /// The values that need a restart, by their keys.
-    pub others: BTreeMap<String, Json>,
-}
-
-impl Reloaded {
-    pub fn read(
-        files: &[PathBuf],
-        env: impl Fn(&str) -> Option<String>,
-        read_file: impl Fn(&Path) -> io::Result<String>,
-    ) -> Result<Self, ConfigError> {
-        let mut config = Config::default();
-        let mut trees = Vec::new();
-        for path in files {
-            let text = read_file(path)
-                .map_err(|reason| ConfigError::Read { file: path.clone(), reason })?;
-            let tree = yaml::parse(path, &text, &env, &|_| false)?;
-            schema::apply(&mut config, &tree)?;
-            trees.push(tree);
-        }
-
-        let mut others = BTreeMap::new();
-        for Entry { key, value, .. } in trees.iter().flat_map(Tree::entries) {
-            let nested =
-                value.entries().iter().map(|inner| (format!("{key}.{}", inner.key), &inner.value));
-            let whole = value.entries().is_empty().then(|| (key.clone(), value));
-            others.extend(nested.chain(whole).map(|(key, value)| (key, document("", value))));
-        }
-        others.retain(|key, value| {
-            !value.is_null() && ![JOBS, JOB_FILES].iter().chain(GLOBAL_KEYS).any(|of| of == key)
-        });
-
-        Ok(Self { jobs: Jobs::read(&trees, &config, &env, &read_file)?, others })
-    }
-}
-
 /// The value of `key` as it was written, but without secrets, and with the paths that it means.
-fn document(key: &str, tree: &Tree) -> Json {
+pub(super) fn document(key: &str, tree: &Tree) -> Json {
     const SECRETS: [&str; 6] =
         ["password", "credentials", "bearer_token", "client_secret", "key", "secrets"];
 
@@ -207,13 +166,6 @@ fn document(key: &str, tree: &Tree) -> Json {
                 .unwrap_or_else(|| Json::from(&**text))
         }
     }
-}
-
-/// A duration as Prometheus writes it. Zero stands for the default.
-pub(super) fn duration(fields: &Fields<'_>, key: &str) -> Result<Option<Duration>, ConfigError> {
-    let ms = fields
-        .parsed(key, "a duration with a unit, as in 15s or 1m30s", |text| parse_ms(text).ok())?;
-    Ok(ms.filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.unsigned_abs())))
 }
 
 /// A boolean that is true unless it is set.

@@ -13,6 +13,7 @@ use super::{ConfigError, FILE_BYTES_MAX, Location};
 
 /// Encloses the name of an unset variable in the text that is parsed.
 const UNSET: &str = "m3ring_unset_";
+pub(super) const EXTERNAL_LABELS: &str = "global.external_labels";
 
 pub(super) fn location(file: &Path, line: usize) -> Location {
     Location::File { file: file.to_path_buf(), line: line as u64 }
@@ -119,6 +120,8 @@ fn remove_unset(
         }
         Node::Scalar(text) => match text.split(UNSET).nth(1).map(str::to_owned) {
             Some(_) if is_optional(key) => tree.node = Node::Null,
+            // See `blank_unset`.
+            Some(_) if key.starts_with(EXTERNAL_LABELS) => {}
             Some(name) => {
                 return Err(ConfigError::Variable { location: tree.location(), name });
             }
@@ -141,6 +144,19 @@ fn remove_unset(
         Node::Null => {}
     }
     Ok(())
+}
+
+/// Makes the unset variables in external labels empty, as Prometheus does. Returns their names.
+pub(super) fn blank_unset(labels: &mut Tree) -> Vec<String> {
+    let Node::Map(entries) = &mut labels.node else { return Vec::new() };
+    let mut names = Vec::new();
+    for entry in Rc::make_mut(entries) {
+        if let Node::Scalar(text) = &mut entry.value.node {
+            names.extend(text.split(UNSET).skip(1).step_by(2).map(str::to_owned));
+            *text = String::from_iter(text.split(UNSET).step_by(2)).into();
+        }
+    }
+    names
 }
 
 /// Replaces the variables in a file's text and parses it. An unset variable is an error, unless it
@@ -224,7 +240,8 @@ fn replace_variables(
                 Some((name, default)) => (name, Some(default)),
                 None => (&after[2..end], None),
             };
-            match env(name).or_else(|| default.map(str::to_string)) {
+            let is_group = default.is_none() && is_named_group(text, line, name);
+            match env(name).filter(|_| !is_group).or_else(|| default.map(str::to_string)) {
                 Some(value) => replaced.push_str(&value),
                 // A group of a regular expression, as in the replacement of a relabeling rule.
                 None if name.parse::<u8>().is_ok() => replaced.push_str(&after[..=end]),
@@ -241,6 +258,12 @@ fn replace_variables(
     }
 
     Ok((replaced, unset))
+}
+
+/// Whether `line` belongs to a relabeling rule, and a regular expression of the file has the group.
+fn is_named_group(text: &str, line: &str, name: &str) -> bool {
+    ["replacement", "target_label"].iter().any(|key| line.contains(key))
+        && ["(?P<", "(?<"].iter().any(|open| text.contains(&format!("{open}{name}>")))
 }
 
 /// Whether byte `at` of the line is behind a `#` that begins a comment.

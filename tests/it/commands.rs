@@ -49,3 +49,16 @@ fn check_fails_as_the_start_does() {
         assert!(start_code == code && log.ends_with(&error), "{flags}: {log}");
     }
 }
+
+#[test]
+fn check_reads_the_files_of_targets() {
+    let dir = TempDir::new("check");
+    let job = "scrape_configs: [{job_name: a, file_sd_configs: [{files: [t.json]}]}]";
+    std::fs::write(dir.path().join("p.yml"), job).unwrap();
+    let (code, notes, _) = run(&dir, "--check -f p.yml");
+    assert!(code == Some(0) && notes.contains("no file matches"), "{notes}");
+
+    std::fs::write(dir.path().join("t.json"), "[{").unwrap();
+    let (code, _, error) = run(&dir, "--check -f p.yml");
+    assert!(code == Some(1) && error.contains("t.json"), "{error}");
+}

@@ -130,7 +130,7 @@ impl Loader<'_> {
             let (tree, anchor) = match event {
                 Event::Scalar(text, style, anchor, tag) => {
                     self.size.text_bytes += text.len();
-                    (self.scalar(&text, style, tag.as_ref().map(|tag| tag.suffix()), line), anchor)
+                    (self.scalar(&text, style, tag.as_ref().map(|tag| tag.suffix()), line)?, anchor)
                 }
                 Event::SequenceStart(_, anchor, _) => {
                     let items = self.children(depth)?;
@@ -171,7 +171,13 @@ impl Loader<'_> {
         Ok(Tree { line, ..tree.clone() })
     }
 
-    fn scalar(&self, text: &str, style: ScalarStyle, tag: Option<&str>, line: usize) -> Tree {
+    fn scalar(
+        &self,
+        text: &str,
+        style: ScalarStyle,
+        tag: Option<&str>,
+        line: usize,
+    ) -> Result<Tree, Error> {
         let is_plain = match tag {
             Some("str" | "binary" | "!" | "") => false,
             Some("bool" | "float" | "int" | "merge" | "null") => true,
@@ -185,10 +191,13 @@ impl Loader<'_> {
         let node = match text {
             "" | "~" | "null" | "Null" | "NULL" if is_plain => Node::Null,
             _ if tag == Some("null") => Node::Null,
-            _ if tag == Some("binary") => Node::Scalar(decoded().as_deref().unwrap_or(text).into()),
+            _ if tag == Some("binary") => {
+                let invalid = ErrorKind::Expected { what: "!!binary", expected: "UTF-8 in base64" };
+                Node::Scalar(decoded().ok_or(invalid.at(line))?.into())
+            }
             _ => Node::Scalar(text.into()),
         };
-        Tree { is_plain, ..self.tree(node, line) }
+        Ok(Tree { is_plain, ..self.tree(node, line) })
     }
 
     fn tree(&self, node: Node, line: usize) -> Tree {

@@ -17,6 +17,8 @@ enum Meaning {
     Rejected(&'static str),
 }
 
+const ALWAYS_ON: &str = "it is always on, and --web.config.file restricts access";
+
 /// The first entry that matches applies. A name that ends in a dot is a prefix.
 const FLAGS: &[(&str, Meaning)] = {
     use Meaning::{AlwaysOn, Idle, IdleSwitch, Key, Rejected};
@@ -40,6 +42,7 @@ const FLAGS: &[(&str, Meaning)] = {
         ("web.enable-remote-write-receiver", AlwaysOn),
         ("web.enable-otlp-receiver", AlwaysOn),
         ("config.auto-reload", AlwaysOn),
+        ("no-web.", Rejected(ALWAYS_ON)),
         ("storage.tsdb.no-lockfile", IdleSwitch),
         ("storage.tsdb.wal-compression", IdleSwitch),
         ("no-storage.tsdb.wal-compression", IdleSwitch),
@@ -129,7 +132,11 @@ impl<'a> Flag<'a> {
             |what: &str, why: &str| sources.unfollowed_flags.push(format!("{what} ({why})"));
         let mut set = |key: &str, value: &str| {
             let setting = Setting::of_key(key).expect("the table names settings");
-            sources.flags.push((setting, value.to_owned()));
+            let flags = match key {
+                "retention" | "retentionSize" => &mut sources.retention_flags,
+                _ => &mut sources.flags,
+            };
+            flags.push((setting, value.to_owned()));
         };
 
         match self.meaning {
@@ -141,9 +148,7 @@ impl<'a> Flag<'a> {
             }
             Meaning::RetentionPercentage => set("retentionSize", &format!("{value}%")),
             Meaning::AlwaysOn if matches!(value, "" | "true") => {}
-            Meaning::AlwaysOn => {
-                return reject("it is always on, and --web.config.file restricts access");
-            }
+            Meaning::AlwaysOn => return reject(ALWAYS_ON),
             Meaning::IdleSwitch => warn(&flag, NO_TSDB),
             Meaning::Idle(why) => warn(&flag, why),
             Meaning::Rejected(advice) => return reject(advice),

@@ -84,7 +84,53 @@ fn every_flag_with_a_value_has_an_effect_or_a_warning() {
     for name in Flag::names().map(|name| format!("--{name}")) {
         let mut sources = Sources::default();
         let is_rejected = Flag::named(&name).unwrap().apply("1GB", &mut sources).is_err();
-        let effects = sources.flags.len() + sources.unfollowed_flags.len();
+        let effects =
+            sources.flags.len() + sources.retention_flags.len() + sources.unfollowed_flags.len();
         assert_eq!(effects + usize::from(is_rejected), 1, "{name}");
     }
+}
+
+#[test]
+fn the_retention_of_a_file_overrides_the_flags_of_prometheus() {
+    let mut sources = Sources { files: vec!["p.yml".into()], ..Sources::default() };
+    for (name, value) in [("time", "1d"), ("size", "1GB")] {
+        let name = format!("--storage.tsdb.retention.{name}");
+        Flag::named(&name).unwrap().apply(value, &mut sources).unwrap();
+    }
+
+    let long = "storage: {tsdb: {retention: {time: 1y, size: 1TB}}}";
+    let short = "storage: {tsdb: {retention: {time: 1d, size: 1GB}}}";
+    for (file, same) in [(long, long), ("{}", short)] {
+        let config = Config::load(&sources, |_| None, |_| Ok(file.to_owned())).unwrap();
+        let same = load(same).unwrap();
+        assert_eq!(
+            (config.retention, config.retention_size),
+            (same.retention, same.retention_size)
+        );
+    }
+}
+
+#[test]
+fn a_variable_does_not_replace_a_named_group() {
+    let sources = Sources { files: vec!["p.yml".into()], ..Sources::default() };
+    let env = |name: &str| (name == "host").then(|| "db1".to_owned());
+    let config = Config::load(&sources, env, |_| Ok(FILE.to_owned())).unwrap();
+    let rule = &config.scrape.jobs.all[0].document["relabel_configs"][0];
+    assert_eq!(rule["replacement"], "${host}:${1}");
+}
+
+#[test]
+fn a_file_is_as_valid_as_it_is_for_prometheus() {
+    for (file, words) in [
+        ("tracing: {client_type: http}", "needs an endpoint"),
+        ("tracing: {endpoint: a, compression: zip}", "gzip"),
+        ("otlp: {promote_resource_attributes: [a, ' a']}", "distinct"),
+        ("global: {external_labels: {a: !!binary gA==}}", "UTF-8"),
+    ] {
+        assert!(load(file).unwrap_err().contains(words), "{file}");
+    }
+
+    let config = load("global:\n  external_labels:\n    a: x${A}y\n    b: ${A}\n").unwrap();
+    assert_eq!(config.external_labels["a"], "xy");
+    assert!(config.unsupported_keys_line().unwrap().contains("${A}"));
 }

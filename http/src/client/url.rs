@@ -118,7 +118,9 @@ impl Url {
             [b'?', ..] => self.to_string(),
             _ => format!("{scheme}://{}{directory}/", self.authority),
         };
-        format!("{base}{}", location.trim_start_matches("./")).parse()
+
+        let url: Self = format!("{base}{location}").parse()?;
+        Ok(Self { path: without_dot_segments(&url.path), ..url })
     }
 
     /// The request target of `below`, a path with an optional query that is appended to the URL's.
@@ -166,6 +168,23 @@ pub fn escape(text: &str) -> String {
     escaped
 }
 
+/// Resolves `.` and `..` in a path that is empty or absolute (RFC 3986, section 5.2.4).
+fn without_dot_segments(path: &str) -> String {
+    let mut resolved = String::new();
+    for segment in path.split('/').skip(1) {
+        match segment {
+            "." => {}
+            ".." => resolved.truncate(resolved.rfind('/').unwrap_or(0)),
+            _ => resolved.extend(["/", segment]),
+        }
+    }
+
+    if path.ends_with("/.") || path.ends_with("/..") {
+        resolved.push('/');
+    }
+    resolved
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -179,6 +198,16 @@ mod tests {
         assert_eq!(url.target("/api?a=b"), "/m3/api?a=b&token=x");
         let url: Url = "http://eu:7201".parse().unwrap();
         assert_eq!([url.target(""), url.target("/api")], ["/", "/api"]);
+    }
+
+    #[test]
+    fn a_redirect_resolves_dot_segments() {
+        let url: Url = "http://eu/a/b".parse().unwrap();
+        for (location, target) in
+            [("../m", "/m"), ("./m?a=/..", "/a/m?a=/.."), (".", "/a/"), ("/../../m/", "/m/")]
+        {
+            assert_eq!(url.join(location).unwrap().target(""), target, "{location}");
+        }
     }
 
     #[test]

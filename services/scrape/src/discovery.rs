@@ -146,6 +146,13 @@ impl Source {
     }
 }
 
+/// Validates the files of a discovery, and returns whether there are any. Blocks.
+pub fn check_files(pattern: &Path) -> Result<bool, String> {
+    let contents = read_contents(pattern).map_err(|error| error.to_string())?;
+    let (_, error) = parse_files(&contents, Found::new());
+    error.map_or(Ok(!contents.is_empty()), Err)
+}
+
 /// A file that does not exist has no targets. Blocks.
 fn read_contents(pattern: &Path) -> io::Result<Contents> {
     let read = |path: PathBuf| match blocking::read_file(&path, LIST_BYTES_MAX as u64) {

@@ -8,6 +8,9 @@ use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 use std::rc::Rc;
 
+/// Computing labels is as much work as so many items of a `Pace`.
+pub(crate) const LABELING_ITEMS: usize = 16;
+
 /// A pure function from keys to labels.
 pub(crate) struct Labeler {
     pub target: Labels,

@@ -30,6 +30,7 @@ mod series;
 mod targets;
 mod write;
 
+pub use discovery::check_files;
 pub use environment::Context;
 pub use manager::Manager;
 pub use scheduler::Scheduler;

@@ -1,9 +1,10 @@
 //! Reads the jobs again when their files change, on SIGHUP and on `POST /-/reload`.
 
 use crate::environment::Environment;
+use m3_config::Reloaded;
 use m3_config::read_file;
 use m3_config::ruler::expand_glob;
-use m3_config::scrape::{Jobs, Reloaded};
+use m3_config::scrape::Jobs;
 use m3_config::watch::{Rejection, WatchedFile, poll_file};
 use m3_io::{Notify, Semaphore};
 use serde_json::Value as Json;

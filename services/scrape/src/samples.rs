@@ -4,11 +4,9 @@ use crate::client::Page;
 use crate::environment::{Environment, Families};
 use crate::error::ScrapeError;
 use crate::fetch::BODY_BYTES_MAX;
-use crate::labeler::Labeler;
+use crate::labeler::{LABELING_ITEMS, Labeler};
 use crate::memory::Allowance;
-use crate::series::{
-    COMPARED_BYTES, Comparison, KnownSeries, LABELING_ITEMS, Outcome, Parsed, fingerprint,
-};
+use crate::series::{COMPARED_BYTES, Comparison, KnownSeries, Outcome, Parsed, fingerprint};
 use crate::write::{Part, Role, Rows, Scrape};
 use hashbrown::HashSet;
 use m3_formats::DecodeLimits;

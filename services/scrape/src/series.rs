@@ -8,7 +8,7 @@
 //! become stale.
 
 use crate::error::ScrapeError;
-use crate::labeler::Labeler;
+use crate::labeler::{LABELING_ITEMS, Labeler};
 use crate::write::{Part, Role, Rows};
 use hashbrown::{HashMap, HashSet};
 use m3_config::scrape::Limits;
@@ -22,8 +22,6 @@ use std::rc::Rc;
 
 /// The memory that a comparison takes for each series.
 pub(crate) const COMPARED_BYTES: usize = 160;
-/// Computing labels is as much work as so many items of a [`Pace`].
-pub(crate) const LABELING_ITEMS: usize = 16;
 
 /// A parsed response.
 #[derive(Default)]

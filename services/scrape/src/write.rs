@@ -4,8 +4,7 @@
 //! computed from their keys again.
 
 use crate::environment::Environment;
-use crate::labeler::Labeler;
-use crate::series::LABELING_ITEMS;
+use crate::labeler::{LABELING_ITEMS, Labeler};
 use m3_coordinator::{IngestRequest, Plain};
 use m3_formats::scrape::{Keys, PackedKeys, Values};
 use m3_io::in_slices;

@@ -130,6 +130,12 @@ pub enum NodeMessage {
     Close,
 }
 
+impl From<ScrapeMessage> for NodeMessage {
+    fn from(message: ScrapeMessage) -> Self {
+        Self::Scrape(Box::new(message))
+    }
+}
+
 /// StatsD values that another core of this node has received.
 pub enum StatsdRequest {
     /// For the present interval of a node that aggregates by itself.

@@ -1,6 +1,5 @@
 //! What cores tell each other about scraping.
 
-use crate::message::NodeMessage;
 use m3_config::scrape::{Job, Jobs};
 use m3_coordinator::relabel::Rules;
 use m3_formats::scrape::Options;
@@ -26,12 +25,6 @@ pub enum ScrapeMessage {
     Reload(ReplyTo<Result<bool, String>>),
     /// Return the jobs that are in force.
     Jobs(ReplyTo<Jobs>),
-}
-
-impl From<ScrapeMessage> for NodeMessage {
-    fn from(message: ScrapeMessage) -> Self {
-        Self::Scrape(Box::new(message))
-    }
 }
 
 /// A job with its compiled rules.
