@@ -97,11 +97,16 @@ impl StatusHandler {
                 object.end();
             }
             StatusCall::Series { selectors, focus, day, most, storage, timeout, caller } => {
-                check_sees_all(&caller)?;
+                // The counts would show the labels that are to be stripped.
+                if caller.restriction.as_ref().is_some_and(|of| !of.strip.is_empty()) {
+                    check_sees_all(&caller)?;
+                }
+
+                let sees_all = caller.restriction.is_none();
                 let shards =
                     self.membership.others().and_then(|of| Some(of.view.own()?.held_by(&of.me)));
                 let request =
-                    CardinalityRequest { storage, selectors, shards, focus, most, timeout };
+                    CardinalityRequest { storage, selectors, shards, focus, most, timeout, caller };
                 let found = match day {
                     None => self
                         .core
@@ -115,10 +120,11 @@ impl StatusHandler {
                         .map_err(|_| ApiError::timeout(DAILY_TIMEOUT))??,
                 };
 
+                // The uses of a metric include the queries of other tenants.
                 let usage = self.core.call_first_core(NodeMessage::Usage).await?;
                 let mut object = Object::begin(&mut json);
                 self.core.name_node(&mut object);
-                push_cardinality(object, &found, &usage.uses);
+                push_cardinality(object, &found, sees_all.then_some(&usage.uses));
             }
         }
         Ok(Reply::Data(json))
@@ -183,7 +189,7 @@ impl StatusHandler {
 }
 
 /// Writes Prometheus' lists, and the extra ones of `VictoriaMetrics`' cardinality explorer.
-fn push_cardinality(mut object: Object<'_>, found: &Cardinality, uses: &Uses) {
+fn push_cardinality(mut object: Object<'_>, found: &Cardinality, uses: Option<&Uses>) {
     let mut head = Object::begin(object.key("headStats"));
     let (first_ns, last_ns) = found.head.range_ns.unwrap_or_default();
     head.plain("numSeries", found.head.series).plain("numLabelPairs", found.pair_count);
@@ -192,7 +198,7 @@ fn push_cardinality(mut object: Object<'_>, found: &Cardinality, uses: &Uses) {
     head.plain("maxTime", last_ns.min(time::wall_ns()) / NS_PER_MS).end();
 
     push_list(object.key("seriesCountByMetricName"), &found.metrics, |out, (name, value)| {
-        let used = uses.of(name).unwrap_or_default();
+        let used = uses.and_then(|uses| uses.of(name)).unwrap_or_default();
         let mut metric = Object::begin(out);
         metric.text("name", name).plain("value", value).plain("requestsCount", used.count);
         metric.plain("lastRequestTimestamp", used.last_s).end();

@@ -8,7 +8,7 @@ use crate::CoordinatorError;
 use crate::fetch::namespace;
 use crate::message::Message;
 use crate::read_permit::ReadPermit;
-use crate::search::check_patterns;
+use crate::search::{check_patterns, restrict};
 use crate::shared::Shared;
 use m3_dbnode::DbNode;
 use m3_dbnode::storage::inventory::{
@@ -17,7 +17,7 @@ use m3_dbnode::storage::inventory::{
 use m3_io::mesh::Port;
 use m3_io::{boxed, in_slices};
 use m3_metric::fetch::StorageRestriction;
-use m3_metric::{ShardSet, slices};
+use m3_metric::{Caller, ShardSet, slices};
 use m3_query::promql;
 use m3_shard::HeadStats;
 use std::collections::BTreeMap;
@@ -65,6 +65,8 @@ pub struct CardinalityRequest {
     /// Entries of each list.
     pub most: usize,
     pub timeout: Duration,
+    /// Only series that this caller may see. Its restriction must strip no labels.
+    pub caller: Caller,
 }
 
 /// Counts what this node stores.
@@ -81,13 +83,16 @@ impl Inventory {
         &self,
         request: CardinalityRequest,
     ) -> Result<Cardinality, CoordinatorError> {
-        let CardinalityRequest { storage, selectors, shards, focus, most, timeout } = request;
+        let CardinalityRequest { storage, selectors, shards, focus, most, timeout, caller } =
+            request;
         let namespace = namespace(&self.node, storage.as_ref())?.id;
         let permit = ReadPermit::acquire(&self.node, &self.shared.storage.memory, timeout).await?;
 
         let selectors = selectors.iter().map(|text| promql::parse_selector(text));
         let selectors = selectors.collect::<Result<Vec<_>, _>>();
-        let selectors = selectors.map_err(|error| CoordinatorError::Selector(error.to_string()))?;
+        let mut selectors =
+            selectors.map_err(|error| CoordinatorError::Selector(error.to_string()))?;
+        restrict(&mut selectors, &caller);
         check_patterns(&selectors)?;
 
         let series = CountScope { namespace, selectors, shards };
@@ -107,6 +112,11 @@ impl Inventory {
         let mut all = Cardinality::default();
         for part in &parts {
             add_head(&mut all.head, part.head);
+        }
+        if caller.restriction.is_some() {
+            // These two cover all series, whatever the selectors.
+            all.head.chunks = 0;
+            all.head.range_ns = None;
         }
 
         let take = |parts: &mut Vec<LabelCounts>, list: fn(&mut LabelCounts) -> &mut Vec<_>| {

@@ -23,7 +23,7 @@ use m3_io::time::{self, Monotonic};
 use m3_metric::fetch::FetchStats;
 use m3_metric::go_regex::{Budget, compile_cost_of_all};
 use m3_metric::limits::PATTERNS_COST_MAX;
-use m3_metric::{Labels, Matcher, Timestamp, slices};
+use m3_metric::{Caller, Labels, Matcher, Timestamp, slices};
 use m3_query::promql;
 use std::rc::Rc;
 
@@ -148,14 +148,7 @@ impl Searcher {
             }
         };
 
-        if let Some(restriction) = &request.fetch.caller.restriction {
-            if selectors.is_empty() {
-                selectors.push(Vec::new());
-            }
-            for matchers in &mut selectors {
-                matchers.extend(restriction.matchers.iter().cloned());
-            }
-        }
+        restrict(&mut selectors, &request.fetch.caller);
         Ok(selectors)
     }
 
@@ -277,6 +270,17 @@ impl Searcher {
 /// The least of the limits that a request names in M3's headers.
 fn size_max(fetch: &FetchOptions) -> Option<u64> {
     [fetch.series_max, fetch.docs_max].into_iter().flatten().filter(|limit| *limit > 0).min()
+}
+
+/// Narrows a union of selectors to the series that `caller` may see. An empty one is all series.
+pub(crate) fn restrict(selectors: &mut Vec<Vec<Matcher>>, caller: &Caller) {
+    let Some(restriction) = &caller.restriction else { return };
+    if selectors.is_empty() {
+        selectors.push(Vec::new());
+    }
+    for matchers in selectors {
+        matchers.extend(restriction.matchers.iter().cloned());
+    }
 }
 
 /// Rejects selectors whose patterns would take too long to compile.

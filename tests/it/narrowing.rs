@@ -30,6 +30,7 @@ fn every_read_has_only_the_series_that_the_parameters_allow() {
         "/api/v1/labels?limit=0".to_owned(),
         "/api/v1/label/team/values?limit=0".to_owned(),
         "/api/v1/search/label_values?label=team".to_owned(),
+        "/api/v1/status/tsdb?focusLabel=team".to_owned(),
         "/api/v1/export?match[]=revenue".to_owned(),
         "/federate?match[]=revenue".to_owned(),
         format!("/api/v1/graphite/render?target={}", escape("seriesByTag('name=revenue')")),
@@ -69,7 +70,7 @@ fn what_cannot_be_honored_is_rejected() {
         ("/api/v1/query?query=up&extra_label=team", "is not name=value"),
         ("/api/v1/query?query=up&extra_filters[]=rate(a)", "extra_filters[]"),
         ("/config/v1/rules?extra_label=a=b", "cannot be restricted"),
-        ("/api/v1/status/tsdb?extra_label=a=b", "cannot be restricted"),
+        ("/api/v1/status/tsdb/blocks?extra_label=a=b", "cannot be restricted"),
         ("/api/v1/status/top_queries?extra_label=a=b", "cannot be restricted"),
         ("/api/v1/services/m3db/namespace?extra_label=a=b", "cannot be restricted"),
     ] {

@@ -1,5 +1,6 @@
 //! Tenants on real nodes: the header, the overrides file, and what a client sees at each limit.
 
+mod cardinality;
 mod cluster;
 mod forwarding;
 mod isolation;

@@ -41,7 +41,12 @@ impl StatusHandler {
         }
 
         let storage = vec![request.storage.unwrap_or(StorageRestriction::Unaggregated)];
-        let fetch = FetchOptions { storage, timeout: request.timeout, ..FetchOptions::default() };
+        let fetch = FetchOptions {
+            storage,
+            timeout: request.timeout,
+            caller: request.caller,
+            ..FetchOptions::default()
+        };
         let search = |matchers| SearchRequest {
             selectors: Selectors::Matchers(matchers),
             start_ms: day.to_ms(),

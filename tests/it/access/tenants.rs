@@ -447,7 +447,7 @@ fn node_wide_endpoints_reject_a_restricted_user() {
     let mut client = node.client().authorized(&a.proof);
     for path in [
         "/metrics",
-        "/api/v1/status/tsdb",
+        "/api/v1/status/tsdb/blocks",
         "/api/v1/status/config",
         "/api/v1/status/active_queries",
         "/debug/dump",

@@ -605,7 +605,7 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
         }
         StatusEndpoint::Features => per_tenant("status", "Lists the supported features.", &[]),
         StatusEndpoint::Series => {
-            all_tenants("status", "Shows cardinality statistics.", &[ENTRIES, MATCH])
+            per_tenant("status", "Shows cardinality statistics.", &[ENTRIES, MATCH])
         }
         StatusEndpoint::Blocks => all_tenants("status", "Lists the blocks on disk.", &[]),
         StatusEndpoint::Replay => per_tenant("status", "Shows the commit log replay status.", &[]),
