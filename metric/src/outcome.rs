@@ -47,6 +47,8 @@ pub struct WriteOutcome {
     /// Set if the last of the `bad` samples was rejected for its timestamp. The coordinator
     /// validates timestamps, so a replica's outcome never has it.
     pub bad_timestamp: Option<BadTimestamp>,
+    /// Whether the last of the `bad` samples exceeded a limit of tenants. A replica never sets it.
+    pub exceeds_tenant_limit: bool,
     /// How many `bad` samples have malformed label bytes. If the decoder did not check them, the
     /// request must be decoded again.
     pub malformed: u64,
@@ -115,6 +117,7 @@ impl AddAssign for WriteOutcome {
         self.overwritten += other.overwritten;
         if other.bad.last.is_some() {
             self.bad_timestamp = other.bad_timestamp;
+            self.exceeds_tenant_limit = other.exceeds_tenant_limit;
         }
 
         self.bad += other.bad;

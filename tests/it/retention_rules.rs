@@ -261,3 +261,16 @@ fn bad_rules_are_rejected_with_their_number_and_what_is_expected() {
     node.client().post_json(DRY_RUN, r#"{"rules":[]}"#).expect(400);
     node.client().post_json("/api/v1/downsample/backfill", "").expect(409);
 }
+
+#[test]
+fn the_status_of_the_node_lists_the_rules_in_force() {
+    let mut node = Node::start(&flushing("0,1"));
+    let rules = |node: &Node| {
+        node.client().get("/api/v1/status/node").expect(200).json()["data"]["retentionRules"].take()
+    };
+    assert_eq!(rules(&node), json!([]));
+
+    apply(&mut node, "{selector: latency, keep: 5d}", "");
+    let rule = json!({ "selector": "latency", "keep": "5d", "then": [], "force": false });
+    assert_eq!(rules(&node), json!([rule]));
+}

@@ -13,6 +13,7 @@ use m3_shard::block::{BlockFile, directory};
 use m3_shard::volumes::BLOCKS_DIR;
 use m3_state::message::{DeletedNamespace, NodeMessage};
 use m3_telemetry::{CoreStats, NamespaceStats, problems_of};
+use serde_json::json;
 use std::path::Path;
 
 impl StatusHandler {
@@ -48,6 +49,7 @@ impl StatusHandler {
         push_list(object.key("namespaces"), &namespaces, |out, (namespace, oldest_ns)| {
             push_namespace(out, namespace, *oldest_ns, &cores);
         });
+        object.plain("retentionRules", json!(catalog.retention_policy().rules));
 
         let data: u64 = cores.iter().flat_map(|core| &core.namespaces).map(|n| n.file_bytes).sum();
         let mut disk = Object::begin(object.key("disk"));

@@ -29,6 +29,7 @@ impl WriteFailure {
                 Reply::Write(outcome) | Reply::Filtered(outcome, _) | Reply::Throttled(outcome, _),
             ) if !outcome.is_whole() => {
                 let invalid = match outcome.bad_timestamp {
+                    _ if outcome.exceeds_tenant_limit => cause_of(ErrorKind::Exhausted),
                     Some(BadTimestamp::TooNew) => "timestamp too far in the future",
                     Some(BadTimestamp::TooOld) => "timestamp too old",
                     None => "invalid samples",

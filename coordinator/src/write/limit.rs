@@ -261,6 +261,7 @@ impl TenantWrite {
         let tally = &mut *self.tally.borrow_mut();
         tally.shares = shares;
         tally.others.bad.last = runs.too_many.as_ref().map(ToString::to_string);
+        tally.others.exceeds_tenant_limit = runs.too_many.is_some();
         for (kind, count) in runs.iter() {
             let counter = match kind {
                 Kind::Of(at, SeriesVerdict::BeyondTotal) => &mut tally.shares[at].beyond_total,
@@ -319,7 +320,10 @@ impl TenantWrite {
                 let class = match limit {
                     Limit::Rate if self.traffic != Traffic::Live => &mut outcome.unavailable,
                     Limit::Rate if is_all_beyond_rate => &mut outcome.exhausted,
-                    _ => &mut outcome.bad,
+                    _ => {
+                        outcome.exceeds_tenant_limit = true;
+                        &mut outcome.bad
+                    }
                 };
                 class.add(count, share.error(limit));
             }

@@ -28,7 +28,7 @@ record!(WriteOutcome {
     retryable,
     unavailable,
     exhausted,
-} not sent: bad_timestamp);
+} not sent: bad_timestamp, exceeds_tenant_limit);
 
 /// Implements [`Wire`] for a newtype as its number.
 macro_rules! number {

@@ -47,6 +47,15 @@ fn at_the_series_limit_known_series_are_stored_and_others_are_not_affected() {
 }
 
 #[test]
+fn the_status_names_a_limit_as_the_cause_of_a_rejection() {
+    let (node, [mut a, _]) = start("max_global_series_per_user: 1");
+    push(&mut a, "m", 0..2).expect(400);
+
+    let status = node.client().get("/api/v1/status/node").expect(200).json();
+    assert_eq!(status["data"]["refusals"][0]["causes"][0]["cause"], "limit exceeded");
+}
+
+#[test]
 fn a_series_counts_once_in_all_formats_and_for_its_metric() {
     let (node, [mut a, _]) = start("max_global_series_per_metric: 2");
     push(&mut a, "m_v", 0..2).expect(200);
