@@ -370,7 +370,7 @@ fn count(client: &mut Client) -> String {
 fn the_namespace_of_m3s_quick_setup_rejects_old_samples_and_names_the_fix() {
     let node = Node::start(&["--cores", "0"]);
     let mut client = node.client();
-    create(&mut client, include_str!("../../docs/migration.md"), "database/create");
+    create(&mut client, include_str!("../../docs/m3.md"), "database/create");
     assert_eq!(write(&mut client, "late", 9 * MINUTE_MS), (200, String::new()));
 
     for age in [11 * MINUTE_MS, 180 * MINUTE_MS] {
@@ -496,7 +496,7 @@ fn the_namespace_of_the_retention_example_accepts_old_samples() {
     let mut client = node.client();
     assert_eq!(write(&mut client, "before", 300 * MINUTE_MS).0, 200, "nothing is created yet");
 
-    create(&mut client, include_str!("../../docs/operations.md"), "services/m3db/namespace");
+    create(&mut client, include_str!("../../docs/retention.md"), "services/m3db/namespace");
     for (count, age) in [0, 11, 180, 719 * 60].into_iter().enumerate() {
         let response = write(&mut client, "late", age * MINUTE_MS);
         assert_eq!(response, (200, String::new()), "{count}: {age} minutes");

@@ -22,7 +22,7 @@ export const TOPICS = {
   'Capacity planning': 'capacity-planning',
   'Rejected writes': 'troubleshooting#writes-are-rejected',
   Downsampling: 'downsampling',
-  'Retention rules': 'retention',
+  'Retention rules': 'retention#set-retention-by-selector',
   'Object storage': 'object-storage',
   'Outages and missing objects': 'object-storage#outages-and-missing-objects',
   'Claims and garbage collection': 'object-storage#claims-and-garbage-collection',
