@@ -135,7 +135,12 @@ fn text(announcement: &Announcement) -> String {
         line(format!("next: see the targets at {http}://{url}/?view=targets"));
     } else {
         line("next: in prometheus.yml".to_owned());
-        line(format!("  remote_write: [{{ url: {http}://{url}/api/v1/prom/remote/write }}]"));
+        let has_users = settings.web.as_ref().is_some_and(|web| web.rules().config.has_users());
+        let login =
+            if has_users { ", authorization: { credentials_file: TOKEN_FILE }" } else { "" };
+        line(format!(
+            "  remote_write: [{{ url: {http}://{url}/api/v1/prom/remote/write{login} }}]"
+        ));
     }
     line(format!(
         "then: curl '{http}://{url}/api/v1/query?query=up'   or Grafana, Prometheus data source, {http}://{url}"

@@ -22,6 +22,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Gives the counters of all cores to `meter`, until it is dropped.
 async fn run_meter(port: Rc<Port<NodeMessage>>, meter: Weak<RefCell<Meter>>) {
@@ -272,12 +273,17 @@ impl Membership {
         is_elsewhere().or_else(|| self.waits_for.borrow().clone())
     }
 
+    pub(super) fn has_joined(&self) -> bool {
+        self.core.shared.has_joined.load(Ordering::Relaxed)
+    }
+
     /// Checks that a load balancer may send reads or writes to this node.
     pub(super) fn check_ready(&self, reads: bool, writes: bool) -> Result<(), ApiError> {
         self.membership_problem().map_or(Ok(()), Err).map_err(not_ready)?;
         let Some(cluster) = self.core.coordinator.cluster() else { return Ok(()) };
         if writes {
             cluster.check_write_quorum().map_err(|why| not_ready(why.to_string()))?;
+            self.core.shared.has_joined.store(true, Ordering::Relaxed);
         }
         if reads {
             cluster.check_read_quorum().map_err(|why| not_ready(why.to_string()))?;

@@ -248,8 +248,8 @@ impl CallHandler {
                 uptime: time::now().since(self.core.shared.started),
                 now: Timestamp(time::wall_ns()),
             }),
-            Call::Ready { reads, writes } => {
-                self.admit_ready(reads, writes)?;
+            Call::Ready { reads, writes, joined } => {
+                self.admit_ready(reads, writes || joined && !self.membership.has_joined())?;
                 Ok(Reply::Ready(self.readiness(reads, writes)))
             }
             Call::ReadyText => {

@@ -15,10 +15,14 @@ A node needs no configuration. Settings come from YAML files (`-f FILE.yml`) and
 override files, and later files override earlier ones. `m3ring config` prints the values in effect,
 and `m3ring --check` validates them.
 
+Most nodes need only these keys: `dataDir`, `retention` or `retentionSize`,
+`coordinator.listenAddress`, `web.configFile`, `memory.limit`, `limits.seriesPerNamespaceMax`,
+`backup.to`, `scrape_configs`, `rule_files` and `alerting`.
+
 - A dot in a key stands for nesting: `memory.limit` is `memory: {limit: 4GiB}`.
 - Durations need a unit, as in `500ms`, `30s`, `5m`, `12h`, `30d`, `2w` or `1y`.
 - Relative paths start at the working directory, not at the file that has them. Prometheus'
-  keys `rule_files` and `alerting` are the exception.
+  keys `scrape_configs`, `rule_files` and `alerting` are the exception.
 - Sizes are bytes, with an optional unit: `KiB`, `MiB`, `GiB`, `TiB`, or `KB`, `MB`, `GB`, `TB`.
 - A text is read as it is written, with or without quotes: `no`, `010` and `1.10` stay as they are.
   Only `null` and `~` need quotes, since they mean no value.

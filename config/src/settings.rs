@@ -188,8 +188,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// The CPUs to run on, one worker thread each: a list such as 0-3,8, not a count. The default
     /// is all that the process may use, up to the CPU quota of its cgroup.
     "io.cores", flag "cores" => Cores(cores);
-    /// The number of worker threads, which take the CPUs in turn; 0 is one for each CPU. More than
-    /// that are slower, and only show on a small machine what work a large one does.
+    /// The number of worker threads; 0 is one for each CPU. Fewer run on CPUs that are chosen at
+    /// random, unless io.cores names them. More share the CPUs, which is slower.
     "io.workers", flag "io.workers" => Count(workers, 0, 1024);
     /// The I/O backend; auto uses io_uring if the kernel allows it, and epoll otherwise.
     "io.driver", flag "io.driver" => Driver(io_driver);

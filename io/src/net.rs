@@ -14,7 +14,7 @@ pub mod tls;
 mod udp;
 
 use std::io;
-use std::net::{Shutdown, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -88,6 +88,12 @@ impl Reservation {
         }
 
         let taken = if addr.port() == 0 { take_any(addr) } else { hold(addr) };
+        let lacks_family = |error: &io::Error| error.raw_os_error() == Some(libc::EAFNOSUPPORT);
+        if addr.ip() == Ipv6Addr::UNSPECIFIED && taken.as_ref().is_err_and(lacks_family) {
+            // [::] stands for all addresses, also on a kernel without IPv6.
+            return Self::take((Ipv4Addr::UNSPECIFIED, addr.port()).into());
+        }
+
         let socket = taken.map_err(bind_error(addr))?;
         let bound = socket.local_addr().map_err(bind_error(addr))?;
         let addr = bound.as_socket().unwrap_or(addr);

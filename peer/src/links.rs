@@ -458,7 +458,9 @@ impl Node {
 
     fn note_end(&self, core: &str, end: &EndReason) {
         update(&self.shared.counts, |counts| counts.ended.add(end));
-        if !self.wanted.is_closed() {
+        // A peer that stops closes a link of every core, which is worth one line.
+        let is_first = core.is_empty() && runtime::current_core().is_none_or(|own| own.0 == 0);
+        if !self.wanted.is_closed() && (is_first || !matches!(end, EndReason::Closed)) {
             tracing::warn!(node = %self.name, reason = %end, "a link to another node has ended{core}");
         }
     }

@@ -110,6 +110,8 @@ pub enum Call {
         reads: bool,
         /// Whether to check readiness for writes.
         writes: bool,
+        /// Whether the node must have had a write quorum since it started.
+        joined: bool,
     },
     /// Prometheus' `/-/ready`. Returns [`Reply::Text`], or rejected as unavailable.
     ReadyText,

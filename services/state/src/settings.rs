@@ -111,7 +111,10 @@ impl Settings {
         }
         m3_remotes::check_files(config)?;
         let seed = RandomState::new().hash_one(());
-        let within_quota = || runtime::within_quota(&runtime::affinity(), cpu_quota(), seed);
+        // Nodes with few workers must not all take the first CPUs of their machine.
+        let workers = (config.workers > 0).then_some(config.workers as f64);
+        let quota = workers.into_iter().chain(cpu_quota()).reduce(f64::min);
+        let within_quota = || runtime::within_quota(&runtime::affinity(), quota, seed);
         let mut cpus = config.cores.clone().unwrap_or_else(within_quota);
         if cpus.is_empty() {
             return Err(SettingsError::NoCpu);

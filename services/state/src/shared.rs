@@ -33,4 +33,6 @@ pub struct Shared {
     pub transfers: Transfers,
     /// Set by a core that fails to send alerts, and cleared by core 0 when it checks why.
     pub has_failed_alerts: Arc<AtomicBool>,
+    /// Set once a readiness probe has found a write quorum.
+    pub has_joined: AtomicBool,
 }

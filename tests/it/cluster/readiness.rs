@@ -15,8 +15,20 @@ fn a_node_without_a_quorum_is_not_ready() {
     until_unready(&three.specs[0], "consistency level majority");
     three.client(0).get("/-/ready").expect(503);
     three.client(0).get("/ready?writes=false").expect(200);
+    three.client(0).get("/ready?writes=false&joined=true").expect(200);
     three.revive(1);
     three.wait_until_ready(0);
+}
+
+#[test]
+#[ignore = "system"]
+fn a_node_that_starts_without_its_peers_has_not_joined() {
+    let Some(mut three) = TestCluster::start(3) else { return };
+    (0..3).for_each(|node| three.kill(node));
+    three.nodes[0] = three.specs[0].start();
+
+    until_unready(&three.specs[0], "consistency level majority");
+    three.client(0).get("/ready?writes=false&joined=true").expect(503);
 }
 
 #[test]

@@ -260,11 +260,15 @@ fn read_time(name: &str, text: &str, now: Timestamp) -> Result<i64, ApiError> {
 
 /// Parses a readiness check; by default it covers both reads and writes.
 pub(super) fn ready(request: &Request) -> Result<Call, ApiError> {
-    let is_requested = |name| match request.query.filled(name) {
-        None => Ok(true),
+    let is_requested = |name, default| match request.query.filled(name) {
+        None => Ok(default),
         Some(text) => options::parse_bool(text).map_err(|why| ApiError::bad_data(why.to_string())),
     };
-    Ok(Call::Ready { reads: is_requested("reads")?, writes: is_requested("writes")? })
+    Ok(Call::Ready {
+        reads: is_requested("reads", true)?,
+        writes: is_requested("writes", true)?,
+        joined: is_requested("joined", false)?,
+    })
 }
 
 /// Undoes Prometheus' `U__` escaping of label names in paths. A name that is not escaped, or not

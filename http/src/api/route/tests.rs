@@ -325,7 +325,10 @@ fn static_endpoints_are_handled_by_the_router() {
     let response = routed.shape.render(Ok(reply));
     assert_eq!(response.body, b"{\"status\":\"success\",\"data\":[]}\n");
 
-    assert!(matches!(get("/ready?reads=false"), Call::Ready { reads: false, writes: true }));
+    assert!(matches!(
+        get("/ready?reads=false"),
+        Call::Ready { reads: false, writes: true, joined: false }
+    ));
     assert!(matches!(get("/health"), Call::Health));
     assert!(matches!(get("/-/ready"), Call::ReadyText));
     let Call::Immediate(Reply::Routes(paths)) = get("/routes") else { panic!() };
