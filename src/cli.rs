@@ -1,6 +1,6 @@
 //! The command line: parses the arguments, runs a command, and chooses the exit code.
 //!
-//! `commands` has the table of all commands, from which `args` and `help` work.
+//! `commands` has the table of all commands, from which `args`, `help`, `man` and `completion` work.
 
 mod args;
 mod backup;
@@ -8,6 +8,7 @@ mod bucket;
 mod client;
 mod cluster;
 mod commands;
+mod completion;
 mod downsample;
 mod export;
 mod format;
@@ -15,8 +16,10 @@ mod health;
 mod help;
 mod import;
 mod inspect;
+mod man;
 mod node;
 mod placement;
+mod retention;
 mod rules;
 mod secrets;
 mod selection;
@@ -26,15 +29,20 @@ use args::{Invocation, UsageError};
 use m3_access::secrets::SecretError;
 use m3_config::{Config, ConfigError};
 use m3_state::settings::SettingsError;
+use serde::Serialize;
 use std::error::Error;
 use std::io;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The exit code for an invalid command line or configuration, as in sysexits.h.
 const EXIT_USAGE: u8 = 64;
 /// The exit code if the shard moves that a command waited for were canceled.
 const EXIT_CANCELED: u8 = 2;
+
+/// Set by `--json`: the standard output then has only documents, and messages go to standard error.
+static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// The result of a command: whether it found everything in order, or why it could not run.
 type Outcome = Result<bool, Box<dyn Error>>;
@@ -43,6 +51,8 @@ type Outcome = Result<bool, Box<dyn Error>>;
 #[must_use]
 pub fn main() -> ExitCode {
     let parsed = Invocation::parse(std::env::args().skip(1));
+    IS_JSON.store(parsed.as_ref().is_ok_and(|invocation| invocation.is_json), Ordering::Relaxed);
+
     match parsed.map_err(Into::into).and_then(|invocation| (invocation.run)(&invocation)) {
         Ok(is_ok) => ExitCode::from(u8::from(!is_ok)),
         Err(error) => {
@@ -77,7 +87,20 @@ fn show(text: &str) -> Outcome {
     Ok(true)
 }
 
+/// Prints a result as `text`, or with `--json` as a `document` in one line.
+fn report(document: &impl Serialize, text: &str) {
+    if IS_JSON.load(Ordering::Relaxed) {
+        write_output(&format!("{}\n", serde_json::json!(document)));
+    } else {
+        write_output(text);
+    }
+}
+
 fn print(text: &str) {
+    if IS_JSON.load(Ordering::Relaxed) { eprint!("{text}") } else { write_output(text) }
+}
+
+fn write_output(text: &str) {
     // A command finishes its work even if the reader of its output has left, as `head` does.
     let written = io::Write::write_all(&mut io::stdout(), text.as_bytes());
     if let Some(error) = written.err().filter(|of| of.kind() != io::ErrorKind::BrokenPipe) {

@@ -32,15 +32,15 @@ pub struct Backup {
     pub directory: String,
     /// As in [`Manifest`].
     pub taken_ns: i64,
-    origin: Option<Origin>,
+    pub origin: Option<Origin>,
     generation: Option<String>,
     pub(crate) number: u64,
     pub(crate) checked: Option<FileId>,
-    files: usize,
-    bytes: u64,
-    bucket: Option<String>,
+    pub files: usize,
+    pub bytes: u64,
+    pub bucket: Option<String>,
     /// Files that are missing or have the wrong length.
-    pub(crate) missing: usize,
+    pub missing: usize,
     /// Whether a node had run on the directory, unlike one that was just attached.
     pub(crate) has_run: bool,
     /// Changes whenever the directory loses commit logs.

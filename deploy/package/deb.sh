@@ -9,7 +9,11 @@ deb() {
   unit /usr/bin 'User=m3ring\nGroup=m3ring' >"$root/lib/systemd/system/m3ring.service"
   cp "$debian/copyright" "$root/usr/share/doc/m3ring/"
   cp "$debian/lintian-overrides" "$root/usr/share/lintian/overrides/m3ring"
-  sed "s/@VERSION@/$version/" "$debian/m3ring.1" | gzip -n9c >"$root/usr/share/man/man1/m3ring.1.gz"
+  "$work/m3ring" man | gzip -n9c >"$root/usr/share/man/man1/m3ring.1.gz"
+  mkdir -p "$root"/usr/share/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
+  "$work/m3ring" completion bash >"$root/usr/share/bash-completion/completions/m3ring"
+  "$work/m3ring" completion zsh >"$root/usr/share/zsh/vendor-completions/_m3ring"
+  "$work/m3ring" completion fish >"$root/usr/share/fish/vendor_completions.d/m3ring.fish"
   gzip -n9c CHANGELOG.md >"$root/usr/share/doc/m3ring/CHANGELOG.md.gz"
   sed "s/@VERSION@/$version/; s/@DATE@/$(date -R -d "@$SOURCE_DATE_EPOCH")/" "$debian/changelog" |
     gzip -n9c >"$root/usr/share/doc/m3ring/changelog.gz"

@@ -45,6 +45,7 @@ pub fn resident_bytes() -> u64 {
 }
 
 /// The file stays open, because opening it takes longer than reading it.
+#[expect(clippy::disallowed_methods, reason = "a file of /proc never waits for a disk")]
 fn statm() -> Option<&'static File> {
     static FILE: OnceLock<File> = OnceLock::new();
     FILE.get().or_else(|| File::open("/proc/self/statm").ok().map(|file| FILE.get_or_init(|| file)))

@@ -42,24 +42,30 @@ pub(super) enum UsageError {
     UnknownFlag(String),
     #[error("unknown flag {0}; did you mean --{1}?")]
     MisspelledFlag(String, &'static str),
+    #[error("{0} has no flag: write it to a file as `{yaml}`, and give that with -f", yaml = as_yaml(.0))]
+    NoFlag(&'static str),
+    #[error("unknown command {0:?}; did you mean {names}?", names = .1.join(" or "))]
+    OnlySubcommand(String, Vec<&'static str>),
     #[error("unknown command {0:?}; did you mean {1}?")]
     MisspelledCommand(String, &'static str),
     #[error("unexpected argument {:?}; files are given with -f; see m3ring --help", without_hashes(.0))]
     UnexpectedArgument(String),
-    #[error("usage: {}; see m3ring {} --help", help::usages(.0), .0.name)]
-    Arguments(&'static Command),
+    #[error("usage: {usages}; see m3ring {0} --help", usages = help::usages(.0))]
+    Arguments(&'static str),
     #[error(transparent)]
     Prometheus(#[from] prometheus::FlagError),
 }
 
 /// A parsed command line.
 pub(super) struct Invocation {
-    command: &'static Command,
+    /// The name of the command, or of its group if the words name no more.
+    name: &'static str,
     /// What to do: the command's action, unless a flag such as `--help` replaces it.
     pub(super) run: fn(&Self) -> Outcome,
     /// The arguments after the command's name. Their number fits the command.
     pub(super) args: Vec<String>,
     pub(super) sources: Sources,
+    pub(super) is_json: bool,
     /// The command's own flags with their values, in the order given.
     flags: Vec<(&'static str, String)>,
 }
@@ -70,7 +76,7 @@ impl Invocation {
         let mut switches = Vec::new();
         let mut sources = Sources::default();
         let mut given = Vec::new();
-        let mut args = args.into_iter();
+        let mut args = args.into_iter().peekable();
 
         while let Some(arg) = args.next() {
             if !arg.starts_with('-') || arg == "-" {
@@ -79,6 +85,7 @@ impl Invocation {
             }
 
             let (name, inline) = arg.split_once('=').map_or((&*arg, None), |(n, v)| (n, Some(v)));
+            let is_bare = inline.is_none() && args.peek().is_none_or(|next| next.starts_with('-'));
             let mut value = || {
                 let value = inline.map(str::to_owned).or_else(|| args.next());
                 value.ok_or_else(|| UsageError::MissingValue(name.to_owned()))
@@ -101,13 +108,20 @@ impl Invocation {
                 _ => match prometheus::Flag::named(name).filter(|_| setting_of(name).is_err()) {
                     Some(flag) if flag.takes_value() => flag.apply(&value()?, &mut sources)?,
                     Some(flag) => flag.apply(inline.unwrap_or_default(), &mut sources)?,
-                    None => sources.flags.push((setting_of(name)?, value()?)),
+                    None => {
+                        let setting = setting_of(name)?;
+                        let is_on = is_bare && setting.placeholder() == "true|false";
+                        sources
+                            .flags
+                            .push((setting, if is_on { "true".to_owned() } else { value()? }));
+                    }
                 },
             }
         }
 
         let has = |flag: &str| switches.iter().any(|switch| switch == flag);
         let command = command_of(&words)?;
+        let name = if command.arguments(&words).is_some() { command.name } else { command.group() };
         let (flags, others): (Vec<_>, Vec<_>) =
             given.into_iter().partition(|(name, _)| command.flags().any(|own| own.name == *name));
         for (flag, value) in others {
@@ -118,11 +132,11 @@ impl Invocation {
 
         let args = command.arguments(&words).filter(|args| command.accepts(args.len()));
         let run: fn(&Self) -> Outcome = if has("-h") || has("--help") {
-            |invocation| show(&help::text(invocation.command))
+            |invocation| show(&help::text(invocation.name))
         } else if has("-V") || has("--version") {
-            |_| show(concat!("m3ring ", env!("CARGO_PKG_VERSION"), "\n"))
+            help::version
         } else if args.is_none() {
-            return Err(UsageError::Arguments(command));
+            return Err(UsageError::Arguments(name));
         } else if has("-d") || command.name == "config" {
             node::print_config
         } else if has("--check") {
@@ -133,7 +147,8 @@ impl Invocation {
         };
 
         let args = args.unwrap_or_default().to_vec();
-        Ok(Self { command, run, args, sources, flags })
+        let is_json = switches.is_empty() && flags.iter().any(|(name, _)| *name == "json");
+        Ok(Self { name, run, args, sources, is_json, flags })
     }
 
     /// The value of one of the command's own flags, if it was given.
@@ -193,7 +208,11 @@ fn command_of(words: &[String]) -> Result<&'static Command, UsageError> {
     let group = COMMANDS.iter().filter(|command| command.group() == first);
     let named = group.clone().filter(|command| command.arguments(words).is_some());
     let found = named.max_by_key(|command| command.name.len()).or(group.clone().next());
+
+    let names = COMMANDS.iter().map(|command| command.name);
+    let longer = Vec::from_iter(names.filter(|name| name.split(' ').nth(1) == Some(first)));
     found.ok_or_else(|| match nearest(first, COMMANDS.iter().map(Command::group)) {
+        _ if !longer.is_empty() => UsageError::OnlySubcommand(first.clone(), longer),
         Some(name) => UsageError::MisspelledCommand(first.clone(), name),
         None => UsageError::UnexpectedArgument(first.clone()),
     })
@@ -209,14 +228,33 @@ fn setting_of(name: &str) -> Result<&'static Setting, UsageError> {
     let with_flags = SETTINGS.iter().filter(|setting| !setting.flag.is_empty());
     let found = with_flags.clone().find(|setting| name.strip_prefix("--") == Some(setting.flag));
     found.ok_or_else(|| {
+        let key = name.trim_start_matches('-');
+        match Setting::of_key(key).or_else(|| Setting::of_key(&format!("coordinator.{key}"))) {
+            Some(setting) if setting.flag.is_empty() => {
+                return UsageError::NoFlag(setting.names[0]);
+            }
+            Some(setting) => return UsageError::MisspelledFlag(name.to_owned(), setting.flag),
+            None => {}
+        }
+
         let flags = with_flags.map(|setting| setting.flag).chain(OTHER_FLAGS);
         let flags =
             flags.chain(FLAGS.iter().map(|flag| flag.name)).chain(prometheus::Flag::names());
-        match nearest(name.trim_start_matches('-'), flags) {
+        match nearest(key, flags) {
             Some(flag) => UsageError::MisspelledFlag(name.to_owned(), flag),
             None => UsageError::UnknownFlag(name.to_owned()),
         }
     })
+}
+
+fn as_yaml(key: &str) -> String {
+    format!("{}: VALUE{}", key.replace('.', ": {"), "}".repeat(key.matches('.').count()))
+}
+
+/// `m3ring help`, which is `--help` for the command in its arguments.
+pub(super) fn show_help(invocation: &Invocation) -> Outcome {
+    let asked = Invocation::parse(invocation.args.iter().cloned().chain(["--help".to_owned()]))?;
+    (asked.run)(&asked)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 mod namespace;
 mod report;
 
-use super::args::Invocation;
+use super::args::{Invocation, UsageError};
 use super::{Outcome, client, env, inspect, show};
 use crate::backup::{abandoned, backup_info, keep, store_snapshot};
 use m3_backup::origin::DirectoryId;
@@ -55,7 +55,7 @@ fn check_not_a_verb(to: &str) -> Result<(), NoSubcommand> {
 }
 
 /// Loads the configuration and starts the log. Also returns the location of the backups, which is
-/// the first argument of every command here.
+/// the first argument of the command.
 fn prepare(invocation: &Invocation) -> Result<(Config, &str), ConfigError> {
     let config = invocation.config()?;
     m3_telemetry::log::start(&config);
@@ -72,8 +72,16 @@ pub(super) fn create(invocation: &Invocation) -> Outcome {
 }
 
 pub(super) fn list(invocation: &Invocation) -> Outcome {
-    let (_, to) = prepare(invocation)?;
-    show(&report::list(&Catalog::read(&Store::open(to, Access::Read, &env)?)?))
+    let config = invocation.config()?;
+    m3_telemetry::log::start(&config);
+    let to = invocation.optional(0).unwrap_or(&config.backup.to);
+    if to.is_empty() {
+        return Err(UsageError::Arguments("backup list").into());
+    }
+
+    let catalog = Catalog::read(&Store::open(to, Access::Read, &env)?)?;
+    super::report(&report::list_document(&catalog), &report::list(&catalog));
+    Ok(true)
 }
 
 pub(super) fn verify(invocation: &Invocation) -> Outcome {

@@ -21,7 +21,7 @@ const COLUMNS: [&str; 12] = [
 
 pub(super) fn status(invocation: &Invocation) -> Outcome {
     let status = client::cluster_status(&client::node(&invocation.config()?)?)?;
-    show(&text(&status))?;
+    super::report(&status, &text(&status));
     Ok(status.problems.is_empty())
 }
 

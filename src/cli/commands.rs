@@ -6,8 +6,8 @@ pub(super) use flags::FLAGS;
 
 use super::args::Invocation;
 use super::{
-    Outcome, backup, bucket, cluster, downsample, export, health, import, inspect, node, placement,
-    rules, secrets, sites,
+    Outcome, args, backup, bucket, cluster, completion, downsample, export, health, help, import,
+    inspect, man, node, placement, retention, rules, secrets, sites,
 };
 
 #[derive(Debug)]
@@ -34,6 +34,12 @@ pub(super) struct Flag {
 }
 
 impl Command {
+    /// The command with this name and its subcommands. The empty name is that of [`NODE`].
+    pub(super) fn under(name: &str) -> impl Iterator<Item = &'static Self> {
+        let all = [&NODE].into_iter().chain(COMMANDS);
+        all.filter(move |command| ["", command.name, command.group()].contains(&name))
+    }
+
     pub(super) fn flags(&self) -> impl Iterator<Item = &'static Flag> {
         FLAGS.iter().filter(|flag| flag.commands.contains(&self.name))
     }
@@ -206,10 +212,10 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "backup list",
-        args: "TO",
-        summary: "List the backups.",
+        args: "[TO]",
+        summary: "List the backups, by default those in backup.to.",
         details: &[DESTINATION],
-        settings: Some(&[LOGGING]),
+        settings: Some(&[LOGGING, "backup.to"]),
         run: backup::list,
     },
     Command {
@@ -417,6 +423,28 @@ pub(super) static COMMANDS: &[Command] = &[
         run: downsample::backfill,
     },
     Command {
+        name: "retention",
+        args: "",
+        summary: "Show how long each namespace keeps its samples.",
+        details: &[CLIENT],
+        settings: Some(&[LISTEN, WEB]),
+        run: retention::list,
+    },
+    Command {
+        name: "retention set",
+        args: "DURATION",
+        summary: "Change the retention of a namespace, on all nodes of a cluster.",
+        details: &[
+            "A shorter retention needs --force. It hides older samples at once, and they come back \
+             if it is raised again within blocks.freeAfter. The user needs the permission admin.",
+            "examples:\n\
+             m3ring retention set 1y",
+            CLIENT,
+        ],
+        settings: Some(&[LISTEN, WEB]),
+        run: retention::set,
+    },
+    Command {
         name: "sites",
         args: "",
         summary: "Show the remotes and forwarding targets, with their errors and lag.",
@@ -486,8 +514,9 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Create the placement and a namespace for a cluster of empty nodes.",
         details: &[
             "An existing placement is kept, and so are existing namespaces, so the command can \
-             be repeated. The new namespace is named default and accepts samples of any age. \
-             While the node or etcd is unavailable, the command retries for two minutes.",
+             be repeated. The new namespace is named default and accepts late samples, back to \
+             its retention. While the node or etcd is unavailable, the command retries for two \
+             minutes.",
             "With --service m3aggregator it creates the aggregator tier instead, from running \
              nodes with --role aggregator. They form shard sets of --replicas members.",
             INSTANCE,
@@ -599,5 +628,37 @@ pub(super) static COMMANDS: &[Command] = &[
         ],
         settings: Some(&[DATA_DIR]),
         run: cluster::restore_kv,
+    },
+    Command {
+        name: "completion",
+        args: "bash|zsh|fish",
+        summary: "Print a script that completes commands and flags in a shell.",
+        details: &["examples:\nsource <(m3ring completion bash)"],
+        settings: Some(&[]),
+        run: completion::run,
+    },
+    Command {
+        name: "man",
+        args: "",
+        summary: "Print the manual page.",
+        details: &["examples:\nm3ring man | man -l -"],
+        settings: Some(&[]),
+        run: man::run,
+    },
+    Command {
+        name: "help",
+        args: "[COMMAND...]",
+        summary: "Print the help of a command.",
+        details: &[],
+        settings: Some(&[]),
+        run: args::show_help,
+    },
+    Command {
+        name: "version",
+        args: "",
+        summary: "Print the version.",
+        details: &[],
+        settings: Some(&[]),
+        run: help::version,
     },
 ];

@@ -22,7 +22,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The status line must end within this many bytes of the response.
-const HEAD_BYTES_MAX: usize = 1024;
+const HEAD_BYTES_MAX: usize = 4096;
 
 /// The status line with which a listener with TLS responds to plain HTTP.
 const NEEDS_TLS: &str = "HTTP/1.0 400 Bad Request";
@@ -121,7 +121,14 @@ trait Stream: Read + Write {}
 
 impl<T: Read + Write> Stream for T {}
 
-/// Sends the request and returns the first line of the response, without its line break.
+/// The error in the body of a response. A node sends so short a body together with the head.
+fn reason(response: &[u8]) -> Option<String> {
+    let (_, body) = str::from_utf8(response).ok()?.split_once("\r\n\r\n")?;
+    let document: serde_json::Value = serde_json::from_str(body).ok()?;
+    document["error"].as_str().map(str::to_owned)
+}
+
+/// Sends the request and returns the first line of the response, with the reason of an error.
 fn status_line(
     addr: SocketAddr,
     path: &str,
@@ -151,7 +158,11 @@ fn status_line(
 
     loop {
         if let Some(end) = head[..len].iter().position(|&byte| byte == b'\n') {
-            return Ok(String::from_utf8_lossy(head[..end].trim_ascii_end()).into_owned());
+            let line = String::from_utf8_lossy(head[..end].trim_ascii_end()).into_owned();
+            return Ok(match reason(&head[..len]) {
+                Some(reason) => format!("{line}: {reason}"),
+                None => line,
+            });
         }
         if len == head.len() {
             let text =

@@ -1,14 +1,31 @@
 //! The text of `--help`, generated from the tables of commands and settings.
 
-use super::commands::{COMMANDS, Command, Flag};
+use super::args::Invocation;
+use super::commands::{Command, Flag};
 use super::format::wrap;
+use super::{Outcome, show};
 use m3_config::{Config, SETTINGS};
 
 /// The width to which paragraphs are wrapped.
 const COLUMNS: usize = 100;
+/// The description of a longer flag or command begins on the next line.
+const NAME_COLUMNS_MAX: usize = 34;
 
-/// The help of one command, with its subcommands and the flags that it uses.
-pub(super) fn text(command: &'static Command) -> String {
+/// What is typed, and its description.
+pub(super) type Row = [String; 2];
+
+pub(super) fn version(_: &Invocation) -> Outcome {
+    show(concat!("m3ring ", env!("CARGO_PKG_VERSION"), "\n"))
+}
+
+/// The help of a command, with its subcommands and the flags that it uses, or that of a group.
+pub(super) fn text(name: &str) -> String {
+    let subcommands = Command::under(name).filter(|command| command.name != name);
+    let commands: Vec<_> = subcommands.map(|sub| row(&usage(sub), sub.summary)).collect();
+    let Some(command) = Command::under(name).find(|command| command.name == name) else {
+        return format!("usage: m3ring {name} COMMAND\n\ncommands:\n{}", columns(&commands));
+    };
+
     let flags = if command.has_settings() { " [-f FILE.yml]... [flags]" } else { "" };
     let mut text = format!("usage: {}{flags}\n", usage(command));
     for paragraph in [&command.summary].into_iter().chain(command.details) {
@@ -20,7 +37,6 @@ pub(super) fn text(command: &'static Command) -> String {
         text.push_str(&format!("\n{}\n", lines.join("\n  ")));
     }
 
-    let commands: Vec<_> = subcommands(command).map(|sub| row(&usage(sub), sub.summary)).collect();
     if !commands.is_empty() {
         text.push_str(&format!("\ncommands:\n{}", columns(&commands)));
     }
@@ -28,22 +44,15 @@ pub(super) fn text(command: &'static Command) -> String {
 }
 
 /// The usages of a command and its subcommands, in one line.
-pub(super) fn usages(command: &'static Command) -> String {
-    let all: Vec<_> = [command].into_iter().chain(subcommands(command)).map(usage).collect();
-    all.join(" | ")
+pub(super) fn usages(name: &str) -> String {
+    Vec::from_iter(Command::under(name).map(usage)).join(" | ")
 }
 
-fn usage(command: &Command) -> String {
+pub(super) fn usage(command: &Command) -> String {
     format!("m3ring {} {}", command.name, command.args).trim_end().to_owned()
 }
 
-fn subcommands(command: &Command) -> impl Iterator<Item = &'static Command> {
-    COMMANDS
-        .iter()
-        .filter(move |sub| sub.name != command.name && sub.name.starts_with(command.name))
-}
-
-fn flags_of(command: &Command) -> Vec<[String; 2]> {
+pub(super) fn flags_of(command: &Command) -> Vec<Row> {
     let mut rows = Vec::new();
     if command.has_settings() {
         rows.push(row("-f FILE.yml", "A file of ours, M3's or Prometheus'. May be repeated."));
@@ -73,11 +82,20 @@ fn flags_of(command: &Command) -> Vec<[String; 2]> {
     rows
 }
 
-fn row(first: &str, second: &str) -> [String; 2] {
+fn row(first: &str, second: &str) -> Row {
     [first, second].map(str::to_owned)
 }
 
-fn columns(rows: &[[String; 2]]) -> String {
-    let width = rows.iter().map(|[first, _]| first.len()).max().unwrap_or(0);
-    rows.iter().map(|[first, second]| format!("  {first:<width$}  {second}\n")).collect()
+fn columns(rows: &[Row]) -> String {
+    let widths = rows.iter().map(|[name, _]| name.len());
+    let width = widths.filter(|width| *width <= NAME_COLUMNS_MAX).max().unwrap_or(0);
+    let indent = width + 4;
+    let next_line = format!("\n{:indent$}", "");
+
+    let lines = |[name, about]: &Row| {
+        let gap = if name.len() > width { &next_line } else { "  " };
+        let about = wrap(about, COLUMNS - indent).replace('\n', &next_line);
+        format!("  {name:<width$}{gap}{about}\n")
+    };
+    rows.iter().map(lines).collect()
 }

@@ -50,7 +50,15 @@ enum InspectError {
 }
 
 pub(super) fn list(invocation: &Invocation) -> Outcome {
-    run(invocation, async |dir, out| list::list(dir, out).await.map(|()| true))
+    run(invocation, async |dir, out| {
+        if invocation.is_json {
+            let document = list::list(dir, &mut io::sink()).await?;
+            writeln!(out, "{document}")?;
+        } else {
+            list::list(dir, out).await?;
+        }
+        Ok(true)
+    })
 }
 
 pub(super) fn verify(invocation: &Invocation) -> Outcome {

@@ -17,7 +17,7 @@ pub(super) use tier::delete;
 use super::args::{Invocation, UsageError};
 use super::client::ClientError;
 use super::format::{self, table};
-use super::{Outcome, print};
+use super::{Outcome, print, report};
 use api::{Api, Change};
 use m3_cluster::placement::{Instance, Placement, ShardState};
 use m3_status::status::{Role, State, Status};
@@ -217,7 +217,18 @@ impl<'a> Session<'a> {
         let canceled = Moves::of(&before).canceled_in(&self.placement);
         let shard_bytes = moves::shard_bytes(&self.status, &before);
         let queued = self.placement.copies_left() - self.placement.moving_count();
-        print(&moves::describe(&started, &canceled, queued, shard_bytes, change.is_dry_run));
+        let document = json!({
+            "dryRun": change.is_dry_run,
+            "replicationFactor": self.placement.replicas,
+            "started": started.document(shard_bytes),
+            "canceled": canceled.document(shard_bytes),
+            "queued": queued,
+        });
+        report(
+            &document,
+            &moves::describe(&started, &canceled, queued, shard_bytes, change.is_dry_run),
+        );
+
         if !started.is_empty() {
             self.warn_of_down_nodes();
         }
@@ -321,22 +332,44 @@ fn describe(placement: &Placement) -> String {
     format!("{shards} shards, replication factor {replicas}\n\n{rows}\n")
 }
 
+fn instance_document(one: &Instance) -> Value {
+    let count = |state| one.shards.iter().filter(|shard| shard.state == state).count();
+    json!({
+        "id": one.id,
+        "group": one.isolation_group,
+        "weight": one.weight,
+        "endpoint": one.endpoint,
+        "available": count(ShardState::Available),
+        "initializing": count(ShardState::Initializing),
+        "leaving": count(ShardState::Leaving),
+        "shardSet": one.shard_set,
+    })
+}
+
 pub(super) fn show(invocation: &Invocation) -> Outcome {
     let mut session = Session::open(invocation)?;
-    print(&describe(&session.placement));
+    let Session { placement, status, .. } = &session;
+    let is_moving = !Moves::of(placement).is_empty();
+    let moves = status.moves.iter().filter(|one| session.instance(&one.instance).is_ok());
 
-    if Moves::of(&session.placement).is_empty() {
-        print("no shards are moving\n");
-    } else if invocation.has("watch") {
-        return session.follow_all();
-    } else {
-        let reports = session.status.moves.iter();
-        for report in reports.filter(|report| session.instance(&report.instance).is_ok()) {
-            print(&format!("{}\n", format::progress(report)));
-            report.problem.iter().for_each(|problem| print(&format!("  {problem}\n")));
+    let mut text = describe(placement);
+    if !is_moving {
+        text += "no shards are moving\n";
+    } else if !invocation.has("watch") {
+        for one in moves.clone() {
+            text += &format!("{}\n", format::progress(one));
+            text.extend(one.problem.iter().map(|problem| format!("  {problem}\n")));
         }
     }
-    Ok(true)
+
+    let document = json!({
+        "shards": placement.shards,
+        "replicationFactor": placement.replicas,
+        "instances": Vec::from_iter(placement.instances.values().map(instance_document)),
+        "moves": Vec::from_iter(moves),
+    });
+    report(&document, &text);
+    if is_moving && invocation.has("watch") { session.follow_all() } else { Ok(true) }
 }
 
 pub(super) fn add(invocation: &Invocation) -> Outcome {

@@ -2,7 +2,7 @@
 
 use super::args::Invocation;
 use super::format::{age, problems, size, table, unix_time};
-use super::{Outcome, client, show};
+use super::{Outcome, client, report};
 use m3_status::sites::{Health, RemoteStatus, SiteState, Sites, TargetStatus};
 
 const REMOTE_COLUMNS: [&str; 8] =
@@ -14,7 +14,7 @@ const NO_SITES: &str = "no other sites: coordinator.rpc.remotes and \
 
 pub(super) fn status(invocation: &Invocation) -> Outcome {
     let sites = client::sites(&client::node(&invocation.config()?)?)?;
-    show(&if sites.is_empty() { NO_SITES.to_owned() } else { text(&sites) })?;
+    report(&sites, &if sites.is_empty() { NO_SITES.to_owned() } else { text(&sites) });
     Ok(sites.problems.is_empty())
 }
 

@@ -1,6 +1,6 @@
 //! The program's subcommands and `--check`, as a user runs them.
 
-use crate::harness::{TempDir, program};
+use crate::harness::{NAMESPACE, Node, TempDir, assert_contains, now_ms, numbered_body, program};
 use std::process::Command;
 
 /// The exit code, standard output and standard error of a command line.
@@ -61,4 +61,66 @@ fn check_reads_the_files_of_targets() {
     std::fs::write(dir.path().join("t.json"), "[{").unwrap();
     let (code, _, error) = run(&dir, "--check -f p.yml");
     assert!(code == Some(1) && error.contains("t.json"), "{error}");
+}
+
+#[test]
+fn a_group_lists_its_commands_and_the_man_page_all_flags() {
+    let dir = TempDir::new("help");
+    let all = ["cluster status", "cluster accept-loss", "cluster found"];
+    assert_contains(&run(&dir, "cluster").2, &all);
+    assert_contains(&run(&dir, "help cluster").1, &all);
+    assert_eq!(run(&dir, "version"), run(&dir, "--version"));
+
+    let page = run(&dir, "man").1.replace(r"\-", "-");
+    assert_contains(&page, &all);
+    assert_contains(&page, &["--data-dir DIR", "--dry-run", "--json"]);
+}
+
+#[test]
+fn bash_completes_commands_flags_and_values() {
+    let (_, script, _) = run(&TempDir::new("completion"), "completion bash");
+    for (typed, expected) in [
+        ("pla", "placement"),
+        ("-f a.yml cluster ''", "accept-loss found status"),
+        ("cluster status --j", "--json"),
+        ("--io.driver e", "epoll"),
+        ("-f pla", ""),
+    ] {
+        let complete = "COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); _m3ring; echo ${COMPREPLY[*]}";
+        let script = format!("{script}\nCOMP_WORDS=(m3ring {typed}); {complete}");
+        let output = Command::new("bash").args(["-c", &script]).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), expected, "{typed}");
+    }
+}
+
+#[test]
+fn scripts_read_json_and_shorten_a_retention_only_with_force() {
+    let node = Node::start(&[]);
+    let run =
+        |line: &str| run(node.dir(), &format!("{line} --data-dir data --http.listen {}", node.api));
+    let json = |line: &str| -> serde_json::Value {
+        serde_json::from_str(&run(&format!("{line} --json")).1).expect(line)
+    };
+    let days = || json("retention")["namespaces"][0]["retentionSeconds"].as_u64().unwrap() / 86_400;
+    assert_contains(&run("retention set 1y").2, &["no namespace", "--retention"]);
+
+    let namespace = r#"{"name":"default","options":{"retentionOptions":{"retentionPeriodDuration":"30d",
+        "blockSizeDuration":"2h","bufferPastDuration":"10m","bufferFutureDuration":"2m"}}}"#;
+    node.client().post_json(NAMESPACE, namespace).expect(200);
+    for (arguments, code, expected) in [
+        ("1y", 0, 365),
+        ("2d", 1, 365),
+        ("9d --namespace other --force", 1, 365),
+        ("2", 64, 365),
+        ("2d --force", 0, 2),
+    ] {
+        assert_eq!((run(&format!("retention set {arguments}")).0, days()), (Some(code), expected));
+    }
+
+    node.client().remote_write(&numbered_body("a", 3, &[(now_ms(), 1.0)])).expect(200);
+    assert_eq!(json("inspect")["commitLog"]["samples"], 3);
+    assert_eq!(run("backup copies").0, Some(0));
+    assert_eq!(json("backup list copies")["backups"][0]["missingFiles"], 0);
+    assert_eq!(json("bucket status")["state"], "disabled");
+    assert_eq!(json("sites")["problems"], serde_json::json!([]));
 }

@@ -35,10 +35,15 @@ fn help_and_version() {
         let (_, flags) = stdout.split_once("\nflags:\n").expect("a list of flags");
         let columns: Vec<_> = flags
             .lines()
-            .map(|line| {
-                let (flag, about) = line.trim_start().split_once("  ").expect("two columns");
-                assert!(flag.starts_with('-') && flag.split(' ').count() <= 2, "{line}");
-                line.len() - about.trim_start().len()
+            .filter_map(|line| {
+                // A description is wrapped, and that of a long flag begins on the next line.
+                let (flag, about) = line[2..].split_once("  ").unwrap_or((&line[2..], ""));
+                assert!(
+                    flag.is_empty() || flag.starts_with('-') && flag.split(' ').count() <= 2,
+                    "{line}"
+                );
+                assert!(line.chars().count() <= 100, "{line}");
+                (!about.is_empty()).then(|| line.len() - about.trim_start().len())
             })
             .collect();
         assert!(columns.iter().all(|column| *column == columns[0]), "in line: {flags}");

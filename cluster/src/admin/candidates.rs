@@ -75,8 +75,7 @@ enum BadCandidate {
     DownBeforeTier { id: String, endpoint: String, why: String },
     #[error(
         "instance {id} does not respond at {endpoint}: {why}. Before shards move for the first \
-         time, every instance that stays must be up, to show that its release can move shards. \
-         Start it, or replace it first"
+         time, every instance that stays must be up. Start it, or replace it first"
     )]
     Down { id: String, endpoint: String, why: String },
 }

@@ -22,8 +22,15 @@ fn errors_name_the_mistake() {
         ),
         ("confg", "unknown command \"confg\"; did you mean config?"),
         ("health --partial", "--partial is for m3ring restore; see m3ring restore --help"),
-        ("backup list", "usage: m3ring backup list TO; see m3ring backup list --help"),
-        ("kv", "usage: m3ring kv restore; see m3ring kv restore --help"),
+        ("restore", "usage: m3ring restore FROM [NAME]; see m3ring restore --help"),
+        ("status", "unknown command \"status\"; did you mean bucket status or cluster status?"),
+        ("--dataDir x", "unknown flag --dataDir; did you mean --data-dir?"),
+        (
+            "--memory.limit 1GB",
+            "memory.limit has no flag: write it to a file as `memory: {limit: VALUE}`, and give \
+             that with -f",
+        ),
+        ("kv", "usage: m3ring kv restore; see m3ring kv --help"),
         ("password a", "usage: m3ring password; see m3ring password --help"),
     ] {
         assert_eq!(Invocation::parse(words(line)).err().expect(line).to_string(), text);
@@ -32,15 +39,16 @@ fn errors_name_the_mistake() {
 
 #[test]
 fn every_command_has_its_own_help() {
-    let overview = help::text(&NODE);
+    let overview = words(&help::text(NODE.name)).join(" ");
     for setting in SETTINGS.iter().filter(|setting| !setting.flag.is_empty()) {
         assert!(overview.contains(&format!("--{} ", setting.flag)), "{overview}");
     }
 
     for command in COMMANDS {
         let found = Invocation::parse(words(&format!("{} --help", command.name))).unwrap();
-        assert_eq!(found.command.name, command.name);
-        let text = help::text(command);
+        assert_eq!(found.name, command.name);
+        let text = help::text(command.name);
+        assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
         assert!(text.starts_with(&format!("usage: m3ring {}", command.name)), "{text}");
         assert!(text.contains(command.summary) && overview.contains(command.summary), "{text}");
 
@@ -83,5 +91,15 @@ coordinator: { listenAddress: "127.0.0.1:${API}", metrics: { prometheus: { liste
     assert!(load("backup a", &["ETCD", "API"]).unwrap_err().contains("\"ID\""));
     for line in ["", "config", "--check", "health --check"] {
         assert!(load(line, &["ETCD", "API"]).unwrap_err().contains("the variable NODE"), "{line}");
+    }
+}
+
+#[test]
+fn a_boolean_flag_needs_no_value() {
+    for (line, is_on) in
+        [("--ha.enabled", true), ("--ha.enabled --check", true), ("--ha.enabled false", false)]
+    {
+        let config = load_config(words(line), |_| None, |_| Ok(String::new())).unwrap();
+        assert_eq!(config.ha.is_enabled, is_on, "{line}");
     }
 }

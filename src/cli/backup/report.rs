@@ -3,6 +3,7 @@
 use crate::backup::warnings;
 use m3_backup::{BackupReport, Catalog, Pruned, Restored, Verified};
 use m3_metric::Timestamp;
+use serde_json::{Value, json};
 use std::path::Path;
 
 fn text(lines: impl IntoIterator<Item = String>, summary: &str) -> String {
@@ -36,6 +37,28 @@ pub(super) fn list(catalog: &Catalog) -> String {
     let lines: Vec<_> = readable.chain(unreadable).collect();
     let summary = format!("{} backups", lines.len());
     text(lines, &summary)
+}
+
+pub(super) fn list_document(catalog: &Catalog) -> Value {
+    let backups = catalog.backups.iter().map(|backup| {
+        let origin = backup
+            .origin
+            .as_ref()
+            .map(|of| json!({ "node": of.node, "host": of.host, "path": of.path }));
+        json!({
+            "name": backup.name,
+            "time": Timestamp(backup.taken_ns).to_string(),
+            "directory": backup.directory,
+            "origin": origin,
+            "files": backup.files,
+            "missingFiles": backup.missing,
+            "bytes": backup.bytes,
+            "bucket": backup.bucket,
+        })
+    });
+    let unreadable =
+        catalog.unreadable.iter().map(|(name, why)| json!({ "name": name, "error": why }));
+    json!({ "backups": Vec::from_iter(backups), "unreadable": Vec::from_iter(unreadable) })
 }
 
 pub(super) fn verified(found: &Verified) -> String {

@@ -3,7 +3,7 @@
 use super::{all_claims, node_status, with_store};
 use crate::cli::args::Invocation;
 use crate::cli::format::{age, problems, size, table};
-use crate::cli::{Outcome, client, print};
+use crate::cli::{Outcome, client, print, report};
 use m3_bucket::claim;
 use m3_bucket::status::{BucketStatus, ClaimStatus, Phase};
 use m3_io::time;
@@ -12,18 +12,12 @@ use serde::Serialize;
 pub(in crate::cli) fn status(invocation: &Invocation) -> Outcome {
     let config = invocation.config()?;
     let has_url = !config.bucket.url.is_empty();
-    let mut status = match client::node(&config).and_then(|node| node_status(&node)) {
-        Ok(status) if status.state != Phase::Disabled => {
-            print(&of_node(&status));
-            status
-        }
-        Ok(status) => {
-            print("the node has no bucket\n");
-            status
-        }
+    let (mut text, mut status) = match client::node(&config).and_then(|node| node_status(&node)) {
+        Ok(status) if status.state != Phase::Disabled => (of_node(&status), status),
+        Ok(status) => ("the node has no bucket\n".to_owned(), status),
         Err(error) if has_url => {
             print(&format!("no status of a node: {error}\n"));
-            BucketStatus::default()
+            Default::default()
         }
         Err(error) => return Err(error.into()),
     };
@@ -32,13 +26,14 @@ pub(in crate::cli) fn status(invocation: &Invocation) -> Outcome {
         status.claims = with_store(&config, async |store| {
             let claims = all_claims(store).await?;
             Ok(claims.iter().map(|one| ClaimStatus::of(one, time::wall_ns())).collect())
-        })?;
-        print(&format!("\nclaims in {}:\n{}", config.bucket.url, claims(&status.claims)));
+        })
+        .inspect_err(|_| print(&text))?;
+        text += &format!("\nclaims in {}:\n{}", config.bucket.url, claims(&status.claims));
         let is_unused = status.claims.is_empty() && status.state != Phase::Downloaded;
         let unused = || format!("no node has a claim in {}: check the prefix", config.bucket.url);
         status.problems.extend(is_unused.then(unused));
     } else if let Some(seconds) = status.collected_seconds_ago {
-        print(&format!("\nclaims, as of {} ago:\n{}", age(seconds), claims(&status.claims)));
+        text += &format!("\nclaims, as of {} ago:\n{}", age(seconds), claims(&status.claims));
     }
 
     if status.state == Phase::Verifying && status.problems.is_empty() {
@@ -51,7 +46,7 @@ pub(in crate::cli) fn status(invocation: &Invocation) -> Outcome {
              for good, run m3ring bucket forget HOLDER"
         )
     }));
-    print(&problems(&status.problems));
+    report(&status, &(text + &problems(&status.problems)));
     Ok(status.problems.is_empty())
 }
 

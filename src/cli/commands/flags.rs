@@ -358,4 +358,38 @@ pub(in crate::cli) static FLAGS: &[Flag] = &[
         about: "Switch at once, and lose the windows that the aggregators have open.",
         commands: &["placement delete"],
     },
+    Flag {
+        name: "namespace",
+        value: "NAME",
+        about: "The namespace to change. [the only one]",
+        commands: &["retention set"],
+    },
+    Flag {
+        name: "force",
+        value: "",
+        about: "Shorten the retention.",
+        commands: &["retention set"],
+    },
+    Flag {
+        name: "json",
+        value: "",
+        about: "Print the result as JSON, in one line.",
+        commands: &[
+            "cluster status",
+            "backup list",
+            "bucket status",
+            "inspect",
+            "inspect list",
+            "placement",
+            "placement show",
+            "retention",
+            "sites",
+        ],
+    },
+    Flag {
+        name: "json",
+        value: "",
+        about: "Print a line of JSON for each step of the change, and messages to standard error.",
+        commands: CHANGES,
+    },
 ];

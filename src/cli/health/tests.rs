@@ -76,3 +76,10 @@ fn the_unspecified_address_is_this_machine() {
         assert_eq!(local_address(listen.parse().unwrap()).to_string(), expected);
     }
 }
+
+#[test]
+fn the_reason_of_an_error_is_shown() {
+    let addr = server(&[b"HTTP/1.1 503 Service Unavailable\r\n\r\n{\"error\":\"no quorum\"}\n"]);
+    let text = check(addr, "/health", None).unwrap_err().to_string();
+    assert!(text.contains("no quorum"), "{text}");
+}

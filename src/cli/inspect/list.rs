@@ -4,8 +4,10 @@ use super::{BlockPath, InspectError, blocks, catalog, read_segment, segments};
 use m3_dbnode::namespace::Namespace;
 use m3_io::time;
 use m3_metric::Timestamp;
+use m3_metric::time::NS_PER_S;
 use m3_shard::commitlog::check::{SegmentReport, check};
 use m3_shard::{Extent, StoreOptions, block, tombstones, volumes::BLOCKS_DIR};
+use serde_json::{Value, json};
 use std::io::Write;
 use std::path::Path;
 
@@ -18,9 +20,11 @@ struct BlockTotals {
     unreadable: u64,
 }
 
-pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<(), InspectError> {
+/// Writes the list as text, and returns it as a document.
+pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<Value, InspectError> {
     let catalog = catalog(dir).await?;
     let blocks = blocks(dir).await?;
+    let mut namespaces = Vec::new();
 
     for namespace in catalog.namespaces.iter().chain(&catalog.deleted) {
         write!(out, "namespace {} (number {}): ", namespace.name, namespace.id.0)?;
@@ -30,7 +34,7 @@ pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<(), InspectE
             let StoreOptions { retention, block, .. } = namespace.options;
             writeln!(out, "kept for {retention}, blocks of {block}")?;
         }
-        list_blocks(&blocks, namespace, out).await?;
+        let blocks = list_blocks(&blocks, namespace, out).await?;
 
         let dir = block::directory(&dir.join(BLOCKS_DIR), namespace.id);
         let each = tombstones::read(&dir, namespace.id).await?;
@@ -44,21 +48,32 @@ pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<(), InspectE
         if deletions > 0 {
             writeln!(out, "  {deletions} deletions that are not yet applied on disk")?;
         }
+
+        namespaces.push(json!({
+            "name": namespace.name,
+            "number": namespace.id.0,
+            "deleted": catalog.is_deleted(namespace.id),
+            "retentionSeconds": namespace.options.retention.0 / NS_PER_S,
+            "blockSeconds": namespace.options.block.0 / NS_PER_S,
+            "pendingDeletions": deletions,
+            "blocks": blocks,
+        }));
     }
 
-    list_log(dir, out).await
+    Ok(json!({ "namespaces": namespaces, "commitLog": list_log(dir, out).await? }))
 }
 
 async fn list_blocks(
     blocks: &[BlockPath],
     namespace: &Namespace,
     out: &mut dyn Write,
-) -> Result<(), InspectError> {
+) -> Result<Value, InspectError> {
     let ours: Vec<_> = blocks.iter().filter(|block| block.namespace == namespace.id).collect();
     let extent = Extent::default();
     ours.iter().for_each(|block| extent.add(block.name.start_ns, block.name.last_ns));
 
     let kept_from_ns = extent.kept_from(time::wall_ns(), namespace.options.retention);
+    let mut documents = Vec::new();
     for files in ours.chunk_by(|a, b| a.bounds() == b.bounds()) {
         let mut totals = BlockTotals::default();
         for file in files {
@@ -95,9 +110,21 @@ async fn list_blocks(
             write!(out, ", {unreadable} files that cannot be read (m3ring inspect verify)")?;
         }
         writeln!(out)?;
+
+        documents.push(json!({
+            "start": start.to_string(),
+            "end": last.to_string(),
+            "files": files,
+            "seriesMin": series,
+            "samples": samples,
+            "bytes": bytes,
+            "filesInBucket": stubs,
+            "unreadableFiles": unreadable,
+            "hidden": last_ns < kept_from_ns,
+        }));
     }
 
-    Ok(())
+    Ok(documents.into())
 }
 
 impl BlockPath {
@@ -106,7 +133,7 @@ impl BlockPath {
     }
 }
 
-async fn list_log(dir: &Path, out: &mut dyn Write) -> Result<(), InspectError> {
+async fn list_log(dir: &Path, out: &mut dyn Write) -> Result<Value, InspectError> {
     let mut total = SegmentReport::default();
     let mut count = 0u64;
     for (path, id) in segments(dir).await? {
@@ -123,5 +150,6 @@ async fn list_log(dir: &Path, out: &mut dyn Write) -> Result<(), InspectError> {
         "commit log: {count} segments, {} samples since the last flushes, {} series, {} bytes",
         total.samples, total.series, total.bytes
     )?;
-    Ok(())
+    let SegmentReport { samples, series, bytes, .. } = total;
+    Ok(json!({ "segments": count, "samples": samples, "series": series, "bytes": bytes }))
 }

@@ -6,19 +6,19 @@ use super::api::Api;
 use super::{PlacementError, check_groups, documents, is_aggregator, parse_instance, tier};
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::client::ClientError;
+use crate::cli::retention::{NAMESPACES, parse_ns};
 use crate::cli::{Outcome, print, show};
 use m3_client::NodeRequest;
 use m3_cluster::namespace::{block_size_for, dialect_extension};
 use m3_cluster::placement::{Instance, REPLICAS_DEFAULT, SHARDS_DEFAULT};
 use m3_io::helper;
 use m3_io::time::{self, Monotonic};
-use m3_metric::{ErrorCode, go_duration};
+use m3_metric::ErrorCode;
 use m3_s3::{FailureCause, RequestError};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
 const NAME: &str = "default";
 const RETENTION_DEFAULT: &str = "30d";
 /// How long the command retries while the node or etcd is unavailable, and the pause in between.
@@ -36,12 +36,7 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
     let shards = invocation.count("shards")?.unwrap_or(SHARDS_DEFAULT);
     let replicas = invocation.count("replicas")?.unwrap_or(REPLICAS_DEFAULT);
     let retention = invocation.flag("retention").unwrap_or(RETENTION_DEFAULT);
-    let retention_ns = go_duration::parse(retention).ok().filter(|ns| *ns > 0);
-    let retention_ns = retention_ns.ok_or_else(|| UsageError::BadValue {
-        what: "--retention".to_owned(),
-        given: retention.to_owned(),
-        expected: "a duration, as in 30d",
-    })?;
+    let retention_ns = parse_ns("--retention", retention)?;
     let api = Api::new(invocation)?;
     if api.is_tier() && invocation.has("retention") {
         let why = "aggregators have no --retention: set aggregator.inputRetention on them";

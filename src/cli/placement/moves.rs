@@ -3,6 +3,7 @@
 use crate::cli::format::{size, table};
 use m3_cluster::placement::{Instance, Placement, ShardState};
 use m3_status::status::Status;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,6 +74,14 @@ impl Moves {
             self.0
                 .extend(Self::of(later).0.into_iter().filter(|one| finished.contains(&one.shard)));
         }
+    }
+
+    pub(super) fn document(&self, shard_bytes: f64) -> Value {
+        let document = |((from, to), shards)| {
+            let bytes = (shards as f64 * shard_bytes) as u64;
+            json!({ "from": from, "to": to, "shards": shards, "estimatedBytes": bytes })
+        };
+        self.counts().into_iter().map(document).collect()
     }
 
     /// The number of shards by source and target.

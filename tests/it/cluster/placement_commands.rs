@@ -102,6 +102,11 @@ fn nodes_are_added_updated_replaced_and_removed() {
     let before = cluster.placement(0);
     let add = format!("placement add {} --group rack4", named(d));
     succeeds(a, &format!("{add} --dry-run"), &["FROM  TO  SHARDS  SIZE", "48 shards would move"]);
+    let json = |line: &str| -> serde_json::Value {
+        serde_json::from_str(&Running::start(a, &format!("{line} --json")).end(0).0).unwrap()
+    };
+    assert_eq!(json(&format!("{add} --dry-run"))["started"][0]["to"], "d");
+    assert_eq!(json("placement")["instances"][2]["available"], 64);
     assert_eq!(cluster.placement(0), before);
     succeeds(a, &add, &["48 shards are moving", "Ctrl-C does not", "all moves have finished"]);
     wait_until("a counts only the series that it has kept", || {

@@ -25,7 +25,7 @@ fn a_node_without_a_quorum_is_not_ready() {
 fn a_node_that_starts_without_its_peers_has_not_joined() {
     let Some(mut three) = TestCluster::start(3) else { return };
     (0..3).for_each(|node| three.kill(node));
-    three.nodes[0] = three.specs[0].start();
+    three.revive(0);
 
     until_unready(&three.specs[0], "consistency level majority");
     three.client(0).get("/ready?writes=false&joined=true").expect(503);

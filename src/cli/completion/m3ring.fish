@@ -1,0 +1,20 @@
+# Completion for m3ring. Load it with: m3ring completion fish | source
+
+function __m3ring_words
+  switch "$argv[1]"
+    # TABLE
+    case '*'; return 1
+  end
+end
+
+function __m3ring_next
+  set -l words (commandline -opc)
+  set -l typed m3ring
+
+  for word in $words[2..]
+    __m3ring_words "$typed $word" >/dev/null; and set typed "$typed $word"
+  end
+  __m3ring_words $words[-1]; or __m3ring_words $typed
+end
+
+complete -c m3ring -a '(__m3ring_next)'

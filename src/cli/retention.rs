@@ -1,0 +1,97 @@
+//! `m3ring retention`: shows and changes how long the namespaces keep their samples.
+
+use super::args::{Invocation, UsageError};
+use super::client::{self, ClientError};
+use super::format::table;
+use super::{Outcome, report, show};
+use m3_client::{Node, NodeRequest};
+use m3_metric::time::{NS_PER_MS, NS_PER_S};
+use m3_metric::{go_duration, promql_duration};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fmt::from_fn;
+
+pub(super) const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
+const NONE_CREATED: &str = "no namespace was created: a standalone node then follows its \
+    --retention, and a cluster keeps samples forever until m3ring placement init --retention";
+
+#[derive(Debug, thiserror::Error)]
+enum RetentionError {
+    #[error("{NONE_CREATED}")]
+    NoneCreated,
+    #[error("name one of the namespaces with --namespace: {}", .0.join(", "))]
+    WhichNamespace(Vec<String>),
+    #[error(
+        "{name} keeps samples for {before}, so this would delete those older than {wanted} (m is \
+         minutes). If that is right, repeat the command with --force"
+    )]
+    Shorter { name: String, before: String, wanted: String },
+}
+
+pub(super) fn list(invocation: &Invocation) -> Outcome {
+    let all = retentions_ns(&client::node(&invocation.config()?)?)?;
+    let documents =
+        all.iter().map(|(name, ns)| json!({ "name": name, "retentionSeconds": ns / NS_PER_S }));
+    let rows = all.iter().map(|(name, ns)| vec![name.escape_debug().to_string(), duration(*ns)]);
+
+    let text = match all.is_empty() {
+        true => format!("{NONE_CREATED}\n"),
+        false => table(&["NAMESPACE", "RETENTION"], rows),
+    };
+    report(&json!({ "namespaces": Vec::from_iter(documents) }), &text);
+    Ok(true)
+}
+
+pub(super) fn set(invocation: &Invocation) -> Outcome {
+    let wanted_ns = parse_ns("the retention", &invocation.args[0])?;
+    let node = client::node(&invocation.config()?)?;
+    let all = retentions_ns(&node)?;
+    let found = match invocation.flag("namespace") {
+        _ if all.is_empty() => return Err(RetentionError::NoneCreated.into()),
+        Some(name) => all.get_key_value(name),
+        None => all.first_key_value().filter(|_| all.len() == 1),
+    };
+    let (name, &before_ns) =
+        found.ok_or_else(|| RetentionError::WhichNamespace(all.keys().cloned().collect()))?;
+
+    let [before, wanted] = [before_ns, wanted_ns].map(duration);
+    if wanted_ns < before_ns && !invocation.has("force") {
+        return Err(RetentionError::Shorter { name: name.clone(), before, wanted }.into());
+    }
+
+    let options = json!({ "retentionOptions": { "retentionPeriodNanos": wanted_ns.to_string() } });
+    let body = json!({ "name": name, "options": options }).to_string();
+    let purpose = "change the retention";
+    node.accept(purpose, node.exchange(NodeRequest::admin("PUT", NAMESPACES, &body, purpose))?)?;
+    show(&format!("{name} keeps samples for {wanted}; it was {before}\n"))
+}
+
+/// Parses a retention as M3 or Prometheus writes it. `what` names it in the error.
+pub(super) fn parse_ns(what: &str, text: &str) -> Result<i64, UsageError> {
+    let of_prometheus = || promql_duration::parse_ms(text).ok()?.checked_mul(NS_PER_MS);
+    let ns = go_duration::parse(text).ok().or_else(of_prometheus);
+    ns.filter(|ns| *ns > 0).ok_or_else(|| UsageError::BadValue {
+        what: what.to_owned(),
+        given: text.to_owned(),
+        expected: "a duration, as in 30d",
+    })
+}
+
+fn retentions_ns(node: &Node) -> Result<BTreeMap<String, i64>, ClientError> {
+    let text = node.read(NAMESPACES, "get the namespaces")?;
+    let response: Value = serde_json::from_str(&text).unwrap_or_default();
+    let retention = |(name, options): (&String, &Value)| {
+        let ns = options["retentionOptions"]["retentionPeriodNanos"].as_str()?;
+        Some((name.clone(), ns.parse().ok()?))
+    };
+
+    let all = response["registry"]["namespaces"].as_object();
+    all.and_then(|all| all.iter().map(retention).collect()).ok_or_else(|| ClientError::Malformed {
+        what: "a list of namespaces",
+        reason: format!("{text:.100}"),
+    })
+}
+
+fn duration(ns: i64) -> String {
+    from_fn(|f| promql_duration::write_ms(f, ns / NS_PER_MS)).to_string()
+}
