@@ -1,43 +1,45 @@
 """An HTTP cache on the loopback, so that one exporter can stand for many targets.
 
-Usage: cache.py LISTEN_PORT EXPORTER_PORT
+Usage: cache.py LISTEN_PORT EXPORTER_PORT [HOST...]
 
-Every GET returns the exporter's metrics, which are at most a second old.
+Every GET returns the exporter's metrics, which are at most a second old. Like the exporter, it keeps connections open
+and compresses on request.
 """
 
+import asyncio
+import functools
+import gzip
 import http.client
-import http.server
 import sys
 import time
 
 HOST = "127.0.0.1"
-KEPT_S = 1.0
+HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\n%sContent-Length: %d\r\n\r\n"
 
 
-class Handler(http.server.BaseHTTPRequestHandler):
-    page = b""
-    fetched_at = float("-inf")
+@functools.lru_cache(maxsize=2)
+def response(_second: int, is_compressed: bool) -> bytes:
+    exporter = http.client.HTTPConnection(HOST, int(sys.argv[2]))
+    exporter.request("GET", "/metrics")
+    page = exporter.getresponse().read()
+    exporter.close()
 
-    def do_GET(self):
-        if time.monotonic() - Handler.fetched_at > KEPT_S:
-            exporter = http.client.HTTPConnection(HOST, int(sys.argv[2]))
-            exporter.request("GET", "/metrics")
-            Handler.page = exporter.getresponse().read()
-            Handler.fetched_at = time.monotonic()
-            exporter.close()
-
-        self.send_response(200)
-        self.send_header("Content-Type", "text/plain; version=0.0.4")
-        self.send_header("Content-Length", str(len(Handler.page)))
-        self.end_headers()
-        self.wfile.write(Handler.page)
-
-    def log_message(self, *_):
-        pass
+    body = gzip.compress(page, 6) if is_compressed else page
+    return HEAD % (b"Content-Encoding: gzip\r\n" if is_compressed else b"", len(body)) + body
 
 
-class Server(http.server.HTTPServer):
-    request_queue_size = 1024
+async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    try:
+        while True:
+            request = await reader.readuntil(b"\r\n\r\n")
+            writer.write(response(int(time.monotonic()), b"gzip" in request))
+    except (asyncio.IncompleteReadError, ConnectionError):
+        writer.close()
 
 
-Server((HOST, int(sys.argv[1])), Handler).serve_forever()
+async def main() -> None:
+    server = await asyncio.start_server(serve, [HOST, *sys.argv[3:]], int(sys.argv[1]), backlog=1024)
+    await server.serve_forever()
+
+
+asyncio.run(main())

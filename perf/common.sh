@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154 # The scripts set the variables.
-# What perf/cluster, downsampling, realtime and sites share. They set bin, out, data, part, port, cpus and patience, and
+# What perf/cluster, downsampling, realtime, scraping and sites share. They set bin, out, data, part, port, cpus and patience, and
 # declare the maps pids and offsets, whose keys are the names of processes.
 
 fail() { echo "perf/${0##*/}: $*" >&2; exit 1; }
