@@ -325,7 +325,10 @@ impl Default for Config {
             log_level: LogLevel::Info,
             web_config_file: None,
             relabel_config_file: None,
-            http: ServerLimits::default(),
+            http: ServerLimits {
+                drain_timeout: Duration::from_millis(1200),
+                ..ServerLimits::default()
+            },
             allowed_origins: AllowedOrigins::default(),
             body_decoded_bytes_max: BODY_DECODED_BYTES_MAX,
             memory_limit: 0,

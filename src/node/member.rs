@@ -5,7 +5,7 @@
 
 use super::candidates::LinkProbe;
 use super::heartbeats::Heartbeats;
-use super::worker::{DRAIN, Worker};
+use super::worker::Worker;
 use m3_access::Rules;
 use m3_config::ClientConfig;
 use m3_coordinator::cluster::{Levels, Membership};
@@ -202,8 +202,9 @@ impl Worker {
         let pass = self.core.served.enter().ok_or(JoinError::Closing)?;
         let serving = Rc::clone(listener);
         let stop = self.core.stop.clone();
+        let drain = self.core.shared.settings.config.http.drain_timeout;
         spawn(async move {
-            let served = serving.listen(socket, DRAIN, stop).await;
+            let served = serving.listen(socket, drain, stop).await;
             drop(pass);
             if let Err(error) = served {
                 panic!("the listener for other nodes on {addr} broke: {error}");

@@ -38,12 +38,9 @@ use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Messages taken from the inbox at once.
 const BATCH: usize = 64;
-/// How long requests in progress may take when the node stops.
-pub(super) const DRAIN: Duration = Duration::from_millis(1200);
 
 /// Runs core `id` until the node stops.
 pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
@@ -116,7 +113,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
 
     let http = plan.shared.settings.config.http;
     let connections = http.connections.min(plan.shared.settings.shares.connections);
-    let limits = ServerLimits { drain_timeout: DRAIN, connections, ..http };
+    let limits = ServerLimits { connections, ..http };
     let budget = plan.shared.storage.memory.budget();
     worker.listen(plan.api_addr, limits, &api, Listener::Api, budget)?;
     for (addr, listener) in [(plan.sites_addr, Listener::Sites), (plan.otlp_addr, Listener::Otlp)] {

@@ -121,6 +121,13 @@ fn the_settings_of_prometheus_change_names_and_labels() {
 fn only_replicas_that_mix_their_counters_are_reported() {
     let node = start_with("otlp: {promote_resource_attributes: [zone]}", &["--cores", "0"]);
     let first_ms = now_ms() - 20 * MINUTE_MS;
+    for (minute, attribute) in (0..14).flat_map(|minute| [(minute, "zone"), (minute, "host.name")])
+    {
+        let orders =
+            metric("orders", "sum", false, first_ms + minute * MINUTE_MS, json!({"asInt": minute}));
+        export(&node, &[("service.name", "half-promoted"), (attribute, "a")], &[orders]);
+    }
+
     // Resources are checked in this order.
     for (job, attribute) in [
         ("deltas", "host.name"),

@@ -280,3 +280,20 @@ fn signals_are_left_to_the_main_thread() {
 
     assert_eq!(takers, [node.pid().to_string()]);
 }
+
+#[test]
+fn a_stop_waits_for_a_request_as_long_as_it_is_told_to() {
+    let node = start_with("http: {drainTimeout: 1m}", &[]);
+    let mut stream = TcpStream::connect(node.api).unwrap();
+    let head = "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\n";
+    write!(stream, "{head}Content-Length: 4\r\n\r\n").unwrap();
+    stream.read_exact(&mut [0; 1]).unwrap();
+
+    crate::harness::signal(node.pid(), "TERM");
+    std::thread::sleep(STOP_TAKES);
+    stream.write_all(b"a 1\n").unwrap();
+
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.contains("HTTP/1.1 204"), "{response}");
+}

@@ -136,13 +136,26 @@ impl Audit {
         (watch.due_at <= now).then(|| (shared.clone(), *watch))
     }
 
+    /// Removes the resources whose series have a label more than `shared`: that of a tenant, or a
+    /// promoted attribute.
+    fn remove_distinct(&self, shared: &Labels, found: &mut Vec<Series>) {
+        let catalog = self.coordinator.catalog();
+        let resources = self.resources.borrow();
+        let of_job = resources.keys().filter(|other| other.get("job") == shared.get("job"));
+        let mut names: BTreeSet<_> = of_job.flat_map(Labels::iter).map(|(name, _)| name).collect();
+        names.extend(catalog.tenants.as_ref().map(|tenancy| &*tenancy.label));
+
+        found.retain(|one| names.iter().all(|name| one.labels.get(name) == shared.get(name)));
+    }
+
     /// Reports, and returns, whether several resources have these labels around a time.
     async fn check_resource(&self, shared: &Labels, time_ms: i64) -> bool {
         let reach_ms = WATCHED_FOR.as_millis() as i64;
         let range_ms = (time_ms.saturating_sub(reach_ms), time_ms.saturating_add(reach_ms));
         let identity = ["job", "instance"].map(|name| (name, shared.get(name).unwrap_or_default()));
         let labels = shared.iter().chain(identity).chain([(METRIC_NAME, TARGET_INFO)]);
-        let found = self.read(labels, range_ms).await.unwrap_or_default();
+        let mut found = self.read(labels, range_ms).await.unwrap_or_default();
+        self.remove_distinct(shared, &mut found);
         let Some([one, other]) = overlapping(&found) else { return false };
 
         let names = one.iter().chain(other.iter()).map(|(name, _)| name);
@@ -154,9 +167,9 @@ impl Audit {
         };
         let service = selector(shared.iter());
         let text = format!(
-            "several OTLP resources write the series of {service}, so their rates are wrong. Their \
-             target_info differs in {}. Give each its own service.instance.id, or name those \
-             attributes in {remedy}",
+            "several OTLP resources write the series of {service}, so the rates of the counters that \
+             they share are wrong. Their target_info differs in {}. Give each its own \
+             service.instance.id, or name those attributes in {remedy}",
             Vec::from_iter(differing).join(", "),
         );
         self.problems.note(Topic::Otlp, &format!("mixed {service}"), text);

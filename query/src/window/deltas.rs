@@ -2,7 +2,7 @@
 //! samples, and nothing is extrapolated.
 //!
 //! Always holds: windows are open on the left in both dialects, so adjacent ones count each sample
-//! once.
+//! once, unless they cut a downsampled sample.
 
 use super::sums::sum;
 use super::{RangeFunction, Scratch};
