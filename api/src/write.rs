@@ -139,6 +139,7 @@ impl WriteHandler {
             memory_wait: Duration::ZERO,
             idle: options.idle,
             traffic: traffic_of(call),
+            is_exempt: false,
             has_fingerprints: call.format.has_fingerprints(),
             may_split: true,
             examination: examination_of(call),

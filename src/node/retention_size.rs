@@ -9,8 +9,10 @@ use m3_io::blocking::{self, DirEntry};
 use m3_io::{Semaphore, file, run_blocking, time};
 use m3_metric::{Span, Timestamp};
 use m3_shard::block::{self, BlockName};
+use m3_shard::commitlog::segment::{self, Name};
 use m3_shard::volumes::BLOCKS_DIR;
 use m3_state::message::{NodeMessage, NotInForce};
+use m3_state::settings::FLUSH_DISK_PART;
 use m3_status::problems::Topic;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -72,6 +74,9 @@ impl SizeRetention {
             return Err(error);
         }
 
+        if is_new {
+            self.core.node.log().remove_reusable().await;
+        }
         if plan.purges_deleted {
             self.control_plane.purge_deleted(port, true).await.map_err(failed)?;
         }
@@ -174,13 +179,33 @@ impl SizeRetention {
         }
 
         let data_dir = &shared.settings.config.data_dir;
-        for dir in [node.log().options().dir.clone(), data_dir.join(m3_bucket::CACHE_DIR)] {
-            usage.other_bytes += run_blocking(move || bytes_below(&dir)).await?;
-        }
+        let cache_dir = data_dir.join(m3_bucket::CACHE_DIR);
+        let limit_bytes = limit.bytes(file::disk_space(data_dir).await?.total);
+        usage.other_bytes += run_blocking(move || bytes_below(&cache_dir)).await?;
+        usage.other_bytes += self.log_bytes(limit, limit_bytes).await?;
 
-        let mut plan = usage.plan(limit.bytes(file::disk_space(data_dir).await?.total));
+        let mut plan = usage.plan(limit_bytes);
         plan.report.effective_seconds.take_if(|_| has_bucket);
         Ok(plan)
+    }
+
+    /// The size of the commit log. Files that were written under another limit are soon replaced,
+    /// so no samples are deleted for their excess.
+    async fn log_bytes(&self, limit: SizeLimit, limit_bytes: u64) -> io::Result<u64> {
+        let log = self.core.node.log();
+        let is_in_force = self.core.shared.settings.config.retention_size == Some(limit);
+        let mut own = 0;
+        let mut inherited = 0;
+
+        for entry in file::list_dir(&log.options().dir).await? {
+            match segment::parse_name(&entry.name) {
+                Some(
+                    Name::Free(id) | Name::Next(id) | Name::Segment(id) | Name::Released(id, _),
+                ) if !is_in_force || id.epoch < log.options().epoch => inherited += entry.len,
+                _ => own += entry.len,
+            }
+        }
+        Ok(own + inherited.min(limit_bytes / FLUSH_DISK_PART))
     }
 }
 

@@ -90,3 +90,17 @@ fn a_limit_that_deletes_most_samples_needs_a_confirmation() {
     node.restart(&[]);
     assert!((2..12).contains(&kept_days(&node, today - 1)));
 }
+
+#[test]
+fn the_commit_log_of_a_run_without_a_limit_costs_no_samples() {
+    let today = now_ms() / DAY_MS;
+    let mut node = Node::start(&["--io.workers", "2"]);
+    for day in today - 24..today {
+        node.client().remote_write(&body(day)).expect(200);
+    }
+    node.terminate();
+
+    node.restart(&["--io.workers", "2", "--retention.size", "7MiB"]);
+    wait_until_it_fits(&node);
+    assert_eq!(kept_days(&node, today - 1), 24);
+}

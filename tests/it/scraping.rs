@@ -7,10 +7,10 @@ mod cluster;
 mod discovery;
 mod failures;
 
-use crate::harness::{Client, Node, PATIENCE, TempDir, escape, now_ms, until, wait_until};
+use crate::harness::{Client, Node, PATIENCE, TempDir, escape, gzip, now_ms, until, wait_until};
 use serde_json::{Value as Json, json};
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
@@ -26,6 +26,7 @@ struct Exporter {
 struct Request {
     path: String,
     head: String,
+    body: String,
     /// How many with the same head came before it.
     number: usize,
     stream: TcpStream,
@@ -53,15 +54,21 @@ impl Exporter {
         let requests = Arc::clone(&exporter.requests);
 
         let handle = move |stream: TcpStream| {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let mut reader = BufReader::new(&stream);
+            let lines = reader.by_ref().lines().map_while(Result::ok);
             let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
+            let length =
+                head.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
+            let body =
+                std::io::read_to_string(reader.take(length.unwrap_or(0))).unwrap_or_default();
+
             let mut all = requests.lock().unwrap();
             let number = all.iter().filter(|other| **other == head).count();
             all.push(head.clone());
             drop(all);
 
             let path = head.split([' ', '?']).nth(1).unwrap_or_default().to_owned();
-            serve(&mut Request { path, head, number, stream });
+            serve(&mut Request { path, head, body, number, stream });
         };
         std::thread::spawn(move || {
             std::thread::scope(|scope| {
@@ -210,4 +217,41 @@ fn a_node_without_jobs_lists_no_pools_and_no_targets() {
 
     assert_eq!(data(client, "/api/v1/scrape_pools"), json!({ "scrapePools": [] }));
     assert!(targets(client, "").is_empty());
+}
+
+#[test]
+fn a_token_may_need_credentials_in_the_body_and_a_page_may_have_gzip_members() {
+    let exporter = Exporter::start(|request| match request.path.as_str() {
+        "/token" if request.body.contains("client_id=i&client_secret=s") => {
+            request.send("200 OK", r#"{"access_token": "t", "expires_in": 0}"#);
+        }
+        "/token" => request.send("401 Unauthorized", ""),
+        _ => {
+            let head =
+                b"HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\nContent-Encoding: gzip\r\n\r\n";
+            let response = [head.to_vec(), gzip(b"a 1\n"), gzip(b""), gzip(b"b 2\n")].concat();
+            let _ = request.stream.write_all(&response);
+        }
+    });
+    let url = format!("http://{}/token", exporter.addr);
+    let oauth2 = json!({ "client_id": "i", "client_secret": "s", "token_url": url });
+
+    let node = start(&config(&[exporter.job("a", json!({ "oauth2": oauth2 }))]));
+    wait_for(&mut node.client(), "a + b == 3");
+}
+
+#[test]
+fn a_tenant_at_its_limits_still_has_up() {
+    let exporter = Exporter::start(|request| request.send_text("a 1\nb 1\nc 1\nd 1\n"));
+    let mut file = config(&["series", "rate"].map(|name| exporter.job(name, json!({}))));
+    file["tenants"] = json!({ "label": "job", "file": "limits.yml", "header": false });
+    let limits = "overrides: {series: {max_global_series_per_user: 2}, \
+                  rate: {ingestion_rate: 0.01, ingestion_burst_size: 1}}";
+    let dir = Arc::new(TempDir::new("scraping"));
+    write(&dir, "prometheus.yml", &file.to_string());
+    write(&dir, "limits.yml", limits);
+
+    let node = Node::start_in(&dir, &ARGS);
+    wait_for(&mut node.client(), "count(sum_over_time(up[5m]) >= 3) == 2");
+    assert!(result(&mut node.client(), "{job='series',__name__=~'.'}", now_ms()).len() <= 2);
 }

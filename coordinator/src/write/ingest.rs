@@ -47,6 +47,8 @@ pub struct IngestRequest<'a> {
     /// How long the sender's connection was idle, which shows how long the write may be deferred.
     pub idle: Duration,
     pub traffic: Traffic,
+    /// Whether the limits of tenants do not apply: for a few series that the node itself makes.
+    pub is_exempt: bool,
     /// Whether the batches have the fingerprints of their label bytes, which the router then
     /// learns.
     pub has_fingerprints: bool,
@@ -171,7 +173,7 @@ impl Writer {
 
         let to =
             Destination { is_forwarded, may_wait_until, ..Destination::new(namespace, origin) };
-        let tenants = TenantWrite::begin(self, to, traffic);
+        let tenants = TenantWrite::begin(self, to, traffic).filter(|_| !request.is_exempt);
         Ok(Ingest { writer: self, to, request, begun, tenants })
     }
 }

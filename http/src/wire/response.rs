@@ -253,7 +253,13 @@ impl Gzip {
 
     /// Appends one piece. If it appends nothing, it has used up its input.
     fn inflate(&mut self, out: &mut Vec<u8>) -> Result<(), ResponseError> {
-        if !self.is_complete {
+        let len = out.len();
+        while !self.is_complete || !self.input.is_empty() {
+            if self.is_complete {
+                // A body may have several members (RFC 1952, section 2.2).
+                self.stream = Decompress::new_gzip(15);
+            }
+
             let before = (self.stream.total_in(), self.stream.total_out());
             let status =
                 self.stream.decompress(&self.input, &mut self.piece, FlushDecompress::None);
@@ -261,12 +267,10 @@ impl Gzip {
             self.is_complete = status == Status::StreamEnd;
             self.input.drain(..(self.stream.total_in() - before.0) as usize);
             out.extend_from_slice(&self.piece[..(self.stream.total_out() - before.1) as usize]);
+            if !self.is_complete || out.len() > len {
+                break;
+            }
         }
-
-        if self.is_complete && !self.input.is_empty() {
-            return Err(ResponseError::Malformed("bytes follow the end of the gzip stream"));
-        }
-
         Ok(())
     }
 }

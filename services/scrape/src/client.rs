@@ -5,15 +5,13 @@
 
 use crate::error::ScrapeError;
 use crate::memory::Allowance;
+use crate::oauth2::Token;
 use m3_config::Connection;
-use m3_config::scrape::{HttpClient, OAuth2};
-use m3_http::client::{ClientRequest, ClientResponse, Url, escape};
-use m3_io::time::{self, Monotonic};
-use m3_io::{Semaphore, yield_now};
-use m3_remotes::endpoint::{Endpoint, EndpointError, EndpointFactory, short_body};
-use serde_json::Value as Json;
-use std::cell::RefCell;
-use std::time::Duration;
+use m3_config::scrape::HttpClient;
+use m3_http::client::{ClientRequest, ClientResponse, Url};
+use m3_io::time::Monotonic;
+use m3_io::yield_now;
+use m3_remotes::endpoint::{Endpoint, EndpointError, EndpointFactory};
 
 const REDIRECTS_MAX: usize = 10;
 /// The bytes that are decompressed between two yields.
@@ -21,17 +19,13 @@ const BYTES_AT_ONCE: usize = 512 << 10;
 /// A body beyond this gets capacity for its whole limit, so that it is not copied again. Only the
 /// filled pages take memory.
 const LARGE_BYTES: usize = 4 << 20;
-/// A token is renewed this long before it expires.
-const TOKEN_MARGIN: Duration = Duration::from_secs(10);
 
 pub(crate) struct Client {
     config: HttpClient,
     endpoints: EndpointFactory,
     /// For redirects that get no credentials.
     anonymous: EndpointFactory,
-    /// The value of `Authorization`, and until when it is used.
-    token: RefCell<Option<(String, Monotonic)>>,
-    renewal: Semaphore,
+    token: Token,
 }
 
 pub(crate) struct Request<'a> {
@@ -55,8 +49,7 @@ impl Client {
             config: config.clone(),
             endpoints: EndpointFactory::new(&config.connection),
             anonymous: EndpointFactory::new(&anonymous),
-            token: RefCell::new(None),
-            renewal: Semaphore::new(1),
+            token: Token::new(),
         }
     }
 
@@ -74,7 +67,7 @@ impl Client {
     ) -> Result<Page, ScrapeError> {
         let mut token = None;
         if let Some(oauth2) = &self.config.oauth2 {
-            let renewed = Box::pin(self.token(oauth2, request.deadline)).await;
+            let renewed = Box::pin(self.token.get(oauth2, request.deadline)).await;
             token = Some(renewed.map_err(|error| ScrapeError::OAuth2(error.into()))?);
         }
 
@@ -96,8 +89,10 @@ impl Client {
                     url.join(location)?
                 }
                 (status, _) => {
-                    // The token may have been revoked.
-                    self.token.borrow_mut().take_if(|_| status == 401);
+                    if status == 401 {
+                        // The token may have been revoked.
+                        self.token.forget();
+                    }
                     return Err(ScrapeError::Status(status));
                 }
             };
@@ -109,42 +104,6 @@ impl Client {
             redirected = Some((next, endpoint));
         }
         Err(ScrapeError::Redirects(REDIRECTS_MAX))
-    }
-
-    async fn token(&self, oauth2: &OAuth2, deadline: Monotonic) -> Result<String, ScrapeError> {
-        let _turn = self.renewal.acquire(1).await;
-        if let Some((token, _)) =
-            self.token.borrow().as_ref().filter(|(_, until)| time::now() < *until)
-        {
-            return Ok(token.clone());
-        }
-
-        let pairs =
-            oauth2.form.iter().map(|(name, value)| format!("{}={}", escape(name), escape(value)));
-        let form = Vec::from_iter(pairs).join("&");
-        let headers = &[
-            ("Content-Type", "application/x-www-form-urlencoded"),
-            ("Accept", "application/json"),
-        ];
-        let post = ClientRequest { method: "POST", path: "", headers, body: form.as_bytes() };
-        let endpoint = Self::new(&oauth2.client).endpoint(&oauth2.token_url);
-        let mut response = endpoint.send(post, deadline).await?;
-        if !(200..300).contains(&response.head.status) {
-            return Err(ScrapeError::Status(response.head.status));
-        }
-
-        let grant: Json =
-            serde_json::from_slice(&short_body(&mut response).await).unwrap_or_default();
-        let token =
-            grant["access_token"].as_str().filter(|token| !token.contains(char::is_control));
-        let token = format!("Bearer {}", token.ok_or(ScrapeError::NoToken)?);
-        let seconds = &grant["expires_in"];
-        let seconds = seconds.as_u64().or_else(|| seconds.as_str()?.parse().ok());
-        let valid_for =
-            seconds.map_or(Duration::MAX, Duration::from_secs).saturating_sub(TOKEN_MARGIN);
-
-        self.token.replace(Some((token.clone(), time::now().plus(valid_for))));
-        Ok(token)
     }
 }
 

@@ -23,7 +23,9 @@ pub(crate) enum ScrapeError {
     Location(#[from] UrlError),
     #[error("oauth2: {0}")]
     OAuth2(Box<Self>),
-    #[error("the response has no access_token")]
+    #[error("server returned HTTP status {status}: {code:?}")]
+    TokenRejected { status: u16, code: String },
+    #[error("the response is not JSON with an access_token")]
     NoToken,
     #[error("body size limit exceeded: {key} is {limit} bytes")]
     BodySize { key: &'static str, limit: usize },

@@ -20,6 +20,7 @@ mod labeler;
 mod listing;
 mod manager;
 mod memory;
+mod oauth2;
 mod owners;
 mod queue;
 mod reload;

@@ -185,6 +185,13 @@ impl Scrape {
             }
             rest = &rest[taken..];
         }
+
+        // Without `up`, no alert would fire for a target of a tenant at its limit.
+        if write.outcome.exceeds_tenant_limit || write.outcome.exhausted.count > 0 {
+            let report = self.rows.iter().filter(|rows| rows.part.labeler.pool.is_none());
+            write.request = IngestRequest { is_exempt: true, ..IngestRequest::default() };
+            Box::pin(write.with_labels(&Vec::from_iter(report))).await;
+        }
         write.outcome
     }
 }
@@ -253,6 +260,9 @@ impl Write<'_> {
                 return true;
             }
         };
+        if !self.request.has_fingerprints {
+            batch.fingerprints.clear();
+        }
         for one in self.exemplars {
             batch.exemplars.push(one.series.clone(), one.exemplar.clone());
         }

@@ -23,7 +23,7 @@ const FLUSH_MEMORY_PART: u64 = 8;
 /// However many cores there are, a smaller commit log is not worth a flush.
 const LOG_BYTES_MIN: u64 = 8 << 20;
 /// A flush also begins when the commit logs reach 1/N of `retentionSize`. They may take twice that.
-const FLUSH_DISK_PART: u64 = 16;
+pub const FLUSH_DISK_PART: u64 = 16;
 /// The least that `retentionSize` leaves to a core's commit log.
 const LIMITED_LOG_BYTES_MIN: u64 = 64 << 10;
 

@@ -26,6 +26,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// A reused file is emptied if it exceeds its segment by more than this.
+const OVERSIZE_BYTES_MAX: u64 = 512 << 10;
+
 /// How often a full disk is retried.
 pub(super) const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// A segment is prepared only if this fraction of a segment stays free for block files.
@@ -151,12 +154,14 @@ async fn take(log: &CommitLog, id: SegmentId, room: u64) -> io::Result<PreparedF
     let reusable = reusable(options).await?;
     check_space(&options.dir, &reusable, room).await?;
 
-    for (DirEntry { name, .. }, is_written) in reusable {
+    for (DirEntry { name, len, .. }, is_written) in reusable {
         // If another core has taken it meanwhile, the rename fails and the next file is tried.
         if file::rename(options.dir.join(name), &next).await.is_ok() {
             // Before it is overwritten, no crash may bring back its old name.
             file::sync_dir(&options.dir).await?;
-            return open(log, &next, is_written).await;
+            // A file from a run with far larger segments would exceed a new `retentionSize`.
+            let is_oversized = len > OVERSIZE_BYTES_MAX + room.max(options.segment_bytes);
+            return open(log, &next, is_written && !is_oversized).await;
         }
     }
 
