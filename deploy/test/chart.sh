@@ -44,6 +44,13 @@ chart_renders() {
   ok "the chart gives tenants and retention rules to every role, and an edit of limits restarts no pod"
   chart_names_a_bucket
   ok "the chart gives the bucket and its credentials to the storage nodes only"
+  chart_configures_pods
+  chart_takes_usual_values
+  ok "the chart sizes threads and memory, listens on IPv6, delays a stop, and takes the usual values"
+  chart_keeps_configurations
+  chart_checks_upgrades
+  chart_rolls_zones
+  ok "an upgrade leaves running pods their configuration, and stops no second replica"
 }
 
 # Arguments reach the node and its probes, variables and ports the container.
@@ -103,6 +110,12 @@ cluster.replicas=2 replicationFactor 3 needs at least as many pods (cluster.repl
 cluster.zones={"x":2,"y":2} replicationFactor 3 needs at least as many zones (cluster.zones), not 2
 cluster.zones={"x":1,"y":1,"a-zone-with-a-name-that-is-much-too-long":1} is over 49 characters long
 config.db.hostID.value="a" remove config.db.hostID
+cluster.zones={"x":1,"y":1,"z":1},updateStrategy.type="RollingUpdate" updateStrategy must be OnDelete
+cluster.rollout.enabled=true,updateStrategy.rollingUpdate.partition=1 updateStrategy must be OnDelete
+cluster.rollout.enabled=true,cluster.rollout.image.repository="" name an image of kubectl
+podDisruptionBudget={"minAvailable":2,"maxUnavailable":1} podDisruptionBudget
+image.digest="latest" digest
+service.extraPorts=[{"port":2003}] name
 cluster.replica=4 replica
 retentionPeriod="1y" retentionPeriod
 extraArgs={} extraArgs
@@ -158,22 +171,24 @@ objects() {
   helm template one "$@" 2>"$work/helm.log" | yq -s 'map(values)' || fail "helm template $*: $(cat "$work/helm.log")"
 }
 
-# workload CHART VALUES: the objects, one on each line, without the chart's version.
+# workload CHART VALUES HELM-OPTION...: the objects, one on each line, without the chart's version.
 workload() {
-  objects "$1" -f "$2" | jq -cS --arg image "m3ring:$(sed -n 's/^appVersion: //p' "$1/Chart.yaml")" 'sort_by(.kind, .metadata.name)[] |
-    del(.. | objects | .["app.kubernetes.io/version", "helm.sh/chart"]) | (.. | select(. == $image)) = "m3ring:VERSION"'
+  objects "$1" -f "${@:2}" --kube-version 1.30.0 | jq -cS --arg image "m3ring:$(sed -n 's/^appVersion: //p' "$1/Chart.yaml")" 'sort_by(.kind, .metadata.name)[] |
+    del(.. | objects | .["app.kubernetes.io/version", "helm.sh/chart", "m3ring/revision"]) | (.. | select(. == $image)) = "m3ring:VERSION"'
 }
 
-# Each earlier-*.jsonl is the workload that the chart rendered before it had an etcd and other roles. A difference would restart
-# the pods of a release at its next upgrade, or be rejected by Kubernetes.
+# Each earlier-*.jsonl is the workload for values from before the chart had an etcd and other roles. A difference would restart
+# the pods of a release at its next upgrade, or be rejected by Kubernetes: try an intended one with deploy/test/kubernetes.sh.
 chart_keeps_workloads() {
-  local values chart
+  local values chart former_defaults
   # `helm upgrade --reuse-values` ignores the defaults of the new chart.
   cp -rL deploy/helm/m3ring "$work/reused"
   cp deploy/test/values/earlier-defaults.yaml "$work/reused/values.yaml"
   for values in deploy/test/values/earlier-*.yaml; do
     for chart in deploy/helm/m3ring "$work/reused"; do
-      workload "$chart" "$values" >"$work/workload.jsonl"
+      former_defaults=resources.requests.memory=2Gi,cluster.rollout.enabled=false
+      [ "$chart" != "$work/reused" ] || former_defaults=
+      workload "$chart" "$values" --set "$former_defaults" >"$work/workload.jsonl"
       cmp -s "${values%.yaml}.jsonl" "$work/workload.jsonl" ||
         fail "$chart renders another workload from $values: $(diff <(jq . "${values%.yaml}.jsonl") <(jq . "$work/workload.jsonl"))"
     done
@@ -185,6 +200,7 @@ all_true() {
   local claim
   while read -r claim; do
     jq -e 'def kind(name): map(select(.kind == name));
+      def unhashed: .metadata.name | sub("-[0-9a-f]{8}$"; "");
       def pod($name): .[] | select(.metadata.name == $name).spec.template | values;
       def selected($selector): [.[].spec.template.metadata.labels | values | select(. + $selector.matchLabels == .) |
         .["app.kubernetes.io/name"] | select(. as $name | all($selector.matchExpressions[]?; .values | index($name)))] | unique;
@@ -195,7 +211,8 @@ all_true() {
 chart_applies_values() {
   objects deploy/helm/m3ring -f deploy/test/values/node.yaml --set global.parent=1 >"$work/node.json"
   jq -r '.[].data["web.yml"] | values | @base64d' "$work/node.json" >"$work/web.yml"
-  jq -r '.[].data["m3dbnode.yml"] | values' "$work/node.json" | sed "s#/etc/m3ring-web#$work#" >"$work/m3dbnode.yml"
+  jq -r '.[].data["scrape.yml"] | values' "$work/node.json" >"$work/scrape.yml"
+  jq -r '.[].data["m3dbnode.yml"] | values' "$work/node.json" | sed -E "s#/etc/(m3ring-web|m3dbnode)#$work#" >"$work/m3dbnode.yml"
   "$program" --check -f "$work/m3dbnode.yml" >/dev/null || fail "the chart's configuration with users and backups"
   all_true "$work/node.json" <<'END'
 map(.metadata.name) | unique == ["metrics", "metrics-web"]
@@ -211,7 +228,7 @@ END
     --set persistence.zoneStorageClasses.b=fast,persistence.storageClass=slow >"$work/cluster.json"
   all_true "$work/cluster.json" <<'END'
 [pod("one-m3ring-" + ("a", "coordinator", "aggregator", "etcd")).spec | [.serviceAccountName, .nodeSelector.disk]] == [["one-m3ring", "ssd"], ["one-m3ring", "ssd"], ["one-m3ring", "small"], [null, "ssd"]]
-[.[].spec.template.metadata.labels | values | .team] | length == 8 and all(. == "a")
+[.[].spec.template.metadata.labels | values | .team] | length == 9 and all(. == "a")
 kind("ConfigMap") | map(.data["m3dbnode.yml"] | values | select(contains("backup:")) | contains("to: /var/backups/m3ring/${POD_NAME}")) == [true]
 kind("StatefulSet") | map(select(.spec.volumeClaimTemplates[0].spec.storageClassName != "slow").metadata.name) == ["one-m3ring-b"]
 kind("Service") | map(select(.metadata.name == "one-m3ring").spec.selector as $labels | $all | selected({matchLabels: $labels})) == [["m3ring-coordinator"]]
@@ -228,7 +245,7 @@ chart_mounts_rules() {
   objects "${release[@]}" >"$work/rules.json"
   all_true "$work/rules.json" <<'END'
 map(select(any(.spec.template.spec.volumes[]?; .configMap.name == "team-rules")).metadata.name) == ["one-m3ring"]
-map(select(.data["m3dbnode.yml"] // "" | contains("ruler:")).metadata.name) == ["one-m3ring"]
+map(select(.data["m3dbnode.yml"] // "" | contains("ruler:")) | unhashed) == ["one-m3ring"]
 pod("one-m3ring").spec.containers[0].volumeMounts | all(has("subPath") | not)
 END
 
@@ -265,7 +282,7 @@ END
   objects deploy/helm/m3ring -f "$work/bucket.yaml" --set cluster.enabled=true,coordinator.replicas=1,aggregator.replicas=2 \
     --set cluster.zones.a=1,cluster.zones.b=1,cluster.zones.c=1 >"$work/bucket.json"
   all_true "$work/bucket.json" <<'END'
-map(select(.data["m3dbnode.yml"] // "" | contains("bucket:")).metadata.name) == ["one-m3ring"]
+map(select(.data["m3dbnode.yml"] // "" | contains("bucket:")) | unhashed) == ["one-m3ring"]
 map(.data["m3dbnode.yml"] | values | contains("freeAfter: 2h")) == [true, true, true]
 any(.data["m3dbnode.yml"] // "" | contains("url: s3://metrics/old\n") and contains("after: 3d") and contains("cacheBytes: 20000000000\n"))
 map(select(.spec.template.spec.containers[0].envFrom == [{secretRef: {name: "s3"}}]).metadata.name) == ["one-m3ring-" + ("a", "b", "c")]
@@ -278,4 +295,114 @@ END
   jq -r '.[].data["m3dbnode.yml"] | values' "$work/bucket.json" >"$work/m3dbnode.yml"
   AWS_ENDPOINT_URL_S3=http://127.0.0.1:1 AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret \
     "$program" --check -f "$work/m3dbnode.yml" >/dev/null || fail "the chart's configuration with a bucket"
+}
+
+# Each line has values, and what a node makes of the file and the arguments that they render to.
+chart_configures_pods() {
+  local values wanted found words
+  while read -r values wanted; do
+    objects deploy/helm/m3ring --set-json "$values" >"$work/pods.json"
+    jq -r '.[].data["m3dbnode.yml"] | values' "$work/pods.json" >"$work/m3dbnode.yml"
+    mapfile -t words < <(jq -r '.[].spec.template.spec.containers[0] | select(.name == "m3ring").args[2:][]' "$work/pods.json")
+    found=$("$program" config -f "$work/m3dbnode.yml" "${words[@]}" |
+      yq -r '[.io.workers, (.coordinator | ., .metrics.prometheus | .listenAddress), .db.listenAddress] | join(" ")')
+    [[ $found = "$wanted"* ]] || fail "with $values, a node has the threads and addresses $found"
+  done <<'END'
+cluster.enabled=false 1 [::]:7201 [::]:7203
+cluster.enabled=true,resources.requests.cpu=8 8 [::]:7201 [::]:7203 [::]:9000
+cluster.enabled=true,ipv6=false,resources.requests.cpu="2500m" 3 0.0.0.0:7201 0.0.0.0:7203 0.0.0.0:9000
+resources.requests.cpu=0.1,config.listenAddress="0.0.0.0:80" 1 0.0.0.0:80 [::]:7203
+resources.limits.cpu=4,config.coordinator.listenAddress="0.0.0.0:80" 0 0.0.0.0:80 [::]:7203
+args=["--cores=0","--metrics.listen","0.0.0.0:81"] 0 [::]:7201 0.0.0.0:81
+cluster.enabled=true,config={"io.workers":5,"coordinator":{"metrics.prometheus.listenAddress":"0.0.0.0:81"}} 5 [::]:7201 0.0.0.0:81
+resources=null 0 [::]:7201
+END
+
+  objects deploy/helm/m3ring --kube-version 1.29.0 --set cluster.enabled=true,resources.limits.memory=3Gi,config.web.configFile=/w.yml \
+    --set coordinator.replicas=1,coordinator.resources.requests.cpu=4,coordinator.resources.requests.memory=1Gi >"$work/pods.json"
+  all_true "$work/pods.json" <<'END'
+[pod("one-m3ring", "one-m3ring-coordinator").spec.containers[0].resources.requests.memory] == ["3Gi", "1Gi"]
+map(.data["m3dbnode.yml"] | values | [scan("workers: .*"), contains("retentionRules: []")]) == [["workers: 1", true], ["workers: 4", true]]
+pod("one-m3ring").spec | .terminationGracePeriodSeconds == 60 and .containers[0].lifecycle == null
+pod("one-m3ring").spec.containers[0].readinessProbe | .exec.command[2] == "--ready" and .initialDelaySeconds == 30
+[pod("one-m3ring", "one-m3ring-etcd").spec.topologySpreadConstraints[].topologyKey] == ["topology.kubernetes.io/zone" | ., .]
+END
+}
+
+chart_takes_usual_values() {
+  objects deploy/helm/m3ring -f deploy/test/values/usual.yaml --kube-version 1.30.0 >"$work/usual.json"
+  all_true "$work/usual.json" <<'END'
+[.[].spec.template.spec.containers[0].image | values | select(test("^m3ring:a@sha256:0+1$"))] | length == 5
+[.[].spec.template.spec | values | .dnsConfig.options[0].name] | unique == ["ndots"]
+kind("StatefulSet") | sort_by(.metadata.name) | map(.spec.updateStrategy | .rollingUpdate.partition // .type) == [2, 0, "OnDelete"]
+kind("Deployment")[0].spec.strategy.rollingUpdate.maxSurge == 2
+kind("PodDisruptionBudget") | sort_by(.metadata.name) | map(.spec | del(.selector)) == [{minAvailable: 2}, {maxUnavailable: 1}, {maxUnavailable: 1}]
+pod("one-m3ring").spec | .terminationGracePeriodSeconds == 69 and .containers[0].lifecycle.preStop.sleep.seconds == 9
+pod("one-m3ring-aggregator").spec.containers[0].lifecycle.preStop | keys == ["httpGet"]
+pod("one-m3ring").spec | [., .containers[0] | .securityContext.seccompProfile.type] == ["RuntimeDefault", "Localhost"]
+kind("Service") | any(.spec | .ipFamilyPolicy == "PreferDualStack" and .ports[-1].port == 8125)
+any(kind("NetworkPolicy")[].spec.ingress[]; .ports == [{port: 8125, protocol: "UDP"}] and .from[0].podSelector.matchLabels.app == "sender")
+kind("ServiceMonitor")[1] | .metadata.labels.release == "prometheus" and (.spec.selector as $selector | $all | selected($selector) == ["m3ring-etcd"])
+[kind("PrometheusRule")[0].spec.groups[].rules[].annotations.runbook_url | values | split("?")[0]] | unique == ["https://example.com/m3ring/"]
+["one-map", "one-text"] - map(.metadata.name) == []
+END
+}
+
+# upgrade_with_pods UNREADY HELM-OPTION...: renders an upgrade of installed.json, whose pods are ready unless they match the regex.
+# A copy of the chart takes from its values what Helm would look up in Kubernetes.
+upgrade_with_pods() {
+  if [ ! -d "$work/live" ]; then
+    cp -rL deploy/helm/m3ring "$work/live"
+    sed -i 's/lookup "v1" "Pod" [^ ]* ""/.root.Values.global/; s/lookup "v1" "ConfigMap" [^ ]*/get $.root.Values.global.maps/' "$work"/live/templates/*
+  fi
+  jq --arg unready "^one-m3ring-($1)\$" '{global: {maps: map(select(.kind == "ConfigMap")) | INDEX(.metadata.name), items: [.[] |
+    select(.kind == "StatefulSet") | "\(.metadata.name)-\(range(.spec.replicas))" as $name | .spec.template | .metadata.name = $name |
+    .status.conditions = [{type: "Ready", status: (if $name | test($unready) then "False" else "True" end)}]]}}' "$work/installed.json" |
+    helm template one "$work/live" -f - "${@:2}" >"$work/upgraded.yaml" 2>"$work/helm.log"
+}
+
+chart_keeps_configurations() {
+  local common='cluster.enabled=true,cluster.etcd.endpoints={e:2379}'
+  objects deploy/helm/m3ring --set "$common,tenants.label=team" >"$work/installed.json"
+  upgrade_with_pods none --set "$common,config.typo=1" || fail "$(cat "$work/helm.log")"
+  yq -s 'map(values)' "$work/upgraded.yaml" | jq -s . "$work/installed.json" - >"$work/upgraded.json"
+  all_true "$work/upgraded.json" <<'END'
+map(kind("ConfigMap")) | .[0] - .[1] == [] and (.[1] | unique_by(.metadata.name) | length == 2)
+.[1] | [pod("one-m3ring").spec.volumes[0].configMap.name] == map(select(.data["m3dbnode.yml"] // "" | contains("typo")).metadata.name)
+END
+}
+
+chart_checks_upgrades() {
+  local common=cluster.enabled=true,cluster.replicas=5,aggregator.replicas=2 unready values wanted
+  objects deploy/helm/m3ring --set $common >"$work/installed.json"
+  while read -r unready values wanted; do
+    if upgrade_with_pods "$unready" --set "$common,$values"; then echo accepted >"$work/helm.log"; fi
+    grep -qF "$wanted" "$work/helm.log" || fail "an upgrade to $values with $unready unready: $(cat "$work/helm.log")"
+  done <<'END'
+none image.tag=b accepted
+0 image.tag=b would restart one-m3ring-1 while one-m3ring-0 is not ready
+aggregator-0 image.tag=b set aggregator.updateStrategy.type=OnDelete
+etcd-1 etcd.image.tag=b would restart one-m3ring-etcd-2
+etcd-1 etcd.initialClusterState=existing accepted
+4 image.tag=b accepted
+.* image.tag=b accepted
+0 cluster.replicas=6 accepted
+0 image.tag=b,updateStrategy.type=OnDelete accepted
+0 image.tag=b,cluster.upgradeChecks=false accepted
+4 cluster.replicas=4 accepted
+4 cluster.replicas=3 would remove one-m3ring-3
+none aggregator.replicas=0 would remove one-m3ring-aggregator-0
+none cluster.zones.a=1,cluster.zones.b=1,cluster.zones.c=1 would remove one-m3ring-0
+END
+}
+
+# kubernetes.sh runs the job's commands.
+chart_rolls_zones() {
+  objects deploy/helm/m3ring --set cluster.enabled=true,cluster.zones.a=2,cluster.zones.b=1,cluster.zones.c=1 >"$work/rollout.json"
+  all_true "$work/rollout.json" <<'END'
+kind("Job")[1].spec.template.spec | .restartPolicy == "Never" and [.initContainers[].name] == [("wait-", "check-", "current-", "restart-") + ("a", "b", "c")]
+kind("Job")[1].spec.template.spec.initContainers[5].args[3:-1] | sort == ["one-m3ring-" + ("a-0", "a-1", "c-0")]
+pod("one-m3ring-b").metadata.labels["m3ring/revision"] as $new | kind("Job")[1].spec.template.spec.initContainers[7].args[2] | endswith("(one-m3ring-b-0),m3ring/revision!=" + $new)
+kind("Role")[0].rules | map(select(.verbs | index("delete")).resourceNames) == [["one-m3ring-" + ("a-0", "a-1", "b-0", "c-0")]]
+END
 }

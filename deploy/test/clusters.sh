@@ -28,7 +28,7 @@ create_container() {
   address[$1]=127.0.1.$((${#address[@]} + 1))
   echo "${address[$1]} ${*:2}" >>"$work/hosts"
   mkdir -p "$work/$1/etc/m3dbnode"
-  sed -E "s#/(etc|var)/#$work/$1&#; s/0\.0\.0\.0/${address[$1]}/" >"$work/$1/etc/m3dbnode/m3dbnode.yml"
+  sed -E "s#/(etc|var)/#$work/$1&#; s/0\.0\.0\.0|\[::\]/${address[$1]}/" >"$work/$1/etc/m3dbnode/m3dbnode.yml"
 }
 
 # m3ring_in NAME ARGUMENT...
@@ -200,7 +200,7 @@ render() {
   helm template one deploy/helm/m3ring -n shop --set "cluster.enabled=true,cluster.replicas=$1" --set-json 'cluster.etcd={
     "endpoints": ["etcd:2379"], "caSecret": "etcd-tls", "clientSecret": "etcd-tls",
     "username": "root", "passwordSecret": "etcd-user", "passwordKey": "word"}' 2>"$work/helm.log" |
-    yq -s 'INDEX(.kind)' >"$work/release.json"
+    yq -s 'map(values) | INDEX(.kind)' >"$work/release.json"
 }
 
 rendered() { jq -r "$1" "$work/release.json"; }
@@ -219,12 +219,27 @@ start_pod() {
 
 # probe startup|readiness ORDINAL
 probe() {
-  local words
+  local words path
+  path=$(rendered ".StatefulSet.spec.template.spec.containers[0].$1Probe.httpGet.path | values")
+  if [ -n "$path" ]; then
+    curl -sS --fail-with-body "http://${address[one-m3ring-$2]}:7201$path"
+    return
+  fi
   mapfile -t words < <(rendered ".StatefulSet.spec.template.spec.containers[0].$1Probe.exec.command[1:][]")
   m3ring_in "one-m3ring-$2" "${words[@]}"
 }
 
 is_unready() { ! probe readiness "$1"; }
+
+rejects_writes() { ! curl -fsS "http://${address[$1]}:7201/ready"; }
+
+# stop_pod ORDINAL
+stop_pod() {
+  local pid
+  pid=$(ss -Hltnp src "${address[one-m3ring-$1]}:9000" | sed -n '1s/.*pid=\([0-9]*\).*/\1/p')
+  kill "$pid"
+  eventually test ! -e "/proc/$pid"
+}
 
 run_job() {
   local words job='.Job.spec.template.spec.containers[0]'
@@ -260,4 +275,9 @@ chart_runs_a_cluster() {
   eventually probe readiness 3
   eventually has_all_series one-m3ring-3
   ok "the chart's pods and job form a cluster on a secured etcd, and a fourth pod joins as the manual says"
+
+  for ordinal in 1 2; do stop_pod $ordinal; done
+  eventually rejects_writes $first
+  probe readiness 0 >"$work/attempt" 2>&1 || fail "a pod is unready without a quorum: $(cat "$work/attempt")"
+  ok "the chart's pods stay ready for queries without a quorum"
 }

@@ -38,7 +38,7 @@ of_pod() {
 }
 
 # localize POD: rewrites the paths and listen addresses on standard input.
-localize() { sed -E "s#/(etc|var)/#$work/$1&#; s/0\.0\.0\.0/${address[$1]}/"; }
+localize() { sed -E "s#/(etc|var)/#$work/$1&#; s/0\.0\.0\.0|\[::\]/${address[$1]}/"; }
 
 # create_pod WORKLOAD-ORDINAL: its address, DNS names, files and variables.
 create_pod() {
@@ -70,10 +70,10 @@ exec_in() {
   exec env "${variables[@]}" timeout 600 unshare --uts sh -c 'hostname "$0" && exec "$@"' "$pod" "${words[@]}"
 }
 
-# run_in POD [EXPRESSION]: the same for the container's command, or for another that the expression finds in the container.
+# run_in POD: the same for the container's command.
 run_in() {
-  local words own='(.command // ["/m3ring"]) + .args'
-  mapfile -t words < <(of_pod "$1" ".spec.containers[0] | ${2:-$own} | .[]")
+  local words
+  mapfile -t words < <(of_pod "$1" '.spec.containers[0] | (.command // ["/m3ring"]) + .args | .[]')
   exec_in "$1" "${words[@]}"
 }
 
@@ -84,7 +84,11 @@ complete_job() {
   (run_in "one-m3ring-$1-0")
 }
 
-is_ready() { (run_in "$1" .readinessProbe.exec.command); }
+# Like the kubelet, it has no credentials and does not verify the certificate.
+is_ready() {
+  curl -ksS --fail-with-body --connect-to "::${address[$1]}:" "$(of_pod "$1" '.spec.containers[0] | (.ports | INDEX(.name)) as $ports |
+    .readinessProbe.httpGet | "\(.scheme)://pod:\($ports[.port].containerPort)\(.path)"')"
+}
 
 etcd_is_ready() {
   curl -fsS "$(of_pod "$1" '.spec.containers[0] | (.ports | INDEX(.name)) as $ports | .readinessProbe.httpGet |
@@ -172,7 +176,7 @@ chart_runs_every_role() {
     of_pod "$pod" 'data("ConfigMap"; "one-m3ring-inline-rules").added' >"$work/$pod/etc/m3ring-rules/one-m3ring-inline-rules/added"
   done
   for pod in "${nodes[@]}"; do
-    of_pod "$pod" 'data("ConfigMap"; $workload)["tenants.yml"]' >"$work/$pod/etc/m3dbnode/tenants.yml"
+    of_pod "$pod" 'data("ConfigMap"; .spec.volumes[0].configMap.name)["tenants.yml"]' >"$work/$pod/etc/m3dbnode/tenants.yml"
   done
   eventually has_alert Added
   eventually has_limit ingestion_rate 3000000

@@ -1,10 +1,13 @@
 # The values of the chart: one node with a disk of its own, or with `cluster.enabled` several. README.md has examples.
+# An unknown value is an error.
 #   helm install m3ring deploy/helm/m3ring --set image.repository=REGISTRY/m3ring
 
 image:
   repository: m3ring
   # The chart's appVersion, if it is empty.
   tag: ""
+  # As in sha256:..., to pin the image whatever its tag is.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
@@ -13,7 +16,7 @@ nameOverride: ""
 fullnameOverride: ""
 
 # How long samples are kept, as in 90d or 1y. If it is empty, one node keeps them forever, and a cluster for
-# `cluster.init.retention`. A cluster takes it only at installation: README.md says how to change it later.
+# `cluster.init.retention`. A cluster takes it only at installation: docs/retention.md says how to change it later.
 retention: ""
 # The disk space at which one node deletes its oldest samples, as in 80% or 500GiB. Not for a cluster.
 retentionSize: ""
@@ -21,7 +24,8 @@ retentionSize: ""
 #   - {selector: '{env="dev"}', keep: 7d}
 retentionRules: []
 
-# Limits and usage by tenant. Editing `defaults` or `overrides` restarts no pod.
+# Limits and usage by tenant. Editing `defaults` or `overrides` restarts no pod. Limits that m3ring lacks are rejected: to use a file
+# from Mimir unchanged, leave these empty, mount the file with `extraVolumes`, and set `config.tenants`.
 tenants:
   # The label whose values are the tenants. Empty is no tenants.
   label: ""
@@ -93,6 +97,7 @@ relabeling: []
 
 # Prometheus' scrape_configs, with static, DNS or HTTP discovery; `config.global` has their defaults. A cluster divides the
 # targets. Editing them restarts no pod; adding the first or removing the last does.
+# They are in a ConfigMap, so mount secrets as files, with `extraVolumes`.
 #   - {job_name: node, dns_sd_configs: [{names: [_metrics._tcp.node-exporter.monitoring.svc]}]}
 scrapeConfigs: []
 
@@ -103,8 +108,10 @@ ruler:
   # Names of ConfigMaps in the release's namespace. Each of their keys is a rule file.
   existingConfigMaps: []
   # The URL of each Alertmanager. For DNS discovery, credentials or relabeling, use Prometheus' keys in `config.alerting`.
+  # If Alertmanager has a network policy, it must admit the storage pods.
   alertmanagers: []
   # The URL at which people reach the web UI, for the links in alerts. If it is empty, they have the name of a pod.
+  # The runbook links of `alerts` use it too, or else the first host of the ingress.
   externalUrl: ""
 
 # Several nodes that replicate each other. README.md says how to add, remove and restart them.
@@ -114,12 +121,23 @@ cluster:
   # The number of pods. A new pod stores nothing before `m3ring placement add`. Run `m3ring placement remove` before you lower it.
   replicas: 3
   # Instead of `replicas`: the number of pods by zone, as in {eu-1a: 1, eu-1b: 1, eu-1c: 1}. A shard's replicas are then in
-  # different zones. Each zone is a StatefulSet, and an upgrade leaves it to you to restart one zone after the other.
+  # different zones. Each zone is a StatefulSet, and `rollout` restarts one after the other. Choose this at installation.
   zones: {}
   zoneLabel: topology.kubernetes.io/zone
   # Whether each pod must have a machine to itself (required), or shares one if it has to (preferred). This holds among the
   # storage nodes, among the aggregators and among the members of etcd.
   antiAffinity: required
+  # Rejects an upgrade that would remove a pod of the placement, or restart one while another is down.
+  upgradeChecks: true
+  # A job that restarts the storage nodes after an upgrade: each zone or pod in turn, and only while all others are ready.
+  rollout:
+    # true, false or auto, which is true with `zones` unless you set `updateStrategy`. It needs a Role, which the chart creates.
+    enabled: auto
+    image:
+      repository: registry.k8s.io/kubectl
+      tag: v1.34.3
+      pullPolicy: IfNotPresent
+    podAnnotations: {}
   # An external etcd. Without endpoints the chart runs one: see `etcd`.
   etcd:
     # Hosts and ports, as in [etcd-0.etcd:2379, etcd-1.etcd:2379, etcd-2.etcd:2379].
@@ -150,8 +168,8 @@ cluster:
     podAnnotations: {}
 
 # The three members of etcd that a cluster gets if `cluster.etcd.endpoints` is empty. They have the nodes' nodeSelector,
-# tolerations, priorityClassName and podLabels, unless you set those here. It also takes affinity, topologySpreadConstraints and
-# podAnnotations.
+# tolerations, priorityClassName, podLabels and DNS settings, unless you set those here. It also takes affinity,
+# topologySpreadConstraints, podAnnotations, updateStrategy and podDisruptionBudget.
 etcd:
   image:
     repository: quay.io/coreos/etcd
@@ -195,13 +213,15 @@ args: []
 # Variables of the container, as in a pod's spec: for ${NAME} in `config`, and for the credentials of backups.
 env: []
 envFrom: []
+# Nodes listen on IPv6 and IPv4. With false, only on IPv4, as for a kernel without IPv6.
+ipv6: true
 # Where the service sends requests. Change these if `config` or `args` change the node's ports.
 containerPorts: {api: 7201, metrics: 7203}
 # Secrets and other files that the configuration names.
 extraVolumes: []
 extraVolumeMounts: []
 
-# Kubernetes rejects an upgrade that changes the claims of a StatefulSet.
+# Kubernetes rejects an upgrade that changes the claims of a StatefulSet. README.md says how to enlarge a volume.
 persistence:
   # 100,000 series at 15 seconds take some 10 GB in 30 days.
   size: 50Gi
@@ -213,9 +233,10 @@ persistence:
   # For one node: a PersistentVolumeClaim to use instead of a new one.
   existingClaim: ""
 
-# The node limits itself to 90% of the memory limit, and starts one worker thread per whole CPU of the CPU limit.
+# The node limits itself to 90% of the memory limit. Unless you set the memory request, it equals the limit, or is 2Gi without one.
+# There is one worker thread per requested CPU, rounded up. With a CPU limit, there is one per whole CPU of the limit instead.
 resources:
-  requests: {cpu: "1", memory: 2Gi}
+  requests: {cpu: "1"}
   limits: {memory: 4Gi}
 
 # Of the pod and of its container. Set a key to null to remove it.
@@ -229,6 +250,7 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+# Of the node's container; the others get RuntimeDefault.
 # RuntimeDefault blocks io_uring with containerd 2 and Docker from 25 on; the node then runs on epoll, which is slower. To allow
 # it, copy deploy/docker/seccomp.json to /var/lib/kubelet/seccomp/m3ring.json on each machine, and set:
 #   seccompProfile: {type: Localhost, localhostProfile: m3ring.json}
@@ -247,6 +269,10 @@ service:
   type: ClusterIP
   # Another port for OTLP over gRPC, usually 4317; 0 for none. It leads to the whole API, like 7201.
   otlpPort: 0
+  # For listeners that `config` opens, as in [{name: statsd, port: 8125, protocol: UDP}]. `networkPolicy.apiFrom` applies to them.
+  extraPorts: []
+  # PreferDualStack gives the service an address of each family.
+  ipFamilyPolicy: ""
   annotations: {}
   labels: {}
 
@@ -266,7 +292,7 @@ networkPolicy:
   # Who may reach the API and the metrics, as in a rule's `from`. Empty is everyone.
   apiFrom: []
   metricsFrom: []
-  # More rules, as for the ports of Carbon, StatsD or `extraContainers`.
+  # More rules, as for the ports of `extraContainers`.
   extraIngress: []
 
 # These need the resource types of the Prometheus operator.
@@ -288,6 +314,15 @@ dashboards:
 startSeconds: 1800
 # A stop drains the connections and closes the commit log.
 stopSeconds: 60
+# How long a pod goes on serving before that, while Kubernetes takes it out of the service. It needs Kubernetes 1.30.
+stopDelaySeconds: 5
+# The container's hooks. A preStop hook replaces the delay.
+lifecycle: {}
+# These two are for the storage nodes. `coordinator`, `aggregator` and `etcd` take their own.
+# As in a StatefulSet: {type: OnDelete}, or {rollingUpdate: {partition: 2}}.
+updateStrategy: {}
+# It takes enabled, maxUnavailable or minAvailable, and unhealthyPodEvictionPolicy. The default is maxUnavailable: 1 in a cluster.
+podDisruptionBudget: {}
 # Fields that replace those of the chart's probes, such as timeoutSeconds or httpGet.
 startupProbe: {}
 livenessProbe: {}
@@ -299,8 +334,25 @@ priorityClassName: ""
 nodeSelector: {}
 tolerations: []
 affinity: {}
-# A constraint without a labelSelector applies to the pods of the same role.
+dnsPolicy: ""
+dnsConfig: {}
+# A constraint without a labelSelector applies to the pods of the same role. If it is empty, a cluster prefers different zones.
 topologySpreadConstraints: []
 # The volume `data` has the data directory, and `config` the configuration.
 initContainers: []
 extraContainers: []
+# More objects for the release, each as YAML or as text. Helm expands the templates in them.
+extraObjects: []
+
+# In the charts of VictoriaMetrics or Mimir      Here
+#   retentionPeriod                              retention, always with a unit
+#   replicaCount, ingester.replicas              cluster.replicas
+#   zoneAwareReplication                         cluster.zones
+#   extraArgs, a map                             args, a list
+#   extraEnvFrom                                 envFrom
+#   persistentVolume, its storageClassName       persistence, its storageClass
+#   containerSecurityContext                     securityContext; the pod's is podSecurityContext
+#   probe.readiness                              readinessProbe
+#   terminationGracePeriodSeconds                stopSeconds
+#   vmbackupmanager                              backup
+#   vmalert, or the pods of ruler                ruler, which adds no pods

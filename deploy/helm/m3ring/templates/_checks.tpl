@@ -2,6 +2,7 @@
 {{- define "m3ring.check" -}}
 {{- if (.Values.cluster).enabled }}
   {{- include "m3ring.checkCluster" . }}
+  {{- if ne (toString .Values.cluster.upgradeChecks) "false" }}{{ include "m3ring.checkUpgrade" . }}{{ end }}
 {{- else }}
   {{- range $name, $value := dict "coordinator.replicas" (.Values.coordinator).replicas "aggregator.replicas" (.Values.aggregator).replicas "tls.clusterSecretName" (.Values.tls).clusterSecretName }}
     {{- if $value }}{{ fail (printf "%s needs cluster.enabled" $name) }}{{ end }}
@@ -89,6 +90,13 @@
   {{- if hasKey (($.Values.config).db | default dict) . }}
     {{- fail (printf "remove config.db.%s: with cluster.enabled the chart sets it" .) }}
   {{- end }}
+{{- end }}
+{{- $hasRollout := include "m3ring.hasRollout" . }}
+{{- if and (or .Values.cluster.zones $hasRollout) .Values.updateStrategy (ne (toString .Values.updateStrategy.type) "OnDelete") }}
+  {{- fail "with cluster.zones or cluster.rollout, updateStrategy must be OnDelete: a rolling update would stop several replicas" }}
+{{- end }}
+{{- if and $hasRollout (not (.Values.cluster.rollout.image).repository) }}
+  {{- fail "cluster.rollout.image.repository is empty: name an image of kubectl, or upgrade with --reset-then-reuse-values" }}
 {{- end }}
 {{- $groups := len .Values.cluster.zones | default (int .Values.cluster.replicas) }}
 {{- $factor := int .Values.cluster.init.replicationFactor }}

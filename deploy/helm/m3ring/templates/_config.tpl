@@ -6,15 +6,72 @@
 {{- if ($values.cluster).enabled }}
   {{- $config = merge $config (include "m3ring.memberConfig" .root | fromYaml) }}
 {{- end }}
-{{- if $config }}
-  {{- $config = mustMergeOverwrite $config (deepCopy ($values.config | default dict)) }}
-{{- else }}
-  {{- $config = $values.config }}
-{{- end }}
+{{- $config = mustMergeOverwrite (include "m3ring.defaults" . | fromYaml) $config (deepCopy ($values.config | default dict)) }}
 {{- if ne .role "storage" }}
   {{- $config = mustMergeOverwrite (omit $config "backup" "ruler" "scrape_config_files") (deepCopy ((get $values .role).config | default dict)) (dict "role" .role) }}
 {{- end }}
 {{- toYaml $config }}
+{{- end }}
+
+{{- /* The settings of a role that apply unless `config` or `args` have them. */ -}}
+{{- define "m3ring.defaults" -}}
+{{- $values := include "m3ring.roleValues" . | fromJson }}
+{{- $given := include "m3ring.given" . | fromYaml }}
+{{- $request := (($values.resources).requests).cpu }}
+{{- /* A node finds a CPU limit by itself. Without one, it would start a thread for each CPU of the machine. */}}
+{{- if and $request (not (($values.resources).limits).cpu) (not $given.threads) }}
+  {{- $cpus := divf (trimSuffix "m" (toString $request)) (ternary 1000 1 (hasSuffix "m" (toString $request))) }}
+io: {workers: {{ ceil $cpus | int | max 1 }}}
+{{- end }}
+{{- if ($values.cluster).enabled }}
+{{- /* Without the key, a cluster would keep the rules that it has. */}}
+retentionRules: []
+{{- if not $given.metrics }}
+db: {metrics: {prometheus: {listenAddress: "{{ include "m3ring.listenHost" .root }}:7203"}}}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /*
+The listen addresses that are flags of the node alone, as a JSON list. Probes and commands then connect to 127.0.0.1, since a pod
+may lack ::1. A standalone node's file may be in the form of M3's coordinator, which allows no section for the metrics' address.
+*/ -}}
+{{- define "m3ring.listenFlags" -}}
+{{- $given := include "m3ring.given" . | fromYaml }}
+{{- $host := include "m3ring.listenHost" .root }}
+{{- $flags := list }}
+{{- if not (or $given.files $given.api) }}{{ $flags = append $flags (printf "--http.listen=%s:7201" $host) }}{{ end }}
+{{- if not (or $given.files $given.metrics (.root.Values.cluster).enabled) }}
+  {{- $flags = append $flags (printf "--metrics.listen=%s:7203" $host) }}
+{{- end }}
+{{- toJson $flags }}
+{{- end }}
+
+{{- define "m3ring.listenHost" -}}
+{{ ternary "0.0.0.0" "[::]" (eq (toString .Values.ipv6) "false") }}
+{{- end }}
+
+{{- /* Which subjects a role's `config` and `args` decide. `files` are further configuration files, which may have any setting. */ -}}
+{{- define "m3ring.given" -}}
+{{- $values := include "m3ring.roleValues" . | fromJson }}
+{{- $words := join " " $values.args }}
+{{- range list .root.Values.config $values.config }}{{ $words = print $words (include "m3ring.keys" (list "" .)) }}{{ end }}
+{{- range $subject, $names := dict
+  "api" "--http.listen|(coordinator.)?listenAddress|(--)?role|db.discovery"
+  "metrics" "--metrics.listen|(coordinator.|db.)?metrics.prometheus.listenAddress"
+  "threads" "--cores|--io.workers|io.cores|io.workers"
+  "web" "--web.config.file|web.configFile"
+  "files" "-f|--config.file" }}
+{{ $subject }}: {{ regexMatch (printf "(^| )(%s)([ =]|$)" $names) $words }}
+{{- end }}
+{{- end }}
+
+{{- /* The dotted keys of a map at all depths, each after a space. It takes [prefix, map]. */ -}}
+{{- define "m3ring.keys" -}}
+{{- range $key, $value := last . }}
+  {{- print " " (first $) $key }}
+  {{- if kindIs "map" $value }}{{ include "m3ring.keys" (list (print (first $) $key ".") $value) }}{{ end }}
+{{- end }}
 {{- end }}
 
 {{- /* The settings that have values of their own. */ -}}
@@ -95,7 +152,7 @@ AWS_REGION: {{ quote . }}
 role: all
 db:
   hostID: {resolver: hostname}
-  listenAddress: 0.0.0.0:9000
+  listenAddress: "{{ include "m3ring.listenHost" . }}:9000"
   discovery:
     type: m3db_cluster
     m3dbCluster:
@@ -130,11 +187,24 @@ db:
 {{- with $web }}{{ toYaml . }}{{ end }}
 {{- end }}
 
+{{- /*
+A new configuration is a new object, so running pods keep theirs. The files that a node reloads change in place.
+A standalone node keeps one name: an upgrade replaces its pod at once, and if that fails, Kubernetes replaces it again only after a
+corrected file has made it ready.
+*/ -}}
+{{- define "m3ring.configMapName" -}}
+{{ include "m3ring.roleName" . }}
+{{- $strategy := include "m3ring.updateStrategy" . | fromJson }}
+{{- if or (.root.Values.cluster).enabled (eq $strategy.type "OnDelete") ($strategy.rollingUpdate).partition -}}
+-{{ include "m3ring.config" . | sha256sum | trunc 8 }}
+{{- end }}
+{{- end }}
+
 {{- define "m3ring.configMap" -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "m3ring.roleName" . }}
+  name: {{ include "m3ring.configMapName" . }}
   labels:
     {{- include "m3ring.roleLabels" . | nindent 4 }}
 data:
@@ -152,4 +222,5 @@ data:
   {{- end }}
   m3dbnode.yml: |
     {{- include "m3ring.config" . | nindent 4 }}
+{{- include "m3ring.mountedConfigMaps" . }}
 {{- end }}

@@ -49,7 +49,54 @@ matchExpressions:
 {{- end }}
 
 {{- define "m3ring.image" -}}
-"{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+{{ include "m3ring.imageOf" (merge (deepCopy .Values.image) (dict "tag" .Chart.AppVersion)) }}
+{{- end }}
+
+{{- define "m3ring.imageOf" -}}
+"{{ .repository }}{{ with .tag }}:{{ . }}{{ end }}{{ with .digest }}@{{ . }}{{ end }}"
+{{- end }}
+
+{{- /* The values as JSON, with those of the role's own section in place of the nodes'. */ -}}
+{{- define "m3ring.roleValues" -}}
+{{- $values := .root.Values }}
+{{- if ne .role "storage" }}
+  {{- $values = omit $values "initContainers" "extraContainers" "updateStrategy" "podDisruptionBudget" }}
+  {{- range $key, $value := get .root.Values .role }}{{ $_ := set $values $key $value }}{{ end }}
+{{- end }}
+{{- toJson $values }}
+{{- end }}
+
+{{- /* Labels the text of a pod template with its hash, by which the upgrade checks and the rollout job tell old pods from new. */ -}}
+{{- define "m3ring.withRevision" -}}
+{{- $pod := fromYaml . }}
+{{- with $pod.Error }}{{ fail . }}{{ end }}
+{{- $_ := set $pod.metadata.labels "m3ring/revision" (toJson $pod | sha256sum | trunc 12 | print "r") }}
+{{- toYaml $pod }}
+{{- end }}
+
+{{- define "m3ring.revision" -}}
+{{- $pod := include (ternary "m3ring.etcdPod" "m3ring.pod" (eq .role "etcd")) . | fromYaml }}
+{{- get $pod.metadata.labels "m3ring/revision" }}
+{{- end }}
+
+{{- /* Not empty if the rollout job restarts the storage nodes. */ -}}
+{{- define "m3ring.hasRollout" -}}
+{{- $enabled := toString ((.Values.cluster).rollout).enabled }}
+{{- $isDefault := and (eq $enabled "auto") .Values.cluster.zones (not .Values.updateStrategy) }}
+{{- if and (.Values.cluster).enabled (or (eq $enabled "true") $isDefault) }}true{{ end }}
+{{- end }}
+
+{{- /* The update strategy of a role's StatefulSets, as JSON. */ -}}
+{{- define "m3ring.updateStrategy" -}}
+{{- $strategy := (include "m3ring.roleValues" . | fromJson).updateStrategy | default dict }}
+{{- $cluster := .root.Values.cluster }}
+{{- /* Kubernetes would update the sets of all zones at once, and so stop several replicas of a shard. */}}
+{{- $isHeld := and (eq .role "storage") ($cluster).enabled (or $cluster.zones (include "m3ring.hasRollout" .root)) }}
+{{- if or $isHeld (eq ($strategy.type | default "") "OnDelete") }}
+  {{- dict "type" "OnDelete" | toJson }}
+{{- else }}
+  {{- merge $strategy (dict "type" "RollingUpdate" "rollingUpdate" (dict "partition" 0)) | toJson }}
+{{- end }}
 {{- end }}
 
 {{- /* The StatefulSets, as a JSON list of {name, replicas, zone}. */ -}}
@@ -108,6 +155,8 @@ matchExpressions:
 {{- end }}
 
 {{- define "m3ring.disruptionBudget" -}}
+{{- $budget := (include "m3ring.roleValues" . | fromJson).podDisruptionBudget | default dict }}
+{{- if dig "enabled" (.root.Values.cluster).enabled $budget -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -115,8 +164,10 @@ metadata:
   labels:
     {{- include "m3ring.roleLabels" . | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  {{- if not (pick $budget "minAvailable" "maxUnavailable") }}{{ $_ := set $budget "maxUnavailable" 1 }}{{ end }}
+  {{- omit $budget "enabled" | toYaml | nindent 2 }}
   selector:
     matchLabels:
       {{- include "m3ring.roleSelector" . | nindent 6 }}
+{{- end }}
 {{- end }}

@@ -80,5 +80,10 @@ spec:
   volumes: {{ toJson $volumes }}
   nodeSelector: {{ toJson .Values.nodeSelector }}
   tolerations: {{ toJson .Values.tolerations }}
+  {{- range $key, $value := pick .Values "dnsPolicy" "dnsConfig" }}
+  {{- with $value }}
+  {{ $key }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
 {{- end }}
 {{- end }}

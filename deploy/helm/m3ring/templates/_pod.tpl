@@ -1,11 +1,11 @@
 {{- /* The pod of a node. It takes {root, role, zone}. */ -}}
 {{- define "m3ring.pod" -}}
-{{- $root := .root }}
-{{- $values := $root.Values }}
-{{- if ne .role "storage" }}
-  {{- $values = omit $values "initContainers" "extraContainers" }}
-  {{- range $key, $value := get $root.Values .role }}{{ $_ := set $values $key $value }}{{ end }}
+{{ include "m3ring.podText" . | include "m3ring.withRevision" }}
 {{- end }}
+
+{{- define "m3ring.podText" -}}
+{{- $root := .root }}
+{{- $values := include "m3ring.roleValues" . | fromJson }}
 {{- $pod := dict "root" $root "role" .role "zone" .zone "values" $values -}}
 metadata:
   labels:
@@ -24,14 +24,14 @@ spec:
   serviceAccountName: {{ quote . }}
   {{- end }}
   automountServiceAccountToken: {{ ($values.serviceAccount).automountServiceAccountToken | default false }}
-  terminationGracePeriodSeconds: {{ $values.stopSeconds }}
+  terminationGracePeriodSeconds: {{ add ($values.stopSeconds | default 30) (((include "m3ring.lifecycle" $pod | fromJson).preStop).sleep).seconds }}
   {{- with $values.imagePullSecrets }}
   imagePullSecrets:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   securityContext:
     {{- $context := include "m3ring.podSecurityContext" $values | fromYaml }}
-    {{- if not $context.seccompProfile }}{{ $_ := set $context "seccompProfile" $values.seccompProfile }}{{ end }}
+    {{- if not $context.seccompProfile }}{{ $_ := set $context "seccompProfile" (dict "type" "RuntimeDefault") }}{{ end }}
     {{- toYaml $context | nindent 4 }}
   {{- with $values.initContainers }}
   initContainers:
@@ -70,7 +70,9 @@ spec:
 {{- define "m3ring.container" -}}
 {{- $values := .values }}
 {{- $cluster := ternary $values.cluster nil (default false ($values.cluster).enabled) }}
-{{- $args := concat (list "-f" "/etc/m3dbnode/m3dbnode.yml") ($values.args | default list) | toStrings }}
+{{- $args := list "-f" "/etc/m3dbnode/m3dbnode.yml" }}
+{{- /* toString would print a large number as 2e+07. */}}
+{{- range $values.args }}{{ $args = append $args (ternary . (toJson .) (kindIs "string" .)) }}{{ end }}
 {{- $env := list }}
 {{- $envFrom := list }}
 {{- if and (eq .role "storage") ($values.backup).to }}
@@ -96,7 +98,7 @@ spec:
   image: {{ include "m3ring.image" .root }}
   imagePullPolicy: {{ $values.image.pullPolicy }}
   args:
-    {{- toYaml $args | nindent 4 }}
+    {{- concat $args (include "m3ring.listenFlags" . | fromJsonArray) | toYaml | nindent 4 }}
   {{- with concat $env ($values.env | default list) }}
   env:
     {{- toYaml . | nindent 4 }}
@@ -112,23 +114,23 @@ spec:
     - {name: peer, containerPort: 9000}
     {{- end }}
   securityContext:
-    {{- include "m3ring.securityContext" $values | nindent 4 }}
-  {{- /* A probe has the node's arguments, and so finds its address and its certificate. */}}
-  {{- $health := dict "command" (concat (list "/m3ring" "health") $args) }}
-  {{- /* This fails while the node is not in the placement, bootstraps, or reaches too few replicas. */}}
-  {{- $ready := dict "command" (concat (list "/m3ring" "health" "--ready") $args) }}
-  {{- range $name, $probe := dict
-    "startupProbe" (dict "exec" $health "periodSeconds" 5 "timeoutSeconds" 5 "failureThreshold" (div $values.startSeconds 5))
-    "livenessProbe" (dict "exec" $health "periodSeconds" 15 "timeoutSeconds" 5 "failureThreshold" 8)
-    "readinessProbe" (dict "exec" (ternary $health $ready (empty $cluster)) "periodSeconds" 10 "timeoutSeconds" 5) }}
-  {{- range $key, $value := get $values $name | default dict }}
-    {{- if has $key (list "httpGet" "tcpSocket" "grpc") }}{{ $_ := unset $probe "exec" }}{{ end }}
-    {{- $_ := set $probe $key $value }}
-  {{- end }}
-  {{ $name }}: {{ toJson $probe }}
+    {{- $context := include "m3ring.securityContext" $values | fromYaml }}
+    {{- /* On the pod, a profile for the node would also bind the other containers. */}}
+    {{- if and $values.seccompProfile (not (or $context.seccompProfile ($values.podSecurityContext).seccompProfile)) }}
+      {{- $_ := set $context "seccompProfile" $values.seccompProfile }}
+    {{- end }}
+    {{- toYaml $context | nindent 4 }}
+  {{- include "m3ring.probes" (dict "root" .root "role" .role "values" $values "args" $args) | nindent 2 }}
+  {{- with include "m3ring.lifecycle" . | fromJson }}
+  lifecycle: {{ toJson . }}
   {{- end }}
   resources:
-    {{- toYaml $values.resources | nindent 4 }}
+    {{- $resources := $values.resources }}
+    {{- /* The node sizes itself by the limit, and pods that use more than their request are evicted first. */}}
+    {{- if and ($resources).requests (not (hasKey $resources.requests "memory")) }}
+      {{- $_ := set $resources.requests "memory" (($resources.limits).memory | default "2Gi") }}
+    {{- end }}
+    {{- toYaml $resources | nindent 4 }}
   volumeMounts:
     - {name: data, mountPath: /var/lib/m3db}
     - {name: config, mountPath: /etc/m3dbnode, readOnly: true}
@@ -148,11 +150,49 @@ spec:
     {{- end }}
 {{- end }}
 
+{{- /* It also takes the node's arguments, from which `m3ring health` finds the address and the certificate. */ -}}
+{{- define "m3ring.probes" -}}
+{{- $values := .values }}
+{{- $health := dict "command" (concat (list "/m3ring" "health") .args) }}
+{{- $ready := dict "exec" $health }}
+{{- if ($values.cluster).enabled }}
+  {{- $given := include "m3ring.given" . | fromYaml }}
+  {{- /* A pod that loses its quorum still answers queries. One that has never had it must stop an update. */}}
+  {{- $scheme := ternary "HTTP" "HTTPS" (empty ($values.tls).secretName) }}
+  {{- $ready = dict "httpGet" (dict "path" "/ready?writes=false&joined=true" "port" "api" "scheme" $scheme) }}
+  {{- /* A web configuration that the chart cannot see may require a client certificate, which the kubelet lacks. */}}
+  {{- if or $given.web $given.files }}
+    {{- $ready = dict "exec" (dict "command" (concat (list "/m3ring" "health" "--ready") .args)) }}
+  {{- end }}
+  {{- /* Peers may have the pod's former address cached for this long. Some controllers ignore minReadySeconds in an update. */}}
+  {{- if ne .role "coordinator" }}{{ $_ := set $ready "initialDelaySeconds" 30 }}{{ end }}
+{{- end }}
+{{- range $name, $probe := dict
+  "startupProbe" (dict "exec" $health "periodSeconds" 5 "timeoutSeconds" 5 "failureThreshold" (div $values.startSeconds 5))
+  "livenessProbe" (dict "exec" $health "periodSeconds" 15 "timeoutSeconds" 5 "failureThreshold" 8)
+  "readinessProbe" (merge $ready (dict "periodSeconds" 10 "timeoutSeconds" 5)) }}
+  {{- $own := get $values $name | default dict }}
+  {{- if pick $own "exec" "httpGet" "tcpSocket" "grpc" }}{{ $probe = omit $probe "exec" "httpGet" }}{{ end }}
+  {{- range $key, $value := $own }}{{ $_ := set $probe $key $value }}{{ end }}
+{{ $name }}: {{ toJson $probe }}
+{{- end }}
+{{- end }}
+
+{{- /* The image has no program that sleeps, and the kubelet can do so from Kubernetes 1.30 on. */ -}}
+{{- define "m3ring.lifecycle" -}}
+{{- $lifecycle := deepCopy (.values.lifecycle | default dict) }}
+{{- $seconds := dig "stopDelaySeconds" 5 .values | int }}
+{{- if and $seconds (not $lifecycle.preStop) (semverCompare ">=1.30-0" .root.Capabilities.KubeVersion.Version) }}
+  {{- $_ := set $lifecycle "preStop" (dict "sleep" (dict "seconds" $seconds)) }}
+{{- end }}
+{{- toJson $lifecycle }}
+{{- end }}
+
 {{- define "m3ring.volumes" -}}
 {{- $values := .values }}
 {{- $cluster := ternary $values.cluster nil (default false ($values.cluster).enabled) -}}
 - name: config
-  configMap: {name: {{ include "m3ring.roleName" . }}}
+  configMap: {name: {{ include "m3ring.configMapName" . }}}
 {{- if eq .role "coordinator" }}
 - {name: data, emptyDir: {}}
 {{- else if .root.Values.persistence.existingClaim }}
@@ -200,6 +240,11 @@ spec:
 {{- $values := .values }}
 {{- $cluster := .root.Values.cluster }}
 {{- $selector := dict "matchLabels" (include "m3ring.roleSelector" . | fromYaml) }}
+{{- range $key, $value := pick $values "dnsPolicy" "dnsConfig" }}
+{{- with $value }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
 {{- with $values.priorityClassName }}
 priorityClassName: {{ quote . }}
 {{- end }}
@@ -228,7 +273,7 @@ affinity:
   {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- $constraints := $values.topologySpreadConstraints }}
-{{- if and (not $constraints) (ne .role "storage") $cluster.zones }}
+{{- if and (not $constraints) ($cluster).enabled (not .zone) }}
   {{- $constraints = list (dict "maxSkew" 1 "topologyKey" $cluster.zoneLabel "whenUnsatisfiable" "ScheduleAnyway") }}
 {{- end }}
 {{- with $constraints }}

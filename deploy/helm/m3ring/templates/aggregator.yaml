@@ -30,7 +30,8 @@ spec:
   serviceName: {{ $name }}
   # As for the storage nodes.
   podManagementPolicy: Parallel
-  minReadySeconds: 30
+  minReadySeconds: 10
+  updateStrategy: {{ include "m3ring.updateStrategy" $role }}
   selector:
     matchLabels:
       {{- include "m3ring.roleSelector" $role | nindent 6 }}

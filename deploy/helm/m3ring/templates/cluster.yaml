@@ -18,8 +18,6 @@ spec:
     # The ServiceMonitor finds the pods by this port. Without coordinators, the other service has it.
     - {name: metrics, port: {{ .Values.containerPorts.metrics }}, targetPort: metrics}
     {{- end }}
----
-{{ include "m3ring.disruptionBudget" (dict "root" . "role" "storage") }}
 {{- if .Values.cluster.init.enabled }}
 {{- $init := .Values.cluster.init }}
 {{- $flags := list "--replicas" (int $init.replicationFactor) "--retention" (.Values.retention | default $init.retention) }}

@@ -10,6 +10,9 @@ metadata:
     {{- include "m3ring.roleLabels" $role | nindent 4 }}
 spec:
   replicas: {{ .Values.coordinator.replicas }}
+  {{- with .Values.coordinator.updateStrategy }}
+  strategy: {{ toJson . }}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "m3ring.roleSelector" $role | nindent 6 }}

@@ -25,6 +25,23 @@ spec:
     {{- range $key, $value := .Values.serviceMonitor.endpoint }}{{ $_ := set $endpoint $key $value }}{{ end }}
     {{- list $endpoint | toYaml | nindent 4 }}
 {{- end }}
+{{- if and .Values.serviceMonitor.enabled (include "m3ring.etcdMembers" . | fromJson) }}
+{{- $role := dict "root" . "role" "etcd" }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "m3ring.roleName" $role }}
+  labels:
+    {{- merge (dict) (.Values.serviceMonitor.labels | default dict) (include "m3ring.roleLabels" $role | fromYaml) | toYaml | nindent 4 }}
+spec:
+  jobLabel: app.kubernetes.io/name
+  selector:
+    matchLabels:
+      {{- include "m3ring.roleSelector" $role | nindent 6 }}
+  endpoints:
+    - {port: metrics, interval: {{ quote .Values.serviceMonitor.interval }}}
+{{- end }}
 {{- if .Values.alerts.enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -37,7 +54,13 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yml" | nindent 2 }}
+  {{- $url := (.Values.ruler).externalUrl | default ((.Values.config).ruler).externalUrl }}
+  {{- if and (not $url) (.Values.ingress).enabled .Values.ingress.hosts }}
+    {{- $host := (first .Values.ingress.hosts).host }}
+    {{- if regexMatch "^[^*]" $host }}{{ $url = printf "%s://%s" (ternary "http" "https" (empty .Values.ingress.tls)) $host }}{{ end }}
+  {{- end }}
+  {{- $link := printf "runbook_url: %s/" ($url | default "http://localhost:7201" | trimSuffix "/") }}
+  {{- .Files.Get "files/alerts.yml" | replace "runbook_url: http://localhost:7201/" $link | nindent 2 }}
 {{- end }}
 {{- if .Values.dashboards.enabled }}
 ---

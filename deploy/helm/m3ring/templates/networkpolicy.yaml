@@ -30,6 +30,13 @@ spec:
         - podSelector:
             {{- include "m3ring.nodes" . | nindent 12 }}
     {{- end }}
+    {{- range .Values.service.extraPorts }}
+    - ports: [{port: {{ .targetPort | default .port }}, protocol: {{ .protocol | default "TCP" }}}]
+      {{- with $policy.apiFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
     {{- with $policy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

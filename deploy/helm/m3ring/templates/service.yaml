@@ -10,6 +10,9 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector:
     {{- $role := ternary "storage" "coordinator" (empty (.Values.coordinator).replicas) }}
     {{- include "m3ring.roleSelector" (dict "root" . "role" $role) | nindent 4 }}
@@ -18,4 +21,7 @@ spec:
     - {name: metrics, port: 7203, targetPort: metrics}
     {{- with .Values.service.otlpPort }}
     - {name: grpc-otlp, port: {{ . }}, targetPort: api, appProtocol: grpc}
+    {{- end }}
+    {{- range .Values.service.extraPorts }}
+    - {{ toJson . }}
     {{- end }}

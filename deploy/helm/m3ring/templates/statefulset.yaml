@@ -15,18 +15,16 @@ spec:
   serviceName: {{ include "m3ring.name" . }}-peers
   # No pod is ready before a majority runs, so none may wait for another.
   podManagementPolicy: Parallel
-  {{- if $set.zone }}
-  # Kubernetes would update all sets at once, and so stop several replicas of a shard.
-  updateStrategy: {type: OnDelete}
-  {{- else }}
-  # A restarted pod has a new address. Its peers' DNS may have the old one cached for this long.
-  minReadySeconds: 30
+  {{- if not $set.zone }}
+  # A pod that fails soon after it is ready stops the update, too.
+  minReadySeconds: 10
   {{- end }}
   {{- else }}
   # The node is standalone: a second replica would be a separate database.
   replicas: 1
   serviceName: {{ include "m3ring.name" . }}
   {{- end }}
+  updateStrategy: {{ include "m3ring.updateStrategy" (dict "root" . "role" "storage") }}
   selector:
     matchLabels:
       {{- include "m3ring.selector" . | nindent 6 }}
@@ -42,3 +40,5 @@ spec:
   {{- end }}
 {{- end }}
 {{- end }}
+---
+{{ include "m3ring.disruptionBudget" (dict "root" . "role" "storage") }}
