@@ -1,8 +1,13 @@
 // The layout around the views: menu, theme switch, links to the manual, and the view that the URL selects.
-import { useEffect } from 'preact/hooks'
+import { useEffect, useRef } from 'preact/hooks'
 import { DocsLink } from './docs/link'
+import { ScopeBar } from './scope/bar'
+import { useRole } from './scope/role'
+import { hasScope, readScope } from './scope/scope'
+import { escapeBidi } from './ui/bidi'
 import { Guard } from './ui/guard'
-import { Link, useRoute } from './ui/router'
+import { Notice } from './ui/notice'
+import { Link, paramsOf, useRoute } from './ui/router'
 import { ThemeSwitch } from './ui/theme'
 import { views } from './views'
 
@@ -11,9 +16,18 @@ export function App() {
   const view = views.find(({ name }) => name === route.view) ?? views[0]
   const more = view.titleOf?.(route.params) ?? ''
   useEffect(() => {
-    document.title = `${more === '' ? view.title : more} – m3ring`
+    document.title = `${more === '' ? view.title : escapeBidi(more)} – m3ring`
   }, [view, more])
-  const View = view.component
+
+  // On a phone the menu scrolls sideways.
+  const menu = useRef<HTMLElement>(null)
+  useEffect(() => {
+    const current = menu.current?.querySelector<HTMLElement>('[aria-current]')
+    if (current) menu.current?.scrollTo({ left: current.offsetLeft - menu.current.clientWidth / 2 })
+  }, [view])
+
+  const role = useRole()
+  const offered = views.filter(({ forOperators }) => !forOperators || role !== 'tenant')
   return (
     <>
       <header class="top">
@@ -21,8 +35,8 @@ export function App() {
           <img src="./assets/icon.svg" alt="" width="20" height="20" />
           m3ring
         </span>
-        <nav aria-label="Views">
-          {views.map(({ name, title }) => (
+        <nav aria-label="Views" ref={menu}>
+          {offered.map(({ name, title }) => (
             <Link key={name} params={route.last(name)} current={name === view.name}>
               {title}
             </Link>
@@ -31,8 +45,10 @@ export function App() {
         <ThemeSwitch />
       </header>
       <main>
-        <Guard key={view.name}>
-          <View params={route.params} />
+        {hasScope(view.name) && <ScopeBar params={route.params} />}
+        {/* The key discards all results when the scope changes. */}
+        <Guard key={JSON.stringify([view.name, readScope(route.params)])}>
+          {offered.includes(view) ? <view.component params={route.params} /> : <NotForTenants />}
         </Guard>
       </main>
       {view.help && (
@@ -44,5 +60,15 @@ export function App() {
         </footer>
       )}
     </>
+  )
+}
+
+function NotForTenants() {
+  return (
+    <Notice tone="info">
+      This view covers all tenants, and you see only your own series. See their{' '}
+      <Link params={paramsOf('tenants')}>usage and limits</Link> or their{' '}
+      <Link params={paramsOf('explore', { part: 'series' })}>cardinality</Link>.
+    </Notice>
   )
 }

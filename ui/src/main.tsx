@@ -2,6 +2,9 @@
 import './ui/base.css'
 import { render } from 'preact'
 import { App } from './app'
+import { escapeRenderedBidi } from './ui/bidi'
+
+escapeRenderedBidi()
 
 const page = document.getElementById('page')
 if (page) render(<App />, page)

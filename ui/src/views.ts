@@ -24,6 +24,8 @@ export interface View {
   component: FunctionComponent<ViewProps>
   /** The sections of the manual that are linked below the view. */
   help?: readonly Topic[]
+  /** Whether it covers the whole node, and so has nothing for a tenant. */
+  forOperators?: boolean
 }
 
 export const views: readonly [View, ...View[]] = [
@@ -37,18 +39,20 @@ export const views: readonly [View, ...View[]] = [
   { name: 'explore', title: 'Explore', component: ExploreView, help: ['Explore view', 'Cardinality'] },
   { name: 'alerts', title: 'Alerts', component: AlertsView, help: ['Alerts view', 'Alerting'] },
   { name: 'rules', title: 'Rules', component: RulesView, help: ['Rules view', 'Alerting'] },
-  { name: 'targets', title: 'Targets', component: TargetsView, help: ['Targets view', 'Scraping'] },
+  { name: 'targets', title: 'Targets', component: TargetsView, help: ['Targets view', 'Scraping'], forOperators: true },
   { name: 'tenants', title: 'Tenants', component: TenantsView, help: ['Tenants view', 'Tenants and limits'] },
   {
     name: 'node',
     title: 'Node',
     component: NodeView,
+    forOperators: true,
     help: ['Node view', 'Capacity planning', 'Rejected writes', 'Downsampling', 'Retention rules', 'Object storage'],
   },
   {
     name: 'cluster',
     title: 'Cluster',
     component: ClusterView,
+    forOperators: true,
     help: ['Cluster view', 'Cluster setup', 'Scaling', 'Data centers', 'Cluster errors'],
   },
   { name: 'docs', title: 'Docs', component: DocsView },

@@ -1,4 +1,5 @@
 // Graphite's endpoints. Those at the root are used, since the ones under /api/v1/graphite round values as M3 does.
+import { scoped } from '../scope/scope'
 import { fetchJson, send } from './request'
 
 export interface GraphiteSeries {
@@ -18,7 +19,7 @@ export interface RenderQuery {
 
 /** `limited` says why the result is partial, if it is. */
 export async function render(query: RenderQuery, signal: AbortSignal) {
-  const response = await send('render', { method: 'POST', params: { ...query, format: 'json' }, signal })
+  const response = await send('render', scoped({ method: 'POST', params: { ...query, format: 'json' }, signal }))
   return { series: (await response.json()) as GraphiteSeries[], limited: response.headers.get('M3-Results-Limited') }
 }
 
@@ -29,7 +30,7 @@ export interface PathNode {
 
 /** The last nodes of the paths that match a glob. */
 export function findNodes(query: string, signal?: AbortSignal): Promise<PathNode[]> {
-  return fetchJson('metrics/find', { method: 'POST', params: { query }, signal })
+  return fetchJson('metrics/find', scoped({ method: 'POST', params: { query }, signal }))
 }
 
 export interface GraphiteFunction {

@@ -1,4 +1,5 @@
 // Metric search, cardinality and usage endpoints.
+import { scoped } from '../scope/scope'
 import { hasLetters, hasWords, wordsOf } from '../ui/search'
 import { ApiError, fetchData, fetchJson, send } from './request'
 
@@ -32,7 +33,7 @@ export async function findMetrics(text: string, limit: number, signal?: AbortSig
 async function search(text: string, limit: number, signal?: AbortSignal): Promise<MetricSearch> {
   const sought = text === '' ? {} : { 'search[]': text, sort_by: 'score', case_sensitive: false }
   const params = { ...sought, include_metadata: true, limit }
-  const response = await send('api/v1/search/metric_names', { params, signal })
+  const response = await send('api/v1/search/metric_names', scoped({ params, signal }))
   const found: MetricSearch = { metrics: [], more: false }
   // NDJSON: lines with results, then a last line with the status.
   for (const line of (await response.text()).split('\n').filter((one) => one !== '')) {
@@ -78,7 +79,7 @@ export async function cardinality(
   signal?: AbortSignal,
 ): Promise<Cardinality> {
   const params = { limit, date, 'match[]': match, focusLabel: focus }
-  return (await fetchData<Cardinality>('api/v1/status/tsdb', { params, signal })).data
+  return (await fetchData<Cardinality>('api/v1/status/tsdb', scoped({ params, signal }))).data
 }
 
 export interface UnusedMetrics {

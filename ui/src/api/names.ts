@@ -1,4 +1,5 @@
 // Label, series and metadata endpoints.
+import { scoped } from '../scope/scope'
 import type { Labels } from './query'
 import { type ApiResponse, fetchData } from './request'
 
@@ -14,7 +15,7 @@ export interface Selection {
 const params = ({ match, ...rest }: Selection) => ({ ...rest, 'match[]': match })
 
 export function labelNames(selection: Selection = {}, signal?: AbortSignal): Promise<ApiResponse<string[]>> {
-  return fetchData('api/v1/labels', { method: 'POST', params: params(selection), signal })
+  return fetchData('api/v1/labels', scoped({ method: 'POST', params: params(selection), signal }))
 }
 
 export function labelValues(
@@ -22,11 +23,11 @@ export function labelValues(
   selection: Selection = {},
   signal?: AbortSignal,
 ): Promise<ApiResponse<string[]>> {
-  return fetchData(`api/v1/label/${encodeURIComponent(name)}/values`, { params: params(selection), signal })
+  return fetchData(`api/v1/label/${encodeURIComponent(name)}/values`, scoped({ params: params(selection), signal }))
 }
 
 export function series(selection: Selection, signal?: AbortSignal): Promise<ApiResponse<Labels[]>> {
-  return fetchData('api/v1/series', { method: 'POST', params: params(selection), signal })
+  return fetchData('api/v1/series', scoped({ method: 'POST', params: params(selection), signal }))
 }
 
 export interface Metadata {
@@ -37,7 +38,7 @@ export interface Metadata {
 
 /** Metadata by metric name; only that of `metric` if it is given. */
 export async function metadata(metric?: string, signal?: AbortSignal): Promise<Record<string, Metadata[]>> {
-  return (await fetchData<Record<string, Metadata[]>>('api/v1/metadata', { params: { metric }, signal })).data
+  return (await fetchData<Record<string, Metadata[]>>('api/v1/metadata', scoped({ params: { metric }, signal }))).data
 }
 
 /** The suffixes of the series that belong to a metric family of each type. */

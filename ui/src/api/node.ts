@@ -1,5 +1,7 @@
 // Endpoints for the node's status, its queries and its rules.
+import { storageHeaders } from '../scope/scope'
 import { type ApiResponse, fetchData, fetchJson, send } from './request'
+import type { RetentionRule } from './retention'
 
 export interface Namespace {
   name: string
@@ -39,6 +41,8 @@ export interface NodeStatus {
   uptimeSeconds: number
   cores: number
   namespaces: Namespace[]
+  /** The rules in force. The metrics do not have them. */
+  retentionRules?: RetentionRule[]
   /** `data` is the size of all block files. The other sizes are missing if the system does not report them. */
   disk: { dir: string; total?: number; free?: number; data: number; commitLog?: number }
   memory: { limit: number; resident: number; promised: number }
@@ -51,6 +55,30 @@ export interface NodeStatus {
 
 export async function nodeStatus(signal?: AbortSignal): Promise<NodeStatus> {
   return (await fetchData<NodeStatus>('api/v1/status/node', { signal })).data
+}
+
+export interface ReadyNamespace {
+  id: string
+  /** The durations are as Go writes them. */
+  attributes: { metricsType: 'aggregated' | 'unaggregated'; resolution: string; retention: string }
+}
+
+/** The namespaces, from the one list that tenants may read too. */
+export async function readyNamespaces(signal?: AbortSignal): Promise<ReadyNamespace[]> {
+  const ready = await fetchJson<{ readyReads?: ReadyNamespace[] }>('ready', { params: { writes: false }, signal })
+  return ready.readyReads ?? []
+}
+
+/** A block file. Times are in milliseconds since the epoch. */
+export interface Block {
+  minTime: number
+  maxTime: number
+  stats: { numBytes: number }
+}
+
+export async function blocks(storage: string, signal?: AbortSignal): Promise<Block[]> {
+  const options = { headers: storageHeaders(storage), signal }
+  return (await fetchData<{ blocks: Block[] }>('api/v1/status/tsdb/blocks', options)).data.blocks
 }
 
 /** The node's own metrics, as text. */

@@ -1,4 +1,5 @@
 // Query endpoints.
+import { scoped } from '../scope/scope'
 import { type ApiResponse, fetchData } from './request'
 
 export type Labels = Readonly<Record<string, string>>
@@ -45,7 +46,7 @@ const flag = (on: boolean | undefined) => (on ? 1 : undefined)
 
 /** Runs an instant query at `time` in seconds, by default now. */
 export function queryInstant({ signal, trace, ...params }: Common & { time?: number }): Promise<ApiResponse<Result>> {
-  return fetchData('api/v1/query', { method: 'POST', params: { ...params, trace: flag(trace) }, signal })
+  return fetchData('api/v1/query', scoped({ method: 'POST', params: { ...params, trace: flag(trace) }, signal }))
 }
 
 /** Formats a query over several lines. */
@@ -70,5 +71,5 @@ export async function queryExemplars(
   params: { query: string; start: number; end: number },
   signal?: AbortSignal,
 ): Promise<SeriesExemplars[]> {
-  return (await fetchData<SeriesExemplars[]>('api/v1/query_exemplars', { method: 'POST', params, signal })).data
+  return (await fetchData<SeriesExemplars[]>('api/v1/query_exemplars', scoped({ method: 'POST', params, signal }))).data
 }

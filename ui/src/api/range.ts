@@ -1,4 +1,5 @@
 // Range queries, which a web worker sends and converts to columns.
+import { scoped } from '../scope/scope'
 import type { Columns } from './columns'
 import type { Reply, Request } from './range.worker'
 import { type ApiResponse, ApiError, base } from './request'
@@ -58,7 +59,7 @@ export function queryRange({ trace, ...query }: RangeQuery, signal: AbortSignal)
     to.postMessage({
       id,
       at: base().href,
-      params: { ...query, trace: trace ? 1 : undefined },
+      options: scoped({ method: 'POST', params: { ...query, trace: trace ? 1 : undefined } }),
       grid: { start: query.start, step: query.step, steps },
     } satisfies Request)
   })

@@ -1,13 +1,13 @@
 // Sends range queries and converts their results to columns, so that a large result does not block the UI.
 import { type Columns, type Grid, toColumns } from './columns'
 import type { RangeSeries } from './query'
-import { ApiError, type ApiResponse, type Params, fetchData } from './request'
+import { ApiError, type ApiResponse, type Options, fetchData } from './request'
 
 export interface Request {
   id: number
   /** The UI's base URL; a worker's own is that of its script. */
   at: string
-  params: Params
+  options: Options
   grid: Grid
 }
 
@@ -17,12 +17,12 @@ export type Reply =
 
 const running = new Map<number, AbortController>()
 
-async function response({ id, at, params, grid }: Request): Promise<void> {
+async function response({ id, at, options, grid }: Request): Promise<void> {
   const controller = new AbortController()
   running.set(id, controller)
   try {
-    const options = { method: 'POST', params, signal: controller.signal, at } as const
-    const { data, ...rest } = await fetchData<{ result: RangeSeries[] }>('api/v1/query_range', options)
+    const sent = { ...options, signal: controller.signal, at }
+    const { data, ...rest } = await fetchData<{ result: RangeSeries[] }>('api/v1/query_range', sent)
     const columns = toColumns(data.result, grid)
     const buffers = [columns.values.buffer, ...(columns.heat ? [columns.heat.counts.buffer] : [])]
     postMessage({ id, response: { ...rest, data: columns } } satisfies Reply, { transfer: buffers })

@@ -1,6 +1,12 @@
 // The dry run of retention rules.
 import { fetchData } from './request'
 
+export interface RetentionRule {
+  selector: string
+  keep: string
+  then: string[]
+}
+
 /** The stored series that get one retention. Bytes are those of all replicas. */
 export interface RetentionUsage {
   series: number
@@ -11,7 +17,7 @@ export interface RetentionUsage {
 }
 
 export interface RetentionRun {
-  rules: (RetentionUsage & { selector: string; keep: string; then: string[] })[]
+  rules: (RetentionUsage & RetentionRule)[]
   tenants: (RetentionUsage & { tenant: string; keep: string })[]
   namespace: RetentionUsage & { name: string; keep: string }
   total: RetentionUsage

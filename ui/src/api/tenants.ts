@@ -38,3 +38,9 @@ export type TenantsStatus = Tenancy | { enabled: false }
 export async function tenantsStatus(tenant: string | undefined, limit: number, signal?: AbortSignal): Promise<TenantsStatus> {
   return (await fetchData<TenantsStatus>('api/v1/status/tenants', { params: { tenant, limit }, signal })).data
 }
+
+/** The values of the tenant label, whichever tenant is selected. */
+export async function tenantNames(label: string, limit: number, signal?: AbortSignal): Promise<string[]> {
+  const path = `api/v1/label/${encodeURIComponent(label)}/values`
+  return (await fetchData<string[]>(path, { params: { limit }, signal })).data
+}

@@ -1,4 +1,6 @@
 // The Explore view: metrics, cardinality and unused metrics.
+import { useRole } from '../scope/role'
+import { readScope } from '../scope/scope'
 import { go, paramsOf } from '../ui/router'
 import { Tabs } from '../ui/tabs'
 import type { ViewProps } from '../views'
@@ -14,13 +16,17 @@ const TABS = [
 ] as const
 
 export function ExploreView({ params }: ViewProps) {
-  const part = TABS.find(({ name }) => name === params.get('part')) ?? TABS[0]
+  // Queries are counted for the whole node.
+  const { storage, tenant } = readScope(params)
+  const seesAll = useRole() !== 'tenant' && storage === '' && tenant === ''
+  const tabs = TABS.filter(({ name }) => seesAll || name !== 'unread')
+  const part = tabs.find(({ name }) => name === params.get('part')) ?? TABS[0]
   const Tab = part.component
   return (
     <div class="explore">
       <Tabs
         label="Explore"
-        tabs={TABS}
+        tabs={tabs}
         selected={part.name}
         onSelect={(name) => go(paramsOf('explore', name === 'metrics' ? {} : { part: name }))}
       />

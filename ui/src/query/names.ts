@@ -3,6 +3,7 @@ import type { PrometheusClient } from '@prometheus-io/codemirror-promql/dist/esm
 import { labelMatchersToString } from '@prometheus-io/codemirror-promql/dist/esm/parser'
 import type { Matcher } from '@prometheus-io/codemirror-promql/dist/esm/types'
 import { type Metadata, flags, labelNames, labelValues, metadata, series } from '../api/names'
+import { readScope } from '../scope/scope'
 
 const CACHE_MS = 5 * 60_000
 const CACHE_ENTRIES_MAX = 500
@@ -12,7 +13,8 @@ const NAMES_MAX = 20_000
 const cache = new Map<string, { until: number; response: Promise<unknown> }>()
 
 /** Caches the result of `load`. A failure yields `nothing` and is not cached. */
-export function cached<T>(key: string, load: () => Promise<T>, nothing: T): Promise<T> {
+export function cached<T>(name: string, load: () => Promise<T>, nothing: T): Promise<T> {
+  const key = JSON.stringify([name, readScope()])
   const found = cache.get(key)
   if (found && found.until > Date.now()) return found.response as Promise<T>
   const response = load().catch(() => {

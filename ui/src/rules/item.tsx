@@ -14,6 +14,8 @@ import { paramsOfPreview } from './draft'
 import { type Entry, pairTexts, type State } from './entries'
 
 const ALERTS_SHOWN = 5
+/** Annotations come from users, so no other scheme becomes a link. */
+const WEB_URL = /^https?:\/\/\S+$/i
 
 const duration = (seconds = 0) => formatDuration(seconds * 1000)
 
@@ -35,7 +37,15 @@ function Fields({ fields }: { fields: Labels }) {
       {Object.entries(fields).map(([name, value]) => (
         <Fragment key={name}>
           <dt class="muted">{name}</dt>
-          <dd>{value}</dd>
+          <dd>
+            {WEB_URL.test(value) ? (
+              <a href={value} target="_blank" rel="noopener noreferrer">
+                {value}
+              </a>
+            ) : (
+              value
+            )}
+          </dd>
         </Fragment>
       ))}
     </dl>

@@ -2,9 +2,10 @@
 import type { Tenancy, Tenant } from '../api/tenants'
 import { changed } from '../explore/params'
 import { paramsOfQuery } from '../query/link'
+import { writeScope } from '../scope/scope'
 import { useFetch } from '../ui/fetch'
 import { ErrorBox, Notice } from '../ui/notice'
-import { Link } from '../ui/router'
+import { Link, paramsOf } from '../ui/router'
 import { Share } from '../ui/share'
 import { type Column, Table } from '../ui/table'
 import { bytes, count, counted, rate, span } from '../ui/units'
@@ -77,12 +78,16 @@ function Metrics({ tenancy, tenant, params }: DetailProps) {
     { name: 'Series', numeric: true, cell: (row) => count(row.series) },
     { name: 'Share', numeric: true, cell: (row) => <Share part={row.series} whole={tenant.activeSeries} /> },
   ]
+  const scope = { storage: '', tenant: tenancy.defaults ? `${tenancy.label}=${tenant.tenant}` : '' }
   const empty = tenant.activeSeries > 0 ? 'Only a user who sees all series of the tenant gets this list.' : 'No active series.'
   return (
     <div class="panels apart">
       <section class="panel">
         <h2>Largest metrics</h2>
         <Table caption="Largest metrics" columns={columns} rows={tenant.largestMetrics} keyOf={({ name }) => name} empty={empty} />
+        <p>
+          <Link params={writeScope(paramsOf('explore', { part: 'series' }), scope)}>Cardinality of this tenant</Link>
+        </p>
       </section>
       {metric && <Labels key={metric} tenancy={tenancy} tenant={tenant} metric={metric} />}
     </div>

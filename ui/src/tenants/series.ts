@@ -2,9 +2,8 @@
 import type { NameCount } from '../api/metrics'
 import { labelNames, labelValues } from '../api/names'
 import { labelName, matcher } from '../explore/selector'
+import { tenantMatcher } from '../scope/scope'
 
-/** The tenant of series without the tenant label. */
-const ANONYMOUS = 'anonymous'
 /** The values of one label that are counted. */
 export const VALUES_MAX = 10_000
 /** Each label takes a request. */
@@ -12,13 +11,12 @@ export const LABELS_MAX = 100
 
 /** Selects a metric of one tenant. */
 export function tenantSelector(label: string, tenant: string, metric: string): string {
-  const own = tenant === ANONYMOUS ? `${label}=~"|${ANONYMOUS}"` : matcher(label, tenant)
-  return `{${matcher('__name__', metric)}, ${own}}`
+  return `{${matcher('__name__', metric)}, ${tenantMatcher(label, tenant)}}`
 }
 
 /**
  * The number of values of each label since `start`, the largest first. It uses label searches, because the cardinality
- * statistics cover one node and are closed to tenants, and the series may be more than a tenant may fetch.
+ * statistics cover one node, and the series may be more than a tenant may fetch.
  */
 export async function valueCounts(selector: string, start: number, signal: AbortSignal): Promise<NameCount[]> {
   const selection = { match: [selector], start }

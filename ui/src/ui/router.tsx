@@ -2,6 +2,7 @@
 // is the Query view, so that links made for Prometheus work.
 import type { ComponentChildren } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
+import { hasScope, readScope, writeScope } from '../scope/scope'
 
 const MOVED = 'm3ring:moved'
 
@@ -18,16 +19,19 @@ function read(): URLSearchParams {
   return params
 }
 
-/** The address with these parameters, as a relative URL. */
-export function href(params: URLSearchParams): string {
+/** The address with these parameters, as a relative URL. The scope carries over between views that have one. */
+export function href(params: URLSearchParams, scope = readScope()): string {
+  const keepsScope = hasScope(viewOf(new URLSearchParams(location.search))) && hasScope(viewOf(params))
+  const all = keepsScope ? writeScope(params, scope) : params
+
   // These characters are valid in a query string, and easier to read unescaped.
-  const text = params.toString().replace(/%(3A|2C|2F|40)/g, (code) => decodeURIComponent(code))
+  const text = all.toString().replace(/%(3A|2C|2F|40)/g, (code) => decodeURIComponent(code))
   return text === '' ? '.' : `?${text}`
 }
 
 /** Navigates to these parameters, adding a history entry unless `replace` is set. */
-export function go(params: URLSearchParams, { replace = false } = {}): void {
-  const to = href(params)
+export function go(params: URLSearchParams, { replace = false, scope = readScope() } = {}): void {
+  const to = href(params, scope)
   if (to === location.search || (to === '.' && location.search === '')) return
   if (replace) history.replaceState(null, '', to)
   else history.pushState(null, '', to)

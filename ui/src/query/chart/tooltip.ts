@@ -1,4 +1,5 @@
 // The graph's tooltip. It updates the DOM directly, since rendering on every mouse move would stutter.
+import { escapeBidi } from '../../ui/bidi'
 import type { Hit } from './layer'
 
 const LABELS_MAX = 20
@@ -7,7 +8,7 @@ const GAP = 14
 function element(name: string, kind: string, text = ''): HTMLElement {
   const made = document.createElement(name)
   made.className = kind
-  made.textContent = text
+  made.textContent = escapeBidi(text)
   return made
 }
 

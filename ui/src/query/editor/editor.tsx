@@ -13,9 +13,10 @@ import { defaultKeymap, history, historyKeymap, insertNewlineAndIndent } from '@
 import { bracketMatching, forceParsing } from '@codemirror/language'
 import { type Diagnostic, linter } from '@codemirror/lint'
 import { EditorState, StateEffect, StateField } from '@codemirror/state'
-import { EditorView, drawSelection, keymap, placeholder } from '@codemirror/view'
+import { EditorView, drawSelection, highlightSpecialChars, keymap, placeholder } from '@codemirror/view'
 import { PromQLExtension } from '@prometheus-io/codemirror-promql'
 import { useEffect, useRef } from 'preact/hooks'
+import { BIDI_CONTROLS } from '../../ui/bidi'
 import { readHistory } from '../history'
 import { names } from '../names'
 import { type Problem, rangeOf } from '../problems'
@@ -122,6 +123,7 @@ function extensions(props: { current: EditorProps }) {
     lint,
     theme,
     EditorView.lineWrapping,
+    highlightSpecialChars({ addSpecialChars: BIDI_CONTROLS }),
     EditorView.contentAttributes.of({ 'aria-label': props.current.label }),
     EditorView.updateListener.of((update) => {
       if (update.docChanged) props.current.onChange(update.state.doc.toString())

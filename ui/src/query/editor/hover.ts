@@ -6,6 +6,7 @@ import {
   functionIdentifierTerms,
 } from '@prometheus-io/codemirror-promql/dist/esm/complete/promql.terms'
 import { findMetadata } from '../../api/names'
+import { escapeBidi } from '../../ui/bidi'
 import { metricMetadata } from '../names'
 
 const functions = new Map([...functionIdentifierTerms, ...aggregateOpTerms].map(({ label, info }) => [label, info]))
@@ -21,7 +22,7 @@ async function explain(word: string): Promise<{ kind: string; text: string } | n
 function element(name: string, kind: string, text: string): HTMLElement {
   const made = document.createElement(name)
   made.className = kind
-  made.textContent = text
+  made.textContent = escapeBidi(text)
   return made
 }
 
