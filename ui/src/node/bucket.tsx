@@ -5,7 +5,7 @@ import { CopyButton } from '../ui/copy'
 import { ErrorBox, Notice } from '../ui/notice'
 import { type Column, Table } from '../ui/table'
 import { bytes, count, counted, plural, span } from '../ui/units'
-import { forgetCommand, staleFirst } from './claims'
+import { forgetCommand, staleFirst, withOwnObjects } from './claims'
 import { isRejected, usePolled } from './polled'
 
 const EVERY_MS = 5000
@@ -132,7 +132,9 @@ function Missing({ missingObjects: missing }: BucketStatus) {
   )
 }
 
-function Claims({ claims, collectedSecondsAgo }: BucketStatus) {
+function Claims(status: BucketStatus) {
+  const { collectedSecondsAgo } = status
+  const claims = withOwnObjects(status)
   const stale = claims.filter((claim) => claim.stale).length
   return (
     <>
@@ -148,7 +150,7 @@ function Claims({ claims, collectedSecondsAgo }: BucketStatus) {
       <p class="muted">
         {collectedSecondsAgo === null
           ? 'Claims are listed after this node’s first garbage collection.'
-          : `As of the last garbage collection, ${span(collectedSecondsAgo)} ago.`}{' '}
+          : `As of the last garbage collection, ${span(collectedSecondsAgo)} ago, except for this node’s number of objects.`}{' '}
         See <DocsLink topic="Claims and garbage collection" />.
       </p>
     </>

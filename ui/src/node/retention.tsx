@@ -1,6 +1,8 @@
-// A dry run of retention rules.
+// The retention rules in force, and a dry run of others.
 import { useState } from 'preact/hooks'
+import type { NodeStatus } from '../api/node'
 import { type RetentionRun, type RetentionUsage, tryRetention } from '../api/retention'
+import { formatDuration } from '../query/time'
 import { useFetch } from '../ui/fetch'
 import { ErrorBox, Notice } from '../ui/notice'
 import { type Column, Table } from '../ui/table'
@@ -9,21 +11,48 @@ import { bytes, count } from '../ui/units'
 const EXAMPLE = `- {selector: '{env="dev"}', keep: 7d}
 - {selector: '{job="node"}', keep: 30d, then: ["5m:1y"]}`
 
-type Row = RetentionUsage & { name: string; keep: string; then?: string[] }
+interface Kept {
+  name: string
+  keep: string
+  then?: string[]
+}
+
+type Row = RetentionUsage & Kept
 
 function figure(name: keyof RetentionUsage, title: string, format = bytes): Column<Row> {
   return { name, title, numeric: true, by: (row) => row[name], cell: (row) => format(row[name]) }
 }
 
-const COLUMNS: Column<Row>[] = [
+const KEPT_COLUMNS: Column<Kept>[] = [
   { name: 'Applies to', cell: ({ name }) => <code>{name}</code> },
   { name: 'Keep', cell: ({ keep, then = [] }) => [keep, ...then].join(', then ') },
+]
+
+const COLUMNS: Column<Row>[] = [
+  ...KEPT_COLUMNS,
   figure('series', 'Series', count),
   figure('bytes', 'Stored'),
   figure('hiddenBytes', 'Past retention'),
   figure('newlyHiddenBytes', 'Would disappear'),
   figure('restoredBytes', 'Would come back'),
 ]
+
+export function RetentionRules({ status: { retentionRules = [], namespaces } }: { status: NodeStatus }) {
+  const rows: Kept[] = [
+    ...retentionRules.map((rule) => ({ ...rule, name: rule.selector })),
+    ...namespaces.map(({ name, retention, aggregated }) => ({
+      name: `${aggregated || retentionRules.length === 0 ? '' : 'the rest of '}namespace ${name}`,
+      keep: retention === null ? 'unlimited' : formatDuration(retention * 1000),
+    })),
+  ]
+  return (
+    <section class="panel">
+      <h2>Retention in force</h2>
+      <Table caption="Retention in force" columns={KEPT_COLUMNS} rows={rows} keyOf={(row) => rows.indexOf(row)} />
+      <p class="muted">A tenant can have its own retention for series that no rule matches. A test lists those too.</p>
+    </section>
+  )
+}
 
 export function Retention() {
   const [sent, setSent] = useState({ round: 0, rules: '' })

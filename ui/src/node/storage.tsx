@@ -3,17 +3,11 @@ import type { Namespace, NodeStatus } from '../api/node'
 import { Bar } from '../ui/share'
 import { type Column, Table } from '../ui/table'
 import { bytes, count, moment, percent, span } from '../ui/units'
-import { secondsToFull } from './forecast'
+import { Forecast } from './growth'
 
-const DAY_S = 86_400
-/** Forecasts below these durations are shown as an error and as a warning. */
-const FULL_BAD_S = 2 * DAY_S
-const FULL_WARN_S = 30 * DAY_S
 /** Usage above these fractions of a limit is shown as a warning and as an error. */
 const WARN_SHARE = 0.8
 const BAD_SHARE = 0.95
-/** Longer forecasts are not shown as a number. */
-const FORECAST_S_MAX = 100 * 365 * DAY_S
 
 interface StatusProps {
   status: NodeStatus
@@ -25,7 +19,8 @@ function toneOf(part: number, whole: number): 'good' | 'warn' | 'bad' {
   return share >= WARN_SHARE ? 'warn' : 'good'
 }
 
-export function Disk({ status: { disk, namespaces, now, waiting } }: StatusProps) {
+export function Disk({ status }: StatusProps) {
+  const { disk, waiting } = status
   const { total, free, data, commitLog, dir } = disk
   return (
     <section class="panel">
@@ -36,7 +31,7 @@ export function Disk({ status: { disk, namespaces, now, waiting } }: StatusProps
           <p>
             <b>{bytes(free)}</b> free of {bytes(total)}
           </p>
-          <Forecast full={secondsToFull(free, namespaces, now)} />
+          <Forecast status={status} free={free} />
         </>
       )}
       <p>
@@ -51,18 +46,6 @@ export function Disk({ status: { disk, namespaces, now, waiting } }: StatusProps
       <p class="mono muted">{dir}</p>
     </section>
   )
-}
-
-function Forecast({ full }: { full: number | null }) {
-  const isNear = full !== null && full < FULL_WARN_S
-  return <p class={isNear ? (full < FULL_BAD_S ? 'tone-bad' : 'tone-warn') : 'muted'}>{forecast(full)}</p>
-}
-
-function forecast(full: number | null): string {
-  if (full === null) return 'Forecast available after one hour of flushed data.'
-  if (full === Infinity) return 'At the current rate the disk will not fill up: retention frees as much as is written.'
-  if (full > FORECAST_S_MAX) return 'At the current rate the disk lasts more than 100 years.'
-  return `At the current rate the disk is full in ${span(full)}.`
 }
 
 export function Memory({ status: { memory } }: StatusProps) {

@@ -1,9 +1,12 @@
 // The Node view: storage, pending work, traffic, errors, the bucket, queries, downsampling, relabeling and retention.
 import { useCallback, useMemo, useState } from 'preact/hooks'
-import { nodeMetrics, nodeStatus } from '../api/node'
+import { nodeMetrics, type NodeStatus, nodeStatus } from '../api/node'
 import { ErrorBox, Notice } from '../ui/notice'
+import { go, paramsOf } from '../ui/router'
+import { Tabs } from '../ui/tabs'
 import { count, plural, span } from '../ui/units'
 import type { ViewProps } from '../views'
+import { Backup } from './backup'
 import { Bucket } from './bucket'
 import { Errors, Rejections } from './errors'
 import { parseExposition } from './exposition'
@@ -14,14 +17,24 @@ import { Pairs } from './pairs'
 import { isRejected, usePolled } from './polled'
 import { Queries } from './queries'
 import { Relabeling } from './relabeling'
-import { Retention } from './retention'
+import { Retention, RetentionRules } from './retention'
 import { DownsamplingRules } from './rules'
 import { Disk, Memory, Namespaces, Pending } from './storage'
 import { Traffic } from './traffic'
 
 const EVERY_MS = 5000
 
+const TABS = [
+  { name: 'status', title: 'Status' },
+  { name: 'queries', title: 'Queries' },
+  { name: 'bucket', title: 'Object storage' },
+  { name: 'retention', title: 'Retention' },
+  { name: 'relabeling', title: 'Relabeling' },
+  { name: 'downsampling', title: 'Downsampling' },
+] as const
+
 export function NodeView({ params }: ViewProps) {
+  const part = TABS.find(({ name }) => name === params.get('part'))?.name ?? 'status'
   const [history, setHistory] = useState<readonly Poll[]>([])
   const poll = useCallback(async (signal: AbortSignal) => {
     const families = parseExposition(await nodeMetrics(signal))
@@ -49,11 +62,35 @@ export function NodeView({ params }: ViewProps) {
             Node <b>{status.id ?? location.host}</b>: m3ring <b>{status.version}</b>, up for{' '}
             <b>{span(status.uptimeSeconds)}</b>, <b>{count(status.cores)}</b> {plural(status.cores, 'worker thread')}
           </p>
+          {metrics.data && <Backup families={metrics.data} nowMs={status.now} />}
           {status.problems.map((problem) => (
             <Notice key={problem} tone="warn">
               {problem}
             </Notice>
           ))}
+        </>
+      )}
+      <Tabs label="Node" tabs={TABS} selected={part} onSelect={(name) => go(paramsOf('node', { part: name }))} />
+      {part === 'status' && <StatusTab status={status} history={history} />}
+      {part === 'queries' && <Queries />}
+      {part === 'bucket' && <Bucket />}
+      {part === 'retention' && polled.data && (
+        <>
+          <RetentionRules status={polled.data} />
+          <Retention />
+        </>
+      )}
+      {part === 'relabeling' && <Relabeling />}
+      {part === 'downsampling' && <DownsamplingRules params={params} />}
+    </div>
+  )
+}
+
+function StatusTab({ status, history }: { status: NodeStatus | undefined; history: readonly Poll[] }) {
+  return (
+    <>
+      {status && (
+        <>
           <div class="panels">
             <Disk status={status} />
             <Memory status={status} />
@@ -67,12 +104,7 @@ export function NodeView({ params }: ViewProps) {
         <Errors history={history} />
       </div>
       {status && <Rejections refusals={status.refusals} />}
-      <Bucket />
       <Pairs />
-      <Queries />
-      <Relabeling />
-      <DownsamplingRules params={params} />
-      {polled.data && <Retention />}
-    </div>
+    </>
   )
 }
