@@ -3,11 +3,13 @@ import { useMemo } from 'preact/hooks'
 import { type Labels, queryInstant } from '../api/query'
 import { queryRange } from '../api/range'
 import { useFetch } from '../ui/fetch'
+import { ErrorBox } from '../ui/notice'
 import { counted } from '../ui/units'
 import { labelColumns } from './instant'
+import { Mismatch } from './mismatch'
 import { gridOf } from './result'
 import type { Panel } from './state'
-import { type Subexpression, subexpressionsOf } from './subexpressions'
+import { type Join, type Subexpression, subexpressionsOf } from './subexpressions'
 
 const SERIES_MAX = 1000
 const LABELS_SHOWN = 6
@@ -25,15 +27,20 @@ export function spread(all: readonly Labels[]): string {
 interface Summary {
   count: string
   labels: string
+  series: readonly Labels[]
 }
 
 function summaryOf(all: readonly Labels[]): Summary {
   const cut = all.length >= SERIES_MAX ? ' or more' : ''
-  return { count: all.length === 0 ? NO_SERIES : `${all.length}${cut} series`, labels: spread(all) }
+  return { count: all.length === 0 ? NO_SERIES : `${all.length}${cut} series`, labels: spread(all), series: all }
 }
 
 /** Evaluates a subexpression at the same times as the panel's result, so that the two agree. */
-async function evaluate(part: Subexpression, { panel, now, width }: TreeProps, signal: AbortSignal): Promise<Summary> {
+async function evaluate(
+  part: Pick<Subexpression, 'text' | 'isRange'>,
+  { panel, now, width }: TreeProps,
+  signal: AbortSignal,
+): Promise<Summary> {
   const common = { query: part.text, limit: SERIES_MAX }
   if (panel.tab === 'graph') {
     const { start, end, step } = gridOf(panel, now, width())
@@ -44,7 +51,7 @@ async function evaluate(part: Subexpression, { panel, now, width }: TreeProps, s
   }
   const { data } = await queryInstant({ ...common, time: (panel.span.end ?? now) / 1000, signal })
   if (data.resultType === 'scalar' || data.resultType === 'string')
-    return { count: data.result[1], labels: data.resultType }
+    return { count: data.result[1], labels: data.resultType, series: [] }
   return summaryOf(data.result.map(({ metric }) => metric))
 }
 
@@ -57,10 +64,22 @@ interface TreeProps {
   onChoose: (text: string) => void
 }
 
+function keyOf(text: string, { panel, now }: TreeProps): string {
+  return JSON.stringify([text, panel.tab === 'graph', panel.span, panel.step, now])
+}
+
+function EmptyJoin({ join, ...rest }: TreeProps & { join: Join }) {
+  const { data, error } = useFetch(keyOf(JSON.stringify(join), rest), async (signal) => {
+    const seriesOf = async (text: string) => (await evaluate({ text, isRange: false }, rest, signal)).series
+    const [left, right] = await Promise.all([seriesOf(join.left), seriesOf(join.right)])
+    return { left, right }
+  })
+  return data ? <Mismatch join={join} sides={data} seriesMax={SERIES_MAX} /> : <ErrorBox error={error} />
+}
+
 function Row({ part, ...rest }: TreeProps & { part: Subexpression }) {
-  const { panel, now, chosen, onChoose } = rest
-  const key = JSON.stringify([part.text, panel.tab === 'graph', panel.span, panel.step, now])
-  const { data, error } = useFetch(key, (signal) => evaluate(part, rest, signal))
+  const { chosen, onChoose } = rest
+  const { data, error } = useFetch(keyOf(part.text, rest), (signal) => evaluate(part, rest, signal))
   return (
     <li>
       <button
@@ -76,6 +95,7 @@ function Row({ part, ...rest }: TreeProps & { part: Subexpression }) {
         </span>
         <span class="muted">{data?.labels}</span>
       </button>
+      {part.join && data?.count === NO_SERIES && <EmptyJoin join={part.join} {...rest} />}
       {part.parts.length > 0 && <Tree parts={part.parts} {...rest} />}
     </li>
   )

@@ -6,6 +6,7 @@ import { number } from '../api/columns'
 import { CopyButton } from '../ui/copy'
 import { type Column, Table } from '../ui/table'
 import { counted } from '../ui/units'
+import { asSpreadsheetText } from './csv'
 import { Histogram } from './histogram'
 import { moment, seriesText } from './text'
 
@@ -64,7 +65,7 @@ export function labelColumns(all: readonly Labels[]): string[] {
 /** For spreadsheets: a line for each series, with tabs between label values. */
 function tabbed(rows: readonly Row[]): string {
   const names = labelColumns(rows.map(({ labels }) => labels))
-  const clean = (text = '') => text.replace(/[\t\r\n]/g, ' ')
+  const clean = (text = '') => asSpreadsheetText(text.replace(/[\t\r\n]/g, ' '))
   const lines = rows.map(({ labels, sort }) => [...names.map((name) => clean(labels[name])), String(sort)])
   return [[...names.map(clean), 'value'], ...lines].map((line) => line.join('\t')).join('\n')
 }

@@ -11,12 +11,15 @@ const DISPLAYS: readonly { name: Display; title: string; hint: string }[] = [
   { name: 'heatmap', title: 'Heatmap', hint: 'How many observations fell into each bucket' },
 ]
 
-export function Options({ panel, change }: { panel: Panel; change: (panel: Panel) => void }) {
-  const toggle = (
-    key: 'logarithmic' | 'fromZero' | 'exemplars' | 'trace' | 'parts' | 'asText',
-    title: string,
-    hint: string,
-  ) => (
+interface OptionsProps {
+  panel: Panel
+  change: (panel: Panel) => void
+}
+
+type Switch = 'logarithmic' | 'fromZero' | 'exemplars' | 'trace' | 'parts' | 'asText'
+
+function togglesOf({ panel, change }: OptionsProps) {
+  return (key: Switch, title: string, hint: string) => (
     <button
       type="button"
       class="quiet"
@@ -27,6 +30,32 @@ export function Options({ panel, change }: { panel: Panel; change: (panel: Panel
       {title}
     </button>
   )
+}
+
+/** The options that apply to a graph as a whole. */
+export function DisplayOptions({ panel, change, hasHeatmap }: OptionsProps & { hasHeatmap: boolean }) {
+  const toggle = togglesOf({ panel, change })
+  return (
+    <>
+      <select
+        aria-label="Graph type"
+        value={panel.display === 'heatmap' && !hasHeatmap ? 'auto' : panel.display}
+        onChange={(event) => change({ ...panel, display: event.currentTarget.value as Display })}
+      >
+        {DISPLAYS.filter(({ name }) => hasHeatmap || name !== 'heatmap').map(({ name, title, hint }) => (
+          <option key={name} value={name} title={hint}>
+            {title}
+          </option>
+        ))}
+      </select>
+      {toggle('logarithmic', 'Log', 'Logarithmic scale')}
+      {toggle('fromZero', 'From 0', 'The scale begins at zero')}
+    </>
+  )
+}
+
+export function Options({ panel, change, isCombined }: OptionsProps & { isCombined: boolean }) {
+  const toggle = togglesOf({ panel, change })
   const isPromql = panel.language === 'promql'
   const both = (
     <>
@@ -46,19 +75,7 @@ export function Options({ panel, change }: { panel: Panel; change: (panel: Panel
   }
   return (
     <>
-      <select
-        aria-label="Graph type"
-        value={panel.display}
-        onChange={(event) => change({ ...panel, display: event.currentTarget.value as Display })}
-      >
-        {DISPLAYS.filter(({ name }) => isPromql || name !== 'heatmap').map(({ name, title, hint }) => (
-          <option key={name} value={name} title={hint}>
-            {title}
-          </option>
-        ))}
-      </select>
-      {toggle('logarithmic', 'Log', 'Logarithmic scale')}
-      {toggle('fromZero', 'From 0', 'The scale begins at zero')}
+      {!isCombined && <DisplayOptions panel={panel} change={change} hasHeatmap={isPromql} />}
       {isPromql && toggle('exemplars', 'Exemplars', 'Show exemplars on the graph')}
       {isPromql && both}
       <label class="labeled" title="{{label}} is replaced by the label's value; empty shows the labels that differ">

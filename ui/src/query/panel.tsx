@@ -1,5 +1,5 @@
 // One expression with its result.
-import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { formatQuery } from '../api/query'
 import { useFetch } from '../ui/fetch'
 import { IconButton } from '../ui/icon'
@@ -15,6 +15,7 @@ import {
   fetchRaw,
   fetchTable,
 } from './result'
+import { Download } from './download'
 import { Editor } from './editor/editor'
 import { Graph, isHeat } from './graph'
 import { PathTree } from './graphite/tree'
@@ -22,11 +23,13 @@ import { type Hint, hintFor } from './hint'
 import { remember } from './history'
 import { HistoryMenu } from './historymenu'
 import { Instant } from './instant'
+import type { Source } from './merge'
 import { Figures, Options } from './options'
 import { Explain } from './explain'
 import { type Problem, problemIn } from './problems'
 import { Json, RawSamples } from './raw'
 import type { Language, Panel } from './state'
+import { hasJoin, subexpressionsOf } from './subexpressions'
 import type { Span } from './time'
 import { TimeBar } from './timebar'
 import { type Trace, TraceTree } from './trace'
@@ -43,6 +46,13 @@ export interface PanelActions {
   undo: () => void
 }
 
+/** A panel's link to the combined graph. */
+interface Combined {
+  /** Adds a result, and returns the function that removes it. */
+  contribute: (source: Source) => () => void
+  runAll: () => void
+}
+
 interface PanelProps {
   panel: Panel
   number: number
@@ -52,6 +62,8 @@ interface PanelProps {
   utc: boolean
   /** Whether the panel has its own time range. */
   ownTime: boolean
+  /** Undefined if the panel draws its own graph. */
+  combined: Combined | undefined
   actions: PanelActions
 }
 
@@ -152,7 +164,7 @@ function Notices({ tone, texts = [] }: { tone: 'warn' | 'info'; texts: string[] 
   )
 }
 
-export function PanelCard({ panel, number, isOnly, ranAt, utc, ownTime, actions }: PanelProps) {
+export function PanelCard({ panel, number, isOnly, ranAt, utc, ownTime, combined, actions }: PanelProps) {
   const card = useRef<HTMLElement>(null)
   const { typed, given, give } = useText(panel.expr)
   const [ranHereAt, setRanHereAt] = useState(0)
@@ -177,11 +189,18 @@ export function PanelCard({ panel, number, isOnly, ranAt, utc, ownTime, actions 
     [error, result, part],
   )
 
+  // A layout effect replaces the result within one render, so the graph keeps its selected series.
+  useLayoutEffect(
+    () => found.graph && combined?.contribute({ number, panel: shown, result: found.graph }),
+    [combined?.contribute, found.graph, number, shown.legend],
+  )
+
   const { language, branch } = panel
   const run = (to = typed.current, toBranch = branch) => {
     remember(language, to)
     give(to)
-    setRanHereAt(Date.now())
+    if (combined) combined.runAll()
+    else setRanHereAt(Date.now())
     setPart(null)
     if (to !== panel.expr || toBranch !== branch) actions.change({ ...panel, expr: to, branch: toBranch })
   }
@@ -261,6 +280,7 @@ export function PanelCard({ panel, number, isOnly, ranAt, utc, ownTime, actions 
           )}
           <ResultView
             {...{ panel, now, width, found, part, utc, actions }}
+            tag={combined && `#${number}`}
             onPart={setPart}
             onAll={() => setAll(true)}
             onRun={run}
@@ -279,21 +299,26 @@ interface ResultViewProps {
   part: string | null
   utc: boolean
   actions: PanelActions
+  /** How the combined graph names this expression, if it draws the result. */
+  tag: string | undefined
   onPart: (part: string | null) => void
   onAll: () => void
   onRun: (expr: string) => void
 }
 
-function ResultView({ panel, now, width, found, part, utc, actions, onPart, onAll, onRun }: ResultViewProps) {
+function ResultView({ panel, now, width, found, part, utc, actions, tag, onPart, onAll, onRun }: ResultViewProps) {
   const { graph, table, raw } = found
   const result = graph ?? table ?? raw
   const isPromql = panel.language === 'promql'
   const hint = graph && part === null && isPromql ? hintOf(graph, panel) : null
   const shown = part ?? panel.expr
+  const isEmpty = (graph?.columns.labels ?? table?.result.result)?.length === 0
+  const isEmptyJoin = isPromql && isEmpty && subexpressionsOf(shown).some(hasJoin)
   return (
     <>
       <div class="row query-form">
         <div class="row query-options">
+          {tag && <b>{tag}</b>}
           {isPromql && (
             <Tabs
               label="Result format"
@@ -307,7 +332,8 @@ function ResultView({ panel, now, width, found, part, utc, actions, onPart, onAl
               onSelect={(tab) => actions.change({ ...panel, tab })}
             />
           )}
-          <Options panel={panel} change={actions.change} />
+          <Options panel={panel} change={actions.change} isCombined={tag !== undefined} />
+          {result && <Download result={result} byName={!isPromql} />}
         </div>
         {result && <Figures result={result} />}
       </div>
@@ -334,11 +360,19 @@ function ResultView({ panel, now, width, found, part, utc, actions, onPart, onAl
           </button>
         </p>
       )}
-      {graph?.columns.labels.length === 0 && <p class="muted empty">No series has samples in this range.</p>}
-      {graph !== undefined && graph.columns.labels.length > 0 && (
+      {isEmptyJoin && !panel.parts && (
+        <p class="muted empty">
+          The result is empty.{' '}
+          <button type="button" onClick={() => actions.change({ ...panel, parts: true })}>
+            Show why
+          </button>
+        </p>
+      )}
+      {graph && isEmpty && !isEmptyJoin && <p class="muted empty">No series has samples in this range.</p>}
+      {!tag && graph !== undefined && graph.columns.labels.length > 0 && (
         <Graph {...graph} panel={{ ...panel, expr: shown }} utc={utc} onSpan={actions.span} onUndo={actions.undo} />
       )}
-      {table && panel.tab === 'table' && <Instant result={table.result} asText={panel.asText} utc={utc} />}
+      {table && panel.tab === 'table' && !isEmptyJoin && <Instant result={table.result} asText={panel.asText} utc={utc} />}
       {table && panel.tab === 'json' && <Json result={table.result} />}
       {raw && <RawSamples result={raw} utc={utc} />}
       {panel.trace && result?.trace !== undefined && <TraceTree trace={result.trace as Trace} />}

@@ -5,6 +5,7 @@ import type { Moment, MomentHistogram, RangeSeries, Result } from '../api/query'
 import { CopyButton } from '../ui/copy'
 import { type Column, Table } from '../ui/table'
 import { counted } from '../ui/units'
+import { asSpreadsheetText } from './csv'
 import { Histogram } from './histogram'
 import type { RawResult } from './result'
 import { seriesText } from './text'
@@ -27,7 +28,7 @@ function timeText(seconds: number, utc: boolean): string {
 /** One line for each sample, with tabs between series, Unix time and value. */
 function tabbed(all: readonly RangeSeries[]): string {
   const lines = all.flatMap((series) => {
-    const name = seriesText(series.metric)
+    const name = asSpreadsheetText(seriesText(series.metric))
     const text = (value: Sample[1]) => (typeof value === 'string' ? value : JSON.stringify(value))
     return samplesOf(series).map(([seconds, value]) => `${name}\t${seconds}\t${text(value)}`)
   })

@@ -34,6 +34,8 @@ export interface Page {
   panels: Panel[]
   /** Milliseconds between refreshes; null is none. */
   refresh: number | null
+  /** Whether the panels share one graph, which needs the same time in all. */
+  combined?: boolean
 }
 
 export const PANELS_MAX = 50
@@ -109,7 +111,8 @@ export function readPage(params: URLSearchParams): Page {
     panels.push(readPanel((key) => params.get(`g${at}.${key}`)))
   }
   if (panels.length === 0) panels.push(newPanel)
-  return { panels, refresh: parseDuration(params.get('refresh') ?? '') }
+  const combined = params.get('combined') === '1' && sameTime(panels)
+  return { panels, refresh: parseDuration(params.get('refresh') ?? ''), ...(combined && { combined }) }
 }
 
 function* pairs(panel: Panel): Generator<[key: string, value: string | false]> {
@@ -132,12 +135,13 @@ function* pairs(panel: Panel): Generator<[key: string, value: string | false]> {
   yield ['branch', panel.language === 'graphite' && (panel.branch ?? false)]
 }
 
-export function writePage({ panels, refresh }: Page): URLSearchParams {
+export function writePage({ panels, refresh, combined }: Page): URLSearchParams {
   const params = new URLSearchParams()
   panels.forEach((panel, at) => {
     for (const [key, value] of pairs(panel)) if (value !== false) params.set(`g${at}.${key}`, value)
   })
   if (refresh !== null) params.set('refresh', formatDuration(refresh))
+  if (combined) params.set('combined', '1')
   return params
 }
 

@@ -1,11 +1,24 @@
 // Finds the subexpressions and selectors of an expression, with the editor's grammar.
 import type { SyntaxNode } from '@lezer/common'
+import { getType } from '@prometheus-io/codemirror-promql/dist/esm/parser/type'
+import { ValueType } from '@prometheus-io/codemirror-promql/dist/esm/types'
 import { parser } from '@prometheus-io/lezer-promql'
+
+/** A binary operation that matches the series of two vectors. */
+export interface Join {
+  operator: string
+  left: string
+  right: string
+  /** Whether `labels` are those of `on`, and not those of `ignoring`. */
+  isOn: boolean
+  labels: string[]
+}
 
 export interface Subexpression {
   text: string
   /** Whether it is a range vector, which a range query cannot return. */
   isRange: boolean
+  join: Join | undefined
   parts: Subexpression[]
 }
 
@@ -25,12 +38,46 @@ function isRange(node: SyntaxNode | null): boolean {
   return node.name === 'MatrixSelector' || node.name === 'SubqueryExpr'
 }
 
+function unquote(name: string): string {
+  if (name.startsWith('`')) return name.slice(1, -1)
+  return /^["']/.test(name) ? name.slice(1, -1).replace(/\\(["'\\])/g, '$1') : name
+}
+
+function joinOf(node: SyntaxNode, text: string): Join | undefined {
+  // The grammar attaches the modifier in `a / b offset 1h` to the whole quotient, though it belongs to `b`.
+  if (MODIFIERS.has(node.parent?.name ?? '')) return undefined
+  let binary: SyntaxNode | null = node
+  while (binary && MODIFIERS.has(binary.name)) binary = binary.firstChild
+  if (binary?.name !== 'BinaryExpr') return undefined
+
+  const { firstChild: left, lastChild: right } = binary
+  let operator = left?.nextSibling
+  while (operator?.type.isSkipped) operator = operator.nextSibling
+  if (!left || !right || !operator || operator.name === 'Or') return undefined
+  if ([left, right].some((side) => getType(side) === ValueType.scalar)) return undefined
+
+  const textOf = ({ from, to }: SyntaxNode) => text.slice(from, to)
+  const clause = binary.getChild('MatchingModifierClause')
+  const names = ['LabelName', 'QuotedLabelName'].flatMap((kind) => clause?.getChild('GroupingLabels')?.getChildren(kind) ?? [])
+  return {
+    operator: textOf(operator).toLowerCase(),
+    left: textOf(left),
+    right: text.slice(right.from, node.to),
+    isOn: Boolean(clause?.getChild('On')),
+    labels: names.map(textOf).map(unquote),
+  }
+}
+
+export function hasJoin({ join, parts }: Subexpression): boolean {
+  return join !== undefined || parts.some(hasJoin)
+}
+
 function subexpressionsBelow(node: SyntaxNode, text: string): Subexpression[] {
   const found: Subexpression[] = []
   for (let child = node.firstChild; child; child = child.nextSibling) {
     const parts = isSelector(child) ? [] : subexpressionsBelow(child, text)
     if (isSelector(child) || MODIFIERS.has(child.name) || OTHERS.has(child.name)) {
-      found.push({ text: text.slice(child.from, child.to), isRange: isRange(child), parts })
+      found.push({ text: text.slice(child.from, child.to), isRange: isRange(child), join: joinOf(child, text), parts })
     } else found.push(...parts)
   }
   return found

@@ -4,6 +4,8 @@ import { IconButton } from '../ui/icon'
 import { go } from '../ui/router'
 import { readStored, store } from '../ui/stored'
 import type { ViewProps } from '../views'
+import { CombinedGraph } from './combined'
+import type { Source } from './merge'
 import { type PanelActions, PanelCard } from './panel'
 import './query.css'
 import { type Page, PANELS_MAX, type Panel, newPanel, readPage, sameTime, writePage } from './state'
@@ -23,6 +25,16 @@ function useKeys(count: number) {
   return { keys, next }
 }
 
+/** The results that panels contribute to the combined graph, in the order of the page. */
+function useSources() {
+  const [sources, setSources] = useState<readonly Source[]>([])
+  const contribute = useCallback((source: Source) => {
+    setSources((last) => [...last, source].sort((a, b) => a.number - b.number))
+    return () => setSources((last) => last.filter((one) => one !== source))
+  }, [])
+  return { sources, contribute }
+}
+
 const swap = <T,>(list: readonly T[], at: number, to: number): T[] => {
   const next = [...list]
   const [moved] = next.splice(at, 1)
@@ -38,8 +50,11 @@ export function QueryView({ params }: ViewProps) {
   const [utc, setUtc] = useState(readStored('utc') === '1')
   const [oneTime, setOneTime] = useState(true)
   const [undos, setUndos] = useState<Span[][]>([])
-  const together = oneTime && sameTime(panels)
+  const { sources, contribute } = useSources()
+  const combined = page.combined === true && panels.length > 1
+  const together = combined || (oneTime && sameTime(panels))
   const [first = newPanel] = panels
+  const synced = panels.map((panel) => ({ ...panel, span: first.span, step: first.step }))
 
   const runAll = useCallback(() => setRanAt(Date.now()), [])
   const follows = panels.some(({ span }) => span.end === null)
@@ -100,11 +115,22 @@ export function QueryView({ params }: ViewProps) {
           <button
             type="button"
             class="quiet"
+            aria-pressed={combined}
+            title="Draw all expressions in one graph"
+            onClick={() => show({ panels: synced, combined: !combined })}
+          >
+            One graph
+          </button>
+        )}
+        {panels.length > 1 && !combined && (
+          <button
+            type="button"
+            class="quiet"
             aria-pressed={together}
             title="Use the same time range for all graphs"
             onClick={() => {
               setOneTime(!together)
-              if (!together) show({ panels: panels.map((panel) => ({ ...panel, span: first.span, step: first.step })) })
+              if (!together) show({ panels: synced })
             }}
           >
             Sync time ranges
@@ -152,8 +178,10 @@ export function QueryView({ params }: ViewProps) {
           utc={utc}
           ownTime={!together}
           actions={actionsOf(at)}
+          combined={combined ? { contribute, runAll } : undefined}
         />
       ))}
+      {combined && <CombinedGraph sources={sources} panel={first} actions={actionsOf(0)} utc={utc} />}
       <button
         type="button"
         disabled={panels.length >= PANELS_MAX}

@@ -1,0 +1,40 @@
+import { assert, expect, test } from 'vitest'
+import type { Labels } from '../api/query'
+import { diagnose } from './matching'
+import { subexpressionsOf } from './subexpressions'
+
+const joinOf = (text: string) => subexpressionsOf(text)[0]?.join
+
+function explain(text: string, left: Labels[], right: Labels[]) {
+  const join = joinOf(text)
+  assert(join)
+  return diagnose(join, { left, right })
+}
+
+test.each(['a > 1', 'time() - a', 'a / (2 * scalar(b))', 'a or b', 'a offset 1h'])('%s matches no labels', (text) => {
+  expect(joinOf(text)).toBeUndefined()
+})
+
+test('a join has its sides and its matching labels', () => {
+  const join = { operator: '/', left: 'a', right: 'b offset 1h', isOn: true, labels: ['x', 'y.z'] }
+  expect(joinOf('a / on (x, "y.z") group_left (w) b offset 1h')).toEqual(join)
+})
+
+test.each<[string, Labels[], Labels[], string]>([
+  ['a / b', [], [{}], 'The left side has no series'],
+  ['a / b', [{ x: '1' }], [{}], 'Only the left side has the label x'],
+  ['a / on (x) b', [{ x: '1' }], [{ x: '2' }], 'the left has "1", for example, and the right "2"'],
+  ['a / b', [{ x: '1', y: '1' }, { x: '2', y: '2' }], [{ x: '1', y: '2' }], 'on the right in x, y.'],
+  ['a > ignoring (x) b', [{ __name__: 'a', x: '1' }], [{ __name__: 'b' }], 'the comparison is false'],
+  ['a UNLESS b', [{}], [{}], 'unless removes it'],
+])('%s of %j and %j', (text, left, right, reason) => {
+  expect(explain(text, left, right).reasons.join(' ')).toContain(reason)
+})
+
+test('a clause is suggested only if PromQL would accept it', () => {
+  const many = (label: string) => ['1', '2'].map((value) => ({ job: 'a', [label]: value }))
+  expect(explain('a / b', [{ job: 'a', x: '1' }], [{ job: 'a' }]).suggestion).toBe('on (job)')
+  expect(explain('a / b', [{ job: 'a' }], many('x')).suggestion).toBe('on (job) group_right ()')
+  expect(explain('a / b', many('x'), many('y')).suggestion).toBeUndefined()
+  expect(explain('a and b', many('x'), many('y')).suggestion).toBe('on (job)')
+})

@@ -1,0 +1,93 @@
+// Repeats PromQL's vector matching on the labels of both sides, to say why a join has no result.
+import type { Labels } from '../api/query'
+import { labelName, quote } from '../explore/selector'
+import { counted } from '../ui/units'
+import type { Join } from './subexpressions'
+import { seriesText } from './text'
+
+const COMPARISONS = new Set(['==', '!=', '<', '<=', '>', '>='])
+const SIDES = ['left', 'right'] as const
+
+export type Sides = Record<(typeof SIDES)[number], readonly Labels[]>
+
+/** The number of series on each side that have the same matching labels. */
+export interface MatchGroup {
+  labels: string
+  left: number
+  right: number
+}
+
+export interface Diagnosis {
+  reasons: string[]
+  groups: MatchGroup[]
+  /** A clause with which some series would match. */
+  suggestion?: string
+}
+
+const isMatch = ({ left, right }: MatchGroup) => left > 0 && right > 0
+
+function matchingLabels({ isOn, labels }: Join, { left, right }: Sides): string[] {
+  if (isOn) return labels
+  const all = new Set([...left, ...right].flatMap((series) => Object.keys(series)))
+  return [...all].filter((name) => name !== '__name__' && !labels.includes(name)).sort()
+}
+
+function groupsOf(names: readonly string[], sides: Sides): MatchGroup[] {
+  const groups = new Map<string, MatchGroup>()
+  for (const side of SIDES) {
+    for (const series of sides[side]) {
+      const labels = seriesText(Object.fromEntries(Object.entries(series).filter(([name]) => names.includes(name))))
+      const group = groups.get(labels) ?? { labels, left: 0, right: 0 }
+      group[side]++
+      groups.set(labels, group)
+    }
+  }
+  return [...groups.values()]
+}
+
+/** Why this label alone prevents every match, if it does. */
+function conflictOf(name: string, sides: Sides): string | undefined {
+  if (groupsOf([name], sides).some(isMatch)) return undefined
+
+  const [left, right] = SIDES.map((side) => sides[side].find((series) => Object.hasOwn(series, name))?.[name])
+  if (left === undefined) return `Only the right side has the label ${name}.`
+  if (right === undefined) return `Only the left side has the label ${name}.`
+  return `No value of ${name} is on both sides: the left has ${quote(left)}, for example, and the right ${quote(right)}.`
+}
+
+function whyMatchesAreLost(operator: string, matches: number): string {
+  if (operator === 'unless') return 'Every series on the left has a match on the right, so unless removes it.'
+  const cause = COMPARISONS.has(operator) ? 'the comparison is false' : 'their types do not allow the operation'
+  return `The labels match in ${counted(matches, 'group')}, but ${cause}, or the sides have no samples at the same time.`
+}
+
+/** Undefined if nothing would match, or many series with many, which only `and` allows. */
+function suggest(operator: string, names: readonly string[], sides: Sides): string | undefined {
+  const groups = groupsOf(names, sides)
+  if (!groups.some(isMatch)) return undefined
+
+  const clause = `on (${names.map(labelName).join(', ')})`
+  const [many, alsoMany] = SIDES.filter((side) => groups.some((group) => group[side] > 1))
+  if (operator === 'and' || !many) return clause
+  return alsoMany ? undefined : `${clause} group_${many} ()`
+}
+
+/** Explains a join that is known to be empty. */
+export function diagnose(join: Join, sides: Sides): Diagnosis {
+  const empty = SIDES.filter((side) => sides[side].length === 0)
+  if (empty.length > 0) return { reasons: empty.map((side) => `The ${side} side has no series.`), groups: [] }
+
+  const names = matchingLabels(join, sides)
+  const groups = groupsOf(names, sides)
+  const matches = groups.filter(isMatch).length
+  if (matches > 0 || join.operator === 'unless') return { reasons: [whyMatchesAreLost(join.operator, matches)], groups }
+
+  const conflicts = names.map((name) => conflictOf(name, sides))
+  const agreeing = names.filter((_, at) => conflicts[at] === undefined)
+  const reasons = [
+    `No series on the left agrees with one on the right in ${names.join(', ')}.`,
+    ...conflicts.filter((conflict) => conflict !== undefined),
+  ]
+  const suggestion = suggest(join.operator, agreeing, sides)
+  return { reasons, groups, ...(suggestion && { suggestion }) }
+}
