@@ -1,6 +1,8 @@
 // Assertions about the browser page. They wait for their condition, and report what was found instead.
 import assert from 'node:assert/strict'
 import type { Locator, Page } from 'playwright-core'
+import type { Session } from './browser'
+import type { TestContext } from './main'
 
 /** Waits until a part of the page has this text. */
 export async function hasText(part: Locator, text: string | RegExp): Promise<void> {
@@ -33,6 +35,20 @@ export async function fits(page: Page): Promise<void> {
     return parts.map((part) => `${part.tagName} ${part.className} ${part.textContent.slice(0, 50)}`)
   })
   assert.deepEqual(wide.slice(0, 3), [], 'parts are wider than the window')
+}
+
+/** Asserts that the page fits at two widths, with a screenshot of each. */
+export async function fitsPhoneAndDesk(user: Session, { picture }: TestContext, name: string): Promise<void> {
+  for (const width of [390, 1200]) {
+    await user.page.setViewportSize({ width, height: 700 })
+    await isSettled(user.page)
+    // A graph follows the new width some frames later.
+    await user.page.evaluate(async () => {
+      for (let frame = 0; frame < 3; frame++) await new Promise(requestAnimationFrame)
+    })
+    await fits(user.page)
+    await picture(user, `${name}-${width}`)
+  }
 }
 
 /** Asserts that no growing field and no name in a table is squeezed to a few characters. */

@@ -1,7 +1,7 @@
 // The bucket in the Node view and in query traces. The test's node has none, so its responses are replaced.
 import assert from 'node:assert/strict'
 import type { BucketStatus, Claim } from '../src/api/bucket'
-import { fits, hasText, showsAllColumns } from './asserts'
+import { fitsPhoneAndDesk, hasText, showsAllColumns } from './asserts'
 import type { Session } from './browser'
 import type { Check } from './main'
 
@@ -13,6 +13,8 @@ function claim(digits: string, kind: Claim['kind'], name: string, ageSeconds: nu
   return { key: `${STORE}/claims/${holder}/000000000412-9f31c07be2a4d658`, holder, kind, name, objects: 52, ageSeconds, stale }
 }
 
+/** It had no objects yet at the last garbage collection. */
+const OWN = { ...claim('a1', 'replica', 'm3ring-0', 600), objects: 0 }
 const LOST = claim('c3', 'replica', '<b>lost</b>', 9 * 86_400, true)
 
 const WELL: BucketStatus = {
@@ -37,7 +39,7 @@ const ILL: BucketStatus = {
   missingObjects: [
     { key: `${STORE}/objects/${'7d'.repeat(16)}`, namespace: 'default', from: '2026-03-05T00:00:00Z', to: '2026-03-19T00:00:00Z' },
   ],
-  claims: [claim('a1', 'replica', 'm3ring-0', 600), claim('b2', 'backup', 's3://backups/m3ring-0', 20 * 86_400), LOST],
+  claims: [OWN, claim('b2', 'backup', 's3://backups/m3ring-0', 20 * 86_400), LOST],
   collectedSecondsAgo: 7200,
 }
 
@@ -45,7 +47,7 @@ const panelOf = ({ page }: Session) => page.getByRole('region', { name: 'Object 
 
 async function show(user: Session, data: BucketStatus) {
   await user.page.route('**/status/bucket', (route) => route.fulfill({ json: { data } }))
-  await user.open('?view=node')
+  await user.open('?view=node&part=bucket')
   return panelOf(user)
 }
 
@@ -53,7 +55,7 @@ export const bucket: Check[] = [
   {
     name: 'bucket: a node without one says how to get one',
     run: async (user) => {
-      await user.open('?view=node')
+      await user.open('?view=node&part=bucket')
       await hasText(panelOf(user), /no bucket.*--bucket s3:/)
     },
   },
@@ -70,7 +72,7 @@ export const bucket: Check[] = [
   },
   {
     name: 'bucket: problems, missing objects, and the command for a stale claim only',
-    run: async (user, { picture }) => {
+    run: async (user, world) => {
       const { page } = user
       const panel = await show(user, ILL)
       await hasText(panel.getByRole('status'), '403 AccessDenied')
@@ -78,14 +80,12 @@ export const bucket: Check[] = [
       await hasText(panel.getByRole('alert'), '1 object is missing or corrupt')
       await hasText(panel.getByRole('region', { name: 'Missing objects' }), /objects\/7d.*default\s*2026-03-05/)
       await hasText(panel.getByRole('region', { name: 'Claims' }).getByRole('row').nth(1), /<b>lost<\/b>.*stale, 9 d/)
+      await hasText(panel.getByRole('row'), /^m3ring-0\s*replica\s*52/)
       await panel.getByRole('button', { name: 'Copy the command' }).click()
       await hasText(panel, 'Copied')
       assert.equal(await page.evaluate(() => navigator.clipboard.readText()), `m3ring bucket forget ${LOST.key}`)
       await showsAllColumns(page)
-      await picture(user, 'bucket-ill')
-      await page.setViewportSize({ width: 390, height: 780 })
-      await fits(page)
-      await picture(user, 'bucket-ill-phone')
+      await fitsPhoneAndDesk(user, world, 'bucket-ill')
     },
   },
   {

@@ -2,7 +2,7 @@
 //
 //   npm run browser -- BINARY            the UI in the binary
 //   npm run browser -- BINARY --dist     the UI in dist, as `npm run preview` serves it
-//   npm run browser -- BINARY explore    only checks with this in their name
+//   npm run browser -- BINARY explore    only checks with this in their name; several may follow
 //
 // M3RING_SHARED is the directory with the capture, CHROMIUM the browser, M3RING_SCREENSHOTS a directory for screenshots.
 import { mkdir } from 'node:fs/promises'
@@ -16,12 +16,15 @@ import { fill } from './data'
 import { docs } from './docs'
 import { explore } from './explore'
 import { graphite } from './graphite'
+import { navigation } from './navigation'
 import { node } from './node'
 import { pairs } from './pairs'
 import { pictures } from './pictures'
 import { query } from './query'
+import { results } from './results'
 import { rules } from './rules'
 import { type Node, start } from './server'
+import { storage } from './storage'
 import { targets } from './targets'
 import { tenants } from './tenants'
 
@@ -52,13 +55,14 @@ const say = (text: string) => process.stdout.write(`${text}\n`)
 export async function main(args: readonly string[]): Promise<number> {
   const [binary, ...rest] = args
   if (binary === undefined) {
-    say('usage: npm run browser -- BINARY [--dist] [PART OF A CHECK’S NAME]')
+    say('usage: npm run browser -- BINARY [--dist] [PART OF A CHECK’S NAME]...')
     return 2
   }
-  const wanted = rest.find((arg) => !arg.startsWith('--')) ?? ''
+  const wanted = rest.filter((arg) => !arg.startsWith('--'))
   const ofNodes = [...node, ...bucket, ...pairs(binary), ...rules(binary), ...targets(binary), ...tenants(binary), ...cluster(binary)]
-  const all = [...query, ...graphite(binary), ...explore, ...ofNodes, ...docs, ...pictures]
-  const checks = all.filter(({ name }) => name.includes(wanted))
+  const ofQueries = [...query, ...results, ...graphite(binary), ...explore]
+  const all = [...ofQueries, ...ofNodes, ...storage(binary), ...navigation, ...docs, ...pictures]
+  const checks = all.filter(({ name }) => wanted.length === 0 || wanted.some((part) => name.includes(part)))
   const browser = await launch()
   let server: Node | undefined
   try {

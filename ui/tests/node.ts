@@ -43,7 +43,7 @@ export const node: Check[] = [
         method: 'POST',
         body: new URLSearchParams({ query: SLOW, timeout: '2m' }),
       })
-      await open('?view=node')
+      await open('?view=node&part=queries')
       const row = page
         .getByRole('region', { name: 'Active queries' })
         .getByRole('row')
@@ -98,7 +98,7 @@ export const node: Check[] = [
   {
     name: 'node: downsampling rules are explained for a series, and others can be tested',
     run: async ({ page, open }) => {
-      await open('?view=node')
+      await open('?view=node&part=downsampling')
       await page.getByLabel('Series', { exact: true }).fill('node_cpu_seconds_total{cpu="0", mode="idle"}')
       await page.keyboard.press('Enter')
       await hasText(page.getByRole('listitem'), 'as node_cpu_seconds_total_by_mode{__rollup__="true", mode="idle"}')
@@ -116,7 +116,7 @@ export const node: Check[] = [
   {
     name: 'node: relabeling rules can be tested on given and on stored series',
     run: async ({ page, open }) => {
-      await open('?view=node')
+      await open('?view=node&part=relabeling')
       await hasText(page.getByRole('region', { name: 'Relabeling', exact: true }), 'There are no relabeling rules')
       const form = page.getByRole('region', { name: 'Test relabeling' })
       const test = async (rules: string) => {
@@ -143,6 +143,7 @@ export const node: Check[] = [
       await open('?view=node')
       await hasText(page.getByRole('status'), 'You lack permission')
       await hasText(page.getByRole('region', { name: 'Namespaces' }), /default[–\s]*3,1\d\d/)
+      await page.getByRole('tab', { name: 'Downsampling' }).click()
       await hasText(page.getByRole('alert'), 'needs the admin permission')
     },
   },
@@ -182,7 +183,7 @@ export const node: Check[] = [
   {
     name: 'node: a dry run of retention rules shows what would disappear',
     run: async (user, { picture }) => {
-      await user.open('?view=node')
+      await user.open('?view=node&part=retention')
       const form = user.page.getByRole('region', { name: 'Test retention' })
       const test = async (rules: string) => {
         await form.getByLabel('Retention rules').fill(rules)

@@ -5,7 +5,7 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
 import type { Page } from 'playwright-core'
-import { fits, hasText } from './asserts'
+import { fits, fitsPhoneAndDesk, hasText } from './asserts'
 import type { Check } from './main'
 import { withNode } from './server'
 
@@ -75,6 +75,21 @@ const evaluated = (binary: string): Check => ({
     }).finally(() => alertmanager.close())
   },
 })
+
+const linked: Check = {
+  name: 'rules: only an annotation with a web address is a link',
+  run: async (user, world) => {
+    const annotations = { runbook_url: 'https://example.org/runbooks/quiet', script: 'javascript:void(0)//https://a' }
+    const alert = { labels: { file: 'a\u202egnp.exe' }, annotations, state: 'firing', activeAt: RULE.lastEvaluation, value: '1' }
+    await respond(user.page, [{ ...RULE, state: 'firing', alerts: [alert] }])
+    await user.open('?view=alerts')
+    await hasText(rowsOf(user.page), 'a\\u202egnp.exe')
+    const links = user.page.locator('dd a')
+    assert.equal(await links.count(), 1)
+    assert.equal(await links.getAttribute('href'), annotations.runbook_url)
+    await fitsPhoneAndDesk(user, world, 'alerts')
+  },
+}
 
 const previewed = (binary: string): Check => ({
   name: "rules: a preview reads only its tenant's series, and follows edits",
@@ -185,4 +200,4 @@ const others: Check[] = [
   },
 ]
 
-export const rules = (binary: string): Check[] => [evaluated(binary), previewed(binary), ...others]
+export const rules = (binary: string): Check[] => [evaluated(binary), previewed(binary), linked, ...others]

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { quote } from '../src/explore/selector'
-import { fits, hasText, isReadable, isSettled, showsAllColumns } from './asserts'
+import { fits, fitsPhoneAndDesk, hasText, isReadable, isSettled, showsAllColumns } from './asserts'
 import type { Session } from './browser'
 import { HOSTILE } from './data'
 import type { Check, TestContext } from './main'
@@ -136,6 +136,55 @@ const asTenant = (binary: string): Check => ({
     }),
 })
 
+const selected = (binary: string): Check => ({
+  name: 'tenants: an operator selects whose series Query and Explore read',
+  run: (user, world) =>
+    withTenants(binary, user.page, 'operator', async () => {
+      const { page, open } = user
+      const selector = page.getByRole('combobox', { name: 'Tenant' })
+      await open('?g0.expr=count({code!=""})')
+      for (const [label, series] of Object.entries({ all: 231, anonymous: 3, [ODD]: 85, trial: 41 })) {
+        await selector.selectOption({ label })
+        await hasText(page.getByRole('cell'), new RegExp(`^${series}$`))
+      }
+      await page.getByRole('tab', { name: 'Graph' }).click()
+      await page.reload()
+      await hasText(page.getByRole('group', { name: 'Series' }), /41$/)
+      await fitsPhoneAndDesk(user, world, 'selectors')
+
+      await page.getByRole('link', { name: 'Explore' }).click()
+      await hasText(page.getByRole('main'), /1 metric\s*up.*41 series/)
+      await open('?view=tenants&tenant=shop')
+      await hasText(rowsOf(page, 'Labels'), 'user_id')
+      await fitsPhoneAndDesk(user, world, 'tenant')
+      await page.getByRole('link', { name: 'Cardinality of this tenant' }).click()
+      await hasText(page.locator('.summary'), /^100 series/)
+      await open('?view=node')
+      await hasText(rowsOf(page, 'Rejected writes'), /^limit exceeded/)
+    }),
+})
+
+const ownViews = (binary: string): Check => ({
+  name: 'tenants: a restricted user gets its own cardinality, and only views that it can use',
+  run: (user, world) =>
+    withTenants(binary, user.page, 'shop', async () => {
+      const { page, open } = user
+      await open('?view=node')
+      await hasText(page.getByRole('navigation'), /^QueryExploreAlertsRulesTenantsDocs$/)
+      await fitsPhoneAndDesk(user, world, 'node-as-tenant')
+      await page.getByRole('status').getByRole('link', { name: 'cardinality' }).click()
+      await hasText(page.locator('.summary'), /^100 series/)
+      await hasText(page.getByRole('tablist'), /^MetricsCardinality$/)
+      await page.getByRole('link', { name: 'team', exact: true }).first().click()
+      await hasText(rowsOf(page, 'Values of team'), /^shop/)
+      assert.equal(await rowsOf(page, 'Values of team').count(), 1)
+      await fitsPhoneAndDesk(user, world, 'cardinality-as-tenant')
+
+      await open('?view=explore&part=series&scope.tenant=team=trial')
+      await hasText(page.locator('.summary'), /^0 series/)
+    }),
+})
+
 const many: Check = {
   name: 'tenants: 10,000 can be sorted, filtered and searched',
   run: async ({ page, open }) => {
@@ -165,4 +214,4 @@ const many: Check = {
   },
 }
 
-export const tenants = (binary: string): Check[] => [asOperator(binary), asTenant(binary), many]
+export const tenants = (binary: string): Check[] => [asOperator(binary), asTenant(binary), selected(binary), ownViews(binary), many]

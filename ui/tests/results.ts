@@ -1,0 +1,94 @@
+// Results in the Query view: several in one graph, as CSV, and why a join has none.
+import assert from 'node:assert/strict'
+import { readFile } from 'node:fs/promises'
+import type { Locator } from 'playwright-core'
+import { paramsOfQuery } from '../src/query/link'
+import { fitsPhoneAndDesk, hasText, isSettled } from './asserts'
+import type { Check } from './main'
+
+const searchFor = (...expressions: string[]) => `?${paramsOfQuery(...expressions).toString()}`
+const withLabel = (value: string) => `label_replace(vector(-1), "a", "${value}", "", "")`
+
+async function download(part: Locator): Promise<string> {
+  const button = part.getByRole('button', { name: 'CSV' })
+  const [file] = await Promise.all([part.page().waitForEvent('download'), button.click()])
+  return readFile(await file.path(), 'utf8')
+}
+
+export const results: Check[] = [
+  {
+    name: 'results: expressions share one graph, which follows their panels',
+    run: async (user, world) => {
+      const { page, open } = user
+      const graph = page.getByRole('region', { name: 'All expressions' })
+      const rows = graph.locator('.legend-row')
+      await open(searchFor('node_load1', 'avg(node_load5)', 'sum('))
+      await page.getByRole('button', { name: 'One graph' }).click()
+      await page.reload()
+      await hasText(rows, '#1 node_load1')
+      await hasText(rows, '#2 avg(node_load5)')
+      await hasText(page.getByRole('region', { name: 'Expression 3' }), 'parse error')
+      await page.getByRole('button', { name: 'Remove' }).last().click()
+      await fitsPhoneAndDesk(user, world, 'one-graph')
+      assert.equal(await page.getByRole('application').count(), 1)
+      assert.match(await download(graph), /^\ufefftime,"#1 node_load1.*","#2 avg\(node_load5\)"\r\n20/)
+
+      await rows.first().click()
+      await page.getByRole('button', { name: 'Run all' }).click()
+      await isSettled(page)
+      await graph.getByRole('button', { name: 'Show all' }).click()
+
+      await page.getByRole('button', { name: 'Move down' }).first().click()
+      await hasText(rows, '#2 node_load1')
+      await page.getByRole('button', { name: 'Hide the result' }).first().click()
+      await rows.filter({ hasText: 'node_load5' }).waitFor({ state: 'detached' })
+    },
+  },
+  {
+    name: 'results: a spreadsheet gets numbers as numbers and labels as text',
+    run: async ({ page, open }) => {
+      const main = page.getByRole('main')
+      await open(searchFor(withLabel('=1+温')))
+      assert.match(await download(main), /^\ufefftime,"\{a=""=1\+温""\}"\r\n\S+Z,-1\r\n/)
+      await page.getByRole('tab', { name: 'Table' }).click()
+      await page.getByRole('button', { name: 'Copy table' }).click()
+      await hasText(main, 'Copied')
+      assert.equal(await page.evaluate(() => navigator.clipboard.readText()), "a\tvalue\n'=1+温\t-1")
+      assert.match(await download(main), /value\r\n"\{a=""=1\+温""\}",\S+Z,-1\r\n$/)
+
+      await open('?g0.expr=node_load1&g0.tab=raw')
+      assert.match(await download(main), /value(\r\n"node_load1.*Z,[\d.]+){2}/)
+    },
+  },
+  {
+    name: 'results: a direction control in a label is shown, not applied',
+    run: async ({ page, open }) => {
+      const escaped = 'a\\u202egnp.exe'
+      await open(searchFor(withLabel('a\u202egnp.exe')))
+      await hasText(page.getByRole('group', { name: 'Series' }), escaped)
+      await page.getByRole('tab', { name: 'Table' }).click()
+      await hasText(page.getByRole('cell'), escaped)
+      assert.doesNotMatch(await page.getByRole('textbox', { name: 'Expression 1' }).innerText(), /\u202e/)
+      assert.doesNotMatch(await page.title(), /\u202e/)
+    },
+  },
+  {
+    name: 'results: an empty join is explained, and the suggested clause works',
+    run: async (user, world) => {
+      const { page, open } = user
+      const sum = (labels: string) => `sum by (${labels}) (node_cpu_seconds_total)`
+      await open(searchFor(`${sum('mode')} / ${sum('cpu')}`))
+      await page.getByRole('tab', { name: 'Table' }).click()
+      await page.getByRole('button', { name: 'Show why' }).click()
+      await hasText(page.getByRole('status'), 'Only the right side has the label cpu. Only the left side has the label mode.')
+
+      await open(searchFor(`${sum('job, mode')} / ${sum('job')}`))
+      await page.getByRole('button', { name: 'Show why' }).click()
+      await hasText(page.getByRole('row'), /mode="idle"\}1none/)
+      await fitsPhoneAndDesk(user, world, 'join')
+      const operator = await page.getByRole('status').locator('code').innerText()
+      await open(searchFor(`${sum('job, mode')} ${operator} ${sum('job')}`))
+      await hasText(page.getByRole('group', { name: 'Series' }), 'mode="idle"')
+    },
+  },
+]
