@@ -206,13 +206,18 @@ render() {
 rendered() { jq -r "$1" "$work/release.json"; }
 
 start_pod() {
-  local pod=one-m3ring-$1 domain words from to
+  local pod=one-m3ring-$1 domain from to
   domain=$(rendered .StatefulSet.spec.serviceName).shop.svc
   create_container "$pod" "$pod.$domain" "$domain" < <(rendered '.ConfigMap.data["m3dbnode.yml"]')
   while read -r from to; do
     install -D "$work/secrets/$from" "$work/$pod$to"
   done < <(rendered '.StatefulSet.spec.template.spec | (.containers[0].volumeMounts | INDEX(.name)) as $mounts | .volumes[] |
     $mounts[.name].mountPath as $dir | .projected.sources[]?.secret | .name as $name | .items[] | "\($name)/\(.key) \($dir)/\(.path)"')
+  run_node "$pod"
+}
+
+run_node() {
+  local pod=$1 words
   mapfile -t words < <(rendered '.StatefulSet.spec.template.spec.containers[0].args[]')
   m3ring_in "$pod" "${words[@]}" >"$work/$pod.log" 2>&1 &
 }
@@ -279,5 +284,11 @@ chart_runs_a_cluster() {
   for ordinal in 1 2; do stop_pod $ordinal; done
   eventually rejects_writes $first
   probe readiness 0 >"$work/attempt" 2>&1 || fail "a pod is unready without a quorum: $(cat "$work/attempt")"
-  ok "the chart's pods stay ready for queries without a quorum"
+  stop_pod 0
+  run_node $first
+  eventually curl -fsS "http://${address[$first]}:7201/ready?writes=false"
+  is_unready 0 >"$work/attempt" 2>&1 || fail "a pod that has never had a quorum is ready, so an update would go on"
+  for ordinal in 1 2; do run_node one-m3ring-$ordinal; done
+  eventually probe readiness 0
+  ok "the chart's pods become ready with a quorum, and stay ready for queries without one"
 }

@@ -213,7 +213,7 @@ args: []
 # Variables of the container, as in a pod's spec: for ${NAME} in `config`, and for the credentials of backups.
 env: []
 envFrom: []
-# Nodes listen on IPv6 and IPv4. With false, only on IPv4, as for a kernel without IPv6.
+# Nodes listen on IPv6 and IPv4. With false, only on IPv4.
 ipv6: true
 # Where the service sends requests. Change these if `config` or `args` change the node's ports.
 containerPorts: {api: 7201, metrics: 7203}
