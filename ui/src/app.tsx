@@ -22,8 +22,13 @@ export function App() {
   // On a phone the menu scrolls sideways.
   const menu = useRef<HTMLElement>(null)
   useEffect(() => {
-    const current = menu.current?.querySelector<HTMLElement>('[aria-current]')
-    if (current) menu.current?.scrollTo({ left: current.offsetLeft - menu.current.clientWidth / 2 })
+    const showCurrent = () => {
+      const current = menu.current?.querySelector<HTMLElement>('[aria-current]')
+      if (current) menu.current?.scrollTo({ left: current.offsetLeft - menu.current.clientWidth / 2 })
+    }
+    showCurrent()
+    addEventListener('resize', showCurrent)
+    return () => removeEventListener('resize', showCurrent)
   }, [view])
 
   const role = useRole()

@@ -29,7 +29,6 @@ export const results: Check[] = [
       await hasText(rows, '#2 avg(node_load5)')
       await hasText(page.getByRole('region', { name: 'Expression 3' }), 'parse error')
       await page.getByRole('button', { name: 'Remove' }).last().click()
-      await fitsPhoneAndDesk(user, world, 'one-graph')
       assert.equal(await page.getByRole('application').count(), 1)
       assert.match(await download(graph), /^\ufefftime,"#1 node_load1.*","#2 avg\(node_load5\)"\r\n20/)
 
@@ -37,6 +36,7 @@ export const results: Check[] = [
       await page.getByRole('button', { name: 'Run all' }).click()
       await isSettled(page)
       await graph.getByRole('button', { name: 'Show all' }).click()
+      await fitsPhoneAndDesk(user, world, 'one-graph')
 
       await page.getByRole('button', { name: 'Move down' }).first().click()
       await hasText(rows, '#2 node_load1')
