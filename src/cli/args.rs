@@ -46,6 +46,8 @@ pub(super) enum UsageError {
     NoFlag(&'static str),
     #[error("unknown command {0:?}; did you mean {names}?", names = .1.join(" or "))]
     OnlySubcommand(String, Vec<&'static str>),
+    #[error("unknown command {0:?}; see m3ring help")]
+    UnknownCommand(String),
     #[error("unknown command {0:?}; did you mean {1}?")]
     MisspelledCommand(String, &'static str),
     #[error("unexpected argument {:?}; files are given with -f; see m3ring --help", without_hashes(.0))]
@@ -253,7 +255,11 @@ fn as_yaml(key: &str) -> String {
 
 /// `m3ring help`, which is `--help` for the command in its arguments.
 pub(super) fn show_help(invocation: &Invocation) -> Outcome {
-    let asked = Invocation::parse(invocation.args.iter().cloned().chain(["--help".to_owned()]))?;
+    let asked = Invocation::parse(invocation.args.iter().cloned().chain(["--help".to_owned()]));
+    let asked = asked.map_err(|error| match error {
+        UsageError::UnexpectedArgument(name) => UsageError::UnknownCommand(name),
+        error => error,
+    })?;
     (asked.run)(&asked)
 }
 

@@ -436,7 +436,8 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Change the retention of a namespace, on all nodes of a cluster.",
         details: &[
             "A shorter retention needs --force. It hides older samples at once, and they come back \
-             if it is raised again within blocks.freeAfter. The user needs the permission admin.",
+             if it is raised again within blocks.freeAfter. It must be at least the namespace's \
+             block size, and 100y is forever. The user needs the permission admin.",
             "examples:\n\
              m3ring retention set 1y",
             CLIENT,
@@ -633,7 +634,10 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "completion",
         args: "bash|zsh|fish",
         summary: "Print a script that completes commands and flags in a shell.",
-        details: &["examples:\nsource <(m3ring completion bash)"],
+        details: &["examples:\n\
+             source <(m3ring completion bash)\n\
+             autoload -U compinit; compinit; source <(m3ring completion zsh)\n\
+             m3ring completion fish | source"],
         settings: Some(&[]),
         run: completion::run,
     },

@@ -39,6 +39,13 @@ fn next_words() -> BTreeMap<String, BTreeSet<String>> {
         }
 
         let mut words = Vec::from_iter(choices(command.args));
+        // A paragraph that begins with the first argument lists its values, one in a line.
+        let first = command.args.split(' ').next().filter(|first| !first.is_empty());
+        let list =
+            first.and_then(|first| command.details.iter().find(|one| one.starts_with(first)));
+        let lines = list.into_iter().flat_map(|list| list.lines().skip(1));
+        words.extend(lines.filter_map(|line| line.split(' ').next()).map(str::to_owned));
+
         for [usage, _] in help::flags_of(command) {
             let long = usage.rsplit(", ").next().unwrap_or_default();
             let (flag, value) = long.split_once(' ').unwrap_or((long, ""));
@@ -49,6 +56,9 @@ fn next_words() -> BTreeMap<String, BTreeSet<String>> {
         }
         next.entry(typed).or_default().extend(words);
     }
+
+    // The scripts skip a word without an entry, and so complete the command after this one.
+    next.remove("m3ring help");
     next
 }
 

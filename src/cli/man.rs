@@ -49,6 +49,10 @@ fn describe(command: &Command) -> String {
         text += &format!(".PP\n{}\n", lines.join("\n.br\n"));
     }
 
+    if command.name.is_empty() {
+        text += ".SH OPTIONS\n";
+    }
+
     // The flags of a node are described once.
     let has_all = command.settings.is_none() && !command.name.is_empty();
     for [flag, about] in if has_all { Vec::new() } else { help::flags_of(command) } {

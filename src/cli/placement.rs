@@ -480,7 +480,8 @@ pub(super) fn cancel(invocation: &Invocation) -> Outcome {
     let mut session = Session::open(invocation)?;
     session.check_ids()?;
     if Moves::of(&session.placement).is_empty() {
-        return super::show("no shards are moving\n");
+        report(&json!({ "started": [], "canceled": [], "queued": 0 }), "no shards are moving\n");
+        return Ok(true);
     }
     session.change("/cancel", json!({ "instanceIds": invocation.args }))
 }

@@ -6,18 +6,22 @@ use super::format::table;
 use super::{Outcome, report, show};
 use m3_client::{Node, NodeRequest};
 use m3_metric::time::{NS_PER_MS, NS_PER_S};
-use m3_metric::{go_duration, promql_duration};
+use m3_metric::{Permission, go_duration, promql_duration};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::fmt::from_fn;
 
 pub(super) const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
-const NONE_CREATED: &str = "no namespace was created: a standalone node then follows its \
-    --retention, and a cluster keeps samples forever until m3ring placement init --retention";
+/// The retention that stands for forever.
+const CENTURY_NS: i64 = 100 * 365 * 86_400 * NS_PER_S;
 
 #[derive(Debug, thiserror::Error)]
 enum RetentionError {
-    #[error("{NONE_CREATED}")]
+    #[error(
+        "no namespace was created: restart a standalone node with --retention, or run m3ring \
+         placement init --retention for a cluster"
+    )]
     NoneCreated,
     #[error("name one of the namespaces with --namespace: {}", .0.join(", "))]
     WhichNamespace(Vec<String>),
@@ -29,22 +33,26 @@ enum RetentionError {
 }
 
 pub(super) fn list(invocation: &Invocation) -> Outcome {
-    let all = retentions_ns(&client::node(&invocation.config()?)?)?;
+    let node = connect(invocation)?;
+    let mut all = retentions_ns(&node)?;
+    if all.is_empty() {
+        let info = node.read("/api/v1/status/runtimeinfo", "get the retention")?;
+        let info: Value = client::status_data(&info, "runtime information")?;
+        let time = info["storageRetention"].as_str().and_then(|text| text.split(' ').next());
+        all.insert("implicit".to_owned(), parse_ns("the retention", time.unwrap_or_default())?);
+    }
+
     let documents =
         all.iter().map(|(name, ns)| json!({ "name": name, "retentionSeconds": ns / NS_PER_S }));
     let rows = all.iter().map(|(name, ns)| vec![name.escape_debug().to_string(), duration(*ns)]);
-
-    let text = match all.is_empty() {
-        true => format!("{NONE_CREATED}\n"),
-        false => table(&["NAMESPACE", "RETENTION"], rows),
-    };
+    let text = table(&["NAMESPACE", "RETENTION"], rows);
     report(&json!({ "namespaces": Vec::from_iter(documents) }), &text);
     Ok(true)
 }
 
 pub(super) fn set(invocation: &Invocation) -> Outcome {
-    let wanted_ns = parse_ns("the retention", &invocation.args[0])?;
-    let node = client::node(&invocation.config()?)?;
+    let wanted_ns = parse_ns("the retention", &invocation.args[0])?.min(CENTURY_NS);
+    let node = connect(invocation)?;
     let all = retentions_ns(&node)?;
     let found = match invocation.flag("namespace") {
         _ if all.is_empty() => return Err(RetentionError::NoneCreated.into()),
@@ -66,6 +74,15 @@ pub(super) fn set(invocation: &Invocation) -> Outcome {
     show(&format!("{name} keeps samples for {wanted}; it was {before}\n"))
 }
 
+fn connect(invocation: &Invocation) -> Result<Node, Box<dyn Error>> {
+    let config = invocation.config()?;
+    if config.flag_keys.iter().any(|key| key.starts_with("retention")) {
+        let why = "--retention and --retention.size are for the start of a node, not this command";
+        return Err(UsageError::Combination(why).into());
+    }
+    Ok(client::node(&config)?)
+}
+
 /// Parses a retention as M3 or Prometheus writes it. `what` names it in the error.
 pub(super) fn parse_ns(what: &str, text: &str) -> Result<i64, UsageError> {
     let of_prometheus = || promql_duration::parse_ms(text).ok()?.checked_mul(NS_PER_MS);
@@ -73,12 +90,14 @@ pub(super) fn parse_ns(what: &str, text: &str) -> Result<i64, UsageError> {
     ns.filter(|ns| *ns > 0).ok_or_else(|| UsageError::BadValue {
         what: what.to_owned(),
         given: text.to_owned(),
-        expected: "a duration, as in 30d",
+        expected: "a duration, as in 30d, or 100y for forever",
     })
 }
 
 fn retentions_ns(node: &Node) -> Result<BTreeMap<String, i64>, ClientError> {
-    let text = node.read(NAMESPACES, "get the namespaces")?;
+    let wanted = "get the namespaces";
+    let request = NodeRequest::new("GET", NAMESPACES, Permission::Admin, wanted);
+    let text = node.accept(wanted, node.exchange(request)?)?;
     let response: Value = serde_json::from_str(&text).unwrap_or_default();
     let retention = |(name, options): (&String, &Value)| {
         let ns = options["retentionOptions"]["retentionPeriodNanos"].as_str()?;

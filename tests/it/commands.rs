@@ -84,6 +84,9 @@ fn bash_completes_commands_flags_and_values() {
         ("-f a.yml cluster ''", "accept-loss found status"),
         ("cluster status --j", "--json"),
         ("--io.driver e", "epoll"),
+        ("export cs", "csv"),
+        ("--log.level = de", "debug"),
+        ("help cluster st", "status"),
         ("-f pla", ""),
     ] {
         let complete = "COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); _m3ring; echo ${COMPREPLY[*]}";
@@ -95,13 +98,15 @@ fn bash_completes_commands_flags_and_values() {
 
 #[test]
 fn scripts_read_json_and_shorten_a_retention_only_with_force() {
-    let node = Node::start(&[]);
+    let node = Node::start(&["--retention", "9d"]);
     let run =
         |line: &str| run(node.dir(), &format!("{line} --data-dir data --http.listen {}", node.api));
     let json = |line: &str| -> serde_json::Value {
         serde_json::from_str(&run(&format!("{line} --json")).1).expect(line)
     };
     let days = || json("retention")["namespaces"][0]["retentionSeconds"].as_u64().unwrap() / 86_400;
+    assert_eq!(days(), 9);
+    assert!(json("inspect")["namespaces"][0]["retentionSeconds"].is_null());
     assert_contains(&run("retention set 1y").2, &["no namespace", "--retention"]);
 
     let namespace = r#"{"name":"default","options":{"retentionOptions":{"retentionPeriodDuration":"30d",
@@ -111,6 +116,7 @@ fn scripts_read_json_and_shorten_a_retention_only_with_force() {
         ("1y", 0, 365),
         ("2d", 1, 365),
         ("9d --namespace other --force", 1, 365),
+        ("2y --retention.size 1GB", 64, 365),
         ("2", 64, 365),
         ("2d --force", 0, 2),
     ] {

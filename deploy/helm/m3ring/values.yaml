@@ -1,5 +1,5 @@
 # The values of the chart: one node with a disk of its own, or with `cluster.enabled` several. README.md has examples.
-# An unknown value is an error.
+# An unknown value is an error, except under `global`, which the chart does not read.
 #   helm install m3ring deploy/helm/m3ring --set image.repository=REGISTRY/m3ring
 
 image:

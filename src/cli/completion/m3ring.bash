@@ -12,6 +12,8 @@ _m3ring() {
   local typed=m3ring word next
   local current=${COMP_WORDS[COMP_CWORD]}
   local previous=${COMP_WORDS[COMP_CWORD - 1]}
+  # Bash splits --flag=value into three words.
+  [ "$previous" != = ] || previous=${COMP_WORDS[COMP_CWORD - 2]}
 
   for word in "${COMP_WORDS[@]:1:COMP_CWORD-1}"; do
     if _m3ring_words "$typed $word" >/dev/null; then typed+=" $word"; fi

@@ -32,7 +32,10 @@ pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<Value, Inspe
             writeln!(out, "deleted, comes back if it is created again")?;
         } else {
             let StoreOptions { retention, block, .. } = namespace.options;
-            writeln!(out, "kept for {retention}, blocks of {block}")?;
+            match namespace.registered {
+                true => writeln!(out, "kept for {retention}, blocks of {block}")?,
+                false => writeln!(out, "kept for the node's --retention, blocks of {block}")?,
+            }
         }
         let blocks = list_blocks(&blocks, namespace, out).await?;
 
@@ -49,11 +52,12 @@ pub(super) async fn list(dir: &Path, out: &mut dyn Write) -> Result<Value, Inspe
             writeln!(out, "  {deletions} deletions that are not yet applied on disk")?;
         }
 
+        let retention = namespace.registered.then_some(namespace.options.retention);
         namespaces.push(json!({
             "name": namespace.name,
             "number": namespace.id.0,
             "deleted": catalog.is_deleted(namespace.id),
-            "retentionSeconds": namespace.options.retention.0 / NS_PER_S,
+            "retentionSeconds": retention.map(|span| span.0 / NS_PER_S),
             "blockSeconds": namespace.options.block.0 / NS_PER_S,
             "pendingDeletions": deletions,
             "blocks": blocks,

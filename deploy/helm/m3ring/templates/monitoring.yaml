@@ -4,10 +4,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "m3ring.name" . }}
   labels:
-    {{- include "m3ring.labels" . | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- merge (dict) (.Values.serviceMonitor.labels | default dict) (include "m3ring.labels" . | fromYaml) | toYaml | nindent 4 }}
 spec:
   # The alerts expect this job name.
   jobLabel: app.kubernetes.io/name
@@ -49,10 +46,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "m3ring.name" . }}
   labels:
-    {{- include "m3ring.labels" . | nindent 4 }}
-    {{- with .Values.alerts.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- merge (dict) (.Values.alerts.labels | default dict) (include "m3ring.labels" . | fromYaml) | toYaml | nindent 4 }}
 spec:
   {{- $url := (.Values.ruler).externalUrl | default ((.Values.config).ruler).externalUrl }}
   {{- if and (not $url) (.Values.ingress).enabled .Values.ingress.hosts }}
@@ -69,10 +63,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "m3ring.name" . }}-dashboards
   labels:
-    {{- include "m3ring.labels" . | nindent 4 }}
-    {{- with .Values.dashboards.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- merge (dict) (.Values.dashboards.labels | default dict) (include "m3ring.labels" . | fromYaml) | toYaml | nindent 4 }}
 data:
   {{- range $path, $bytes := .Files.Glob "files/grafana/*.json" }}
   m3ring-{{ base $path }}: |
