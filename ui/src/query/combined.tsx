@@ -2,7 +2,7 @@
 import { useMemo } from 'preact/hooks'
 import { Download } from './download'
 import { Graph } from './graph'
-import { merge, type Source } from './merge'
+import { fullyNamed, merge, type Source } from './merge'
 import { DisplayOptions } from './options'
 import type { PanelActions } from './panel'
 import type { Panel } from './state'
@@ -17,12 +17,13 @@ interface CombinedProps {
 
 export function CombinedGraph({ sources, panel, actions, utc }: CombinedProps) {
   const result = useMemo(() => merge(sources), [sources])
+  const labels = useMemo(() => fullyNamed(sources), [sources])
   if (!result) return null
   return (
     <section class="panel query" aria-label="All expressions">
       <div class="row query-options">
         <DisplayOptions panel={panel} change={actions.change} hasHeatmap={false} />
-        <Download result={result} byName />
+        <Download result={{ ...result, columns: { ...result.columns, labels } }} byName />
       </div>
       <Graph
         {...result}

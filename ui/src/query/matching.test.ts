@@ -38,3 +38,9 @@ test('a clause is suggested only if PromQL would accept it', () => {
   expect(explain('a / b', many('x'), many('y')).suggestion).toBeUndefined()
   expect(explain('a and b', many('x'), many('y')).suggestion).toBe('on (job)')
 })
+
+test('an unrelated series does not hide the label that differs', () => {
+  const { reasons, suggestion } = explain('a / b', [{ job: 'a', code: '200' }, { job: 'b' }], [{ job: 'a' }])
+  expect(reasons).toContain('Some differ only in code.')
+  expect(suggestion).toBe('on (job)')
+})

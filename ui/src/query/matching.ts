@@ -55,6 +55,11 @@ function conflictOf(name: string, sides: Sides): string | undefined {
   return `No value of ${name} is on both sides: the left has ${quote(left)}, for example, and the right ${quote(right)}.`
 }
 
+/** The first label without which some series would match. */
+function obstacleOf(names: readonly string[], sides: Sides): string | undefined {
+  return names.find((_, at) => groupsOf(names.toSpliced(at, 1), sides).some(isMatch))
+}
+
 function whyMatchesAreLost(operator: string, matches: number): string {
   if (operator === 'unless') return 'Every series on the left has a match on the right, so unless removes it.'
   const cause = COMPARISONS.has(operator) ? 'the comparison is false' : 'their types do not allow the operation'
@@ -83,10 +88,13 @@ export function diagnose(join: Join, sides: Sides): Diagnosis {
   if (matches > 0 || join.operator === 'unless') return { reasons: [whyMatchesAreLost(join.operator, matches)], groups }
 
   const conflicts = names.map((name) => conflictOf(name, sides))
-  const agreeing = names.filter((_, at) => conflicts[at] === undefined)
+  // One unrelated series can share a label's value with the other side, and so hide the conflict.
+  const obstacle = conflicts.some(Boolean) ? undefined : obstacleOf(names, sides)
+  const agreeing = names.filter((name, at) => conflicts[at] === undefined && name !== obstacle)
   const reasons = [
     `No series on the left agrees with one on the right in ${names.join(', ')}.`,
     ...conflicts.filter((conflict) => conflict !== undefined),
+    ...(obstacle === undefined ? [] : [`Some differ only in ${obstacle}.`]),
   ]
   const suggestion = suggest(join.operator, agreeing, sides)
   return { reasons, groups, ...(suggestion && { suggestion }) }

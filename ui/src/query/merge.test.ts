@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { merge, type Source } from './merge'
+import { fullyNamed, merge, type Source } from './merge'
 import { newPanel } from './state'
 
 function source(number: number, start: number, step: number, values: number[], legend = ''): Source {
@@ -24,4 +24,8 @@ test('a coarser series repeats its values, but not beyond its ends', () => {
 test('steps below a second keep their places', () => {
   const one = source(1, 1_800_000_000.1, 0.1, [1, 2, 3, 4, 5])
   expect(merge([one])?.columns.values).toEqual(one.result.columns.values)
+})
+
+test('the names for a download ignore the legend', () => {
+  expect(fullyNamed([source(2, 0, 1, [1], 'same')]).map((labels) => labels.__name__)).toEqual(['#2 {job="a"}'])
 })

@@ -24,6 +24,11 @@ function namedLabels({ number, panel, result }: Source): Labels[] {
   })
 }
 
+/** The labels of `merge` without legend templates, which can give several series one name. */
+export function fullyNamed(sources: readonly Source[]): Labels[] {
+  return sources.flatMap((source) => namedLabels({ ...source, panel: { ...source.panel, legend: '' } }))
+}
+
 /** A value applies until its next step, so a coarser series repeats it. */
 function resample(from: Columns, { start, step, steps }: Grid, into: Float64Array): void {
   for (let at = 0; at < steps; at++) {

@@ -42,6 +42,8 @@ const swap = <T,>(list: readonly T[], at: number, to: number): T[] => {
   return next
 }
 
+const asGraph = (panel: Panel): Panel => ({ ...panel, tab: 'graph' })
+
 export function QueryView({ params }: ViewProps) {
   const page = readPage(params)
   const { panels, refresh } = page
@@ -117,7 +119,7 @@ export function QueryView({ params }: ViewProps) {
             class="quiet"
             aria-pressed={combined}
             title="Draw all expressions in one graph"
-            onClick={() => show({ panels: synced, combined: !combined })}
+            onClick={() => show({ panels: combined ? synced : synced.map(asGraph), combined: !combined })}
           >
             One graph
           </button>
