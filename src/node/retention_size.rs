@@ -74,9 +74,6 @@ impl SizeRetention {
             return Err(error);
         }
 
-        if is_new {
-            self.core.node.log().remove_reusable().await;
-        }
         if plan.purges_deleted {
             self.control_plane.purge_deleted(port, true).await.map_err(failed)?;
         }
@@ -189,8 +186,8 @@ impl SizeRetention {
         Ok(plan)
     }
 
-    /// The size of the commit log. Files that were written under another limit are soon replaced,
-    /// so no samples are deleted for their excess.
+    /// The size of the commit log. No samples are deleted for the excess of files that were written
+    /// under another limit: those that are flushed are removed instead.
     async fn log_bytes(&self, limit: SizeLimit, limit_bytes: u64) -> io::Result<u64> {
         let log = self.core.node.log();
         let is_in_force = self.core.shared.settings.config.retention_size == Some(limit);
@@ -205,7 +202,12 @@ impl SizeRetention {
                 _ => own += entry.len,
             }
         }
-        Ok(own + inherited.min(limit_bytes / FLUSH_DISK_PART))
+
+        let inherited_max = limit_bytes / FLUSH_DISK_PART;
+        if is_in_force && inherited > inherited_max {
+            log.remove_reusable().await;
+        }
+        Ok(own + inherited.min(inherited_max))
     }
 }
 

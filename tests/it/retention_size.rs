@@ -98,9 +98,13 @@ fn the_commit_log_of_a_run_without_a_limit_costs_no_samples() {
     for day in today - 24..today {
         node.client().remote_write(&body(day)).expect(200);
     }
-    node.terminate();
+    node.kill();
 
     node.restart(&["--io.workers", "2", "--retention.size", "7MiB"]);
     wait_until_it_fits(&node);
+    wait_until("the files of the old commit log are gone", || {
+        let files = std::fs::read_dir(node.dir().path().join("data/commitlog")).unwrap();
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum::<u64>() < 3 << 20
+    });
     assert_eq!(kept_days(&node, today - 1), 24);
 }

@@ -49,6 +49,8 @@ pub(crate) struct Fetcher {
     /// The peer that reaches the target, and until when it is preferred.
     detour: Option<(Arc<str>, Monotonic)>,
     confirmed_until: Option<Monotonic>,
+    /// Whether a peer had the last success. Only peers can then tell that the target is back.
+    needs_peer: bool,
     peers_asked: usize,
 }
 
@@ -77,10 +79,11 @@ impl Fetcher {
         };
         if !own.page.as_ref().is_err_and(ScrapeError::may_be_local) {
             self.confirmed_until = None;
+            self.needs_peer = false;
             return own;
         }
 
-        if self.confirmed_until.is_none_or(|until| time::now() >= until) {
+        if self.needs_peer || self.confirmed_until.is_none_or(|until| time::now() >= until) {
             match Box::pin(self.ask_peers(env, target)).await {
                 Ok(Some(fetched)) => return fetched,
                 Ok(None) => {}
@@ -110,6 +113,7 @@ impl Fetcher {
         };
         match try_join_all(PEERS_ASKED_MAX, asked.map(ask)).await {
             Err(fetched) => {
+                self.needs_peer = true;
                 self.detour =
                     fetched.through.clone().map(|peer| (peer, time::now().plus(DETOUR_FOR)));
                 Ok(Some(*fetched))

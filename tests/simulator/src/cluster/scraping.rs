@@ -28,6 +28,7 @@ struct Exporters {
     /// To the healthy targets.
     requests: Cell<usize>,
     are_removed: Cell<bool>,
+    are_down: Cell<bool>,
 }
 
 fn address() -> SocketAddr {
@@ -71,7 +72,7 @@ impl Exporters {
                 Some("/exploding") => {
                     ("text/plain", (0..100).map(|n| format!("many{{i=\"{n}\"}} 1\n")).collect())
                 }
-                Some("/healthy") => {
+                Some("/healthy") if !self.are_down.get() => {
                     self.requests.update(|count| count + 1);
                     let minute = now_ms() / 60_000;
                     (
@@ -120,6 +121,7 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     }
     exporters.check_each_is_scraped_once().await;
     check_history(sim, begun_ms).await;
+    check_short_outage(sim, &exporters).await;
 
     exporters.are_removed.set(true);
     wait_intervals(4).await;
@@ -130,6 +132,20 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     for node in &sim.machines {
         sim.end(node, None).await;
     }
+}
+
+/// Targets are up as soon as they are back, even if their owner does not reach them.
+async fn check_short_outage(sim: &Simulation, exporters: &Exporters) {
+    let cuts = Cuts::between(&sim.world, &[any_member(sim).id], &[HostId::FIRST]);
+    wait_intervals(3).await;
+    exporters.are_down.set(true);
+    wait_intervals(2).await;
+    exporters.are_down.set(false);
+    wait_intervals(2).await;
+
+    cuts.heal(&sim.world);
+    assert_eq!(query(sim, "min(up{writer='healthy'})").await[0]["value"][1], "1");
+    wait_intervals(2).await;
 }
 
 async fn disturb(sim: &Rc<Simulation>) {
