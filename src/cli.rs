@@ -1,6 +1,6 @@
 //! The command line: parses the arguments, runs a command, and chooses the exit code.
 //!
-//! `commands` has the table of all commands, from which `args`, `help`, `man` and `completion` work.
+//! `commands` has the table from which `args`, `help`, `man` and `completion` work.
 
 mod args;
 mod backup;

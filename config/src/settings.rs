@@ -87,7 +87,7 @@ impl Setting {
             Target::Ack(_) => "durable|buffered",
             Target::Dialect(_) => "auto|prometheus|m3",
             Target::Format(_) => "text|json",
-            Target::Level(_) => "error|warn|info|debug|trace",
+            Target::Level(_) => "LEVEL",
             Target::Flag(_) => "true|false",
             Target::Duration(..) | Target::Shift(_) => "DURATION",
             Target::Size(..) | Target::Rate(..) | Target::Bytes(_) | Target::AutoBytes(_) => {

@@ -85,7 +85,7 @@ fn bash_completes_commands_flags_and_values() {
         ("cluster status --j", "--json"),
         ("--io.driver e", "epoll"),
         ("export cs", "csv"),
-        ("--log.level = de", "debug"),
+        ("--log.format = j", "json"),
         ("help cluster st", "status"),
         ("-f pla", ""),
     ] {

@@ -55,6 +55,13 @@ fn ten_times_the_limit_with_kills_fails_no_write_and_leaves_no_hole() {
         }
     }
     wait_until_it_fits(&node);
+
+    // The estimate needs two blocks in files, and the newest days may all be in the commit log.
+    node.kill();
+    node.restart(&LIMITED);
+    wait_until("the history is estimated", || {
+        node.metrics_text().contains("\nm3ring_retention_effective_seconds ")
+    });
     assert!(node.metric("m3ring_retention_effective_seconds") < 15.0 * 86_400.0);
 
     // What is deleted stays so, also without the limit.

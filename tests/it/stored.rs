@@ -300,7 +300,8 @@ fn what_earlier_versions_offered_is_still_there() {
         for flag in offered["flags"].as_array().expect("a list").iter().map(|f| f.as_str().unwrap())
         {
             // No value is given: an unknown flag is reported before a missing value is.
-            let output = run(&["config", flag]);
+            // A boolean flag is then on, for which one of tenants needs their label.
+            let output = run(&["config", "--tenants.label", "team", flag]);
             let stderr = String::from_utf8_lossy(&output.stderr);
             assert!(
                 output.status.success() || stderr.contains("needs a value"),

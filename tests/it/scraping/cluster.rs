@@ -9,10 +9,11 @@ use serde_json::json;
 #[ignore = "system"]
 fn a_coordinator_lists_all_targets_and_those_of_a_killed_node_move() {
     let Some((etcd, mut specs)) = prepare_many::<4>() else { return };
-    let exporter = Exporter::start(|request| match request.head.contains(IDS[0]) {
-        true => request.send("403 Forbidden", ""),
-        false => request.send_text("a 1\n"),
-    });
+    let exporter =
+        Exporter::start(|request| match request.head.contains(&format!("Bearer {}", IDS[0])) {
+            true => request.send("403 Forbidden", ""),
+            false => request.send_text("a 1\n"),
+        });
     let job = |n| exporter.job(&format!("j{n}"), json!({ "bearer_token_file": "token" }));
     let mut config = config(&Vec::from_iter((0..40).map(job)));
     config["global"]["scrape_interval"] = "5s".into();
