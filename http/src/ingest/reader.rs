@@ -51,8 +51,8 @@ const SAMPLE_BYTES_MIN: usize = 16;
 const BATCH_BYTES_UNRESERVED: usize = 256 << 10;
 /// Typical upper bound on the ratio of a body's decoded size to its length.
 const USUAL_GROWTH: usize = 8;
-/// The steps in which the reservation for a large body grows. It takes much of the limit, so a guess
-/// that is far too high would reject a body that fits.
+/// The steps in which the reservation for a large body grows. It takes much of the limit, so a
+/// guess that is far too high would reject a body that fits.
 const LARGE_GROWTH: usize = 2;
 /// A large body leaves 1/N of the memory limit to ordinary requests.
 const HEADROOM_PART: u64 = 8;
