@@ -25,7 +25,7 @@ use m3_metric::{MatchOp, Matcher, is_stale};
 use model::{GROUPS, History, INPUT, INTERVAL_MS, Output, QUERY_OFFSET_MS, STEADY, age_s};
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -45,6 +45,8 @@ pub(super) struct Ruler {
     first_turns_ms: RefCell<BTreeMap<String, i64>>,
     /// Whether alerts must go on: the groups exist, and the cluster's time does not jump.
     is_continuous: Cell<bool>,
+    /// When writes of clients have failed for lack of a quorum.
+    pub(super) failed_writes_ms: RefCell<BTreeSet<i64>>,
 }
 
 fn has_second_alertmanager(plan: &Plan) -> bool {
@@ -202,8 +204,16 @@ async fn check_stored(sim: &Simulation, node: impl Fn() -> Result<Rc<Machine>, S
         let Some(state) = series.labels.get("alertstate") else { continue };
         let alert = Output::from_labels(|name| series.labels.get(name));
         for (ms, _) in series.points.iter().filter(|(_, value)| !is_stale(*value)) {
-            let mut history = sim.ruler.history.borrow_mut();
-            history.note(&alert, ms + QUERY_OFFSET_MS, state == "firing", "ALERTS");
+            // After a turn that could not be written, a firing alert stays (decision 0069). Its
+            // condition must then have held at that turn.
+            let turn_ms = ms + QUERY_OFFSET_MS;
+            let previous_ms = turn_ms - INTERVAL_MS;
+            let is_kept = state == "firing"
+                && alert.value(turn_ms).is_none()
+                && sim.ruler.failed_writes_ms.borrow().range(previous_ms..turn_ms).next().is_some();
+
+            let cause_ms = if is_kept { previous_ms } else { turn_ms };
+            sim.ruler.history.borrow_mut().note(&alert, cause_ms, state == "firing", "ALERTS");
             sim.count(Event::AlertStateValidated, 1);
         }
     }

@@ -170,6 +170,9 @@ async fn record(
     let is_blamed = matches!(response, Ok(Response { status: 400..500, .. }));
     let done = node.success(response).map(drop);
     tracing::debug!("write at {node:?} of {samples:?}: {done:?}");
+    if done.as_ref().is_err_and(|why| why.contains("failed to meet consistency level")) {
+        sim.ruler.failed_writes_ms.borrow_mut().insert(now_ms());
+    }
 
     // A sender drops samples that get this status.
     assert!(!is_blamed, "a valid write is rejected permanently: {done:?}");
