@@ -5,6 +5,7 @@ import { ScopeBar } from './scope/bar'
 import { useRole } from './scope/role'
 import { hasScope, readScope } from './scope/scope'
 import { escapeBidi } from './ui/bidi'
+import { ScopeKey } from './ui/fetch'
 import { Guard } from './ui/guard'
 import { Notice } from './ui/notice'
 import { Link, paramsOf, useRoute } from './ui/router'
@@ -31,6 +32,7 @@ export function App() {
     return () => removeEventListener('resize', showCurrent)
   }, [view])
 
+  const scope = JSON.stringify(readScope(route.params))
   const role = useRole()
   const offered = views.filter(({ forOperators }) => !forOperators || role !== 'tenant')
   return (
@@ -51,10 +53,11 @@ export function App() {
       </header>
       <main>
         {hasScope(view.name) && <ScopeBar params={route.params} />}
-        {/* The key discards all results when the scope changes. */}
-        <Guard key={JSON.stringify([view.name, readScope(route.params)])}>
-          {offered.includes(view) ? <view.component params={route.params} /> : <NotForTenants />}
-        </Guard>
+        <ScopeKey.Provider value={scope}>
+          <Guard key={view.name} resetKey={scope}>
+            {offered.includes(view) ? <view.component params={route.params} /> : <NotForTenants />}
+          </Guard>
+        </ScopeKey.Provider>
       </main>
       {view.help && (
         <footer class="row muted">

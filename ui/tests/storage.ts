@@ -17,8 +17,9 @@ export const storage = (binary: string): Check[] => [
       const { data } = (await (await fetch(`${node}/api/v1/status/node`)).json()) as { data: NodeStatus }
       const namespaces = [{ ...data.namespaces[0], bytes: 30 * GIB, oldestSample: data.now - 30 * DAY_MS }]
       const disk = { ...data.disk, total: 130 * GIB, free: 95 * GIB }
+      const status = { ...data, namespaces, disk, uptimeSeconds: (30 * DAY_MS) / 1000 }
       const blocks = [{ minTime: data.now - DAY_MS, maxTime: data.now, stats: { numBytes: 10 * GIB } }]
-      await page.route('**/status/node', (route) => route.fulfill({ json: { data: { ...data, namespaces, disk } } }))
+      await page.route('**/status/node', (route) => route.fulfill({ json: { data: status } }))
       await page.route('**/tsdb/blocks', (route) => route.fulfill({ json: { data: { blocks } } }))
 
       await open('?view=node')

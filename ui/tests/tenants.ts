@@ -164,6 +164,39 @@ const selected = (binary: string): Check => ({
     }),
 })
 
+const drafts = (binary: string): Check => ({
+  name: 'tenants: another scope keeps what is typed, and discards the results',
+  run: (user, world) =>
+    withTenants(binary, user.page, 'operator', async () => {
+      const { page, open } = user
+      const tenant = page.getByRole('combobox', { name: 'Tenant' })
+      const editor = page.getByRole('textbox', { name: 'Expression 1' })
+      await open('?g0.expr=count({code!=""})&scope.storage=raw')
+      await hasText(page.getByRole('cell'), /^231$/)
+      await editor.fill('up + 1')
+      await page.getByRole('combobox', { name: 'Namespace' }).selectOption('')
+      await tenant.selectOption({ label: 'trial' })
+      await hasText(page.getByRole('cell'), /^41$/)
+      assert.equal(await editor.innerText(), 'up + 1')
+      await fitsPhoneAndDesk(user, world, 'draft')
+
+      // Without a response, the last tenant's result must not pass for this one's.
+      await page.route('**/api/v1/query', () => undefined)
+      await tenant.selectOption({ label: 'shop' })
+      await page.getByRole('cell').first().waitFor({ state: 'detached' })
+
+      await open('?view=explore&part=series')
+      await hasText(page.getByRole('tablist'), 'Unused metrics')
+      await page.getByLabel('Selector').fill('{code="1"}')
+      await tenant.selectOption({ label: 'trial' })
+      await hasText(page.locator('.summary'), /^41 series/)
+      assert.equal(await page.getByLabel('Selector').inputValue(), '{code="1"}')
+      await hasText(page.getByRole('tablist'), /^MetricsCardinality$/)
+      await open('?view=explore&scope.storage=raw')
+      await hasText(page.getByRole('tablist'), /^MetricsCardinality$/)
+    }),
+})
+
 const ownViews = (binary: string): Check => ({
   name: 'tenants: a restricted user gets its own cardinality, and only views that it can use',
   run: (user, world) =>
@@ -214,4 +247,7 @@ const many: Check = {
   },
 }
 
-export const tenants = (binary: string): Check[] => [asOperator(binary), asTenant(binary), selected(binary), ownViews(binary), many]
+export const tenants = (binary: string): Check[] => [
+  ...[asOperator, asTenant, selected, drafts, ownViews].map((check) => check(binary)),
+  many,
+]

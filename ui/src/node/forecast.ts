@@ -11,16 +11,38 @@ export interface Growing extends Pick<Namespace, 'bytes' | 'oldestSample' | 'ret
 export const AGE_MIN_S = 3600
 /** A whole day evens out the daily cycle. */
 const RECENT_MS = 86_400_000
+/** Blocks with less than this share of the recent bytes hold stray samples, and do not show when writing began. */
+const STRAY_SHARE = 0.01
 
-/** Bytes per second of the last day. A block that began earlier counts in proportion. */
-export function recentRate(blocks: readonly Block[], nowMs: number): number {
+/** When writing began, or some time before the last day if it began earlier. */
+function writingSince(blocks: readonly Block[], nowMs: number, oldestMs: number | null, startedMs: number): number {
+  // The blocks just before the last day tell a restart from a first start.
+  const recent = blocks
+    .filter(({ minTime, maxTime }) => maxTime + Math.max(RECENT_MS, maxTime - minTime) > nowMs - RECENT_MS)
+    .sort((one, other) => one.minTime - other.minTime)
+  let strayBytes = STRAY_SHARE * recent.reduce((sum, { stats }) => sum + stats.numBytes, 0)
+  for (const { minTime, maxTime, stats } of recent) {
+    strayBytes -= stats.numBytes
+    // A block's times are those of its period, and its first sample can be much later.
+    if (strayBytes < 0) return [oldestMs, startedMs].find((ms) => ms !== null && ms >= minTime && ms < maxTime) ?? minTime
+  }
+  return nowMs
+}
+
+/**
+ * Bytes per second of the last day, or since writing began. A block that began earlier counts in proportion.
+ * `oldestMs` is the time of the oldest sample, and `startedMs` that of the node's start.
+ */
+export function recentRate(blocks: readonly Block[], nowMs: number, oldestMs: number | null, startedMs: number): number {
+  const since = Math.min(writingSince(blocks, nowMs, oldestMs, startedMs), nowMs - AGE_MIN_S * 1000)
+  const from = Math.max(since, nowMs - RECENT_MS)
   let bytes = 0
   for (const { minTime, maxTime, stats } of blocks) {
     const end = Math.min(maxTime, nowMs)
-    const overlap = end - Math.max(minTime, nowMs - RECENT_MS)
-    if (overlap > 0) bytes += (stats.numBytes * overlap) / (end - minTime)
+    const overlap = end - Math.max(minTime, from)
+    if (overlap > 0) bytes += (stats.numBytes * overlap) / (end - Math.max(minTime, since))
   }
-  return bytes / (RECENT_MS / 1000)
+  return bytes / ((nowMs - from) / 1000)
 }
 
 /** Growth by `rate` bytes per second, which ends after `left` seconds. */

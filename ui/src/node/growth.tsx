@@ -15,16 +15,17 @@ const FORECAST_S_MAX = 100 * 365 * DAY_S
 /** The list of blocks is long, and changes slowly. */
 const EVERY_MS = 300_000
 
-function measure({ namespaces, retentionRules = [], now }: NodeStatus, signal: AbortSignal): Promise<Growing[]> {
+function measure({ namespaces, retentionRules = [], now, uptimeSeconds }: NodeStatus, signal: AbortSignal): Promise<Growing[]> {
   const keeps = retentionRules.map(({ keep }) => (parseDuration(keep) ?? 0) / 1000)
+  const started = now - uptimeSeconds * 1000
   const stored = namespaces.filter((namespace) => namespace.bytes > 0 && namespace.oldestSample !== null)
   return Promise.all(
     stored.map(async (namespace) => {
-      const { aggregated, resolution, retention } = namespace
+      const { aggregated, oldestSample, resolution, retention } = namespace
       const files = await blocks(aggregated ? `${resolution ?? 0}s:${retention ?? 0}s` : RAW, signal)
       // A rule can keep raw samples for longer than their namespace.
       const longest = aggregated ? retention : Math.max(retention ?? Infinity, ...keeps)
-      return { ...namespace, retention: longest, recentRate: recentRate(files, now) }
+      return { ...namespace, retention: longest, recentRate: recentRate(files, now, oldestSample, started) }
     }),
   )
 }

@@ -27,3 +27,8 @@ test('every type of result has a row for each sample', () => {
   const csv = samplesCsv({ resultType: 'matrix', result: [{ metric: {}, histograms: [[1, { count: '1', sum: '2' }]] }] })
   expect(csv).toContain(row('"{""count"":""1"",""sum"":""2""}"'))
 })
+
+test.each(['+Inf', '-Inf', '0.30000000000000004'])('a graph writes %s as the API does', (value) => {
+  const columns = toColumns([{ metric: {}, values: [[0, value]] }], { start: 0, step: 1, steps: 1 })
+  expect(graphCsv(columns, seriesText)).toContain(`Z,${value}\r\n`)
+})

@@ -3,7 +3,7 @@
 import type { Columns } from '../api/columns'
 import type { Labels, Moment, MomentHistogram, Result } from '../api/query'
 import { escapeBidi } from '../ui/bidi'
-import { seriesText } from './text'
+import { seriesText, special } from './text'
 
 /** Where a spreadsheet may see the start of a formula. In many locales it also splits cells at semicolons. */
 const FORMULA = /(^|[;\t\r\n])(?=[\s"]*[=+\-@＝＋－＠])/g
@@ -15,13 +15,14 @@ export function asSpreadsheetText(text: string): string {
 
 const textCell = (text: string) => `"${asSpreadsheetText(text).replaceAll('"', '""')}"`
 const timeCell = (seconds: number) => new Date(Math.round(seconds * 1000)).toISOString()
+const numberCell = (value: number) => (Number.isNaN(value) ? '' : (special(value) ?? String(value)))
 const join = (rows: readonly string[][]) => rows.map((row) => `${row.join()}\r\n`).join('')
 
 /** A row for each step and a column for each series. Gaps are empty. */
 export function graphCsv({ labels, values, start, step, steps }: Columns, nameOf: (labels: Labels) => string): string {
   const rows = Array.from({ length: steps }, (_, at) => {
     const numbers = labels.map((_, series) => values[series * steps + at] ?? NaN)
-    return [timeCell(start + at * step), ...numbers.map((value) => (Number.isNaN(value) ? '' : String(value)))]
+    return [timeCell(start + at * step), ...numbers.map(numberCell)]
   })
   return join([['time', ...labels.map((one) => textCell(nameOf(one)))], ...rows])
 }

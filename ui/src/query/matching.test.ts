@@ -44,3 +44,29 @@ test('an unrelated series does not hide the label that differs', () => {
   expect(reasons).toContain('Some differ only in code.')
   expect(suggestion).toBe('on (job)')
 })
+
+test.each(['on (code)', 'on (unit)', 'on (job, code)', 'on (__name__)', 'ignoring (pod)'])(
+  'a wrong %s is replaced by the labels that the sides share',
+  (clause) => {
+    for (const pods of [['a'], ['a', 'b']]) {
+      const left = pods.map((pod) => ({ __name__: 'a', job: 'j', pod, unit: 'x' }))
+      const right = pods.flatMap((pod) => ['200', '500'].map((code) => ({ __name__: 'b', job: 'j', pod, code })))
+      expect(explain(`a / ${clause} b`, left, right).suggestion).toBe('on (job, pod) group_right ()')
+    }
+  },
+)
+
+test('a label that neither side has is not suggested', () => {
+  expect(explain('a / on (x, jbo) b', [{ job: 'a', x: '1' }], [{ job: 'a' }]).suggestion).toBe('on (job)')
+})
+
+test('a suggestion adds no label that would lose matches', () => {
+  const left = [{ pod: 'a', zone: '1', x: '1' }, { pod: 'b', zone: '1', x: '1' }]
+  const right = [{ pod: 'a', zone: '1' }, { pod: 'b', zone: '2' }]
+  expect(explain('a / on (pod, x) b', left, right).suggestion).toBe('on (pod)')
+})
+
+test('on () is suggested only for a side without labels', () => {
+  expect(explain('a / b', [{ x: '1' }], [{ __name__: 'b' }]).suggestion).toBe('on ()')
+  expect(explain('a / on (x) b', [{ x: '1' }], [{ x: '2' }]).suggestion).toBeUndefined()
+})

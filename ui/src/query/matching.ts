@@ -26,10 +26,12 @@ export interface Diagnosis {
 
 const isMatch = ({ left, right }: MatchGroup) => left > 0 && right > 0
 
+function labelNames(series: readonly Labels[]): string[] {
+  return [...new Set(series.flatMap((one) => Object.keys(one)))].filter((name) => name !== '__name__').sort()
+}
+
 function matchingLabels({ isOn, labels }: Join, { left, right }: Sides): string[] {
-  if (isOn) return labels
-  const all = new Set([...left, ...right].flatMap((series) => Object.keys(series)))
-  return [...all].filter((name) => name !== '__name__' && !labels.includes(name)).sort()
+  return isOn ? labels : labelNames([...left, ...right]).filter((name) => !labels.includes(name))
 }
 
 function groupsOf(names: readonly string[], sides: Sides): MatchGroup[] {
@@ -67,7 +69,7 @@ function whyMatchesAreLost(operator: string, matches: number): string {
 }
 
 /** Undefined if nothing would match, or many series with many, which only `and` allows. */
-function suggest(operator: string, names: readonly string[], sides: Sides): string | undefined {
+function clauseOf(operator: string, names: readonly string[], sides: Sides): string | undefined {
   const groups = groupsOf(names, sides)
   if (!groups.some(isMatch)) return undefined
 
@@ -75,6 +77,29 @@ function suggest(operator: string, names: readonly string[], sides: Sides): stri
   const [many, alsoMany] = SIDES.filter((side) => groups.some((group) => group[side] > 1))
   if (operator === 'and' || !many) return clause
   return alsoMany ? undefined : `${clause} group_${many} ()`
+}
+
+/** Completes the labels that agree with others of both sides, since a wrong clause may have left out the right ones. */
+function suggest(operator: string, agreeing: readonly string[], sides: Sides): string | undefined {
+  const [left, right] = [labelNames(sides.left), labelNames(sides.right)]
+  if (left.length === 0 || right.length === 0) return clauseOf(operator, [], sides)
+
+  const matchesOn = (names: string[]) => groupsOf(names, sides).filter(isMatch)
+  const seriesOn = (names: string[]) => matchesOn(names).reduce((sum, group) => sum + group.left + group.right, 0)
+  // The label with the most values in common is the likeliest to identify a series.
+  const candidates = left
+    .filter((name) => right.includes(name) && !agreeing.includes(name))
+    .map((name) => ({ name, values: matchesOn([name]).length }))
+    .sort((one, other) => other.values - one.values)
+
+  const names = agreeing.filter((name) => left.includes(name) || right.includes(name))
+  // `on ()` would pair series that have nothing in common.
+  const clause = () => (names.length === 0 ? undefined : clauseOf(operator, names.toSorted(), sides))
+  for (const { name } of candidates) {
+    const matched = seriesOn([...names, name])
+    if (matched > 0 && (clause() === undefined || matched === seriesOn(names))) names.push(name)
+  }
+  return clause()
 }
 
 /** Explains a join that is known to be empty. */

@@ -1,7 +1,7 @@
 // One expression with its result.
-import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { useContext, useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { formatQuery } from '../api/query'
-import { useFetch } from '../ui/fetch'
+import { ScopeKey, useFetch } from '../ui/fetch'
 import { IconButton } from '../ui/icon'
 import { ErrorBox, Notice } from '../ui/notice'
 import { Link, paramsOf } from '../ui/router'
@@ -168,12 +168,14 @@ export function PanelCard({ panel, number, isOnly, ranAt, utc, ownTime, combined
   const card = useRef<HTMLElement>(null)
   const { typed, given, give } = useText(panel.expr)
   const [ranHereAt, setRanHereAt] = useState(0)
-  const [all, setAll] = useState(false)
+  const scope = useContext(ScopeKey)
+  /** The scope in which the user asked for all series. Another may have far more. */
+  const [allIn, setAllIn] = useState<string | null>(null)
   /** The subexpression whose result is shown; null is the whole expression. */
   const [part, setPart] = useState<string | null>(null)
   const [unformatted, setUnformatted] = useState<unknown>(null)
   useEffect(() => {
-    setAll(false)
+    setAllIn(null)
     setPart(null)
     setUnformatted(null)
   }, [panel.expr])
@@ -181,7 +183,7 @@ export function PanelCard({ panel, number, isOnly, ranAt, utc, ownTime, combined
   const now = Math.max(ranAt, ranHereAt)
   const shown = part === null ? panel : { ...panel, expr: part }
   const width = () => card.current?.clientWidth ?? innerWidth
-  const found = useResult({ panel: shown, now, all, width })
+  const found = useResult({ panel: shown, now, all: allIn === scope, width })
   const result = found.graph ?? found.table ?? found.raw
   const error = unformatted ?? found.error
   const problems = useMemo(
@@ -282,7 +284,7 @@ export function PanelCard({ panel, number, isOnly, ranAt, utc, ownTime, combined
             {...{ panel, now, width, found, part, utc, actions }}
             tag={combined && `#${number}`}
             onPart={setPart}
-            onAll={() => setAll(true)}
+            onAll={() => setAllIn(scope)}
             onRun={run}
           />
         </>

@@ -16,7 +16,8 @@ const PREFIXES: readonly [factor: number, name: string][] = [
   [1e-9, 'n'],
 ]
 
-function special(value: number): string | null {
+/** Prometheus' spelling of a number that is not finite. */
+export function special(value: number): string | null {
   if (Number.isNaN(value)) return 'NaN'
   if (Number.isFinite(value)) return null
   return value > 0 ? '+Inf' : '-Inf'

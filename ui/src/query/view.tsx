@@ -1,5 +1,6 @@
 // The Query view: expressions, their results and the time range. All state is in the URL.
-import { useCallback, useEffect, useRef, useState } from 'preact/hooks'
+import { useCallback, useContext, useEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { ScopeKey } from '../ui/fetch'
 import { IconButton } from '../ui/icon'
 import { go } from '../ui/router'
 import { readStored, store } from '../ui/stored'
@@ -48,7 +49,10 @@ export function QueryView({ params }: ViewProps) {
   const page = readPage(params)
   const { panels, refresh } = page
   const { keys, next } = useKeys(panels.length)
-  const [ranAt, setRanAt] = useState(() => Date.now())
+  const [ranAt, setRanAt] = useState(0)
+  // Another scope runs all expressions again, up to the present.
+  const scope = useContext(ScopeKey)
+  const scopeChosenAt = useMemo(() => Date.now(), [scope])
   const [utc, setUtc] = useState(readStored('utc') === '1')
   const [oneTime, setOneTime] = useState(true)
   const [undos, setUndos] = useState<Span[][]>([])
@@ -176,7 +180,7 @@ export function QueryView({ params }: ViewProps) {
           panel={panel}
           number={at + 1}
           isOnly={panels.length === 1}
-          ranAt={ranAt}
+          ranAt={Math.max(ranAt, scopeChosenAt)}
           utc={utc}
           ownTime={!together}
           actions={actionsOf(at)}

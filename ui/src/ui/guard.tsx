@@ -2,11 +2,21 @@
 import { Component, type ComponentChildren } from 'preact'
 import { ErrorBox } from './notice'
 
-export class Guard extends Component<{ children: ComponentChildren }, { error: unknown }> {
+interface GuardProps {
+  /** A change clears the error. Unlike `key`, it leaves working children their state. */
+  resetKey: string
+  children: ComponentChildren
+}
+
+export class Guard extends Component<GuardProps, { error: unknown }> {
   override state: { error: unknown } = { error: null }
 
   static override getDerivedStateFromError(error: unknown) {
     return { error }
+  }
+
+  override componentDidUpdate({ resetKey }: GuardProps) {
+    if (resetKey !== this.props.resetKey && this.state.error !== null) this.setState({ error: null })
   }
 
   override render() {
