@@ -46,6 +46,7 @@ chart_renders() {
   ok "the chart gives the bucket and its credentials to the storage nodes only"
   chart_configures_pods
   chart_takes_usual_values
+  chart_quotes_values
   ok "the chart sizes threads and memory, listens on IPv6, delays a stop, and takes the usual values"
   chart_keeps_configurations
   chart_checks_upgrades
@@ -126,6 +127,15 @@ auth.users.a={"rights":["read"],"password":"p"} password
 auth.users.a={"rights":["read"],"tokens":["plain"]} tokens
 retention=12 retention
 retention="0s" retention
+retention="1000y" retention is 1000y, expected at most 292y
+cluster.init.retention="9000000h" cluster.init.retention is 9000000h
+cluster.enabled=false,retention="99y53w" retention is 99y53w, expected at most 100y
+retention="1.2.3d" 1.2.3d is not a duration
+retentionRules=[{"selector":"a","keep":"101y"}] retentionRules[0].keep is 101y
+bucket.url="s3://b",bucket.after="101y" bucket.after is 101y
+backup.to="/b",backup.keepFor="1000y" backup.keepFor is 1000y
+ha.enabled=true,ha.failoverTimeout="2d" expected at most 24h
+podAnnotations.prometheus.io/scrape=true the value of prometheus must be a string
 config.retention="30d" set the value retention instead
 args=["--retention","30d"] set the value retention instead
 cluster.enabled=false,retention="1y",args=["--retention=30d"] remove retention from config and args
@@ -327,6 +337,34 @@ pod("one-m3ring").spec | .terminationGracePeriodSeconds == 60 and .containers[0]
 pod("one-m3ring").spec.containers[0].readinessProbe | .exec.command[2] == "--ready" and .initialDelaySeconds == 30
 [pod("one-m3ring", "one-m3ring-etcd").spec.topologySpreadConstraints[].topologyKey] == ["topology.kubernetes.io/zone" | ., .]
 END
+}
+
+# YAML reads these as numbers and booleans, where Kubernetes takes only strings.
+chart_quotes_values() {
+  cat >"$work/unquoted.yaml" <<'END'
+image: &image {tag: 20270103}
+podAnnotations: &map {flag: true, number: 20000000}
+nodeSelector: *map
+env: &env [{name: A, value: false}, {name: B, value: 20000000}]
+service: {annotations: *map}
+serviceMonitor: &labeled {enabled: true, labels: *map}
+alerts: *labeled
+dashboards: *labeled
+coordinator: {replicas: 1}
+etcd: {image: *image, podAnnotations: *map}
+cluster:
+  enabled: true
+  init: {podAnnotations: *map, env: *env}
+  rollout: {enabled: true, image: *image, podAnnotations: *map}
+END
+  objects deploy/helm/m3ring -f "$work/unquoted.yaml" >"$work/unquoted.json"
+  all_true "$work/unquoted.json" <<'END'
+[.. | .image? | values | split(":")[1]] | unique == ["20270103"]
+[.. | objects | select(has("flag")) | [.flag, .number]] | unique == [["true", "20000000"]]
+[.. | .env?[]? | select(.name == "A" or .name == "B").value] | unique == ["20000000", "false"]
+END
+  # The limit itself works, and so does any duration that is not used.
+  objects deploy/helm/m3ring --set retention=100y,cluster.init.retention=1000y,bucket.after=1000y >/dev/null
 }
 
 chart_takes_usual_values() {

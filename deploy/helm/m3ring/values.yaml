@@ -4,7 +4,7 @@
 
 image:
   repository: m3ring
-  # The chart's appVersion, if it is empty.
+  # The chart's appVersion, if it is empty. Quote a number: YAML reads 1.10 as 1.1.
   tag: ""
   # As in sha256:..., to pin the image whatever its tag is.
   digest: ""

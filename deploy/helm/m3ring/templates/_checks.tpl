@@ -10,6 +10,7 @@
 {{- end }}
 {{- include "m3ring.checkOverrides" . }}
 {{- include "m3ring.checkBucket" . }}
+{{- include "m3ring.checkDurations" . }}
 {{- range $zone, $_ := .Values.persistence.zoneStorageClasses }}
   {{- if not (hasKey (($.Values.cluster).zones | default dict) $zone) }}
     {{- fail (printf "persistence.zoneStorageClasses has %s, which is not in cluster.zones" $zone) }}
@@ -53,6 +54,44 @@
     {{- end }}
   {{- end }}
 {{- end }}
+{{- end }}
+
+{{- /* The longest durations that m3ring takes, for the values in use. 292y is what 64 bits of nanoseconds hold. */ -}}
+{{- define "m3ring.checkDurations" -}}
+{{- $limits := dict }}
+{{- if not (.Values.cluster).enabled }}
+  {{- $_ := set $limits "retention" (list .Values.retention "100y") }}
+{{- else if .Values.cluster.init.enabled }}
+  {{- $name := ternary "cluster.init.retention" "retention" (empty .Values.retention) }}
+  {{- $_ := set $limits $name (list (.Values.retention | default .Values.cluster.init.retention) "292y") }}
+{{- end }}
+{{- range $at, $rule := .Values.retentionRules }}
+  {{- $_ := set $limits (printf "retentionRules[%d].keep" $at) (list $rule.keep "100y") }}
+{{- end }}
+{{- if (.Values.bucket).url }}
+  {{- range list "after" "deleteAfter" }}{{ $_ := set $limits (print "bucket." .) (list (get $.Values.bucket .) "100y") }}{{ end }}
+{{- end }}
+{{- if (.Values.backup).to }}
+  {{- range list "every" "keepFor" }}{{ $_ := set $limits (print "backup." .) (list (get $.Values.backup .) "292y") }}{{ end }}
+{{- end }}
+{{- if (.Values.ha).enabled }}{{ $_ := set $limits "ha.failoverTimeout" (list .Values.ha.failoverTimeout "24h") }}{{ end }}
+{{- range $name, $pair := $limits }}
+  {{- $value := first $pair | default "" }}
+  {{- $limit := last $pair }}
+  {{- if regexMatch `\.[0-9]*\.` $value }}{{ fail (printf "%s: %s is not a duration, as in 30d" $name $value) }}{{ end }}
+  {{- if gt (include "m3ring.seconds" $value | float64) (include "m3ring.seconds" $limit | float64) }}
+    {{- fail (printf "%s is %s, expected at most %s" $name $value $limit) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "m3ring.seconds" -}}
+{{- $units := dict "ms" 0.001 "s" 1 "m" 60 "h" 3600 "d" 86400 "w" 604800 "y" 31536000 }}
+{{- $seconds := 0 }}
+{{- range regexFindAll "[0-9.]+[a-z]+" . -1 }}
+  {{- $seconds = addf $seconds (mulf (regexFind "[0-9.]+" .) (get $units (regexFind "[a-z]+" .))) }}
+{{- end }}
+{{- $seconds }}
 {{- end }}
 
 {{- define "m3ring.checkBucket" -}}

@@ -19,7 +19,7 @@ metadata:
     {{- omit (include "m3ring.podLabels" $role | fromYaml) "app.kubernetes.io/version" "helm.sh/chart" | toYaml | nindent 4 }}
   {{- with $etcd.podAnnotations }}
   annotations:
-    {{- toYaml . | nindent 4 }}
+    {{- include "m3ring.strings" . | nindent 4 }}
   {{- end }}
 spec:
   automountServiceAccountToken: false

@@ -48,12 +48,39 @@ matchExpressions:
 {{- with .Values.serviceAccount }}{{ .name | default (ternary (include "m3ring.name" $) "" (default false .create)) }}{{ end }}
 {{- end }}
 
+{{- /* A scalar as text. toString would print a large number as 2e+07. */ -}}
+{{- define "m3ring.string" -}}
+{{ ternary . (toJson .) (kindIs "string" .) }}
+{{- end }}
+
+{{- /* A map as YAML with its numbers and booleans quoted, for where Kubernetes takes only strings. */ -}}
+{{- define "m3ring.strings" -}}
+{{- $strings := deepCopy (. | default dict) }}
+{{- range $key, $value := . }}
+  {{- if or (kindIs "map" $value) (kindIs "slice" $value) }}
+    {{- fail (printf "the value of %s must be a string, not %s: quote it, or with --set write a dot in a key as \\." $key (toJson $value)) }}
+  {{- else if not (kindIs "invalid" $value) }}
+    {{- $_ := set $strings $key (include "m3ring.string" $value) }}
+  {{- end }}
+{{- end }}
+{{- toYaml $strings }}
+{{- end }}
+
+{{- /* The same for a container's variables. */ -}}
+{{- define "m3ring.env" -}}
+{{- $env := list }}
+{{- range . }}
+  {{- $env = append $env (merge (include "m3ring.strings" (pick . "value") | fromYaml) (omit . "value")) }}
+{{- end }}
+{{- toYaml $env }}
+{{- end }}
+
 {{- define "m3ring.image" -}}
 {{ include "m3ring.imageOf" (merge (deepCopy .Values.image) (dict "tag" .Chart.AppVersion)) }}
 {{- end }}
 
 {{- define "m3ring.imageOf" -}}
-"{{ .repository }}{{ with .tag }}:{{ . }}{{ end }}{{ with .digest }}@{{ . }}{{ end }}"
+"{{ .repository }}{{ with .tag }}:{{ include "m3ring.string" . }}{{ end }}{{ with .digest }}@{{ . }}{{ end }}"
 {{- end }}
 
 {{- /* The values as JSON, with those of the role's own section in place of the nodes'. */ -}}

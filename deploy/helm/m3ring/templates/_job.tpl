@@ -37,7 +37,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
   {{- with $init.podAnnotations }}
-  annotations: {{ toJson . }}
+  annotations: {{ include "m3ring.strings" . | fromYaml | toJson }}
   {{- end }}
 spec:
   restartPolicy: OnFailure
@@ -67,7 +67,7 @@ spec:
         - {name: M3RING_TOKEN, valueFrom: {secretKeyRef: {name: {{ quote . }}, key: token}}}
         {{- end }}
         {{- with $init.env }}
-        {{- toYaml . | nindent 8 }}
+        {{- include "m3ring.env" . | nindent 8 }}
         {{- end }}
       securityContext:
         allowPrivilegeEscalation: false
@@ -78,7 +78,7 @@ spec:
         limits: {memory: 256Mi}
       volumeMounts: {{ toJson $mounts }}
   volumes: {{ toJson $volumes }}
-  nodeSelector: {{ toJson .Values.nodeSelector }}
+  nodeSelector: {{ include "m3ring.strings" .Values.nodeSelector | fromYaml | toJson }}
   tolerations: {{ toJson .Values.tolerations }}
   {{- range $key, $value := pick .Values "dnsPolicy" "dnsConfig" }}
   {{- with $value }}

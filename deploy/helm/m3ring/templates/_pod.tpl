@@ -17,7 +17,7 @@ metadata:
     checksum/web: {{ omit (fromYaml .) "basic_auth_users" | keys | sortAlpha | join "," | sha256sum }}
     {{- end }}
     {{- with $values.podAnnotations }}
-    {{- toYaml . | nindent 4 }}
+    {{- include "m3ring.strings" . | nindent 4 }}
     {{- end }}
 spec:
   {{- with include "m3ring.serviceAccount" $root }}
@@ -71,8 +71,7 @@ spec:
 {{- $values := .values }}
 {{- $cluster := ternary $values.cluster nil (default false ($values.cluster).enabled) }}
 {{- $args := list "-f" "/etc/m3dbnode/m3dbnode.yml" }}
-{{- /* toString would print a large number as 2e+07. */}}
-{{- range $values.args }}{{ $args = append $args (ternary . (toJson .) (kindIs "string" .)) }}{{ end }}
+{{- range $values.args }}{{ $args = append $args (include "m3ring.string" .) }}{{ end }}
 {{- $env := list }}
 {{- $envFrom := list }}
 {{- if and (eq .role "storage") ($values.backup).to }}
@@ -101,7 +100,7 @@ spec:
     {{- concat $args (include "m3ring.listenFlags" . | fromJsonArray) | toYaml | nindent 4 }}
   {{- with concat $env ($values.env | default list) }}
   env:
-    {{- toYaml . | nindent 4 }}
+    {{- include "m3ring.env" . | nindent 4 }}
   {{- end }}
   {{- with concat $envFrom ($values.envFrom | default list) }}
   envFrom:
@@ -252,7 +251,7 @@ priorityClassName: {{ quote . }}
 {{- with .zone }}{{ $_ := set $nodeSelector $cluster.zoneLabel . }}{{ end }}
 {{- with $nodeSelector }}
 nodeSelector:
-  {{- toYaml . | nindent 2 }}
+  {{- include "m3ring.strings" . | nindent 2 }}
 {{- end }}
 {{- with $values.tolerations }}
 tolerations:

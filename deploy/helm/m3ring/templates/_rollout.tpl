@@ -50,7 +50,7 @@ zones a pod. Only outdated pods are deleted, so the job can start over at any st
 metadata:
   labels: {{ merge (include "m3ring.roleSelector" (dict "root" . "role" "rollout") | fromYaml) (.Values.podLabels | default dict) | toJson }}
   {{- with $rollout.podAnnotations }}
-  annotations: {{ toJson . }}
+  annotations: {{ include "m3ring.strings" . | fromYaml | toJson }}
   {{- end }}
 spec:
   # After a failure, the checks before a step must run again.
@@ -63,6 +63,6 @@ spec:
     {{- initial $containers | toYaml | nindent 4 }}
   containers:
     {{- list (last $containers) | toYaml | nindent 4 }}
-  nodeSelector: {{ toJson .Values.nodeSelector }}
+  nodeSelector: {{ include "m3ring.strings" .Values.nodeSelector | fromYaml | toJson }}
   tolerations: {{ toJson .Values.tolerations }}
 {{- end }}

@@ -4,7 +4,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "m3ring.name" . }}
   labels:
-    {{- merge (dict) (.Values.serviceMonitor.labels | default dict) (include "m3ring.labels" . | fromYaml) | toYaml | nindent 4 }}
+    {{- merge (include "m3ring.strings" .Values.serviceMonitor.labels | fromYaml) (include "m3ring.labels" . | fromYaml) | toYaml | nindent 4 }}
 spec:
   # The alerts expect this job name.
   jobLabel: app.kubernetes.io/name
@@ -30,7 +30,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "m3ring.roleName" $role }}
   labels:
-    {{- merge (dict) (.Values.serviceMonitor.labels | default dict) (include "m3ring.roleLabels" $role | fromYaml) | toYaml | nindent 4 }}
+    {{- merge (include "m3ring.strings" .Values.serviceMonitor.labels | fromYaml) (include "m3ring.roleLabels" $role | fromYaml) | toYaml | nindent 4 }}
 spec:
   jobLabel: app.kubernetes.io/name
   selector:
@@ -46,7 +46,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "m3ring.name" . }}
   labels:
-    {{- merge (dict) (.Values.alerts.labels | default dict) (include "m3ring.labels" . | fromYaml) | toYaml | nindent 4 }}
+    {{- merge (include "m3ring.strings" .Values.alerts.labels | fromYaml) (include "m3ring.labels" . | fromYaml) | toYaml | nindent 4 }}
 spec:
   {{- $url := (.Values.ruler).externalUrl | default ((.Values.config).ruler).externalUrl }}
   {{- if and (not $url) (.Values.ingress).enabled .Values.ingress.hosts }}
@@ -63,7 +63,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "m3ring.name" . }}-dashboards
   labels:
-    {{- merge (dict) (.Values.dashboards.labels | default dict) (include "m3ring.labels" . | fromYaml) | toYaml | nindent 4 }}
+    {{- merge (include "m3ring.strings" .Values.dashboards.labels | fromYaml) (include "m3ring.labels" . | fromYaml) | toYaml | nindent 4 }}
 data:
   {{- range $path, $bytes := .Files.Glob "files/grafana/*.json" }}
   m3ring-{{ base $path }}: |

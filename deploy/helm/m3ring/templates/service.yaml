@@ -6,7 +6,7 @@ metadata:
     {{- merge (include "m3ring.labels" . | fromYaml) (.Values.service.labels | default dict) | toYaml | nindent 4 }}
   {{- with .Values.service.annotations }}
   annotations:
-    {{- toYaml . | nindent 4 }}
+    {{- include "m3ring.strings" . | nindent 4 }}
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
