@@ -218,6 +218,19 @@ fn cardinality_of_some_series() {
 }
 
 #[test]
+fn block_files_are_listed_while_their_samples_are_still_in_memory() {
+    let node = Node::start(&flushing("0"));
+    let mut times = now_ms() - 600_000..;
+    until("a flush", PATIENCE, || {
+        write(&node, "growing", 500, &Vec::from_iter(times.by_ref().take(2)));
+        (node.metric("m3ring_flushes_total") > 0.0).then_some(())
+    });
+
+    let blocks = data(&mut node.client(), "/api/v1/status/tsdb/blocks", &[]);
+    assert!(blocks["blocks"][0]["stats"]["numBytes"].as_u64() > Some(0), "{blocks}");
+}
+
+#[test]
 fn cardinality_of_a_day_covers_memory_and_block_files() {
     let node = Node::start(&flushing("0,1"));
     let days = [0, 1, 2].map(|ago| (now_ms() / 86_400_000 - ago) * 86_400_000);
@@ -225,10 +238,9 @@ fn cardinality_of_a_day_covers_memory_and_block_files() {
 
     let mut times = days[1]..;
     // Samples are read from their files once a later flush has dropped them from memory.
-    until("two flushes", PATIENCE, || {
+    until("three flushes of each core", PATIENCE, || {
         write(&node, "growing", 2000, &Vec::from_iter(times.by_ref().take(20)));
-        let blocks = data(&mut node.client(), "/api/v1/status/tsdb/blocks", &[]);
-        blocks["blocks"].get(0).cloned()
+        (node.metric("m3ring_flushes_total") >= 6.0).then_some(())
     });
     write(&node, "growing", 2500, &[days[0]]);
     node.client().remote_write(&write_body(&[(&[("job", "a")], &[(days[0], 1.0)])])).expect(200);

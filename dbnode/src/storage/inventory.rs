@@ -308,9 +308,8 @@ impl Reads {
     fn files(&self, namespace: NamespaceId) -> Vec<FileSummary> {
         let store = self.state.store.borrow();
         let Some(store) = store.namespace(namespace) else { return Vec::new() };
-        let volumes = store.volumes().list();
         let kept_from_ns = store.kept_from(time::wall_ns());
-        let served = volumes.iter().filter(|file| file.name.last_ns >= kept_from_ns);
+        let served = store.volumes().files().filter(|file| file.name.last_ns >= kept_from_ns);
         let summary = served.map(|file| FileSummary {
             name: file.name.file_name(),
             range_ns: (file.name.start_ns, file.name.last_ns),
