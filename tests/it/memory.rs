@@ -129,7 +129,7 @@ fn a_node_uses_huge_pages_only_when_it_is_busy() {
     client.write("few", &[(now_ms(), 1.0)]).expect(200);
     assert!(!may_use_huge_pages(node.pid()));
 
-    let samples: Vec<_> = (0..50_000).map(|at| (now_ms() - 60_000 + at, 1.0)).collect();
+    let samples: Vec<_> = (0..110_000).map(|at| (now_ms() - 120_000 + at, 1.0)).collect();
     let are_available = may_use_huge_pages(std::process::id());
     wait_until("a busy node has huge pages if the system has", || {
         client.write("many", &samples).expect(200);

@@ -12,10 +12,10 @@ use std::time::Duration;
 /// Below this memory limit they stay off, since they would waste too much of it.
 const LIMIT_MIN: u64 = 1 << 30;
 /// The resident bytes of a large node.
-const LARGE_BYTES: u64 = 128 << 20;
+const LARGE_BYTES: u64 = 512 << 20;
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// The samples that a busy node stores between two checks: more than scrapes bring a small one.
-const BUSY_SAMPLES: u64 = 30_000;
+const BUSY_SAMPLES: u64 = 100_000;
 
 /// Turns huge pages on when they pay off. The default never does.
 #[derive(Debug, Default)]
@@ -37,7 +37,8 @@ impl HugePages {
     /// Counts samples that a core is about to store.
     #[inline]
     pub(crate) fn note_samples(&self, count: u64) {
-        if self.is_deferred.load(Relaxed) && self.samples.fetch_add(count, Relaxed) >= BUSY_SAMPLES
+        if self.is_deferred.load(Relaxed)
+            && self.samples.fetch_add(count, Relaxed) + count >= BUSY_SAMPLES
         {
             self.allow();
         }
