@@ -240,15 +240,13 @@ impl ResponseReader {
 struct Gzip {
     stream: Decompress,
     input: Vec<u8>,
-    piece: Vec<u8>,
     is_complete: bool,
 }
 
 impl Gzip {
     fn new() -> Self {
         let stream = Decompress::new_gzip(15);
-        let piece = vec![0; PIECE_BYTES_MAX];
-        Self { stream, input: Vec::new(), piece, is_complete: false }
+        Self { stream, input: Vec::new(), is_complete: false }
     }
 
     /// Appends one piece. If it appends nothing, it has used up its input.
@@ -260,13 +258,19 @@ impl Gzip {
                 self.stream = Decompress::new_gzip(15);
             }
 
+            // A caller that has guessed the length should not have its buffer moved.
+            let spare = out.capacity() - len;
+            let room = if spare == 0 { PIECE_BYTES_MAX } else { spare.min(PIECE_BYTES_MAX) };
+            out.resize(len + room, 0);
+
             let before = (self.stream.total_in(), self.stream.total_out());
             let status =
-                self.stream.decompress(&self.input, &mut self.piece, FlushDecompress::None);
+                self.stream.decompress(&self.input, &mut out[len..], FlushDecompress::None);
+            self.input.drain(..(self.stream.total_in() - before.0) as usize);
+            out.truncate(len + (self.stream.total_out() - before.1) as usize);
+
             let status = status.map_err(|_| ResponseError::Malformed("the body is not gzip"))?;
             self.is_complete = status == Status::StreamEnd;
-            self.input.drain(..(self.stream.total_in() - before.0) as usize);
-            out.extend_from_slice(&self.piece[..(self.stream.total_out() - before.1) as usize]);
             if !self.is_complete || out.len() > len {
                 break;
             }

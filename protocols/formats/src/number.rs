@@ -43,13 +43,20 @@ pub(crate) fn time(number: i64) -> Option<Timestamp> {
     number.checked_mul(ns).map(Timestamp)
 }
 
-/// A sign, few digits and at most one point. Both the digits and the power of ten are exact, so one
-/// division rounds correctly.
-fn parse_short(text: &[u8]) -> Option<f64> {
-    let (is_negative, digits) = match text {
+/// A sign, few digits, at most one point, and perhaps a small exponent as Go writes it. Both the
+/// digits and the power of ten are exact, so one division or multiplication rounds correctly.
+#[inline]
+pub(crate) fn parse_short(text: &[u8]) -> Option<f64> {
+    let (is_negative, unsigned) = match text {
         [b'-', rest @ ..] => (true, rest),
         [b'+', rest @ ..] => (false, rest),
         _ => (false, text),
+    };
+    let (digits, exponent) = match unsigned {
+        [digits @ .., b'e', b'+', tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => {
+            (digits, usize::from((tens & 0xf).wrapping_mul(10).wrapping_add(ones & 0xf)))
+        }
+        _ => (unsigned, 0),
     };
     if digits.is_empty() || digits.len() > DIGITS_MAX {
         return None;
@@ -68,7 +75,8 @@ fn parse_short(text: &[u8]) -> Option<f64> {
     }
 
     let places = point.map_or(0, |at| digits.len().wrapping_sub(at).wrapping_sub(1));
-    let value = number as f64 / TENS[places];
+    let scale = TENS.get(places.abs_diff(exponent))?;
+    let value = if places > exponent { number as f64 / scale } else { number as f64 * scale };
     Some(if is_negative { -value } else { value })
 }
 
@@ -161,6 +169,9 @@ mod tests {
             "-",
             "1e3",
             "1e-3",
+            "e+03",
+            ".e+03",
+            "1.e+03",
             "nan",
             "-inf",
             "1..2",
@@ -181,7 +192,9 @@ mod tests {
         let mut random = Random::new("numbers_are_read_as_the_library_reads_them");
         for _ in 0..10_000 {
             let places = random.below(12) as usize;
-            same(&format!("{:.places$}", (random.next() as i64 >> 20) as f64 / 4096.0));
+            let digits = format!("{:.places$}", (random.next() as i64 >> 20) as f64 / 4096.0);
+            same(&digits);
+            same(&format!("{digits}e+{:02}", random.below(30)));
         }
     }
 

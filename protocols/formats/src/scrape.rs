@@ -152,7 +152,7 @@ impl<'a> Parser<'a> {
             Syntax::Protobuf => Reader::Protobuf(protobuf::Reader::new(body, options)),
             _ => Reader::Text(Box::new(text::Reader::new(body, syntax, options))),
         };
-        Self { metadata: Metadata::default(), reader, limits, samples: 0, key_bytes: 0 }
+        Self { metadata: Metadata::for_body(body.len()), reader, limits, samples: 0, key_bytes: 0 }
     }
 
     /// Fills an empty piece, and returns whether more follow.

@@ -18,6 +18,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Offsets are multiples of this, so that a core wakes once for several targets.
+const OFFSET_STEP_MS: i64 = 250;
+/// A short interval has smaller steps, so that its targets are still spread evenly.
+const OFFSETS_MIN: i64 = 60;
 /// How long a scrape counts for `scrape.concurrency`.
 const COUNTED_FOR: Duration = Duration::from_millis(100);
 /// A scrape that is late by more than 1/N of its interval has its real time, since rates would be
@@ -99,7 +103,9 @@ impl Runner {
 
     fn next_due_ms(&self, now_ms: i64) -> i64 {
         let interval_ms = Self::interval_ms(&self.target);
-        let offset_ms = (self.target.id % interval_ms.unsigned_abs()).cast_signed();
+        let step_ms = (interval_ms / OFFSETS_MIN).clamp(1, OFFSET_STEP_MS);
+        let offset_ms =
+            (self.target.id % interval_ms.unsigned_abs()).cast_signed() / step_ms * step_ms;
         let latest_ms = now_ms - (now_ms - offset_ms).rem_euclid(interval_ms);
 
         match self.due_ms {

@@ -10,7 +10,8 @@ use m3_formats::scrape::{Keys, PackedKeys, Values};
 use m3_io::in_slices;
 use m3_metric::slices::Pace;
 use m3_metric::{
-    Fingerprint, STALE_NAN_BITS, SeriesExemplar, SeriesRef, Timestamp, WriteBatch, WriteOutcome,
+    Fingerprint, STALE_NAN_BITS, Samples, SeriesExemplar, SeriesRef, Timestamp, WriteBatch,
+    WriteOutcome,
 };
 use std::rc::Rc;
 use std::time::Duration;
@@ -171,7 +172,12 @@ impl Scrape {
 
         let mut rest = &known[..];
         while !rest.is_empty() && !write.has_failed() {
-            let mut batch = WriteBatch::default();
+            let count = rest.iter().map(|rows| rows.len()).sum::<usize>().min(BATCH_SERIES);
+            let mut batch = WriteBatch {
+                samples: Samples::with_capacity(count),
+                fingerprints: Vec::with_capacity(count),
+                ..WriteBatch::default()
+            };
             let mut taken = 0;
             while let Some(rows) = rest.get(taken).filter(|_| !is_full(&batch)) {
                 rows.rows().for_each(|row| {

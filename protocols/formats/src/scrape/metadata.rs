@@ -6,6 +6,9 @@ use crate::prometheus_text::unescape;
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
+const USUAL_LINE_BYTES: usize = 64;
+const USUAL_ENTRIES_MAX: usize = 1024;
+
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Attribute {
     Type,
@@ -17,7 +20,7 @@ pub(super) enum Attribute {
     OpenMetricsHelp,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Metadata<'a> {
     /// Each with the name of its family, and its text.
     entries: Vec<(Attribute, &'a [u8], &'a [u8])>,
@@ -32,6 +35,11 @@ impl Hash for Metadata<'_> {
 }
 
 impl<'a> Metadata<'a> {
+    pub(super) fn for_body(bytes: usize) -> Self {
+        Self { entries: Vec::with_capacity((bytes / USUAL_LINE_BYTES).min(USUAL_ENTRIES_MAX)) }
+    }
+
+    #[inline]
     pub(super) fn push(&mut self, attribute: Attribute, family: &'a [u8], text: &'a [u8]) {
         if self.entries.len() < 3 * FAMILIES_PER_REQUEST_MAX {
             self.entries.push((attribute, family, text));

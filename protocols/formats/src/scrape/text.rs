@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
         let end = match memrchr(b'}', line) {
             Some(_) if self.is_openmetrics && memchr(b'#', line).is_some() => series_len(line),
             Some(brace) => brace + 1,
-            None => name_len(line),
+            None => name_len(text),
         };
         let (series, rest) = line.split_at(end);
         if self.is_openmetrics {
@@ -275,18 +275,23 @@ fn skip_blanks(text: &[u8]) -> &[u8] {
     &text[text.iter().take_while(|byte| is_blank(byte)).count()..]
 }
 
+/// Names are half of a response, so they are read 16 bytes at a time. That needs comparisons without
+/// branches in place of [`is_metric_byte`].
 fn name_len(text: &[u8]) -> usize {
-    // Names are most of a response's comments, and a table is twice as fast as the comparisons.
-    static IS_OF_NAME: [bool; 256] = {
-        let mut table = [false; 256];
-        let mut byte = 0;
-        while byte < 128 {
-            table[byte as usize] = is_metric_byte(byte);
-            byte += 1;
+    let (chunks, rest) = text.as_chunks::<16>();
+    for (number, chunk) in chunks.iter().enumerate() {
+        let mut ends = [0_u8; 16];
+        for (end, byte) in ends.iter_mut().zip(chunk) {
+            let is_letter = (byte | 0x20).wrapping_sub(b'a') < 26;
+            let is_digit_or_colon = byte.wrapping_sub(b'0') <= 10;
+            *end = if is_letter | is_digit_or_colon | (*byte == b'_') { 0 } else { u8::MAX };
         }
-        table
-    };
-    text.iter().position(|byte| !IS_OF_NAME[usize::from(*byte)]).unwrap_or(text.len())
+
+        if let ends @ 1.. = u128::from_le_bytes(ends) {
+            return 16 * number + ends.trailing_zeros() as usize / 8;
+        }
+    }
+    16 * chunks.len() + rest.iter().take_while(|byte| is_metric_byte(**byte)).count()
 }
 
 /// The length of the name and the labels with which `text` begins.
@@ -324,6 +329,11 @@ fn value_of(word: &[u8]) -> Result<f64, Rejection> {
 
 #[inline]
 fn text_point(text: &[u8]) -> Result<Point, Rejection> {
+    // Nearly every line has only one space and a value.
+    if let Some(value) = text.strip_prefix(b" ").and_then(number::parse_short) {
+        return Ok(Point { value, time_ms: None, exemplar: None });
+    }
+
     let mut words = text.split(is_blank).filter(|word| !word.is_empty());
     let value = value_of(words.next().unwrap_or_default())?;
     let Some(time) = words.next() else {
@@ -367,4 +377,21 @@ fn openmetrics_numbers(text: &[u8]) -> Result<Point, Rejection> {
         _ => Err(expected("a time in seconds", word)),
     };
     Ok(Point { value, time_ms: words.next().map(time_ms).transpose()?, exemplar: None })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{is_metric_byte, name_len};
+
+    #[test]
+    fn a_name_ends_at_any_other_byte_in_any_position() {
+        for byte in 0..=u8::MAX {
+            for at in 0..40 {
+                let mut text = [b'a'; 40];
+                text[at] = byte;
+                let expected = if is_metric_byte(byte) { text.len() } else { at };
+                assert_eq!(name_len(&text), expected, "{byte} at {at}");
+            }
+        }
+    }
 }
