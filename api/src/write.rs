@@ -35,6 +35,10 @@ use std::time::Duration;
 const LARGE_BODY_BYTES: usize = 16 << 10;
 /// With this many large bodies in progress, they are decoded one at a time.
 const LARGE_BODIES_MANY: usize = 8;
+/// Bodies of at least this size are always decoded one at a time.
+const VERY_LARGE_BODY_BYTES: usize = 1 << 20;
+/// After this time a write yields between its steps, although its batch then leaves the CPU caches.
+const LONG_TURN: Duration = Duration::from_millis(3);
 /// Bytes of a body that are copied between two yields.
 const COPIED_AT_ONCE: usize = 1 << 20;
 
@@ -189,8 +193,12 @@ impl WriteHandler {
             return Ok(stored);
         }
 
+        // The attempt without labels, the decoding and the storing may each take milliseconds.
+        write.turn.yield_if_long().await;
         let read = self.decode(BodyReader::read, call, body, &write.turn).await?;
         write.turn.end();
+        write.turn.yield_if_long().await;
+
         let exemplars_sent = read.outcome.exemplars_rejected;
         let labels_unchecked = read.labels_unchecked;
         let mut stored = write.store(read).await?;
@@ -256,13 +264,16 @@ impl WriteHandler {
         }
 
         let request = Arc::new((call.clone(), copy));
+        let mut reader = self.reader.for_large_body();
         loop {
-            let reader = self.reader.for_large_body();
             let request = Arc::clone(&request);
-            let work = move || read(&reader, &request.0, &request.1).map(|body| (body, reader));
-            match self.core.offload(work).await? {
+            let work = move || (read(&reader, &request.0, &request.1), reader);
+            let decoded;
+            (decoded, reader) = self.core.offload(work).await?;
+
+            match decoded {
                 Err(error) => self.wait_unless_final(error, until).await?,
-                Ok((decoded, reader)) => {
+                Ok(decoded) => {
                     self.note_merged(&reader);
                     return Ok(decoded);
                 }
@@ -441,9 +452,20 @@ struct DecodeTurn {
     permit: Cell<Option<Permit>>,
     /// Held until the response is ready.
     _pass: Option<Pass>,
+    begun: Monotonic,
 }
 
 impl DecodeTurn {
+    fn new(permit: Option<Permit>, pass: Option<Pass>) -> Self {
+        Self { permit: Cell::new(permit), _pass: pass, begun: time::now() }
+    }
+
+    async fn yield_if_long(&self) {
+        if time::now().since(self.begun) >= LONG_TURN {
+            m3_io::yield_now().await;
+        }
+    }
+
     /// Lets the next body be decoded.
     fn end(&self) {
         self.permit.set(None);
@@ -458,17 +480,17 @@ impl DecodeQueue {
     /// Waits until a body of `len` bytes may be decoded.
     async fn turn(&self, len: usize) -> DecodeTurn {
         if len < LARGE_BODY_BYTES {
-            return DecodeTurn { permit: Cell::new(None), _pass: None };
+            return DecodeTurn::new(None, None);
         }
 
         let pass = self.large.enter();
-        if self.large.inside() < LARGE_BODIES_MANY {
-            return DecodeTurn { permit: Cell::new(None), _pass: pass };
+        if self.large.inside() < LARGE_BODIES_MANY && len < VERY_LARGE_BODY_BYTES {
+            return DecodeTurn::new(None, pass);
         }
 
         let permit = self.turns.acquire(1).await;
         m3_io::yield_now().await;
-        DecodeTurn { permit: Cell::new(Some(permit)), _pass: pass }
+        DecodeTurn::new(Some(permit), pass)
     }
 }
 

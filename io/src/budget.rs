@@ -83,6 +83,10 @@ impl Budget {
     #[must_use]
     pub fn used(&self) -> u64 {
         self.renew();
+        self.used_by_last_reading()
+    }
+
+    fn used_by_last_reading(&self) -> u64 {
         let reserved = self.reserved.load(Ordering::Relaxed);
         self.resident.load(Ordering::Relaxed).saturating_add(reserved)
     }
@@ -251,15 +255,17 @@ impl MemoryReservation {
     /// Reserves `more` bytes if they are within the limit. Returns whether they are.
     #[must_use]
     pub fn extend(&mut self, more: u64) -> bool {
-        // Add first, check afterwards: of two cores that do this at the same moment, at least one
-        // sees the other's bytes.
-        self.budget.reserved.fetch_add(more, Ordering::Relaxed);
-        if self.budget.has_room(0) {
-            self.bytes += more;
-            return true;
+        // Bytes that do not fit must not count even for a moment, or others would be rejected.
+        if self.budget.has_room(more) {
+            // Of two cores that do this at the same moment, at least one sees the other's bytes.
+            self.budget.reserved.fetch_add(more, Ordering::Relaxed);
+            if self.budget.limit == 0 || self.budget.used_by_last_reading() <= self.budget.limit {
+                self.bytes += more;
+                return true;
+            }
+            self.budget.reserved.fetch_sub(more, Ordering::Relaxed);
         }
 
-        self.budget.reserved.fetch_sub(more, Ordering::Relaxed);
         self.budget.rejected.fetch_add(1, Ordering::Relaxed);
         false
     }

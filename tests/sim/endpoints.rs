@@ -10,6 +10,7 @@
 
 mod admin;
 pub(crate) mod binary;
+mod grpc;
 mod input;
 mod reads;
 mod writes;
@@ -91,12 +92,21 @@ impl Cost {
     }
 }
 
-async fn send(meter: &HeapMeter, request: &[u8], clients: u64) -> (Vec<Response>, Cost) {
+async fn send(
+    meter: &HeapMeter,
+    input: &Input,
+    request: &[u8],
+    clients: u64,
+) -> (Vec<Response>, Cost) {
     let base_bytes = meter.resident_bytes();
     let heap = Measurement::start();
     meter.take_longest_poll();
 
-    let pending: Vec<_> = (0..clients).map(|_| spawn_join(exchange(request.to_vec()))).collect();
+    let start = |_| match input.grpc_calls {
+        Some(calls) => spawn_join(grpc::exchange(request.to_vec(), calls)),
+        None => spawn_join(exchange(request.to_vec())),
+    };
+    let pending: Vec<_> = (0..clients).map(start).collect();
     let mut responses = Vec::new();
     for response in pending {
         responses.push(response.await);
@@ -133,7 +143,7 @@ async fn send_largest(meter: &HeapMeter, scenario: Scenario) -> (Vec<Sent>, Vec<
                 violations.push(format!("{input}: no size is accepted"));
                 break;
             };
-            let (responses, cost) = send(meter, &request, 1).await;
+            let (responses, cost) = send(meter, &input, &request, 1).await;
             let response = &responses[0];
             let Cost { added_bytes, longest_poll, .. } = cost;
             println!(
@@ -169,7 +179,8 @@ async fn send_at_limit(meter: &HeapMeter, all: &[Sent], limit: u64) -> Vec<Strin
             continue;
         }
 
-        let (responses, cost) = send(meter, request, if is_costly { CLIENTS } else { 1 }).await;
+        let (responses, cost) =
+            send(meter, input, request, if is_costly { CLIENTS } else { 1 }).await;
         let statuses: Vec<_> = responses.iter().map(|response| response.status).collect();
         let peak_mib = cost.peak_bytes() >> 20;
         let line = format!("{input}: {peak_mib} of {} MiB, {statuses:?}", limit >> 20);
@@ -203,6 +214,12 @@ fn walk(scenarios: Vec<Scenario>) {
 #[ignore = "system"]
 fn the_largest_writes_are_bounded() {
     walk(writes::scenarios());
+}
+
+#[test]
+#[ignore = "system"]
+fn the_largest_grpc_calls_are_bounded() {
+    walk(writes::grpc_scenarios());
 }
 
 #[test]

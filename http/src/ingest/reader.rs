@@ -29,20 +29,23 @@ use m3_formats::points::{DeltaNotes, PointTimes, Points};
 use m3_formats::remote_write::{Decoder, Mode};
 use m3_formats::snappy::declared_len;
 use m3_formats::{
-    DecodeLimits, Encoding, Format, influx, json_write, otlp, overwritten, prometheus_text,
-    remote_write2,
+    DecodeLimits, Encoding, Format, FormatError, influx, json_write, otlp, overwritten,
+    prometheus_text, remote_write2,
 };
-use m3_io::budget::MemoryReservation;
+use m3_io::budget::{MemoryReservation, PendingRelease};
 use m3_metric::{FingerprintKey, Labels, Relabeled, Sample, SeriesRef, WriteBatch, WriteOutcome};
 use pool::SpareBatches;
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 mod backoff;
 mod pool;
 
 /// The most that is decoded on a core. Prometheus, vmagent and Telegraf send less.
 const CORE_LIMITS: DecodeLimits = DecodeLimits { decoded_bytes: 8 << 20, samples: 1 << 17 };
+/// The most OTLP that is decoded on a core with its labels, which takes longer for each byte than
+/// other formats. Without labels it is twice as much, which is gRPC's usual limit.
+const CORE_OTLP_BYTES: usize = 2 << 20;
 /// Bytes of a sample without a value and a time in a remote write.
 const EMPTY_SAMPLE_BYTES: usize = 2;
 /// Bytes of the smallest series with one sample in a remote write.
@@ -54,8 +57,6 @@ const USUAL_GROWTH: usize = 8;
 /// The steps in which the reservation for a large body grows. It takes much of the limit, so a
 /// guess that is far too high would reject a body that fits.
 const LARGE_GROWTH: usize = 2;
-/// A large body leaves 1/N of the memory limit to ordinary requests.
-const HEADROOM_PART: u64 = 8;
 
 /// Advice for OTLP samples that overwrite each other. Usually they come from several unnamed
 /// resources, such as the pods of a cluster.
@@ -83,6 +84,14 @@ pub struct Body {
 type Decoded = Result<(WriteOutcome, Families), ApiError>;
 /// The rejected samples, the metric metadata and the data points of a body.
 type DecodedPoints = Result<(WriteOutcome, Families, Points), ApiError>;
+
+/// Held while a body is decoded.
+struct Reserved {
+    _memory: MemoryReservation,
+    /// What a helper thread has decoded so far counts twice, as reserved and as resident. Other
+    /// writes that find the limit reached meanwhile must wait, and not be rejected.
+    _release: Option<PendingRelease>,
+}
 
 /// The output of a decoder that validates labels.
 struct ValidatedBody {
@@ -119,6 +128,8 @@ pub struct BodyReader {
     /// Of the body itself. Labels that it repeats may take as much as the settings allow.
     limits: DecodeLimits,
     is_for_large_body: bool,
+    /// The least that is reserved for a body. For a large one it is what the last attempt needed.
+    reserved_bytes_min: Cell<usize>,
     remote_write: RefCell<Decoder>,
     remote_write2: RefCell<remote_write2::Decoder>,
     otlp: otlp::Options,
@@ -155,6 +166,7 @@ impl BodyReader {
             settings: settings.clone(),
             limits,
             is_for_large_body: false,
+            reserved_bytes_min: Cell::new(BATCH_BYTES_UNRESERVED),
             remote_write: RefCell::new(Decoder::new(limits)),
             remote_write2: RefCell::new(
                 remote_write2::Decoder::new(limits, settings.fingerprints.clone())
@@ -255,7 +267,15 @@ impl BodyReader {
         body: &[u8],
         naming: Naming<'_>,
     ) -> Result<ValidatedBody, ApiError> {
-        self.plain(call, body, |body, limits, batch| {
+        let limit = match (call.format, naming) {
+            (Format::Otlp | Format::OtlpJson, Naming::Names(_)) if self.is_on_core() => {
+                2 * CORE_OTLP_BYTES
+            }
+            (Format::Otlp | Format::OtlpJson, _) if self.is_on_core() => CORE_OTLP_BYTES,
+            _ => usize::MAX,
+        };
+
+        self.plain(call, body, limit.min(self.limits.decoded_bytes), |body, limits, batch| {
             let now = call.now;
             let to = Output { batch, naming };
 
@@ -301,14 +321,14 @@ impl BodyReader {
                 self.remote_write(call, body, Mode::Fast)
             }
             Format::RemoteWrite2 => self
-                .plain(call, body, |body, limits, batch| {
+                .plain(call, body, self.limits.decoded_bytes, |body, limits, batch| {
                     let mut decoder = self.remote_write2.borrow_mut();
                     let (contents, families) = decoder.read(&body, limits.decoded_bytes, batch)?;
                     Ok((contents.outcome(), families, Points::default()))
                 })
                 .map(Body::from),
             Format::Json => self
-                .plain(call, body, |body, _, batch| {
+                .plain(call, body, self.limits.decoded_bytes, |body, _, batch| {
                     batch.clear();
                     json_write::decode(&body, batch)?;
                     Ok(Default::default())
@@ -332,27 +352,39 @@ impl BodyReader {
         self.remote_write(call, body, Mode::Strict)
     }
 
-    /// Decodes a body with a decoder that validates all labels.
+    /// Decodes a body of at most `limit` bytes after decompression, and validates all labels.
     fn plain(
         &self,
         call: &WriteCall,
         body: &[u8],
+        limit: usize,
         decode: impl Fn(Cow<'_, [u8]>, DecodeLimits, &mut WriteBatch) -> DecodedPoints,
     ) -> Result<ValidatedBody, ApiError> {
-        let limit = self.limits.decoded_bytes;
-        if body.len() > limit && limit < self.settings.body_decoded_bytes_max {
+        let is_core_limit = limit < self.settings.body_decoded_bytes_max;
+        if body.len() > limit && is_core_limit {
             return Err(too_large_for_core());
         }
 
         let (mut batch, decoded) = self.within(body.len(), |limits, batch| {
             let content = match call.encoding {
-                Encoding::Identity => Cow::Borrowed(body),
-                encoding => encoding.unpack(body, limits.decoded_bytes.min(limit))?.into(),
+                Encoding::Identity => Ok(Cow::Borrowed(body)),
+                encoding => encoding.unpack(body, limits.decoded_bytes.min(limit)).map(Cow::Owned),
             };
-            let decoded = decode(content, limits, batch)?;
+            // A retry with a larger reservation would only decompress it again.
+            let is_too_large = matches!(content, Err(FormatError::ContentTooLarge { .. }));
+            if is_too_large && is_core_limit && limits.decoded_bytes >= limit {
+                return Ok(None);
+            }
+
+            let decoded = decode(content?, limits, batch)?;
             self.map_labels(call, batch)?;
-            Ok(decoded)
+            Ok(Some(decoded))
         })?;
+        let Some(decoded) = decoded else {
+            self.recycle(batch);
+            return Err(too_large_for_core());
+        };
+
         batch.date(call.arrival());
         Ok(ValidatedBody { batch, decoded })
     }
@@ -366,7 +398,7 @@ impl BodyReader {
     ) -> Result<(WriteBatch, T), ApiError> {
         let mut batch = self.spare.take();
         let growth = if self.is_for_large_body { LARGE_GROWTH } else { USUAL_GROWTH };
-        let mut bytes = len.saturating_mul(growth).max(BATCH_BYTES_UNRESERVED);
+        let mut bytes = len.saturating_mul(growth).max(self.reserved_bytes_min.get());
 
         loop {
             bytes = bytes.min(self.settings.body_decoded_bytes_max);
@@ -377,6 +409,9 @@ impl BodyReader {
                     if error.kind == ErrorKind::TooLarge && self.may_retry(bytes, &batch) =>
                 {
                     bytes = bytes.saturating_mul(growth);
+                    if self.is_for_large_body {
+                        self.reserved_bytes_min.set(bytes);
+                    }
                 }
                 Err(error) => {
                     self.recycle(batch);
@@ -476,7 +511,7 @@ impl BodyReader {
     /// Reserves the memory to decompress a remote write of `declared` bytes beyond what `batch` has
     /// already: for the bytes, and for the samples, which are larger than the smallest ones on the
     /// wire.
-    fn reserve(&self, declared: usize, batch: &WriteBatch) -> Result<MemoryReservation, ApiError> {
+    fn reserve(&self, declared: usize, batch: &WriteBatch) -> Result<Reserved, ApiError> {
         let mut reservation = self.settings.budget.nothing();
         let bytes = declared.saturating_sub(batch.buffer.capacity());
         let sample_bytes =
@@ -485,11 +520,9 @@ impl BodyReader {
         let samples =
             if declared < BATCH_BYTES_UNRESERVED { 0 } else { count * 2 * size_of::<Sample>() };
         let wanted = (bytes + samples) as u64;
-        let headroom =
-            if self.is_for_large_body { self.settings.budget.limit() / HEADROOM_PART } else { 0 };
-        if wanted == 0 || reservation.extend(wanted + headroom) {
-            reservation.settle(headroom);
-            return Ok(reservation);
+        if wanted == 0 || reservation.extend(wanted) {
+            let release = self.is_for_large_body.then(|| self.settings.budget.relief());
+            return Ok(Reserved { _memory: reservation, _release: release });
         }
 
         Err(self.no_memory(declared))

@@ -1,7 +1,7 @@
 //! The loop of one connection: read the head (request line and headers), authorize it, read the
 //! body, call the handler, write the response, repeat.
 
-use super::receive::{REJECTED_BODY_BYTES_MAX, SMALL_BODY_BYTES, grow};
+use super::receive::{REJECTED_BODY_BYTES_MAX, SMALL_BODY_BYTES, grow_head};
 use super::stream::{self, Chunks};
 use super::{BodyStream, Handler, ServerState, grpc, response};
 use crate::gzip;
@@ -366,7 +366,7 @@ impl<H: Handler> Connection<'_, H> {
         let mut inbound = std::mem::take(&mut self.inbound);
         let most = head_max.saturating_sub(inbound.len());
         let room = inbound.len().min(most).max(READ_BYTES);
-        let has_room = grow(&mut inbound, room, SMALL_HEAD_BYTES, reservation);
+        let has_room = grow_head(&mut inbound, room, SMALL_HEAD_BYTES, reservation);
         self.inbound = inbound;
         if has_room {
             return Ok(());

@@ -13,6 +13,7 @@ use h2::{Reason, RecvStream};
 use m3_io::net::PolledStream;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, Gate, boxed, race};
+use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -33,6 +34,9 @@ const ERROR_RESETS_MAX: usize = 1024;
 const AGE_MAX: Duration = Duration::from_secs(600);
 /// How long a connection without calls stays after GOAWAY, for the streams that are under way.
 const GOAWAY_GRACE: Duration = Duration::from_millis(500);
+/// How long the calls of a connection run before the core's other tasks do. Polling those that have
+/// nothing to do takes far less.
+const SLICE: Duration = Duration::from_millis(2);
 
 /// A request, and the way to respond to it.
 pub(super) struct Stream {
@@ -47,13 +51,17 @@ pub(super) type Call<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
 enum Event {
     Accepted(Box<Stream>),
-    CallEnded,
+    /// A call has ended, or the time slice has.
+    Progress,
     Closed(Option<h2::Error>),
 }
 
 struct Connection<'a> {
     frames: h2::server::Connection<PolledStream, Bytes>,
-    calls: Vec<Call<'a>>,
+    /// In the order in which they are polled next.
+    calls: VecDeque<Call<'a>>,
+    /// Since when the connection has run without a pause.
+    running_since: Option<Monotonic>,
     /// When a call last ended.
     responded_at: Option<Monotonic>,
 }
@@ -75,7 +83,8 @@ pub(super) async fn serve(
         Either::Left(Err(_)) => return stats.note_timeout(),
         Either::Right(()) => return,
     };
-    let mut connection = Connection { frames, calls: Vec::new(), responded_at: None };
+    let mut connection =
+        Connection { frames, calls: VecDeque::new(), running_since: None, responded_at: None };
     let mut goaway_at = None;
 
     loop {
@@ -93,14 +102,14 @@ pub(super) async fn serve(
             Some(Event::Accepted(mut stream)) if connection.calls.len() >= STREAMS_MAX as usize => {
                 stream.respond.send_reset(Reason::REFUSED_STREAM);
             }
-            Some(Event::Accepted(stream)) => connection.calls.push(service.call(*stream)),
+            Some(Event::Accepted(stream)) => connection.calls.push_back(service.call(*stream)),
             Some(Event::Closed(error)) => {
                 if error.is_some_and(|error| error.is_library()) {
                     stats.note_bad_request(false);
                 }
                 break;
             }
-            Some(Event::CallEnded) | None => {}
+            Some(Event::Progress) | None => {}
         }
 
         if is_due {
@@ -108,6 +117,10 @@ pub(super) async fn serve(
                 break;
             }
             connection.frames.graceful_shutdown();
+        }
+        if connection.is_slice_over() {
+            m3_io::yield_now().await;
+            connection.running_since = None;
         }
     }
 
@@ -155,9 +168,28 @@ impl Connection<'_> {
         latest.min(idle_since.plus(idle_max))
     }
 
+    fn is_slice_over(&self) -> bool {
+        self.running_since.is_some_and(|since| time::now().since(since) >= SLICE)
+    }
+
+    /// Polls the calls until the time slice is over. Returns whether that was all of them.
+    fn poll_calls(&mut self, cx: &mut Context<'_>) -> bool {
+        self.running_since.get_or_insert_with(time::now);
+        for left in (0..self.calls.len()).rev() {
+            let mut call = self.calls.pop_front().expect("each call is taken once");
+            if call.as_mut().poll(cx).is_pending() {
+                self.calls.push_back(call);
+            }
+            if left > 0 && self.is_slice_over() {
+                return false;
+            }
+        }
+        true
+    }
+
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
         let running = self.calls.len();
-        self.calls.retain_mut(|call| call.as_mut().poll(cx).is_pending());
+        let has_polled_all = self.poll_calls(cx);
         let has_ended = self.calls.len() < running;
         if has_ended {
             self.responded_at = Some(time::now());
@@ -170,8 +202,11 @@ impl Connection<'_> {
                 Poll::Ready(Event::Accepted(Box::new(Stream { request, respond, idle })))
             }
             Poll::Ready(end) => Poll::Ready(Event::Closed(end.and_then(Result::err))),
-            Poll::Pending if has_ended => Poll::Ready(Event::CallEnded),
-            Poll::Pending => Poll::Pending,
+            Poll::Pending if has_ended || !has_polled_all => Poll::Ready(Event::Progress),
+            Poll::Pending => {
+                self.running_since = None;
+                Poll::Pending
+            }
         }
     }
 }

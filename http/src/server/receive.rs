@@ -7,7 +7,8 @@ use crate::api::{ApiError, NO_MEMORY_RETRY_S};
 use crate::message::{Method, Request, Response, TransferGuard};
 use m3_io::budget::{MemoryReservation, WAIT_MAX};
 use m3_io::time::{self, Monotonic};
-use m3_io::{Either, panics, race};
+use m3_io::{Either, in_slices, panics, race};
+use m3_metric::slices;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -19,10 +20,10 @@ pub(super) const SMALL_BODY_BYTES: usize = 4 << 10;
 /// reused. An unauthenticated client must not make the node read more.
 pub(super) const REJECTED_BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Makes room for `room` more bytes of a head or a body. Memory is reserved first for a buffer of
-/// more than `small` bytes, so that a large declared length or many clients at once cannot exceed
-/// the limit. Returns whether there was memory.
-pub(super) fn grow(
+/// Makes room for `room` more bytes of a head. Memory is reserved first for a buffer of more than
+/// `small` bytes, so that many clients at once cannot exceed the limit. Returns whether there was
+/// memory.
+pub(super) fn grow_head(
     buffer: &mut Vec<u8>,
     room: usize,
     small: usize,
@@ -86,7 +87,7 @@ impl<H: Handler> ServerState<H> {
     }
 
     /// Makes room for `room` more bytes of a body. A write waits for memory that is about to become
-    /// free; returns how long it did.
+    /// free. Returns how long this took, which is not the client's fault.
     pub(super) async fn grow_body(
         &self,
         request: &Request,
@@ -94,19 +95,22 @@ impl<H: Handler> ServerState<H> {
         room: usize,
         reservation: &mut MemoryReservation,
     ) -> Result<Duration, Response> {
-        if grow(body, room, SMALL_BODY_BYTES, reservation) {
+        let whole = body.len() + room;
+        if whole <= body.capacity() {
             return Ok(Duration::ZERO);
         }
 
-        let waiting_since = time::now();
-        let whole = (body.len() + room) as u64;
-        if write_format(request).is_none() || !reservation.extend_soon(whole).await {
+        let begun = time::now();
+        let has_memory = whole <= SMALL_BODY_BYTES
+            || reservation.extend(whole as u64)
+            || write_format(request).is_some() && reservation.extend_soon(whole as u64).await;
+        if !has_memory {
             return Err(response::no_memory(request, "body", body.len(), &self.budget));
         }
 
-        body.reserve_exact(room);
+        in_slices(slices::grow(body, whole)).await;
         reservation.settle(body.len() as u64);
-        Ok(time::now().since(waiting_since))
+        Ok(time::now().since(begun))
     }
 
     /// How long the next piece of a body may take, before the average rate falls too low or the

@@ -22,6 +22,18 @@ fn reservations_are_within_the_limit_all_together() {
 }
 
 #[test]
+fn a_reservation_that_does_not_fit_takes_no_room_from_other_threads() {
+    let budget = Budget::reading(1000, || 400);
+    std::thread::scope(|scope| {
+        let large = scope.spawn(|| (0..1_000_000).all(|_| budget.reserve(700).is_none()));
+        while !large.is_finished() {
+            assert!(!budget.is_full());
+        }
+        assert!(large.join().unwrap());
+    });
+}
+
+#[test]
 fn only_a_budget_with_a_limit_becomes_full() {
     let budget = Budget::reading(1000, || 2000);
     assert!(budget.is_full() && budget.reserve(0).is_none());

@@ -4,6 +4,7 @@ use super::input::{NOW_S, expand};
 use m3_coordinator::remote::wire::FragmentsRequest;
 use m3_metric::labels::write_varint;
 use m3_query::QueryParams;
+use std::io::Write;
 
 const NOW_MS: u64 = NOW_S as u64 * 1000;
 /// For what encloses the repeated part.
@@ -98,7 +99,18 @@ pub(super) fn empty_symbols(bytes: usize) -> Vec<u8> {
 }
 
 pub(super) fn otlp_points(bytes: usize) -> Vec<u8> {
-    let attribute = field(7, &[&field(1, &[b"n"]), &field(2, &[&field(1, &[b"######"])])]);
+    otlp_gauge(bytes, b"")
+}
+
+/// `bytes` is the size before the compression, which leaves less than a hundredth.
+pub(super) fn otlp_long_points_gzip(bytes: usize) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(&otlp_gauge(bytes, &[b'x'; 1000])).expect("it writes to memory");
+    encoder.finish().expect("it writes to memory")
+}
+
+fn otlp_gauge(bytes: usize, padding: &[u8]) -> Vec<u8> {
+    let attribute = field(7, &[&field(1, &[b"n"]), &field(2, &[&field(1, &[b"######", padding])])]);
     let point = field(1, &[&attribute, &[4 << 3 | 1], &1_f64.to_le_bytes()]);
     let metric = field(2, &[&field(1, &[b"m"]), &field(5, &[&fill(bytes, &point)])]);
     field(1, &[&field(2, &[&metric])])

@@ -31,6 +31,7 @@ pub(super) struct Input {
     /// For the last name in braces; `None` is what an earlier input has created.
     name: Option<&'static str>,
     status: Option<u16>,
+    pub(super) grpc_calls: Option<usize>,
     pub(super) creates: bool,
     pub(super) work_max: u64,
     pub(super) unreserved_bytes: u64,
@@ -69,6 +70,7 @@ impl Input {
             headers: "",
             name: Some("n"),
             status: None,
+            grpc_calls: None,
             creates: false,
             work_max: WORK_MAX,
             unreserved_bytes: 0,
@@ -81,6 +83,11 @@ impl Input {
 
     pub(super) fn headers(self, headers: &'static str) -> Self {
         Self { headers, ..self }
+    }
+
+    /// Sends the body as the message of so many concurrent calls on one connection.
+    pub(super) fn by_grpc(self, calls: usize) -> Self {
+        Self { grpc_calls: Some(calls), ..self }
     }
 
     pub(super) fn named(self, name: &'static str) -> Self {
@@ -141,6 +148,9 @@ impl Input {
                 build(Some(self.bytes_max >> halvings).filter(|bytes| *bytes >= 1024)?)
             }
         };
+        if self.grpc_calls.is_some() {
+            return Some(body);
+        }
 
         let head = format!(
             "{method} {path}?{params} HTTP/1.1\r\nHost: m3ring\r\n{}Content-Length: {}\r\n\r\n",

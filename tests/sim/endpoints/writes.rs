@@ -57,3 +57,18 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         ],
     ]
 }
+
+pub(super) fn grpc_scenarios() -> Vec<Scenario> {
+    let body = body_bytes_max();
+    let plain = binary("POST /otlp/v1/metrics", "points by gRPC", bodies::otlp_points);
+    let compressed = binary("POST /otlp/v1/metrics", "gzip by gRPC", bodies::otlp_long_points_gzip);
+
+    let inputs = [
+        plain.within(body).by_grpc(1),
+        compressed.within(3 * body / 2).by_grpc(1),
+        // All these calls arrive with one read.
+        compressed.within(1 << 20).by_grpc(32),
+    ];
+    // The second time the series are known, which is another path.
+    inputs.map(|input| vec![input, input]).into()
+}

@@ -11,7 +11,7 @@ use std::ops::Range;
 /// The requests of Prometheus and vmagent are smaller than these.
 const PIECE_SERIES_MAX: usize = 1 << 14;
 const PIECE_SAMPLES_MAX: usize = 1 << 17;
-const PIECE_LABEL_BYTES_MAX: usize = 8 << 20;
+const PIECE_LABEL_BYTES_MAX: usize = 4 << 20;
 /// The memory in which a flush sorts and indexes a series, apart from its labels.
 const FLUSH_BYTES_PER_SERIES: usize = 128;
 
@@ -47,6 +47,7 @@ impl Ingest<'_> {
             m3_io::yield_now().await;
             let end = end_of_piece(batch, begin);
             copy_piece(batch, begin..end, &mut piece);
+            m3_io::yield_now().await;
 
             budget.read_again();
             self.writer.node.flusher.update_relief();

@@ -305,7 +305,7 @@ fn text_sent_as_remote_write_is_pointed_to_the_text_endpoints() {
 }
 
 #[test]
-fn a_large_body_reserves_little_more_than_it_needs_and_leaves_room() {
+fn a_large_body_reserves_little_more_than_it_needs() {
     let body = format!("m,tag={} a=1\n", "x".repeat(1000)).repeat(15_000);
     let call = call(Format::Influx(influx::Precision::default()));
     let read = |limit, used| {
@@ -315,5 +315,22 @@ fn a_large_body_reserves_little_more_than_it_needs_and_leaves_room() {
     };
 
     assert_eq!(read(100 << 20, || 0).unwrap().batch.samples.len(), 15_000);
-    assert_eq!(read(1000 << 20, || 850 << 20).unwrap_err().kind.status(), 503);
+    assert_eq!(read(1000 << 20, || 980 << 20).unwrap_err().kind.status(), 503);
+}
+
+#[test]
+fn other_writes_wait_for_the_memory_of_a_large_body() {
+    let run = async {
+        let budget = Budget::reading(100 << 20, || 0);
+        let settings = ApiSettings { budget: budget.clone(), ..ApiSettings::default() };
+        let reader = BodyReader::for_core(&settings);
+        let batch = m3_metric::WriteBatch::default();
+        let until = m3_io::time::now().plus(m3_io::budget::WAIT_MAX);
+
+        let _ordinary = reader.reserve(1 << 20, &batch).unwrap();
+        assert!(!budget.delay_write(until).await);
+        let _large = reader.for_large_body().reserve(20 << 20, &batch).unwrap();
+        assert!(budget.delay_write(until).await);
+    };
+    m3_io::runtime::run_here(m3_io::driver::Driver::Epoll, run).unwrap();
 }
