@@ -17,6 +17,15 @@ async function download(part: Locator): Promise<string> {
 
 export const results: Check[] = [
   {
+    name: 'results: label values keep their spaces',
+    run: async ({ page, open }) => {
+      await open(searchFor(withLabel('x  y')))
+      assert.match(await page.locator('.legend-row').innerText(), /x {2}y/)
+      await page.getByRole('tab', { name: 'Table' }).click()
+      assert.equal(await page.getByRole('cell').first().innerText(), 'x  y')
+    },
+  },
+  {
     name: 'results: expressions share one graph, which follows their panels',
     run: async (user, world) => {
       const { page, open } = user

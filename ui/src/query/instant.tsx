@@ -8,7 +8,7 @@ import { type Column, Table } from '../ui/table'
 import { counted } from '../ui/units'
 import { asSpreadsheetText } from './csv'
 import { Histogram } from './histogram'
-import { moment, seriesText } from './text'
+import { labelValue, moment, seriesText } from './text'
 
 /** With more labels than this, series are shown as text. */
 const COLUMNS_MAX = 30
@@ -66,7 +66,7 @@ export function labelColumns(all: readonly Labels[]): string[] {
 function tabbed(rows: readonly Row[]): string {
   const names = labelColumns(rows.map(({ labels }) => labels))
   const clean = (text = '') => asSpreadsheetText(text.replace(/[\t\r\n]/g, ' '))
-  const lines = rows.map(({ labels, sort }) => [...names.map((name) => clean(labels[name])), String(sort)])
+  const lines = rows.map(({ labels, sort }) => [...names.map((name) => clean(labelValue(labels, name))), String(sort)])
   return [[...names.map(clean), 'value'], ...lines].map((line) => line.join('\t')).join('\n')
 }
 
@@ -91,14 +91,14 @@ export function Instant({ result, asText, utc }: InstantProps) {
       name: 'series',
       title: 'Series',
       by: ({ labels }) => seriesText(labels),
-      cell: ({ labels }) => <code>{seriesText(labels)}</code>,
+      cell: ({ labels }) => <code class="verbatim">{seriesText(labels)}</code>,
     }
     if (asText || names.length > COLUMNS_MAX || names.length === 0) return [series, value]
     const labels = names.map((name): Column<Row> => ({
       name: `label ${name}`,
       title: name === '__name__' ? 'Metric' : name,
-      by: (one) => one.labels[name] ?? '',
-      cell: (one) => one.labels[name],
+      by: (one) => labelValue(one.labels, name),
+      cell: (one) => <span class="verbatim">{labelValue(one.labels, name)}</span>,
     }))
     return [...labels, value]
   }, [rows, asText])

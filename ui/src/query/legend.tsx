@@ -103,7 +103,7 @@ export function Legend({ columns, colors, pattern, expr, chosen, onChoose, onPoi
           onBlur={() => onPoint(null)}
         >
           <span class="swatch" style={{ background: colors[series] }} />
-          <code>{name === '{}' ? expr : name}</code>
+          {name === '{}' ? <code>{expr}</code> : <code class="verbatim">{name}</code>}
           {STAT_NAMES.map((stat) => (
             <span key={stat} class="number">
               {Number.isNaN(stats[stat]) ? '–' : short(stats[stat])}

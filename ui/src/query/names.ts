@@ -33,8 +33,11 @@ function selection(metric = '', matchers?: Matcher[], label?: string) {
   return { match: text === '' || text === '{}' ? undefined : [text], limit: NAMES_MAX }
 }
 
-export function metricMetadata(): Promise<Record<string, Metadata[]>> {
-  return cached('metadata', () => metadata(), {})
+/** The result has no prototype, since a metric may be named `constructor`. */
+export async function metricMetadata(): Promise<Record<string, Metadata[]>> {
+  const byMetric = await cached('metadata', () => metadata(), {})
+  Object.setPrototypeOf(byMetric, null)
+  return byMetric
 }
 
 /** The data source of the editor's autocompletion. */

@@ -68,3 +68,8 @@ test('a counter alone is offered as its rate', () => {
   expect(hintFor('x', 'floats', 1000)).toBeNull()
   expect(hintFor('rate(x_total[5m])', 'floats', 1000)).toBeNull()
 })
+
+test('a label may have the name of a property of all objects', () => {
+  expect(legendText({ a: 'b' }, {}, '{{constructor}}')).toBe('')
+  expect(legendText({ a: 'b', constructor: 'c' }, {}, '')).toBe('{a="b", constructor="c"}')
+})

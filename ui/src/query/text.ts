@@ -56,10 +56,15 @@ export function full(value: number): string {
   return sign + whole.replace(/\B(?=(\d{3})+$)/g, '\u202f') + rest
 }
 
-const PLAIN_METRIC = /^[a-zA-Z_:][a-zA-Z0-9_:]*$/
-const PLAIN_LABEL = /^[a-zA-Z_][a-zA-Z0-9_]*$/
+export const PLAIN_METRIC = /^[a-zA-Z_:][a-zA-Z0-9_:]*$/
+export const PLAIN_LABEL = /^[a-zA-Z_][a-zA-Z0-9_]*$/
 
 const quote = (text: string) => JSON.stringify(text)
+
+/** Empty for a missing label, even one named `constructor`. */
+export function labelValue(labels: Labels, name: string): string {
+  return Object.hasOwn(labels, name) ? (labels[name] ?? '') : ''
+}
 
 /** Labels without the name, sorted. */
 export function pairsOf(labels: Labels): [name: string, value: string][] {
@@ -91,8 +96,8 @@ export function commonLabels(series: readonly Labels[]): Labels {
 
 /** A series' name in the legend: from a `{{label}}` pattern, or else the labels that differ between series. */
 export function legendText(labels: Labels, common: Labels, pattern: string): string {
-  if (pattern !== '') return pattern.replace(/\{\{\s*([^{}]+?)\s*\}\}/g, (_, name: string) => labels[name] ?? '')
-  const own = Object.fromEntries(Object.entries(labels).filter(([name]) => !(name in common)))
+  if (pattern !== '') return pattern.replace(/\{\{\s*([^{}]+?)\s*\}\}/g, (_, name: string) => labelValue(labels, name))
+  const own = Object.fromEntries(Object.entries(labels).filter(([name]) => !Object.hasOwn(common, name)))
   return Object.keys(own).length === 0 ? seriesText(labels) : seriesText(own)
 }
 

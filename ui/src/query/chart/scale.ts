@@ -23,14 +23,21 @@ export function scaleY(plot: uPlot): (value: number) => number {
   return (value) => top + (height * (max - value)) / (max - min)
 }
 
-/** Running sums from the first series up. A gap stays a gap in its own area, and counts as zero for those above. */
+/**
+ * Running sums from the first series on, separately above and below zero. A gap stays a gap in its own area, and counts
+ * as zero for the others.
+ */
 export function stack({ values, steps }: Pick<Columns, 'values' | 'steps'>, shown: readonly number[]): Float64Array {
   const heights = new Float64Array(values.length).fill(NaN)
-  const sums = new Float64Array(steps)
+  const [above, below] = [new Float64Array(steps), new Float64Array(steps)]
   for (const series of shown) {
+    // A zero stays on the side of its neighbors.
+    const first = values.subarray(series * steps, (series + 1) * steps).find(Boolean) ?? 0
+    let sums = first < 0 ? below : above
     for (let at = 0; at < steps; at++) {
       const value = values[series * steps + at] ?? NaN
       if (!Number.isFinite(value)) continue
+      if (value !== 0) sums = value < 0 ? below : above
       heights[series * steps + at] = sums[at] = (sums[at] ?? 0) + value
     }
   }

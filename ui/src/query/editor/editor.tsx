@@ -18,9 +18,9 @@ import { PromQLExtension } from '@prometheus-io/codemirror-promql'
 import { useEffect, useRef } from 'preact/hooks'
 import { BIDI_CONTROLS } from '../../ui/bidi'
 import { readHistory } from '../history'
-import { names } from '../names'
 import { type Problem, rangeOf } from '../problems'
 import type { Language } from '../state'
+import { complete } from './complete'
 import { graphite } from './graphite'
 import { hover } from './hover'
 import { theme } from './theme'
@@ -37,7 +37,7 @@ const problemsOfText = StateField.define<readonly Problem[]>({
   },
 })
 
-const promql = new PromQLExtension().activateLinter(false).setComplete({ remote: names, maxMetricsMetadata: 20_000 })
+const promql = new PromQLExtension().activateLinter(false).setComplete({ completeStrategy: { promQL: complete } })
 
 const PARSE_MS_MAX = 200
 
