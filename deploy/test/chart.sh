@@ -47,6 +47,7 @@ chart_renders() {
   chart_configures_pods
   chart_takes_usual_values
   chart_quotes_values
+  chart_has_valid_labels
   ok "the chart sizes threads and memory, listens on IPv6, delays a stop, and takes the usual values"
   chart_keeps_configurations
   chart_checks_upgrades
@@ -110,6 +111,9 @@ cluster.etcd.username="u" set both cluster.etcd.username and cluster.etcd.passwo
 cluster.replicas=2 replicationFactor 3 needs at least as many pods (cluster.replicas), not 2
 cluster.zones={"x":2,"y":2} replicationFactor 3 needs at least as many zones (cluster.zones), not 2
 cluster.zones={"x":1,"y":1,"a-zone-with-a-name-that-is-much-too-long":1} is over 49 characters long
+cluster.enabled=false,fullnameOverride="a-name-that-leaves-no-room-for-the-hash-of-a-revision" is over 52 characters long
+resources.limits.cpu="500m" resources.requests.cpu is 1, over the limit of 500m
+coordinator={"replicas":1,"resources":{"requests":{"cpu":"2500m"},"limits":{"cpu":2}}} coordinator.resources.requests.cpu is 2500m
 config.db.hostID.value="a" remove config.db.hostID
 cluster.zones={"x":1,"y":1,"z":1},updateStrategy.type="RollingUpdate" updateStrategy must be OnDelete
 cluster.rollout.enabled=true,updateStrategy.rollingUpdate.partition=1 updateStrategy must be OnDelete
@@ -431,6 +435,17 @@ etcd-1 etcd.initialClusterState=existing accepted
 4 cluster.replicas=3 would remove one-m3ring-3
 none aggregator.replicas=0 would remove one-m3ring-aggregator-0
 none cluster.zones.a=1,cluster.zones.b=1,cluster.zones.c=1 would remove one-m3ring-0
+END
+}
+
+# Flux appends +REVISION to a chart's version, and a release may have the number of a pull request as its name.
+chart_has_valid_labels() {
+  helm package deploy/helm/m3ring --version 1.0.0+abc -d "$work" >/dev/null 2>"$work/helm.log" || fail "helm package: $(cat "$work/helm.log")"
+  helm template 123 "$work/m3ring-1.0.0+abc.tgz" --set fullnameOverride=one,cluster.enabled=true,cluster.rollout.enabled=true |
+    yq -s 'map(values)' >"$work/labels.json"
+  all_true "$work/labels.json" <<'END'
+[.. | .["helm.sh/chart"]? | values] | unique == ["m3ring-1.0.0_abc"]
+[.. | .["app.kubernetes.io/instance"]? | values] | unique == ["123"]
 END
 }
 

@@ -7,7 +7,13 @@
   {{- range $name, $value := dict "coordinator.replicas" (.Values.coordinator).replicas "aggregator.replicas" (.Values.aggregator).replicas "tls.clusterSecretName" (.Values.tls).clusterSecretName }}
     {{- if $value }}{{ fail (printf "%s needs cluster.enabled" $name) }}{{ end }}
   {{- end }}
+  {{- /* Labels have at most 63 characters, and that of a pod's revision appends up to 11. */}}
+  {{- $name := include "m3ring.name" . }}
+  {{- if and .Release.IsInstall (gt (len $name) 52) }}
+    {{- fail (printf "the name %s is over 52 characters long: choose a shorter name for the release, or set fullnameOverride" $name) }}
+  {{- end }}
 {{- end }}
+{{- include "m3ring.checkCpus" . }}
 {{- include "m3ring.checkOverrides" . }}
 {{- include "m3ring.checkBucket" . }}
 {{- include "m3ring.checkDurations" . }}
@@ -33,6 +39,21 @@
 {{- end }}
 {{- if and (.Values.serviceAccount).annotations (not .Values.serviceAccount.create) }}
   {{- fail "serviceAccount.annotations needs serviceAccount.create: the chart does not change an existing account" }}
+{{- end }}
+{{- end }}
+
+{{- /* A limit alone can be below the default request, and Kubernetes creates no such pod. */ -}}
+{{- define "m3ring.checkCpus" -}}
+{{- $sections := dict "resources" .Values.resources }}
+{{- range $role, $values := pick .Values "coordinator" "aggregator" }}
+  {{- if ($values).replicas }}{{ $_ := set $sections (print $role ".resources") $values.resources }}{{ end }}
+{{- end }}
+{{- range $name, $resources := $sections }}
+  {{- $request := (($resources).requests).cpu }}
+  {{- $limit := (($resources).limits).cpu }}
+  {{- if and $request $limit (gt (include "m3ring.cpus" $request | float64) (include "m3ring.cpus" $limit | float64)) }}
+    {{- fail (printf "%s.requests.cpu is %v, over the limit of %v: lower the request, too" $name $request $limit) }}
+  {{- end }}
 {{- end }}
 {{- end }}
 

@@ -20,8 +20,7 @@
 {{- $request := (($values.resources).requests).cpu }}
 {{- /* A node finds a CPU limit by itself. Without one, it would start a thread for each CPU of the machine. */}}
 {{- if and $request (not (($values.resources).limits).cpu) (not $given.threads) }}
-  {{- $cpus := divf (trimSuffix "m" (toString $request)) (ternary 1000 1 (hasSuffix "m" (toString $request))) }}
-io: {workers: {{ ceil $cpus | int | max 1 }}}
+io: {workers: {{ include "m3ring.cpus" $request | ceil | int | max 1 }}}
 {{- end }}
 {{- if ($values.cluster).enabled }}
 {{- /* Without the key, a cluster would keep the rules that it has. */}}

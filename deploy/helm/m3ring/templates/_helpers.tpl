@@ -17,20 +17,20 @@ A role is storage (also a standalone node), coordinator, aggregator or etcd. Tem
 
 {{- define "m3ring.selector" -}}
 app.kubernetes.io/name: m3ring
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ toYaml .Release.Name }}
 {{- end }}
 
 {{- define "m3ring.labels" -}}
 {{ include "m3ring.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." }}
 {{- end }}
 
 {{- /* Roles differ in the name, because the selector of the storage nodes has no other label and cannot be changed. */ -}}
 {{- define "m3ring.roleSelector" -}}
 app.kubernetes.io/name: m3ring{{ if ne .role "storage" }}-{{ .role }}{{ end }}
-app.kubernetes.io/instance: {{ .root.Release.Name }}
+app.kubernetes.io/instance: {{ toYaml .root.Release.Name }}
 {{- end }}
 
 {{- define "m3ring.roleLabels" -}}
@@ -73,6 +73,11 @@ matchExpressions:
   {{- $env = append $env (merge (include "m3ring.strings" (pick . "value") | fromYaml) (omit . "value")) }}
 {{- end }}
 {{- toYaml $env }}
+{{- end }}
+
+{{- /* A quantity of CPUs, such as 500m, as a number. */ -}}
+{{- define "m3ring.cpus" -}}
+{{ divf (trimSuffix "m" (toString .)) (ternary 1000 1 (hasSuffix "m" (toString .))) }}
 {{- end }}
 
 {{- define "m3ring.image" -}}

@@ -32,7 +32,7 @@ metadata:
   # Not the nodes' labels, which the services and the disruption budget select.
   labels:
     app.kubernetes.io/name: m3ring-init
-    app.kubernetes.io/instance: {{ .Release.Name }}
+    app.kubernetes.io/instance: {{ toYaml .Release.Name }}
     {{- with omit (.Values.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
