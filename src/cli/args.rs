@@ -24,7 +24,7 @@ pub(super) enum UsageError {
     UnexpectedValue(String),
     #[error("-f is given more than {FILES_MAX} times")]
     TooManyFiles,
-    #[error("--{flag} is for m3ring {}; see m3ring {} --help", commands.join(", "), commands[0])]
+    #[error("--{flag} is for m3ring {}; see m3ring {} --help", commands.join(", "), help_for(commands))]
     ForOtherCommands { flag: &'static str, commands: Vec<&'static str> },
     #[error("{what} is {given:?}, expected {expected}")]
     BadValue { what: String, given: String, expected: &'static str },
@@ -224,6 +224,11 @@ fn for_other_commands(flag: &'static str) -> UsageError {
     let named = FLAGS.iter().filter(|one| one.name == flag);
     let commands = named.flat_map(|one: &Flag| one.commands).copied().collect();
     UsageError::ForOtherCommands { flag, commands }
+}
+
+/// The command whose help explains a flag of these commands.
+const fn help_for(commands: &[&'static str]) -> &'static str {
+    if let [only] = commands { only } else { "COMMAND" }
 }
 
 fn setting_of(name: &str) -> Result<&'static Setting, UsageError> {

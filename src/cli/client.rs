@@ -2,6 +2,7 @@
 //!
 //! The node's own configuration is enough. `M3RING_*` environment variables override parts of it.
 
+use super::commands::LISTEN;
 use super::{env, health};
 use m3_access::{WebError, WebFile};
 use m3_client::{Login, Node, NodeRequest};
@@ -91,6 +92,16 @@ fn variable(name: &str) -> Option<String> {
     env(name).filter(|value| !value.is_empty())
 }
 
+/// `M3RING_URL`, which overrides the address in the configuration.
+pub(super) fn url() -> Option<String> {
+    variable("M3RING_URL")
+}
+
+/// Whether both `--http.listen` and `M3RING_URL` name a node.
+pub(super) fn has_two_addresses(config: &Config) -> bool {
+    url().is_some() && config.flag_keys.contains(&LISTEN)
+}
+
 /// A client for the node that runs with `config`.
 pub(super) fn node(config: &Config) -> Result<Node, ClientError> {
     // A user who cannot read the node's key can still connect through the environment variables.
@@ -103,7 +114,11 @@ pub(super) fn node(config: &Config) -> Result<Node, ClientError> {
     let rules = file.as_ref().map(WebFile::rules);
     let tls = tls_clients(NODE, rules.as_ref().and_then(|rules| rules.tls_options()))?;
     let scheme = if tls.is_empty() { "http" } else { "https" };
-    let url = match variable("M3RING_URL") {
+    if has_two_addresses(config) {
+        tracing::warn!("--http.listen is ignored: the command goes to the node at M3RING_URL");
+    }
+
+    let url = match url() {
         Some(url) if !Node::is_url(&url) => return Err(ClientError::BadUrl(url)),
         Some(url) => url,
         None => format!("{scheme}://{}", health::local_address(config.http_listen)),

@@ -68,7 +68,7 @@ impl Command {
 }
 
 const DATA_DIR: &str = "dataDir";
-const LISTEN: &str = "coordinator.listenAddress";
+pub(super) const LISTEN: &str = "coordinator.listenAddress";
 const WEB: &str = "web.configFile";
 const LOGGING: &str = "logging";
 const BUCKET: &str = "blocks.bucket.url";
@@ -76,9 +76,9 @@ const BUCKET: &str = "blocks.bucket.url";
 const READ_ONLY: &str = "The command only reads, so the node may be running.";
 const DESTINATION: &str = "TO is a directory or s3://BUCKET/PREFIX. S3 credentials are found as \
     the AWS tools find them.";
-const CLIENT: &str = "A running node is reached at the address in its configuration, or at \
-    M3RING_URL. For authentication set M3RING_TOKEN, or M3RING_USER and M3RING_PASSWORD. For TLS \
-    set M3RING_CA_FILE, and for a client certificate M3RING_CERT_FILE and M3RING_KEY_FILE.";
+const CLIENT: &str = "A running node is reached at M3RING_URL, or else at the address in its \
+    configuration. For authentication set M3RING_TOKEN, or else M3RING_USER and M3RING_PASSWORD. \
+    For TLS set M3RING_CA_FILE, and for a client certificate M3RING_CERT_FILE and M3RING_KEY_FILE.";
 const BUCKET_ACCESS: &str = "The bucket is that of --bucket or the configuration, or else that of \
     the running node. Its endpoint and credentials are found as the AWS tools find them.";
 const MOVES: &str = "The command shows the progress until the shards have moved. Ctrl-C does not \
@@ -97,6 +97,8 @@ pub(super) static NODE: Command = Command {
         "Without flags, it stores data in ./m3ring_data and listens on ports 7201 and 7203. \
         Flags override files, and later files override earlier ones. m3ring COMMAND --help \
         explains a command.",
+        "Prometheus' flags work too, or name their counterpart: --config.file, --storage.tsdb.*, \
+        --web.* and --query.*. Files and --retention override its flags for retention.",
     ],
     settings: None,
     run: node::run,
@@ -117,7 +119,8 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Check that the running node is healthy.",
         details: &[
             "Give the -f files or the flags that the node runs with. Exits with 1 unless the node \
-             responds to GET /health within 3 seconds.",
+             responds to GET /health within 3 seconds. M3RING_URL is ignored, so that a probe \
+             always checks its own node.",
         ],
         settings: Some(&[LISTEN, WEB]),
         run: health::run,

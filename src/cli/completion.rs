@@ -57,6 +57,9 @@ fn next_words() -> BTreeMap<String, BTreeSet<String>> {
         next.entry(typed).or_default().extend(words);
     }
 
+    next.entry("m3ring".to_owned()).or_default().insert("--config.file".to_owned());
+    next.entry("--config.file".to_owned()).or_default();
+
     // The scripts skip a word without an entry, and so complete the command after this one.
     next.remove("m3ring help");
     next
@@ -65,6 +68,10 @@ fn next_words() -> BTreeMap<String, BTreeSet<String>> {
 /// The literal words of a placeholder such as `text|json`.
 fn choices(placeholder: &str) -> impl Iterator<Item = String> {
     let is_literal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+    let placeholder = match placeholder {
+        "LEVEL" => "error|warn|info|debug",
+        other => other,
+    };
     let words = placeholder.split_terminator('|');
     words.filter(move |word| word.chars().all(is_literal)).map(str::to_owned)
 }

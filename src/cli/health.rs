@@ -8,7 +8,7 @@
 //! response, whatever listens there.
 
 use super::args::Invocation;
-use super::{Outcome, show};
+use super::{Outcome, client, show};
 use m3_access::WebFile;
 use m3_io::net::tls::Options;
 use m3_io::net::tls::client::{Client, is_client_rejected};
@@ -61,6 +61,10 @@ enum HealthError {
 
 pub(super) fn run(invocation: &Invocation) -> Outcome {
     let config = invocation.config()?;
+    if client::url().is_some() {
+        tracing::warn!("M3RING_URL is ignored: give another node's address with --http.listen");
+    }
+
     // A running node does not depend on this file being valid, so neither does its probe.
     let file = config.web_config_file.as_deref().and_then(|path| WebFile::open(path).ok());
     let tls = file.as_ref().and_then(|file| file.rules().tls_options());

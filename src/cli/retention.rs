@@ -35,19 +35,41 @@ enum RetentionError {
 pub(super) fn list(invocation: &Invocation) -> Outcome {
     let node = connect(invocation)?;
     let mut all = retentions_ns(&node)?;
+    let info = status(&node, "runtimeinfo")?;
+    let mut limits = info["storageRetention"].as_str().unwrap_or_default().split(" or ");
+    let time = limits.next().unwrap_or_default();
+    let size = limits.next();
     if all.is_empty() {
-        let info = node.read("/api/v1/status/runtimeinfo", "get the retention")?;
-        let info: Value = client::status_data(&info, "runtime information")?;
-        let time = info["storageRetention"].as_str().and_then(|text| text.split(' ').next());
-        all.insert("implicit".to_owned(), parse_ns("the retention", time.unwrap_or_default())?);
+        all.insert("implicit".to_owned(), parse_ns("the retention", time)?);
     }
+
+    let overview = status(&node, "node")?;
+    let rules = overview["retentionRules"].as_array().map_or(&[][..], Vec::as_slice);
 
     let documents =
         all.iter().map(|(name, ns)| json!({ "name": name, "retentionSeconds": ns / NS_PER_S }));
     let rows = all.iter().map(|(name, ns)| vec![name.escape_debug().to_string(), duration(*ns)]);
-    let text = table(&["NAMESPACE", "RETENTION"], rows);
-    report(&json!({ "namespaces": Vec::from_iter(documents) }), &text);
+    let mut text = table(&["NAMESPACE", "RETENTION"], rows);
+    if !rules.is_empty() {
+        text += "\n";
+        text += &table(&["RULE", "KEEP", "THEN"], rules.iter().map(row_of_rule));
+    }
+    text.extend(size.map(|size| format!("\nThe oldest samples go earlier to stay within {size}.\n")));
+
+    let namespaces = Vec::from_iter(documents);
+    report(&json!({ "namespaces": namespaces, "rules": rules, "size": size }), &text);
     Ok(true)
+}
+
+fn status(node: &Node, endpoint: &str) -> Result<Value, ClientError> {
+    let json = node.read(&format!("/api/v1/status/{endpoint}"), "get the retention")?;
+    client::status_data(&json, "a status")
+}
+
+fn row_of_rule(rule: &Value) -> Vec<String> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().replace(char::is_control, " ");
+    let tiers = rule["then"].as_array().into_iter().flatten().map(text);
+    vec![text(&rule["selector"]), text(&rule["keep"]), Vec::from_iter(tiers).join(", ")]
 }
 
 pub(super) fn set(invocation: &Invocation) -> Outcome {
@@ -80,6 +102,10 @@ fn connect(invocation: &Invocation) -> Result<Node, Box<dyn Error>> {
         let why = "--retention and --retention.size are for the start of a node, not this command";
         return Err(UsageError::Combination(why).into());
     }
+    if client::has_two_addresses(&config) {
+        let why = "both --http.listen and M3RING_URL name a node: give only one of them";
+        return Err(UsageError::Combination(why).into());
+    }
     Ok(client::node(&config)?)
 }
 
@@ -90,7 +116,7 @@ pub(super) fn parse_ns(what: &str, text: &str) -> Result<i64, UsageError> {
     ns.filter(|ns| *ns > 0).ok_or_else(|| UsageError::BadValue {
         what: what.to_owned(),
         given: text.to_owned(),
-        expected: "a duration, as in 30d, or 100y for forever",
+        expected: "a duration, as in 30d, up to 100y for forever",
     })
 }
 

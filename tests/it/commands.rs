@@ -84,6 +84,8 @@ fn bash_completes_commands_flags_and_values() {
         ("-f a.yml cluster ''", "accept-loss found status"),
         ("cluster status --j", "--json"),
         ("--io.driver e", "epoll"),
+        ("--log.level w", "warn"),
+        ("--config.f", "--config.file"),
         ("export cs", "csv"),
         ("--log.format = j", "json"),
         ("help cluster st", "status"),
@@ -129,4 +131,32 @@ fn scripts_read_json_and_shorten_a_retention_only_with_force() {
     assert_eq!(json("backup list copies")["backups"][0]["missingFiles"], 0);
     assert_eq!(json("bucket status")["state"], "disabled");
     assert_eq!(json("sites")["problems"], serde_json::json!([]));
+}
+
+#[test]
+fn the_retention_is_listed_with_its_rules_and_size() {
+    let rules = "retentionRules: [{selector: debug, keep: 7d}]";
+    let node = crate::limits::start_with(rules, &["--retention", "90d", "--retention.size", "5GiB"]);
+    let list = |flag| run(node.dir(), &format!("retention {flag} --http.listen {}", node.api)).1;
+    assert_contains(&list(""), &["90d", "debug", "5GiB"]);
+
+    let listed: serde_json::Value = serde_json::from_str(&list("--json")).unwrap();
+    assert_eq!(listed["size"], "5GiB");
+    assert_eq!(listed["rules"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn a_second_address_is_never_ignored_silently() {
+    let node = Node::start(&[]);
+    for (line, code, words) in [
+        ("retention set 2d --force", 64, "give only one"),
+        ("sites", 0, "--http.listen is ignored"),
+        ("health", 0, "M3RING_URL is ignored"),
+    ] {
+        let mut command = Command::new(program());
+        command.args(line.split(' ')).args(["--http.listen", &node.api.to_string()]);
+        let output = command.env("M3RING_URL", format!("http://{}", node.api)).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}");
+        assert_contains(&String::from_utf8_lossy(&output.stderr), &[words]);
+    }
 }

@@ -17,4 +17,11 @@ function __m3ring_next
   __m3ring_words $words[-1]; or __m3ring_words $typed
 end
 
+# Files are offered only if no word matches, as in the other shells.
+function __m3ring_has_word
+  set -l current (commandline -ct)
+  __m3ring_next | string match -rv -- '^(-|$)' | string match -q -- "$current*"
+end
+
+complete -c m3ring -f -n __m3ring_has_word
 complete -c m3ring -a '(__m3ring_next)'

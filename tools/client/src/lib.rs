@@ -271,6 +271,12 @@ impl Node {
         };
 
         match status {
+            401 if matches!(self.login, Login::Bearer(_)) => Err(denied(format!(
+                "the node requires authentication, and rejects M3RING_TOKEN: set that of a user \
+                 with the permission {permission}, or remove it to use M3RING_USER and \
+                 M3RING_PASSWORD ({})",
+                response.text.trim()
+            ))),
             401 => Err(denied(format!(
                 "the node requires authentication: set M3RING_USER and M3RING_PASSWORD, or \
                  M3RING_TOKEN, of a user with the permission {permission} ({})",
