@@ -127,14 +127,18 @@ pub(crate) struct RouteTable {
     /// The index, with linear probing. A place has the number of an entry plus one, and above that
     /// as many bits of the key's hash as fit.
     places: Box<[AtomicU32]>,
-    /// For each entry, what `write/limit.rs` has decided about its series. Without tenants these
-    /// are never written, and so take no memory.
-    decisions: Box<[AtomicU64]>,
-    /// For each entry with a decision, the id by which its tenant's leader knows the series.
-    series_ids: Box<[AtomicU64]>,
+    /// Absent without tenants' limits. The allocator clears most blocks, which makes them resident.
+    decisions: OnceLock<Decisions>,
     counts: Counts,
     is_being_copied: AtomicBool,
     copy: OnceLock<Arc<Self>>,
+}
+
+struct Decisions {
+    /// For each entry, what `write/limit.rs` has decided about its series.
+    words: Box<[AtomicU64]>,
+    /// For each entry with a decision, the id by which its tenant's leader knows the series.
+    series_ids: Box<[AtomicU64]>,
 }
 
 /// The dimensions of a table's copy.
@@ -143,16 +147,21 @@ pub(super) struct CopySize {
     generation: u64,
     width: usize,
     places: usize,
+    has_decisions: bool,
 }
 
 impl CopySize {
     /// An empty table. This takes long if the allocator has to clear memory that was used before.
     pub(super) fn allocate(self) -> RouteTable {
-        RouteTable::with_places(self.generation, self.width, self.places)
+        let table = RouteTable::with_places(self.generation, self.width, self.places);
+        if self.has_decisions {
+            table.decisions_to_write();
+        }
+        table
     }
 }
 
-/// Zeroed memory takes no pages until it is written.
+/// A very large block takes no pages until it is written.
 fn zeroed<T: FromZeros>(count: usize) -> Box<[T]> {
     <[T]>::new_box_zeroed_with_elems(count).expect("there is memory for the routes")
 }
@@ -171,8 +180,7 @@ impl RouteTable {
             width,
             more_cells: zeroed(capacity * (width - 1)),
             places: zeroed(places),
-            decisions: zeroed(capacity),
-            series_ids: zeroed(capacity),
+            decisions: OnceLock::new(),
             counts: Counts::default(),
             is_being_copied: AtomicBool::new(false),
             copy: OnceLock::new(),
@@ -215,18 +223,26 @@ impl RouteTable {
     /// The decision about an entry; zero if there is none, or no such entry.
     #[inline(always)]
     pub(crate) fn decision(&self, entry: u32) -> u64 {
-        self.decisions.get(entry as usize).map_or(0, |decision| decision.load(Acquire))
+        let word = self.decisions.get().and_then(|all| all.words.get(entry as usize));
+        word.map_or(0, |word| word.load(Acquire))
     }
 
     /// The series id of an entry that has a decision.
     pub(crate) fn series_id(&self, entry: u32) -> u64 {
-        self.series_ids[entry as usize].load(Relaxed)
+        self.decisions.get().map_or(0, |all| all.series_ids[entry as usize].load(Relaxed))
+    }
+
+    fn decisions_to_write(&self) -> &Decisions {
+        let capacity = self.entries.len();
+        self.decisions
+            .get_or_init(|| Decisions { words: zeroed(capacity), series_ids: zeroed(capacity) })
     }
 
     /// Records a decision, if there is such an entry.
     pub(crate) fn set_decision(&self, entry: u32, series_id: u64, decision: u64) {
-        if let Some(cell) = self.decisions.get(entry as usize) {
-            self.series_ids[entry as usize].store(series_id, Relaxed);
+        let decisions = self.decisions_to_write();
+        if let Some(cell) = decisions.words.get(entry as usize) {
+            decisions.series_ids[entry as usize].store(series_id, Relaxed);
             cell.store(decision, Release);
             if let Some(copy) = self.copy.get() {
                 copy.set_decision(entry, series_id, decision);
@@ -394,7 +410,12 @@ impl RouteTable {
         if places > PLACES_MAX || self.is_being_copied.swap(true, Relaxed) {
             return None;
         }
-        Some(CopySize { generation: self.generation, width: width.max(self.width), places })
+        Some(CopySize {
+            has_decisions: self.decisions.get().is_some(),
+            generation: self.generation,
+            width: width.max(self.width),
+            places,
+        })
     }
 
     /// Fills an empty table, in slices. Afterwards this one takes no more entries.
