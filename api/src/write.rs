@@ -250,7 +250,7 @@ impl WriteHandler {
         until: Monotonic,
     ) -> Result<Body, ApiError> {
         let budget = self.core.shared.storage.memory.budget();
-        let mut reservation = budget.nothing();
+        let mut reservation = budget.for_large_write();
         while !reservation.extend(body.len() as u64) {
             let error = ApiError::no_memory("a large body is rejected for now", budget);
             self.wait_unless_final(error, until).await?;
@@ -264,7 +264,7 @@ impl WriteHandler {
         }
 
         let request = Arc::new((call.clone(), copy));
-        let mut reader = self.reader.for_large_body();
+        let mut reader = self.reader.for_large_body(call);
         loop {
             let request = Arc::clone(&request);
             let work = move || (read(&reader, &request.0, &request.1), reader);

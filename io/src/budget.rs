@@ -27,6 +27,10 @@ pub const FRESH_FOR: Duration = Duration::from_millis(5);
 pub const WAIT_MAX: Duration = Duration::from_secs(8);
 /// How often a task that waits for memory checks again.
 pub const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// A large write leaves 1/N of the limit, up to so many bytes. That is twice the room below which
+/// all writes wait.
+const HEADROOM_PART: u64 = 8;
+const HEADROOM_BYTES_MAX: u64 = 128 << 20;
 
 /// The memory budget, shared by all cores.
 #[derive(Debug)]
@@ -112,7 +116,14 @@ impl Budget {
 
     /// An empty reservation to extend later; available even when the limit is reached.
     pub fn nothing(self: &Arc<Self>) -> MemoryReservation {
-        MemoryReservation { budget: Arc::clone(self), bytes: 0 }
+        MemoryReservation { budget: Arc::clone(self), bytes: 0, headroom: 0 }
+    }
+
+    /// An empty reservation that leaves room to others. A large write keeps what it has while it
+    /// waits for more, and would make ordinary ones wait as long.
+    pub fn for_large_write(self: &Arc<Self>) -> MemoryReservation {
+        let headroom = (self.limit / HEADROOM_PART).min(HEADROOM_BYTES_MAX);
+        MemoryReservation { budget: Arc::clone(self), bytes: 0, headroom }
     }
 
     /// Announces that memory is freed as soon as it is scarce, until the result is dropped.
@@ -249,6 +260,8 @@ impl Drop for WaitingWrite<'_> {
 pub struct MemoryReservation {
     budget: Arc<Budget>,
     bytes: u64,
+    /// What must stay free when it is extended.
+    headroom: u64,
 }
 
 impl MemoryReservation {
@@ -256,7 +269,7 @@ impl MemoryReservation {
     #[must_use]
     pub fn extend(&mut self, more: u64) -> bool {
         // Bytes that do not fit must not count even for a moment, or others would be rejected.
-        if self.budget.has_room(more) {
+        if self.budget.has_room(more.saturating_add(self.headroom)) {
             // Of two cores that do this at the same moment, at least one sees the other's bytes.
             self.budget.reserved.fetch_add(more, Ordering::Relaxed);
             if self.budget.limit == 0 || self.budget.used_by_last_reading() <= self.budget.limit {

@@ -54,7 +54,9 @@ pub(super) fn list(invocation: &Invocation) -> Outcome {
         text += "\n";
         text += &table(&["RULE", "KEEP", "THEN"], rules.iter().map(row_of_rule));
     }
-    text.extend(size.map(|size| format!("\nThe oldest samples go earlier to stay within {size}.\n")));
+    text.extend(
+        size.map(|size| format!("\nThe oldest samples go earlier to stay within {size}.\n")),
+    );
 
     let namespaces = Vec::from_iter(documents);
     report(&json!({ "namespaces": namespaces, "rules": rules, "size": size }), &text);

@@ -136,7 +136,8 @@ fn scripts_read_json_and_shorten_a_retention_only_with_force() {
 #[test]
 fn the_retention_is_listed_with_its_rules_and_size() {
     let rules = "retentionRules: [{selector: debug, keep: 7d}]";
-    let node = crate::limits::start_with(rules, &["--retention", "90d", "--retention.size", "5GiB"]);
+    let node =
+        crate::limits::start_with(rules, &["--retention", "90d", "--retention.size", "5GiB"]);
     let list = |flag| run(node.dir(), &format!("retention {flag} --http.listen {}", node.api)).1;
     assert_contains(&list(""), &["90d", "debug", "5GiB"]);
 

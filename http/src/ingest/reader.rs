@@ -121,15 +121,24 @@ impl From<ValidatedBody> for Body {
     }
 }
 
+/// How memory is reserved for a body that is too large for a core.
+#[derive(Debug)]
+struct LargeBody {
+    /// The fewest decoded bytes that a sample can have.
+    sample_bytes_min: usize,
+    /// Whether its content needs a buffer besides that of the labels.
+    is_compressed: bool,
+    /// The size for which the last attempt had no memory.
+    bytes_min: Cell<usize>,
+}
+
 /// Decodes write bodies, one at a time.
 #[derive(Debug)]
 pub struct BodyReader {
     settings: ApiSettings,
     /// Of the body itself. Labels that it repeats may take as much as the settings allow.
     limits: DecodeLimits,
-    is_for_large_body: bool,
-    /// The least that is reserved for a body. For a large one it is what the last attempt needed.
-    reserved_bytes_min: Cell<usize>,
+    large: Option<LargeBody>,
     remote_write: RefCell<Decoder>,
     remote_write2: RefCell<remote_write2::Decoder>,
     otlp: otlp::Options,
@@ -156,8 +165,14 @@ impl BodyReader {
 
     /// A reader for a body that was too large for this one, and may well have the most samples.
     #[must_use]
-    pub fn for_large_body(&self) -> Self {
-        Self { is_for_large_body: true, ..Self::new(&self.settings) }
+    pub fn for_large_body(&self, call: &WriteCall) -> Self {
+        let is_otlp = matches!(call.format, Format::Otlp | Format::OtlpJson);
+        let large = LargeBody {
+            sample_bytes_min: if is_otlp { SAMPLE_BYTES_MIN } else { EMPTY_SAMPLE_BYTES },
+            is_compressed: call.encoding != Encoding::Identity,
+            bytes_min: Cell::new(BATCH_BYTES_UNRESERVED),
+        };
+        Self { large: Some(large), ..Self::new(&self.settings) }
     }
 
     fn with_limits(settings: &ApiSettings, mut limits: DecodeLimits) -> Self {
@@ -165,8 +180,7 @@ impl BodyReader {
         Self {
             settings: settings.clone(),
             limits,
-            is_for_large_body: false,
-            reserved_bytes_min: Cell::new(BATCH_BYTES_UNRESERVED),
+            large: None,
             remote_write: RefCell::new(Decoder::new(limits)),
             remote_write2: RefCell::new(
                 remote_write2::Decoder::new(limits, settings.fingerprints.clone())
@@ -397,8 +411,11 @@ impl BodyReader {
         mut read: impl FnMut(DecodeLimits, &mut WriteBatch) -> Result<T, ApiError>,
     ) -> Result<(WriteBatch, T), ApiError> {
         let mut batch = self.spare.take();
-        let growth = if self.is_for_large_body { LARGE_GROWTH } else { USUAL_GROWTH };
-        let mut bytes = len.saturating_mul(growth).max(self.reserved_bytes_min.get());
+        let (growth, bytes_min) = match &self.large {
+            Some(large) => (LARGE_GROWTH, large.bytes_min.get()),
+            None => (USUAL_GROWTH, BATCH_BYTES_UNRESERVED),
+        };
+        let mut bytes = len.saturating_mul(growth).max(bytes_min);
 
         loop {
             bytes = bytes.min(self.settings.body_decoded_bytes_max);
@@ -409,8 +426,8 @@ impl BodyReader {
                     if error.kind == ErrorKind::TooLarge && self.may_retry(bytes, &batch) =>
                 {
                     bytes = bytes.saturating_mul(growth);
-                    if self.is_for_large_body {
-                        self.reserved_bytes_min.set(bytes);
+                    if let Some(large) = &self.large {
+                        large.bytes_min.set(bytes);
                     }
                 }
                 Err(error) => {
@@ -512,17 +529,19 @@ impl BodyReader {
     /// already: for the bytes, and for the samples, which are larger than the smallest ones on the
     /// wire.
     fn reserve(&self, declared: usize, batch: &WriteBatch) -> Result<Reserved, ApiError> {
-        let mut reservation = self.settings.budget.nothing();
-        let bytes = declared.saturating_sub(batch.buffer.capacity());
-        let sample_bytes =
-            if self.is_for_large_body { EMPTY_SAMPLE_BYTES } else { SAMPLE_BYTES_MIN };
+        let large = self.large.as_ref();
+        let buffer = declared.saturating_sub(batch.buffer.capacity());
+        let content = if large.is_some_and(|large| large.is_compressed) { declared } else { 0 };
+        let sample_bytes = large.map_or(SAMPLE_BYTES_MIN, |large| large.sample_bytes_min);
         let count = (declared / sample_bytes).min(self.limits.samples);
         let samples =
             if declared < BATCH_BYTES_UNRESERVED { 0 } else { count * 2 * size_of::<Sample>() };
-        let wanted = (bytes + samples) as u64;
-        if wanted == 0 || reservation.extend(wanted) {
-            let release = self.is_for_large_body.then(|| self.settings.budget.relief());
-            return Ok(Reserved { _memory: reservation, _release: release });
+        let wanted = (buffer + content + samples) as u64;
+
+        let budget = &self.settings.budget;
+        let mut memory = if large.is_some() { budget.for_large_write() } else { budget.nothing() };
+        if wanted == 0 || memory.extend(wanted) {
+            return Ok(Reserved { _memory: memory, _release: large.map(|_| budget.relief()) });
         }
 
         Err(self.no_memory(declared))

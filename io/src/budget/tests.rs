@@ -34,6 +34,14 @@ fn a_reservation_that_does_not_fit_takes_no_room_from_other_threads() {
 }
 
 #[test]
+fn a_large_write_leaves_room_to_others() {
+    let budget = Budget::reading(800, || 400);
+    let mut large = budget.for_large_write();
+    assert!(large.extend(300) && !large.extend(1));
+    assert!(budget.reserve(100).is_some());
+}
+
+#[test]
 fn only_a_budget_with_a_limit_becomes_full() {
     let budget = Budget::reading(1000, || 2000);
     assert!(budget.is_full() && budget.reserve(0).is_none());

@@ -28,7 +28,7 @@ impl Ingest<'_> {
     pub(super) async fn write_in_pieces(&self, batch: &WriteBatch) -> WriteResponse {
         let budget = self.writer.shared.storage.memory.budget();
         // Otherwise one request fills the memory with series before a flush has made room.
-        let mut for_flush = budget.nothing();
+        let mut for_flush = budget.for_large_write();
         let mut response = WriteResponse::default();
         let mut piece = WriteBatch::default();
         let mut begin = 0;

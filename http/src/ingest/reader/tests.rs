@@ -305,17 +305,17 @@ fn text_sent_as_remote_write_is_pointed_to_the_text_endpoints() {
 }
 
 #[test]
-fn a_large_body_reserves_little_more_than_it_needs() {
+fn a_large_body_reserves_little_more_than_it_needs_and_leaves_room() {
     let body = format!("m,tag={} a=1\n", "x".repeat(1000)).repeat(15_000);
     let call = call(Format::Influx(influx::Precision::default()));
     let read = |limit, used| {
         let budget = Budget::reading(limit, used);
         let reader = BodyReader::new(&ApiSettings { budget, ..ApiSettings::default() });
-        reader.for_large_body().read(&call, body.as_bytes())
+        reader.for_large_body(&call).read(&call, body.as_bytes())
     };
 
     assert_eq!(read(100 << 20, || 0).unwrap().batch.samples.len(), 15_000);
-    assert_eq!(read(1000 << 20, || 980 << 20).unwrap_err().kind.status(), 503);
+    assert_eq!(read(1000 << 20, || 850 << 20).unwrap_err().kind.status(), 503);
 }
 
 #[test]
@@ -324,13 +324,24 @@ fn other_writes_wait_for_the_memory_of_a_large_body() {
         let budget = Budget::reading(100 << 20, || 0);
         let settings = ApiSettings { budget: budget.clone(), ..ApiSettings::default() };
         let reader = BodyReader::for_core(&settings);
-        let batch = m3_metric::WriteBatch::default();
+        let batch = WriteBatch::default();
         let until = m3_io::time::now().plus(m3_io::budget::WAIT_MAX);
 
         let _ordinary = reader.reserve(1 << 20, &batch).unwrap();
         assert!(!budget.delay_write(until).await);
-        let _large = reader.for_large_body().reserve(20 << 20, &batch).unwrap();
+        let _large = reader.for_large_body(&call(Format::Otlp)).reserve(4 << 20, &batch).unwrap();
         assert!(budget.delay_write(until).await);
     };
     m3_io::runtime::run_here(m3_io::driver::Driver::Epoll, run).unwrap();
+}
+
+#[test]
+fn a_large_compressed_body_needs_memory_for_its_content_too() {
+    let budget = Budget::reading(160 << 20, || 0);
+    let reader = BodyReader::for_core(&ApiSettings { budget, ..ApiSettings::default() });
+    let fits = |encoding| {
+        let large = reader.for_large_body(&WriteCall { encoding, ..call(Format::Otlp) });
+        large.reserve(64 << 20, &WriteBatch::default()).is_ok()
+    };
+    assert!(fits(Encoding::Identity) && !fits(Encoding::Gzip));
 }
