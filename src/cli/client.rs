@@ -115,7 +115,7 @@ pub(super) fn node(config: &Config) -> Result<Node, ClientError> {
     let tls = tls_clients(NODE, rules.as_ref().and_then(|rules| rules.tls_options()))?;
     let scheme = if tls.is_empty() { "http" } else { "https" };
     if has_two_addresses(config) {
-        tracing::warn!("--http.listen is ignored: the command goes to the node at M3RING_URL");
+        eprintln!("m3ring: --http.listen is ignored: the command goes to the node at M3RING_URL");
     }
 
     let url = match url() {

@@ -62,7 +62,7 @@ enum HealthError {
 pub(super) fn run(invocation: &Invocation) -> Outcome {
     let config = invocation.config()?;
     if client::url().is_some() {
-        tracing::warn!("M3RING_URL is ignored: give another node's address with --http.listen");
+        eprintln!("m3ring: M3RING_URL is ignored: give another node's address with --http.listen");
     }
 
     // A running node does not depend on this file being valid, so neither does its probe.

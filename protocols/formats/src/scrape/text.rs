@@ -275,8 +275,8 @@ fn skip_blanks(text: &[u8]) -> &[u8] {
     &text[text.iter().take_while(|byte| is_blank(byte)).count()..]
 }
 
-/// Names are half of a response, so they are read 16 bytes at a time. That needs comparisons without
-/// branches in place of [`is_metric_byte`].
+/// Names are half of a response, so they are read 16 bytes at a time. That needs comparisons
+/// without branches in place of [`is_metric_byte`].
 fn name_len(text: &[u8]) -> usize {
     let (chunks, rest) = text.as_chunks::<16>();
     for (number, chunk) in chunks.iter().enumerate() {
