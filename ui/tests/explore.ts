@@ -26,6 +26,16 @@ export const explore: Check[] = [
     },
   },
   {
+    name: 'explore: series counts that fail are reported, and can be retried',
+    run: async ({ page, open }) => {
+      await page.route(/status\/tsdb/, (route) => route.fulfill({ status: 429, body: 'Too many requests' }), { times: 1 })
+      await open('?view=explore&search=node_cpu_seconds_total')
+      await hasText(page.getByRole('alert'), 'Cannot count the series.')
+      await page.getByRole('button', { name: 'Retry' }).click()
+      await hasText(page.getByRole('listitem'), '16 series')
+    },
+  },
+  {
     name: 'explore: several words find a metric, in any order',
     run: async ({ page, open }) => {
       for (const search of ['cpu seconds node', ' Seconds  NODE cpu ']) {

@@ -17,6 +17,28 @@ async function download(part: Locator): Promise<string> {
 
 export const results: Check[] = [
   {
+    name: 'results: the y axis has ticks for tiny and huge values',
+    run: async ({ page, open }) => {
+      await page.addInitScript(`CanvasRenderingContext2D.prototype.fillText = function (text) { this.canvas.append(text + ' ') }`)
+      for (const factor of ['1e-20', '1e300', '1e-300']) {
+        for (const log of [0, 1]) {
+          await open(`${searchFor(`vector(time() % 600 * ${factor})`)}&g0.log=${log}`)
+          await page.locator('canvas', { hasText: /(\S+e[-+]\d+ ){3}/ }).waitFor()
+        }
+      }
+    },
+  },
+  {
+    name: 'results: a logarithmic graph says that it omits values',
+    run: async ({ page, open }) => {
+      const notice = page.getByText('omits values at or below zero')
+      await open(`${searchFor(`${withLabel('x')} or node_load1 + 1`)}&g0.log=1`)
+      await notice.waitFor()
+      await page.getByRole('button', { name: 'Log', exact: true }).click()
+      await notice.waitFor({ state: 'detached' })
+    },
+  },
+  {
     name: 'results: label values keep their spaces',
     run: async ({ page, open }) => {
       await open(searchFor(withLabel('x  y')))

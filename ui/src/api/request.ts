@@ -12,6 +12,10 @@ export class ApiError extends Error {
   }
 }
 
+export function isForbidden(error: unknown): boolean {
+  return error instanceof ApiError && error.status === 403
+}
+
 /** A response in Prometheus' format. */
 export interface ApiResponse<T> {
   data: T

@@ -1,7 +1,7 @@
 // A metric's labels with their value counts, and the series count of each value of one label.
 import { cardinality, type NameCount, type Metric } from '../api/metrics'
 import { labelNames, labelValues } from '../api/names'
-import { ApiError } from '../api/request'
+import { isForbidden } from '../api/request'
 import { paramsOfQuery } from '../query/link'
 import { useFetch } from '../ui/fetch'
 import { CopyButton } from '../ui/copy'
@@ -80,10 +80,6 @@ async function valuesOf(match: string, label: string, signal: AbortSignal): Prom
     if (!isForbidden(error)) throw error
     return uncounted((await labelValues(label, { match: [match] }, signal)).data)
   }
-}
-
-function isForbidden(error: unknown): boolean {
-  return error instanceof ApiError && error.status === 403
 }
 
 function uncounted(names: readonly string[]): NameCount[] {

@@ -1,10 +1,11 @@
 // The Metrics tab: search as you type. One metric at a time expands to show its labels.
 import { cardinality, findMetrics, type Metric } from '../api/metrics'
 import { findMetadata } from '../api/names'
+import { isForbidden } from '../api/request'
 import { DocsLink } from '../docs/link'
 import { paramsOfQuery } from '../query/link'
 import { metricMetadata } from '../query/names'
-import { useFetch } from '../ui/fetch'
+import { type Fetched, useFetch } from '../ui/fetch'
 import { ErrorBox } from '../ui/notice'
 import { go, Link } from '../ui/router'
 import { count, counted } from '../ui/units'
@@ -43,12 +44,13 @@ export function MetricsTab({ params }: ViewProps) {
         </span>
       </div>
       <ErrorBox error={found.error} onRetry={found.retry} />
+      {!isForbidden(series.error) && <ErrorBox title="Cannot count the series." error={series.error} onRetry={series.retry} />}
       <ul class="metrics">
         {metrics.map((metric) => (
           <Entry
             key={metric.name}
             metric={metric}
-            series={series?.get(metric.name)}
+            series={series.data?.get(metric.name)}
             open={metric.name === open}
             onToggle={() => go(changed(params, { metric: metric.name === open ? '' : metric.name, label: '' }))}
             params={params}
@@ -84,8 +86,8 @@ function useFamilyMetadata(metrics: readonly Metric[]): Metric[] {
   })
 }
 
-/** Series counts of the first metrics; undefined for users who lack permission for cardinality. */
-function useSeriesOf(metrics: readonly Metric[]): ReadonlyMap<string, number> | undefined {
+/** Series counts of the first metrics. They need the permission for cardinality. */
+function useSeriesOf(metrics: readonly Metric[]): Fetched<ReadonlyMap<string, number>> {
   const names: string[] = []
   let length = 0
   for (const { name } of metrics.slice(0, COUNTED)) {
@@ -93,8 +95,10 @@ function useSeriesOf(metrics: readonly Metric[]): ReadonlyMap<string, number> | 
     if (length < COUNTED_LENGTH_MAX) names.push(name)
   }
   const match = names.length > 0 ? selectorOfAny(names) : null
-  const { data } = useFetch(match, (signal) => cardinality({ match: match ?? '', limit: COUNTED }, signal))
-  return data && new Map(data.seriesCountByMetricName.map(({ name, value }) => [name, value]))
+  return useFetch(match, async (signal) => {
+    const counts = await cardinality({ match: match ?? '', limit: COUNTED }, signal)
+    return new Map(counts.seriesCountByMetricName.map(({ name, value }) => [name, value]))
+  })
 }
 
 interface EntryProps extends ViewProps {

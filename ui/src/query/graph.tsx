@@ -2,6 +2,7 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import type { Columns, Heat } from '../api/columns'
 import type { SeriesExemplars } from '../api/query'
+import { Notice } from '../ui/notice'
 import { color, useTheme } from '../ui/theme'
 import { Chart } from './chart/chart'
 import { Exemplars } from './chart/exemplars'
@@ -42,6 +43,7 @@ export function Graph({ columns, shown, panel, exemplars, utc, onSpan, onUndo }:
   const colors = useMemo(() => seriesColors(columns.labels.length), [columns, theme])
   const [choice, setChoice] = useState<ReadonlySet<number> | null>(null)
   const chosen = useStableSelection(columns, choice, setChoice)
+  const [omitsValues, setOmitsValues] = useState(false)
   const calls = useRef({ onSpan, onUndo })
   calls.current = { onSpan, onUndo }
   const { display, logarithmic, fromZero } = panel
@@ -76,6 +78,7 @@ export function Graph({ columns, shown, panel, exemplars, utc, onSpan, onUndo }:
       tooltip,
     )
     lines.current = layer instanceof Lines ? { layer, chart } : null
+    setOmitsValues(layer instanceof Lines && layer.omitsValues())
     return () => chart.destroy()
   }, [columns, heat, colors, chosen, display, logarithmic, fromZero, exemplars, utc])
 
@@ -95,6 +98,7 @@ export function Graph({ columns, shown, panel, exemplars, utc, onSpan, onUndo }:
           onPoint={point}
         />
       )}
+      {omitsValues && <Notice tone="info">The logarithmic scale omits values at or below zero.</Notice>}
     </>
   )
 }

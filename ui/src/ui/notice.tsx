@@ -13,13 +13,13 @@ export function Notice({ tone, children }: { tone: Tone; children: ComponentChil
 }
 
 /** Shows an error, if there is one. */
-export function ErrorBox({ error, onRetry }: { error: unknown; onRetry?: () => void }) {
+export function ErrorBox({ error, title, onRetry }: { error: unknown; title?: string; onRetry?: () => void }) {
   if (error === null || error === undefined) return null
   const kind = error instanceof ApiError ? error.kind : 'error'
   const text = error instanceof Error ? error.message : 'Unknown error.'
   return (
     <Notice tone="bad">
-      <b>{kind.replaceAll('_', ' ')}</b> {text}
+      <b>{title ?? kind.replaceAll('_', ' ')}</b> {text}
       {onRetry && (
         <button type="button" class="quiet" onClick={onRetry}>
           Retry

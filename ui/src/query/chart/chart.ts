@@ -27,7 +27,7 @@ export interface ChartOptions {
 }
 
 const FONT = '12px system-ui, sans-serif'
-const CHARACTER = 7
+const CHARACTER = 8
 
 /** uPlot's tick formats: minimum tick distance, default format, and what is added at a new year, month, day… */
 const TIMES: uPlot.Axis.Values = [
@@ -85,7 +85,7 @@ export class Chart {
     const range = layer.range()
     const [muted, grid] = [color('--muted'), color('--line')]
     const lines = { stroke: grid, width: 1 }
-    const fixed = layer.ticks?.()
+    const fixed = layer.ticks?.(...range)
     const texts = (_: uPlot, splits: number[]) => (fixed ? fixed.texts : ticks(splits))
     return {
       width: this.root.clientWidth || 600,
@@ -123,7 +123,8 @@ export class Chart {
           values: texts,
           size: (_, values) =>
             16 + CHARACTER * Math.max(2, ...((values as string[] | null) ?? []).map((one) => one.length)),
-          ...(fixed ? { splits: fixed.splits } : {}),
+          // uPlot draws no axis unless one of `incrs` is large enough, and would thin out logarithmic ticks.
+          ...(fixed ? { splits: fixed.splits, incrs: [Number.MAX_VALUE], filter: () => fixed.splits } : {}),
         },
       ],
       hooks: {

@@ -24,5 +24,5 @@ export interface Layer {
   /** Maps a value to the y scale. */
   heightOf: (value: number) => number
   /** Custom ticks of the y axis; by default they are numeric. */
-  ticks?: () => { splits: number[]; texts: string[] }
+  ticks?: (min: number, max: number) => { splits: number[]; texts: string[] } | null
 }

@@ -2,9 +2,9 @@
 // gap (NaN) ends a line, and an isolated point is drawn as a dot.
 import uPlot from 'uplot'
 import type { Columns } from '../../api/columns'
-import { full, pairsOf } from '../text'
+import { full, pairsOf, ticks } from '../text'
 import type { Hit, Layer } from './layer'
-import { scaleX, scaleY, stack } from './scale'
+import { isExtreme, powerOfTen, roundValues, scaleX, scaleY, stack } from './scale'
 
 export interface LinesOptions {
   columns: Columns
@@ -56,9 +56,29 @@ export class Lines implements Layer {
       }
     }
     if (min > max) return this.logarithmic ? [0.1, 10] : [0, 1]
+    if (this.logarithmic && [min, max].some(isExtreme))
+      return [powerOfTen(Math.ceil(Math.log10(min)) - 1), powerOfTen(Math.floor(Math.log10(max)) + 1)]
     if (this.logarithmic) return bounds(uPlot.rangeLog(min, max, 10, false))
     if (this.options.fromZero || this.options.stacked) [min, max] = [Math.min(0, min), Math.max(0, max)]
-    return bounds(uPlot.rangeNum(min, max, 0.1, true))
+    const size = Math.max(-min, max)
+    const unit = isExtreme(size) ? size : 1
+    const [low, high] = bounds(uPlot.rangeNum(min / unit, max / unit, 0.1, true))
+    return [Math.max(low * unit, -Number.MAX_VALUE), Math.min(high * unit, Number.MAX_VALUE)]
+  }
+
+  ticks(min: number, max: number) {
+    if (!(this.logarithmic ? [min, max] : [max - min]).some(isExtreme)) return null
+    const splits = this.logarithmic
+      ? roundValues(Math.log10(min), Math.log10(max)).filter(Number.isInteger).map(powerOfTen)
+      : roundValues(min, max)
+    return { splits, texts: ticks(splits) }
+  }
+
+  /** Whether a shown series has values that the logarithmic scale has no place for. */
+  omitsValues(): boolean {
+    const { values, steps } = this.options.columns
+    const omits = (series: number) => values.subarray(series * steps, (series + 1) * steps).some((value) => value <= 0)
+    return this.logarithmic && this.shown.some(omits)
   }
 
   draw(plot: uPlot): void {

@@ -20,7 +20,21 @@ export function scaleY(plot: uPlot): (value: number) => number {
     const [low, high] = [Math.log10(min), Math.log10(max)]
     return (value) => top + (height * (high - Math.log10(value))) / (high - low)
   }
-  return (value) => top + (height * (max - value)) / (max - min)
+  return (value) => top + height * ((max - value) / (max - min))
+}
+
+/** Whether a size is beyond those for which uPlot finds ranges and ticks. It rounds them to a fixed number of decimals. */
+export const isExtreme = (size: number) => size > 0 && (size < 1e-12 || size > 1e24)
+
+/** The nearest finite number above zero to a power of ten. */
+export const powerOfTen = (exponent: number) => Math.min(Number(`1e${exponent}`) || Number.MIN_VALUE, Number.MAX_VALUE)
+
+/** A few round values in a range. */
+export function roundValues(min: number, max: number): number[] {
+  const least = max / 7 - min / 7
+  const unit = powerOfTen(Math.floor(Math.log10(least)))
+  const step = unit * ([1, 2, 5].find((factor) => factor * unit >= least) ?? 10)
+  return Array.from({ length: 8 }, (_, at) => (Math.ceil(min / step) + at) * step).filter((value) => value <= max)
 }
 
 /**
