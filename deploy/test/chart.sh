@@ -34,6 +34,8 @@ chart_renders() {
   ok "the chart renders, its alerts are valid, and a node takes its configuration"
   chart_spreads_a_cluster
   chart_rejects_values
+  chart_checks_the_service
+  chart_warns_of_storage
   ok "the chart spreads a cluster over machines and zones, and rejects values that cannot work"
   chart_keeps_workloads
   chart_applies_values
@@ -46,6 +48,7 @@ chart_renders() {
   ok "the chart gives the bucket and its credentials to the storage nodes only"
   chart_configures_pods
   chart_takes_usual_values
+  chart_takes_no_class
   chart_quotes_values
   chart_has_valid_labels
   ok "the chart sizes threads and memory, listens on IPv6, delays a stop, and takes the usual values"
@@ -121,6 +124,9 @@ cluster.rollout.enabled=true,cluster.rollout.image.repository="" name an image o
 podDisruptionBudget={"minAvailable":2,"maxUnavailable":1} podDisruptionBudget
 image.digest="latest" digest
 service.extraPorts=[{"port":2003}] name
+service.otlpPort=7201 service.otlpPort is 7201, which the port api
+service.otlpPort=7203 service.otlpPort is 7203, which the port metrics
+service.otlpPort=2003,service.extraPorts=[{"name":"carbon","port":2003}] which the port carbon
 cluster.replica=4 replica
 retentionPeriod="1y" retentionPeriod
 extraArgs={} extraArgs
@@ -341,6 +347,41 @@ pod("one-m3ring").spec | .terminationGracePeriodSeconds == 60 and .containers[0]
 pod("one-m3ring").spec.containers[0].readinessProbe | .exec.command[2] == "--ready" and .initialDelaySeconds == 30
 [pod("one-m3ring", "one-m3ring-etcd").spec.topologySpreadConstraints[].topologyKey] == ["topology.kubernetes.io/zone" | ., .]
 END
+}
+
+chart_checks_the_service() {
+  ! helm template v1.2 deploy/helm/m3ring >/dev/null 2>"$work/helm.log" || fail "the chart accepts a dot in its name"
+  grep -qF 'v1.2-m3ring has a dot' "$work/helm.log" || fail "the chart rejects a dot with: $(cat "$work/helm.log")"
+  helm template v1.2 deploy/helm/m3ring --set fullnameOverride=one >/dev/null 2>"$work/helm.log" || fail "$(cat "$work/helm.log")"
+  objects deploy/helm/m3ring --set-json 'service.otlpPort=4317,service.extraPorts=[{"name":"a","port":4317,"protocol":"UDP"}]' >/dev/null
+}
+
+# Each line has values, and what the notes warn of. `helm template` omits the notes, so a copy of the chart has them in an object.
+chart_warns_of_storage() {
+  local values wanted found
+  cp -rL deploy/helm/m3ring "$work/notes"
+  echo 'notes: {{ include "m3ring/templates/NOTES.txt" . | toJson }}' >"$work/notes/templates/notes.yaml"
+  while read -r values wanted; do
+    found=$(objects "$work/notes" --set-json "$values" | jq -r '[.[].notes | values | scan("WARNING: (\\S+)")[]] | join(" ")')
+    [ "$found" = "$wanted" ] || fail "with $values, the notes warn of '$found'"
+  done <<'END'
+persistence.size="50Gi"
+persistence.size=50 persistence.size
+persistence.size="50" persistence.size
+persistence.size=50000000000
+persistence.size=50,persistence.existingClaim="c"
+config=null
+config.dataDir="/var/lib/m3db/a"
+config.dataDir="/var/lib/m3db2" config.dataDir
+config.dataDir="/data" config.dataDir
+config.dataDir="/data",extraVolumeMounts=[{"name":"a","mountPath":"/data/"}]
+config.dataDir="${DATA}"
+END
+}
+
+chart_takes_no_class() {
+  objects deploy/helm/m3ring --set cluster.enabled=true,aggregator.replicas=2,persistence.storageClass=-,etcd.persistence.storageClass=ssd >"$work/class.json"
+  all_true "$work/class.json" <<<'kind("StatefulSet") | map(.spec.volumeClaimTemplates[0].spec.storageClassName) | sort == ["", "", "ssd"]'
 }
 
 # YAML reads these as numbers and booleans, where Kubernetes takes only strings.

@@ -225,7 +225,7 @@ extraVolumeMounts: []
 persistence:
   # 100,000 series at 15 seconds take some 10 GB in 30 days.
   size: 50Gi
-  # Empty is the cluster's default. It should be a local or a block disk, not a network file system.
+  # Empty is the cluster's default, and "-" is no class. It should be a local or a block disk, not a network file system.
   storageClass: ""
   # Other classes for some of `cluster.zones`, as in {eu-1a: ssd-1a}.
   zoneStorageClasses: {}

@@ -13,6 +13,7 @@
     {{- fail (printf "the name %s is over 52 characters long: choose a shorter name for the release, or set fullnameOverride" $name) }}
   {{- end }}
 {{- end }}
+{{- include "m3ring.checkService" . }}
 {{- include "m3ring.checkCpus" . }}
 {{- include "m3ring.checkOverrides" . }}
 {{- include "m3ring.checkBucket" . }}
@@ -39,6 +40,22 @@
 {{- end }}
 {{- if and (.Values.serviceAccount).annotations (not .Values.serviceAccount.create) }}
   {{- fail "serviceAccount.annotations needs serviceAccount.create: the chart does not change an existing account" }}
+{{- end }}
+{{- end }}
+
+{{- define "m3ring.checkService" -}}
+{{- $name := include "m3ring.name" . }}
+{{- if contains "." $name }}
+  {{- fail (printf "the name %s has a dot, which a Service's name cannot have: choose another name for the release, or set fullnameOverride" $name) }}
+{{- end }}
+{{- $ports := dict "api" 7201 "metrics" 7203 }}
+{{- range .Values.service.extraPorts }}
+  {{- if eq (.protocol | default "TCP") "TCP" }}{{ $_ := set $ports .name (int .port) }}{{ end }}
+{{- end }}
+{{- range $other, $port := $ports }}
+  {{- if eq $port (int $.Values.service.otlpPort) }}
+    {{- fail (printf "service.otlpPort is %d, which the port %s already uses: choose another, or 0, since 7201 takes OTLP too" $port $other) }}
+  {{- end }}
 {{- end }}
 {{- end }}
 

@@ -294,7 +294,7 @@ topologySpreadConstraints:
   spec:
     accessModes: [ReadWriteOnce]
     {{- with .class | default .root.Values.persistence.storageClass }}
-    storageClassName: {{ quote . }}
+    storageClassName: {{ ternary "" . (eq . "-") | quote }}
     {{- end }}
     resources:
       requests:
