@@ -39,6 +39,22 @@ export const results: Check[] = [
     },
   },
   {
+    name: 'results: native histograms hide no other series, and their lines are explained',
+    run: async ({ page, open }) => {
+      const histogram = 'rate(checkout_duration_seconds[5m])'
+      const notice = page.getByText('Native histograms are drawn as their count')
+      await open(searchFor(`${histogram} or node_load1`))
+      await hasText(page.locator('.legend-row'), 'node_load1')
+      await notice.waitFor()
+
+      await open(searchFor(histogram, 'node_load1'))
+      await page.locator('.heat-scale').waitFor()
+      assert.equal(await notice.count(), 0)
+      await page.getByRole('button', { name: 'One graph' }).click()
+      await notice.waitFor()
+    },
+  },
+  {
     name: 'results: label values keep their spaces',
     run: async ({ page, open }) => {
       await open(searchFor(withLabel('x  y')))

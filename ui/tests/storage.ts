@@ -44,4 +44,12 @@ export const storage = (binary: string): Check[] => [
       }).finally(() => rm(to, { recursive: true }))
     },
   },
+  {
+    name: 'storage: a limit by size is part of the retention in force',
+    run: ({ page, open }) =>
+      withNode(binary, page, { retentionSize: '5GiB' }, async () => {
+        await open('?view=node&part=retention')
+        await hasText(page.getByRole('main'), /unlimited.*retentionSize is 5GiB/)
+      }),
+  },
 ]

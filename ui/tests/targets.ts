@@ -1,4 +1,5 @@
 // The Targets view, from a node of its own that scrapes the shared one.
+import assert from 'node:assert/strict'
 import { fits, hasText } from './asserts'
 import type { Check } from './main'
 import { withNode } from './server'
@@ -9,7 +10,7 @@ export const targets = (binary: string): Check[] =>
     look: { theme: 'light', width },
     run: async (user, { node, picture }) => {
       const { page, open } = user
-      const group = { targets: [new URL(node).host, 'unwanted:1'], labels: { __team: '<b>shop</b>' } }
+      const group = { targets: [new URL(node).host, 'unwanted:1', 'unwanted:2'], labels: { __team: '<b>shop</b>' } }
       const relabeling = [
         { source_labels: ['__address__'], regex: 'unwanted.*', action: 'drop' },
         { source_labels: ['__team'], target_label: 'team' },
@@ -17,7 +18,8 @@ export const targets = (binary: string): Check[] =>
       const common = { scrape_interval: '1s', static_configs: [group], relabel_configs: relabeling }
       const jobs = [
         { ...common, job_name: 'federated', metrics_path: '/federate', params: { 'match[]': ['none'] } },
-        { ...common, job_name: 'wrong', metrics_path: '/missing' },
+        { ...common, job_name: 'wrong', metrics_path: '/missing', keep_dropped_targets: 1 },
+        { ...common, job_name: 'idle', static_configs: [{ targets: ['unwanted:3'] }] },
       ]
 
       await withNode(binary, page, { scrape_configs: jobs }, async () => {
@@ -31,6 +33,11 @@ export const targets = (binary: string): Check[] =>
 
         await open('?view=targets&state=dropped&job=wrong')
         await hasText(rows, /^unwanted:1/)
+        await hasText(page.getByRole('status'), 'Only 1 of 2 dropped targets')
+        await page.getByLabel('Job').selectOption('federated')
+        await hasText(rows, /^unwanted:2/)
+        assert.equal(await page.getByText('keep_dropped_targets').count(), 0)
+        await hasText(page.getByRole('status'), 'Jobs without targets: idle (relabeling drops 1).')
       })
     },
   }))

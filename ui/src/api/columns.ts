@@ -125,8 +125,10 @@ export function toColumns(result: readonly RangeSeries[], { start, step, steps }
     }
   }
   const labels = result.map(({ metric }) => metric)
+  // A heatmap would hide the series of floats.
+  const allNative = native && result.every(({ histograms = [] }) => histograms.length > 0)
   return {
     ...{ start, step, steps, labels, values, points, native },
-    heat: native ? heat.finish() : classicHeat(labels, values, steps),
+    heat: allNative ? heat.finish() : classicHeat(labels, values, steps),
   }
 }

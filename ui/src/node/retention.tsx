@@ -1,5 +1,6 @@
 // The retention rules in force, and a dry run of others.
 import { useState } from 'preact/hooks'
+import { flags } from '../api/names'
 import type { NodeStatus } from '../api/node'
 import { type RetentionRun, type RetentionUsage, tryRetention } from '../api/retention'
 import { formatDuration } from '../query/time'
@@ -38,6 +39,7 @@ const COLUMNS: Column<Row>[] = [
 ]
 
 export function RetentionRules({ status: { retentionRules = [], namespaces } }: { status: NodeStatus }) {
+  const size = useFetch('flags', flags).data?.retentionSize ?? 'none'
   const rows: Kept[] = [
     ...retentionRules.map((rule) => ({ ...rule, name: rule.selector })),
     ...namespaces.map(({ name, retention, aggregated }) => ({
@@ -49,6 +51,11 @@ export function RetentionRules({ status: { retentionRules = [], namespaces } }: 
     <section class="panel">
       <h2>Retention in force</h2>
       <Table caption="Retention in force" columns={KEPT_COLUMNS} rows={rows} keyOf={(row) => rows.indexOf(row)} />
+      {size !== 'none' && (
+        <p>
+          <code>retentionSize</code> is <b>{size}</b>. Beyond that, the oldest blocks leave the disk, even within their retention.
+        </p>
+      )}
       <p class="muted">A tenant can have its own retention for series that no rule matches. A test lists those too.</p>
     </section>
   )

@@ -98,6 +98,7 @@ export function Graph({ columns, shown, panel, exemplars, utc, onSpan, onUndo }:
           onPoint={point}
         />
       )}
+      {!heat && columns.native && <Notice tone="info">Native histograms are drawn as their count of observations.</Notice>}
       {omitsValues && <Notice tone="info">The logarithmic scale omits values at or below zero.</Notice>}
     </>
   )

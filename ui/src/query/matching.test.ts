@@ -17,7 +17,8 @@ test.each(['a > 1', 'time() - a', 'a / (2 * scalar(b))', 'a or b', 'a offset 1h'
 
 test('a join has its sides and its matching labels', () => {
   const join = { operator: '/', left: 'a', right: 'b offset 1h', isOn: true, labels: ['x', 'y.z'] }
-  expect(joinOf('a / on (x, "y.z") group_left (w) b offset 1h')).toEqual(join)
+  const modifiers = { isBool: false, group: { side: 'left', labels: ['w'] } }
+  expect(joinOf('a / on (x, "y.z") group_left (w) b offset 1h')).toEqual({ ...join, ...modifiers })
 })
 
 test.each<[string, Labels[], Labels[], string]>([
@@ -64,6 +65,17 @@ test('a suggestion adds no label that would lose matches', () => {
   const left = [{ pod: 'a', zone: '1', x: '1' }, { pod: 'b', zone: '1', x: '1' }]
   const right = [{ pod: 'a', zone: '1' }, { pod: 'b', zone: '2' }]
   expect(explain('a / on (pod, x) b', left, right).suggestion).toBe('on (pod)')
+})
+
+test('a suggestion keeps bool and the labels that the join copies', () => {
+  const info = [{ pod: 'a', job: 'kube', node: 'n' }]
+  const [one, two] = [{ pod: 'a', job: 'api', code: '200' }, { pod: 'a', job: 'api', code: '500' }]
+  expect(explain('a > bool b', [one], info).suggestion).toBe('bool on (pod)')
+  for (const many of [[one], [one, two]]) {
+    expect(explain('a * on (job) group_left (node) b', many, info).suggestion).toBe('on (pod) group_left (node)')
+    expect(explain('a * on (job) group_right (node, pod) b', info, many).suggestion).toBe('on (pod) group_right (node)')
+  }
+  expect(explain('a * on (job) group_right (code) b', [one, two], info).suggestion).toBe('on (pod) group_left ()')
 })
 
 test('on () is suggested only for a side without labels', () => {

@@ -69,20 +69,24 @@ function whyMatchesAreLost(operator: string, matches: number): string {
 }
 
 /** Undefined if nothing would match, or many series with many, which only `and` allows. */
-function clauseOf(operator: string, names: readonly string[], sides: Sides): string | undefined {
+function clauseOf({ operator, isBool, group }: Join, names: readonly string[], sides: Sides): string | undefined {
   const groups = groupsOf(names, sides)
   if (!groups.some(isMatch)) return undefined
 
-  const clause = `on (${names.map(labelName).join(', ')})`
-  const [many, alsoMany] = SIDES.filter((side) => groups.some((group) => group[side] > 1))
+  const list = (labels: readonly string[]) => `(${labels.map(labelName).join(', ')})`
+  const clause = `${isBool ? 'bool ' : ''}on ${list(names)}`
+  const [many = group?.side, alsoMany] = SIDES.filter((side) => groups.some((one) => one[side] > 1))
   if (operator === 'and' || !many) return clause
-  return alsoMany ? undefined : `${clause} group_${many} ()`
+
+  // PromQL rejects a label that is in both lists.
+  const copied = many === group?.side ? group.labels.filter((name) => !names.includes(name)) : []
+  return alsoMany ? undefined : `${clause} group_${many} ${list(copied)}`
 }
 
 /** Completes the labels that agree with others of both sides, since a wrong clause may have left out the right ones. */
-function suggest(operator: string, agreeing: readonly string[], sides: Sides): string | undefined {
+function suggest(join: Join, agreeing: readonly string[], sides: Sides): string | undefined {
   const [left, right] = [labelNames(sides.left), labelNames(sides.right)]
-  if (left.length === 0 || right.length === 0) return clauseOf(operator, [], sides)
+  if (left.length === 0 || right.length === 0) return clauseOf(join, [], sides)
 
   const matchesOn = (names: string[]) => groupsOf(names, sides).filter(isMatch)
   const seriesOn = (names: string[]) => matchesOn(names).reduce((sum, group) => sum + group.left + group.right, 0)
@@ -94,7 +98,7 @@ function suggest(operator: string, agreeing: readonly string[], sides: Sides): s
 
   const names = agreeing.filter((name) => left.includes(name) || right.includes(name))
   // `on ()` would pair series that have nothing in common.
-  const clause = () => (names.length === 0 ? undefined : clauseOf(operator, names.toSorted(), sides))
+  const clause = () => (names.length === 0 ? undefined : clauseOf(join, names.toSorted(), sides))
   for (const { name } of candidates) {
     const matched = seriesOn([...names, name])
     if (matched > 0 && (clause() === undefined || matched === seriesOn(names))) names.push(name)
@@ -121,6 +125,6 @@ export function diagnose(join: Join, sides: Sides): Diagnosis {
     ...conflicts.filter((conflict) => conflict !== undefined),
     ...(obstacle === undefined ? [] : [`Some differ only in ${obstacle}.`]),
   ]
-  const suggestion = suggest(join.operator, agreeing, sides)
+  const suggestion = suggest(join, agreeing, sides)
   return { reasons, groups, ...(suggestion && { suggestion }) }
 }

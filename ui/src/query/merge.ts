@@ -56,9 +56,10 @@ export function merge(sources: readonly Source[]): GraphResult | undefined {
   }
 
   const points = results.reduce((sum, { columns }) => sum + columns.points, 0)
+  const native = results.some(({ columns }) => columns.native)
   return {
     ...finest,
-    columns: { ...grid, labels, values, points, native: false, heat: null },
+    columns: { ...grid, labels, values, points, native, heat: null },
     exemplars: results.flatMap(({ exemplars }) => exemplars),
     cut: results.some(({ cut }) => cut),
   }

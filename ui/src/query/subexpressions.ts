@@ -12,6 +12,9 @@ export interface Join {
   /** Whether `labels` are those of `on`, and not those of `ignoring`. */
   isOn: boolean
   labels: string[]
+  isBool: boolean
+  /** The side of `group_left` or `group_right`, and the labels that it copies from the other. */
+  group: { side: 'left' | 'right'; labels: string[] } | undefined
 }
 
 export interface Subexpression {
@@ -58,13 +61,17 @@ function joinOf(node: SyntaxNode, text: string): Join | undefined {
 
   const textOf = ({ from, to }: SyntaxNode) => text.slice(from, to)
   const clause = binary.getChild('MatchingModifierClause')
-  const names = ['LabelName', 'QuotedLabelName'].flatMap((kind) => clause?.getChild('GroupingLabels')?.getChildren(kind) ?? [])
+  const [matching, copied] = clause?.getChildren('GroupingLabels') ?? []
+  const namesOf = (list: SyntaxNode | undefined) =>
+    ['LabelName', 'QuotedLabelName'].flatMap((kind) => list?.getChildren(kind) ?? []).map(textOf).map(unquote)
   return {
     operator: textOf(operator).toLowerCase(),
     left: textOf(left),
     right: text.slice(right.from, node.to),
     isOn: Boolean(clause?.getChild('On')),
-    labels: names.map(textOf).map(unquote),
+    labels: namesOf(matching),
+    isBool: binary.getChild('BoolModifier') !== null,
+    group: copied && { side: clause?.getChild('GroupLeft') ? 'left' : 'right', labels: namesOf(copied) },
   }
 }
 

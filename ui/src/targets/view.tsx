@@ -65,10 +65,15 @@ function List({ params, all, nowMs }: ViewProps & { all: Targets; nowMs: number 
   const rows = useMemo(() => rowsOf(all), [all])
   const jobs = Object.keys(all.droppedTargetCounts)
   const idle = jobs.filter((name) => !all.activeTargets.some(({ scrapePool }) => scrapePool === name))
+  const droppedOf = (name: string) => all.droppedTargetCounts[name] ?? 0
+  const withCause = (name: string) => (droppedOf(name) > 0 ? `${name} (relabeling drops ${count(droppedOf(name))})` : name)
   const words = wordsOf(search)
-  const found = rows.filter(({ target, text }) => (job === '' || target.scrapePool === job) && hasWords(text, words))
+  const isInJob = (name: string) => job === '' || name === job
+  const found = rows.filter(({ target, text }) => isInJob(target.scrapePool) && hasWords(text, words))
   const active = found.filter((row) => row.state !== 'dropped')
   const listed = state ? found.filter((row) => row.state === state) : active
+  const dropped = jobs.filter(isInJob).reduce((sum, name) => sum + droppedOf(name), 0)
+  const kept = all.droppedTargets.filter(({ scrapePool }) => isInJob(scrapePool)).length
   const tabs = STATES.flatMap((name) => {
     const inState = found.filter((row) => row.state === name).length
     return inState > 0 || name === state ? [{ name, title: `${count(inState)} ${name}` }] : []
@@ -78,7 +83,7 @@ function List({ params, all, nowMs }: ViewProps & { all: Targets; nowMs: number 
     <section class="panel">
       {idle.length > 0 && (
         <Notice tone="warn">
-          Jobs without targets: {idle.join(', ')}. The <Link params={paramsOf('node')}>Node view</Link> shows
+          Jobs without targets: {idle.map(withCause).join(', ')}. The <Link params={paramsOf('node')}>Node view</Link> shows
           discoveries that fail and targets that are invalid.
         </Notice>
       )}
@@ -106,6 +111,12 @@ function List({ params, all, nowMs }: ViewProps & { all: Targets; nowMs: number 
         selected={state ?? ''}
         onSelect={(name) => go(changed(params, { state: name }))}
       />
+      {state === 'dropped' && kept < dropped && (
+        <Notice tone="info">
+          Only {count(kept)} of {count(dropped)} dropped targets are listed and searched, because of{' '}
+          <code>keep_dropped_targets</code>.
+        </Notice>
+      )}
       <ul aria-label="Targets">
         {listed
           .filter(({ key }, at) => at < shown || key === open)
