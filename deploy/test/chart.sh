@@ -49,7 +49,9 @@ chart_renders() {
   chart_configures_pods
   chart_takes_usual_values
   chart_takes_no_class
+  chart_has_complete_claims
   chart_quotes_values
+  chart_keeps_line_breaks
   chart_has_valid_labels
   ok "the chart sizes threads and memory, listens on IPv6, delays a stop, and takes the usual values"
   chart_keeps_configurations
@@ -384,6 +386,18 @@ chart_takes_no_class() {
   all_true "$work/class.json" <<<'kind("StatefulSet") | map(.spec.volumeClaimTemplates[0].spec.storageClassName) | sort == ["", "", "ssd"]'
 }
 
+# Kubernetes adds these fields, and Argo CD reports a StatefulSet that lacks them as out of sync.
+chart_has_complete_claims() {
+  objects deploy/helm/m3ring --set cluster.enabled=true,aggregator.replicas=2 >"$work/claims.json"
+  all_true "$work/claims.json" <<<'[.[].spec.volumeClaimTemplates[]? | [.apiVersion, .kind]] | unique == [["v1", "PersistentVolumeClaim"]]'
+}
+
+chart_keeps_line_breaks() {
+  local env='[{"name":"A","value":"a\nb\n"}]'
+  objects deploy/helm/m3ring --set-json "cluster.enabled=true,env=$env,cluster.init.env=$env" >"$work/breaks.json"
+  all_true "$work/breaks.json" <<<'[.. | .env?[]? | select(.name == "A").value] == ["a\nb\n", "a\nb\n"]'
+}
+
 # YAML reads these as numbers and booleans, where Kubernetes takes only strings.
 chart_quotes_values() {
   cat >"$work/unquoted.yaml" <<'END'
@@ -476,7 +490,13 @@ etcd-1 etcd.initialClusterState=existing accepted
 4 cluster.replicas=3 would remove one-m3ring-3
 none aggregator.replicas=0 would remove one-m3ring-aggregator-0
 none cluster.zones.a=1,cluster.zones.b=1,cluster.zones.c=1 would remove one-m3ring-0
+none cluster.enabled=false,aggregator.replicas=0 would replace a running cluster
+.* cluster.enabled=false,aggregator.replicas=0 accepted
+none cluster.enabled=false,aggregator.replicas=0,cluster.upgradeChecks=false accepted
 END
+
+  objects deploy/helm/m3ring >"$work/installed.json"
+  upgrade_with_pods none --set fullnameOverride=other || fail "an upgrade of one node: $(cat "$work/helm.log")"
 }
 
 # Flux appends +REVISION to a chart's version, and a release may have the number of a pull request as its name.

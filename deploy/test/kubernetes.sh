@@ -182,6 +182,7 @@ rolls_to() {
 rolls_zones() {
   install_in zones "$work/$chart" --set cluster.enabled=true,image.tag=old,cluster.zones.a=2,cluster.zones.b=1,cluster.zones.c=1
   set_ready True a-0 a-1 b-0
+  rejects 'would replace a running cluster' helm upgrade m3ring $chart --set image.tag=new
   quietly upgrade --set image.tag=bad,startSeconds=5
   read_rollout
   rolls_to old old old old

@@ -4,6 +4,7 @@
   {{- include "m3ring.checkCluster" . }}
   {{- if ne (toString .Values.cluster.upgradeChecks) "false" }}{{ include "m3ring.checkUpgrade" . }}{{ end }}
 {{- else }}
+  {{- if ne (toString (.Values.cluster).upgradeChecks) "false" }}{{ include "m3ring.checkStandalone" . }}{{ end }}
   {{- range $name, $value := dict "coordinator.replicas" (.Values.coordinator).replicas "aggregator.replicas" (.Values.aggregator).replicas "tls.clusterSecretName" (.Values.tls).clusterSecretName }}
     {{- if $value }}{{ fail (printf "%s needs cluster.enabled" $name) }}{{ end }}
   {{- end }}

@@ -70,7 +70,8 @@ matchExpressions:
 {{- define "m3ring.env" -}}
 {{- $env := list }}
 {{- range . }}
-  {{- $env = append $env (merge (include "m3ring.strings" (pick . "value") | fromYaml) (omit . "value")) }}
+  {{- /* toYaml drops the last line break, which may be the value's. */}}
+  {{- $env = append $env (merge (include "m3ring.strings" (pick . "value") | printf "%s\n" | fromYaml) (omit . "value")) }}
 {{- end }}
 {{- toYaml $env }}
 {{- end }}

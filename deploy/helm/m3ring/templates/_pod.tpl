@@ -285,7 +285,9 @@ topologySpreadConstraints:
 
 {{- /* The claim of a StatefulSet's pod. It takes {root, size, class}. */ -}}
 {{- define "m3ring.claim" -}}
-- metadata:
+- apiVersion: v1
+  kind: PersistentVolumeClaim
+  metadata:
     name: data
     {{- with .root.Values.persistence.annotations }}
     annotations:

@@ -1,6 +1,6 @@
 {{- /* What depends on the pods that run. `helm template` sees none, so there these templates do nothing. */ -}}
 
-{{- /* The pods of a role by name, as JSON: {ready, revision, configMap}. */ -}}
+{{- /* The pods of a role by name, as JSON: {ready, revision, configMap, hasPeers}. */ -}}
 {{- define "m3ring.livePods" -}}
 {{- $selector := include "m3ring.roleSelector" . | fromYaml }}
 {{- $pods := dict }}
@@ -11,6 +11,9 @@
     {{- range (.status).conditions }}{{ if eq .type "Ready" }}{{ $_ := set $pod "ready" (eq .status "True") }}{{ end }}{{ end }}
     {{- if .metadata.deletionTimestamp }}{{ $_ := set $pod "ready" false }}{{ end }}
     {{- range .spec.volumes }}{{ if eq .name "config" }}{{ $_ := set $pod "configMap" (.configMap).name }}{{ end }}{{ end }}
+    {{- range .spec.containers }}
+      {{- if eq .name "m3ring" }}{{ range .ports }}{{ if eq .name "peer" }}{{ $_ := set $pod "hasPeers" true }}{{ end }}{{ end }}{{ end }}
+    {{- end }}
     {{- $_ := set $pods .metadata.name $pod }}
   {{- end }}
 {{- end }}
@@ -35,6 +38,15 @@ data:
   {{ $key }}: {{ toJson $text }}
   {{- end }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* An upgrade that omits the release's values renders one node, and Helm would delete the StatefulSets of all zones. */ -}}
+{{- define "m3ring.checkStandalone" -}}
+{{- range include "m3ring.livePods" (dict "root" . "role" "storage") | fromJson }}
+  {{- if and .ready .hasPeers }}
+    {{- fail "this upgrade would replace a running cluster with one node, since cluster.enabled is false: pass your values with -f, or add --reset-then-reuse-values. cluster.upgradeChecks=false skips this check" }}
+  {{- end }}
 {{- end }}
 {{- end }}
 
