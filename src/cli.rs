@@ -52,6 +52,9 @@ type Outcome = Result<bool, Box<dyn Error>>;
 pub fn main() -> ExitCode {
     let parsed = Invocation::parse(std::env::args().skip(1));
     IS_JSON.store(parsed.as_ref().is_ok_and(|invocation| invocation.is_json), Ordering::Relaxed);
+    for warning in parsed.iter().flat_map(|invocation| &invocation.warnings) {
+        eprintln!("m3ring: warning: {warning}");
+    }
 
     match parsed.map_err(Into::into).and_then(|invocation| (invocation.run)(&invocation)) {
         Ok(is_ok) => ExitCode::from(u8::from(!is_ok)),

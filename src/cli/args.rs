@@ -68,6 +68,8 @@ pub(super) struct Invocation {
     pub(super) args: Vec<String>,
     pub(super) sources: Sources,
     pub(super) is_json: bool,
+    /// For each flag that the command does not have. They are no errors, since scripts pass them.
+    pub(super) warnings: Vec<String>,
     /// The command's own flags with their values, in the order given.
     flags: Vec<(&'static str, String)>,
 }
@@ -133,6 +135,7 @@ impl Invocation {
         }
 
         let args = command.arguments(&words).filter(|args| command.accepts(args.len()));
+        let mut warnings = Vec::new();
         let run: fn(&Self) -> Outcome = if has("-h") || has("--help") {
             |invocation| show(&help::text(invocation.name))
         } else if has("-V") || has("--version") {
@@ -145,12 +148,13 @@ impl Invocation {
             node::check
         } else {
             sources.needed = command.settings;
+            warnings = warnings_of_foreign_flags(command, &sources);
             command.run
         };
 
         let args = args.unwrap_or_default().to_vec();
         let is_json = switches.is_empty() && flags.iter().any(|(name, _)| *name == "json");
-        Ok(Self { name, run, args, sources, is_json, flags })
+        Ok(Self { name, run, args, sources, is_json, warnings, flags })
     }
 
     /// The value of one of the command's own flags, if it was given.
@@ -218,6 +222,19 @@ fn command_of(words: &[String]) -> Result<&'static Command, UsageError> {
         Some(name) => UsageError::MisspelledCommand(first.clone(), name),
         None => UsageError::UnexpectedArgument(first.clone()),
     })
+}
+
+fn warnings_of_foreign_flags(command: &Command, sources: &Sources) -> Vec<String> {
+    let name = command.name;
+    let given = sources.flags.iter().chain(&sources.retention_flags).map(|(setting, _)| setting);
+    let warn = |setting: &&Setting| {
+        let flag = match setting.flag {
+            "" => setting.names[0].to_owned(),
+            flag => format!("--{flag}"),
+        };
+        format!("{flag} is not a flag of m3ring {name}; see m3ring {name} --help")
+    };
+    given.filter(|setting| command.is_foreign(setting)).map(warn).collect()
 }
 
 fn for_other_commands(flag: &'static str) -> UsageError {

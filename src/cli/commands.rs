@@ -9,6 +9,7 @@ use super::{
     Outcome, args, backup, bucket, cluster, completion, downsample, export, health, help, import,
     inspect, man, node, placement, retention, rules, secrets, sites,
 };
+use m3_config::Setting;
 
 #[derive(Debug)]
 pub(super) struct Command {
@@ -51,6 +52,14 @@ impl Command {
 
     pub(super) fn has_settings(&self) -> bool {
         self.settings.is_none_or(|prefixes| !prefixes.is_empty())
+    }
+
+    /// Whether a flag for `setting` is probably meant for the node, or for another command. Scripts
+    /// give every command the flags that locate a node, and its probe all of the node's flags.
+    pub(super) fn is_foreign(&self, setting: &Setting) -> bool {
+        let is_listed = self.settings.is_none_or(|prefixes| setting.is_under(prefixes));
+        let is_common = setting.is_under(&[DATA_DIR, LISTEN, WEB, LOGGING, BUCKET, "role"]);
+        !is_listed && !is_common && self.name != "health"
     }
 
     /// The words after the command's name; `None` if `words` do not begin with it.
@@ -518,9 +527,9 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Create the placement and a namespace for a cluster of empty nodes.",
         details: &[
             "An existing placement is kept, and so are existing namespaces, so the command can \
-             be repeated. The new namespace is named default and accepts late samples, back to \
-             its retention. While the node or etcd is unavailable, the command retries for two \
-             minutes.",
+             be repeated. If none is for raw samples, the new one is named default and accepts \
+             late samples, back to its retention. While the node or etcd is unavailable, the \
+             command retries for two minutes.",
             "With --service m3aggregator it creates the aggregator tier instead, from running \
              nodes with --role aggregator. They form shard sets of --replicas members.",
             INSTANCE,

@@ -40,6 +40,10 @@ enum InspectError {
     Block { path: PathBuf, source: BlockError },
     #[error("there is no {}: name the node's data directory with --data-dir", .0.display())]
     NoDirectory(PathBuf),
+    #[error("{} has no data of a node: name its data directory with --data-dir", .0.display())]
+    NoData(PathBuf),
+    #[error(transparent)]
+    Backup(#[from] m3_backup::BackupError),
     #[error("{} does not exist", .0.display())]
     NoFile(PathBuf),
     #[error(
@@ -63,6 +67,7 @@ pub(super) fn list(invocation: &Invocation) -> Outcome {
 
 pub(super) fn verify(invocation: &Invocation) -> Outcome {
     run(invocation, async |dir, out| match invocation.optional(0) {
+        None if !m3_backup::has_data(dir)? => Err(InspectError::NoData(dir.to_owned())),
         None => verify::all(dir, out).await,
         Some(path) => verify::one(&DataFile::at(Path::new(path))?, out).await,
     })

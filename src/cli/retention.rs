@@ -3,8 +3,10 @@
 use super::args::{Invocation, UsageError};
 use super::client::{self, ClientError};
 use super::format::table;
-use super::{Outcome, report, show};
+use super::{Outcome, print, report};
 use m3_client::{Node, NodeRequest};
+use m3_cluster::{NamespaceOptions, Registry};
+use m3_dbnode::catalog::IMPLICIT_NAME;
 use m3_metric::time::{NS_PER_MS, NS_PER_S};
 use m3_metric::{Permission, go_duration, promql_duration};
 use serde_json::{Value, json};
@@ -16,11 +18,13 @@ pub(super) const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
 /// The retention that stands for forever.
 const CENTURY_NS: i64 = 100 * 365 * 86_400 * NS_PER_S;
 
+type Namespaces = BTreeMap<String, NamespaceOptions>;
+
 #[derive(Debug, thiserror::Error)]
 enum RetentionError {
     #[error(
-        "no namespace was created: restart a standalone node with --retention, or run m3ring \
-         placement init --retention for a cluster"
+        "no namespace was created for raw samples: restart a standalone node with --retention, or \
+         run m3ring placement init --retention for a cluster. An aggregated one needs --namespace"
     )]
     NoneCreated,
     #[error("name one of the namespaces with --namespace: {}", .0.join(", "))]
@@ -32,24 +36,52 @@ enum RetentionError {
     Shorter { name: String, before: String, wanted: String },
 }
 
+/// A row of the list.
+struct Listed<'a> {
+    name: &'a str,
+    retention_ns: i64,
+    /// `None` for raw samples.
+    resolution_ns: Option<i64>,
+}
+
+impl<'a> Listed<'a> {
+    fn new(name: &'a str, options: &NamespaceOptions) -> Self {
+        let resolution_ns = options.aggregated().map(|(resolution_ns, _)| resolution_ns);
+        Self { name, retention_ns: options.retention.period_ns, resolution_ns }
+    }
+
+    fn document(&self) -> Value {
+        json!({
+            "name": self.name,
+            "retentionSeconds": self.retention_ns / NS_PER_S,
+            "resolutionSeconds": self.resolution_ns.map(|ns| ns / NS_PER_S),
+        })
+    }
+
+    fn row(&self) -> Vec<String> {
+        let resolution = self.resolution_ns.map_or_else(|| "raw".to_owned(), duration);
+        vec![self.name.escape_debug().to_string(), duration(self.retention_ns), resolution]
+    }
+}
+
 pub(super) fn list(invocation: &Invocation) -> Outcome {
     let node = connect(invocation)?;
-    let mut all = retentions_ns(&node)?;
+    let created = namespaces(&node)?;
     let info = status(&node, "runtimeinfo")?;
     let mut limits = info["storageRetention"].as_str().unwrap_or_default().split(" or ");
     let time = limits.next().unwrap_or_default();
     let size = limits.next();
-    if all.is_empty() {
-        all.insert("implicit".to_owned(), parse_ns("the retention", time)?);
+
+    let mut all = Vec::from_iter(created.iter().map(|(name, options)| Listed::new(name, options)));
+    if unaggregated(&created).is_none() {
+        let retention_ns = parse_ns("the retention", time)?;
+        all.insert(0, Listed { name: IMPLICIT_NAME, retention_ns, resolution_ns: None });
     }
 
     let overview = status(&node, "node")?;
     let rules = overview["retentionRules"].as_array().map_or(&[][..], Vec::as_slice);
 
-    let documents =
-        all.iter().map(|(name, ns)| json!({ "name": name, "retentionSeconds": ns / NS_PER_S }));
-    let rows = all.iter().map(|(name, ns)| vec![name.escape_debug().to_string(), duration(*ns)]);
-    let mut text = table(&["NAMESPACE", "RETENTION"], rows);
+    let mut text = table(&["NAMESPACE", "RETENTION", "RESOLUTION"], all.iter().map(Listed::row));
     if !rules.is_empty() {
         text += "\n";
         text += &table(&["RULE", "KEEP", "THEN"], rules.iter().map(row_of_rule));
@@ -58,7 +90,7 @@ pub(super) fn list(invocation: &Invocation) -> Outcome {
         size.map(|size| format!("\nThe oldest samples go earlier to stay within {size}.\n")),
     );
 
-    let namespaces = Vec::from_iter(documents);
+    let namespaces = Vec::from_iter(all.iter().map(Listed::document));
     report(&json!({ "namespaces": namespaces, "rules": rules, "size": size }), &text);
     Ok(true)
 }
@@ -77,25 +109,47 @@ fn row_of_rule(rule: &Value) -> Vec<String> {
 pub(super) fn set(invocation: &Invocation) -> Outcome {
     let wanted_ns = parse_ns("the retention", &invocation.args[0])?.min(CENTURY_NS);
     let node = connect(invocation)?;
-    let all = retentions_ns(&node)?;
-    let found = match invocation.flag("namespace") {
-        _ if all.is_empty() => return Err(RetentionError::NoneCreated.into()),
-        Some(name) => all.get_key_value(name),
-        None => all.first_key_value().filter(|_| all.len() == 1),
-    };
-    let (name, &before_ns) =
-        found.ok_or_else(|| RetentionError::WhichNamespace(all.keys().cloned().collect()))?;
+    let all = namespaces(&node)?;
+    let (name, options) = choose(&all, invocation.flag("namespace"))?;
+    let before_ns = options.retention.period_ns;
 
     let [before, wanted] = [before_ns, wanted_ns].map(duration);
     if wanted_ns < before_ns && !invocation.has("force") {
         return Err(RetentionError::Shorter { name: name.clone(), before, wanted }.into());
     }
 
-    let options = json!({ "retentionOptions": { "retentionPeriodNanos": wanted_ns.to_string() } });
-    let body = json!({ "name": name, "options": options }).to_string();
+    let change = json!({ "retentionOptions": { "retentionPeriodNanos": wanted_ns.to_string() } });
+    let body = json!({ "name": name, "options": change }).to_string();
     let purpose = "change the retention";
     node.accept(purpose, node.exchange(NodeRequest::admin("PUT", NAMESPACES, &body, purpose))?)?;
-    show(&format!("{name} keeps samples for {wanted}; it was {before}\n"))
+
+    print(&format!("{name} keeps samples for {wanted}; it was {before}\n"));
+    if let Some((resolution_ns, _)) = options.aggregated().filter(|_| wanted_ns != before_ns) {
+        let resolution = duration(resolution_ns);
+        print(&format!(
+            "warning: its storage policy is now {resolution}:{wanted}. Change the rules and \
+             clients that name {resolution}:{before}\n"
+        ));
+    }
+    Ok(true)
+}
+
+/// The namespace that is `named`, or else the only one, if that has the raw samples.
+fn choose<'a>(
+    all: &'a Namespaces,
+    named: Option<&str>,
+) -> Result<(&'a String, &'a NamespaceOptions), RetentionError> {
+    let raw = unaggregated(all);
+    let found = match named {
+        Some(name) => all.get_key_value(name),
+        None => raw.filter(|_| all.len() == 1),
+    };
+
+    let means_raw = all.is_empty() || named.is_none_or(|name| name == IMPLICIT_NAME);
+    found.ok_or_else(|| match raw {
+        None if means_raw => RetentionError::NoneCreated,
+        _ => RetentionError::WhichNamespace(all.keys().cloned().collect()),
+    })
 }
 
 fn connect(invocation: &Invocation) -> Result<Node, Box<dyn Error>> {
@@ -122,23 +176,26 @@ pub(super) fn parse_ns(what: &str, text: &str) -> Result<i64, UsageError> {
     })
 }
 
-fn retentions_ns(node: &Node) -> Result<BTreeMap<String, i64>, ClientError> {
+fn namespaces(node: &Node) -> Result<Namespaces, ClientError> {
     let wanted = "get the namespaces";
     let request = NodeRequest::new("GET", NAMESPACES, Permission::Admin, wanted);
     let text = node.accept(wanted, node.exchange(request)?)?;
-    let response: Value = serde_json::from_str(&text).unwrap_or_default();
-    let retention = |(name, options): (&String, &Value)| {
-        let ns = options["retentionOptions"]["retentionPeriodNanos"].as_str()?;
-        Some((name.clone(), ns.parse().ok()?))
-    };
-
-    let all = response["registry"]["namespaces"].as_object();
-    all.and_then(|all| all.iter().map(retention).collect()).ok_or_else(|| ClientError::Malformed {
-        what: "a list of namespaces",
-        reason: format!("{text:.100}"),
-    })
+    parse_namespaces(&serde_json::from_str(&text).unwrap_or_default())
 }
 
-fn duration(ns: i64) -> String {
+/// Reads the response of [`NAMESPACES`].
+pub(super) fn parse_namespaces(response: &Value) -> Result<Namespaces, ClientError> {
+    let malformed = |reason| ClientError::Malformed { what: "a list of namespaces", reason };
+    let document = response.get("registry").ok_or_else(|| malformed(format!("{response:.100}")))?;
+    let registry = Registry::from_json(document).map_err(|error| malformed(error.to_string()))?;
+    Ok(registry.namespaces)
+}
+
+/// The first namespace for raw samples. Without one they are in the implicit namespace.
+pub(super) fn unaggregated(all: &Namespaces) -> Option<(&String, &NamespaceOptions)> {
+    all.iter().find(|(_, options)| options.aggregated().is_none())
+}
+
+pub(super) fn duration(ns: i64) -> String {
     from_fn(|f| promql_duration::write_ms(f, ns / NS_PER_MS)).to_string()
 }

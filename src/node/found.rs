@@ -26,7 +26,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-const NO_NAMESPACE: &str = "No namespace has been created, so samples are kept forever. \
+const NO_NAMESPACE: &str = "Raw samples have no namespace, so they are kept forever. \
     A cluster's node does not start with --retention.\nFor a retention, start the node and run\n  \
     m3ring placement init --retention 30d";
 const ALREADY_FOUNDED: &str = "--shards, --group and --endpoint have no effect now. The number of \

@@ -147,6 +147,67 @@ fn the_retention_is_listed_with_its_rules_and_size() {
 }
 
 #[test]
+fn an_aggregated_namespace_is_not_taken_for_the_raw_samples() {
+    let node = Node::start(&["--retention", "30d"]);
+    let year = r#"{"name":"year","options":{"retentionOptions":{"retentionPeriodDuration":"365d",
+        "blockSizeDuration":"48h"},"aggregationOptions":{"aggregations":[{"aggregated":true,
+        "attributes":{"resolutionDuration":"5m","downsampleOptions":{"all":false}}}]}}}"#;
+    node.client().post_json(NAMESPACE, year).expect(200);
+    let run = |line| run(node.dir(), &format!("retention {line} --http.listen {}", node.api));
+
+    for line in ["set 2y", "set 10d --force", "set 2y --namespace implicit"] {
+        let (code, _, error) = run(line);
+        assert_eq!(code, Some(1), "{line}");
+        assert_contains(&error, &["raw samples", "--retention"]);
+    }
+
+    let listed: serde_json::Value = serde_json::from_str(&run("--json").1).unwrap();
+    let expected = serde_json::json!([
+        { "name": "implicit", "retentionSeconds": 30 * 86_400, "resolutionSeconds": null },
+        { "name": "year", "retentionSeconds": 365 * 86_400, "resolutionSeconds": 300 },
+    ]);
+    assert_eq!(listed["namespaces"], expected);
+    assert_contains(&run("set 2y --namespace year").1, &["now 5m:2y", "name 5m:1y"]);
+}
+
+#[test]
+fn a_flag_of_the_node_is_never_ignored_silently() {
+    let node = Node::start(&[]);
+    let run =
+        |line: &str| run(node.dir(), &format!("{line} --data-dir data --http.listen {}", node.api));
+
+    for (line, flag) in [
+        ("backup copies --backup.keep 1", "--backup.keep"),
+        ("inspect --retention 30d", "--retention"),
+        ("sites --storage.tsdb.retention.time 30d", "--retention"),
+    ] {
+        let (code, _, error) = run(line);
+        assert_eq!(code, Some(0), "{line}: {error}");
+        assert_contains(&error, &[&format!("warning: {flag} is not a flag of")]);
+    }
+
+    for line in ["backup prune copies --backup.keep 1", "health --retention 30d", "inspect"] {
+        let (code, _, error) = run(line);
+        assert!(code == Some(0) && !error.contains("warning"), "{line}: {error}");
+    }
+}
+
+#[test]
+fn only_a_data_directory_passes_the_verification() {
+    let node = Node::start(&[]);
+    let run = |line: &str| run(node.dir(), &format!("{line} --http.listen {}", node.api));
+    std::fs::create_dir(node.dir().path().join("empty")).unwrap();
+    assert_eq!(run("backup copies --data-dir data").0, Some(0));
+    assert_eq!(run("inspect verify --data-dir data").0, Some(0));
+
+    for dir in ["empty", ".", "copies"] {
+        let (code, _, error) = run(&format!("inspect verify --data-dir {dir}"));
+        assert_eq!(code, Some(1), "{dir}");
+        assert_contains(&error, &["has no data of a node"]);
+    }
+}
+
+#[test]
 fn a_second_address_is_never_ignored_silently() {
     let node = Node::start(&[]);
     for (line, code, words) in [

@@ -6,7 +6,7 @@ use super::api::Api;
 use super::{PlacementError, check_groups, documents, is_aggregator, parse_instance, tier};
 use crate::cli::args::{Invocation, UsageError};
 use crate::cli::client::ClientError;
-use crate::cli::retention::{NAMESPACES, parse_ns};
+use crate::cli::retention::{NAMESPACES, duration, parse_namespaces, parse_ns, unaggregated};
 use crate::cli::{Outcome, print, show};
 use m3_client::NodeRequest;
 use m3_cluster::namespace::{block_size_for, dialect_extension};
@@ -27,8 +27,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the cluster has no namespace and keeps its samples forever, so a new one could expire some. \
-     To create it, name the nodes of the placement and give --retention"
+    "the cluster has no namespace for raw samples and keeps them forever, so a new one could \
+     expire some. To create it, name the nodes of the placement and give --retention"
 )]
 struct MayExpire;
 
@@ -61,6 +61,7 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
     }
     if let Some(existing) = &existing {
         check_named(&api, &instances, existing)?;
+        warn_of_other_counts(invocation, existing)?;
     }
     if existing.is_none() {
         check_groups(instances.iter(), replicas)?;
@@ -76,18 +77,39 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
         ));
     }
 
-    let registry = client.send(NAMESPACES, None, "get the namespaces")?.unwrap_or_default();
-    if registry["registry"]["namespaces"].as_object().is_some_and(|all| !all.is_empty()) {
-        return show("the cluster has namespaces, which are kept\n");
-    }
     // Only a repeated command may go on. Any other cluster may have samples that it keeps forever.
-    if let Some(existing) = &existing {
+    let may_expire = existing.is_some_and(|existing| {
         let ids = existing["placement"]["instances"].as_object().into_iter().flat_map(Map::keys);
         let given: BTreeSet<_> = instances.iter().map(|one| &one.id).collect();
-        if invocation.flag("retention").is_none() || given != ids.collect() {
-            return Err(MayExpire.into());
+        !invocation.has("retention") || given != ids.collect()
+    });
+    let response = client.send(NAMESPACES, None, "get the namespaces")?;
+    let all = response.as_ref().map(parse_namespaces).transpose()?.unwrap_or_default();
+
+    let warning = match unaggregated(&all) {
+        Some((name, options)) => {
+            let kept_ns = options.retention.period_ns;
+            (invocation.has("retention") && kept_ns != retention_ns).then(|| {
+                format!(
+                    "{name} keeps samples for {}. To change that, run m3ring retention set \
+                     {retention} --namespace {name}",
+                    duration(kept_ns)
+                )
+            })
         }
-    }
+        None if all.contains_key(NAME) => {
+            Some(format!("raw samples are kept forever, since {NAME} is an aggregated namespace"))
+        }
+        None if !may_expire => return create_namespace(&client, retention_ns),
+        None if all.is_empty() => return Err(MayExpire.into()),
+        None => Some(MayExpire.to_string()),
+    };
+
+    print("the cluster has namespaces, which are kept\n");
+    show(&warning.map(|warning| format!("warning: {warning}\n")).unwrap_or_default())
+}
+
+fn create_namespace(client: &Retrying<'_>, retention_ns: i64) -> Outcome {
     let options = json!({ "coldWritesEnabled": true, "retentionOptions": {
         "retentionPeriodNanos": retention_ns.to_string(),
         "blockSizeNanos": block_size_for(retention_ns).to_string(),
@@ -95,10 +117,26 @@ pub(in crate::cli) fn init(invocation: &Invocation) -> Outcome {
         "extendedOptions": dialect_extension("prometheus") });
     let body = json!({ "name": NAME, "options": options });
     client.send(NAMESPACES, Some(body), "create the namespace")?;
+    let retention = duration(retention_ns);
     print(&format!("created the namespace {NAME} with a retention of {retention}\n"));
+
     let route = format!("{NAMESPACES}/ready");
     client.send(&route, Some(json!({ "name": NAME })), "wait for the nodes")?;
     show("the cluster is ready\n")
+}
+
+/// Warns of `--shards` and `--replicas` that the `existing` placement does not have.
+fn warn_of_other_counts(invocation: &Invocation, existing: &Value) -> Result<(), UsageError> {
+    for (flag, field, advice) in [
+        ("shards", "numShards", "That number cannot be changed"),
+        ("replicas", "replicaFactor", "m3ring placement add --replicas raises that"),
+    ] {
+        let placed = &existing["placement"][field];
+        if invocation.count(flag)?.is_some_and(|given| *placed != given) {
+            print(&format!("warning: the placement has {placed} {flag}. {advice}\n"));
+        }
+    }
+    Ok(())
 }
 
 /// Rejects aggregators among the `instances` that the `existing` placement lacks. Others get only a

@@ -251,6 +251,27 @@ fn init_expires_no_samples_of_a_founded_cluster_by_accident() {
 
 #[test]
 #[ignore = "system"]
+fn init_sets_the_raw_retention_beside_an_aggregated_namespace() {
+    let Some((_etcd, [a, _, _])) = prepare() else { return };
+    let mut node = Node::start_in(&a.dir, &["--cores", "0"]);
+    create_seconds(&mut node.client());
+    node.kill();
+    succeeds(&a, "cluster found --shards 10", &["kept forever"]);
+
+    let node = a.start();
+    wait_until("the node is ready", || node.client().get("/ready").status == 200);
+    let init = |flags: &str| format!("placement init {} {flags}", named(&a));
+    succeeds(&a, init("").trim_end(), &["warning: the cluster has no namespace for raw samples"]);
+    succeeds(&a, &init("--retention 1d"), &["retention of 1d"]);
+    let info = node.client().get("/api/v1/status/runtimeinfo").expect(200).json();
+    assert_eq!(info["data"]["storageRetention"], "1d");
+
+    let differences = ["for 1d", "retention set 2d", "has 10 shards", "has 1 replicas"];
+    succeeds(&a, &init("--retention 2d --shards 20 --replicas 3"), &differences);
+}
+
+#[test]
+#[ignore = "system"]
 fn data_of_earlier_versions_gives_the_same_results_in_a_cluster() {
     for commit in stored::commits() {
         let Some((etcd, dir)) = Etcd::start("etcd").zip(stored::copy(&commit)) else { return };
