@@ -44,6 +44,8 @@ impl ResourceLabels {
         let mut target = Self { translation, ..Self::default() };
         // An invalid attribute does not affect the resource's others.
         let mut pairs: Vec<_> = attributes.iter().filter_map(|bytes| pair(bytes).ok()).collect();
+        pairs.retain(|(key, _)| !key.is_empty());
+
         for (key, value) in &pairs {
             target.hash = target.hash.wrapping_add(hash_of_pair(key, value));
             if options.promotes(key) {

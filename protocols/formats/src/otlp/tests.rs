@@ -143,6 +143,19 @@ fn the_example_of_the_protocol_in_json() {
 }
 
 #[test]
+fn a_resource_attribute_without_a_key_does_not_affect_the_others() {
+    let resource = [word("service.name", "cart"), word("", "none"), word("zone", "a")];
+    let body = export(&resource, "hits", "", 5, 0, &[number(1.0, Vec::new())]);
+
+    let (samples, ..) = run(&body);
+    let ids: Vec<_> = samples.iter().map(|sample| sample.0.as_str()).collect();
+    assert_eq!(
+        ids,
+        [r#"{__name__="hits",job="cart"}"#, r#"{__name__="target_info",job="cart",zone="a"}"#]
+    );
+}
+
+#[test]
 fn resources_become_labels_and_target_info() {
     let resource = [
         word("service.name", "cart"),
