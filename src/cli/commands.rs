@@ -58,8 +58,11 @@ impl Command {
     /// give every command the flags that locate a node, and its probe all of the node's flags.
     pub(super) fn is_foreign(&self, setting: &Setting) -> bool {
         let is_listed = self.settings.is_none_or(|prefixes| setting.is_under(prefixes));
-        let is_common = setting.is_under(&[DATA_DIR, LISTEN, WEB, LOGGING, BUCKET, "role"]);
-        !is_listed && !is_common && self.name != "health"
+        let is_common = setting.is_under(&[DATA_DIR, LISTEN, WEB, LOGGING, BUCKET, "role"])
+            || setting.flag == "metrics.listen";
+        // Among these is `token`, whose standard error is appended to a configuration file.
+        let reads_no_settings = !self.has_settings();
+        !is_listed && !is_common && !reads_no_settings && self.name != "health"
     }
 
     /// The words after the command's name; `None` if `words` do not begin with it.

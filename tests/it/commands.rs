@@ -186,7 +186,12 @@ fn a_flag_of_the_node_is_never_ignored_silently() {
         assert_contains(&error, &[&format!("warning: {flag} is not a flag of")]);
     }
 
-    for line in ["backup prune copies --backup.keep 1", "health --retention 30d", "inspect"] {
+    for line in [
+        "backup prune copies --backup.keep 1",
+        "health --retention 30d",
+        "inspect --metrics.listen :7203",
+        "token grafana --retention 30d",
+    ] {
         let (code, _, error) = run(line);
         assert!(code == Some(0) && !error.contains("warning"), "{line}: {error}");
     }
