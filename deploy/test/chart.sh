@@ -372,6 +372,8 @@ persistence.size=50 persistence.size
 persistence.size="50" persistence.size
 persistence.size=50000000000
 persistence.size=50,persistence.existingClaim="c"
+persistence.size="50GB",persistence.existingClaim="c"
+etcd.persistence.size="5GB",aggregator.persistence.size="5GB"
 config=null
 config.dataDir="/var/lib/m3db/a"
 config.dataDir="/var/lib/m3db2" config.dataDir

@@ -285,6 +285,10 @@ topologySpreadConstraints:
 
 {{- /* The claim of a StatefulSet's pod. It takes {root, size, class}. */ -}}
 {{- define "m3ring.claim" -}}
+{{- /* The schema would also reject the size of a volume that the release does not have. */ -}}
+{{- if and (kindIs "string" .size) (not (regexMatch "^([0-9.]+([kMGTPE]|[KMGTPE]i|[eE][0-9]+)?)?$" .size)) -}}
+  {{- fail (printf "persistence.size is %q, expected a quantity of Kubernetes such as 50Gi" .size) -}}
+{{- end -}}
 - apiVersion: v1
   kind: PersistentVolumeClaim
   metadata:
