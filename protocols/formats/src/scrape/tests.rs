@@ -70,6 +70,7 @@ fn openmetrics_is_strict_and_has_seconds_and_exemplars() {
     assert_eq!(read(body, Syntax::OpenMetrics, PLAIN).unwrap(), ["a| # { 1 @1500 #7", "b 2 #8"]);
 
     assert!(read("a 1\n", Syntax::OpenMetrics, PLAIN).is_err());
+    assert!(read("a 1 # {id=\"\0\"} 1\n# EOF\n", Syntax::OpenMetrics, PLAIN).is_err());
     for wrong in
         ["", "# note", "a  1", "a{k=\"1\", l=\"2\"} 1", "a 1 # {", "# UNIT a bytes", "# EOF"]
     {

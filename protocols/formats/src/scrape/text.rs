@@ -357,6 +357,9 @@ fn openmetrics_point(text: &[u8]) -> Result<Point, Rejection> {
     let exemplar = &text[at + " # ".len()..];
     let (labels, numbers) = exemplar.split_at(series_len(exemplar));
     let Point { value, time_ms, .. } = openmetrics_numbers(numbers)?;
+    if labels.contains(&0) {
+        return Err(expected("the labels of an exemplar without a NUL", labels));
+    }
 
     // The placeholder keeps a quoted word from being taken for the name of a metric.
     let mut pairs = vec![(METRIC_NAME.to_owned(), String::new())];
