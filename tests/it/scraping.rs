@@ -181,6 +181,23 @@ fn series_that_end_while_the_node_is_down_get_stale_markers() {
 }
 
 #[test]
+fn a_removed_target_gets_stale_markers_and_a_removed_job_does_not() {
+    let exporter = Exporter::start(|request| request.send_text("a 1\n"));
+    // The longer interval makes these markers due long after any of the removed job.
+    let mut emptied = exporter.job("emptied", json!({ "scrape_interval": "3s" }));
+    let node = start(&config(&[emptied.clone(), exporter.job("removed", json!({}))]));
+    let client = &mut node.client();
+    wait_for(client, "count(a) == 2");
+
+    emptied["static_configs"] = json!([]);
+    write(node.dir(), "prometheus.yml", &config(&[emptied]).to_string());
+    client.send("POST", "/-/reload", &[], b"").expect(200);
+
+    wait_for(client, "absent({job='emptied'})");
+    assert_eq!(result(client, "a{job='removed'} and up", now_ms()).len(), 1);
+}
+
+#[test]
 fn credentials_follow_a_redirect_only_to_the_same_host() {
     let exporter = Exporter::start(|request| {
         let port = request.stream.local_addr().unwrap().port();

@@ -93,6 +93,7 @@ pub(crate) struct Environment {
 impl Environment {
     pub(crate) fn new(core: Context) -> Self {
         let assignment = Assignment {
+            jobs: Default::default(),
             targets: Arc::default(),
             by_core: core.port.peers().map(|_| Default::default()).collect(),
             of_peers: BTreeMap::new(),

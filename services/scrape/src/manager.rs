@@ -193,6 +193,7 @@ impl Manager {
     async fn assign(&self, targets: Arc<BTreeMap<u64, Arc<Target>>>, division: Division) {
         let port = &self.env.core.port;
         let growth = Arc::clone(&self.env.assignment.borrow().growth);
+        let jobs = self.targets.borrow().keys().cloned().collect();
         let mut by_core = vec![BTreeSet::new(); port.peers().len()];
         let divide = move || {
             for id in
@@ -203,10 +204,8 @@ impl Manager {
                 by_core[core].insert(*id);
             }
             let problem = division.problem_with(targets.values());
-            (
-                Arc::new(Assignment { targets, by_core, of_peers: division.of_peers, growth }),
-                problem,
-            )
+            let of_peers = division.of_peers;
+            (Arc::new(Assignment { jobs, targets, by_core, of_peers, growth }), problem)
         };
 
         let (assignment, problem) = self.env.offload(divide).await;

@@ -209,7 +209,8 @@ impl Runner {
     }
 
     /// Ends the series of a target that no node has any more. If somebody has scraped it since, or
-    /// another target with its labels, that is left to them.
+    /// another target with its labels, that is left to them. As in Prometheus, the series of a job
+    /// that has been removed get no markers, so the job can move to another scraper without a gap.
     async fn retire(&self) {
         let Self { env, target, .. } = self;
         let Some(stored) = self.stored else { return };
@@ -221,7 +222,7 @@ impl Runner {
 
         // After the lookback a marker changes no result.
         let until = time::now().plus(env.config().query.lookback);
-        while time::now() < until {
+        while time::now() < until && env.assignment.borrow().jobs.contains(&target.pool.job.name) {
             let is_wanted = env.assignment.borrow().targets.contains_key(&target.id)
                 || !env.peers_with(target.id).is_empty();
             let last_ms = last_scrape_ms(env, target, (stored.to_ms(), env.now().to_ms())).await;

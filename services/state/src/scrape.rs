@@ -55,6 +55,8 @@ pub struct Target {
 /// What a node is to scrape.
 #[derive(Debug)]
 pub struct Assignment {
+    /// The names of its jobs, with targets or without.
+    pub jobs: BTreeSet<String>,
     /// All that it has discovered, whichever node owns them.
     pub targets: Arc<BTreeMap<u64, Arc<Target>>>,
     /// For each core, the targets that it scrapes.
