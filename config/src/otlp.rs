@@ -5,8 +5,12 @@ use m3_formats::otlp::{DeltaPolicy, Options, Translation};
 use std::net::SocketAddr;
 
 pub(super) const DELTA_POLICIES: &[&str] = &["auto", "store", "reject"];
-/// Prometheus' translation strategies.
+/// Translates valid input like Prometheus' default strategy. Unlike it, it stores the points whose
+/// attributes have no ASCII letter or digit in their names, on which existing senders depend.
+const AUTO_STRATEGY: &str = "auto";
+/// The default, and Prometheus' translation strategies.
 pub(super) const STRATEGIES: &[&str] = &[
+    AUTO_STRATEGY,
     "UnderscoreEscapingWithSuffixes",
     "UnderscoreEscapingWithoutSuffixes",
     "NoUTF8EscapingWithSuffixes",
@@ -35,7 +39,7 @@ impl Default for OtlpConfig {
         Self {
             grpc_listen: None,
             deltas: DELTA_POLICIES[0].to_owned(),
-            strategy: STRATEGIES[0].to_owned(),
+            strategy: AUTO_STRATEGY.to_owned(),
             prefixes_underscore: true,
             keeps_underscores: true,
             promoted: String::new(),
@@ -60,12 +64,14 @@ impl OtlpConfig {
     #[must_use]
     pub fn options(&self) -> Options {
         let names = |list| HaConfig::names(list).map(str::to_owned).collect();
+        let is_auto = self.strategy == AUTO_STRATEGY;
         Options {
             translation: Translation {
-                escapes: self.strategy.starts_with("UnderscoreEscaping"),
-                adds_suffixes: self.strategy.ends_with("WithSuffixes"),
+                escapes: is_auto || self.strategy.starts_with("UnderscoreEscaping"),
+                adds_suffixes: is_auto || self.strategy.ends_with("WithSuffixes"),
                 prefixes_underscore: self.prefixes_underscore,
                 keeps_underscores: self.keeps_underscores,
+                follows_prometheus: !is_auto,
             },
             promoted: names(&self.promoted),
             promotes_all: self.promotes_all,

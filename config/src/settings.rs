@@ -290,6 +290,7 @@ pub static SETTINGS: &[Setting] = settings! {
     /// OTLP resource attributes that form the label instance where service.instance.id is missing.
     "otlp.instanceAttributes" => Names(otlp.instance_attributes);
     /// Whether OTLP names get underscores in place of dots, and suffixes for their unit and type.
+    /// With auto they get both, and attributes without a valid name are not rejected.
     "otlp.translation_strategy" => OneOf(otlp.strategy, otlp::STRATEGIES);
     /// OTLP resource attributes that become labels of all the resource's series.
     "otlp.promoteResourceAttributes" | "otlp.promote_resource_attributes" => Names(otlp.promoted);

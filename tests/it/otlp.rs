@@ -118,6 +118,79 @@ fn the_settings_of_prometheus_change_names_and_labels() {
 }
 
 #[test]
+fn invalid_input_is_handled_as_in_prometheus_only_with_one_of_its_strategies() {
+    const ESCAPING: &str = "translation_strategy: UnderscoreEscapingWithSuffixes";
+    const NO_SUFFIXES: &str = "translation_strategy: UnderscoreEscapingWithoutSuffixes";
+    const UTF8: &str = "translation_strategy: NoTranslation";
+    const PROMOTING: &str =
+        "translation_strategy: NoTranslation, promote_resource_attributes: [__]";
+
+    let ms = now_ms();
+    let request = |of_resource: &str, name: &str, point: Value| {
+        let resource = attributes(&[("service.name", "shop"), (of_resource, "r")]);
+        let scopes = json!([{"metrics": [metric(name, "sum", false, ms, point)]}]);
+        json!({"resourceMetrics": [{"resource": {"attributes": resource}, "scopeMetrics": scopes}]})
+    };
+    let in_point =
+        |key| request("a", "m", json!({"asInt": 1, "attributes": attributes(&[(key, "p")])}));
+    let in_resource = |key| request(key, "m", json!({"asInt": 1}));
+    let named = |name| request("a", name, json!({"asInt": 1}));
+    // With a target_info to store, the response would be a partial success.
+    let without_value = request("service.namespace", "m", json!({}));
+
+    // A query that gives 1, or the error.
+    for (settings, body, expected) in [
+        ("", in_point("都市"), Ok("m_total{__='p'}")),
+        ("", in_resource("都市"), Ok("m_total * on () target_info{__='r'}")),
+        ("", in_resource(""), Ok("m_total")),
+        ("", named("注文"), Err("no character that is valid")),
+        ("", without_value.clone(), Err("without a value")),
+        (ESCAPING, in_point("都市"), Err("otlp.translation_strategy")),
+        (ESCAPING, in_point("_"), Ok("m_total{key_='p'}")),
+        (ESCAPING, in_resource("都市"), Err("都市")),
+        (ESCAPING, named("注文"), Ok("total")),
+        (ESCAPING, without_value, Ok("m_total == bool 0")),
+        (NO_SUFFIXES, named("__"), Ok("__")),
+        (NO_SUFFIXES, named("_._"), Err("no character that is valid")),
+        (UTF8, in_point("都市"), Ok("m{'都市'='p'}")),
+        (UTF8, in_resource("__"), Ok("target_info{__='r'}")),
+        (UTF8, in_resource(""), Err("no valid label name")),
+        (PROMOTING, in_resource("__"), Err("no valid label name")),
+    ] {
+        println!("{settings}: {body}");
+        let node = start_with(&format!("otlp: {{{settings}}}"), &[]);
+        let response = node.client().post_json("/v1/metrics", &body.to_string());
+        match expected {
+            Ok(query) => {
+                response.expect(200);
+                assert_eq!(node.client().number(query, ms), 1.0);
+            }
+            Err(why) => assert_contains(&response.expect(400).text(), &[why]),
+        }
+    }
+}
+
+#[test]
+fn many_short_lived_processes_with_cumulative_counters_are_reported() {
+    let node = Node::start(&["--cores", "0"]);
+    let first_ms = now_ms() - MINUTE_MS;
+
+    // Resources are checked in this order.
+    for (job, processes) in [("deltas", 100), ("restarted", 10), ("shop", 100)] {
+        for pid in 0..processes {
+            let resource = [("service.name", job), ("process.pid", &pid.to_string())];
+            let orders =
+                metric("orders", "sum", job == "deltas", first_ms + pid, json!({"asInt": 7}));
+            export(&node, &resource, &[orders]);
+        }
+    }
+
+    wait_until("the processes are reported", || node.stderr().contains("several OTLP resources"));
+    assert_contains(&node.stderr(), &["shop", "differs in process_pid"]);
+    assert_eq!(node.metric("m3ring_problems{topic=\"otlp\"}"), 1.0);
+}
+
+#[test]
 fn only_replicas_that_mix_their_counters_are_reported() {
     let node = start_with("otlp: {promote_resource_attributes: [zone]}", &["--cores", "0"]);
     let first_ms = now_ms() - 20 * MINUTE_MS;

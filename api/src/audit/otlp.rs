@@ -22,6 +22,9 @@ use std::time::Duration;
 
 /// Resources that overlap for less are taken for a rolling restart.
 const OVERLAP_MIN_MS: i64 = 600_000;
+/// So many resources around one time are short-lived processes rather than restarts. Their counters
+/// need not fall from one to the next, so queries miss the resets.
+const SHORT_LIVED_MIN: usize = 20;
 /// How long a resource is watched, and how far `target_info` is read around its time.
 const WATCHED_FOR: Duration = Duration::from_secs(900);
 /// The time between two checks of one resource, and between any two of a core.
@@ -156,7 +159,9 @@ impl Audit {
         let labels = shared.iter().chain(identity).chain([(METRIC_NAME, TARGET_INFO)]);
         let mut found = self.read(labels, range_ms).await.unwrap_or_default();
         self.remove_distinct(shared, &mut found);
-        let Some([one, other]) = overlapping(&found) else { return false };
+        let Some([one, other]) = overlapping(&found).or_else(|| short_lived(&found)) else {
+            return false;
+        };
 
         let names = one.iter().chain(other.iter()).map(|(name, _)| name);
         let differing: BTreeSet<_> =
@@ -201,4 +206,10 @@ fn overlapping(all: &[Series]) -> Option<[&Labels; 2]> {
         .array_windows()
         .find(|[first, second]| first.0.end - second.0.start >= OVERLAP_MIN_MS)?;
     Some([first.1, second.1])
+}
+
+/// The labels of two series, if there are at least [`SHORT_LIVED_MIN`].
+fn short_lived(all: &[Series]) -> Option<[&Labels; 2]> {
+    let [first, .., last] = all else { return None };
+    (all.len() >= SHORT_LIVED_MIN).then_some([&first.labels, &last.labels])
 }

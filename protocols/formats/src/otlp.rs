@@ -335,7 +335,9 @@ impl Export<'_> {
                 name: self.options.translation.metric(name, unit, kind),
                 temporality: self.begin_temporality(number, &data),
             };
-            if let Some(why) = rejection(number, &data, &metric, self.options.deltas) {
+            let of_resource = self.target.invalid.as_ref().map(ToString::to_string);
+            let of_metric = rejection(number, &data, &metric, self.options.deltas);
+            if let Some(why) = of_resource.or(of_metric) {
                 self.read.contents.rejected.add(data.points, why);
                 continue;
             }
@@ -411,7 +413,7 @@ impl Export<'_> {
         let value = match point.value {
             Some(Number::Double(value)) => value,
             Some(Number::Int(value)) => value as f64,
-            None if when.is_stale => 0.0,
+            None if when.is_stale || self.options.translation.follows_prometheus => 0.0,
             None => {
                 let why = format!("metric {:?}: a data point without a value", metric.sent);
                 return Err(why.into());
@@ -647,7 +649,7 @@ fn rejection(
         _ => return None,
     };
 
-    let shown: String = metric.sent.chars().take(200).collect();
+    let shown: String = metric.sent.chars().take(names::SHOWN_CHARS_MAX).collect();
     Some(format!("metric {shown:?}: {why}"))
 }
 

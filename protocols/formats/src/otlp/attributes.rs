@@ -2,10 +2,11 @@
 #![warn(clippy::arithmetic_side_effects)]
 
 use super::messages::{Any, AnyValue, KeyValue};
+use super::names::InvalidAttribute;
 use super::{Options, Translation, text};
 use crate::number::push_number;
 use crate::proto::{Field, Reader, Value};
-use crate::sink::CommonLabels;
+use crate::sink::{CommonLabels, Rejection};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use m3_metric::LabelError;
@@ -35,15 +36,18 @@ pub(super) struct ResourceLabels {
     translation: Translation,
     /// A hash of all attributes, which is the same on all nodes and in any order.
     pub(super) hash: u32,
+    /// Why the resource's points are rejected, if they are.
+    pub(super) invalid: Option<InvalidAttribute>,
 }
 
 impl ResourceLabels {
     /// Classifies the attributes of a resource.
     pub(super) fn new(attributes: &[Bytes], options: &Options) -> Self {
         let translation = options.translation;
-        let mut target = Self { translation, ..Self::default() };
-        // An invalid attribute does not affect the resource's others.
+        // A malformed attribute does not affect the resource's others.
         let mut pairs: Vec<_> = attributes.iter().filter_map(|bytes| pair(bytes).ok()).collect();
+        let invalid = pairs.iter().find_map(|(key, _)| check_of_resource(key, options).err());
+        let mut target = Self { translation, invalid, ..Self::default() };
         pairs.retain(|(key, _)| !key.is_empty());
 
         for (key, value) in &pairs {
@@ -94,13 +98,16 @@ impl ResourceLabels {
         attributes: &[Bytes],
         scope: &[(String, String)],
         labels: &mut CommonLabels,
-    ) -> Result<(), LabelError> {
+    ) -> Result<(), Rejection> {
         let is_own =
             |name: &str| self.is_identity(name) || scope.iter().any(|(own, _)| own == name);
         labels.clear();
         for attribute in attributes {
             let (key, value) = pair(attribute)?;
             let name = self.translation.label(key);
+            if self.translation.escapes {
+                self.translation.check_label(key, &name)?;
+            }
             if !is_own(&name) {
                 labels.push(&name, &value);
             }
@@ -110,7 +117,7 @@ impl ResourceLabels {
         self.finish(labels);
         match labels.seal() {
             Err(LabelError::Duplicate { .. }) => {}
-            result => return result,
+            result => return Ok(result?),
         }
 
         let pairs = attributes.iter().map(|bytes| pair(bytes)).collect::<Result<_, _>>()?;
@@ -121,7 +128,7 @@ impl ResourceLabels {
         });
         scope.iter().for_each(|(name, value)| labels.push(name, value));
         self.finish(labels);
-        labels.seal()
+        Ok(labels.seal()?)
     }
 
     fn is_identity(&self, name: &str) -> bool {
@@ -156,6 +163,17 @@ impl ResourceLabels {
         self.identity.iter().for_each(|(name, value)| labels.push(name, value));
         (labels.has("job") || labels.has("instance")) && labels.seal().is_ok()
     }
+}
+
+/// Checks the name of a resource's attribute. Where names keep their UTF-8, Prometheus lets
+/// `target_info` have any that is not empty.
+fn check_of_resource(key: &str, options: &Options) -> Result<(), InvalidAttribute> {
+    let translation = options.translation;
+    let is_checked = translation.escapes || key.is_empty() || options.promotes(key);
+    if !translation.follows_prometheus || !is_checked {
+        return Ok(());
+    }
+    translation.check_label(key, &translation.label(key))
 }
 
 /// Attributes by the names of their labels. Several can have the same one, and then their values

@@ -6,7 +6,25 @@
 //! Format: "Prometheus and OpenMetrics Compatibility" of OpenTelemetry's specification, as
 //! Prometheus' translation strategies have it.
 
+use crate::sink::Rejection;
 use std::borrow::Cow;
+
+/// Characters of a name that an error shows.
+pub(super) const SHOWN_CHARS_MAX: usize = 200;
+
+/// An attribute that cannot become a label.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the attribute {0:?} has no valid label name: use a letter or a digit in it. Those outside \
+     ASCII need an otlp.translation_strategy that keeps UTF-8"
+)]
+pub(super) struct InvalidAttribute(String);
+
+impl From<InvalidAttribute> for Rejection {
+    fn from(why: InvalidAttribute) -> Self {
+        why.to_string().into()
+    }
+}
 
 /// What a metric's name depends on besides name and unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +87,10 @@ pub struct Translation {
     pub prefixes_underscore: bool,
     /// Whether an escaped label name may have several underscores in a row.
     pub keeps_underscores: bool,
+    /// Whether invalid input is handled as in Prometheus: an attribute whose name has no valid
+    /// character is rejected, such a metric is named by its suffixes, and a missing value is 0.
+    /// Otherwise the attribute's name becomes underscores, and the other two are rejected.
+    pub follows_prometheus: bool,
 }
 
 impl Default for Translation {
@@ -78,13 +100,19 @@ impl Default for Translation {
             adds_suffixes: true,
             prefixes_underscore: true,
             keeps_underscores: true,
+            follows_prometheus: false,
         }
     }
 }
 
 impl Translation {
-    /// The name of a metric. Empty if `name` has no valid character.
+    /// The name of a metric. Empty if it has no translation.
     pub(super) fn metric(self, name: &str, unit: &str, kind: Kind) -> String {
+        let has_no_valid_character = self.escapes && words(name).next().is_none();
+        if name.is_empty() || has_no_valid_character && !self.follows_prometheus {
+            return String::new();
+        }
+
         let type_suffix = match kind {
             Kind::Counter => "total",
             // Counters often have the unit 1, but are not ratios.
@@ -92,16 +120,27 @@ impl Translation {
             _ => "",
         };
         let escaped = match (self.escapes, self.adds_suffixes) {
-            (false, true) if !name.is_empty() => return with_suffixes(name, unit, type_suffix),
-            (false, _) => return name.to_owned(),
+            (false, true) => return with_suffixes(name, unit, type_suffix),
+            (false, false) => return name.to_owned(),
             (true, true) => escaped_with_suffixes(name, unit, type_suffix),
-            (true, false) if words(name).next().is_none() => String::new(),
             (true, false) => {
                 let parts = name.split(|c: char| !c.is_ascii_alphanumeric() && !":_".contains(c));
                 parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("_")
             }
         };
+
+        if is_only_underscores(&escaped) && escaped != name {
+            return String::new();
+        }
         if starts_with_digit(&escaped) { format!("_{escaped}") } else { escaped }
+    }
+
+    /// Checks the name of the label into which an attribute is translated.
+    pub(super) fn check_label(self, attribute: &str, label: &str) -> Result<(), InvalidAttribute> {
+        if self.follows_prometheus && is_only_underscores(label) {
+            return Err(InvalidAttribute(attribute.chars().take(SHOWN_CHARS_MAX).collect()));
+        }
+        Ok(())
     }
 
     /// The name of a label.
@@ -135,6 +174,10 @@ impl Translation {
     }
 }
 
+fn is_only_underscores(name: &str) -> bool {
+    name.bytes().all(|byte| byte == b'_')
+}
+
 fn starts_with_digit(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_digit())
 }
@@ -158,10 +201,6 @@ fn with_suffixes(name: &str, unit: &str, type_suffix: &str) -> String {
 
 fn escaped_with_suffixes(name: &str, unit: &str, type_suffix: &str) -> String {
     let mut words: Vec<Cow<'_, str>> = words(name).map(Cow::Borrowed).collect();
-    if words.is_empty() {
-        return String::new();
-    }
-
     let (main, per) = unit_names(unit, escaped_unit);
     for unit in [main, per] {
         if !unit.is_empty() && !words.iter().any(|word| *word == unit) {

@@ -3,7 +3,7 @@
 use super::{Export, Metric, POINT_BYTES_MAX, messages};
 use crate::naming::Spelling;
 use crate::proto::Reader;
-use m3_metric::LabelError;
+use crate::sink::Rejection;
 use m3_metric::labels::{DELTA, TEMPORALITY};
 use m3_metric::murmur3::murmur3_32;
 use prost::bytes::Bytes;
@@ -95,7 +95,7 @@ impl Export<'_> {
         &mut self,
         metric: &Metric<'_>,
         attributes: &[Bytes],
-    ) -> Result<(), LabelError> {
+    ) -> Result<(), Rejection> {
         if self.attributes == Attributes::Skipped {
             return Ok(());
         }
