@@ -107,13 +107,16 @@ fn a_member_that_has_missed_writes_computes_nothing_alone() {
 fn a_member_that_has_rejected_writes_computes_nothing_alone() {
     let Some(mut rig) = Rig::start("tier_rejected", Shape::PAIR) else { return };
     rig.add_rules(&ROLLUPS, SOME_PODS);
-    let mut hits = Hits::since(60, &ROLLUPS);
-    hits.write(&mut rig.client(), 100, 1);
-    hits.wait_until_exact(&mut rig.client());
+
+    // No samples yet: a member without memory would reject the scans that a catch-up needs.
     rig.cluster.specs[1].configure("memory: {limit: 1MiB}");
     rig.cluster.restart(&[1]);
     let behind = |rig: &Rig| rig.total(1, |name| name.starts_with("m3ring_replica_behind_seconds"));
     wait_until("the member has caught up", || flush_status(&rig, 1)["canLead"] == true);
+
+    let mut hits = Hits::since(60, &ROLLUPS);
+    hits.write(&mut rig.client(), 100, 1);
+    hits.wait_until_exact(&mut rig.client());
 
     // A replica checks its memory only between the parts of a large write.
     let large = hits.add(&Vec::from_iter(200..600));
@@ -148,16 +151,18 @@ fn recompute_beside_a_member_without_memory(name: &str, leader: usize) {
     let Some(mut rig) = Rig::start(name, Shape::PAIR) else { return };
     let pair = Shape::PAIR.sets[0];
     rig.add_rules(&ROLLUPS, SOME_PODS);
-    let mut hits = Hits::since(60, &ROLLUPS);
-    hits.write(&mut rig.client(), 50, 1);
-    hits.wait_until_exact(&mut rig.client());
 
+    // No samples yet: a member without memory would reject the scans that a catch-up needs.
     rig.cluster.specs[1].configure(&format!("memory: {{limit: 1MiB}}\n{MERGES}"));
     rig.cluster.specs[2].configure(MERGES);
     for member in pair {
         rig.cluster.restart(&[*member]);
         wait_until("the member has caught up", || flush_status(&rig, *member)["canLead"] == true);
     }
+
+    let mut hits = Hits::since(60, &ROLLUPS);
+    hits.write(&mut rig.client(), 50, 1);
+    hits.wait_until_exact(&mut rig.client());
 
     let other = elected(&rig, pair);
     if other != leader {
