@@ -112,11 +112,14 @@ impl TcpStream {
         session: &RefCell<Session>,
         bytes: &[u8],
     ) -> io::Result<usize> {
-        self.flush_secured(session).await?;
-        let taken = session.borrow_mut().write(&self.socket(), bytes)?;
-        self.flush_secured(session).await?;
-        self.shared.is_quiet.set(true);
-        Ok(taken)
+        let written = async {
+            self.flush_secured(session).await?;
+            let taken = session.borrow_mut().write(&self.socket(), bytes)?;
+            self.flush_secured(session).await?;
+            self.shared.is_quiet.set(true);
+            Ok(taken)
+        };
+        written.await.map_err(|error| session.borrow_mut().cause_of(&self.socket(), error))
     }
 
     async fn flush_secured(&self, session: &RefCell<Session>) -> io::Result<()> {

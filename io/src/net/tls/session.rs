@@ -101,8 +101,8 @@ pub(in crate::net) struct Session {
     is_ended: bool,
     /// The socket was empty when it was last read.
     is_drained: bool,
-    /// Whether the peer violated the protocol. Nothing is read or written afterwards.
-    is_broken: bool,
+    /// The peer's alert, or its violation of the protocol. All later reads and writes fail with it.
+    failure: Option<Error>,
 }
 
 impl fmt::Debug for Session {
@@ -129,7 +129,6 @@ impl Session {
     fn of(connection: Connection) -> Self {
         let is_ended = false;
         let is_drained = false;
-        let is_broken = false;
         let read = 0;
         Self {
             connection,
@@ -139,7 +138,7 @@ impl Session {
             outgoing: Vec::new(),
             is_ended,
             is_drained,
-            is_broken,
+            failure: None,
         }
     }
 
@@ -219,6 +218,17 @@ impl Session {
         self.plain.is_empty()
     }
 
+    /// The peer's alert, if it sent one before a write failed with `error`. A TLS 1.3 server rejects
+    /// a client's certificate after the client's handshake has ended, so a write may notice first.
+    pub(in crate::net) fn cause_of(&mut self, socket: &Socket, error: io::Error) -> io::Error {
+        self.is_peer_closed(socket);
+        self.check().err().unwrap_or(error)
+    }
+
+    fn check(&self) -> io::Result<()> {
+        self.failure.clone().map_or(Ok(()), |error| Err(broken(error)))
+    }
+
     /// Moves plain bytes that were kept to `buf`.
     fn deliver(&mut self, buf: &mut Vec<u8>) {
         let kept = &self.plain[self.read..];
@@ -233,9 +243,7 @@ impl Session {
 
     /// Takes bytes from the socket and decrypts them. False if there are none.
     fn fill(&mut self, socket: &Socket, buf: &mut Vec<u8>) -> io::Result<bool> {
-        if self.is_broken {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
+        self.check()?;
 
         let filled = with_buffer(|buffer| {
             let begun = self.incoming.len();
@@ -290,7 +298,7 @@ impl Session {
                     Ok(ConnectionState::PeerClosed) => self.is_ended = true,
                     Ok(_) => has_more = false,
                     Err(error) => {
-                        self.is_broken = true;
+                        self.failure = Some(error.clone());
                         self.collect_alert();
                         return Err(error);
                     }
@@ -364,9 +372,7 @@ impl Session {
 
     /// Writes the records of `content` into `room`. Pending control records are then in `outgoing`.
     fn encrypt(&mut self, content: Content<'_>, room: &mut [u8]) -> io::Result<usize> {
-        if self.is_broken {
-            return Err(io::ErrorKind::BrokenPipe.into());
-        }
+        self.check()?;
 
         // rustls keeps offsets into incomplete input, and reads from it.
         let mut incoming = std::mem::take(&mut self.incoming);
@@ -386,7 +392,7 @@ impl Session {
                     Ok(ConnectionState::PeerClosed) => self.is_ended = true,
                     Ok(_) => break Err(io::ErrorKind::BrokenPipe.into()),
                     Err(error) => {
-                        self.is_broken = true;
+                        self.failure = Some(error.clone());
                         break Err(broken(error));
                     }
                 }

@@ -78,6 +78,19 @@ fn handshake_errors_name_their_cause() {
         let error = read.unwrap_err().to_string();
         assert!(error.contains("CertificateRequired"), "{error}");
 
+        // A client that writes first learns the same, and so does its reader afterwards.
+        let stream = connect(&to, Some(&connector(&ca)), PATIENCE).await.unwrap();
+        let written = loop {
+            if let Err(error) = stream.write_all(b"hello".to_vec()).await.0 {
+                break error;
+            }
+            time::sleep(Duration::from_millis(10)).await;
+        };
+        let (read, _) = stream.read(Vec::with_capacity(8)).await;
+        for error in [written, read.unwrap_err()] {
+            assert!(error.to_string().contains("CertificateRequired"), "{error}");
+        }
+
         let own = ca.client(&["node-1"]);
         let shown = Some((own.certificate.as_bytes(), own.key.as_bytes()));
         let known = Connector::new(&ca.pem(), shown, &["http/1.1"]).unwrap();
