@@ -5,8 +5,10 @@
 //!
 //! Invariant: a task always reads the connection, since the peer would close one that nobody reads.
 
+use std::cell::OnceCell;
 use std::fmt;
 use std::marker::PhantomData;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -15,7 +17,7 @@ use h2::{Reason, RecvStream, SendStream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Request};
 use m3_io::net::{PolledStream, TcpStream};
-use m3_io::{Gate, Semaphore, race, spawn};
+use m3_io::{Either, Gate, Semaphore, race, spawn};
 use prost::Message;
 
 use crate::limits::STORE_BYTES_MAX;
@@ -68,6 +70,8 @@ pub(super) struct Channel {
     /// Closes when the connection is over. Closing it ends the connection after the unary calls in
     /// flight, whose outcome would be unknown otherwise.
     pub(super) ended: Gate,
+    /// Why the connection broke. After a failed write, h2 tells its streams only of a broken pipe.
+    failure: Rc<OnceCell<String>>,
     /// Each unary call holds a permit.
     calls: Semaphore,
 }
@@ -86,18 +90,29 @@ impl Channel {
         let (requests, connection) = shaken.map_err(not_sent)?;
         let ended = Gate::new();
         let calls = Semaphore::new(usize::MAX);
+        let failure = Rc::new(OnceCell::new());
         let end = ended.clone();
         let in_flight = calls.clone();
+        let cause = Rc::clone(&failure);
 
         spawn(async move {
             let drained = async {
                 end.closed().await;
                 in_flight.acquire(usize::MAX).await
             };
-            race(connection, drained).await;
+            if let Either::Left(Err(error)) = race(connection, drained).await {
+                cause.get_or_init(|| error.to_string());
+            }
             end.close();
         });
-        Ok(Self { requests, origin: format!("http://{authority}"), token: None, ended, calls })
+
+        let origin = format!("http://{authority}");
+        Ok(Self { requests, origin, token: None, ended, failure, calls })
+    }
+
+    /// Why the connection broke, if it has.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.failure.get().cloned()
     }
 
     /// Makes a unary call.
@@ -107,6 +122,18 @@ impl Channel {
         message: Bytes,
     ) -> Result<A, CallError> {
         let _permit = self.calls.acquire(1).await;
+        self.exchange(method, message).await.map_err(|error| match (error, self.failure()) {
+            (CallError::NotSent(_), Some(cause)) => CallError::NotSent(cause),
+            (CallError::Lost(_), Some(cause)) => CallError::Lost(cause),
+            (error, _) => error,
+        })
+    }
+
+    async fn exchange<A: Message + Default>(
+        &self,
+        method: &str,
+        message: Bytes,
+    ) -> Result<A, CallError> {
         let (mut outgoing, mut responses) = self.begin(method).await?;
         outgoing.send_data(message, true).map_err(lost)?;
         let response = responses.next().await?;

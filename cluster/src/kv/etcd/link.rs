@@ -117,7 +117,9 @@ impl Link {
                     self.channel.replace(Some(Rc::new(channel)));
                     self.changed.notify_waiters();
                     ended.closed().await;
-                    self.channel.take();
+                    if let Some(cause) = self.channel.take().and_then(|broken| broken.failure()) {
+                        self.set_reason(format!("{}: {cause}", endpoint.address));
+                    }
                     if time::now().since(begun) > PAUSE_MIN {
                         failed = 0;
                         backoff.reset();
@@ -233,6 +235,7 @@ impl Link {
         let deadline = time::now().plus(CALL_TIMEOUT);
         let left = || deadline.since(time::now());
         let mut last_status = None;
+        let mut last_cause = None;
         loop {
             let Ok(channel) = timeout(left(), self.connected_soon()).await else { break };
             let channel = channel?;
@@ -244,7 +247,10 @@ impl Link {
                     self.heard();
                     return Ok(response);
                 }
-                Ok(Err(failure)) => failure,
+                Ok(Err(failure)) => {
+                    last_cause = Some(failure.to_string());
+                    failure
+                }
                 Err(_) => CallError::Lost(format!("no response within {most:.1?}")),
             };
             let may_be_done = match &failure {
@@ -273,7 +279,7 @@ impl Link {
         }
 
         // The deadline may have cut the last attempt short, which says nothing about the cause.
-        if let Some(reason) = last_status {
+        if let Some(reason) = last_status.or(last_cause) {
             self.set_reason(reason);
         }
         Err(self.unavailable())
