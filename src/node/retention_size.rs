@@ -39,6 +39,16 @@ impl SizeRetention {
     }
 
     pub(super) fn start(self: &Rc<Self>) {
+        if let Some(limit) = self.core.shared.settings.config.retention_size {
+            // Otherwise a fast import could exceed a new limit before its first check, and the limit
+            // would wait for a confirmation. The periodic check reports failures.
+            self.core.tasks.spawn("first-size-check", self, async move |this| {
+                if this.is_far_below(limit).await.unwrap_or(false) {
+                    let _ = this.check(false).await;
+                }
+            });
+        }
+
         if self.settings().is_some() || self.control_plane.size_cutoffs().settings.is_some() {
             let schedule = Schedule::every(self.core.shared.settings.tick_every);
             self.core.tasks.repeat("retention-size", schedule, self, async |this| {
@@ -48,6 +58,15 @@ impl SizeRetention {
                 }
             });
         }
+    }
+
+    /// Whether `limit` deletes nothing, even if the whole commit log is added to the block files.
+    async fn is_far_below(&self, limit: SizeLimit) -> io::Result<bool> {
+        let log_dir = self.core.node.log().options().dir.clone();
+        let log_bytes = run_blocking(move || bytes_below(&log_dir)).await?;
+        let keep = self.core.shared.settings.config.retention_size_keep;
+        let report = self.plan(limit, keep).await?.report;
+        Ok(report.deleted_bytes == 0 && report.used_bytes + log_bytes <= report.limit_bytes)
     }
 
     fn settings(&self) -> Option<String> {
@@ -138,6 +157,12 @@ impl SizeRetention {
             .filter_map(|resolution| Some(self.control_plane.progress(resolution)?.until_ns));
         let downsampled_ns = computed.chain(dirty_from).min().unwrap_or(i64::MAX);
 
+        // Before the files are listed, so that a flush in between cannot make a block seem complete.
+        let of_cores =
+            port.call_all(NodeMessage::UnflushedBlocks).await.map_err(io::Error::other)?;
+        let is_replaying = of_cores.contains(&None);
+        let unflushed = Vec::from_iter(of_cores.into_iter().flatten().flatten());
+
         let mut usage = DiskUsage::default();
         let now_ns = time::wall_ns();
         for (id, options) in catalog.storage() {
@@ -170,6 +195,11 @@ impl SizeRetention {
                     false => kept_ns,
                 },
                 blocks,
+                unflushed: unflushed
+                    .iter()
+                    .filter(|block| block.namespace == id)
+                    .copied()
+                    .collect(),
             });
 
             usage.is_waiting |= catalog.downsampling.is_made_of(id) && downsampled_ns < kept_ns;
@@ -182,7 +212,7 @@ impl SizeRetention {
         usage.other_bytes += self.log_bytes(limit, limit_bytes).await?;
 
         let mut plan = usage.plan(limit_bytes);
-        plan.report.effective_seconds.take_if(|_| has_bucket);
+        plan.report.effective_seconds.take_if(|_| has_bucket || is_replaying);
         Ok(plan)
     }
 

@@ -398,6 +398,10 @@ impl Worker {
             NodeMessage::DirtyFrom(back) => {
                 back.send(self.core.node.windows.downsampler().dirty_from_ns())
             }
+            NodeMessage::UnflushedBlocks(back) => {
+                let is_replayed = self.core.lifecycle.is_replayed();
+                back.send(is_replayed.then(|| self.core.node.transfers.unflushed_blocks()))
+            }
             NodeMessage::Expire(back) if !self.core.lifecycle.is_replayed() => back.send(()),
             NodeMessage::Expire(back) => {
                 respond(back, &self.core.node, async |node| node.retention.expire().await)

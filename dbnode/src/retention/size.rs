@@ -3,6 +3,7 @@
 //! Invariant: a namespace loses all its samples before a cutoff, and none after it. So what is left
 //! has no hole.
 
+use crate::replica::Period;
 use m3_metric::time::NS_PER_S;
 use m3_metric::{NamespaceId, Span};
 use serde::Serialize;
@@ -33,6 +34,8 @@ pub struct NamespaceUsage {
     pub needed_from_ns: i64,
     /// The bytes of each block, by its last and its first instant.
     pub blocks: BTreeMap<(i64, i64), u64>,
+    /// The blocks whose files lack samples, because a core has not flushed them yet.
+    pub unflushed: Vec<Period>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -45,7 +48,7 @@ pub struct SizeReport {
     pub deleted_percent: u64,
     /// By how much the node still exceeds the limit, with the room for a compaction.
     pub excess_bytes: u64,
-    /// About how long raw samples can be kept; `None` until a block has ended.
+    /// About how long raw samples can be kept; `None` until a block has ended and is flushed.
     pub effective_seconds: Option<u64>,
 }
 
@@ -119,15 +122,21 @@ impl DiskUsage {
 }
 
 impl NamespaceUsage {
-    /// Extrapolates the blocks that stay to the `free_bytes`. The newest one is not complete.
+    /// Extrapolates the complete blocks that stay to the space of all that stay, and to the
+    /// `free_bytes`. The newest block is never complete.
     fn effective_seconds(&self, cutoff_ns: Option<i64>, free_bytes: u64) -> Option<u64> {
         let mut kept = self.blocks.range((cutoff_ns.unwrap_or(i64::MIN), i64::MIN)..);
-        let (_, newest_bytes) = kept.next_back()?;
-        let bytes = kept.clone().map(|(_, bytes)| bytes).sum::<u64>();
-        let seconds: i64 =
-            kept.map(|((last_ns, first_ns), _)| (last_ns - first_ns + 1) / NS_PER_S).sum();
+        let space = kept.clone().map(|(_, bytes)| bytes).sum::<u64>() + free_bytes;
+        kept.next_back()?;
 
-        let fitting = seconds as f64 * (bytes + newest_bytes + free_bytes) as f64 / bytes as f64;
+        let complete = kept.filter(|((last_ns, first_ns), _)| {
+            !self.unflushed.iter().any(|one| one.first_ns <= *last_ns && *first_ns <= one.last_ns)
+        });
+        let bytes = complete.clone().map(|(_, bytes)| bytes).sum::<u64>();
+        let seconds: i64 =
+            complete.map(|((last_ns, first_ns), _)| (last_ns - first_ns + 1) / NS_PER_S).sum();
+
+        let fitting = seconds as f64 * space as f64 / bytes as f64;
         (bytes > 0).then(|| (fitting as u64).min((self.retention.0 / NS_PER_S).unsigned_abs()))
     }
 }
@@ -145,6 +154,23 @@ mod tests {
             kept_from_ns: hidden_blocks * NS_PER_S,
             needed_from_ns: 8 * NS_PER_S,
             blocks: (0..10).map(|at| (((at + 1) * NS_PER_S - 1, at * NS_PER_S), 10)).collect(),
+            unflushed: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn blocks_that_are_partly_flushed_do_not_raise_the_estimate() {
+        for (partial_blocks, seconds) in [(0, Some(20)), (4, Some(20)), (10, None)] {
+            let mut raw = namespace(0, 0);
+            for (&(last_ns, first_ns), bytes) in raw.blocks.iter_mut().rev().take(partial_blocks) {
+                raw.unflushed.push(Period { namespace: raw.id, first_ns, last_ns });
+                *bytes = 4;
+            }
+
+            let usage = DiskUsage { namespaces: vec![raw], ..DiskUsage::default() };
+            let compaction_bytes = if partial_blocks == 0 { 10 } else { 4 };
+            let report = usage.plan(200 + compaction_bytes).report;
+            assert_eq!(report.effective_seconds, seconds, "{partial_blocks}");
         }
     }
 

@@ -87,6 +87,18 @@ impl Transfers {
         ShardRange::of_core(self.state.core, self.state.shared.shards.core_count)
     }
 
+    /// The blocks of which some samples may be in none of the core's files.
+    pub fn unflushed_blocks(&self) -> Vec<Period> {
+        let mut blocks = self.state.blocks_in_memory();
+        let store = self.state.store.borrow();
+        blocks.retain(|block| {
+            store
+                .namespaces()
+                .any(|of| of.id() == block.namespace && self.has_unflushed(of, *block))
+        });
+        blocks
+    }
+
     /// Whether some samples of a block may be in none of the core's files.
     fn has_unflushed(&self, store: &NamespaceStore, block: Period) -> bool {
         store.has_unflushed(span(block), self.flusher.is_writing())

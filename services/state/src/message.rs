@@ -14,6 +14,7 @@ use m3_coordinator::rpc::{
 use m3_coordinator::usage::Usage;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::error::SnapshotError;
+use m3_dbnode::replica::Period;
 use m3_dbnode::retention::SizeReport;
 use m3_dbnode::snapshots::SNAPSHOTS_MAX;
 use m3_dbnode::storage::SnapshotJob;
@@ -107,6 +108,9 @@ pub enum NodeMessage {
     TrySize(SizeLimit, Duration, ReplyTo<io::Result<SizeReport>>),
     /// Return a time before which no window waits for recomputation. From core 0 to all.
     DirtyFrom(ReplyTo<i64>),
+    /// Return the blocks with samples that are in no file yet; `None` during the replay. From core 0
+    /// to all.
+    UnflushedBlocks(ReplyTo<Option<Vec<Period>>>),
     /// Free what has expired now. From core 0 to all.
     Expire(ReplyTo<()>),
     /// Finish the running downsampling job and hand the leadership to another node. To core 0.
@@ -215,6 +219,7 @@ impl NodeMessage {
             Self::CheckSize(_) => "check size",
             Self::TrySize(..) => "try size",
             Self::DirtyFrom(_) => "dirty from",
+            Self::UnflushedBlocks(_) => "unflushed blocks",
             Self::Expire(_) => "expire",
             Self::Deletions(_) => "deletions",
             Self::FinishLines(_) => "finish lines",
