@@ -8,6 +8,8 @@ pub(super) const DELTA_POLICIES: &[&str] = &["auto", "store", "reject"];
 /// Translates valid input like Prometheus' default strategy. Unlike it, it stores the points whose
 /// attributes have no ASCII letter or digit in their names, on which existing senders depend.
 const AUTO_STRATEGY: &str = "auto";
+/// In place of `instanceAttributes`: the host and the process id of an SDK.
+const AUTO_INSTANCE: &str = "auto";
 /// The default, and Prometheus' translation strategies.
 pub(super) const STRATEGIES: &[&str] = &[
     AUTO_STRATEGY,
@@ -45,7 +47,7 @@ impl Default for OtlpConfig {
             promoted: String::new(),
             promotes_all: false,
             ignored: String::new(),
-            instance_attributes: String::new(),
+            instance_attributes: AUTO_INSTANCE.to_owned(),
             keeps_identifying: false,
             promotes_scopes: false,
             converts_histograms: false,
@@ -65,6 +67,9 @@ impl OtlpConfig {
     pub fn options(&self) -> Options {
         let names = |list| HaConfig::names(list).map(str::to_owned).collect();
         let is_auto = self.strategy == AUTO_STRATEGY;
+        let identifies_processes = self.instance_attributes == AUTO_INSTANCE;
+        let instance_attributes = if identifies_processes { "" } else { &self.instance_attributes };
+
         Options {
             translation: Translation {
                 escapes: is_auto || self.strategy.starts_with("UnderscoreEscaping"),
@@ -76,7 +81,8 @@ impl OtlpConfig {
             promoted: names(&self.promoted),
             promotes_all: self.promotes_all,
             ignored: names(&self.ignored),
-            instance_attributes: names(&self.instance_attributes),
+            instance_attributes: names(instance_attributes),
+            identifies_processes,
             keeps_identifying: self.keeps_identifying,
             promotes_scopes: self.promotes_scopes,
             converts_histograms: self.converts_histograms,

@@ -288,6 +288,7 @@ pub static SETTINGS: &[Setting] = settings! {
     /// by their start timestamps if the node keeps those.
     "otlp.delta" => OneOf(otlp.deltas, otlp::DELTA_POLICIES);
     /// OTLP resource attributes that form the label instance where service.instance.id is missing.
+    /// With auto, those are the host.name and process.pid of an SDK, by gRPC and at /v1/metrics.
     "otlp.instanceAttributes" => Names(otlp.instance_attributes);
     /// Whether OTLP names get underscores in place of dots, and suffixes for their unit and type.
     /// With auto they get both, and attributes without a valid name are not rejected.

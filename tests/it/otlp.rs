@@ -191,6 +191,49 @@ fn many_short_lived_processes_with_cumulative_counters_are_reported() {
 }
 
 #[test]
+fn processes_of_an_sdk_without_an_instance_id_keep_their_own_counters() {
+    const SDK: &str = "telemetry.sdk.name";
+
+    let ms = now_ms();
+    let requests = |marker: &str| {
+        let scopes =
+            json!([{"metrics": [metric("orders", "sum", false, ms, json!({"asInt": 7}))]}]);
+        let resources = (0..100).map(|pid| {
+            let pid = pid.to_string();
+            let own = [
+                ("service.name", "shop"),
+                ("host.name", "a"),
+                ("process.pid", &pid),
+                (marker, "x"),
+            ];
+            json!({"resource": {"attributes": attributes(&own)}, "scopeMetrics": scopes})
+        });
+        resources.map(|one| json!({"resourceMetrics": [one]}).to_string()).collect::<Vec<_>>()
+    };
+
+    for (settings, path, marker, first_instance, total) in [
+        ("", "/v1/metrics", SDK, "a:0", 700.0),
+        ("", "/v1/metrics", "os.type", "", 7.0),
+        ("", "/v1/metrics", "service.instance.id", "x", 7.0),
+        ("", "/api/v1/otlp/v1/metrics", SDK, "", 7.0),
+        ("", "/otlp/v1/metrics", SDK, "", 7.0),
+        ("instanceAttributes: []", "/v1/metrics", SDK, "", 7.0),
+        ("instanceAttributes: [process.pid]", "/v1/metrics", SDK, "0", 700.0),
+        ("instanceAttributes: [process.pid]", "/api/v1/otlp/v1/metrics", SDK, "0", 700.0),
+    ] {
+        let node = start_with(&format!("otlp: {{{settings}}}"), &[]);
+        let mut client = node.client();
+        for body in requests(marker) {
+            client.post_json(path, &body).expect(200);
+        }
+
+        let first = format!("orders_total{{instance=\"{first_instance}\"}}");
+        assert_eq!(client.number(&first, ms), 7.0, "{settings} {path} {marker}");
+        assert_eq!(client.number("sum(orders_total)", ms), total, "{settings} {path} {marker}");
+    }
+}
+
+#[test]
 fn only_replicas_that_mix_their_counters_are_reported() {
     let node = start_with("otlp: {promote_resource_attributes: [zone]}", &["--cores", "0"]);
     let first_ms = now_ms() - 20 * MINUTE_MS;

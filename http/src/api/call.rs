@@ -357,6 +357,8 @@ pub struct WriteOptions {
     pub continues_import: bool,
     /// InfluxDB 3's `accept_partial=false`: one malformed line rejects the request.
     pub needs_valid_lines: bool,
+    /// Whether OTLP came by gRPC or to its own path, and not to that of another database.
+    pub is_native_otlp: bool,
     /// How long the connection was idle before the request.
     pub idle: Duration,
 }

@@ -184,6 +184,7 @@ pub fn write_options(request: &Request) -> Result<WriteOptions, ApiError> {
     let window_ms = request.headers.get("m3-forwarded-window");
     Ok(WriteOptions {
         needs_valid_lines: false,
+        is_native_otlp: false,
         storage: write_storage(request)?,
         aggregate_only,
         is_forwarded,

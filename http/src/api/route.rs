@@ -168,7 +168,7 @@ impl Api {
             Kind::InfluxQuery => self.influx_query(target, request),
             Kind::TextWrite => Self::text_write(request, now),
             Kind::Import(_) => Self::import(request, now),
-            Kind::OtlpWrite => Self::otlp_write(request, now, shape),
+            Kind::OtlpWrite => Self::otlp_write(request, target.template == OTLP_PATH, now, shape),
             Kind::Query | Kind::QueryRange => {
                 let pinned = target.engine;
                 if pinned.is_none() {

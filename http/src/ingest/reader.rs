@@ -141,7 +141,9 @@ pub struct BodyReader {
     large: Option<LargeBody>,
     remote_write: RefCell<Decoder>,
     remote_write2: RefCell<remote_write2::Decoder>,
-    otlp: otlp::Options,
+    native_otlp: otlp::Options,
+    /// For the paths of other databases, whose senders expect the series that those would store.
+    compatible_otlp: otlp::Options,
     spare: SpareBatches,
     known: Backoff,
     names: Backoff,
@@ -177,6 +179,8 @@ impl BodyReader {
 
     fn with_limits(settings: &ApiSettings, mut limits: DecodeLimits) -> Self {
         limits.decoded_bytes = limits.decoded_bytes.min(settings.body_decoded_bytes_max);
+        let otlp = otlp::Options { keeps_starts: settings.keeps_starts, ..settings.otlp.clone() };
+
         Self {
             settings: settings.clone(),
             limits,
@@ -186,7 +190,8 @@ impl BodyReader {
                 remote_write2::Decoder::new(limits, settings.fingerprints.clone())
                     .keeping_starts(settings.keeps_starts),
             ),
-            otlp: otlp::Options { keeps_starts: settings.keeps_starts, ..settings.otlp.clone() },
+            compatible_otlp: otlp::Options { identifies_processes: false, ..otlp.clone() },
+            native_otlp: otlp,
             spare: SpareBatches::default(),
             known: Backoff::default(),
             names: Backoff::default(),
@@ -288,6 +293,8 @@ impl BodyReader {
             (Format::Otlp | Format::OtlpJson, _) if self.is_on_core() => CORE_OTLP_BYTES,
             _ => usize::MAX,
         };
+        let options =
+            if call.options.is_native_otlp { &self.native_otlp } else { &self.compatible_otlp };
 
         self.plain(call, body, limit.min(self.limits.decoded_bytes), |body, limits, batch| {
             let now = call.now;
@@ -309,8 +316,8 @@ impl BodyReader {
                     let (contents, families) = prometheus_text::decode(&body, now, limits, to)?;
                     return Ok((contents.outcome(), families, Points::default()));
                 }
-                Format::OtlpJson => otlp::decode_json(&body, &self.otlp, now, limits, to)?,
-                _ => otlp::decode_cow(body, &self.otlp, now, limits, to)?,
+                Format::OtlpJson => otlp::decode_json(&body, options, now, limits, to)?,
+                _ => otlp::decode_cow(body, options, now, limits, to)?,
             };
             Ok((read.contents.outcome(), read.families, read.points))
         })

@@ -151,6 +151,7 @@ impl Api {
 
     pub(super) fn otlp_write(
         request: &Request,
+        is_native: bool,
         now: Timestamp,
         shape: &mut ReplyFormat,
     ) -> Result<Call, ApiError> {
@@ -178,7 +179,10 @@ impl Api {
         if format == Format::OtlpJson {
             shape.family = Family::OtlpJson;
         }
-        write(format, encoding_of(&request.headers)?, request, now)
+
+        let mut call = write_call(format, encoding_of(&request.headers)?, request, now)?;
+        call.options.is_native_otlp = is_native;
+        Ok(Call::Write(Box::new(call)))
     }
 }
 

@@ -23,6 +23,12 @@ use std::hash::BuildHasher;
 const NAME: &str = "service.name";
 const NAMESPACE: &str = "service.namespace";
 const INSTANCE: &str = "service.instance.id";
+/// An attribute that every SDK gives its resource. Other resources with a process id, such as those
+/// of a Collector that observes all processes of a host, would start too many series.
+const SDK: &str = "telemetry.sdk.name";
+/// The attributes that identify a process.
+const HOST: &str = "host.name";
+const PID: &str = "process.pid";
 
 /// A resource's part of the labels.
 #[derive(Debug, Default)]
@@ -61,6 +67,12 @@ impl ResourceLabels {
 
         let value_of = |key: &str| pairs.iter().rfind(|pair| pair.0 == key).map(|pair| &*pair.1);
         let instance = match value_of(INSTANCE) {
+            None | Some("") if options.identifies_processes => {
+                match [SDK, HOST, PID].map(value_of) {
+                    [Some(_), Some(host), Some(pid)] => format!("{host}:{pid}"),
+                    _ => String::new(),
+                }
+            }
             None | Some("") => {
                 let parts = options.instance_attributes.iter().filter_map(|key| value_of(key));
                 parts.collect::<Vec<_>>().join(":")

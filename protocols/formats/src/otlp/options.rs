@@ -13,6 +13,8 @@ pub struct Options {
     pub ignored: Vec<String>,
     /// Attributes that form `instance` if a resource has no `service.instance.id`.
     pub instance_attributes: Vec<String>,
+    /// Whether the host and process id of an SDK form it instead.
+    pub identifies_processes: bool,
     /// Whether `target_info` also has the attributes that `job` and `instance` come from.
     pub keeps_identifying: bool,
     /// Whether the instrumentation scope becomes labels of every series, and not only where two
