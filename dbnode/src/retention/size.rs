@@ -123,14 +123,15 @@ impl DiskUsage {
 
 impl NamespaceUsage {
     /// Extrapolates the complete blocks that stay to the space of all that stay, and to the
-    /// `free_bytes`. The newest block is never complete.
+    /// `free_bytes`. The newest block is never complete, and a hidden one may be half removed.
     fn effective_seconds(&self, cutoff_ns: Option<i64>, free_bytes: u64) -> Option<u64> {
         let mut kept = self.blocks.range((cutoff_ns.unwrap_or(i64::MIN), i64::MIN)..);
         let space = kept.clone().map(|(_, bytes)| bytes).sum::<u64>() + free_bytes;
         kept.next_back()?;
 
         let complete = kept.filter(|((last_ns, first_ns), _)| {
-            !self.unflushed.iter().any(|one| one.first_ns <= *last_ns && *first_ns <= one.last_ns)
+            let overlaps = |one: &Period| one.first_ns <= *last_ns && *first_ns <= one.last_ns;
+            *last_ns >= self.kept_from_ns && !self.unflushed.iter().any(overlaps)
         });
         let bytes = complete.clone().map(|(_, bytes)| bytes).sum::<u64>();
         let seconds: i64 =
@@ -171,6 +172,17 @@ mod tests {
             let compaction_bytes = if partial_blocks == 0 { 10 } else { 4 };
             let report = usage.plan(200 + compaction_bytes).report;
             assert_eq!(report.effective_seconds, seconds, "{partial_blocks}");
+        }
+    }
+
+    #[test]
+    fn blocks_that_a_crash_left_half_removed_do_not_raise_the_estimate() {
+        for (hidden_blocks, seconds) in [(4, Some(20)), (9, None)] {
+            let mut raw = namespace(0, hidden_blocks);
+            raw.blocks.values_mut().take(hidden_blocks as usize).for_each(|bytes| *bytes = 5);
+
+            let usage = DiskUsage { namespaces: vec![raw], ..DiskUsage::default() };
+            assert_eq!(usage.plan(210).report.effective_seconds, seconds, "{hidden_blocks}");
         }
     }
 
