@@ -57,7 +57,7 @@ use retention::Retention;
 use retention_changes::RetentionChanges;
 use retention_rules::RetentionRules;
 use rules::Configured;
-use size_cutoffs::SizeCutoffs;
+pub(super) use size_cutoffs::SizeCutoffs;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -151,7 +151,11 @@ impl ControlPlane {
         };
 
         if cluster_store.is_none() && is_there.is_ok_and(|is_there| !is_there) {
-            documents::restore(&kv, &config.data_dir.join(BLOCKS_DIR)).await?;
+            let blocks_dir = config.data_dir.join(BLOCKS_DIR);
+            if is_new && file::exists(&blocks_dir).await.is_ok_and(|is_there| !is_there) {
+                SizeCutoffs::store_first_limit(&kv, config).await?;
+            }
+            documents::restore(&kv, &blocks_dir).await?;
         }
 
         let arbiter = ha::open(config, cluster_store.as_ref()).await?;

@@ -1,6 +1,6 @@
 //! Core 0 keeps a standalone node within `retentionSize`. It checks after each flush of any core.
 
-use super::control_plane::ControlPlane;
+use super::control_plane::{ControlPlane, SizeCutoffs};
 use super::core::Core;
 use m3_config::SizeLimit;
 use m3_dbnode::retention::{DiskUsage, NamespaceUsage, SizePlan, SizeReport, duration_text};
@@ -39,16 +39,6 @@ impl SizeRetention {
     }
 
     pub(super) fn start(self: &Rc<Self>) {
-        if let Some(limit) = self.core.shared.settings.config.retention_size {
-            // Otherwise a fast import could exceed a new limit before its first check, and the limit
-            // would wait for a confirmation. The periodic check reports failures.
-            self.core.tasks.spawn("first-size-check", self, async move |this| {
-                if this.is_far_below(limit).await.unwrap_or(false) {
-                    let _ = this.check(false).await;
-                }
-            });
-        }
-
         if self.settings().is_some() || self.control_plane.size_cutoffs().settings.is_some() {
             let schedule = Schedule::every(self.core.shared.settings.tick_every);
             self.core.tasks.repeat("retention-size", schedule, self, async |this| {
@@ -60,18 +50,8 @@ impl SizeRetention {
         }
     }
 
-    /// Whether `limit` deletes nothing, even if the whole commit log is added to the block files.
-    async fn is_far_below(&self, limit: SizeLimit) -> io::Result<bool> {
-        let log_dir = self.core.node.log().options().dir.clone();
-        let log_bytes = run_blocking(move || bytes_below(&log_dir)).await?;
-        let keep = self.core.shared.settings.config.retention_size_keep;
-        let report = self.plan(limit, keep).await?.report;
-        Ok(report.deleted_bytes == 0 && report.used_bytes + log_bytes <= report.limit_bytes)
-    }
-
     fn settings(&self) -> Option<String> {
-        let config = &self.core.shared.settings.config;
-        Some(format!("{} {}s", config.retention_size?, config.retention_size_keep.as_secs()))
+        SizeCutoffs::settings_of(&self.core.shared.settings.config)
     }
 
     /// Deletes what exceeds the limit. Succeeds if that has put new settings into force.

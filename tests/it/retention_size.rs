@@ -47,9 +47,9 @@ fn wait_until_it_fits(node: &Node) {
 fn ten_times_the_limit_with_kills_fails_no_write_and_leaves_no_hole() {
     let today = now_ms() / DAY_MS;
     let mut node = Node::start(&LIMITED);
-    for day in today - 150..today {
+    for (written, day) in (today - 150..today).enumerate() {
         node.client().remote_write(&body(day)).expect(200);
-        if day % 17 == 0 {
+        if written % 17 == 0 {
             node.kill();
             node.restart(&LIMITED);
         }
@@ -72,6 +72,16 @@ fn ten_times_the_limit_with_kills_fails_no_write_and_leaves_no_hole() {
         &node.client().remote_write(&body(today - 50)).expect(400).text(),
         &["out of retention"],
     );
+}
+
+#[test]
+fn the_limit_of_a_new_node_is_in_force_before_its_first_write() {
+    let mut node = Node::start(&LIMITED);
+    node.kill();
+
+    node.restart(&LIMITED);
+    let response = node.client().send("POST", "/api/v1/retention/force", &[], b"");
+    assert_contains(&response.text(), &["the configured one is in force"]);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 use super::{ControlError, ControlPlane};
 use m3_cluster::{Error, Kv};
+use m3_config::Config;
 use m3_dbnode::catalog::Catalog;
 use m3_io::mesh::Port;
 use m3_metric::NamespaceId;
@@ -24,6 +25,24 @@ pub(in crate::node) struct SizeCutoffs {
 }
 
 impl SizeCutoffs {
+    /// The configured settings; `None` without a limit.
+    pub(in crate::node) fn settings_of(config: &Config) -> Option<String> {
+        Some(format!("{} {}s", config.retention_size?, config.retention_size_keep.as_secs()))
+    }
+
+    /// Puts the limit of a node without samples into force. Otherwise an import could exceed it
+    /// before the first check, and it would wait for a confirmation.
+    pub(super) async fn store_first_limit(kv: &dyn Kv, config: &Config) -> Result<(), Error> {
+        if let settings @ Some(_) = Self::settings_of(config) {
+            kv.set(KEY, Self { settings, ..Self::load(kv).await? }.encode()).await?;
+        }
+        Ok(())
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("numbers are JSON")
+    }
+
     pub(super) async fn load(kv: &dyn Kv) -> Result<Self, Error> {
         let stored = kv.get(KEY).await?;
         Ok(stored.and_then(|found| serde_json::from_slice(&found.value).ok()).unwrap_or_default())
@@ -54,7 +73,7 @@ impl ControlPlane {
         // This fails only while the node stops.
         let expire = async || drop(port.call_all(NodeMessage::Expire).await);
 
-        let document = serde_json::to_vec(&cutoffs).expect("numbers are JSON");
+        let document = cutoffs.encode();
         if self.kv.set(KEY, document.clone()).await.is_err() {
             // A full disk has no space for the store until files are removed.
             cutoffs.apply(&mut self.catalog());
