@@ -137,7 +137,7 @@ impl SizeRetention {
             .filter_map(|resolution| Some(self.control_plane.progress(resolution)?.until_ns));
         let downsampled_ns = computed.chain(dirty_from).min().unwrap_or(i64::MAX);
 
-        // Before the files are listed, so that a flush in between cannot make a block seem complete.
+        // Before the files are listed: a flush in between must not make a block seem complete.
         let of_cores =
             port.call_all(NodeMessage::UnflushedBlocks).await.map_err(io::Error::other)?;
         let is_replaying = of_cores.contains(&None);

@@ -108,8 +108,8 @@ pub enum NodeMessage {
     TrySize(SizeLimit, Duration, ReplyTo<io::Result<SizeReport>>),
     /// Return a time before which no window waits for recomputation. From core 0 to all.
     DirtyFrom(ReplyTo<i64>),
-    /// Return the blocks with samples that are in no file yet; `None` during the replay. From core 0
-    /// to all.
+    /// Return the blocks with samples that are in no file yet; `None` during the replay. From core
+    /// 0 to all.
     UnflushedBlocks(ReplyTo<Option<Vec<Period>>>),
     /// Free what has expired now. From core 0 to all.
     Expire(ReplyTo<()>),

@@ -218,8 +218,8 @@ impl Session {
         self.plain.is_empty()
     }
 
-    /// The peer's alert, if it sent one before a write failed with `error`. A TLS 1.3 server rejects
-    /// a client's certificate after the client's handshake has ended, so a write may notice first.
+    /// The peer's alert, if it sent one before a write failed with `error`. A TLS 1.3 server
+    /// rejects a client's certificate after the client's handshake, so a write may notice first.
     pub(in crate::net) fn cause_of(&mut self, socket: &Socket, error: io::Error) -> io::Error {
         self.is_peer_closed(socket);
         self.check().err().unwrap_or(error)
