@@ -5,7 +5,7 @@ use m3_formats::otlp::{DeltaPolicy, Options, Translation};
 use std::net::SocketAddr;
 
 pub(super) const DELTA_POLICIES: &[&str] = &["auto", "store", "reject"];
-/// Translates valid input like Prometheus' default strategy. Unlike it, it stores the points whose
+/// Translates usual input like Prometheus' default strategy. Unlike it, it stores the points whose
 /// attributes have no ASCII letter or digit in their names, on which existing senders depend.
 const AUTO_STRATEGY: &str = "auto";
 /// In place of `instanceAttributes`: the host and the process id of an SDK.

@@ -137,6 +137,7 @@ fn invalid_input_is_handled_as_in_prometheus_only_with_one_of_its_strategies() {
     let named = |name| request("a", name, json!({"asInt": 1}));
     // With a target_info to store, the response would be a partial success.
     let without_value = request("service.namespace", "m", json!({}));
+    let empty_exemplar = request("a", "m", json!({"asInt": 1, "exemplars": [{}]}));
 
     // A query that gives 1, or the error.
     for (settings, body, expected) in [
@@ -145,6 +146,8 @@ fn invalid_input_is_handled_as_in_prometheus_only_with_one_of_its_strategies() {
         ("", in_resource(""), Ok("m_total")),
         ("", named("注文"), Err("no character that is valid")),
         ("", without_value.clone(), Err("without a value")),
+        ("", empty_exemplar.clone(), Ok("m_total")),
+        (ESCAPING, empty_exemplar, Err("an exemplar without a value")),
         (ESCAPING, in_point("都市"), Err("otlp.translation_strategy")),
         (ESCAPING, in_point("_"), Ok("m_total{key_='p'}")),
         (ESCAPING, in_resource("都市"), Err("都市")),

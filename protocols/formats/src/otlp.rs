@@ -51,6 +51,7 @@ mod native;
 mod options;
 mod scopes;
 mod series;
+mod values;
 
 pub use json::JSON_BYTES_MAX;
 pub use names::Translation;
@@ -191,6 +192,8 @@ struct Metric<'a> {
     /// The name in Prometheus.
     name: String,
     temporality: Temporality,
+    /// Whether an invalid exemplar rejects its point.
+    checks_exemplars: bool,
 }
 
 /// How the points of a metric are stored.
@@ -334,6 +337,9 @@ impl Export<'_> {
                 sent: name,
                 name: self.options.translation.metric(name, unit, kind),
                 temporality: self.begin_temporality(number, &data),
+                // Prometheus does not read the exemplars of gauges.
+                checks_exemplars: self.options.translation.follows_prometheus
+                    && kind != Kind::Gauge,
             };
             let of_resource = self.target.invalid.as_ref().map(ToString::to_string);
             let of_metric = rejection(number, &data, &metric, self.options.deltas);
@@ -406,6 +412,7 @@ impl Export<'_> {
     }
 
     fn number(&mut self, metric: &Metric<'_>, point: &NumberPoint) -> Result<(), Rejection> {
+        exemplars::check(metric, &point.exemplars)?;
         let times = (point.start_ns, point.time_ns);
         let when = self.begin(metric, times, point.flags, &point.attributes)?;
 
@@ -425,6 +432,7 @@ impl Export<'_> {
     }
 
     fn histogram(&mut self, metric: &Metric<'_>, point: &HistogramPoint) -> Result<(), Rejection> {
+        exemplars::check(metric, &point.exemplars)?;
         let times = (point.start_ns, point.time_ns);
         let when = self.begin(metric, times, point.flags, &point.attributes)?;
         if self.options.converts_histograms {
@@ -464,6 +472,7 @@ impl Export<'_> {
         metric: &Metric<'_>,
         point: &ExponentialPoint,
     ) -> Result<(), Rejection> {
+        exemplars::check(metric, &point.exemplars)?;
         let times = (point.start_ns, point.time_ns);
         let when = self.begin(metric, times, point.flags, &point.attributes)?;
         self.native(metric, when, native::of_exponential(point), &point.exemplars)

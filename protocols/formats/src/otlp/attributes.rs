@@ -1,20 +1,14 @@
 //! Labels from the attributes of points and resources.
 #![warn(clippy::arithmetic_side_effects)]
 
-use super::messages::{Any, AnyValue, KeyValue};
 use super::names::InvalidAttribute;
-use super::{Options, Translation, text};
-use crate::number::push_number;
-use crate::proto::{Field, Reader, Value};
+use super::values::pair;
+use super::{Options, Translation};
 use crate::sink::{CommonLabels, Rejection};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use m3_metric::LabelError;
 use m3_metric::limits::LABELS_PER_SERIES_MAX;
 use m3_metric::murmur3::murmur3_32;
-use prost::Message;
 use prost::bytes::Bytes;
-use serde_json::Value as Json;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -51,7 +45,8 @@ impl ResourceLabels {
     pub(super) fn new(attributes: &[Bytes], options: &Options) -> Self {
         let translation = options.translation;
         // A malformed attribute does not affect the resource's others.
-        let mut pairs: Vec<_> = attributes.iter().filter_map(|bytes| pair(bytes).ok()).collect();
+        let mut pairs: Vec<_> =
+            attributes.iter().filter_map(|bytes| pair(bytes, translation).ok()).collect();
         let invalid = pairs.iter().find_map(|(key, _)| check_of_resource(key, options).err());
         let mut target = Self { translation, invalid, ..Self::default() };
         pairs.retain(|(key, _)| !key.is_empty());
@@ -115,7 +110,7 @@ impl ResourceLabels {
             |name: &str| self.is_identity(name) || scope.iter().any(|(own, _)| own == name);
         labels.clear();
         for attribute in attributes {
-            let (key, value) = pair(attribute)?;
+            let (key, value) = pair(attribute, self.translation)?;
             let name = self.translation.label(key);
             if self.translation.escapes {
                 self.translation.check_label(key, &name)?;
@@ -132,8 +127,8 @@ impl ResourceLabels {
             result => return Ok(result?),
         }
 
-        let pairs = attributes.iter().map(|bytes| pair(bytes)).collect::<Result<_, _>>()?;
-        let joined = joined(pairs, self.translation);
+        let pairs = attributes.iter().map(|bytes| pair(bytes, self.translation));
+        let joined = joined(pairs.collect::<Result<_, _>>()?, self.translation);
         labels.clear();
         joined.iter().filter(|(name, _)| !is_own(name)).for_each(|(name, value)| {
             labels.push(name, value);
@@ -209,86 +204,4 @@ fn joined(
 
 pub(super) fn hash_of_pair(key: &str, value: &str) -> u32 {
     murmur3_32(murmur3_32(0, key.as_bytes()), value.as_bytes())
-}
-
-/// The fast path of [`pair`] for a short key and a short string, as in most attributes: every
-/// length is one byte.
-fn short_pair(attribute: &[u8]) -> Option<(&[u8], &[u8])> {
-    let [0x0a, len @ ..0x80, rest @ ..] = attribute else { return None };
-    let (key, rest) = rest.split_at_checked(usize::from(*len))?;
-    let [0x12, any_len @ ..0x80, 0x0a, len @ ..0x80, value @ ..] = rest else { return None };
-    let is_whole = value.len() == usize::from(*len) && *any_len == len.saturating_add(2);
-    is_whole.then_some((key, value))
-}
-
-/// Key and value of an encoded [`KeyValue`].
-pub(super) fn pair(attribute: &[u8]) -> Result<(&str, Cow<'_, str>), LabelError> {
-    if let Some((key, value)) = short_pair(attribute) {
-        return Ok((text(key)?, text(value)?.into()));
-    }
-
-    let mut key = "";
-    let mut value = Cow::Borrowed("");
-    let mut reader = Reader::new(attribute);
-
-    while let Some(field) = reader.next().map_err(LabelError::Malformed)? {
-        match (field.number, field.value) {
-            (1, Value::Bytes(bytes)) => key = text(bytes)?,
-            (2, Value::Bytes(any)) => {
-                let plain = Reader::new(any).next().map_err(LabelError::Malformed)?;
-                value = match plain {
-                    None => Cow::Borrowed(""),
-                    Some(Field { number: 1, value: Value::Bytes(bytes) }) => text(bytes)?.into(),
-                    Some(_) => {
-                        let any = AnyValue::decode(any)
-                            .map_err(|_| LabelError::Malformed("the value of an attribute"))?;
-                        value_text(Some(&any))?.into_owned().into()
-                    }
-                };
-            }
-            _ => {}
-        }
-    }
-
-    Ok((key, value))
-}
-
-/// The value of an attribute as the value of a label: lists and maps are JSON.
-fn value_text(value: Option<&AnyValue>) -> Result<Cow<'_, str>, LabelError> {
-    Ok(match value.and_then(|value| value.value.as_ref()) {
-        None => Cow::Borrowed(""),
-        Some(Any::Text(bytes)) => Cow::Borrowed(text(bytes)?),
-        Some(Any::Bool(value)) => Cow::Borrowed(if *value { "true" } else { "false" }),
-        Some(Any::Int(value)) => value.to_string().into(),
-        Some(Any::Double(value)) => {
-            let mut text = String::new();
-            push_number(&mut text, *value);
-            text.into()
-        }
-        Some(Any::Bytes(bytes)) => BASE64.encode(bytes).into(),
-        Some(nested) => json(nested)?.to_string().into(),
-    })
-}
-
-fn json(value: &Any) -> Result<Json, LabelError> {
-    let of = |value: &AnyValue| value.value.as_ref().map_or(Ok(Json::Null), json);
-    Ok(match value {
-        Any::Text(bytes) => text(bytes)?.into(),
-        Any::Bool(value) => (*value).into(),
-        Any::Int(value) => (*value).into(),
-        #[allow(clippy::cast_possible_truncation, reason = "the value is whole and small")]
-        Any::Double(value) if value.fract() == 0.0 && value.abs() < 1e15 => (*value as i64).into(),
-        Any::Double(value) => (*value).into(),
-        Any::Bytes(bytes) => BASE64.encode(bytes).into(),
-        Any::List(list) => Json::Array(list.values.iter().map(of).collect::<Result<_, _>>()?),
-        Any::Map(map) => {
-            let pair = |pair: &KeyValue| {
-                let value = pair.value.as_ref().map_or(Ok(Json::Null), of)?;
-                Ok((text(&pair.key)?.to_owned(), value))
-            };
-            // Sorted, so that a map has the same text in any order.
-            let sorted = map.values.iter().map(pair).collect::<Result<BTreeMap<_, _>, _>>()?;
-            Json::Object(sorted.into_iter().collect())
-        }
-    })
 }

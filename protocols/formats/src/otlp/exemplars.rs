@@ -2,9 +2,10 @@
 //! `trace_id` and `span_id`, and the other attributes are added if all of them fit.
 #![warn(clippy::arithmetic_side_effects)]
 
-use super::attributes::pair;
 use super::messages::{ExemplarPoint, HistogramPoint, Observed};
-use super::{Export, PointTime};
+use super::values::pair;
+use super::{Export, Metric, PointTime, Translation};
+use crate::sink::Rejection;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::{Exemplar, Hex, Timestamp};
 use prost::Message;
@@ -23,7 +24,7 @@ impl Export<'_> {
             if !self.sink.takes_exemplars() {
                 return;
             }
-            if let Some(exemplar) = read(message, when.time) {
+            if let Some(exemplar) = read(message, when.time, self.options.translation) {
                 self.sink.add_exemplar(&self.labels, own, exemplar);
             }
         }
@@ -39,7 +40,9 @@ impl Export<'_> {
             if !self.sink.takes_exemplars() {
                 return;
             }
-            let Some(exemplar) = read(message, when.time) else { continue };
+            let Some(exemplar) = read(message, when.time, self.options.translation) else {
+                continue;
+            };
             let at = point.bounds.partition_point(|bound| *bound < exemplar.value());
             le.clear();
 
@@ -59,8 +62,21 @@ impl Export<'_> {
     }
 }
 
+/// Rejects a point with an exemplar that has no value, where Prometheus does. Otherwise only the
+/// exemplar is omitted.
+pub(super) fn check(metric: &Metric<'_>, messages: &[Bytes]) -> Result<(), Rejection> {
+    let has_no_value = |message: &Bytes| {
+        ExemplarPoint::decode(message.clone()).is_ok_and(|exemplar| exemplar.value.is_none())
+    };
+    if metric.checks_exemplars && messages.iter().any(has_no_value) {
+        let why = "an exemplar without a value; give it a double or an integer";
+        return Err(format!("metric {:?}: {why}", metric.sent).into());
+    }
+    Ok(())
+}
+
 /// Decodes an exemplar. One without a timestamp gets that of its point.
-fn read(message: &Bytes, of_point: Timestamp) -> Option<Exemplar> {
+fn read(message: &Bytes, of_point: Timestamp, translation: Translation) -> Option<Exemplar> {
     let point = ExemplarPoint::decode(message.clone()).ok()?;
     #[allow(clippy::cast_precision_loss, reason = "a sample is a double")]
     let value = match point.value? {
@@ -76,7 +92,7 @@ fn read(message: &Bytes, of_point: Timestamp) -> Option<Exemplar> {
     let ids = [("trace_id", hex(&point.trace_id)?), ("span_id", hex(&point.span_id)?)];
     let ids = || ids.iter().map(|(name, id)| (*name, id.as_str()));
     let others: Option<Vec<(&str, Cow<'_, str>)>> =
-        point.attributes.iter().map(|attribute| pair(attribute).ok()).collect();
+        point.attributes.iter().map(|attribute| pair(attribute, translation).ok()).collect();
     let others = others.unwrap_or_default();
     let others = others.iter().map(|(name, value)| (*name, &**value));
     Exemplar::new(ids().chain(others), timestamp, value)

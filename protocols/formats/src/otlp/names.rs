@@ -87,9 +87,8 @@ pub struct Translation {
     pub prefixes_underscore: bool,
     /// Whether an escaped label name may have several underscores in a row.
     pub keeps_underscores: bool,
-    /// Whether invalid input is handled as in Prometheus: an attribute whose name has no valid
-    /// character is rejected, such a metric is named by its suffixes, and a missing value is 0.
-    /// Otherwise the attribute's name becomes underscores, and the other two are rejected.
+    /// Whether invalid names, missing values and the spelling of doubles are handled as in
+    /// Prometheus. `docs/opentelemetry.md` lists the differences from the strategy `auto`.
     pub follows_prometheus: bool,
 }
 

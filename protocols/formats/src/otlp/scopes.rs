@@ -8,7 +8,8 @@
 //! them to all (decision 0027).
 #![warn(clippy::arithmetic_side_effects)]
 
-use super::attributes::{hash_of_pair, pair};
+use super::attributes::hash_of_pair;
+use super::values::pair;
 use super::{Export, POINT_BYTES_MAX, Translation, malformed, messages, names};
 use crate::FormatError;
 use crate::sink::CommonLabels;
@@ -53,7 +54,7 @@ impl Scope {
                             (2, version) => scope.set("otel_scope_version", text(version)?),
                             // As with a resource, an invalid attribute does not affect the others.
                             (3, attribute) => {
-                                if let Ok((key, value)) = pair(attribute)
+                                if let Ok((key, value)) = pair(attribute, translation)
                                     && !["name", "version", "schema_url"].contains(&key)
                                 {
                                     scope.set(

@@ -243,6 +243,82 @@ fn attributes_of_every_type() {
     );
 }
 
+/// The options of a strategy of Prometheus, or else of `auto`.
+fn following_prometheus(follows_prometheus: bool) -> Options {
+    let translation = Translation { follows_prometheus, ..Translation::default() };
+    Options { translation, ..Options::default() }
+}
+
+#[test]
+fn values_are_spelled_as_in_prometheus_only_with_one_of_its_strategies() {
+    let list =
+        |value| Any::List(messages::AnyList { values: vec![AnyValue { value: Some(value) }] });
+    let separators = Any::Text("a\u{2028}b\u{2029}".into());
+
+    for (value, by_default, by_strategy) in [
+        (Any::Double(-2.5e-7), "-2.5e-07", "-2.5e-7"),
+        (Any::Double(1e-10), "1e-10", "1e-10"),
+        (Any::Double(f64::INFINITY), "+Inf", "Infinity"),
+        (Any::Double(f64::NEG_INFINITY), "-Inf", "-Infinity"),
+        (Any::Double(f64::NAN), "NaN", "NaN"),
+        (list(Any::Double(2.0)), "[2]", "[2]"),
+        (list(Any::Double(-0.0)), "[0]", "[-0]"),
+        (list(Any::Double(1e-6)), "[1e-6]", "[0.000001]"),
+        (list(Any::Double(1e16)), "[1e+16]", "[10000000000000000]"),
+        (list(separators), "[\"a\u{2028}b\u{2029}\"]", r#"["a\u2028b\u2029"]"#),
+    ] {
+        let point = number(1.0, vec![attribute("v", value)]);
+        let body = export(&[], "m", "", 5, 0, &[point]);
+
+        for (follows_prometheus, expected) in [(false, by_default), (true, by_strategy)] {
+            let options = following_prometheus(follows_prometheus);
+            let mut batch = WriteBatch::default();
+            decode(&body, &options, NOW, DecodeLimits::default(), &mut batch).unwrap();
+
+            let labels = Labels::from_canonical(&batch.buffer);
+            assert_eq!(labels.iter().last(), Some(("v", expected)));
+        }
+    }
+}
+
+#[test]
+fn an_exemplar_without_a_value_rejects_its_point_only_where_prometheus_does() {
+    use serde_json::json;
+
+    for (kind, follows_prometheus, is_rejected) in [
+        ("sum", true, true),
+        ("histogram", true, true),
+        ("exponentialHistogram", true, true),
+        ("gauge", true, false),
+        ("sum", false, false),
+        ("histogram", false, false),
+        ("exponentialHistogram", false, false),
+    ] {
+        let point = |id: &str, exemplar| {
+            let attributes = json!([{"key": "id", "value": {"stringValue": id}}]);
+            json!({"asInt": 1, "attributes": attributes, "exemplars": [{"asInt": 1}, exemplar]})
+        };
+        let points = [point("invalid", json!({})), point("valid", json!({"asDouble": 0}))];
+        let metric =
+            json!({"name": "m", kind: {"aggregationTemporality": 2, "dataPoints": points}});
+        let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]});
+
+        let options = following_prometheus(follows_prometheus);
+        let mut batch = WriteBatch::default();
+        let limits = DecodeLimits::default();
+        let read = decode_json(body.to_string().as_bytes(), &options, NOW, limits, &mut batch);
+
+        let has_series = |id| {
+            let labels = |sample| Labels::from_canonical(batch.labels_of(sample));
+            let mut series = batch.samples.as_slice().iter().map(labels);
+            series.any(|labels| labels.iter().any(|label| label == ("id", id)))
+        };
+        println!("{kind}, follows Prometheus: {follows_prometheus}");
+        assert_eq!(read.unwrap().contents.rejected.count, u64::from(is_rejected));
+        assert_eq!((has_series("invalid"), has_series("valid")), (!is_rejected, true));
+    }
+}
+
 #[test]
 fn summaries_and_ended_series() {
     let quantiles =
