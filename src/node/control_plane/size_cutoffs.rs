@@ -34,7 +34,7 @@ impl SizeCutoffs {
     /// before the first check, and it would wait for a confirmation.
     pub(super) async fn store_first_limit(kv: &dyn Kv, config: &Config) -> Result<(), Error> {
         if let settings @ Some(_) = Self::settings_of(config) {
-            kv.set(KEY, Self { settings, ..Self::load(kv).await? }.encode()).await?;
+            kv.set(KEY, Self { settings, ..Self::default() }.encode()).await?;
         }
         Ok(())
     }
