@@ -4,7 +4,7 @@
 //! spells a few of them differently, and must keep that: another spelling is another series.
 #![warn(clippy::arithmetic_side_effects)]
 
-use super::messages::{Any, AnyValue};
+use super::messages::{Any, AnyValue, KeyValue};
 use super::{Translation, text};
 use crate::number::push_number;
 use crate::proto::{Field, Reader, Value};
@@ -12,9 +12,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use m3_metric::LabelError;
 use prost::Message;
+use serde::Serialize;
 use serde_json::Value as Json;
+use serde_json::ser::{Formatter, Serializer};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::io;
 
 /// The fast path of [`pair`] for a short key and a short string, as in most attributes: every
 /// length is one byte.
@@ -26,7 +29,7 @@ fn short_pair(attribute: &[u8]) -> Option<(&[u8], &[u8])> {
     is_whole.then_some((key, value))
 }
 
-/// Key and value of an encoded `KeyValue`.
+/// Key and value of an encoded [`KeyValue`].
 pub(super) fn pair(
     attribute: &[u8],
     translation: Translation,
@@ -70,11 +73,7 @@ fn value_text(value: &AnyValue, translation: Translation) -> Result<String, Labe
         Some(Any::Int(value)) => value.to_string(),
         Some(Any::Double(value)) => double_text(*value, translation),
         Some(Any::Bytes(bytes)) => BASE64.encode(bytes),
-        Some(Any::List(_) | Any::Map(_)) => {
-            let mut json = String::new();
-            push_json(&mut json, Some(value), translation)?;
-            json
-        }
+        Some(nested) => json_text(&json(nested, translation)?, translation),
     })
 }
 
@@ -92,64 +91,51 @@ fn double_text(value: f64, translation: Translation) -> String {
     }
 }
 
-/// Appends a value as JSON. The decoder of protobuf limits the depth of the recursion.
-fn push_json(
-    out: &mut String,
-    value: Option<&AnyValue>,
-    translation: Translation,
-) -> Result<(), LabelError> {
-    match value.and_then(|value| value.value.as_ref()) {
-        None => out.push_str("null"),
-        Some(Any::Text(bytes)) => out.push_str(&json_string(text(bytes)?, translation)),
-        Some(Any::Bool(value)) => out.push_str(&value.to_string()),
-        Some(Any::Int(value)) => out.push_str(&value.to_string()),
-        Some(Any::Double(value)) => out.push_str(&json_double(*value, translation)),
-        Some(Any::Bytes(bytes)) => out.push_str(&json_string(&BASE64.encode(bytes), translation)),
-        Some(Any::List(list)) => {
-            out.push('[');
-            for (at, item) in list.values.iter().enumerate() {
-                out.extend((at > 0).then_some(','));
-                push_json(out, Some(item), translation)?;
-            }
-            out.push(']');
-        }
-        Some(Any::Map(map)) => {
+/// The decoder of protobuf limits the depth of the recursion.
+fn json(value: &Any, translation: Translation) -> Result<Json, LabelError> {
+    let of = |any: &AnyValue| any.value.as_ref().map_or(Ok(Json::Null), |v| json(v, translation));
+    let is_integer =
+        |value: f64| !translation.follows_prometheus && value.fract() == 0.0 && value.abs() < 1e15;
+
+    Ok(match value {
+        Any::Text(bytes) => text(bytes)?.into(),
+        Any::Bool(value) => (*value).into(),
+        Any::Int(value) => (*value).into(),
+        #[allow(clippy::cast_possible_truncation, reason = "the value is whole and small")]
+        Any::Double(value) if is_integer(*value) => (*value as i64).into(),
+        Any::Double(value) => (*value).into(),
+        Any::Bytes(bytes) => BASE64.encode(bytes).into(),
+        Any::List(list) => Json::Array(list.values.iter().map(of).collect::<Result<_, _>>()?),
+        Any::Map(map) => {
+            let pair = |pair: &KeyValue| {
+                let value = pair.value.as_ref().map_or(Ok(Json::Null), of)?;
+                Ok((text(&pair.key)?.to_owned(), value))
+            };
             // Sorted, so that a map has the same text in any order.
-            let sorted: BTreeMap<_, _> =
-                map.values.iter().map(|member| (&member.key, member.value.as_ref())).collect();
-
-            out.push('{');
-            for (at, (key, member)) in sorted.into_iter().enumerate() {
-                out.extend((at > 0).then_some(','));
-                out.push_str(&json_string(text(key)?, translation));
-                out.push(':');
-                push_json(out, member, translation)?;
-            }
-            out.push('}');
+            let sorted = map.values.iter().map(pair).collect::<Result<BTreeMap<_, _>, _>>()?;
+            Json::Object(sorted.into_iter().collect())
         }
-    }
-
-    Ok(())
+    })
 }
 
-fn json_double(value: f64, translation: Translation) -> String {
-    if translation.follows_prometheus && value.is_finite() {
-        return double_text(value, translation);
-    }
-
-    #[allow(clippy::cast_possible_truncation, reason = "the value is whole and small")]
-    if value.fract() == 0.0 && value.abs() < 1e15 {
-        return (value as i64).to_string();
-    }
-    Json::from(value).to_string()
-}
-
-fn json_string(text: &str, translation: Translation) -> String {
-    let quoted = Json::from(text).to_string();
+fn json_text(json: &Json, translation: Translation) -> String {
     if !translation.follows_prometheus {
-        return quoted;
+        return json.to_string();
     }
+
+    let mut serializer = Serializer::with_formatter(Vec::new(), Doubles(translation));
+    json.serialize(&mut serializer).expect("writing to a Vec succeeds");
+    let text = String::from_utf8(serializer.into_inner()).expect("JSON is UTF-8");
 
     // Go's encoder escapes the separators of lines and paragraphs.
-    quoted.replace('\u{2028}', r"\u2028").replace('\u{2029}', r"\u2029")
+    text.replace('\u{2028}', r"\u2028").replace('\u{2029}', r"\u2029")
+}
+
+/// Compact JSON whose doubles are spelled by [`double_text`].
+struct Doubles(Translation);
+
+impl Formatter for Doubles {
+    fn write_f64<W: ?Sized + io::Write>(&mut self, writer: &mut W, value: f64) -> io::Result<()> {
+        writer.write_all(double_text(value, self.0).as_bytes())
+    }
 }
