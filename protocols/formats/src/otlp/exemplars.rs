@@ -5,6 +5,7 @@
 use super::messages::{ExemplarPoint, HistogramPoint, Observed};
 use super::values::pair;
 use super::{Export, Metric, PointTime, Translation};
+use crate::proto::Reader;
 use crate::sink::Rejection;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::{Exemplar, Hex, Timestamp};
@@ -65,14 +66,23 @@ impl Export<'_> {
 /// Rejects a point with an exemplar that has no value, where Prometheus does. Otherwise only the
 /// exemplar is omitted.
 pub(super) fn check(metric: &Metric<'_>, messages: &[Bytes]) -> Result<(), Rejection> {
-    let has_no_value = |message: &Bytes| {
-        ExemplarPoint::decode(message.clone()).is_ok_and(|exemplar| exemplar.value.is_none())
-    };
     if metric.checks_exemplars && messages.iter().any(has_no_value) {
         let why = "an exemplar without a value; give it a double or an integer";
         return Err(format!("metric {:?}: {why}", metric.sent).into());
     }
     Ok(())
+}
+
+/// Looks for the fields of [`Observed`] first, so that a valid exemplar is decoded only once.
+fn has_no_value(message: &Bytes) -> bool {
+    let mut reader = Reader::new(message);
+    while let Ok(Some(field)) = reader.next() {
+        if matches!(field.number, 3 | 6) {
+            return false;
+        }
+    }
+
+    ExemplarPoint::decode(message.clone()).is_ok_and(|exemplar| exemplar.value.is_none())
 }
 
 /// Decodes an exemplar. One without a timestamp gets that of its point.
