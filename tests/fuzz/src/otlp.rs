@@ -57,7 +57,7 @@ fn read(data: &[u8], promotes_scopes: bool) -> Option<(Vec<Sample>, u64)> {
 
     let contents = read.contents;
     let samples = samples(&batch);
-    assert_eq!(contents.samples, samples.len() as u64);
+    assert_eq!(contents.samples + contents.histograms, samples.len() as u64);
     assert_eq!(contents.rejected.count > 0, contents.rejected.last.is_some());
     Some((samples, contents.rejected.count))
 }
