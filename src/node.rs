@@ -26,6 +26,7 @@ mod freeing;
 mod grace_period;
 mod ha;
 mod heartbeats;
+mod host;
 mod member;
 mod metadata;
 mod moves;

@@ -7,7 +7,7 @@
 use crate::watch::{Rejection, WatchedFile, poll_file};
 use crate::{ConfigError, FILE_BYTES_MAX, read_relabeling};
 use m3_coordinator::relabel::Rules;
-use m3_io::{Gate, blocking, file, time};
+use m3_io::{Gate, blocking, external, time};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ impl LoadedRules {
         send: impl AsyncFn(RelabelingChange),
     ) {
         let read = async || {
-            let bytes = file::read_file(path, FILE_BYTES_MAX as u64).await;
+            let bytes = external::read_file(path, FILE_BYTES_MAX as u64).await;
             bytes.map_err(|error| RelabelFileError::from(error).to_string())
         };
 

@@ -5,7 +5,6 @@
 
 use std::fs;
 use std::io::{self, Read, Seek, Write};
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,20 +12,6 @@ use std::time::Duration;
 use crate::error::{IoError, at_path};
 use crate::file::is_full;
 use crate::file::{DiskSpace, space};
-
-/// The addresses of `host:port`; never empty. The host is a name, an IPv4 address or an IPv6
-/// address in brackets.
-pub fn resolve(host_port: &str) -> io::Result<Vec<SocketAddr>> {
-    let failed = |kind, why: String| {
-        let text = format!("cannot resolve {host_port:?}: {why}; write it as HOST:PORT");
-        Err(io::Error::new(kind, text))
-    };
-    match host_port.to_socket_addrs().map(Iterator::collect::<Vec<_>>) {
-        Ok(found) if found.is_empty() => failed(io::ErrorKind::NotFound, "no address".to_owned()),
-        Ok(found) => Ok(found),
-        Err(e) => failed(e.kind(), e.to_string()),
-    }
-}
 
 /// Blocks the thread for `span`.
 pub(crate) fn sleep(span: Duration) {

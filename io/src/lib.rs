@@ -3,10 +3,10 @@
 //!
 //! Suggested reading order: [`driver`] (io_uring or epoll, and why), [`runtime`] (one pinned thread
 //! per core), [`task`] and [`local`] (within a core), [`time`], [`mesh`], [`oneshot`] and [`epoch`]
-//! (between cores), [`file`], [`net`], [`idle`] (CPU-heavy work), [`signal`], [`process`],
-//! [`cgroup`], [`profile`], [`budget`], [`descriptors`], [`panics`], [`rlimits`], [`blocking`] and
-//! [`held`] (before the cores start); with debug assertions, `sim` (a simulated world in one
-//! thread).
+//! (between cores), [`file`], [`external`] (calls that can hang), [`net`], [`idle`] (CPU-heavy
+//! work), [`signal`], [`process`], [`cgroup`], [`profile`], [`budget`], [`descriptors`],
+//! [`panics`], [`rlimits`], [`blocking`] and [`held`] (before the cores start); with debug
+//! assertions, `sim` (a simulated world in one thread).
 //!
 //! Always holds: no type of the underlying runtime appears in a public signature, so another
 //! backend (`sim`, with a seeded clock, disk and network) fits behind the same names. Buffers are
@@ -28,6 +28,7 @@ pub mod descriptors;
 pub mod driver;
 pub mod epoch;
 mod error;
+pub mod external;
 mod failpoint;
 pub mod file;
 pub mod held;
@@ -43,6 +44,7 @@ pub mod panics;
 mod pool;
 pub mod privilege;
 pub mod process;
+mod process_wide;
 pub mod profile;
 pub mod rlimits;
 pub mod runtime;

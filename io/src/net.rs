@@ -6,6 +6,7 @@
 pub mod accept;
 mod connect;
 pub(crate) mod connection_limit;
+pub mod dns;
 mod polled;
 mod tcp;
 #[cfg(test)]
@@ -21,7 +22,6 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::driver::Driver;
 use crate::error::IoError;
 use crate::runtime::core;
-use crate::{blocking, pool};
 
 pub use connect::{Rotation, connect, secure};
 pub use polled::PolledStream;
@@ -134,15 +134,6 @@ fn take_any(addr: SocketAddr) -> io::Result<Socket> {
             taken => return taken,
         }
     }
-}
-
-pub async fn resolve(host_port: &str) -> io::Result<Vec<SocketAddr>> {
-    // The resolver takes a thread of the pool, which may all be waiting for the disk.
-    if let Ok(address) = host_port.parse() {
-        return Ok(vec![address]);
-    }
-    let text = host_port.to_owned();
-    pool::run(move || blocking::resolve(&text)).await
 }
 
 /// A new socket, in the mode that the thread's driver wants.

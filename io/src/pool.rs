@@ -1,86 +1,109 @@
-//! Bounds the work that a core gives to its runtime's thread pool.
+//! Bounds the work that a core gives to its runtime's thread pool: disk I/O and computations.
 //!
 //! With epoll every file operation runs there, with io_uring only those that have no ring
 //! operation. The runtime spins on the core while the pool is full. So a core never gives it more
 //! operations than it has threads; further ones wait here for a permit. Reads and writes have
-//! separate permits, so that many reads cannot delay the commit log.
+//! separate permits, so that many reads cannot delay the commit log. Calls that can hang on
+//! something outside the data directory belong to [`crate::external`] instead.
+//!
+//! Always holds: an operation has its permit until it returns, even if its caller is dropped.
+
+#[cfg(test)]
+mod tests;
 
 use std::any::Any;
 use std::cell::RefCell;
 
 use crate::driver::Driver;
-use crate::local::{Permit, Semaphore};
+use crate::local::Semaphore;
 use crate::runtime::core;
+use crate::task::spawn_join;
 
 /// Threads of one core's pool.
 pub(crate) const THREADS: usize = READS + WRITES;
-/// Threads for reads, lookups and listings.
+/// Threads for reads, listings and computations.
 const READS: usize = 5;
 /// Threads for writes and syncs.
 const WRITES: usize = 3;
 
+#[derive(Clone)]
 struct Permits {
     reads: Semaphore,
     writes: Semaphore,
 }
 
-impl Permits {
-    fn new() -> Self {
+impl Default for Permits {
+    fn default() -> Self {
         Permits { reads: Semaphore::new(READS), writes: Semaphore::new(WRITES) }
     }
 }
 
 thread_local! {
-    static PERMITS: RefCell<Permits> = RefCell::new(Permits::new());
+    static PERMITS: RefCell<Permits> = RefCell::default();
 }
 
 /// Gives a new runtime on this thread all permits.
 pub(crate) fn reset() {
-    PERMITS.with_borrow_mut(|permits| *permits = Permits::new());
+    PERMITS.take();
 }
 
-/// A permit for an operation that reads; `None` with io_uring, where no thread is needed.
-pub(crate) async fn read_permit() -> Option<Permit> {
-    match core::driver() {
-        Driver::IoUring => None,
-        Driver::Epoll => Some(blocking_permit().await),
-    }
+/// Runs a file operation that reads.
+pub(crate) async fn read<T: 'static>(operation: impl Future<Output = T> + 'static) -> T {
+    run_file_operation(|permits| &permits.reads, operation).await
 }
 
-/// A permit for an operation that writes; `None` with io_uring, where no thread is needed.
-pub(crate) async fn write_permit() -> Option<Permit> {
+/// Runs a file operation that writes.
+pub(crate) async fn write<T: 'static>(operation: impl Future<Output = T> + 'static) -> T {
+    run_file_operation(|permits| &permits.writes, operation).await
+}
+
+async fn run_file_operation<T: 'static>(
+    kind: fn(&Permits) -> &Semaphore,
+    operation: impl Future<Output = T> + 'static,
+) -> T {
+    let operation = Box::pin(operation);
     match core::driver() {
-        Driver::IoUring => None,
+        Driver::IoUring => operation.await,
         Driver::Epoll => {
-            let writes = PERMITS.with_borrow(|permits| permits.writes.clone());
-            Some(writes.acquire(1).await)
+            let permits = PERMITS.with_borrow(|permits| kind(permits).clone());
+            run_with_permit(&permits, operation).await
         }
     }
 }
 
-async fn blocking_permit() -> Permit {
-    let reads = PERMITS.with_borrow(|permits| permits.reads.clone());
-    reads.acquire(1).await
+/// A thread cannot be interrupted, so the operation and its permit belong to a task of their own.
+async fn run_with_permit<T: 'static>(
+    permits: &Semaphore,
+    operation: impl Future<Output = T> + 'static,
+) -> T {
+    let permit = permits.acquire(1).await;
+    let task = spawn_join(async move {
+        let _permit = permit;
+        operation.await
+    });
+    task.await
 }
 
-/// Runs a blocking closure on the pool, under either driver.
+/// Runs a closure on the pool, under either driver. It may compute, and use the data directory.
 pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let value = run_boxed(Box::new(|| Box::new(work()))).await;
     *value.downcast().expect("it is what `work` returned")
 }
 
-type AnyValue = Box<dyn Any + Send>;
+pub(crate) type AnyValue = Box<dyn Any + Send>;
+pub(crate) type BoxedWork = Box<dyn FnOnce() -> AnyValue + Send>;
 
 /// Without type parameters, so that the runtime's code is compiled once, not for each closure.
-async fn run_boxed(work: Box<dyn FnOnce() -> AnyValue + Send>) -> AnyValue {
+async fn run_boxed(work: BoxedWork) -> AnyValue {
     #[cfg(debug_assertions)]
     if let Some(world) = crate::sim::current() {
-        world.take(2_000, 200_000).await;
-        return world.charge(crate::sim::Activity::Pool, work);
+        let permits: Permits = world.program_state(world.core());
+        let permit = permits.reads.acquire(1).await;
+        return world.run_blocking(permit, work).await;
     }
 
-    let _permit = blocking_permit().await;
-    match compio::runtime::spawn_blocking(work).await {
+    let permits = PERMITS.with_borrow(|permits| permits.reads.clone());
+    match run_with_permit(&permits, async { compio::runtime::spawn_blocking(work).await }).await {
         Ok(value) => value,
         Err(compio::runtime::JoinError::Panicked(payload)) => std::panic::resume_unwind(payload),
         Err(compio::runtime::JoinError::Cancelled) => {

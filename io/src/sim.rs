@@ -10,7 +10,7 @@
 //! is used like its first machine, so that a test with one node needs no other name. Between
 //! machines there is a network that can be cut and broken ([`links`]). What is outside of the nodes
 //! (clients, and the code that crashes them) runs in tasks of [`World::spawn`] and survives them.
-//! Not simulated: name resolution.
+//! One of them can be a [`NameServer`].
 
 mod cpus;
 mod disk;
@@ -20,12 +20,14 @@ mod fs;
 mod host;
 pub mod links;
 mod meter;
+mod name_server;
 mod net;
 mod pipe;
 mod program;
 mod rng;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod udp;
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -45,6 +47,7 @@ pub(crate) use file::SimFile;
 pub(crate) use fs::SimLock;
 pub use host::{DiskSnapshot, Host, HostId};
 pub use meter::{Activity, Meter};
+pub use name_server::{NameServer, NameServerReply};
 use net::Net;
 pub(crate) use net::{SimDetached, SimListener, SimReservation, SimStream};
 pub(crate) use program::Program;
@@ -197,6 +200,11 @@ impl World {
     /// The machine on which the current task runs; the first one between tasks.
     pub(crate) fn here(&self) -> &Host {
         self.host(self.executor.here().host)
+    }
+
+    /// The address of the machine here.
+    pub(crate) fn own_ip(&self) -> std::net::IpAddr {
+        self.here().id.ip()
     }
 
     /// Runs `inside` with this thread in the world.

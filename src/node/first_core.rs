@@ -15,7 +15,7 @@ use super::retention::Retention;
 use super::retention_size::SizeRetention;
 use super::snapshot::Snapshots;
 use super::windows::Downsampling;
-use super::{admin, bootstrap, bucket, grace_period, tier, usage};
+use super::{admin, bootstrap, bucket, grace_period, host, tier, usage};
 use m3_access::{Access, Rules};
 use m3_config::relabel_file::RelabelingChange;
 use m3_io::{Notify, Semaphore};
@@ -85,6 +85,7 @@ impl FirstCore {
             self.start_in_cluster();
         }
 
+        tasks.repeat("host", host::CHECKED, &self.core, host::check);
         tasks.spawn("result-cache", coordinator, async move |of| of.free_results(every).await);
         tasks.spawn("tenants", &coordinator.tenants, async |tenants| tenants.run().await);
         tasks.spawn("usage", self, async |this| {

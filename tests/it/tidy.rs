@@ -253,6 +253,20 @@ fn only_io_names_the_runtime() {
     none(&broken);
 }
 
+/// The files that these crates read are outside the data directory, where a read may never return.
+#[test]
+fn files_that_settings_name_are_read_by_external_calls() {
+    let mut broken = Vec::new();
+    for (path, text) in files("rs") {
+        if ["config", "services", "s3"].iter().any(|dir| path.starts_with(dir)) {
+            let lines = text.lines().enumerate();
+            let reading = lines.filter(|(_, line)| line.contains("file::read_file("));
+            broken.extend(reading.map(|(n, line)| format!("{}:{}: {line}", path.display(), n + 1)));
+        }
+    }
+    none(&broken);
+}
+
 /// The map must be readable without wrapping, and must stay true when files move.
 #[test]
 fn the_lines_of_the_map_are_short_and_its_paths_exist() {

@@ -22,8 +22,8 @@ pub async fn link(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()
         let done = world.link(from.as_ref(), to.as_ref()).await;
         return done.map_err(|e| at_path("link", from.as_ref(), e));
     }
-    let _permit = pool::write_permit().await;
-    let done = compio::fs::hard_link(from.as_ref(), to.as_ref()).await;
+    let done =
+        pool::write(compio::fs::hard_link(from.as_ref().to_owned(), to.as_ref().to_owned())).await;
     done.map_err(|e| at_path("link", from.as_ref(), e))
 }
 

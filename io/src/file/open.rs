@@ -85,8 +85,9 @@ impl File {
         }
 
         let open = async || {
-            let _permit = pool::read_permit().await;
-            options.open(path).await
+            let options = options.clone();
+            let path = path.to_owned();
+            pool::read(async move { options.open(path).await }).await
         };
         match descriptors::retry(open).await {
             Ok(inner) => Ok(File { backend: Backend::Real(inner), path: path.to_owned() }),
@@ -147,9 +148,9 @@ impl File {
         }
 
         let begin = buf.len();
-        let _permit = pool::read_permit().await;
-        let inner = self.real();
-        let BufResult(result, part) = inner.read_at(buf.slice(begin..end), at).await;
+        let inner = self.real().clone();
+        let read = async move { inner.read_at(buf.slice(begin..end), at).await };
+        let BufResult(result, part) = pool::read(read).await;
         (result, part.into_inner())
     }
 
@@ -242,9 +243,9 @@ impl File {
         if let Backend::Sim(sim) = &self.backend {
             return (sim.write(&buf[begin..], at).await, buf);
         }
-        let _permit = pool::write_permit().await;
-        let mut inner = self.real();
-        let BufResult(result, slice) = inner.write_at(buf.slice(begin..), at).await;
+        let mut inner = self.real().clone();
+        let write = async move { inner.write_at(buf.slice(begin..), at).await };
+        let BufResult(result, slice) = pool::write(write).await;
         (result, slice.into_inner())
     }
 
@@ -256,16 +257,16 @@ impl File {
     #[boxed]
     pub async fn sync_data(&self) -> io::Result<()> {
         in_world!(self, sim => sim.sync().await.map_err(self.context("sync")));
-        let _permit = pool::write_permit().await;
-        self.real().sync_data().await.map_err(self.context("sync"))
+        let inner = self.real().clone();
+        pool::write(async move { inner.sync_data().await }).await.map_err(self.context("sync"))
     }
 
     /// Like [`File::sync_data`], with all metadata (fsync).
     #[boxed]
     pub async fn sync_all(&self) -> io::Result<()> {
         in_world!(self, sim => sim.sync().await.map_err(self.context("sync")));
-        let _permit = pool::write_permit().await;
-        self.real().sync_all().await.map_err(self.context("sync"))
+        let inner = self.real().clone();
+        pool::write(async move { inner.sync_all().await }).await.map_err(self.context("sync"))
     }
 
     /// Reserves space for the first `len` bytes and makes the file at least that long. Bytes that
@@ -285,10 +286,8 @@ impl File {
             return if self.len().await? < len { self.truncate(len).await } else { Ok(()) };
         }
 
-        let permit = pool::write_permit().await;
         let op = Allocate::new(self.real().to_shared_fd(), len);
-        let result = compio::runtime::submit(op).await.0;
-        drop(permit);
+        let result = pool::write(async move { compio::runtime::submit(op).await.0 }).await;
 
         match result {
             Ok(_) => Ok(()),
@@ -303,17 +302,17 @@ impl File {
     #[boxed]
     pub async fn truncate(&self, len: u64) -> io::Result<()> {
         in_world!(self, sim => sim.set_len(len).await.map_err(self.context("truncate")));
-        let _permit = pool::write_permit().await;
-        self.real().set_len(len).await.map_err(self.context("truncate"))
+        let inner = self.real().clone();
+        pool::write(async move { inner.set_len(len).await }).await.map_err(self.context("truncate"))
     }
 
     /// Length in bytes.
     #[boxed]
     pub async fn len(&self) -> io::Result<u64> {
         in_world!(self, sim => sim.len().await.map_err(self.context("look at")));
-        let _permit = pool::read_permit().await;
-        let found = self.real().metadata().await.map_err(self.context("look at"))?;
-        Ok(found.len())
+        let inner = self.real().clone();
+        let found = pool::read(async move { inner.metadata().await }).await;
+        Ok(found.map_err(self.context("look at"))?.len())
     }
 
     /// Closes the file after the operations in flight. Dropping it does the same but hides the
@@ -323,10 +322,12 @@ impl File {
     /// The operating system's error, which may be of an earlier write.
     #[boxed]
     pub async fn close(self) -> io::Result<()> {
-        let _permit = pool::write_permit().await;
         let File { backend, path } = self;
         match backend {
-            Backend::Real(inner) => inner.close().await.map_err(|e| at_path("close", &path, e)),
+            Backend::Real(inner) => {
+                let closed = pool::write(async move { inner.close().await }).await;
+                closed.map_err(|e| at_path("close", &path, e))
+            }
             #[cfg(debug_assertions)]
             Backend::Sim(_) => Ok(()),
         }

@@ -16,8 +16,8 @@ pub async fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<
         let done = world.rename(from.as_ref(), to.as_ref()).await;
         return done.map_err(|e| at_path("rename", from.as_ref(), e));
     }
-    let _permit = pool::write_permit().await;
-    let done = compio::fs::rename(from.as_ref(), to.as_ref()).await;
+    let done =
+        pool::write(compio::fs::rename(from.as_ref().to_owned(), to.as_ref().to_owned())).await;
     done.map_err(|e| at_path("rename", from.as_ref(), e))
 }
 
@@ -28,8 +28,8 @@ pub async fn remove(path: impl AsRef<Path>) -> io::Result<()> {
         let done = world.remove(path.as_ref()).await;
         return done.map_err(|e| at_path("remove", path.as_ref(), e));
     }
-    let _permit = pool::write_permit().await;
-    compio::fs::remove_file(path.as_ref()).await.map_err(|e| at_path("remove", path.as_ref(), e))
+    let done = pool::write(compio::fs::remove_file(path.as_ref().to_owned())).await;
+    done.map_err(|e| at_path("remove", path.as_ref(), e))
 }
 
 /// Removes an empty directory. Durable after [`sync_dir`] of its parent.
@@ -39,8 +39,8 @@ pub async fn remove_dir(path: impl AsRef<Path>) -> io::Result<()> {
         let done = world.remove(path.as_ref()).await;
         return done.map_err(|e| at_path("remove", path.as_ref(), e));
     }
-    let _permit = pool::write_permit().await;
-    compio::fs::remove_dir(path.as_ref()).await.map_err(|e| at_path("remove", path.as_ref(), e))
+    let done = pool::write(compio::fs::remove_dir(path.as_ref().to_owned())).await;
+    done.map_err(|e| at_path("remove", path.as_ref(), e))
 }
 
 /// Makes created, renamed and removed entries of a directory durable.
@@ -77,15 +77,15 @@ pub async fn exists(path: impl AsRef<Path>) -> io::Result<bool> {
         return Ok(world.exists(path.as_ref()));
     }
 
-    let _permit = pool::read_permit().await;
-    match compio::fs::metadata(path.as_ref()).await {
+    match pool::read(compio::fs::metadata(path.as_ref().to_owned())).await {
         Ok(_) => Ok(true),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(e) => Err(at_path("look at", path.as_ref(), e)),
     }
 }
 
-/// Reads a whole file of at most `max_bytes`.
+/// Reads a whole file of the data directory, of at most `max_bytes`. For any other file, use
+/// [`crate::external::read_file`].
 pub async fn read_file(path: impl AsRef<Path>, max_bytes: u64) -> io::Result<Vec<u8>> {
     let file = File::open_read(path.as_ref()).await?;
     let len = file.len().await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::tls::Connector;
 use super::tls::connector::{HandshakeError, is_untrusted};
-use super::{TcpStream, resolve};
+use super::{TcpStream, dns};
 use crate::time::{self, Monotonic};
 
 /// Connects to `to`, written as `HOST:PORT`, within `most`. The addresses of a name are tried one
@@ -38,11 +38,7 @@ impl Rotation {
     ) -> io::Result<TcpStream> {
         let deadline = time::now().plus(most);
         let late = || io::Error::new(io::ErrorKind::TimedOut, format!("{to} does not respond"));
-        let resolved = time::timeout(most, resolve(to)).await;
-        self.update(resolved.map_err(|_| {
-            let text = format!("the name of {to} is not resolved within {most:?}");
-            io::Error::new(io::ErrorKind::TimedOut, text)
-        })??);
+        self.update(dns::resolve(to, most).await?);
 
         let mut last = late();
         for untried in (1..=self.addresses.len()).rev() {

@@ -312,17 +312,6 @@ fn the_connection_that_is_idle_for_the_longest_time_makes_room() {
 }
 
 #[test]
-fn names_are_resolved_and_errors_quote_the_input() {
-    on_each(|_| async {
-        let found = resolve("localhost:7201").await.unwrap();
-        assert!(found.iter().all(|addr| addr.port() == 7201 && addr.ip().is_loopback()));
-        assert_eq!(resolve("[::1]:1").await.unwrap(), ["[::1]:1".parse().unwrap()]);
-        let text = resolve("localhost").await.unwrap_err().to_string();
-        assert!(text.contains("\"localhost\"") && text.contains("HOST:PORT"), "{text}");
-    });
-}
-
-#[test]
 fn accept_errors_are_sorted_by_what_to_do() {
     let sort = |code| AcceptError::sort(io::Error::from_raw_os_error(code));
     assert!(matches!(sort(libc::EMFILE), AcceptError::Exhausted(_)));

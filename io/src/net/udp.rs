@@ -57,6 +57,22 @@ impl UdpSocket {
         open().map_err(bind_error(addr))
     }
 
+    /// A socket on a port of the system's choice, for requests to `server`. A read fails at once
+    /// if the server's host says that nothing listens there.
+    pub(super) fn connect(server: SocketAddr) -> io::Result<UdpSocket> {
+        #[cfg(debug_assertions)]
+        if let Some(world) = crate::sim::current() {
+            let own = SocketAddr::new(world.own_ip(), 0);
+            return Self::bind(own, Options::default()).map_err(io::Error::other);
+        }
+
+        let socket = new_socket(server, Type::DGRAM, Protocol::UDP)?;
+        socket.connect(&server.into())?;
+        let inner = compio::net::UdpSocket::from_std(socket.into())?;
+        let addr = inner.local_addr()?;
+        Ok(UdpSocket { backend: Backend::Real(inner), addr })
+    }
+
     /// The address it is bound to, with the port the system chose.
     pub fn local_addr(&self) -> SocketAddr {
         self.addr

@@ -30,6 +30,7 @@ fn rejected() -> io::Error {
 impl SimFile {
     pub(crate) async fn open(world: Rc<World>, path: &Path, how: OpenMode) -> io::Result<SimFile> {
         world.take(1_000, 50_000).await;
+        world.here().threads.wait_for(path).await;
         let entry = match how {
             OpenMode::OpenDirect if world.here().rejects_direct_at_open() => return Err(rejected()),
             OpenMode::Open | OpenMode::OpenDirect => {

@@ -45,6 +45,7 @@ impl World {
     }
 
     pub(crate) fn read_file(&self, path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
+        self.here().threads.note_read(path);
         self.may_read()?;
         let disk = self.disk().borrow();
         match disk.find(path)? {
@@ -73,6 +74,7 @@ impl World {
     }
 
     pub(crate) fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.here().threads.note_read(path);
         self.may_read()?;
         self.disk().borrow().list(path)
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use super::disk::Disk;
 use super::program::Incarnation;
+use super::threads::Threads;
 use super::{Crash, Direct, End, Faults};
 
 /// One machine of a world, counted from 0.
@@ -48,6 +49,7 @@ pub struct Host {
     /// How much longer the sync of a file may take, in nanoseconds.
     pub(super) slowness_ns: Cell<u64>,
     stalled: Cell<fn(&Path) -> bool>,
+    pub(super) threads: Threads,
     pub(super) injected: Cell<u64>,
     pub(super) crash: Cell<Option<Crash>>,
     /// The current incarnation of the program.
@@ -78,6 +80,7 @@ impl Host {
             direct: Cell::default(),
             slowness_ns: Cell::new(0),
             stalled: Cell::new(|_| false),
+            threads: Threads::new(),
             injected: Cell::new(0),
             crash: Cell::new(None),
             running: RefCell::default(),

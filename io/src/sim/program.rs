@@ -146,6 +146,7 @@ impl World {
     fn take_down(&self, host: &Host) {
         self.executor.end_program(host.id);
         Net::reset(self, host.id);
+        host.threads.reset();
         host.disk.borrow_mut().unlock_all();
     }
 }

@@ -7,8 +7,8 @@ use crate::request::{BACKOFF, ERROR_BYTES_MAX, Failure};
 use crate::s3::{Request, Response, content_md5};
 use m3_http::client::{ClientError, ClientRequest, ClientResponse};
 use m3_io::net::tls::connector::is_untrusted;
-use m3_io::run_blocking;
 use m3_io::time::{self, Monotonic};
+use m3_io::{external, run_blocking};
 use rusty_s3::{Credentials, Method};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(15);
 const SEND_NANOS_PER_BYTE: u64 = 10_000;
 /// A request that the storage rejects is signed again if the clocks differed by more than this.
 const SKEW_MAX_NS: u64 = 10_000_000_000;
+/// How long a request waits for credentials. It is above the timeout of a `credential_process`.
+const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(90);
 /// Larger bodies are hashed on another thread.
 const HASHED_ON_CORE_MAX: usize = 64 << 10;
 
@@ -158,7 +160,9 @@ impl Client {
             bucket.credentials.start()?;
             bucket.credentials.current().map_err(|failure| failure.into_error("get credentials"))
         };
-        let (credentials, renew_ns) = run_blocking(fetch).await?;
+        let fetched = self.call_provider(fetch).await;
+        let (credentials, renew_ns) =
+            fetched.map_err(|failure| failure.into_error("get credentials"))??;
         self.credentials.replace(Some((credentials.clone(), renew_ns)));
         Ok(credentials)
     }
@@ -172,7 +176,19 @@ impl Client {
         let _one = self.fetching.acquire(1).await;
         self.credentials.take();
         let bucket = Arc::clone(&self.bucket);
-        run_blocking(move || bucket.explain(failure, &used)).await
+        let explained = self.call_provider(move || bucket.explain(failure, &used)).await;
+        explained.unwrap_or_else(|failure| failure)
+    }
+
+    /// Runs `work`, which may read a file, run a process or call a service to get credentials.
+    async fn call_provider<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let source = self.bucket.credentials.source();
+        let subject = format!("the credentials for {} from {source}", self.bucket.address(""));
+        let done = external::run(&subject, CREDENTIALS_TIMEOUT, work).await;
+        done.map_err(|error| Failure::transient(&error))
     }
 
     fn count(&self, request: &Request<'_>, response: &Result<Response, Failure>, took: Duration) {

@@ -10,7 +10,7 @@ use m3_config::web::WebConfig;
 use m3_config::web::tls::{TlsConfig, TlsSectionError};
 use m3_config::{ConfigError, FILE_BYTES_MAX};
 use m3_io::net::tls::CurrentTls;
-use m3_io::{Gate, blocking, file};
+use m3_io::{Gate, blocking, external};
 use std::cell::RefCell;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -131,7 +131,7 @@ impl WebFile {
 
 impl Loaded {
     async fn read_again(&self, path: &Path) -> Result<Contents, WebError> {
-        let read = async |path: &Path| file::read_file(path, FILE_BYTES_MAX as u64).await;
+        let read = async |path: &Path| external::read_file(path, FILE_BYTES_MAX as u64).await;
         let text = read(path).await?;
         let changed = (text != self.contents.text).then(|| parse(path, &text)).transpose()?;
 

@@ -9,7 +9,7 @@ use m3_config::{ClientTls, Connection, Login, Secret};
 use m3_http::client::escape;
 use m3_io::net::tls::{Connector, TlsError};
 use m3_io::time::{self, Monotonic};
-use m3_io::{blocking, file, without_path};
+use m3_io::{blocking, external, spawn_join, without_path};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// How long the contents of the files are used before they are read again.
 const FRESH_FOR: Duration = Duration::from_secs(10);
+/// How long a request waits for the files, if it could use their previous contents.
+const RELOAD_WAIT: Duration = Duration::from_millis(200);
 /// Bytes of a file with a secret or with certificates.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// Where Debian, Red Hat, SUSE and Alpine keep the certificates of public CAs.
@@ -68,40 +70,54 @@ impl CredentialsCache {
         Self { connection, is_tls, current: RefCell::default(), read_at: Cell::new(time::now()) }
     }
 
-    pub(super) async fn current(&self) -> Result<Rc<Credentials>, CredentialsError> {
+    pub(super) async fn current(self: &Rc<Self>) -> Result<Rc<Credentials>, CredentialsError> {
         let known = self.current.borrow().clone();
-        let now = time::now();
-        if let Some(known) = known.as_ref().filter(|_| now.since(self.read_at.get()) < FRESH_FOR) {
+        let Some(known) = known else { return self.reload().await };
+        if time::now().since(self.read_at.get()) < FRESH_FOR {
+            return Ok(known);
+        }
+
+        // The task goes on if the files are slow, and its result serves later requests.
+        self.read_at.set(time::now());
+        let this = Rc::clone(self);
+        let reloaded = spawn_join(async move {
+            this.reload().await.inspect_err(|error| {
+                tracing::warn!(%error, "the previous credentials for another site stay in use");
+            })
+        });
+        Ok(time::timeout(RELOAD_WAIT, reloaded).await.ok().and_then(Result::ok).unwrap_or(known))
+    }
+
+    async fn reload(&self) -> Result<Rc<Credentials>, CredentialsError> {
+        self.read_at.set(time::now());
+        let files = self.read_files().await?;
+        if let Some(known) = self.current.borrow().as_ref().filter(|known| known.files == files) {
             return Ok(Rc::clone(known));
         }
 
-        self.read_at.set(now);
-        let loaded = match (self.read_files().await, &known) {
-            (Ok(files), Some(known)) if files == known.files => return Ok(Rc::clone(known)),
-            (files, _) => files.and_then(|files| load(&self.connection, self.is_tls, files)),
-        };
-        match (loaded.map(Rc::new), known) {
-            (Ok(loaded), _) => Ok(Rc::clone(self.current.borrow_mut().insert(loaded))),
-            (Err(error), Some(known)) => {
-                tracing::warn!(%error, "the previous credentials for another site stay in use");
-                Ok(known)
-            }
-            (Err(error), None) => Err(error),
-        }
+        let loaded = Rc::new(load(&self.connection, self.is_tls, files)?);
+        self.current.replace(Some(Rc::clone(&loaded)));
+        Ok(loaded)
     }
 
     async fn read_files(&self) -> Result<Files, CredentialsError> {
         let mut files = Files::new();
         for path in paths(&self.connection) {
-            let read = file::read_file(path, FILE_BYTES_MAX).await;
+            let read = external::read_file(path, FILE_BYTES_MAX).await;
             files.insert(path.clone(), read.map_err(|reason| unreadable(path, reason))?);
         }
 
         if self.is_tls && uses_system_ca(&self.connection.tls) {
             for path in SYSTEM_CA_FILES {
-                if let Ok(certificates) = file::read_file(path, FILE_BYTES_MAX).await {
-                    files.insert(path.into(), certificates);
-                    break;
+                match external::read_file(Path::new(path), FILE_BYTES_MAX).await {
+                    Ok(certificates) => {
+                        files.insert(path.into(), certificates);
+                        break;
+                    }
+                    Err(reason) if reason.kind() == io::ErrorKind::TimedOut => {
+                        return Err(unreadable(Path::new(path), reason));
+                    }
+                    Err(_) => {}
                 }
             }
         }

@@ -10,9 +10,11 @@ use crate::manager::Manager;
 use crate::memory::Part;
 use crate::store::{Document, FILES, StoreError, base_name, digest_of_texts};
 use m3_config::watch::{Rejection, poll_file};
+use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{race, run_blocking, time};
 use m3_state::settings::rule_files::{Namespace, RuleFilesError, check_complete, read_files};
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,17 +41,24 @@ impl Manager {
 
     /// Reads the files. After an error, which is returned as its text, the rules in force stay.
     pub(crate) async fn reload(&self) -> Result<(), String> {
-        let _turn = self.editing.acquire(1).await;
+        let _turn = self.reloading.acquire(1).await;
         let read = async || {
-            let patterns = self.env.config().ruler.files();
-            let texts = run_blocking(move || read_files(&patterns)).await;
+            let texts = self.access_files(read_files).await;
             texts.map(Arc::from).map_err(|error| error.to_string())
         };
 
         let apply = async |texts: &Arc<[Namespace]>| {
-            if *texts == self.files.borrow().texts {
+            let before = Arc::clone(&self.files.borrow().texts);
+            if *texts == before {
                 return Ok(());
             }
+
+            let now = Arc::clone(texts);
+            let checked =
+                self.access_files(move |patterns| check_complete(patterns, &before, &now));
+            checked.await.map_err(|error| Rejection::Transient(error.to_string()))?;
+
+            let _turn = self.editing.acquire(1).await;
             self.adopt_files(Arc::clone(texts)).await.map_err(|error| match error {
                 StoreError::Rules(RuleFilesError::Invalid { .. }) => {
                     Rejection::Invalid(error.to_string())
@@ -65,16 +74,21 @@ impl Manager {
         error.map_or(Ok(()), Err)
     }
 
+    /// Runs blocking `work` on the patterns of the rule files.
+    async fn access_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&[PathBuf]) -> Result<T, RuleFilesError> + Send + 'static,
+    ) -> Result<T, RuleFilesError> {
+        let patterns = self.env.config().ruler.files();
+        let subject = external::subject_of(&patterns);
+        let done = external::run(&subject, FILE_TIMEOUT, move || work(&patterns)).await;
+        done.map_err(std::io::Error::from)?
+    }
+
     async fn adopt_files(&self, texts: Arc<[Namespace]>) -> Result<(), StoreError> {
         let document = Document { namespaces: texts.to_vec(), ..Document::default() };
-        let before = Arc::clone(&self.files.borrow().texts);
-        let patterns = self.env.config().ruler.files();
         let loader = self.loader(&document.tenant, Part::DEFINITIONS.of(self.env.budget()));
-        let loaded = run_blocking(move || {
-            check_complete(&patterns, &before, &document.namespaces)?;
-            loader.load_files(&document)
-        });
-        let loaded = loaded.await?;
+        let loaded = run_blocking(move || loader.load_files(&document)).await?;
 
         loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         tracing::info!(files = texts.len(), groups = loaded.groups.len(), "read the rule files");

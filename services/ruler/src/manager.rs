@@ -85,7 +85,9 @@ pub struct Manager {
     discovered: RefCell<BTreeMap<(usize, usize), Vec<Url>>>,
     /// Notified when something has changed that the assignment depends on.
     pub(crate) changed: Notify,
-    /// Admits one reload or edit at a time.
+    /// Admits one reload of the files at a time. Edits do not wait for files that hang.
+    pub(crate) reloading: Semaphore,
+    /// Admits one change of the groups at a time.
     pub(crate) editing: Semaphore,
     /// See [`Self::offload_response`].
     responding: Semaphore,
@@ -112,6 +114,7 @@ impl Manager {
             relieved_at: Cell::new(None),
             discovered: RefCell::default(),
             changed: Notify::new(),
+            reloading: Semaphore::new(1),
             editing: Semaphore::new(1),
             responding: Semaphore::new(RESPONDING_THREADS),
             pools: Pools::new(scheduler.env.budget()),

@@ -9,6 +9,7 @@ use m3_config::ruler::{DnsConfig, DnsKind, expand_glob};
 use m3_config::scrape::{Discovery, TargetGroup};
 use m3_config::watch::{Rejection, WatchedFile};
 use m3_http::client::Url;
+use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{Gate, Notify, blocking, race, spawn, time};
 use m3_remotes::dns::{DnsError, look_up};
 use std::cell::{Cell, RefCell};
@@ -132,8 +133,10 @@ impl Source {
         watched: &WatchedFile<Contents>,
     ) -> Result<(), DiscoveryError> {
         let read = async || {
+            let subject = pattern.display().to_string();
             let pattern = pattern.to_owned();
-            env.offload(move || read_contents(&pattern)).await.map_err(|error| error.to_string())
+            let read = external::run(&subject, FILE_TIMEOUT, move || read_contents(&pattern)).await;
+            read.map_err(io::Error::from).flatten().map_err(|error| error.to_string())
         };
         let apply = async |contents: &Contents| {
             let contents = Arc::clone(contents);

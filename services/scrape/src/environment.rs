@@ -128,7 +128,7 @@ impl Environment {
         Allowance::new(self.budget(), &self.assignment.borrow().growth, usual_bytes)
     }
 
-    /// Runs work that blocks or cannot yield on a helper thread.
+    /// Runs a computation that cannot yield on a helper thread.
     pub(crate) async fn offload<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -2,10 +2,10 @@
 
 use crate::error::ScrapeError;
 use m3_config::scrape::OAuth2;
-use m3_config::{Login, Secret};
+use m3_config::{FILE_BYTES_MAX, Login, Secret};
 use m3_http::client::{ClientRequest, escape};
 use m3_io::time::{self, Monotonic};
-use m3_io::{Semaphore, run_blocking};
+use m3_io::{Semaphore, external};
 use m3_remotes::endpoint::{EndpointFactory, short_body};
 use serde_json::Value as Json;
 use std::cell::RefCell;
@@ -74,8 +74,8 @@ async fn with_login_in_body(config: &OAuth2) -> Option<OAuth2> {
     let secret = match secret {
         Secret::Text(text) => text,
         Secret::File(path) => {
-            let text = run_blocking(move || m3_config::read_file(&path)).await.ok()?;
-            text.trim_end_matches(['\r', '\n']).to_owned()
+            let bytes = external::read_file(&path, FILE_BYTES_MAX as u64).await.ok()?;
+            str::from_utf8(&bytes).ok()?.trim_end_matches(['\r', '\n']).to_owned()
         }
     };
 

@@ -6,12 +6,17 @@ use m3_config::read_file;
 use m3_config::ruler::expand_glob;
 use m3_config::scrape::Jobs;
 use m3_config::watch::{Rejection, WatchedFile, poll_file};
+use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{Notify, Semaphore};
 use serde_json::Value as Json;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::time::Duration;
+
+/// How long it may take to read and parse all jobs.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The texts of files; `None` for one that cannot be read.
 type Texts = BTreeMap<PathBuf, Option<String>>;
@@ -58,11 +63,12 @@ impl JobFiles {
         let read = async || {
             let mut paths = self.env.config().files.clone();
             let patterns = self.jobs.borrow().files.clone();
+            let subject = external::subject_of(&[&paths[..], &patterns].concat());
             let read = move || {
                 paths.extend(patterns.iter().flat_map(|pattern| expand_glob(pattern)).flatten());
                 Texts::from_iter(paths.iter().map(|path| (path.clone(), read_file(path).ok())))
             };
-            Ok(self.env.offload(read).await)
+            external::run(&subject, FILE_TIMEOUT, read).await.map_err(|error| error.to_string())
         };
 
         // The files of a node that does not scrape are read only at its start, and may be gone.
@@ -87,9 +93,11 @@ impl JobFiles {
 
     async fn apply(&self, texts: &Texts) -> Result<(), String> {
         let files = self.env.config().files.clone();
+        let subject = format!("the scrape jobs of {}", external::subject_of(&files));
         let read = move || Reloaded::read(&files, |name| std::env::var(name).ok(), read_file);
-        let Reloaded { jobs, others } =
-            self.env.offload(read).await.map_err(|error| error.to_string())?;
+        let loaded = external::run(&subject, LOAD_TIMEOUT, read).await;
+        let loaded = loaded.map_err(|error| error.to_string())?;
+        let Reloaded { jobs, others } = loaded.map_err(|error| error.to_string())?;
 
         // A deployment that has failed halfway must not end all series.
         let is_empty = |path: &&PathBuf| {

@@ -29,13 +29,15 @@ pub enum Topic {
     Scraping,
     /// A peer runs a release that is too old.
     Upgrade,
+    /// What the node needs from its host, such as name servers and mounted files.
+    Host,
     /// One that a later release reports.
     #[serde(other)]
     Other,
 }
 
 impl Topic {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Sites,
         Self::Ha,
         Self::Relabeling,
@@ -45,6 +47,7 @@ impl Topic {
         Self::Otlp,
         Self::Scraping,
         Self::Upgrade,
+        Self::Host,
     ];
 
     #[must_use]
@@ -59,6 +62,7 @@ impl Topic {
             Self::Otlp => "otlp",
             Self::Scraping => "scraping",
             Self::Upgrade => "upgrade",
+            Self::Host => "host",
             Self::Other => "other",
         }
     }

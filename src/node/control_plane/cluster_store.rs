@@ -19,7 +19,7 @@ use m3_config::{Config, DiscoveryConfig, EtcdTls};
 use m3_dbnode::catalog::NamespaceNumbers;
 use m3_io::net::tls::Connector;
 use m3_io::time::Monotonic;
-use m3_io::{Either, Notify, Semaphore, file, race, time};
+use m3_io::{Either, Notify, Semaphore, external, race, time};
 use m3_state::message::{ADOPTED_WITHIN, NotAdopted};
 use m3_state::shared::Shared;
 use m3_status::{ClusterView, Documents};
@@ -368,7 +368,7 @@ pub(super) async fn options(
 /// Reads a password file, without the trailing newline.
 async fn password(path: &Path) -> Result<String, EtcdOptionsError> {
     let failed = |reason| EtcdOptionsError::Password { path: path.to_owned(), reason };
-    let read = file::read_file(path, PASSWORD_BYTES_MAX).await;
+    let read = external::read_file(path, PASSWORD_BYTES_MAX).await;
     let text = String::from_utf8(read.map_err(failed)?);
     let text = text.map_err(|_| failed(io::Error::other("it is not UTF-8")))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
@@ -382,7 +382,7 @@ pub(super) fn copy_path(config: &Config) -> PathBuf {
 async fn connector(tls: &EtcdTls) -> Result<Option<Connector>, EtcdOptionsError> {
     let Some(authority) = &tls.authority else { return Ok(None) };
     let read = async |path: &Path| {
-        let text = file::read_file(path, PEM_BYTES_MAX).await;
+        let text = external::read_file(path, PEM_BYTES_MAX).await;
         text.map_err(|reason| EtcdOptionsError::TlsFile { path: path.to_owned(), reason })
     };
     let signers = read(authority).await?;

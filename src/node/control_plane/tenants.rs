@@ -11,7 +11,7 @@ use m3_config::tenants::{OverridesFile, TenantsConfig};
 use m3_config::watch::{Rejection, WatchedFile, poll_file};
 use m3_config::{Config, ConfigError, FILE_BYTES_MAX};
 use m3_io::mesh::Port;
-use m3_io::{Gate, blocking, file, run_blocking};
+use m3_io::{Gate, blocking, external, run_blocking};
 use m3_state::message::NodeMessage;
 use m3_status::problems::{Problems, Topic};
 use serde::{Deserialize, Serialize};
@@ -128,7 +128,7 @@ impl ControlPlane {
             self.tenants.is_saved_as_shared.set(Some(*is_shared));
         }
 
-        let loaded = match file::read_file(path, FILE_BYTES_MAX as u64).await {
+        let loaded = match external::read_file(path, FILE_BYTES_MAX as u64).await {
             Ok(bytes) => self.adopt_overrides(path, bytes).await,
             Err(error) => Err(error.into()),
         };
@@ -187,7 +187,7 @@ impl ControlPlane {
 
     async fn reload_overrides(&self, path: &Path, port: &Port<NodeMessage>) -> Result<(), String> {
         let read = async || {
-            let bytes = file::read_file(path, FILE_BYTES_MAX as u64).await;
+            let bytes = external::read_file(path, FILE_BYTES_MAX as u64).await;
             bytes.map_err(|error| OverridesError::from(error).to_string())
         };
 

@@ -44,6 +44,37 @@ fn a_discovery_that_fails_keeps_its_targets() {
     wait_for(client, "count(a) == 2 unless count({job='file'})");
 }
 
+/// Opening a named pipe without a writer hangs, as a file on an unreachable NFS server does.
+#[test]
+#[ignore = "system"]
+fn files_that_hang_stop_nothing_else_and_are_read_once_they_are_replaced() {
+    let exporter = Exporter::start(|request| request.send_text("a 1\n"));
+    let list = json!([{ "targets": [exporter.addr.to_string()] }]).to_string();
+    let job = |number: usize| {
+        let discovery = json!({ "files": [format!("t{number}.json")] });
+        json!({ "job_name": format!("j{number}"), "file_sd_configs": [discovery] })
+    };
+    let node = start(&config(&Vec::from_iter((0..=10).map(job))));
+    let client = &mut node.client();
+    let dir = node.dir().path();
+
+    let pipes = (1..=10).map(|number| dir.join(format!("t{number}.json")));
+    assert!(std::process::Command::new("mkfifo").args(pipes).status().unwrap().success());
+    node.wait_for_log("t1.json has not finished within 10s");
+
+    write(node.dir(), "t0.json", &list);
+    wait_for(client, "a{job='j0'}");
+    wait_until("the problem is reported", || node.metric("m3ring_problems{topic=\"host\"}") == 1.0);
+
+    // The calls that have opened the pipes never return.
+    for number in 1..=10 {
+        std::fs::write(dir.join("new"), &list).unwrap();
+        std::fs::rename(dir.join("new"), dir.join(format!("t{number}.json"))).unwrap();
+    }
+    wait_for(client, "count(a) == 11");
+    wait_until("the problem ends", || node.metric("m3ring_problems{topic=\"host\"}") == 0.0);
+}
+
 #[test]
 fn a_reload_applies_good_files_and_names_what_needs_a_restart() {
     let exporter = Exporter::start(|request| request.send_text("a 1\n"));

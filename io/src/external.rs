@@ -1,0 +1,230 @@
+//! Blocking calls that can hang on something outside the data directory: the files that settings
+//! name, the system's resolver, and sources of credentials.
+//!
+//! Each call has a thread of its own, so it takes nothing that disk I/O, TLS or another call needs.
+//! Calls with the same subject, such as a path, take turns within the whole process. A caller waits
+//! for a limited time. After that the call is overdue, and further callers fail at once.
+//!
+//! A call may never return, although a new one would: its mount or its pipe was replaced. So an
+//! overdue subject is tried again whenever the time since its first call has doubled.
+//!
+//! Always holds: a call counts for its subject until it returns, whatever its caller does.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use crate::pool::{AnyValue, BoxedWork};
+use crate::process_wide::{ProcessWide, lock};
+use crate::time::{self, Monotonic};
+use crate::{Backoff, blocking, boxed, descriptors, oneshot};
+
+/// How long a caller waits for files.
+pub const FILE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The threads that one subject may have. With [`FILE_TIMEOUT`] the last starts after three hours.
+const CALLS_PER_SUBJECT_MAX: usize = 12;
+/// The pauses of a caller that waits for its turn.
+const TURN_PAUSES: Backoff = Backoff::new(Duration::from_micros(500), Duration::from_millis(50));
+
+/// Why a call has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    #[error("{0}")]
+    Overdue(OverdueCall),
+    #[error("cannot start a thread to read {subject}: {reason}")]
+    NoThread { subject: String, reason: io::Error },
+}
+
+impl From<CallError> for io::Error {
+    fn from(error: CallError) -> Self {
+        let kind = match &error {
+            CallError::Overdue(_) => io::ErrorKind::TimedOut,
+            CallError::NoThread { reason, .. } => reason.kind(),
+        };
+        Self::new(kind, error)
+    }
+}
+
+/// A call that has not returned in time. Its text stays the same while it hangs, so that it is
+/// logged once.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("reading {subject} has not finished within {timeout:?}")]
+pub struct OverdueCall {
+    pub subject: String,
+    pub timeout: Duration,
+}
+
+/// The subjects that have running calls.
+#[derive(Default)]
+struct Subjects(Mutex<BTreeMap<String, Subject>>);
+
+static SUBJECTS: ProcessWide<Subjects> = ProcessWide::new();
+
+#[derive(Default)]
+struct Subject {
+    running_calls: usize,
+    /// `None` if the latest attempt has returned, even if calls from before it still hang.
+    attempts: Option<Attempts>,
+}
+
+/// Consecutive calls of which none has returned.
+#[derive(Clone, Copy)]
+struct Attempts {
+    first_at: Monotonic,
+    last_at: Monotonic,
+    timeout: Duration,
+}
+
+impl Attempts {
+    fn are_overdue(&self, now: Monotonic) -> bool {
+        now.since(self.first_at) >= self.timeout
+    }
+
+    fn is_retry_due(&self, now: Monotonic) -> bool {
+        now.since(self.last_at) >= self.last_at.since(self.first_at).max(self.timeout)
+    }
+}
+
+enum Admission {
+    Admitted(RunningCall),
+    /// Another call of the subject runs, and may still return in time.
+    Wait,
+    Overdue,
+}
+
+/// Counts a call for its subject until it is dropped.
+struct RunningCall {
+    subjects: Arc<Subjects>,
+    subject: String,
+    begun_at: Monotonic,
+}
+
+impl Subjects {
+    fn admit(self: &Arc<Self>, subject: &str, timeout: Duration) -> Admission {
+        let mut all = lock(&self.0);
+        let now = time::now();
+        let state = all.entry(subject.to_owned()).or_default();
+        match state.attempts {
+            Some(attempts) if !attempts.are_overdue(now) => return Admission::Wait,
+            Some(attempts) if !attempts.is_retry_due(now) => return Admission::Overdue,
+            _ if state.running_calls >= CALLS_PER_SUBJECT_MAX => return Admission::Overdue,
+            _ => {}
+        }
+
+        let first_at = state.attempts.map_or(now, |attempts| attempts.first_at);
+        state.attempts = Some(Attempts { first_at, last_at: now, timeout });
+        state.running_calls += 1;
+
+        let subjects = Arc::clone(self);
+        Admission::Admitted(RunningCall { subjects, subject: subject.to_owned(), begun_at: now })
+    }
+}
+
+impl Drop for RunningCall {
+    fn drop(&mut self) {
+        let mut all = lock(&self.subjects.0);
+        let state = all.get_mut(&self.subject).expect("a subject stays while it has a call");
+        state.attempts.take_if(|attempts| attempts.first_at <= self.begun_at);
+        state.running_calls -= 1;
+        if state.running_calls == 0 {
+            all.remove(&self.subject);
+        }
+    }
+}
+
+/// Reads a whole file of at most `max_bytes`, which a setting names.
+///
+/// # Errors
+/// As [`blocking::read_file`], and `TimedOut` after [`FILE_TIMEOUT`].
+#[boxed]
+pub async fn read_file(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
+    let subject = path.display().to_string();
+    let read = async || {
+        let path = path.to_owned();
+        run(&subject, FILE_TIMEOUT, move || blocking::read_file(path, max_bytes)).await?
+    };
+    descriptors::retry(read).await
+}
+
+/// The subject of a call that reads several files or patterns.
+#[must_use]
+pub fn subject_of(paths: &[PathBuf]) -> String {
+    match paths {
+        [] => "no files".to_owned(),
+        [only] => only.display().to_string(),
+        [first, others @ ..] => format!("{} and {} more", first.display(), others.len()),
+    }
+}
+
+/// Runs `work`, and waits for at most `timeout`. `subject` names what it reads, for messages and to
+/// take turns. A panic in `work` continues in the caller.
+pub async fn run<T: Send + 'static>(
+    subject: &str,
+    timeout: Duration,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, CallError> {
+    let value = run_boxed(subject, timeout, Box::new(|| Box::new(work()))).await?;
+    Ok(*value.downcast().expect("it is what `work` returned"))
+}
+
+#[boxed]
+async fn run_boxed(
+    subject: &str,
+    timeout: Duration,
+    work: BoxedWork,
+) -> Result<AnyValue, CallError> {
+    let overdue = || CallError::Overdue(OverdueCall { subject: subject.to_owned(), timeout });
+    let subjects = SUBJECTS.get();
+    let mut pauses = TURN_PAUSES;
+
+    let call = async {
+        loop {
+            match subjects.admit(subject, timeout) {
+                Admission::Admitted(call) => return call.run(work).await,
+                Admission::Wait => time::sleep(pauses.next_pause()).await,
+                Admission::Overdue => return Err(overdue()),
+            }
+        }
+    };
+    time::timeout(timeout, call).await.map_err(|_| overdue())?
+}
+
+impl RunningCall {
+    async fn run(self, work: BoxedWork) -> Result<AnyValue, CallError> {
+        #[cfg(debug_assertions)]
+        if let Some(world) = crate::sim::current() {
+            return Ok(world.run_blocking(self, work).await);
+        }
+
+        let subject = self.subject.clone();
+        let (reply_to, reply) = oneshot();
+        let started = thread::Builder::new().name("external".to_owned()).spawn(move || {
+            let result = catch_unwind(AssertUnwindSafe(work));
+            // Before the reply, so that the caller's next call does not have to wait.
+            drop(self);
+            reply_to.send(result);
+        });
+        started.map_err(|reason| CallError::NoThread { subject, reason })?;
+
+        let result = reply.await.expect("the thread replies even after a panic");
+        Ok(result.unwrap_or_else(|payload| resume_unwind(payload)))
+    }
+}
+
+/// The subjects whose calls hang.
+#[must_use]
+pub fn overdue_calls() -> Vec<OverdueCall> {
+    let now = time::now();
+    let overdue = |(subject, state): (&String, &Subject)| {
+        let attempts = state.attempts.filter(|attempts| attempts.are_overdue(now))?;
+        Some(OverdueCall { subject: subject.clone(), timeout: attempts.timeout })
+    };
+    lock(&SUBJECTS.get().0).iter().filter_map(overdue).collect()
+}

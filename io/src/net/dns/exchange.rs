@@ -1,0 +1,184 @@
+//! One request to one name server: by UDP, and by TCP if the response is too large (RFC 7766).
+//!
+//! Each request has a socket of its own and a random ID, and its response must repeat the question,
+//! so that a response is hard to forge (RFC 5452). The caller bounds the time.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use simple_dns::rdata::{OPT, RData};
+use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer};
+
+use super::{LookupError, Record, RecordType};
+use crate::blocking;
+use crate::net::{TcpStream, UdpSocket};
+
+/// The size of a response by UDP that the server is told to keep to, which needs no fragments.
+const DATAGRAM_BYTES_OFFERED: u16 = 1232;
+/// The size that is accepted, since some servers send more than they were told.
+const DATAGRAM_BYTES_ACCEPTED: usize = 16 << 10;
+const HEADER_BYTES: usize = 12;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Response {
+    /// Empty if the name has only records of other types.
+    Records(Vec<Record>),
+    NoSuchName,
+}
+
+struct Request<'a> {
+    server: SocketAddr,
+    name: &'a str,
+    record_type: RecordType,
+    requires_tcp: bool,
+}
+
+/// `name` must be valid, and has no final dot.
+pub(super) async fn ask(
+    server: SocketAddr,
+    name: &str,
+    record_type: RecordType,
+    requires_tcp: bool,
+) -> Result<Response, LookupError> {
+    let request = Request { server, name, record_type, requires_tcp };
+    let unreachable = |why: io::Error| LookupError::Unreachable { server, why: why.to_string() };
+
+    let mut response = request.send(true).await.map_err(unreachable)?;
+    // That is how a server without EDNS responds (RFC 6891, section 7).
+    if matches!(header_buffer::rcode(&response), Ok(RCODE::FormatError | RCODE::NotImplemented)) {
+        response = request.send(false).await.map_err(unreachable)?;
+    }
+    request.decode(&response)
+}
+
+impl Request<'_> {
+    async fn send(&self, has_edns: bool) -> io::Result<Vec<u8>> {
+        let request = self.encode(has_edns)?;
+        if !self.requires_tcp {
+            let response = self.send_by_udp(&request).await?;
+            let is_truncated = header_buffer::has_flags(&response, PacketFlag::TRUNCATION);
+            if is_truncated == Ok(false) && response.len() < DATAGRAM_BYTES_ACCEPTED {
+                return Ok(response);
+            }
+        }
+        self.send_by_tcp(&request).await
+    }
+
+    fn encode(&self, has_edns: bool) -> io::Result<Vec<u8>> {
+        let record_type = match self.record_type {
+            RecordType::A => TYPE::A,
+            RecordType::Aaaa => TYPE::AAAA,
+            RecordType::Srv => TYPE::SRV,
+            RecordType::Mx => TYPE::MX,
+            RecordType::Ns => TYPE::NS,
+        };
+        let name = Name::new_unchecked(self.name);
+
+        let [first, second, ..] = blocking::random()?;
+        let mut packet = Packet::new_query(u16::from_be_bytes([first, second]));
+        packet.set_flags(PacketFlag::RECURSION_DESIRED);
+        packet.questions.push(Question::new(name, record_type.into(), CLASS::IN.into(), false));
+        if has_edns {
+            let udp_packet_size = DATAGRAM_BYTES_OFFERED;
+            *packet.opt_mut() = Some(OPT { opt_codes: Vec::new(), udp_packet_size, version: 0 });
+        }
+        packet.build_bytes_vec().map_err(io::Error::other)
+    }
+
+    /// Whether `response` has the ID and the question of `request`. An error may lack the question.
+    fn is_response_to(&self, request: &[u8], response: &[u8]) -> bool {
+        if response.len() < HEADER_BYTES || response[..2] != request[..2] {
+            return false;
+        }
+
+        // A length before the first label, a zero after the last, the type and the class.
+        let question = HEADER_BYTES..HEADER_BYTES + self.name.len() + 6;
+        let repeated = response.get(question.clone());
+        let is_repeated = repeated.is_some_and(|of| of.eq_ignore_ascii_case(&request[question]));
+        let is_error = header_buffer::rcode(response) != Ok(RCODE::NoError);
+        header_buffer::has_flags(response, PacketFlag::RESPONSE) == Ok(true)
+            && (is_repeated || is_error && header_buffer::questions(response) == Ok(0))
+    }
+
+    async fn send_by_udp(&self, request: &[u8]) -> io::Result<Vec<u8>> {
+        let socket = UdpSocket::connect(self.server)?;
+        socket.send_to(request.to_vec(), self.server).await.0?;
+
+        loop {
+            let buffer = Vec::with_capacity(DATAGRAM_BYTES_ACCEPTED);
+            let (received, response) = socket.recv_from(buffer).await;
+            received?;
+            if self.is_response_to(request, &response) {
+                return Ok(response);
+            }
+        }
+    }
+
+    /// Over TCP, a message has its length before it.
+    async fn send_by_tcp(&self, request: &[u8]) -> io::Result<Vec<u8>> {
+        let length = u16::try_from(request.len()).expect("a request has one short name");
+        let stream = TcpStream::connect(self.server).await?;
+        stream.write_all([&length.to_be_bytes(), request].concat()).await.0?;
+
+        let mut bytes = Vec::new();
+        loop {
+            bytes.reserve(DATAGRAM_BYTES_ACCEPTED);
+            let read;
+            (read, bytes) = stream.read(bytes).await;
+            if read? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+
+            let Some((length, rest)) = bytes.split_first_chunk() else { continue };
+            let Some(response) = rest.get(..u16::from_be_bytes(*length).into()) else { continue };
+            if !self.is_response_to(request, response) {
+                return Err(io::Error::other("its response is for another request"));
+            }
+            return Ok(response.to_vec());
+        }
+    }
+
+    fn decode(&self, response: &[u8]) -> Result<Response, LookupError> {
+        let server = self.server;
+        let packet = Packet::parse(response)
+            .map_err(|why| LookupError::InvalidResponse { server, why: why.to_string() })?;
+        match packet.rcode() {
+            RCODE::NoError => {}
+            RCODE::NameError => return Ok(Response::NoSuchName),
+            other => return Err(LookupError::Rejected { server, code: code_name(other) }),
+        }
+
+        // A referral to other servers says nothing about the name.
+        let is_final = packet.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
+            || packet.has_flags(PacketFlag::RECURSION_AVAILABLE);
+        if packet.answers.is_empty() && !is_final {
+            return Err(LookupError::NoRecursion(server));
+        }
+
+        // The records of an alias follow its CNAME record, under another name.
+        let records = packet.answers.iter().filter_map(|answer| record_of(&answer.rdata));
+        let records = records.filter(|record| record.record_type() == self.record_type);
+        Ok(Response::Records(records.collect()))
+    }
+}
+
+fn code_name(code: RCODE) -> String {
+    match code {
+        RCODE::ServerFailure => "SERVFAIL".to_owned(),
+        RCODE::Refused => "REFUSED".to_owned(),
+        other => format!("{other:?}"),
+    }
+}
+
+fn record_of(data: &RData<'_>) -> Option<Record> {
+    // The root as a host means that the domain has no such service (RFC 2782, RFC 7505).
+    let host = |name: &Name<'_>| Some(name.to_string()).filter(|host| !host.is_empty());
+    Some(match data {
+        RData::A(a) => Record::Address(Ipv4Addr::from(a.address).into()),
+        RData::AAAA(aaaa) => Record::Address(Ipv6Addr::from(aaaa.address).into()),
+        RData::SRV(service) => Record::Service { host: host(&service.target)?, port: service.port },
+        RData::MX(mail) => Record::MailServer(host(&mail.exchange)?),
+        RData::NS(server) => Record::NameServer(host(&server.0)?),
+        _ => return None,
+    })
+}

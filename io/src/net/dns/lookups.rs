@@ -1,0 +1,250 @@
+//! The table of names that all cores share: the running lookup of each, and its last outcome.
+//!
+//! A lookup is a task on the core that needed it first. It goes on when its callers give up, so a
+//! lookup that is slower than their timeout still serves the next caller.
+//!
+//! Always holds: a name has at most one lookup of each [`Query`] at a time.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::config::ConfigCache;
+use super::search::{self, Found, Slots};
+use super::{LookupError, Record, RecordType};
+use crate::oneshot::{PendingReply, ReplyTo, oneshot};
+use crate::process_wide::{ProcessWide, lock};
+use crate::task::spawn;
+use crate::time::{self, Monotonic};
+
+/// The names whose last records are kept. Beyond that, the half that was used least recently goes.
+const NAMES_MAX: usize = 100_000;
+/// The lookups that wait for name servers at the same time, of names without records.
+const FIRST_LOOKUPS_MAX: usize = 256;
+/// Those of names whose last addresses can be used meanwhile.
+const REPEATED_LOOKUPS_MAX: usize = 64;
+/// A lookup that takes longer counts as failing before it has ended.
+const FAILING_AFTER: Duration = Duration::from_secs(8);
+/// The pause between lookups of a failing name that nobody asks for.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// How long after its last use a failing name is retried and reported.
+const REPORTED_FOR: Duration = Duration::from_secs(600);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Query {
+    /// Those of both families, for a connection.
+    Addresses,
+    Records(RecordType),
+}
+
+type Key = (String, Query);
+
+/// What is known about a name after a lookup.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Outcome {
+    /// For a type whose lookup has failed, those from before.
+    pub records: Vec<Record>,
+    pub failure: Option<LookupError>,
+}
+
+#[derive(Default)]
+struct Entry {
+    last: Outcome,
+    running: Option<Running>,
+    used_at: Monotonic,
+    ended_at: Monotonic,
+}
+
+struct Running {
+    begun_at: Monotonic,
+    callers: Vec<ReplyTo<Outcome>>,
+}
+
+struct Resolver {
+    names: Mutex<BTreeMap<Key, Entry>>,
+    config: ConfigCache,
+    /// Separate, so that a new name does not wait behind the many that have addresses.
+    first_lookups: Slots,
+    repeated_lookups: Slots,
+    system_lookups: Slots,
+}
+
+static RESOLVER: ProcessWide<Resolver> = ProcessWide::new();
+
+impl Default for Resolver {
+    fn default() -> Self {
+        Self {
+            names: Mutex::default(),
+            config: ConfigCache::default(),
+            first_lookups: Slots::new(FIRST_LOOKUPS_MAX),
+            repeated_lookups: Slots::new(REPEATED_LOOKUPS_MAX),
+            system_lookups: Slots::new(search::SYSTEM_LOOKUPS_MAX),
+        }
+    }
+}
+
+/// A caller's view of a running lookup.
+pub(super) struct Lookup {
+    /// The outcome of the lookup before this one.
+    pub last: Outcome,
+    begun_at: Monotonic,
+    reply: PendingReply<Outcome>,
+}
+
+impl Lookup {
+    /// Joins the lookup of `name`, which it starts unless one runs.
+    pub(super) fn join(name: &str, query: Query) -> Self {
+        let resolver = RESOLVER.get();
+        let key = (name.to_ascii_lowercase(), query);
+        let now = time::now();
+        let (caller, reply) = oneshot();
+
+        let mut names = lock(&resolver.names);
+        if names.len() >= NAMES_MAX && !names.contains_key(&key) {
+            evict(&mut names);
+        }
+        let entry = names.entry(key.clone()).or_default();
+        entry.used_at = now;
+
+        let is_new = entry.running.is_none();
+        let running = entry.running.get_or_insert(Running { begun_at: now, callers: Vec::new() });
+        running.callers.retain(|caller| !caller.is_abandoned());
+        running.callers.push(caller);
+        let lookup = Self { last: entry.last.clone(), begun_at: running.begun_at, reply };
+        drop(names);
+
+        if is_new {
+            let is_repeated = query == Query::Addresses && !lookup.last.records.is_empty();
+            spawn(Task { resolver, key, is_repeated }.run());
+        }
+        lookup
+    }
+
+    pub(super) fn age(&self) -> Duration {
+        time::now().since(self.begun_at)
+    }
+
+    pub(super) async fn outcome(self) -> Outcome {
+        let stopped = LookupError::System("the worker that ran the lookup has stopped".to_owned());
+        self.reply.await.unwrap_or(Outcome { failure: Some(stopped), ..self.last })
+    }
+}
+
+fn evict(names: &mut BTreeMap<Key, Entry>) {
+    let mut uses = Vec::from_iter(names.values().map(|entry| entry.used_at));
+    let median = *uses.select_nth_unstable(names.len() / 2).1;
+    names.retain(|_, entry| entry.used_at > median || entry.running.is_some());
+}
+
+/// The task of a running lookup. Dropping it ends the lookup, also when its runtime ends first.
+struct Task {
+    resolver: Arc<Resolver>,
+    key: Key,
+    is_repeated: bool,
+}
+
+impl Task {
+    async fn run(self) {
+        let Resolver { config, first_lookups, repeated_lookups, system_lookups, .. } =
+            &*self.resolver;
+        let (name, query) = &self.key;
+        let types: &[RecordType] = match query {
+            Query::Addresses => &[RecordType::A, RecordType::Aaaa],
+            Query::Records(record_type) => &[*record_type],
+        };
+
+        let found = match config.current().await {
+            Ok(config) => {
+                let dns = if self.is_repeated { repeated_lookups } else { first_lookups };
+                search::Search { config: &config, name, types, dns, system: system_lookups }
+                    .run()
+                    .await
+            }
+            Err(why) => Found::failed(types, &why),
+        };
+
+        let mut names = lock(&self.resolver.names);
+        let entry = names.get_mut(&self.key).expect("a name stays while its lookup runs");
+        entry.last = entry.last.updated(found);
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        let mut names = lock(&self.resolver.names);
+        let entry = names.get_mut(&self.key).expect("a name stays while its lookup runs");
+        let running = entry.running.take().expect("only this task ends the lookup");
+        entry.ended_at = time::now();
+        let outcome = entry.last.clone();
+        drop(names);
+
+        running.callers.into_iter().for_each(|caller| caller.send(outcome.clone()));
+    }
+}
+
+impl Outcome {
+    fn updated(&self, found: Found) -> Self {
+        let Found { mut records, failures } = found;
+        let has_failed =
+            |record: &&Record| failures.iter().any(|(of, _)| *of == record.record_type());
+        let kept = Vec::from_iter(self.records.iter().filter(has_failed).cloned());
+
+        // Some servers fail every request for AAAA. That is harmless if the name had none before.
+        let is_harmless = !records.is_empty() && kept.is_empty();
+        let failure = failures.into_iter().next().filter(|_| !is_harmless).map(|(_, why)| why);
+
+        records.extend(kept);
+        records.sort_by_key(Record::record_type);
+        Self { records, failure }
+    }
+}
+
+/// A name to connect to, whose lookups fail.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailingName {
+    pub name: String,
+    pub why: LookupError,
+    /// Whether connections use addresses from before.
+    pub has_addresses: bool,
+}
+
+impl Entry {
+    fn failure(&self, query: Query, now: Monotonic) -> Option<LookupError> {
+        // Service discovery reports its own failures.
+        if query != Query::Addresses || now.since(self.used_at) >= REPORTED_FOR {
+            return None;
+        }
+        let is_late =
+            self.running.as_ref().is_some_and(|of| now.since(of.begun_at) >= FAILING_AFTER);
+        self.last.failure.clone().or(is_late.then_some(LookupError::Unfinished(FAILING_AFTER)))
+    }
+}
+
+/// The names that connections have needed lately, and whose lookups fail.
+#[must_use]
+pub fn failing_names() -> Vec<FailingName> {
+    let now = time::now();
+    let failing = |((name, query), entry): (&Key, &Entry)| {
+        let why = entry.failure(*query, now)?;
+        Some(FailingName { name: name.clone(), why, has_addresses: !entry.last.records.is_empty() })
+    };
+    lock(&RESOLVER.get().names).iter().filter_map(failing).collect()
+}
+
+/// Starts lookups of the [`failing_names`]. A connection that lasts needs no further lookup, so the
+/// end of the failure would otherwise go unnoticed.
+pub fn retry_failing_names() {
+    let resolver = RESOLVER.get();
+    let now = time::now();
+
+    let mut tasks = Vec::new();
+    for (key, entry) in lock(&resolver.names).iter_mut() {
+        let is_due = entry.running.is_none() && now.since(entry.ended_at) >= RETRY_AFTER;
+        if is_due && entry.failure(key.1, now).is_some() {
+            entry.running = Some(Running { begun_at: now, callers: Vec::new() });
+            let is_repeated = !entry.last.records.is_empty();
+            tasks.push(Task { resolver: Arc::clone(&resolver), key: key.clone(), is_repeated });
+        }
+    }
+    tasks.into_iter().for_each(|task| spawn(task.run()));
+}

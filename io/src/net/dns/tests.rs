@@ -1,0 +1,324 @@
+//! The resolver against simulated name servers, and its sockets against real ones.
+
+use std::rc::Rc;
+
+use super::config::{ResolvConf, Source, parse_sources};
+use super::*;
+use crate::net::{Options, UdpSocket};
+use crate::sim::NameServerReply::{NoSuchName, Records, ServerFailure, Silence};
+use crate::sim::{HostId, NameServer, NameServerReply, World};
+use crate::testing::on_each;
+use crate::{blocking, file, join_all, race, spawn_join};
+
+const SECOND: Duration = Duration::from_secs(1);
+const PATIENCE: Duration = Duration::from_secs(600);
+const ONE_SERVER: &str = "nameserver 10.0.0.2\n";
+const TWO_SERVERS: &str = "nameserver 10.0.0.2\nnameserver 10.0.0.3\n";
+
+/// Runs `test` on a host with that `resolv.conf`, beside servers at 10.0.0.2 and 10.0.0.3.
+fn simulate(resolv_conf: &str, test: impl AsyncFnOnce(&NameServer, &NameServer) + 'static) {
+    let resolv_conf = resolv_conf.to_owned();
+    let world = World::with_hosts(1, 3);
+    world.enter(|| {
+        let servers: [Rc<_>; 2] = [1, 2].map(|host| NameServer::start(&world, HostId(host)));
+        let test = spawn_join(async move {
+            blocking::create_dir_all("/etc").unwrap();
+            put("/etc/resolv.conf", &resolv_conf).await;
+            test(&servers[0], &servers[1]).await;
+        });
+        world.run(|| !test.is_finished());
+    });
+}
+
+async fn put(path: &str, text: &str) {
+    file::replace_file(path, text.into()).await.unwrap();
+}
+
+fn addresses(all: &[&str]) -> NameServerReply {
+    Records(all.iter().map(|address| Record::Address(address.parse().unwrap())).collect())
+}
+
+/// The addresses of a host or the error, and the whole seconds that it took.
+async fn timed(host: &str, most: Duration) -> (String, u64) {
+    let begun = time::now();
+    let text = match resolve(&format!("{host}:80"), most).await {
+        Ok(all) => Vec::from_iter(all.iter().map(|one| one.ip().to_string())).join(" "),
+        Err(error) => error.to_string(),
+    };
+    (text, time::now().since(begun).as_secs())
+}
+
+async fn resolved(host: &str) -> String {
+    timed(host, PATIENCE).await.0
+}
+
+#[test]
+fn a_name_has_one_lookup_at_a_time_and_an_address_needs_none() {
+    simulate(ONE_SERVER, async |server, _| {
+        server.set_zone(|_, _| addresses(&["::2", "10.1.0.1"]));
+        let all = join_all(["db.test", "DB.test"].repeat(50).into_iter().map(resolved)).await;
+        assert_eq!(all, ["10.1.0.1 ::2"; 100]);
+        assert_eq!(server.take_requests().len(), 2);
+
+        for address in ["10.1.0.7", "[::7]", "::7", "[fe80::1%2]"] {
+            assert_eq!(resolved(address).await, address.trim_matches(['[', ']']).replace("%2", ""));
+        }
+        assert_eq!(server.take_requests(), []);
+
+        // Callers that give up start no further lookup: A and AAAA have two attempts each.
+        server.set_zone(|_, _| Silence);
+        for _ in 0..9 {
+            let text = "cannot resolve \"new.test:80\": the lookup has not finished within 1s";
+            assert_eq!(timed("new.test", SECOND).await, (text.to_owned(), 1));
+        }
+        assert_eq!(server.take_requests().len(), 4);
+    });
+}
+
+#[test]
+fn connections_use_the_last_addresses_while_lookups_fail_and_that_is_reported() {
+    for failure in [Silence, ServerFailure] {
+        simulate(ONE_SERVER, async move |server, _| {
+            server.set_zone(|_, _| addresses(&["10.1.0.1"]));
+            assert_eq!(resolved("db.test").await, "10.1.0.1");
+
+            // A connection may last for days before it needs the name again.
+            time::sleep(100_000 * SECOND).await;
+            server.set_zone(move |_, _| failure.clone());
+            for _ in 0..30 {
+                assert_eq!(timed("db.test", 2 * SECOND).await, ("10.1.0.1".to_owned(), 0));
+                time::sleep(SECOND).await;
+            }
+            let [failing] = &failing_names()[..] else { panic!("{:?}", failing_names()) };
+            assert!(failing.name == "db.test" && failing.has_addresses);
+            assert!(failing.why.to_string().contains("10.0.0.2:53"), "{}", failing.why);
+
+            server.set_zone(|_, _| addresses(&["10.1.0.2"]));
+            for _ in 0..20 {
+                retry_failing_names();
+                time::sleep(SECOND).await;
+            }
+            assert_eq!(failing_names(), []);
+            assert_eq!(resolved("db.test").await, "10.1.0.2");
+        });
+    }
+}
+
+#[test]
+fn a_name_that_is_gone_loses_its_addresses() {
+    simulate(ONE_SERVER, async |server, _| {
+        server.set_zone(|_, _| addresses(&["10.1.0.1"]));
+        assert_eq!(resolved("pod.test").await, "10.1.0.1");
+
+        server.set_zone(|_, _| NoSuchName);
+        assert_eq!(resolved("pod.test").await, "cannot resolve \"pod.test:80\": no such host");
+        assert_eq!(failing_names(), []);
+
+        server.set_zone(|_, _| ServerFailure);
+        assert!(resolved("pod.test").await.ends_with("10.0.0.2:53 responded with SERVFAIL"));
+    });
+}
+
+#[test]
+fn each_family_fails_by_itself() {
+    simulate(ONE_SERVER, async |server, _| {
+        let fail = |failing, how: NameServerReply| {
+            let both = addresses(&["10.1.0.1", "::2"]);
+            server.set_zone(move |_, of| if of == failing { how.clone() } else { both.clone() });
+        };
+
+        fail(RecordType::Aaaa, Silence);
+        assert_eq!(timed("db.test", PATIENCE).await, ("10.1.0.1".to_owned(), 0));
+        assert_eq!(failing_names(), []);
+
+        fail(RecordType::A, ServerFailure);
+        assert_eq!(resolved("db.test").await, "10.1.0.1 ::2");
+        assert_eq!(failing_names().len(), 1);
+        assert!(look_up("db.test", RecordType::A).await.is_err());
+        assert_eq!(look_up("db.test", RecordType::Aaaa).await.unwrap().len(), 1);
+    });
+}
+
+#[test]
+fn a_dead_first_server_delays_only_new_names_and_only_once() {
+    let conf = format!("{TWO_SERVERS}search a.test b.test c.test\noptions ndots:5\n");
+    simulate(&conf, async |_, second| {
+        put("/etc/hosts", "10.1.0.9 Listed.test alias # comment\n").await;
+        second.set_zone(|name, _| match name.ends_with(".c.test") {
+            true => addresses(&["10.1.0.1"]),
+            false => NoSuchName,
+        });
+
+        let names = Vec::from_iter((0..200).map(|number| format!("host{number}")));
+        let all = || join_all(names.iter().map(|name| timed(name, 10 * SECOND)));
+        assert_eq!(all().await, vec![("10.1.0.1".to_owned(), 5); 200]);
+        assert_eq!(all().await, vec![("10.1.0.1".to_owned(), 0); 200]);
+
+        // The lookups of those names still run.
+        assert_eq!(timed("listed.test", SECOND).await, ("10.1.0.9".to_owned(), 0));
+        assert_eq!(timed("localhost", SECOND).await, ("127.0.0.1 ::1".to_owned(), 0));
+        assert_eq!(timed("another", 10 * SECOND).await, ("10.1.0.1".to_owned(), 5));
+
+        // A lookup that outlasts its caller serves the next one.
+        assert!(timed("late", 2 * SECOND).await.0.contains("has not finished"));
+        time::sleep(4 * SECOND).await;
+        assert_eq!(timed("late", 2 * SECOND).await, ("10.1.0.1".to_owned(), 0));
+    });
+}
+
+#[test]
+fn discovery_tells_missing_records_from_a_failure_for_each_type() {
+    let host = || "h.test".to_owned();
+    let all = [
+        Record::Address("10.1.0.1".parse().unwrap()),
+        Record::Address("::2".parse().unwrap()),
+        Record::Service { host: host(), port: 9093 },
+        Record::MailServer(host()),
+        Record::NameServer(host()),
+    ];
+
+    simulate("nameserver 10.0.0.2\nsearch corp.test\n", async move |server, _| {
+        for record in &all {
+            let others = Records(all.iter().filter(|other| *other != record).cloned().collect());
+            let everything = Records(all.to_vec());
+            // The replies for the name itself and for the name in the domain, and the result.
+            for (plain, in_domain, expected) in [
+                (everything.clone(), Silence, Some(vec![record.clone()])),
+                (NoSuchName, everything.clone(), Some(vec![record.clone()])),
+                (NoSuchName, NoSuchName, Some(Vec::new())),
+                (others.clone(), NoSuchName, Some(Vec::new())),
+                (others, ServerFailure, Some(Vec::new())),
+                (ServerFailure, NoSuchName, None),
+                (NoSuchName, ServerFailure, None),
+                (Silence, Silence, None),
+            ] {
+                let case = format!("{record:?}: {plain:?}, {in_domain:?}");
+                server.set_zone(move |name, _| match name {
+                    "_app._tcp.svc" => plain.clone(),
+                    _ => in_domain.clone(),
+                });
+                let found = look_up("_app._tcp.svc", record.record_type()).await;
+                assert_eq!(found.ok(), expected, "{case}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_large_response_comes_by_tcp() {
+    let service = |port| Record::Service { host: format!("pod-{port}.test"), port };
+    simulate(ONE_SERVER, async move |server, _| {
+        server.set_zone(move |_, _| Records((0..1000).map(service).collect()));
+        let found = look_up("_web._tcp.app.test", RecordType::Srv).await.unwrap();
+        assert_eq!(found, Vec::from_iter((0..1000).map(service)));
+    });
+}
+
+#[test]
+fn changes_of_the_files_and_their_options_are_followed() {
+    simulate(ONE_SERVER, async |first, second| {
+        first.set_zone(|_, _| addresses(&["10.1.0.1", "::1"]));
+        second.set_zone(|_, _| addresses(&["10.1.0.2"]));
+        let change = async |path, text: &str| {
+            put(path, text).await;
+            time::sleep(2 * SECOND).await;
+        };
+
+        change("/etc/resolv.conf", &format!("{TWO_SERVERS}options rotate no-aaaa use-vc")).await;
+        assert_eq!([resolved("a").await, resolved("b").await], ["10.1.0.1", "10.1.0.2"]);
+
+        first.set_zone(|_, _| Silence);
+        change("/etc/resolv.conf", &format!("{ONE_SERVER}options timeout:1 attempts:3")).await;
+        assert_eq!(timed("c", PATIENCE).await.1, 3);
+
+        change("/etc/resolv.conf", "nameserver 10.0.0.3").await;
+        change("/etc/hosts", "10.1.0.9 d").await;
+        assert_eq!(resolved("d").await, "10.1.0.9");
+        change("/etc/nsswitch.conf", "hosts: dns files").await;
+        assert_eq!(resolved("d").await, "10.1.0.2");
+        change("/etc/nsswitch.conf", "hosts: files").await;
+        assert!(resolved("e").await.ends_with("no such host"));
+    });
+}
+
+#[test]
+fn names_are_searched_in_the_order_that_ndots_gives() {
+    for (conf, name, expected) in [
+        ("search a.test b.test.", "db", "db.a.test db.b.test db"),
+        ("search a.test", "db.prod", "db.prod db.prod.a.test"),
+        ("search a.test\noptions ndots:5", "db.prod", "db.prod.a.test db.prod"),
+        ("search a.test\noptions ndots:5", "db.prod.", "db.prod"),
+        ("search a.test\ndomain b.test ; the last one counts", "db", "db.b.test db"),
+        ("search .\n# search a.test", "db", "db"),
+    ] {
+        let names = Vec::from_iter(ResolvConf::parse(conf).names_to_try(name));
+        assert_eq!(names.join(" "), expected, "{conf}");
+    }
+}
+
+#[test]
+fn only_a_dynamic_program_leaves_other_sources_to_the_c_library() {
+    use Source::{Dns, Files, System};
+    let cases: [(&str, &[Source], &[Source]); 4] = [
+        ("", &[Files, Dns], &[Files, Dns]),
+        ("hosts:  dns files # mdns", &[Dns, Files], &[Dns, Files]),
+        ("hosts: files mdns4_minimal [NOTFOUND=return] dns", &[Files, Dns, System], &[Files, Dns]),
+        ("hosts: myhostname resolve [ !UNAVAIL=return ]", &[Files, Dns, System], &[Files, Dns]),
+    ];
+    for (nsswitch, of_dynamic, of_static) in cases {
+        assert_eq!(parse_sources(nsswitch, true), of_dynamic, "{nsswitch}");
+        assert_eq!(parse_sources(nsswitch, false), of_static, "{nsswitch}");
+    }
+}
+
+#[test]
+fn the_real_system_resolves_localhost_and_errors_quote_the_input() {
+    on_each(|_| async {
+        let found = resolve("localhost:7201", PATIENCE).await.unwrap();
+        assert!(found.iter().all(|addr| addr.port() == 7201 && addr.ip().is_loopback()));
+        assert_eq!(resolved("127.1").await, "127.0.0.1");
+
+        let text = resolve("localhost", PATIENCE).await.unwrap_err().to_string();
+        assert!(text.contains("\"localhost\"") && text.contains("HOST:PORT"), "{text}");
+    });
+}
+
+#[test]
+fn a_server_without_edns_is_asked_again_and_foreign_responses_are_ignored() {
+    on_each(|_| async {
+        let socket = UdpSocket::bind("127.0.0.1:0".parse().unwrap(), Options::default()).unwrap();
+        let serve = async {
+            loop {
+                let (received, mut response) = socket.recv_from(Vec::with_capacity(512)).await;
+                let client = received.unwrap().1;
+                let has_edns = response[11] == 1;
+                // FORMERR or NXDOMAIN.
+                response[2..4].copy_from_slice(&[0x81, if has_edns { 0x81 } else { 0x83 }]);
+
+                // Responses with SERVFAIL, which have another ID or another name.
+                for changed in [0, 13] {
+                    let mut foreign = response.clone();
+                    foreign[changed] ^= 1;
+                    foreign[3] = 0x82;
+                    socket.send_to(foreign, client).await.0.unwrap();
+                }
+                socket.send_to(response, client).await.0.unwrap();
+            }
+        };
+
+        let ask = exchange::ask(socket.local_addr(), "db.test", RecordType::A, false);
+        let crate::Either::Left(response) = race(ask, serve).await;
+        assert_eq!(response, Ok(exchange::Response::NoSuchName));
+    });
+}
+
+#[test]
+fn a_closed_port_fails_without_a_timeout() {
+    on_each(|_| async {
+        // A connected socket takes no datagram from others, and keeps its port from other tests.
+        let other = UdpSocket::bind("127.0.0.1:0".parse().unwrap(), Options::default()).unwrap();
+        let taken = UdpSocket::connect(other.local_addr()).unwrap();
+        let response = exchange::ask(taken.local_addr(), "db.test", RecordType::A, false).await;
+        assert!(matches!(response, Err(LookupError::Unreachable { .. })), "{response:?}");
+    });
+}

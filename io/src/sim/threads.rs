@@ -1,0 +1,94 @@
+//! Blocking calls of a simulated program, and the state that its threads share.
+//!
+//! A call runs at once. If it has read a file that hangs, its result is withheld until the file is
+//! back. Meanwhile it keeps what it holds, such as a permit of the pool, as a real thread would.
+
+use std::any::{Any, TypeId};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use super::{Activity, Host, World};
+use crate::{CoreId, Notify, spawn_join};
+
+/// The type of a state, and its core unless the whole program shares it.
+type StateKey = (TypeId, Option<CoreId>);
+
+/// What one host knows about blocking calls.
+pub(super) struct Threads {
+    hangs: Cell<fn(&Path) -> bool>,
+    hangs_changed: Notify,
+    /// A file that hangs, which the current call has read.
+    blocked_on: RefCell<Option<PathBuf>>,
+    state: RefCell<BTreeMap<StateKey, Box<dyn Any>>>,
+}
+
+impl Threads {
+    pub(super) fn new() -> Self {
+        Self {
+            hangs: Cell::new(|_| false),
+            hangs_changed: Notify::new(),
+            blocked_on: RefCell::default(),
+            state: RefCell::default(),
+        }
+    }
+
+    /// Notes that the current blocking call reads `path`.
+    pub(super) fn note_read(&self, path: &Path) {
+        if self.hangs.get()(path) {
+            self.blocked_on.replace(Some(path.to_owned()));
+        }
+    }
+
+    /// Waits while `path` hangs.
+    pub(super) async fn wait_for(&self, path: &Path) {
+        while self.hangs.get()(path) {
+            self.hangs_changed.notified().await;
+        }
+    }
+
+    /// Drops the state of a program that has ended.
+    pub(super) fn reset(&self) {
+        self.state.take();
+    }
+}
+
+impl Host {
+    /// From now on reads of the files and directories that `which` selects do not return, as on a
+    /// network file system whose server is down. Reads of all others return.
+    pub fn hang_reads(&self, which: fn(&Path) -> bool) {
+        self.threads.hangs.set(which);
+        self.threads.hangs_changed.notify_waiters();
+    }
+}
+
+impl World {
+    /// A handle of what the program here would have in a `static`, or with a `core` in a
+    /// thread-local variable.
+    pub(crate) fn program_state<T: Clone + Default + 'static>(&self, core: Option<CoreId>) -> T {
+        let mut all = self.here().threads.state.borrow_mut();
+        let state = all.entry((TypeId::of::<T>(), core)).or_insert_with(|| Box::new(T::default()));
+        state.downcast_ref::<T>().expect("the key has its type").clone()
+    }
+
+    /// Runs `work` as if on another thread, and drops `held` when it returns.
+    pub(crate) async fn run_blocking<T>(
+        self: Rc<Self>,
+        held: impl Any,
+        work: impl FnOnce() -> T,
+    ) -> T {
+        self.take(2_000, 200_000).await;
+        self.here().threads.blocked_on.take();
+        let result = self.charge(Activity::Pool, work);
+
+        if let Some(path) = self.here().threads.blocked_on.take() {
+            let thread = spawn_join(async move {
+                let _held = held;
+                self.here().threads.wait_for(&path).await;
+            });
+            thread.await;
+        }
+        result
+    }
+}
