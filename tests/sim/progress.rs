@@ -97,3 +97,15 @@ fn other_replicas_forward_for_a_node_that_cannot_reach_the_target() {
 fn a_node_at_its_memory_limit_leaves_its_groups_to_the_others() {
     play(ProgressScenario::FullMemory);
 }
+
+#[test]
+#[ignore = "system"]
+fn nodes_use_the_last_addresses_while_the_name_server_fails() {
+    play(ProgressScenario::FailingNameServer);
+}
+
+#[test]
+#[ignore = "system"]
+fn files_that_hang_stop_neither_scrapes_nor_the_disk() {
+    play(ProgressScenario::HangingMount);
+}

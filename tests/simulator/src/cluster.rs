@@ -53,13 +53,13 @@ use crate::{Event, Failure, Report, catch_failure, now_ms, seconds};
 pub use counts::{Requests, catch_up_after_idling, count_requests};
 use etcd::Etcd;
 use ledger::Ledger;
-use m3_io::sim::{Crash, Rng, World};
+use m3_io::sim::{Crash, NameServer, Rng, World};
 use m3_io::{Notify, Semaphore, spawn, spawn_join, time};
 use machine::{Machine, name_of};
 use plan::{Moves, Plan};
 pub use progress::ProgressScenario;
 pub use ruler::scenarios::RulerScenario;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -171,6 +171,7 @@ struct Simulation {
     site: Option<site::Site>,
     ruler: ruler::Ruler,
     bucket: bucket::Server,
+    name_server: OnceCell<Rc<NameServer>>,
     ledger: RefCell<Ledger>,
     /// Those that are checked again when the faults are over.
     markers: RefCell<Vec<markers::Markers>>,
@@ -202,6 +203,7 @@ impl Simulation {
             site,
             ruler: ruler::Ruler::default(),
             bucket: bucket::Server::default(),
+            name_server: OnceCell::new(),
             ledger: RefCell::new(Ledger::new(plan.time_error_ms())),
             inputs: windows::Inputs::new(seed, plan.time_error_ms()),
             markers: RefCell::default(),
@@ -221,6 +223,9 @@ impl Simulation {
 
     async fn play(self: Rc<Self>) {
         Box::pin(tenants::install(&self)).await;
+        if self.plan.has_host_names() {
+            Box::pin(progress::host::install(&self)).await;
+        }
         network::set_up(&self);
         if self.plan.has_bucket {
             spawn(bucket::listen(Rc::clone(&self)));

@@ -67,7 +67,8 @@ async fn create_with_cold_writes(sim: &Simulation, node: &Machine) -> Result<(),
 /// A node as the placement endpoints take it.
 pub(super) fn instance(node: &Machine) -> Value {
     let id = name_of(node.id);
-    let endpoint = format!("{}:{NODE_PORT}", node.id.ip());
+    let host = if node.has_host_name.get() { id.clone() } else { node.id.ip().to_string() };
+    let endpoint = format!("{host}:{NODE_PORT}");
     json!({ "id": id, "isolationGroup": id, "zone": "embedded", "weight": 1, "endpoint": endpoint,
         "hostname": id, "port": NODE_PORT })
 }

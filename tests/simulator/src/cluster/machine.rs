@@ -35,6 +35,8 @@ pub(super) struct Machine {
     pub is_destroyed: Cell<bool>,
     /// The node's limit of series from its next start on; 0 is none.
     pub series_max: Cell<u64>,
+    /// Whether the placement has its id as a host name, instead of its address.
+    pub has_host_name: Cell<bool>,
 }
 
 /// The placement's instance id of the node on `host`.
@@ -62,6 +64,7 @@ impl Machine {
             starts: Cell::default(),
             is_destroyed: Cell::default(),
             series_max: Cell::default(),
+            has_host_name: Cell::default(),
         })
     }
 

@@ -236,6 +236,12 @@ impl Plan {
         if script == Script::CannotReachTarget { plan.with_site() } else { plan }
     }
 
+    /// Whether the nodes call each other by name, and scrape named targets that files list.
+    pub(super) const fn has_host_names(&self) -> bool {
+        use ProgressScenario::{FailingNameServer, HangingMount};
+        matches!(self.moves, Moves::Scripted(Scenario::Progress(FailingNameServer | HangingMount)))
+    }
+
     /// A standalone node, one replica or three, in turn.
     pub(super) fn for_retention(seed: u64, rng: &mut Rng) -> Self {
         let (nodes, replicas) = [(1, 1), (3, 1), (4, 3), (4, 3)][seed as usize % 4];
@@ -651,6 +657,9 @@ impl Plan {
         }
         if self.moves == Moves::Scripted(Scenario::Scraping) {
             super::scraping::configure(&mut file);
+        }
+        if self.has_host_names() {
+            super::progress::host::configure(&mut file);
         }
         if let Some(other) = self.site {
             file["coordinator"]["writeForwarding"] = site::forwarding(other);

@@ -2,6 +2,7 @@
 //! succeed, and within a bound. Rules are evaluated meanwhile, and the usual checks follow.
 
 mod half_broken;
+pub(super) mod host;
 mod load;
 mod overload;
 
@@ -26,10 +27,12 @@ pub enum ProgressScenario {
     CannotReachAlertmanager,
     CannotReachTarget,
     FullMemory,
+    FailingNameServer,
+    HangingMount,
 }
 
 impl ProgressScenario {
-    pub(super) const ALL: [Self; 15] = [
+    pub(super) const ALL: [Self; 17] = [
         Self::Burst,
         Self::AboveCapacity,
         Self::Stall,
@@ -45,6 +48,8 @@ impl ProgressScenario {
         Self::CannotReachAlertmanager,
         Self::CannotReachTarget,
         Self::FullMemory,
+        Self::FailingNameServer,
+        Self::HangingMount,
     ];
 
     pub(super) async fn play(self, sim: &Rc<Simulation>) {
@@ -65,6 +70,8 @@ impl ProgressScenario {
             Self::CannotReachAlertmanager => half_broken::cannot_reach_alertmanager(load).await,
             Self::CannotReachTarget => half_broken::cannot_reach_target(load).await,
             Self::FullMemory => half_broken::full_memory(load).await,
+            Self::FailingNameServer => host::failing_name_server(load).await,
+            Self::HangingMount => host::hanging_mount(load).await,
         }
         load.set_cost_ms(0);
     }

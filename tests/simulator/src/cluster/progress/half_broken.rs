@@ -22,7 +22,7 @@ fn choose(load: &Load) -> (Rc<Machine>, Vec<Rc<Machine>>) {
 
 /// Writes and reads in all ways through each of `nodes`, for some seconds. Nothing may fail.
 /// Returns the time within which three quarters of the queries were served.
-async fn use_all(load: &Load, nodes: &[Rc<Machine>], seconds: u32) -> Duration {
+pub(super) async fn use_all(load: &Load, nodes: &[Rc<Machine>], seconds: u32) -> Duration {
     let sim = &load.sim;
     let end = time::now().plus(seconds * SECOND);
     let mut times = Vec::new();
@@ -159,7 +159,7 @@ pub(super) async fn lacks_objects(load: &Load) {
 }
 
 /// Succeeds if the problems in a status of `node` contain `text`, or with `!is_wanted` lack it.
-async fn check_problem(
+pub(super) async fn check_problem(
     node: &Machine,
     status: &str,
     text: &str,

@@ -1,0 +1,179 @@
+//! The hosts of all nodes fail: their name server, or the mount with the files that settings name.
+//! The nodes must serve and scrape as before, report the fault, and notice its end.
+
+use super::half_broken::{check_problem, use_all};
+use super::load::{Load, SECOND};
+use crate::client::read_message;
+use crate::cluster::machine::{Machine, name_of};
+use crate::cluster::{Event, Simulation, until, within};
+use m3_io::net::dns::Record;
+use m3_io::net::{Options, TcpListener};
+use m3_io::sim::{Crash, HostId, NameServer, NameServerReply};
+use m3_io::{blocking, file, oneshot, spawn, time};
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+/// More than a core's pool has threads. Each job has a file of targets, with one host name.
+const JOBS: usize = 9;
+const TARGET_PORT: u16 = 9100;
+const MOUNT: &str = "/mnt";
+const TOKEN_FILE: &str = "/mnt/token";
+
+pub(in crate::cluster) fn configure(file: &mut Value) {
+    let job = |number| {
+        json!({ "job_name": format!("job{number}"), "authorization": { "credentials_file": TOKEN_FILE },
+            "file_sd_configs": [{ "files": [targets_file(number)] }] })
+    };
+    file["scrape_configs"] = (0..JOBS).map(job).collect();
+    file["global"] = json!({ "scrape_interval": "4s" });
+}
+
+fn targets_file(job: usize) -> String {
+    format!("{MOUNT}/targets{job}.json")
+}
+
+fn targets(hosts: &[&str]) -> String {
+    let addresses = Vec::from_iter(hosts.iter().map(|host| format!("{host}:{TARGET_PORT}")));
+    json!([{ "targets": addresses }]).to_string()
+}
+
+/// Starts the name server and the targets, and gives each machine its files and a host name.
+pub(in crate::cluster) async fn install(sim: &Simulation) {
+    let server = sim.name_server.get_or_init(|| NameServer::start(&sim.world, HostId::FIRST));
+    serve_names(sim, server);
+    spawn(serve_targets());
+
+    let resolv_conf = format!("nameserver {}\nsearch corp.test\n", HostId::FIRST.ip());
+    for node in &sim.machines {
+        node.has_host_name.set(true);
+        put(sim, node, "/etc/resolv.conf".to_owned(), resolv_conf.clone()).await;
+        put(sim, node, TOKEN_FILE.to_owned(), "secret".to_owned()).await;
+        for job in 0..JOBS {
+            put(sim, node, targets_file(job), targets(&[&format!("target{job}")])).await;
+        }
+    }
+}
+
+async fn put(sim: &Simulation, node: &Machine, path: String, text: String) {
+    let (done, written) = oneshot();
+    sim.world.spawn_on(node.id, async move {
+        blocking::create_dir_all("/etc").and(blocking::create_dir_all(MOUNT)).expect("a good disk");
+        done.send(file::replace_file(path, text.into_bytes()).await);
+    });
+    written.await.expect("the machine runs").expect("the disk works");
+}
+
+/// A node's name has its address, and any other that of the targets.
+fn serve_names(sim: &Simulation, server: &NameServer) {
+    let nodes = Vec::from_iter(sim.machines.iter().map(|node| node.id));
+    server.set_zone(move |name, _| {
+        let Some(name) = name.strip_suffix(".corp.test") else {
+            return NameServerReply::NoSuchName;
+        };
+        let host = nodes.iter().copied().find(|host| name_of(*host) == name);
+        NameServerReply::Records(vec![Record::Address(host.unwrap_or(HostId::FIRST).ip())])
+    });
+}
+
+/// Each scrape needs a new connection, and so an address.
+async fn serve_targets() {
+    let address = SocketAddr::new(HostId::FIRST.ip(), TARGET_PORT);
+    let listener = TcpListener::bind(address, Options::default()).expect("the port is free");
+    loop {
+        let Ok((stream, _)) = listener.accept().await else { continue };
+        spawn(async move {
+            if read_message(&stream).await.is_some_and(|(head, _)| head.contains("Bearer secret")) {
+                let response = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\n\
+                                Connection: close\r\nContent-Length: 6\r\n\r\none 1\n";
+                let _ = stream.write_all(response.into()).await;
+            }
+        });
+    }
+}
+
+/// Succeeds if `count` targets are still scraped, and have not failed in the last `seconds`.
+async fn check_targets(node: &Machine, count: usize, seconds: u32) -> Result<(), String> {
+    let query = format!("sum(min_over_time(up[{seconds}s])*(count_over_time(up[12s])>bool+1))");
+    let response = node.get(&format!("/api/v1/query?query={query}")).await?;
+
+    let healthy = response["data"]["result"][0]["value"][1].as_str().unwrap_or("0");
+    if healthy.parse() == Ok(count) { Ok(()) } else { Err(format!("{healthy} targets are up")) }
+}
+
+/// Uses `nodes` for `seconds` after `inject`. Queries must be about as fast as before.
+async fn expect_unharmed(load: &Load, nodes: &[Rc<Machine>], seconds: u32, inject: impl FnOnce()) {
+    let before = use_all(load, nodes, 4).await;
+    inject();
+    let during = use_all(load, nodes, seconds).await;
+    assert!(during <= 2 * before, "queries take {during:?}, and took {before:?}");
+
+    assert_eq!(check_targets(&nodes[0], JOBS, seconds).await, Ok(()));
+    load.check_rules(&nodes[0]).await;
+
+    // A snapshot lists and creates directories, for which it needs the pools of all cores.
+    let snapshot = nodes[0].send("POST", "/api/v1/admin/tsdb/snapshot", &[], b"");
+    let snapshot = time::timeout(5 * SECOND, snapshot).await;
+    assert!(matches!(snapshot, Ok(Ok(_))), "no snapshot is taken: {:?}", snapshot.map(Result::err));
+}
+
+pub(super) async fn failing_name_server(load: &Load) {
+    let sim = &load.sim;
+    let server = sim.name_server.get().expect("the script has a name server");
+    let mut healthy = sim.shuffled();
+    let restarted = healthy.remove(0);
+
+    // The others try to connect to this node again and again.
+    sim.end(&restarted, Some(Crash::Process)).await;
+    until("targets are down", async || check_targets(&healthy[0], JOBS, 12).await).await;
+
+    let reply = sim.one_of(&[NameServerReply::Silence, NameServerReply::ServerFailure]).clone();
+    sim.log_fault(Event::HalfBrokenNode, ("the name server", &reply));
+    expect_unharmed(load, &healthy, 24, || server.set_zone(move |_, _| reply.clone())).await;
+
+    let problem = "Connections use the last known addresses";
+    let is_reported = async |wanted| check_problem(&healthy[0], "cluster", problem, wanted).await;
+    assert_eq!(is_reported(true).await, Ok(()));
+
+    serve_names(sim, server);
+    sim.start(&restarted);
+    within(20 * SECOND, "the problem stays", async || is_reported(false).await).await;
+    remove_targets(sim).await;
+}
+
+pub(super) async fn hanging_mount(load: &Load) {
+    let sim = &load.sim;
+    let nodes = sim.shuffled();
+    until("targets are down", async || check_targets(&nodes[0], JOBS, 12).await).await;
+
+    sim.log_fault(Event::HalfBrokenNode, "the mount hangs");
+    let hang = || nodes.iter().for_each(|of| of.host().hang_reads(|path| path.starts_with(MOUNT)));
+    expect_unharmed(load, &nodes, 24, hang).await;
+
+    let problem = "reading /mnt/targets0.json has not finished";
+    let is_reported = async |wanted| check_problem(&nodes[0], "cluster", problem, wanted).await;
+    assert_eq!(is_reported(true).await, Ok(()));
+
+    for node in &nodes {
+        node.host().hang_reads(|_| false);
+        put(sim, node, targets_file(0), targets(&["target0", "added"])).await;
+    }
+    within(20 * SECOND, "the problem stays", async || is_reported(false).await).await;
+    until("the file is not read again", async || check_targets(&nodes[0], JOBS + 1, 12).await)
+        .await;
+    remove_targets(sim).await;
+}
+
+/// The checks at the end of a run count all stored samples, and know only those of the clients.
+async fn remove_targets(sim: &Simulation) {
+    for node in &sim.machines {
+        for job in 0..JOBS {
+            put(sim, node, targets_file(job), targets(&[])).await;
+        }
+    }
+
+    // Stale markers follow two intervals after the last scrape.
+    time::sleep(20 * SECOND).await;
+    let path = "/api/v1/admin/tsdb/delete_series?match[]={job=~'job.%2B'}";
+    until("nothing is deleted", async || sim.any_node().send("POST", path, &[], b"").await).await;
+}
