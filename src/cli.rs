@@ -5,6 +5,7 @@
 mod args;
 mod backup;
 mod bucket;
+mod check;
 mod client;
 mod cluster;
 mod commands;

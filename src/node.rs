@@ -47,7 +47,7 @@ mod worker;
 
 pub(crate) use control_plane::misread;
 pub use control_plane::offline::{restore_kv, was_standalone};
-pub(crate) use control_plane::tenants::check_overrides;
+pub(crate) use control_plane::tenants::{OverridesError, check_overrides};
 pub use error::{CoreFailure, NodeError};
 pub(crate) use found::{FoundStep, found_cluster};
 

@@ -34,6 +34,7 @@ chart_renders() {
   ok "the chart renders, its alerts are valid, and a node takes its configuration"
   chart_spreads_a_cluster
   chart_rejects_values
+  chart_allows_what_starts
   chart_checks_the_service
   chart_warns_of_storage
   ok "the chart spreads a cluster over machines and zones, and rejects values that cannot work"
@@ -149,6 +150,8 @@ backup.to="/b",backup.keepFor="1000y" backup.keepFor is 1000y
 ha.enabled=true,ha.failoverTimeout="2d" expected at most 24h
 podAnnotations.prometheus.io/scrape=true the value of prometheus must be a string
 config.retention="30d" set the value retention instead
+retentionSize="80%" retentionSize is for one node
+config.retentionSize="10GB" retentionSize is for one node
 args=["--retention","30d"] set the value retention instead
 cluster.enabled=false,retention="1y",args=["--retention=30d"] remove retention from config and args
 tls.secretName="s",config.web.configFile="w.yml" remove web.configFile from config and args
@@ -356,6 +359,21 @@ chart_checks_the_service() {
   grep -qF 'v1.2-m3ring has a dot' "$work/helm.log" || fail "the chart rejects a dot with: $(cat "$work/helm.log")"
   helm template v1.2 deploy/helm/m3ring --set fullnameOverride=one >/dev/null 2>"$work/helm.log" || fail "$(cat "$work/helm.log")"
   objects deploy/helm/m3ring --set-json 'service.otlpPort=4317,service.extraPorts=[{"name":"a","port":4317,"protocol":"UDP"}]' >/dev/null
+}
+
+# Neither a check of the values nor a pod's references may stop a node that would start.
+chart_allows_what_starts() {
+  local values
+  for values in 'retentionSize="0%"' 'config.retentionSize="none"' 'config.retentionSize="0"' 'config.retention="0s"'; do
+    objects deploy/helm/m3ring --set-json "cluster.enabled=true,$values" >"$work/allowed.json"
+    jq -r '.[].data["m3dbnode.yml"] | values' "$work/allowed.json" >"$work/m3dbnode.yml"
+    "$program" --check-start -f "$work/m3dbnode.yml" --data-dir "$work/none" >/dev/null || fail "a node does not start with $values"
+  done
+
+  objects deploy/helm/m3ring -f deploy/test/values/cluster.yaml >"$work/allowed.json"
+  all_true "$work/allowed.json" <<'END'
+[kind("StatefulSet")[].spec.template.spec.containers[0].env[]? | select(.name == "M3RING_TOKEN").valueFrom.secretKeyRef.optional] | unique == [true]
+END
 }
 
 # Each line has values, and what the notes warn of. `helm template` omits the notes, so a copy of the chart has them in an object.

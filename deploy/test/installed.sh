@@ -124,6 +124,7 @@ restarts_on_upgrade() {
   inside sh -c 'echo "no_such_key: 1" >>/etc/m3ring/m3ring.yml'
   dpkg_inside -i /tmp/m3ring.deb
   grep -q "m3ring is not restarted" "$work/dpkg" || fail "the upgrade does not say that it restarts nothing"
+  grep -q no_such_key "$work/dpkg" || fail "the upgrade does not say what is wrong: $(cat "$work/dpkg")"
   [ "$(main_process)" = "$before" ] || fail "the node was restarted with a configuration that it rejects"
   inside sed -i 's/^no_such_key.*/# ours/' /etc/m3ring/m3ring.yml
   dpkg_inside -i /tmp/m3ring.deb
@@ -132,6 +133,32 @@ restarts_on_upgrade() {
   grep -q '^# ours' "$root/etc/m3ring/m3ring.yml" || fail "the upgrade replaced the configuration"
   [ "$(value kept)" = 42 ] || fail "after the upgrade, what was written reads $(value kept)"
   ok "an upgrade restarts the node, keeps configuration and data, and leaves the old one if the new one would not start"
+}
+
+# The node starts with a job whose files are broken, and with variables that only its unit has.
+restarts_with_tolerated_mistakes() {
+  local before drop_ins=$root/etc/systemd/system/m3ring.service.d config=$root/etc/m3ring/m3ring.yml
+  before=$(main_process)
+  cp "$config" "$work/m3ring.yml"
+  mkdir "$drop_ins"
+  printf '[Service]\nEnvironment="CONNECTIONS=500" "NOTE=two words"\nEnvironmentFile=/etc/m3ring/variables\n' >"$drop_ins/variables.conf"
+  echo EXEMPLARS=1000 >"$root/etc/m3ring/variables"
+  : >"$root/etc/m3ring/targets.json"
+  cat >>"$config" <<'END'
+http: {connectionsMax: "${CONNECTIONS}"}
+limits: {exemplarsMax: "${EXEMPLARS}"}
+scrape_configs: [{job_name: a, authorization: {credentials_file: token}, file_sd_configs: [{files: [targets.json]}]}]
+END
+
+  dpkg_inside -i /tmp/m3ring.deb
+  serves "with a job whose files are broken"
+  [ "$(main_process)" != "$before" ] || fail "the upgrade does not restart a node that would start: $(cat "$work/dpkg")"
+  grep -q 'warning: job "a".*targets.json' "$work/dpkg" || fail "the upgrade does not warn of the job: $(cat "$work/dpkg")"
+
+  cp "$work/m3ring.yml" "$config"
+  rm -r "$drop_ins" "$root"/etc/m3ring/{variables,targets.json}
+  inside systemctl daemon-reload
+  ok "neither the unit nor an upgrade is stopped by mistakes that the node tolerates"
 }
 
 # same_responses FILE WHEN: repeats the recorded requests and compares the responses, ignoring the order of series, labels and names.

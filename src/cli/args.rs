@@ -4,7 +4,7 @@
 //! except for those that list several, such as `-f` and `--match`.
 
 use super::commands::{COMMANDS, Command, FLAGS, Flag, NODE};
-use super::{Outcome, env, help, node, show};
+use super::{Outcome, check, env, help, node, show};
 use crate::node::misread;
 use m3_config::{
     Config, ConfigError, SETTINGS, Setting, Sources, nearest, prometheus, without_hashes,
@@ -13,7 +13,7 @@ use m3_config::{
 /// Maximum number of `-f` flags.
 const FILES_MAX: usize = 16;
 /// The long flags that are neither settings nor in [`FLAGS`].
-const OTHER_FLAGS: [&str; 4] = ["check", "config.file", "help", "version"];
+const OTHER_FLAGS: [&str; 5] = ["check", "check-start", "config.file", "help", "version"];
 
 /// An invalid command line.
 #[derive(Debug, thiserror::Error)]
@@ -96,7 +96,8 @@ impl Invocation {
             };
             let own = FLAGS.iter().find(|flag| name.strip_prefix("--") == Some(flag.name));
             let is_switch = own.is_some_and(|flag| flag.value.is_empty())
-                || matches!(name, "-d" | "--check" | "-h" | "--help" | "-V" | "--version");
+                || matches!(name, "-d" | "--check" | "--check-start")
+                || matches!(name, "-h" | "--help" | "-V" | "--version");
 
             match (name, own) {
                 ("-f" | "--config.file", _) if sources.files.len() == FILES_MAX => {
@@ -145,7 +146,9 @@ impl Invocation {
         } else if has("-d") || command.name == "config" {
             node::print_config
         } else if has("--check") {
-            node::check
+            check::run
+        } else if has("--check-start") {
+            check::run_before_start
         } else {
             sources.needed = command.settings;
             warnings = warnings_of_foreign_flags(command, &sources);

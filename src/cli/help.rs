@@ -74,6 +74,7 @@ pub(super) fn flags_of(command: &Command) -> Vec<Row> {
         rows.extend([
             row("-d", "Print the configuration in effect and exit, as m3ring config does."),
             row("--check", "Validate the configuration and exit, with 0 if it is valid."),
+            row("--check-start", "Like --check, but only warn of mistakes that allow a start."),
             row("-V, --version", "Print the version and exit."),
         ]);
     }

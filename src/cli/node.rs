@@ -1,25 +1,19 @@
-//! The commands that run a node, or prepare for it: `--check`, `config` and `grant`.
+//! The commands that run a node, or prepare for it: `config` and `grant`.
 
 use super::args::Invocation;
 use super::{Outcome, show};
-use crate::{banner, data_dir, node, start_warnings};
-use m3_config::Config;
-use m3_config::scrape::Discovery;
+use crate::{banner, node, start_warnings};
 use m3_io::rlimits::rings_are_locked_memory;
 use m3_io::{IoError, runtime};
 use m3_state::settings::Settings;
 use m3_telemetry::log;
 
 #[derive(Debug, thiserror::Error)]
-enum StartError {
+pub(super) enum StartError {
     #[error("{0}. --cores (io.cores) is a list of CPU numbers, not a count: 0-3 means four CPUs")]
     Cpu(IoError),
     #[error("cannot grant the capability CAP_CHOWN: {0}")]
     Grant(std::io::Error),
-    #[error("job {0:?}: {1}")]
-    Job(String, m3_remotes::CredentialsError),
-    #[error("job {0:?}: {1}")]
-    Targets(String, String),
 }
 
 pub(super) fn run(invocation: &Invocation) -> Outcome {
@@ -76,49 +70,7 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
     Ok(true)
 }
 
-/// Validates the configuration as a start does, and lists the keys that have no effect.
-pub(super) fn check(invocation: &Invocation) -> Outcome {
-    let config = invocation.config()?;
-    let settings = Settings::from_config(&config)?;
-    check_cpus(&settings)?;
-    data_dir::check(&config.data_dir)?;
-    let of_jobs = check_jobs(&config)?;
-
-    let notes = [
-        config.ignored_keys_line(),
-        config.unsupported_keys_line(),
-        start_warnings::about_access(&settings),
-        node::check_overrides(&config)?,
-    ];
-    let notes = notes.into_iter().flatten().chain(config.misread_names.iter().cloned());
-    let notes: String = notes.chain(of_jobs).map(|line| line + "\n").collect();
-    let files: Vec<_> = config.files.iter().map(|file| file.display().to_string()).collect();
-    let of = if files.is_empty() { "the defaults".to_owned() } else { files.join(", ") };
-    show(&format!("{notes}the configuration is good ({of})\n"))
-}
-
-/// Validates the files of jobs, and returns warnings. A start does not fail for them: only the
-/// scrapes of their job do.
-fn check_jobs(config: &Config) -> Result<Vec<String>, StartError> {
-    let mut warnings = Vec::new();
-    for job in &config.scrape.jobs.all {
-        let name = &job.name;
-        m3_remotes::check_credentials(&job.client.connection)
-            .map_err(|why| StartError::Job(name.clone(), why))?;
-
-        for discovery in &job.discoveries {
-            if let Discovery::Files(pattern) = discovery
-                && !m3_scrape::check_files(pattern)
-                    .map_err(|why| StartError::Targets(name.clone(), why))?
-            {
-                warnings.push(format!("job {name:?}: no file matches {}", pattern.display()));
-            }
-        }
-    }
-    Ok(warnings)
-}
-
-fn check_cpus(settings: &Settings) -> Result<(), StartError> {
+pub(super) fn check_cpus(settings: &Settings) -> Result<(), StartError> {
     let allowed = runtime::affinity();
     match settings.cpus.iter().find(|cpu| !allowed.contains(cpu)) {
         Some(&cpu) => Err(StartError::Cpu(IoError::CpuNotAllowed { cpu, allowed })),

@@ -2,6 +2,7 @@
 
 use crate::harness::{NAMESPACE, Node, TempDir, assert_contains, now_ms, numbered_body, program};
 use std::process::Command;
+use std::sync::Arc;
 
 /// The exit code, standard output and standard error of a command line.
 fn run(dir: &TempDir, line: &str) -> (Option<i32>, String, String) {
@@ -47,6 +48,7 @@ fn check_fails_as_the_start_does() {
         assert!(code != Some(0) && error.contains(words), "{flags}: {error}");
         let (start_code, _, log) = run(&dir, flags);
         assert!(start_code == code && log.ends_with(&error), "{flags}: {log}");
+        assert_eq!(run(&dir, &format!("--check-start {flags}")), (code, String::new(), error));
     }
 }
 
@@ -61,6 +63,81 @@ fn check_reads_the_files_of_targets() {
     std::fs::write(dir.path().join("t.json"), "[{").unwrap();
     let (code, _, error) = run(&dir, "--check -f p.yml");
     assert!(code == Some(1) && error.contains("t.json"), "{error}");
+}
+
+/// Runs what the systemd unit runs before a start, for the node of `dir` with its file `n.yml`.
+fn run_before_start(dir: &TempDir) -> (Option<i32>, String, String) {
+    let unit = include_str!("../../deploy/systemd/m3ring.service");
+    let line = unit.lines().find_map(|line| line.strip_prefix("ExecStartPre=")).unwrap();
+    let (_, flags) = line.split_once(' ').unwrap();
+    run(dir, &format!("{flags} --data-dir data -f n.yml"))
+}
+
+#[test]
+fn the_unit_warns_of_the_mistakes_that_a_start_tolerates() {
+    let dir = Arc::new(TempDir::new("check"));
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+    let config = "
+tenants: {label: team, file: limits.yml}
+scrape_configs:
+  - {job_name: empty, file_sd_configs: [{files: [empty.json]}]}
+  - {job_name: torn, file_sd_configs: [{files: [torn.json]}]}
+  - {job_name: token, authorization: {credentials_file: no.token}}
+  - {job_name: password, basic_auth: {username: u, password_file: no.password}}
+  - {job_name: ca, scheme: https, tls_config: {ca_file: empty.pem}}
+";
+    write("n.yml", config);
+    write("torn.json", "[{");
+    for name in ["limits.yml", "empty.json", "empty.pem"] {
+        write(name, "");
+    }
+
+    let (code, _, warnings) = run_before_start(&dir);
+    assert_eq!(code, Some(0), "{warnings}");
+    let files = ["limits.yml", "empty.json", "torn.json", "no.token", "no.password"];
+    assert_contains(&warnings, &files);
+    assert_contains(&warnings, &["job \"ca\": tls: CA"]);
+    assert!(!dir.path().join("data").exists(), "the check creates nothing");
+
+    assert_eq!(run(&dir, "--check --data-dir data -f n.yml").0, Some(1));
+    Node::start_in(&dir, &["--cores", "0", "-f", "n.yml"]).client().get("/ready").expect(200);
+}
+
+#[test]
+fn the_unit_fails_for_the_limits_of_tenants_only_if_the_start_does() {
+    let dir = Arc::new(TempDir::new("check"));
+    let limits = dir.path().join("limits.yml");
+    std::fs::write(dir.path().join("n.yml"), "tenants: {label: team, file: limits.yml}").unwrap();
+
+    // Once the file has been valid, the node has limits to fall back on.
+    for (text, starts) in
+        [(None, false), (Some("["), false), (Some("{}"), true), (Some("["), true), (None, true)]
+    {
+        match text {
+            Some(text) => std::fs::write(&limits, text).unwrap(),
+            None => drop(std::fs::remove_file(&limits)),
+        }
+
+        let (code, _, messages) = run_before_start(&dir);
+        assert_eq!(code == Some(0), starts, "{text:?}: {messages}");
+        assert_eq!(messages.contains("limits.yml"), text != Some("{}"), "{text:?}: {messages}");
+        let started = Node::try_start_in(&dir, &["--cores", "0", "-f", "n.yml"]);
+        assert_eq!(started.is_ok(), starts, "{text:?}");
+    }
+}
+
+#[test]
+#[ignore = "system"]
+fn the_unit_does_not_wait_forever_for_a_file_of_targets() {
+    let dir = TempDir::new("check");
+    let job = "scrape_configs: [{job_name: a, file_sd_configs: [{files: [t.json]}]}]";
+    std::fs::write(dir.path().join("n.yml"), job).unwrap();
+    // Opening a pipe that has no writer blocks, as a mount does whose server is gone.
+    assert!(Command::new("mkfifo").arg(dir.path().join("t.json")).status().unwrap().success());
+
+    let (code, _, warnings) = run_before_start(&dir);
+    assert_eq!(code, Some(0), "{warnings}");
+    assert_contains(&warnings, &["warning", "not checked"]);
 }
 
 #[test]

@@ -117,3 +117,17 @@ pub fn was_standalone(data_dir: &Path) -> bool {
     };
     matches!(runtime::run_here(Driver::Epoll, membership), Ok(Ok(None)))
 }
+
+/// Whether the node's own store is known not to have `key`. An unreadable store counts as no: the
+/// startup reports it.
+pub(super) fn lacks_key(data_dir: &Path, key: &str) -> bool {
+    let path = data_dir.join("kv").join("store.kv");
+    let stored = async {
+        // Opening a store would create its directory.
+        if !file::exists(&path).await.unwrap_or(true) {
+            return Ok(None);
+        }
+        FileKv::open(&path).await?.get(key).await
+    };
+    matches!(runtime::run_here(Driver::Epoll, stored), Ok(Ok(None)))
+}

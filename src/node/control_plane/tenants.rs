@@ -5,6 +5,7 @@
 //! invalid, and a restart with an unchanged file does not replace newer limits of another node.
 
 use super::ControlPlane;
+use super::offline::lacks_key;
 use m3_cluster::Kv;
 use m3_cluster::tenants::{Overrides, Tenancy};
 use m3_config::tenants::{OverridesFile, TenantsConfig};
@@ -44,6 +45,13 @@ pub(crate) enum OverridesError {
     TooLarge(usize),
     #[error(transparent)]
     Kv(#[from] m3_cluster::Error),
+}
+
+impl OverridesError {
+    /// Whether a node on `data_dir` does not start with such a file. The node may run meanwhile.
+    pub(crate) fn prevents_start(&self, data_dir: &Path) -> bool {
+        !matches!(self, Self::Empty(_)) && lacks_key(data_dir, LAST_VALID_KEY)
+    }
 }
 
 #[derive(Default, Serialize, Deserialize)]

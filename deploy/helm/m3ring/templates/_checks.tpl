@@ -182,7 +182,8 @@
   {{- $kind := ternary "pods (cluster.replicas)" "zones (cluster.zones)" (empty .Values.cluster.zones) }}
   {{- fail (printf "cluster.init.replicationFactor %d needs at least as many %s, not %d" $factor $kind $groups) }}
 {{- end }}
-{{- if or .Values.retentionSize (.Values.config).retentionSize }}
+{{- /* A node takes 0 and "none" as no limit. */}}
+{{- if regexMatch "[1-9]" (print .Values.retentionSize " " (.Values.config).retentionSize) }}
   {{- fail "retentionSize is for one node, since replicas would delete different blocks: set retention, or a bucket" }}
 {{- end }}
 {{- $retention := regexFind "--retention[= ][^ ]+" (join " " .Values.args) | default (toString ((.Values.config).retention | default 0)) }}

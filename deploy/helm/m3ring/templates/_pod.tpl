@@ -85,9 +85,9 @@ spec:
   {{- /* If backups have a secret, it is the same. */}}
   {{- with $values.bucket.credentialsSecret }}{{ $envFrom = list (dict "secretRef" (dict "name" .)) }}{{ end }}
 {{- end }}
-{{- /* The image has no shell, so a command in `kubectl exec` has only the container's variables. */}}
+{{- /* The image has no shell, so a command in `kubectl exec` has only the container's variables. The node needs no token. */}}
 {{- if and (ne .role "coordinator") ($values.auth).adminTokenSecret }}
-  {{- $env = append $env (dict "name" "M3RING_TOKEN" "valueFrom" (dict "secretKeyRef" (dict "name" $values.auth.adminTokenSecret "key" "token"))) }}
+  {{- $env = append $env (dict "name" "M3RING_TOKEN" "valueFrom" (dict "secretKeyRef" (dict "name" $values.auth.adminTokenSecret "key" "token" "optional" true))) }}
 {{- end }}
 {{- range $values.env }}
   {{- $name := .name }}

@@ -1,0 +1,138 @@
+//! `--check` and `--check-start`, which validate a configuration without starting a node.
+//!
+//! A node starts although some of the files that it reloads are invalid or missing. `--check` is
+//! for the person who has edited them, and fails for those too. `--check-start` is for whatever
+//! runs before a start, and only warns of them.
+//!
+//! Invariant: `--check-start` fails only if the start would, and a file that the start does not
+//! wait for delays it by at most [`FILES_WAIT_MAX`].
+
+use super::args::Invocation;
+use super::node::check_cpus;
+use super::{Outcome, show};
+use crate::node::{OverridesError, check_overrides};
+use crate::{data_dir, start_warnings};
+use m3_config::Config;
+use m3_config::scrape::Discovery;
+use m3_state::settings::Settings;
+use std::error::Error;
+use std::sync::mpsc;
+use std::time::Duration;
+
+/// How long `--check-start` waits for the reloaded files, which may be on a mount that hangs.
+const FILES_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// A mistake in a file that the node reloads.
+#[derive(Debug, thiserror::Error)]
+enum FileError {
+    #[error("job {0:?}: {1}")]
+    Credentials(String, m3_remotes::CredentialsError),
+    #[error("job {0:?}: {1}")]
+    Targets(String, String),
+    #[error(transparent)]
+    Overrides(OverridesError),
+}
+
+/// What is wrong with the files of jobs and tenants.
+#[derive(Default)]
+struct Findings {
+    errors: Vec<FileError>,
+    /// Lines about what has no effect.
+    notes: Vec<String>,
+}
+
+/// `--check`: fails for any mistake, and lists the keys that have no effect.
+pub(super) fn run(invocation: &Invocation) -> Outcome {
+    let config = invocation.config()?;
+    let mut lines = check_settings(&config)?;
+
+    let Findings { errors, notes } = check_files(&config);
+    if let Some(error) = errors.into_iter().next() {
+        return Err(error.into());
+    }
+
+    lines.extend(notes);
+    lines.push(format!("the configuration is good ({})\n", sources(&config)));
+    show(&lines.join("\n"))
+}
+
+/// `--check-start`: fails for the mistakes that prevent a start, and warns of the others.
+pub(super) fn run_before_start(invocation: &Invocation) -> Outcome {
+    let config = invocation.config()?;
+    let mut lines = check_settings(&config)?;
+
+    let Findings { errors, notes } = check_files_in_time(&config).unwrap_or_else(|| {
+        eprintln!(
+            "m3ring: warning: the files of jobs and tenants are not checked, since they could not \
+             be read within {FILES_WAIT_MAX:?}"
+        );
+        Findings::default()
+    });
+    for error in errors {
+        if matches!(&error, FileError::Overrides(why) if why.prevents_start(&config.data_dir)) {
+            return Err(error.into());
+        }
+        eprintln!("m3ring: warning: {error}");
+    }
+
+    lines.extend(notes);
+    lines.push(format!("the configuration allows a start ({})\n", sources(&config)));
+    show(&lines.join("\n"))
+}
+
+/// Validates what a start validates before it opens the data directory. Returns its warnings.
+fn check_settings(config: &Config) -> Result<Vec<String>, Box<dyn Error>> {
+    let settings = Settings::from_config(config)?;
+    check_cpus(&settings)?;
+    data_dir::check(&config.data_dir)?;
+
+    let lines = [
+        config.ignored_keys_line(),
+        config.unsupported_keys_line(),
+        start_warnings::about_access(&settings),
+    ];
+    Ok(lines.into_iter().flatten().chain(config.misread_names.iter().cloned()).collect())
+}
+
+/// Like [`check_files`], but gives up after [`FILES_WAIT_MAX`]. The thread ends with the process.
+fn check_files_in_time(config: &Config) -> Option<Findings> {
+    let (sender, receiver) = mpsc::channel();
+    let config = config.clone();
+    let work = move || sender.send(check_files(&config)).is_ok();
+
+    let _running = m3_io::helper::run("check", work).ok()?;
+    receiver.recv_timeout(FILES_WAIT_MAX).ok()
+}
+
+fn check_files(config: &Config) -> Findings {
+    let mut findings = Findings::default();
+    for job in &config.scrape.jobs.all {
+        let name = &job.name;
+        if let Err(why) = m3_remotes::check_credentials(&job.client.connection) {
+            findings.errors.push(FileError::Credentials(name.clone(), why));
+        }
+
+        for discovery in &job.discoveries {
+            let Discovery::Files(pattern) = discovery else { continue };
+            match m3_scrape::check_files(pattern) {
+                Ok(true) => {}
+                Ok(false) => {
+                    let pattern = pattern.display();
+                    findings.notes.push(format!("job {name:?}: no file matches {pattern}"));
+                }
+                Err(why) => findings.errors.push(FileError::Targets(name.clone(), why)),
+            }
+        }
+    }
+
+    match check_overrides(config) {
+        Ok(note) => findings.notes.extend(note),
+        Err(why) => findings.errors.push(FileError::Overrides(why)),
+    }
+    findings
+}
+
+fn sources(config: &Config) -> String {
+    let files: Vec<_> = config.files.iter().map(|file| file.display().to_string()).collect();
+    if files.is_empty() { "the defaults".to_owned() } else { files.join(", ") }
+}
