@@ -9,6 +9,7 @@
 //! Responses are equal if their JSON is, but for the order of series, labels and names.
 
 mod cluster;
+mod deltas;
 mod features;
 
 use crate::blocks::flushing;
@@ -134,10 +135,15 @@ fn differences(place: &str, then: &Json, now: &Json, found: &mut Vec<String>) {
 
 /// Repeats the recorded requests and compares the responses.
 fn same_results(node: &Node, commit: &Path, when: &str) {
-    let mut found = differences_from(node, &json(&commit.join("answers.json")));
+    same_results_as(node, &commit.join("answers.json"), when);
+}
+
+/// Like [`same_results`], for the requests in the file `recorded`.
+fn same_results_as(node: &Node, recorded: &Path, when: &str) {
+    let mut found = differences_from(node, &json(recorded));
     let count = found.len();
     found.truncate(SHOWN_MAX);
-    assert!(found.is_empty(), "{} {when}: {count}:\n{}", commit.display(), found.join("\n"));
+    assert!(found.is_empty(), "{} {when}: {count}:\n{}", recorded.display(), found.join("\n"));
 }
 
 /// Where the node's results differ from those that are `recorded`.
