@@ -99,6 +99,8 @@ fn run(options: &Options) -> Result<(), String> {
         Action::Compare => return write_all(compare::run(options)?),
         Action::Tsbs => return write_all(tsbs::run(options)?),
         Action::Soak => return soak::run(options),
+        Action::SoakCluster => return soak::cluster::run(options),
+        Action::SoakYear => return soak::year::run(options),
         Action::Query => {
             let target = Target::parse(&options.url)?;
             with_server(options, &target, |s| load::query_only(options, &target, s))?

@@ -21,6 +21,11 @@ m3-perf tsbs    [OPTIONS] --tsbs DIR --data-dir DIR --server NAME,URL... -- COMM
                                          the same with TSBS's programs, on the files in --data-dir
 m3-perf soak    [OPTIONS] --url URL --other-url METRICS_URL --pid N --data-dir DIR --rate N
                                          write and query for long, and fail if anything grows
+m3-perf soak-cluster --seconds N --listen ADDRESS --other-url ETCD_URL --data-dir DIR
+                     --server NAME,URL... -- COMMAND... --- ...
+                                         check three nodes with all features, beside a Prometheus
+m3-perf soak-year --days N --listen ADDRESS --data-dir DIR --server NAME,URL -- COMMAND...
+                                         check a node whose clock skips through a year
 m3-perf query   [OPTIONS] --url URL      only query it, for --seconds
 m3-perf restart [OPTIONS] --url URL -- COMMAND...
                                          load the server, kill -9, start it again, time that
@@ -70,6 +75,9 @@ How:
   --settle          count the server's work after the last response, until it is idle (`load`)
   --orderly         stop the server with SIGTERM instead of killing it (`restart`)
   --verify          check afterwards that all that was acknowledged is there
+  --days N          that pass in `soak-year` (400)
+  --restart-days N  it restarts the node after each so many days; 0 is never (0)
+  --listen ADDRESS  where a soak test serves its targets and its webhook, or its bucket
   --tsbs DIR        where TSBS's programs are
   --cpu N           pin the generator to this cpu
   --other-cpu N     the same in the turns of the second one of `pair`
@@ -96,6 +104,8 @@ pub(crate) enum Action {
     Compare,
     Tsbs,
     Soak,
+    SoakCluster,
+    SoakYear,
     Query,
     Restart,
     Lines,
@@ -140,6 +150,9 @@ pub(crate) struct Options {
     pub(crate) pool: usize,
     pub(crate) rate: f64,
     pub(crate) seconds: u64,
+    pub(crate) days: i64,
+    pub(crate) restart_days: i64,
+    pub(crate) listen: String,
     pub(crate) queries: usize,
     pub(crate) query_rate: f64,
     pub(crate) query_path: String,
@@ -196,6 +209,9 @@ impl Default for Options {
             pool: 1,
             rate: 0.0,
             seconds: 60,
+            days: 400,
+            restart_days: 0,
+            listen: String::new(),
             queries: 0,
             query_rate: 0.0,
             query_path: "/api/v1".to_owned(),
@@ -238,6 +254,8 @@ impl Options {
             Some("compare") => Action::Compare,
             Some("tsbs") => Action::Tsbs,
             Some("soak") => Action::Soak,
+            Some("soak-cluster") => Action::SoakCluster,
+            Some("soak-year") => Action::SoakYear,
             Some("query") => Action::Query,
             Some("lines") => Action::Lines,
             Some("graphite-data") => Action::GraphiteData,
@@ -362,6 +380,9 @@ impl Options {
             "--turn" => self.turn = number(flag, &value)?,
             "--rate" => self.rate = number(flag, &value)?,
             "--seconds" => self.seconds = number(flag, &value)?,
+            "--days" => self.days = number(flag, &value)?,
+            "--restart-days" => self.restart_days = number(flag, &value)?,
+            "--listen" => self.listen = value,
             "--queries" => self.queries = number(flag, &value)?,
             "--query-rate" => self.query_rate = number(flag, &value)?,
             "--query-path" => self.query_path = value,

@@ -200,17 +200,34 @@ pub(crate) fn terminate(pid: u32) {
     }
 }
 
-/// Bytes on disk of the files in a directory.
-pub(crate) fn disk_bytes(dir: &Path) -> u64 {
+/// A file or a directory. A directory has no bytes.
+pub(crate) struct Entry {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    disk_bytes: u64,
+}
+
+/// All that is below a directory, at any depth.
+pub(crate) fn entries(dir: &Path) -> Vec<Entry> {
     use std::os::unix::fs::MetadataExt;
-    let mut bytes = 0;
+    let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         // A server may remove a file in between.
         let Ok(metadata) = entry.metadata() else { continue };
-        bytes +=
-            if metadata.is_dir() { disk_bytes(&entry.path()) } else { metadata.blocks() * 512 };
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if metadata.is_dir() {
+            found.push(Entry { name, bytes: 0, disk_bytes: 0 });
+            found.extend(entries(&entry.path()));
+        } else {
+            found.push(Entry { name, bytes: metadata.len(), disk_bytes: metadata.blocks() * 512 });
+        }
     }
-    bytes
+    found
+}
+
+/// Bytes on disk of the files in a directory.
+pub(crate) fn disk_bytes(dir: &Path) -> u64 {
+    entries(dir).iter().map(|entry| entry.disk_bytes).sum()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use crate::client::{Connection, Target};
 use crate::options::Options;
 use crate::process;
 use std::fs::File;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// Longest time until a server is ready, or responds.
@@ -98,16 +98,17 @@ impl Server {
         self.child.wait().map(drop).map_err(|e| e.to_string())
     }
 
-    /// Stops the server with SIGTERM; kills it if it does not stop.
-    pub(crate) fn stop(mut self) {
+    /// Stops the server with SIGTERM. Returns `None` if it does not stop, and kills it then.
+    pub(crate) fn stop(mut self) -> Option<ExitStatus> {
         process::terminate(self.pid());
         let stopping = Instant::now();
         while stopping.elapsed() < STOP_MAX {
-            if !matches!(self.child.try_wait(), Ok(None)) {
-                return;
+            if let Some(status) = self.child.try_wait().ok()? {
+                return Some(status);
             }
             std::thread::sleep(POLL);
         }
+        None
     }
 }
 

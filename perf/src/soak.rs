@@ -1,17 +1,24 @@
 //! The soak test: writes and queries at a steady rate for long, and fails if anything grows.
-//! `perf/soak` runs the node, whose clock goes faster than ours.
+//! `perf/soak` runs the node, whose clock goes faster than ours. Its other parts are [`cluster`]
+//! and [`year`].
 //!
 //! The run is cut into turns, and each gives a row of figures. The first third of the turns is for
 //! retention and caches to fill. The last third must then have the figures of the middle one.
+
+pub(crate) mod cluster;
+mod growth;
+mod listener;
+mod node;
+pub(crate) mod year;
 
 use crate::client::{Connection, Target};
 use crate::latencies::Latencies;
 use crate::options::Options;
 use crate::process::{self, Usage};
 use crate::queries;
-use crate::report::median;
 use crate::workload::encode::Chunk;
 use crate::workload::model::{Model, SERIES_PER_TARGET};
+use growth::{Figure, Row};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -20,10 +27,6 @@ use std::time::{Duration, Instant};
 const MIB: f64 = 1_048_576.0;
 /// After each turn, the samples of `up` in this many turns are counted. They reach into files.
 const COUNTED_TURNS: usize = 3;
-
-/// A figure of a turn, and how far the last third may exceed the middle one: by a factor, and then
-/// by an amount that hides the noise of small runs.
-struct Figure(&'static str, f64, f64);
 
 /// Levels are the means of a turn's rounds, in the order of [`Soak::levels`]. Latencies follow.
 const FIGURES: [Figure; 11] = [
@@ -88,19 +91,18 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
         lanes[at % options.connections].push(chunk);
     }
     // Rounds begin just after a whole second, so that a query's range covers whole rounds.
-    model.start_ms = sum(&scrape(&metrics)?, "m3ring_clock_seconds")? as i64 * 1000 + 1;
+    model.start_ms = sum(&scrape(&metrics, "")?, "m3ring_clock_seconds")? as i64 * 1000 + 1;
     let begun = Instant::now();
     let newest_ms = AtomicI64::new(model.start_ms);
     let round = Duration::from_secs_f64(options.series as f64 / options.rate);
     let soak = Soak { options, target, metrics, pid, data_dir, model, begun, round, newest_ms };
 
-    println!("| turn | {} | CPUs |", FIGURES.map(|figure| figure.0).join(" | "));
-    println!("|{}", "---|".repeat(FIGURES.len() + 2));
+    growth::print_head([&["turn"][..], &FIGURES.map(|figure| figure.0), &["CPUs"]].concat());
     let mut rows = Vec::new();
     let mut before = String::new();
     for turn in 0..turns {
         if turn == turns - turns / 3 {
-            before = scrape(&soak.metrics)?;
+            before = scrape(&soak.metrics, "")?;
         }
         let begun = Instant::now();
         let cpu_s = process::exact_cpu_s(pid)?;
@@ -112,7 +114,7 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
         println!("| {turn} | {} | {cpus:.2} |", cells.join(" | "));
         rows.push(row);
     }
-    let after = scrape(&soak.metrics)?;
+    let after = scrape(&soak.metrics, "")?;
     let mut failures = growths(&rows);
     for name in ACTIVITIES {
         if sum(&after, name)? <= sum(&before, name)? {
@@ -124,7 +126,7 @@ pub(crate) fn run(options: &Options) -> Result<(), String> {
             failures.push(format!("{name} is not 0"));
         }
     }
-    if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
+    verdict(&failures)
 }
 
 impl Soak<'_> {
@@ -204,7 +206,7 @@ impl Soak<'_> {
 
     fn levels(&self) -> Result<Vec<f64>, String> {
         let bytes = [Usage::of(self.pid)?.anonymous, process::disk_bytes(self.data_dir)];
-        let metrics = scrape(&self.metrics)?;
+        let metrics = scrape(&self.metrics, "")?;
         let gauges = GAUGES.into_iter().map(|name| sum(&metrics, name));
         bytes.into_iter().map(|bytes| Ok(bytes as f64 / MIB)).chain(gauges).collect()
     }
@@ -224,9 +226,28 @@ impl Soak<'_> {
     }
 }
 
-fn scrape(metrics: &Target) -> Result<String, String> {
+fn verdict(failures: &[String]) -> Result<(), String> {
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
+}
+
+fn now_s() -> f64 {
+    unix_s(jiff::Timestamp::now())
+}
+
+fn unix_s(time: jiff::Timestamp) -> f64 {
+    time.as_duration().as_secs_f64()
+}
+
+/// Replaces a file at once, so that its reader never sees a part of it.
+fn replace_file(path: &Path, text: &str) -> Result<(), String> {
+    let new = path.with_extension("new");
+    let replaced = std::fs::write(&new, text).and_then(|()| std::fs::rename(&new, path));
+    replaced.map_err(|e| format!("{}: {e}", path.display()))
+}
+
+fn scrape(metrics: &Target, headers: &str) -> Result<String, String> {
     let mut connection = Connection::open(metrics)?;
-    match connection.exchange(metrics.get(&metrics.path).as_bytes())? {
+    match connection.exchange(metrics.get_with(&metrics.path, headers).as_bytes())? {
         200 => Ok(String::from_utf8_lossy(connection.body()).into_owned()),
         status => Err(format!("{}: {}", metrics.path, connection.failure(status))),
     }
@@ -239,23 +260,16 @@ fn sum(exposition: &str, family: &str) -> Result<f64, String> {
         rest.rsplit(' ').next()?.parse::<f64>().ok()
     };
     let sum = exposition.lines().filter_map(value).reduce(|sum, value| sum + value);
+    // A family with labels has no sample until there is something to count.
+    let sum = sum.or_else(|| exposition.contains(&format!("# TYPE {family} ")).then_some(0.0));
     sum.ok_or_else(|| format!("the node has no metric {family}"))
 }
 
 /// Says which figures are too much higher in the last third of the rows than in the middle one.
-fn growths(rows: &[Vec<f64>]) -> Vec<String> {
+fn growths(rows: &[Row]) -> Vec<String> {
     let third = rows.len() / 3;
     let (middle, last) = rows[rows.len() - 2 * third..].split_at(third);
-    let growth = |(at, Figure(name, factor, amount)): (usize, &Figure)| {
-        let [before, after] = [middle, last].map(|rows| {
-            let mut values: Vec<_> = rows.iter().map(|row| row[at]).collect();
-            values.sort_by(f64::total_cmp);
-            median(&values).unwrap_or_default()
-        });
-        (after > before * factor + amount)
-            .then(|| format!("{name}: from {before:.1} to {after:.1}"))
-    };
-    FIGURES.iter().enumerate().filter_map(growth).collect()
+    growth::growths(&FIGURES, &[middle], &[last])
 }
 
 #[cfg(test)]
