@@ -92,7 +92,7 @@ impl Helper {
     /// dropped.
     ///
     /// # Errors
-    /// [`Gone`] if the job panicked. The panic is reported on stderr and the helper continues.
+    /// [`Gone`] if the job panicked. The panic is logged and the helper continues.
     pub fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,

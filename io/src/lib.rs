@@ -4,9 +4,9 @@
 //! Suggested reading order: [`driver`] (io_uring or epoll, and why), [`runtime`] (one pinned thread
 //! per core), [`task`] and [`local`] (within a core), [`time`], [`mesh`], [`oneshot`] and [`epoch`]
 //! (between cores), [`file`], [`external`] (calls that can hang), [`net`], [`idle`] (CPU-heavy
-//! work), [`signal`], [`process`], [`cgroup`], [`profile`], [`budget`], [`descriptors`],
-//! [`panics`], [`rlimits`], [`blocking`] and [`held`] (before the cores start); with debug
-//! assertions, `sim` (a simulated world in one thread).
+//! work), [`signal`], [`process`], [`cgroup`], [`profile`], [`budget`], [`descriptors`], [`log`],
+//! [`panics`], [`liveness`], [`rlimits`], [`blocking`] and [`held`] (before the cores start); with
+//! debug assertions, `sim` (a simulated world in one thread).
 //!
 //! Always holds: no type of the underlying runtime appears in a public signature, so another
 //! backend (`sim`, with a seeded clock, disk and network) fits behind the same names. Buffers are
@@ -36,7 +36,9 @@ pub mod helper;
 pub mod idle;
 mod kernel;
 pub mod latency;
+pub mod liveness;
 pub mod local;
+pub mod log;
 pub mod mesh;
 pub mod net;
 pub mod oneshot;

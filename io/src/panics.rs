@@ -146,7 +146,7 @@ pub(crate) fn note(info: &PanicHookInfo<'_>) -> Scope {
     if scope == Scope::Caught {
         let backtrace = Backtrace::force_capture();
         // Logging must not panic here; the code it calls is not part of the work that panicked.
-        tracing::error!(message, place, %backtrace, "a request's work panicked; the request fails");
+        tracing::error!(panic = message, place, %backtrace, "a request's work panicked; the request fails");
     }
     scope
 }

@@ -19,7 +19,7 @@ const CHOWN_BIT: u32 = 0;
 
 /// Takes over `dir` if it is empty, belongs to someone else and the process may change its owner;
 /// then drops every capability. Returns whether it was taken over. Must be called before there are
-/// threads. Does nothing as root.
+/// threads, except those that drop their own. Does nothing as root.
 pub fn take_empty_dir(dir: &Path) -> io::Result<bool> {
     let user = rustix::process::geteuid();
     let group = rustix::process::getegid();
@@ -36,13 +36,24 @@ pub fn take_empty_dir(dir: &Path) -> io::Result<bool> {
             }
             false => Ok(false),
         };
-    let none = CapabilitySet::empty();
-    set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
+    drop_capabilities()?;
 
     // Linux hides a program's own /proc entries if it was started with a capability, but the
     // metrics need them.
     set_dumpable_behavior(DumpableBehavior::Dumpable)?;
     taken
+}
+
+/// Drops every capability of the calling thread. Does nothing as root.
+pub(crate) fn drop_capabilities() -> io::Result<()> {
+    // A sandbox may end a process that sets capabilities, even to none.
+    if rustix::process::geteuid().is_root() || capabilities(None)?.permitted.is_empty() {
+        return Ok(());
+    }
+
+    let none = CapabilitySet::empty();
+    let sets = CapabilitySets { effective: none, permitted: none, inheritable: none };
+    Ok(set_capabilities(None, sets)?)
 }
 
 /// Gives this program's file the capability that [`take_empty_dir`] uses: permitted, not effective.

@@ -12,10 +12,11 @@
 //! [`crate::panics`]. The other cores never continue without a core that has ended.
 
 pub(crate) mod core;
-mod mask;
+pub(crate) mod mask;
 #[cfg(test)]
 pub(crate) mod tests;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::future::{Future, poll_fn};
 use std::io;
 use std::panic::PanicHookInfo;
@@ -30,7 +31,7 @@ use rustix::thread::CpuSet;
 
 use crate::driver::{Driver, DriverReport};
 use crate::error::IoError;
-use crate::{CoreId, affinity, blocking, panics, pool, spawn_join, time};
+use crate::{CoreId, affinity, blocking, liveness, log, panics, pool, spawn_join, time};
 
 /// Options of the cores.
 #[derive(Clone, Debug)]
@@ -158,7 +159,8 @@ impl Cores {
             let core = handle.thread().name().unwrap_or("core").to_owned();
             if handle.join().is_err() {
                 // Our panic hook has aborted before this, unless another hook replaced it.
-                eprintln!("{core} panicked; stopping");
+                log::write(format!("{core} panicked; stopping\n"));
+                log::finish();
                 std::process::abort();
             }
         }
@@ -368,6 +370,7 @@ fn block_on<T>(runtime: &compio::runtime::Runtime, future: impl Future<Output = 
     runtime.block_on(async {
         let mut future = pin!(future);
         poll_fn(|cx| {
+            liveness::note_turn();
             core::watch_panics(cx.waker());
             assert!(!core::panicked(), "a task of this runtime panicked");
             let polled = future.as_mut().poll(cx);
@@ -394,35 +397,56 @@ pub fn run_here<T>(driver: Driver, future: impl Future<Output = T>) -> Result<T,
     Ok(block_on(&runtime, future))
 }
 
-/// Installs a panic hook, once per process: a panic on a core prints what a person needs and ends
-/// the process.
-fn watch_panics() {
+/// Installs a panic hook, once per process: a panic is logged with what a person needs, and one on
+/// a core ends the process.
+pub(crate) fn watch_panics() {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            let Some(core) = core::current() else {
-                return before(info);
-            };
-
-            let scope = panics::note(info);
-            if scope == panics::Scope::Caught {
+            let core = core::current();
+            let scope = core.map(|_| panics::note(info));
+            if scope == Some(panics::Scope::Caught) {
                 return;
             }
 
-            report_panic(core, info);
-            before(info);
-            if scope == panics::Scope::Ends {
+            if core.is_some() || log::is_started() {
+                report_panic(core, info);
+            }
+            // The standard hook writes to standard error itself, which may block.
+            if !log::is_started() {
+                before(info);
+            }
+
+            if scope == Some(panics::Scope::Ends) {
+                log::finish();
                 std::process::abort();
             }
         }));
     });
 }
 
-fn report_panic(core: CoreId, info: &PanicHookInfo<'_>) {
+fn report_panic(core: Option<CoreId>, info: &PanicHookInfo<'_>) {
     let message = info.payload_as_str().unwrap_or("(no message)");
     let place = info.location().map_or_else(|| "unknown place".to_owned(), ToString::to_string);
-    // First to stderr, since the panic may have come from a log subscriber.
-    eprintln!("core {core} panicked at {place}: {message}; stopping the process");
-    tracing::error!(core = core.0, place, message, "core panicked, stopping the process");
+    let text = match core {
+        Some(core) => format!("core {core} panicked at {place}: {message}; stopping the process"),
+        None => {
+            let thread = thread::current();
+            format!(
+                "thread {} panicked at {place}: {message}",
+                thread.name().unwrap_or("(unnamed)")
+            )
+        }
+    };
+
+    // There is no subscriber before the configuration is loaded.
+    if !tracing::enabled!(tracing::Level::ERROR) {
+        return log::write(text + "\n");
+    }
+
+    let backtrace = Backtrace::capture();
+    let is_captured = backtrace.status() == BacktraceStatus::Captured;
+    let backtrace = is_captured.then(|| tracing::field::display(&backtrace));
+    tracing::error!(core = core.map(|core| core.0), place, backtrace, "{text}");
 }

@@ -21,7 +21,7 @@ pub(super) fn become_core(core: CoreId) {
 }
 
 /// The core of this thread; `None` if it is not a core.
-pub(super) fn current() -> Option<CoreId> {
+pub(crate) fn current() -> Option<CoreId> {
     // While a thread ends, its locals may be gone already.
     CORE.try_with(Cell::get).unwrap_or(None)
 }

@@ -4,7 +4,7 @@
 /// The message that [`exit_on_signal`] prints.
 const TEXT: &[u8] = b"m3ring: received a stop signal during startup\n";
 
-/// Makes SIGTERM and SIGINT exit the process at once with status 0, until
+/// Makes SIGTERM and SIGINT exit the process with status 0 as soon as the log is written, until
 /// [`terminate`](super::terminate) is awaited. SIGHUP is ignored.
 ///
 /// Otherwise the first process of a container would miss a stop signal while it replays a long
@@ -20,9 +20,16 @@ pub fn exit_on_signal() {
 }
 
 extern "C" fn end(_signal: libc::c_int) {
-    // SAFETY: both are safe in a signal handler (signal-safety(7)), and the text is static.
+    crate::log::finish_in_signal_handler();
+
+    let mut stderr = libc::pollfd { fd: libc::STDERR_FILENO, events: libc::POLLOUT, revents: 0 };
+    // SAFETY: all are safe in a signal handler (signal-safety(7)). The text is static, and the
+    // other pointer is to this stack.
     unsafe {
-        libc::write(libc::STDERR_FILENO, TEXT.as_ptr().cast(), TEXT.len());
+        // A write to a full pipe would block.
+        if libc::poll(&mut stderr, 1, 0) == 1 {
+            libc::write(libc::STDERR_FILENO, TEXT.as_ptr().cast(), TEXT.len());
+        }
         libc::_exit(0);
     }
 }

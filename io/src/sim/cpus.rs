@@ -39,6 +39,14 @@ impl World {
         self.cpus.busy_until.borrow_mut().insert((host, None), until);
     }
 
+    /// Stops one core for at least `span`, as a blocking system call does.
+    pub fn block_core(&self, host: HostId, core: CoreId, span: Duration) {
+        let until = self.now() + span.as_nanos() as u64;
+        let mut busy_until = self.cpus.busy_until.borrow_mut();
+        let known = busy_until.entry((host, Some(core))).or_default();
+        *known = until.max(*known);
+    }
+
     pub(super) fn charge_cpu(&self, name: &str) {
         let Some((_, cost)) = self.cpus.cost.get().filter(|(at, _)| *at == name) else { return };
         let place = self.executor.here();

@@ -13,6 +13,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use super::disk::Disk;
+use super::log::HostLog;
 use super::program::Incarnation;
 use super::threads::Threads;
 use super::{Crash, Direct, End, Faults};
@@ -40,6 +41,7 @@ pub struct DiskSnapshot(Disk);
 pub struct Host {
     pub(super) id: HostId,
     pub(super) disk: RefCell<Disk>,
+    pub(super) log: HostLog,
     /// How far the wall clock is ahead, in nanoseconds.
     ahead_ns: Cell<i64>,
     /// How much faster both of its clocks run, in millionths.
@@ -74,6 +76,7 @@ impl Host {
         Self {
             id,
             disk: RefCell::new(Disk::new()),
+            log: HostLog::new(),
             ahead_ns: Cell::default(),
             drift: Cell::default(),
             faults: Cell::default(),
