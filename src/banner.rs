@@ -4,6 +4,7 @@ use crate::node::Announcement;
 use m3_metric::promql_duration::write_ms;
 use m3_shard::commitlog::Ack;
 use m3_state::settings::Settings;
+use m3_telemetry::log::escaped;
 use std::fmt::from_fn;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use std::time::Duration;
 /// Prints where the node listens, where and how it stores data, which driver it uses, and what to
 /// do next.
 pub fn print(announcement: &Announcement) {
-    eprint!("{}", text(announcement));
+    m3_io::log::write(text(announcement));
     let driver = announcement.driver;
     if let Some(reason) = &driver.reason {
         let remedy = driver.remedy.as_deref().unwrap_or("none needed: io.driver is epoll");
@@ -62,7 +63,7 @@ fn text(announcement: &Announcement) -> String {
         }
     };
     let mut out = String::new();
-    let mut line = |text: String| out.extend([&text, "\n"]);
+    let mut line = |text: String| out.extend([&escaped(&text), "\n"]);
     line(format!("m3ring {}", env!("CARGO_PKG_VERSION")));
 
     let http = match &settings.web {

@@ -48,10 +48,26 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 /// The result of a command: whether it found everything in order, or why it could not run.
 type Outcome = Result<bool, Box<dyn Error>>;
 
+/// Lets a node's last log lines arrive, also if the main thread panics.
+struct FinishLog;
+
+impl Drop for FinishLog {
+    fn drop(&mut self) {
+        m3_io::log::finish();
+    }
+}
+
 /// Runs the command that the process's arguments name.
 #[must_use]
 pub fn main() -> ExitCode {
+    let _finish_log = FinishLog;
     let parsed = Invocation::parse(std::env::args().skip(1));
+    if parsed.is_err() {
+        // It may have been meant to start a node, which must exit even if its log is not read.
+        // Without the thread, the error is written directly.
+        let _ = m3_io::log::start(m3_telemetry::log::drop_notice);
+    }
+
     IS_JSON.store(parsed.as_ref().is_ok_and(|invocation| invocation.is_json), Ordering::Relaxed);
     for warning in parsed.iter().flat_map(|invocation| &invocation.warnings) {
         eprintln!("m3ring: warning: {warning}");
@@ -60,7 +76,7 @@ pub fn main() -> ExitCode {
     match parsed.map_err(Into::into).and_then(|invocation| (invocation.run)(&invocation)) {
         Ok(is_ok) => ExitCode::from(u8::from(!is_ok)),
         Err(error) => {
-            eprintln!("m3ring: {error}");
+            m3_io::log::write(format!("m3ring: {error}\n"));
             let is_usage = error.is::<UsageError>()
                 || error.is::<ConfigError>()
                 || error.is::<SettingsError>()

@@ -9,6 +9,7 @@ mod chain;
 mod profiles;
 mod provider;
 mod settings;
+mod stderr;
 mod sts;
 
 pub(crate) use provider::Provider;

@@ -14,9 +14,12 @@ pub(super) enum StartError {
     Cpu(IoError),
     #[error("cannot grant the capability CAP_CHOWN: {0}")]
     Grant(std::io::Error),
+    #[error("cannot start the thread that writes the log: {0}")]
+    Log(std::io::Error),
 }
 
 pub(super) fn run(invocation: &Invocation) -> Outcome {
+    m3_io::log::start(log::drop_notice).map_err(StartError::Log)?;
     let (mut config, misread) = invocation.load()?;
     m3_io::signal::exit_on_signal();
     log::start(&config);

@@ -206,6 +206,9 @@ impl FirstCore {
 
     pub(super) fn add_stats(&self, stats: &mut CoreStats) {
         stats.missing = self.missing;
+        stats
+            .problems
+            .extend(m3_telemetry::log::problem(&self.core.shared.settings.config.host.id));
         stats.size = self.size.report.get();
         stats.to_free.0 = self.freeing.waiting().into();
         stats.election = self.election.stats.get();
@@ -221,7 +224,7 @@ impl FirstCore {
 }
 
 pub(super) fn log_unexpected(message: &NodeMessage) {
-    tracing::error!(message = message.name(), "a serving core received an unexpected message");
+    tracing::error!(name = message.name(), "a serving core received an unexpected message");
 }
 
 /// Tells all cores whenever the web configuration or the file of relabeling rules changes. That

@@ -152,8 +152,13 @@ impl Node {
         &self.dir
     }
 
-    /// What the node wrote to standard error since its last start.
+    /// What the node has logged since its last start.
     pub fn stderr(&self) -> String {
+        // A response can overtake the line about it. The log's thread sleeps once it has no more.
+        let is_writing = |stat: &String| stat.contains("(log) R ") || stat.contains("(log) D ");
+        while self.of_threads("stat").iter().any(is_writing) {
+            sleep(Duration::from_millis(1));
+        }
         self.stderr.text()
     }
 

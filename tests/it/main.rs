@@ -85,6 +85,7 @@ mod scraping;
 mod script;
 mod scripts;
 mod searches;
+mod server_log;
 mod sites;
 mod snapshot;
 mod start;

@@ -6,11 +6,12 @@
 use super::chain::{Source, profile_key};
 use super::profiles::Profiles;
 use super::settings::{Settings, parse_url};
+use super::stderr::LoggedStderr;
 use super::sts::{Identity, Sts};
 use crate::agent::agent;
 use crate::error::RequestError;
 use crate::request::{Failure, exchange, text_of, with_retries, xml_text};
-use m3_io::{blocking, helper, time};
+use m3_io::{blocking, helper, log, time};
 use rusty_s3::Credentials;
 use serde_json::Value;
 use std::fmt;
@@ -266,6 +267,9 @@ fn run(command: &str) -> Result<String, Failure> {
     let failed = |error: std::io::Error| Failure::permanent(&error);
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::piped());
+    // A command shares its own with the program, which may prompt the user there.
+    let stderr = log::is_started().then(|| LoggedStderr::attach(&mut shell));
+    let mut stderr = stderr.transpose().map_err(failed)?;
 
     let mut child = shell.spawn().map_err(failed)?;
     let begun = time::now();
@@ -274,6 +278,7 @@ fn run(command: &str) -> Result<String, Failure> {
             child.kill().and_then(|()| child.wait()).map_err(failed)?;
             return Err(Failure::permanent(&format!("it took longer than {PROCESS_MAX:?}")));
         }
+        stderr.iter_mut().for_each(LoggedStderr::collect);
         helper::sleep(PROCESS_POLL);
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a problem shows after it was last noted.
-const SHOWN_FOR: Duration = Duration::from_secs(600);
+pub const SHOWN_FOR: Duration = Duration::from_secs(600);
 /// The problems that one core keeps of a topic. Further ones show when those are gone.
 const PROBLEMS_MAX: usize = 32;
 
@@ -27,6 +27,8 @@ pub enum Topic {
     Retention,
     Otlp,
     Scraping,
+    /// The server log.
+    Log,
     /// A peer runs a release that is too old.
     Upgrade,
     /// What the node needs from its host, such as name servers and mounted files.
@@ -46,6 +48,7 @@ impl Topic {
         Self::Retention,
         Self::Otlp,
         Self::Scraping,
+        Self::Log,
         Self::Upgrade,
         Self::Host,
     ];
@@ -61,6 +64,7 @@ impl Topic {
             Self::Retention => "retention",
             Self::Otlp => "otlp",
             Self::Scraping => "scraping",
+            Self::Log => "log",
             Self::Upgrade => "upgrade",
             Self::Host => "host",
             Self::Other => "other",

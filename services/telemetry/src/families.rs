@@ -78,6 +78,9 @@ fn process(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_cores", "Number of worker threads.", s.cores.len() as f64);
     let help = "Requests that failed because of a panic; the server log has the details.";
     text.counter("m3ring_request_panics_total", help, s.sum(|c| c.panics));
+    let help = "Lines of the server log that were dropped, because standard error was blocked or \
+                failed.";
+    text.counter("m3ring_log_lines_dropped_total", help, s.node.log_lines_dropped);
 
     let per_core = |of: fn(&CoreStats) -> u64| {
         s.cores.iter().enumerate().map(move |(at, core)| ([at.to_string()], of(core) as f64))

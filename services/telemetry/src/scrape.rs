@@ -24,6 +24,7 @@ pub struct NodeStats {
     pub(super) uptime_s: f64,
     /// The I/O driver, and the reason if it is not io_uring.
     pub(super) driver: [String; 2],
+    pub(super) log_lines_dropped: u64,
     pub(super) memory_limit: u64,
     /// The writes and the queries that the memory limit rejected.
     pub(super) memory_rejected: (u64, u64),
@@ -50,6 +51,7 @@ impl NodeStats {
         Self {
             uptime_s: m3_io::time::now().since(started).as_secs_f64(),
             driver: [driver.driver.to_string(), driver.reason.clone().unwrap_or_default()],
+            log_lines_dropped: m3_io::log::status().dropped,
             memory_limit: storage.memory.limit(),
             memory_rejected: storage.memory.rejected(),
             reservations_rejected: storage.memory.budget().rejected(),

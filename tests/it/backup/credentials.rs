@@ -2,7 +2,7 @@
 
 use super::mock::{Bucket, PLACE, Reply, Request, serve};
 use super::{CommandOutput, output, stopped, text};
-use crate::harness::{HOUR_MS, TempDir, now_ms};
+use crate::harness::{HOUR_MS, Node, TempDir, now_ms};
 use m3_metric::Timestamp;
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -278,4 +278,19 @@ fn a_credential_process_runs_again_when_its_key_is_rejected() {
     });
     let mut backup = bucket.command(&["backup", PLACE, "--data-dir", text(&data)]);
     output(backup.env("AWS_CONFIG_FILE", config)).good();
+}
+
+#[test]
+fn a_node_logs_the_standard_error_of_a_credential_process_as_one_event() {
+    let dir = Arc::new(TempDir::new("process"));
+    let process = r"printf 'the session\nhas expired' >&2 && false";
+    let config = save(&dir, "config", &format!("[default]\ncredential_process = {process}\n"));
+    let settings = save(&dir, "m3ring.yml", &format!("backup:\n  to: {PLACE}\n  every: 1h\n"));
+
+    let bucket = Bucket::start();
+    let config = format!("AWS_CONFIG_FILE={config}");
+    let endpoint = format!("AWS_ENDPOINT_URL_S3={}", bucket.endpoint);
+    let env = ["env", "-i", "AWS_EC2_METADATA_DISABLED=true", &config, &endpoint];
+    let node = Node::try_start_through(&env, &dir, &["--cores", "0", "-f", &settings]).unwrap();
+    node.wait_for_log(r#"wrote to standard error text="the session\nhas expired""#);
 }

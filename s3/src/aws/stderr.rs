@@ -1,0 +1,47 @@
+//! The standard error of a `credential_process` that a node runs.
+//!
+//! If the program shared the node's, it would block while the log is not read, and its text would
+//! be lines of the log. So the node collects the text, and logs it as one event.
+
+use std::io::{self, Read};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Command;
+
+/// The most bytes that are kept of the text.
+const TEXT_BYTES_MAX: usize = 4096;
+/// The most bytes that one call reads, so that a program that never stops still times out.
+const READ_BYTES_MAX: u64 = 1 << 20;
+
+/// Logs what it has collected when it is dropped.
+pub(super) struct LoggedStderr {
+    reader: UnixStream,
+    text: Vec<u8>,
+}
+
+impl LoggedStderr {
+    /// Redirects the standard error of `command`.
+    pub(super) fn attach(command: &mut Command) -> io::Result<Self> {
+        let (reader, writer) = UnixStream::pair()?;
+        reader.set_nonblocking(true)?;
+        command.stderr(OwnedFd::from(writer));
+        Ok(Self { reader, text: Vec::new() })
+    }
+
+    /// Takes what the program has written so far, without waiting for more.
+    pub(super) fn collect(&mut self) {
+        // It ends with an error when nothing is left, and keeps what it has read.
+        let _ = (&self.reader).take(READ_BYTES_MAX).read_to_end(&mut self.text);
+        self.text.truncate(TEXT_BYTES_MAX);
+    }
+}
+
+impl Drop for LoggedStderr {
+    fn drop(&mut self) {
+        self.collect();
+        let text = String::from_utf8_lossy(self.text.trim_ascii());
+        if !text.is_empty() {
+            tracing::warn!(text = &*text, "the credential_process wrote to standard error");
+        }
+    }
+}
