@@ -64,6 +64,7 @@ use m3_dbnode::shared::CoreCounters;
 use m3_io::blocking::DirLock;
 use m3_io::driver::DriverReport;
 use m3_io::held::{HELD_WAIT_MAX, StartupWait};
+use m3_io::liveness::Liveness;
 use m3_io::mesh::{Port, mesh};
 use m3_io::net::{Reservation, UdpReservation};
 use m3_io::runtime::{self, Cores};
@@ -253,6 +254,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         let plan = plan.expect("each core starts once");
         let first_failure = Arc::clone(&first_failure);
         Box::pin(async move {
+            m3_io::spawn(Arc::clone(&plan.shared.liveness).run(id));
             if let Err(error) = Box::pin(worker::run(id, plan)).await {
                 first_failure.lock().expect("no core panicked").get_or_insert(CoreFailure(error));
             }
@@ -306,6 +308,7 @@ fn shared(
         settings: settings.clone(),
         hostname: String::from_utf8_lossy(&hostname).trim().to_owned(),
         driver,
+        liveness: Arc::new(Liveness::new(core_count.into())),
         queries: Arc::new(m3_coordinator::shared::Shared {
             storage: Arc::clone(&storage),
             query: query.defaults(),

@@ -183,14 +183,21 @@ impl Membership {
 
     /// The probes of m3db-operator. It creates the placement once all pods are ready, so a node
     /// that is in none counts as bootstrapped.
-    pub(super) fn bootstrapped(&self, is_required: bool) -> Result<Reply, ApiError> {
+    pub(super) fn bootstrapped(
+        &self,
+        is_required: bool,
+        is_replayed: bool,
+    ) -> Result<Reply, ApiError> {
         let is_placed = self.others().is_some_and(|of| of.view.addresses.contains_key(&of.me));
         let problem = self.membership_problem().filter(|_| is_placed || self.is_joining.get());
         match problem {
             Some(why) if is_required => Err(not_ready(why)),
-            _ => Ok(json_reply(
-                &json!({ "ok": true, "status": "up", "bootstrapped": problem.is_none() }),
-            )),
+            _ => {
+                let is_bootstrapped = is_replayed && problem.is_none();
+                Ok(json_reply(
+                    &json!({ "ok": true, "status": "up", "bootstrapped": is_bootstrapped }),
+                ))
+            }
         }
     }
 

@@ -141,6 +141,9 @@ impl CallHandler {
 
     /// Rejects a call that the node cannot serve yet or in its role, and waits for the replay.
     async fn admit_call(&self, call: &Call) -> Result<(), ApiError> {
+        if is_probe(call) {
+            self.core.shared.liveness.check().map_err(not_ready)?;
+        }
         if is_on_data(call) {
             self.membership.check_joined()?;
         }
@@ -256,14 +259,16 @@ impl CallHandler {
                 self.admit_ready(true, true)?;
                 Ok(Reply::Text("m3ring is Ready.\n".to_owned()))
             }
-            Call::Bootstrapped { is_required } => self.membership.bootstrapped(is_required),
+            Call::Bootstrapped { is_required } => {
+                self.membership.bootstrapped(is_required, self.lifecycle.is_replayed())
+            }
             Call::ElectionStatus => Box::pin(self.membership.election_status()).await,
             Call::Resign => Box::pin(self.membership.resign()).await,
             Call::Metrics => Box::pin(self.status.metrics()).await,
             Call::LogLevel(wanted) => log_level(wanted.as_deref()),
             Call::WebUi(call) => Box::pin(web_ui::find(&call)).await.map(Reply::WebUi),
             Call::Admin(call) => Box::pin(self.admin.admin(*call)).await,
-            Call::Immediate(reply) => Ok(reply),
+            Call::Immediate(reply) | Call::Alive(reply) => Ok(reply),
         }
     }
 
@@ -334,6 +339,18 @@ impl CallHandler {
 
 fn not_ready(why: impl ToString) -> ApiError {
     ApiError::unavailable(why.to_string(), UNREADY_RETRY_S)
+}
+
+/// Whether a call is a liveness or readiness check, which fails while a core is stuck.
+const fn is_probe(call: &Call) -> bool {
+    matches!(
+        call,
+        Call::Health
+            | Call::Alive(_)
+            | Call::Ready { .. }
+            | Call::ReadyText
+            | Call::Bootstrapped { .. }
+    )
 }
 
 /// Whether a call reads or writes samples.

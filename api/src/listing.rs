@@ -80,6 +80,7 @@ pub(crate) fn details_of(call: &Call) -> Option<QueryDetails> {
         | Call::Families { .. }
         | Call::Graphite(_)
         | Call::Health
+        | Call::Alive(_)
         | Call::Ready { .. }
         | Call::ReadyText
         | Call::Bootstrapped { .. }

@@ -71,6 +71,8 @@ impl Lifecycle {
         match call {
             Call::Write(_)
             | Call::Health
+            | Call::Alive(_)
+            | Call::Bootstrapped { is_required: false }
             | Call::Ready { reads: false, .. }
             | Call::Immediate(_)
             | Call::LogLevel(_)

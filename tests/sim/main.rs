@@ -11,6 +11,7 @@ mod cores;
 mod endpoints;
 mod flushes;
 mod full;
+mod health;
 mod large_writes;
 mod lines;
 mod memory;

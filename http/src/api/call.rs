@@ -102,6 +102,8 @@ pub enum Call {
     Fragments(QueryOptions),
     /// Whether the process is alive. Returns [`Reply::Health`].
     Health,
+    /// Another liveness check, with the reply of a healthy node.
+    Alive(Reply),
     /// A probe of M3DB. It fails unless the node is bootstrapped, if that `is_required`.
     Bootstrapped { is_required: bool },
     /// Which namespaces are ready. Returns [`Reply::Ready`].

@@ -357,7 +357,7 @@ impl Api {
             Kind::CleanTombstones => Call::CleanTombstones,
             Kind::AcceptLoss => Call::AcceptLoss,
             Kind::InfluxPing | Kind::NoStream => Call::Immediate(Reply::Done),
-            Kind::Alive => Call::Immediate(Reply::Text("m3ring is healthy.\n".to_owned())),
+            Kind::Alive => Call::Alive(Reply::Text("m3ring is healthy.\n".to_owned())),
             Kind::ReadyText => Call::ReadyText,
             Kind::Metrics => Call::Metrics,
             Kind::Routes => Call::Immediate(Reply::Routes(routes())),

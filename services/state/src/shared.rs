@@ -4,6 +4,7 @@ use crate::quarantine::Quarantine;
 use crate::settings::Settings;
 use crate::transfers::Transfers;
 use m3_io::driver::DriverReport;
+use m3_io::liveness::Liveness;
 use m3_io::time::Monotonic;
 use m3_remotes::SiteId;
 use std::sync::Arc;
@@ -24,6 +25,8 @@ pub struct Shared {
     /// The machine's name; may be empty.
     pub hostname: String,
     pub driver: DriverReport,
+    /// Which cores are stuck.
+    pub liveness: Arc<Liveness>,
     /// The state that the cores' stores share.
     pub storage: Arc<m3_dbnode::Shared>,
     /// The state that the cores' coordinators share.

@@ -17,11 +17,12 @@ pub(super) enum AggregatorEndpoint {
 
 /// As in M3, a request with the wrong method gets a 400; M3 omits the reason.
 pub(super) fn call(endpoint: AggregatorEndpoint, method: Method) -> Call {
-    let immediate = |status, body: String| {
-        Call::Immediate(Reply::Admin { status, content_type: JSON, body: body.into_bytes() })
-    };
+    let reply =
+        |status, body: String| Reply::Admin { status, content_type: JSON, body: body.into_bytes() };
     let (wanted, call) = match endpoint {
-        AggregatorEndpoint::Health => (Method::Get, immediate(200, r#"{"state":"OK"}"#.to_owned())),
+        AggregatorEndpoint::Health => {
+            (Method::Get, Call::Alive(reply(200, r#"{"state":"OK"}"#.to_owned())))
+        }
         AggregatorEndpoint::Status => (Method::Get, Call::ElectionStatus),
         AggregatorEndpoint::Resign => (Method::Post, Call::Resign),
     };
@@ -30,5 +31,6 @@ pub(super) fn call(endpoint: AggregatorEndpoint, method: Method) -> Call {
         return call;
     }
 
-    immediate(400, format!(r#"{{"state":"Error","error":"request must be {}"}}"#, wanted.name()))
+    let body = format!(r#"{{"state":"Error","error":"request must be {}"}}"#, wanted.name());
+    Call::Immediate(reply(400, body))
 }
