@@ -109,3 +109,9 @@ fn nodes_use_the_last_addresses_while_the_name_server_fails() {
 fn files_that_hang_stop_neither_scrapes_nor_the_disk() {
     play(ProgressScenario::HangingMount);
 }
+
+#[test]
+#[ignore = "system"]
+fn nodes_whose_log_is_not_read_go_on_serving() {
+    play(ProgressScenario::StuckLog);
+}

@@ -39,7 +39,7 @@ pub enum Topic {
 }
 
 impl Topic {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Sites,
         Self::Ha,
         Self::Relabeling,

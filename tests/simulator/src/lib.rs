@@ -19,6 +19,7 @@ pub mod client;
 mod clients;
 pub mod cluster;
 pub mod ledger;
+pub mod log;
 mod report;
 pub mod session;
 pub mod windows;

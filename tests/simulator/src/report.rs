@@ -107,6 +107,7 @@ pub enum Event {
     HalfBrokenNode,
     SlowDisk,
     StalledDisk,
+    StuckLog,
     ClockJump,
     WrongClock,
     Partition,

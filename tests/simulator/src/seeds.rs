@@ -9,11 +9,7 @@
 //! `--log` shows what the nodes log, and what is done to a cluster.
 
 use m3_sim::{RunSeed, Summary, cluster, run_seeds};
-use std::fmt;
 use std::process::ExitCode;
-use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::prelude::*;
 
 const USAGE: &str = "usage: m3-sim [--cluster | --sites | --rules | --pages | --retention | --bucket \
                      | --progress | --deltas | --scraping] \
@@ -38,7 +34,7 @@ pub(crate) fn main() -> ExitCode {
         }
     };
     if plan.is_logged {
-        show_log();
+        m3_sim::log::show();
     }
 
     let run = plan.run.unwrap_or(m3_sim::run);
@@ -57,18 +53,6 @@ pub(crate) fn main() -> ExitCode {
     }
 
     ExitCode::SUCCESS
-}
-
-/// Prefixes every log line with the simulated time and machine.
-fn show_log() {
-    let prefix: fn(&mut Writer<'_>) -> fmt::Result = |out| {
-        let (host, age) = m3_io::sim::host_and_age().unwrap_or_default();
-        write!(out, "{:8.4} host {}", age.as_secs_f64(), host.0)
-    };
-    let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false);
-    let lines = lines.with_timer(prefix).with_writer(std::io::stderr);
-    let ours = Targets::new().with_target("m3", LevelFilter::DEBUG);
-    tracing_subscriber::registry().with(lines).with(ours).init();
 }
 
 fn plan(mut args: impl Iterator<Item = String>) -> Result<Plan, String> {

@@ -5,6 +5,7 @@ mod half_broken;
 pub(super) mod host;
 mod load;
 mod overload;
+mod stuck_log;
 
 use super::Simulation;
 use std::rc::Rc;
@@ -29,10 +30,11 @@ pub enum ProgressScenario {
     FullMemory,
     FailingNameServer,
     HangingMount,
+    StuckLog,
 }
 
 impl ProgressScenario {
-    pub(super) const ALL: [Self; 17] = [
+    pub(super) const ALL: [Self; 18] = [
         Self::Burst,
         Self::AboveCapacity,
         Self::Stall,
@@ -50,6 +52,7 @@ impl ProgressScenario {
         Self::FullMemory,
         Self::FailingNameServer,
         Self::HangingMount,
+        Self::StuckLog,
     ];
 
     pub(super) async fn play(self, sim: &Rc<Simulation>) {
@@ -72,6 +75,7 @@ impl ProgressScenario {
             Self::FullMemory => half_broken::full_memory(load).await,
             Self::FailingNameServer => host::failing_name_server(load).await,
             Self::HangingMount => host::hanging_mount(load).await,
+            Self::StuckLog => stuck_log::stuck_log(load).await,
         }
         load.set_cost_ms(0);
     }

@@ -1,0 +1,47 @@
+//! The subscriber of a process that runs seeds. It takes a node's events to the standard error of
+//! its simulated machine, if a script has started that machine's log.
+//!
+//! It is global, because `tracing` caches for all threads whether an event is wanted.
+
+use m3_io::sim::{self, HostId, World};
+use m3_telemetry::log::{Lines, drop_notice};
+use std::fmt;
+use std::sync::Once;
+use tracing::Level;
+use tracing_subscriber::filter::{LevelFilter, Targets, dynamic_filter_fn};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::prelude::*;
+
+/// From now on the events of all machines are also printed, with the simulated time and machine.
+/// It must be called before the first seed.
+pub fn show() {
+    subscribe(true);
+}
+
+/// From now on the nodes of `host` log to its standard error, at the default level.
+pub(crate) fn start(world: &World, host: HostId) {
+    subscribe(false);
+    world.start_log(host, drop_notice);
+}
+
+fn subscribe(is_shown: bool) {
+    static SUBSCRIBED: Once = Once::new();
+    SUBSCRIBED.call_once(|| {
+        let is_logged =
+            dynamic_filter_fn(|event, _| *event.level() <= Level::INFO && sim::has_log());
+        let logged = Lines::TEXT.with_filter(is_logged.with_max_level_hint(LevelFilter::INFO));
+
+        let prefix: fn(&mut Writer<'_>) -> fmt::Result = |out| {
+            let (host, age) = sim::host_and_age().unwrap_or_default();
+            write!(out, "{:8.4} host {}", age.as_secs_f64(), host.0)
+        };
+        let shown = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false);
+        let shown = shown.with_timer(prefix).with_writer(std::io::stderr);
+        let ours = Targets::new().with_target("m3", LevelFilter::DEBUG);
+
+        let shown = is_shown.then(|| shown.with_filter(ours));
+        tracing_subscriber::registry().with(logged).with(shown).init();
+        // Other threads may have reached an event for the first time meanwhile.
+        tracing::callsite::rebuild_interest_cache();
+    });
+}
