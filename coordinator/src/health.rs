@@ -19,12 +19,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
+use write_latency::PeakLatency;
 pub(crate) use write_latency::WriteLatency;
 
-/// A node's writes are slow if they take so many times as long as those of the others, and
-/// [`SLOW_WRITE_MIN`].
+/// A node's writes are slow if they take so many times as long as those of the others recently did
+/// at their worst, and [`SLOW_WRITE_MIN`].
 const SLOW_WRITE_FACTOR: u32 = 5;
 const SLOW_WRITE_MIN: Duration = Duration::from_millis(50);
+/// The status names a node once its writes have been slow for this long. By then the others have
+/// reported whether theirs were slow too.
+const SLOW_WRITES_NAMED_AFTER: Duration = Duration::from_secs(5);
 
 /// How long a replica is avoided after it has lost a hedge.
 const AVOIDED_MIN: Duration = Duration::from_secs(2);
@@ -74,7 +78,10 @@ impl Avoidance {
 struct NodeHealth {
     incarnation: Option<u64>,
     report: HealthReport,
-    has_slow_writes: bool,
+    /// Whether it is the node that keeps this table.
+    is_own: bool,
+    write_peak: PeakLatency,
+    slow_writes_since: Option<Monotonic>,
     /// Whether it lacks a link to or from some node that runs.
     is_unreached: bool,
     avoidance: Option<Avoidance>,
@@ -82,14 +89,17 @@ struct NodeHealth {
 
 impl NodeHealth {
     fn is_impaired(&self, now: Monotonic) -> bool {
-        self.has_slow_writes
+        self.slow_writes_since.is_some()
             || self.report.is_at_memory_limit
             || self.report.lacks_objects
             || self.avoidance.as_ref().is_some_and(|avoidance| avoidance.is_in_force(now))
     }
 
     fn problem(&self, now: Monotonic) -> Option<String> {
-        if let Some(latency) = self.report.write_latency.filter(|_| self.has_slow_writes) {
+        let has_lasted = |since| now.since(since) >= SLOW_WRITES_NAMED_AFTER;
+        if let Some(latency) = self.report.write_latency
+            && self.slow_writes_since.is_some_and(has_lasted)
+        {
             return Some(format!(
                 "its writes take {} ms, far longer than on other nodes; check for a slow disk",
                 latency.as_millis()
@@ -107,6 +117,15 @@ impl NodeHealth {
     }
 }
 
+/// The node that a [`HealthReport`] is from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reporter<'a> {
+    pub node: &'a Arc<str>,
+    pub incarnation: u64,
+    /// Whether it is this node.
+    pub is_own: bool,
+}
+
 type Nodes = BTreeMap<Arc<str>, NodeHealth>;
 
 /// The health of all nodes, as this one sees it.
@@ -120,13 +139,17 @@ pub struct Health {
 
 impl Health {
     /// Takes in what a node has reported. One that has restarted is no longer avoided.
-    pub(crate) fn set_report(&self, node: &Arc<str>, incarnation: u64, report: &HealthReport) {
+    pub(crate) fn set_report(&self, from: &Reporter<'_>, report: &HealthReport, now: Monotonic) {
+        let Reporter { node, incarnation, is_own } = *from;
         self.change(|nodes| {
             let health = nodes.entry(Arc::clone(node)).or_default();
             if health.incarnation.replace(incarnation).is_some_and(|was| was != incarnation) {
                 health.avoidance = None;
             }
+            health.is_own = is_own;
             health.report.clone_from(report);
+            health.write_peak.note(report.write_latency, now);
+            compare_writes(nodes, now);
         });
     }
 
@@ -164,7 +187,7 @@ impl Health {
     }
 
     pub(crate) fn has_slow_writes(&self, node: &str) -> bool {
-        self.nodes.load().get(node).is_some_and(|health| health.has_slow_writes)
+        self.nodes.load().get(node).is_some_and(|health| health.slow_writes_since.is_some())
     }
 
     pub(crate) fn is_at_memory_limit(&self, node: &str) -> bool {
@@ -206,7 +229,6 @@ impl Health {
         self.nodes.rcu(|nodes| {
             let mut nodes = Nodes::clone(nodes);
             change(&mut nodes);
-            compare_writes(&mut nodes);
             mark_unreached(&mut nodes);
             nodes
         });
@@ -233,15 +255,25 @@ fn mark_unreached(nodes: &mut Nodes) {
     }
 }
 
-/// Marks the nodes whose writes take far longer than the median. Under a load that slows all of
-/// them, none is marked.
-fn compare_writes(nodes: &mut Nodes) {
-    let mut all = Vec::from_iter(nodes.values().filter_map(|health| health.report.write_latency));
-    all.sort_unstable();
-    let median = all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default();
-    let usual_max = median.saturating_mul(SLOW_WRITE_FACTOR).max(SLOW_WRITE_MIN);
+/// Marks the nodes whose writes take far longer than those of most others, and than this node's.
+///
+/// Reports are from different moments, and a shared disk is slow for each node in turn. So a node's
+/// latest report is compared with the recent peaks of the others.
+fn compare_writes(nodes: &mut Nodes, now: Monotonic) {
+    let peak_of = |(node, health): (&Arc<str>, &NodeHealth)| {
+        Some((health.write_peak.highest()?, Arc::clone(node)))
+    };
+    let mut peaks = Vec::from_iter(nodes.iter().filter_map(peak_of));
+    peaks.sort_unstable();
+    let own_peak = nodes.values().find(|of| of.is_own).and_then(|own| own.write_peak.highest());
 
-    for health in nodes.values_mut() {
-        health.has_slow_writes = health.report.write_latency.is_some_and(|of| of > usual_max);
+    for (node, health) in nodes {
+        let mut others = peaks.iter().filter(|(_, other)| other != node).map(|(peak, _)| *peak);
+        let median = others.nth(peaks.len().saturating_sub(1) / 2);
+        let usual = median.max(own_peak.filter(|_| !health.is_own));
+        let is_slow = health.report.write_latency.zip(usual).is_some_and(|(latency, usual)| {
+            latency > usual.saturating_mul(SLOW_WRITE_FACTOR).max(SLOW_WRITE_MIN)
+        });
+        health.slow_writes_since = is_slow.then(|| health.slow_writes_since.unwrap_or(now));
     }
 }

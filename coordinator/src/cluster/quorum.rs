@@ -8,6 +8,7 @@ use super::Cluster;
 use super::layout::{Layout, Member, Side};
 use super::retry_budget::RetryBudget;
 use crate::CoordinatorError;
+use crate::health::Reporter;
 use crate::rpc::{Cause, HealthReport};
 use m3_cluster::topology::{Acks, Verdict, WriteLevel};
 use m3_dbnode::cluster_time::ClockReading;
@@ -164,7 +165,8 @@ impl Cluster {
 
     /// Takes in the report of another node's heartbeat, for all cores.
     pub fn set_health(&self, node: &Arc<str>, incarnation: u64, report: &HealthReport) {
-        self.shared.health.set_report(node, incarnation, report);
+        let from = Reporter { node, incarnation, is_own: self.is_me(node) };
+        self.shared.health.set_report(&from, report, time::now());
     }
 
     /// Takes in this node's own report, and forgets those of nodes that are down.

@@ -13,6 +13,8 @@ const WRITES_KEPT: usize = 4;
 const HUNG_AFTER: Duration = Duration::from_secs(2);
 /// After this time without writes, the last ones say nothing about the disk.
 const VALID_FOR: Duration = Duration::from_secs(20);
+/// A peak is remembered for at least this long, and at most for twice as long.
+const PEAK_KEPT: Duration = Duration::from_secs(15);
 
 /// Times are those of [`Monotonic`], and 0 is none.
 #[derive(Debug, Default)]
@@ -37,7 +39,7 @@ impl WriteLatency {
         self.last_ended.store(now.0, Relaxed);
     }
 
-    /// How long all recent writes but one took at least; `None` if there were none.
+    /// How long all recent writes but one took at least; `None` if there were too few.
     pub(crate) fn recent(&self, now: Monotonic) -> Option<Duration> {
         let age = |at: &AtomicU64| match at.load(Relaxed) {
             0 => None,
@@ -47,9 +49,33 @@ impl WriteLatency {
             return Some(hung);
         }
 
-        age(&self.last_ended).filter(|age| *age < VALID_FOR)?;
+        // Without enough writes, a node that has just started would seem to have the fastest disk.
+        let has_enough = self.count.load(Relaxed) >= WRITES_KEPT - 1;
+        age(&self.last_ended).filter(|age| has_enough && *age < VALID_FOR)?;
         let mut took_ns = self.took_ns.each_ref().map(|took_ns| took_ns.load(Relaxed));
         took_ns.sort_unstable();
         Some(Duration::from_nanos(took_ns[1]))
+    }
+}
+
+/// The highest latency that a node has recently reported.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PeakLatency {
+    /// When the interval of `current` began.
+    since: Monotonic,
+    current: Option<Duration>,
+    previous: Option<Duration>,
+}
+
+impl PeakLatency {
+    pub(super) fn note(&mut self, latency: Option<Duration>, now: Monotonic) {
+        if now.since(self.since) >= PEAK_KEPT {
+            *self = Self { since: now, current: None, previous: self.current };
+        }
+        self.current = self.current.max(latency);
+    }
+
+    pub(super) fn highest(&self) -> Option<Duration> {
+        self.current.max(self.previous)
     }
 }
