@@ -282,6 +282,7 @@ fn shared(
     let storage = Arc::new(m3_dbnode::Shared {
         shards: ShardMap { num_shards: LOCAL_SHARDS, core_count, hash_seed },
         data_dir: settings.config.data_dir.clone(),
+        uptime: Default::default(),
         free_after: settings.config.free_after,
         memory: Arc::clone(&memory),
         queries_memory: QueriesMemory::new(memory, query.memory_of_all_max, query.memory_max),

@@ -29,6 +29,7 @@ pub mod tenant;
 mod throttled;
 pub mod trace;
 pub mod turn;
+pub mod uptime;
 pub mod wire;
 
 pub use shared::Shared;

@@ -4,6 +4,7 @@ use crate::changes::SeriesChanges;
 use crate::memory::Memory;
 use crate::query_memory::QueriesMemory;
 use crate::recent::RecentReads;
+use crate::uptime::UptimeClock;
 use m3_io::CoreId;
 use m3_shard::ShardMap;
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ pub struct Shared {
     /// How series are distributed over cores.
     pub shards: ShardMap,
     pub data_dir: PathBuf,
+    pub uptime: UptimeClock,
     /// How long hidden data stay on disk.
     pub free_after: Duration,
     pub memory: Arc<Memory>,

@@ -75,10 +75,11 @@ const FAMILIES_KEY: &str = "_m3ring/metric-metadata";
 const USAGE_KEY: &str = "_m3ring/metric-usage";
 /// The key of the grace periods: for how long data have been hidden.
 const GRACE_KEY: &str = "_m3ring/holds";
-/// The grace periods are saved this many times per period, but not more often than
-/// [`GRACE_SAVED_EVERY_MIN_MS`].
+/// The grace periods and the total uptime are saved this many times in `blocks.freeAfter`, within
+/// the two limits below. A crash loses the uptime since the last save.
 const GRACE_SAVES: u64 = 288;
 const GRACE_SAVED_EVERY_MIN_MS: u64 = 10_000;
+const GRACE_SAVED_EVERY_MAX_MS: u64 = 300_000;
 /// How long the startup waits for etcd. After that the node starts with its local copy.
 const ETCD_STARTUP_WAIT: Duration = Duration::from_secs(1);
 
@@ -256,8 +257,9 @@ impl ControlPlane {
         Ok(control_plane)
     }
 
-    /// Takes the time from the clocks that `node` knows, from now on.
+    /// Takes the time from the clocks that `node` knows, from now on, and gives it the saved uptime.
     pub(super) fn with_time_of(self, node: &Rc<DbNode>) -> Self {
+        node.shared().uptime.load(Duration::from_millis(self.uptime_ms()));
         Self { node: Some(Rc::clone(node)), ..self }
     }
 

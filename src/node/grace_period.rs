@@ -8,7 +8,6 @@ use super::core::Core;
 use m3_dbnode::storage::lacking_bytes;
 use m3_io::{file, race, time};
 use m3_metric::Span;
-use std::time::Duration;
 
 /// A clock step larger than this is logged.
 const CLOCK_STEP: Span = Span::from_s(60);
@@ -17,15 +16,13 @@ const CLOCK_STEP: Span = Span::from_s(60);
 pub(super) async fn run_grace_periods(core: &Core, control_plane: &ControlPlane) {
     // The node exits only after the last save.
     let _pass = core.served.enter();
-    let mut counted = time::now();
+    core.node.shared().uptime.start();
     let mut clock_ns = time::wall_ns();
     control_plane.note_retention_time(&core.node.catalog(), core.earliest_clock_ns());
 
     while !core.stop.is_closed() {
         race(core.stop.closed(), time::sleep(core.shared.settings.tick_every)).await;
-        let passed_ms = time::now().since(counted).as_millis() as u64;
-        counted = counted.plus(Duration::from_millis(passed_ms));
-        control_plane.add_uptime(passed_ms);
+        let passed_ms = control_plane.advance_grace_periods();
         if core.stop.is_closed() {
             return control_plane.save_grace_periods(true).await;
         }

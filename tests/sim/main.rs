@@ -24,6 +24,7 @@ mod ruler;
 mod scraping;
 mod seeds;
 mod start;
+mod uptime;
 mod windows;
 
 use m3_sim::client::Client;

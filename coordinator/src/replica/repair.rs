@@ -10,7 +10,7 @@ use crate::cluster::peers::{Backlog, PeerCore};
 use crate::message::replica::ReplicaError;
 use crate::rpc::ListBlocks;
 use m3_dbnode::replica::Period;
-use m3_io::time;
+use m3_io::time::{self, Monotonic};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,6 +18,10 @@ use std::time::Duration;
 const PAUSE_FACTOR: u32 = 4;
 /// Blocks that have not ended are read in every sweep. That may take one such part of the time.
 const OPEN_PART: u32 = 200;
+/// The time that a start leaves to catch-up before the first sweep, unless the interval is shorter.
+const FIRST_PAUSE_MIN: Duration = Duration::from_secs(60);
+/// A long sweep saves its checksums this often, so that the next run need not read the same blocks.
+const SAVED_EVERY: Duration = Duration::from_secs(300);
 
 /// How replicas are compared: M3's `db.repair`.
 #[derive(Clone, Copy, Debug)]
@@ -38,26 +42,40 @@ struct Sweep {
     options: RepairOptions,
     /// The time spent on blocks that have not ended; `None` if they are skipped.
     open_took: Option<Duration>,
+    saved_at: Monotonic,
+}
+
+/// The pause before the first sweep of a run. It ends at a multiple of the interval in the total
+/// uptime, so that runs which are shorter than the interval add up.
+fn first_pause(interval: Duration, uptime: Duration) -> Duration {
+    let passed = Duration::from_nanos_u128(uptime.as_nanos() % interval.as_nanos().max(1));
+    interval.saturating_sub(passed).max(interval.min(FIRST_PAUSE_MIN))
 }
 
 impl Replica {
     /// Sweeps if repair is enabled, and saves the checksums of blocks; never returns.
     pub(super) async fn run_repair(self: Rc<Self>, options: RepairOptions) {
         let mut open_due = time::now();
+        let mut pause = first_pause(options.interval, self.node.shared().uptime.total());
         loop {
-            time::sleep(options.interval).await;
+            time::sleep(pause).await;
+            pause = options.interval;
             if options.is_enabled {
                 let open_took = (time::now() >= open_due).then_some(Duration::ZERO);
-                let mut sweep = Sweep { options, open_took };
+                let mut sweep = Sweep { options, open_took, saved_at: time::now() };
                 self.sweep(&mut sweep).await;
                 if let Some(took) = sweep.open_took {
                     open_due = time::now().plus(took * OPEN_PART);
                 }
             }
 
-            if let Err(error) = self.node.digests.save().await {
-                tracing::debug!(%error, "the next start reads blocks again to compare them");
-            }
+            self.save_checksums().await;
+        }
+    }
+
+    async fn save_checksums(&self) {
+        if let Err(error) = self.node.digests.save().await {
+            tracing::debug!(%error, "the next start reads blocks again to compare them");
         }
     }
 
@@ -108,6 +126,10 @@ impl Replica {
             if period != block {
                 sweep.open_took = sweep.open_took.map(|sum| sum + took);
             }
+            if time::now().since(sweep.saved_at) >= SAVED_EVERY {
+                self.save_checksums().await;
+                sweep.saved_at = time::now();
+            }
             time::sleep(sweep.options.throttle.min(took * PAUSE_FACTOR)).await;
         }
 
@@ -127,5 +149,21 @@ impl Replica {
             self.stats.borrow_mut().differing_series += series;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runs_that_are_shorter_than_the_interval_add_up_to_a_sweep() {
+        let hour = Duration::from_secs(3600);
+        let pauses = [0, 23, 46].map(|hours| first_pause(24 * hour, hours * hour));
+        assert_eq!(pauses, [24 * hour, hour, 2 * hour]);
+
+        let second = Duration::from_secs(1);
+        assert_eq!(first_pause(hour, hour - second), FIRST_PAUSE_MIN);
+        assert_eq!(first_pause(5 * second, 14 * second), 5 * second);
     }
 }

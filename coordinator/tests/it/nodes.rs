@@ -102,6 +102,7 @@ fn shared() -> Shared {
     let storage = Arc::new(m3_dbnode::Shared {
         shards: SHARDS,
         data_dir: PathBuf::new(),
+        uptime: Default::default(),
         free_after: Duration::from_secs(24 * 3600),
         memory: Arc::new(Memory::new(0)),
         queries_memory: QueriesMemory::new(Arc::new(Memory::new(0)), 0, 0),

@@ -1,24 +1,23 @@
 //! Scrubbing: reads all block files periodically, to find corruption before a query does.
 //!
 //! Data that nobody reads for months can rot on disk. The core reads its files in small pieces,
-//! paced so that one pass takes the configured time. The order differs in each run; otherwise a
-//! node that restarts often would always read the same files.
+//! which are spread over the configured period. The time of each follows from the file's name and
+//! the total uptime, so a pass continues after a restart, and other files do not delay it.
 
 use super::files::BlockFiles;
 use super::state::CoreState;
 use crate::replica::Period;
 use m3_io::{boxed, time};
 use m3_metric::NamespaceId;
-use m3_shard::block::BlockName;
+use m3_shard::block::{BlockFile, BlockName};
 use m3_shard::volumes::VolumeFile;
 use std::cell::Cell;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Approximate bytes read at a time.
-const PIECE_BYTES: u64 = 1 << 20;
-/// Longest wait before checking again whether there are files.
+/// Longest wait before the files are listed again.
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(60);
 
 /// Verifies the checksums of a core's block files.
@@ -41,26 +40,28 @@ impl Scrubber {
             return;
         }
 
-        let started_ns = time::wall_ns();
+        let uptime = &self.state.shared.uptime;
+        let sleep_until =
+            async |due: Duration| time::sleep(due.saturating_sub(uptime.total())).await;
+        let mut planned_until = uptime.total();
+
         loop {
-            let mut files = self.own_files();
-            files.sort_by_cached_key(|(_, name, _)| {
-                let mut hasher = DefaultHasher::new();
-                (started_ns, name).hash(&mut hasher);
-                hasher.finish()
-            });
-
-            let bytes: u64 = files.iter().map(|(.., bytes)| bytes).sum();
-            if files.is_empty() {
-                time::sleep(LOOK_EVERY_MAX.min(every)).await;
+            let end = uptime.total().max(planned_until) + LOOK_EVERY_MAX.min(every);
+            // A scrub that has fallen behind catches up by one pass at most.
+            let window = planned_until.max(end.saturating_sub(every))..end;
+            let mut pieces = Vec::new();
+            for (namespace, name, bytes) in self.own_files() {
+                let due = due_pieces((namespace, name), piece_count(&name, bytes), every, &window);
+                pieces.extend(due.map(|(at, piece)| (at, namespace, name, piece)));
             }
+            pieces.sort_unstable();
 
-            for (namespace, name, len) in files {
-                let span = every.mul_f64(len as f64 / bytes.max(1) as f64);
-                let len = if name.is_stub() { PIECE_BYTES } else { len };
-                let pieces = u32::try_from(len.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX);
-                self.scrub(namespace, name, span / pieces.max(1)).await;
+            for (due, namespace, name, piece) in pieces {
+                sleep_until(due).await;
+                self.scrub(namespace, name, piece).await;
             }
+            sleep_until(end).await;
+            planned_until = end;
         }
     }
 
@@ -80,54 +81,100 @@ impl Scrubber {
     /// Reads at once the local files and stubs of a period, in one of which corruption was found.
     #[boxed]
     pub async fn scrub_now(&self, period: Period) {
-        for (namespace, name, _) in self.own_files() {
+        for (namespace, name, bytes) in self.own_files() {
             if namespace == period.namespace && name.overlaps(period.first_ns, period.last_ns) {
-                self.scrub(namespace, name, Duration::ZERO).await;
+                for piece in 0..piece_count(&name, bytes) {
+                    if !self.scrub(namespace, name, piece).await {
+                        break;
+                    }
+                }
             }
         }
     }
 
-    /// Reads a file, with a pause before each piece.
-    async fn scrub(&self, namespace: NamespaceId, name: BlockName, pause: Duration) {
-        let mut next = Some(0);
-        while let Some(page) = next {
-            time::sleep(pause).await;
-            // The file may have been compacted or have expired since.
-            let Some(file) = self.listed(namespace, name) else { return };
-            let was_open = file.opened().is_some();
-            let read = async {
-                // A stub is verified by opening it.
-                if name.is_stub() {
-                    file.close();
-                }
-                file.open().await?.check_pages(page).await
-            };
-
-            next = match read.await {
-                Ok(next) => next,
-                Err(error) if error.is_corruption() || error.is_gone() => {
-                    if error.is_gone() && name.last_ns >= self.state.kept_from(namespace) {
-                        self.files.note_missing(&file);
-                    }
-                    self.files.quarantine(namespace).await;
-                    return;
-                }
-                Err(error) => {
-                    let path = file.path();
-                    tracing::warn!(file = %path.display(), %error, "cannot scrub a block file");
-                    return;
-                }
-            };
-
-            if !was_open {
+    /// Reads a piece of a file. Returns false if the file is gone, corrupt or unreadable.
+    async fn scrub(&self, namespace: NamespaceId, name: BlockName, piece: u64) -> bool {
+        // The file may have been compacted or have expired since.
+        let Some(file) = self.listed(namespace, name) else { return false };
+        let was_open = file.opened().is_some();
+        let read = async {
+            // A stub is verified by opening it.
+            if name.is_stub() {
                 file.close();
             }
-            self.scrubbed_bytes.set(self.scrubbed_bytes.get() + PIECE_BYTES);
+            file.open().await?.check_piece(piece).await
+        };
+
+        match read.await {
+            Ok(()) => {}
+            Err(error) if error.is_corruption() || error.is_gone() => {
+                if error.is_gone() && name.last_ns >= self.state.kept_from(namespace) {
+                    self.files.note_missing(&file);
+                }
+                self.files.quarantine(namespace).await;
+                return false;
+            }
+            Err(error) => {
+                let path = file.path();
+                tracing::warn!(file = %path.display(), %error, "cannot scrub a block file");
+                return false;
+            }
         }
+
+        if !was_open {
+            file.close();
+        }
+        self.scrubbed_bytes.update(|bytes| bytes + BlockFile::CHECKED_PIECE_BYTES);
+        true
     }
 
     fn listed(&self, namespace: NamespaceId, name: BlockName) -> Option<Rc<VolumeFile>> {
         let files = self.state.store.borrow().namespace(namespace)?.volumes().list();
         files.iter().find(|file| file.name == name).cloned()
+    }
+}
+
+fn piece_count(name: &BlockName, bytes: u64) -> u64 {
+    if name.is_stub() { 1 } else { bytes.div_ceil(BlockFile::CHECKED_PIECE_BYTES).max(1) }
+}
+
+/// Those of the `count` pieces of a file that are due within `window`, each after its uptime.
+fn due_pieces(
+    file: impl Hash,
+    count: u64,
+    every: Duration,
+    window: &Range<Duration>,
+) -> impl Iterator<Item = (Duration, u64)> {
+    let mut hasher = DefaultHasher::new();
+    file.hash(&mut hasher);
+    let step_ns = (every.as_nanos() / u128::from(count)).max(1);
+    let offset_ns = u128::from(hasher.finish()) % step_ns;
+
+    let first_step_from = |at: Duration| at.as_nanos().saturating_sub(offset_ns).div_ceil(step_ns);
+    (first_step_from(window.start)..first_step_from(window.end)).map(move |step| {
+        (Duration::from_nanos_u128(offset_ns + step * step_ns), (step % u128::from(count)) as u64)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_piece_of_a_file_is_due_once_in_a_period_of_short_runs() {
+        let hour = Duration::from_secs(3600);
+        for (file, count) in [("small", 1), ("medium", 7), ("large", 4000)] {
+            let mut pieces = Vec::new();
+            for run in 500..500 + 168 {
+                let window = run * hour..(run + 1) * hour;
+                let due = Vec::from_iter(due_pieces(file, count, 168 * hour, &window));
+                assert!(due.iter().all(|(at, _)| window.contains(at)), "{due:?}");
+                assert!(due.len() as u64 <= count.div_ceil(168), "the pace is even: {due:?}");
+                pieces.extend(due.into_iter().map(|(_, piece)| piece));
+            }
+
+            pieces.sort_unstable();
+            assert_eq!(pieces, Vec::from_iter(0..count));
+        }
     }
 }

@@ -66,6 +66,7 @@ impl Core {
         let shared = Arc::new(Shared {
             shards,
             data_dir: dir.path().to_owned(),
+            uptime: Default::default(),
             free_after: Duration::from_secs(24 * 3600),
             memory: Arc::new(Memory::new(0)),
             queries_memory: QueriesMemory::new(Arc::new(Memory::new(0)), 0, 0),

@@ -3,7 +3,8 @@
 use super::ControlError;
 use super::cluster_store::ClusterStore;
 use super::retention_rules::RULES_NUMBER;
-use super::{ControlPlane, GRACE_KEY, GRACE_SAVED_EVERY_MIN_MS, GRACE_SAVES, NUMBERS_KEY};
+use super::{ControlPlane, GRACE_KEY, GRACE_SAVES, NUMBERS_KEY};
+use super::{GRACE_SAVED_EVERY_MAX_MS, GRACE_SAVED_EVERY_MIN_MS};
 use m3_cluster::Kv;
 use m3_dbnode::catalog::{DeletionRecord, NamespaceNumbers};
 use m3_dbnode::storage::until;
@@ -20,9 +21,11 @@ impl ControlPlane {
         u64::try_from(self.free_after.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Advances the grace periods by time that the node has run.
-    pub(in crate::node) fn add_uptime(&self, passed_ms: u64) {
+    /// Advances the grace periods to the total uptime. Returns by how many milliseconds.
+    pub(in crate::node) fn advance_grace_periods(&self) -> u64 {
+        let passed_ms = self.exact_uptime_ms().saturating_sub(self.uptime_ms());
         self.grace_periods.borrow_mut().add_uptime(passed_ms);
+        passed_ms
     }
 
     /// The deleted namespaces whose data are on disk.
@@ -60,9 +63,13 @@ impl ControlPlane {
     /// Saves the grace periods to the KV if that is due, or if this `is_last`.
     pub(in crate::node) async fn save_grace_periods(&self, is_last: bool) {
         let uptime_ms = self.grace_periods.borrow().uptime_ms();
-        let every_ms = (self.free_after_ms() / GRACE_SAVES).max(GRACE_SAVED_EVERY_MIN_MS);
+        let every_ms = match self.free_after_ms() {
+            // Other periods count the uptime too.
+            0 => GRACE_SAVED_EVERY_MAX_MS,
+            ms => (ms / GRACE_SAVES).clamp(GRACE_SAVED_EVERY_MIN_MS, GRACE_SAVED_EVERY_MAX_MS),
+        };
         let is_due = is_last || uptime_ms - self.grace_saved_ms.get() >= every_ms;
-        if self.free_after.is_zero() || !is_due {
+        if !is_due {
             return;
         }
 
@@ -234,7 +241,13 @@ impl ControlPlane {
         Ok((files, bytes, range))
     }
 
-    /// The node's total uptime, by which grace periods are measured.
+    /// The total uptime at this moment.
+    pub(super) fn exact_uptime_ms(&self) -> u64 {
+        let total = self.node.as_ref().map(|node| node.shared().uptime.total());
+        total.map_or_else(|| self.uptime_ms(), |total| total.as_millis() as u64)
+    }
+
+    /// The total uptime to which the grace periods were last advanced.
     pub(in crate::node) fn uptime_ms(&self) -> u64 {
         self.grace_periods.borrow().uptime_ms()
     }

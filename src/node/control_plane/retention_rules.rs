@@ -9,7 +9,7 @@ use m3_dbnode::catalog::Catalog;
 use m3_dbnode::retention::{Class, FreedUntil, Holds, Policy, TenantRetentions};
 use m3_dbnode::storage::Expiry;
 use m3_io::mesh::Port;
-use m3_io::time::{self, Monotonic};
+use m3_io::time;
 use m3_metric::{NamespaceId, Span};
 use m3_state::message::NodeMessage;
 use serde::Deserialize;
@@ -35,8 +35,6 @@ pub(super) struct RetentionRules {
     holds: RefCell<Option<Holds>>,
     /// The earliest time from which the rules have counted back in the grace period.
     earliest_now_ns: Cell<Option<i64>>,
-    /// When the grace periods were last advanced.
-    advanced_at: Cell<Option<Monotonic>>,
 }
 
 /// The setting with the policy in force.
@@ -150,12 +148,6 @@ impl ControlPlane {
         self.save_grace_periods(true).await;
     }
 
-    /// The uptime, with the time since the grace periods were last advanced.
-    pub(super) fn exact_uptime_ms(&self) -> u64 {
-        let since = self.retention_rules.advanced_at.get().map(|at| time::now().since(at));
-        self.grace_periods.borrow().uptime_ms() + since.unwrap_or_default().as_millis() as u64
-    }
-
     /// Puts a policy into force on all nodes, unless another one is wanted by now.
     pub(in crate::node) async fn enforce_retention(
         &self,
@@ -191,7 +183,6 @@ impl ControlPlane {
             self.note_limit(NamespaceId(RULES_NUMBER), catalog.retention_now_ns(clock_ns), i64::MAX)
         };
         self.retention_rules.earliest_now_ns.set(catalog.retentions.as_ref().map(note));
-        self.retention_rules.advanced_at.set(Some(time::now()));
     }
 
     /// What the rules of `catalog` have hidden for the whole grace period, if anything.

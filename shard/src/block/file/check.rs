@@ -2,7 +2,7 @@
 
 use super::{BlockError, BlockFile, BlockSummary};
 use crate::block::digest::{Digest, LabelsHash};
-use crate::block::pages::{self, PAYLOAD_BYTES};
+use crate::block::pages::{self, PAGE_BYTES, PAYLOAD_BYTES};
 use crate::runs::Runs;
 use m3_io::boxed;
 
@@ -12,6 +12,19 @@ const PAGES_AT_ONCE: u64 = 256;
 const ROWS_AT_ONCE: u32 = 1024;
 
 impl BlockFile {
+    /// The bytes that [`Self::check_piece`] reads.
+    pub const CHECKED_PIECE_BYTES: u64 = PAGES_AT_ONCE * PAGE_BYTES as u64;
+
+    /// Verifies the batch of pages with that number, if the file has it.
+    #[boxed]
+    pub async fn check_piece(&self, piece: u64) -> Result<(), BlockError> {
+        let first = piece.saturating_mul(PAGES_AT_ONCE);
+        if first < self.page_count {
+            self.check_pages(first).await?;
+        }
+        Ok(())
+    }
+
     /// Verifies a batch of pages, starting at page `first`. Returns the next page; `None` at the
     /// end. Opening a stub has verified all of it; of its object only a sample is read.
     #[boxed]
