@@ -75,7 +75,7 @@ pub enum HolderKind {
 pub struct Claim {
     version: u32,
     pub kind: HolderKind,
-    /// The name of the node, or where the backup is. For people.
+    /// `ID at HOST:PATH` of a node, or where the backup is.
     pub name: String,
     /// The objects that must stay: those of stubs, of snapshots and of running uploads.
     pub objects: BTreeSet<Text<ObjectId>>,
@@ -94,6 +94,9 @@ pub struct Lineage {
     pub store: Text<RandomId>,
     /// The last counter of each run that this one continues.
     pub earlier_runs: BTreeMap<Text<RandomId>, u64>,
+    /// The ids of the nodes in the holder's placements. Empty if it has none, or does not say.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub members: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,6 +7,7 @@
 use crate::claim::{self, Claim, ClaimKey, HolderKind, Lineage, StoredClaim};
 use crate::directory::{Contents, RECORD_FILE, Record, RecordedRun};
 use crate::error::BucketError;
+use crate::plan::Waits;
 use crate::store::ObjectStore;
 use crate::text::Text;
 use m3_io::time::{self, Monotonic};
@@ -16,6 +17,7 @@ use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Runs that a directory remembers. The claims of earlier ones stay until they are forgotten.
 const RUNS_MAX: usize = 1000;
@@ -46,7 +48,6 @@ pub struct Claimant {
     /// The counter of the last claim that was written to all its stores, and when.
     renewed: Cell<Option<(u64, Monotonic)>>,
     has_unreadable_stub: Cell<bool>,
-    started: Monotonic,
 }
 
 impl Claimant {
@@ -68,7 +69,8 @@ impl Claimant {
         }
 
         let counter = record.runs.last().map_or(0, |last| last.counter);
-        record.runs.push(RecordedRun { run: Text(run), counter, stores: BTreeSet::new() });
+        let stores = BTreeSet::new();
+        record.runs.push(RecordedRun { run: Text(run), counter, stores, replaced_at_ms: None });
         record.runs.drain(..record.runs.len().saturating_sub(RUNS_MAX));
         record.directory.clone_from(&holder.directory);
         record.store = holder.cluster.map_or(record.store, Text);
@@ -85,7 +87,6 @@ impl Claimant {
             written: RefCell::default(),
             renewed: Cell::new(None),
             has_unreadable_stub: Cell::new(false),
-            started: time::now(),
         })
     }
 
@@ -102,6 +103,28 @@ impl Claimant {
         record.write(&self.data_dir).await?;
         self.record.replace(record);
         Ok(())
+    }
+
+    /// Changes times in the record. If they are lost, some periods only begin again. So a full disk
+    /// is no error, and a record that was removed stays so for [`Self::renew`] to notice.
+    async fn update_times(&self, change: impl FnOnce(&mut Record)) {
+        let _one = self.writing.acquire(1).await;
+        change(&mut self.record.borrow_mut());
+
+        let record = self.record().clone();
+        if file::exists(self.data_dir.join(RECORD_FILE)).await.unwrap_or(false)
+            && let Err(error) = record.write(&self.data_dir).await
+        {
+            tracing::debug!(%error, "after a restart, work on the bucket may wait for longer");
+        }
+    }
+
+    /// Records the uploads that wait, for the next run.
+    #[boxed]
+    pub async fn save_waits(&self, waits: Option<Waits>) {
+        if self.record().waits != waits {
+            self.update_times(|record| record.waits = waits).await;
+        }
     }
 
     /// Has the claims from now on name `objects`, until [`Self::release`].
@@ -138,12 +161,14 @@ impl Claimant {
         let record = self.record();
         let Some(key) = ClaimKey::parse(key) else { return false };
         let mut earlier = record.runs.iter().filter(|one| one.run.0 != self.run);
-        earlier.any(|one| one.run.0 == key.run && key.counter <= one.counter)
+        earlier.any(|one| one.has(&key))
     }
 
     /// Writes a claim for what `scan` finds on the disk, and then deletes the claim before.
+    /// `members` are the nodes of the holder's cluster.
     pub async fn renew(
         &self,
+        members: BTreeSet<String>,
         scan: impl AsyncFnOnce() -> Result<Contents, BucketError>,
     ) -> Result<(), BucketError> {
         let _one = self.writing.acquire(1).await;
@@ -160,7 +185,7 @@ impl Claimant {
         let objects = contents.objects.into_iter().chain(pending);
         let mut claim = Claim::new(kind, self.holder.node.clone(), objects);
         claim.namespaces = contents.namespaces;
-        claim.lineage = Some(self.lineage());
+        claim.lineage = Some(self.lineage(members));
         self.has_unreadable_stub.set(contents.has_unreadable_stub);
 
         let mut stores = claim.stores();
@@ -179,12 +204,13 @@ impl Claimant {
         Ok(())
     }
 
-    fn lineage(&self) -> Lineage {
+    fn lineage(&self, members: BTreeSet<String>) -> Lineage {
         let record = self.record();
         let earlier = record.runs.iter().filter(|one| one.run.0 != self.run);
         Lineage {
             store: record.store,
             earlier_runs: earlier.map(|one| (one.run, one.counter)).collect(),
+            members,
         }
     }
 
@@ -233,31 +259,58 @@ impl Claimant {
         Ok(())
     }
 
-    /// Whether [`Self::delete_earlier_runs`] has work, and may do it.
-    #[must_use]
-    pub fn may_delete_earlier_runs(&self) -> bool {
-        let uptime = time::now().since(self.started);
+    /// Deletes the claims of the earlier runs that were replaced long enough before the total
+    /// `uptime`, and returns their keys. The caller knows that no stub is in quarantine.
+    #[boxed]
+    pub async fn delete_earlier_runs(&self, uptime: Duration) -> Result<Vec<String>, BucketError> {
         let timing = &self.store.setup.timing;
         // The claim must be recent, in case it was forgotten.
         let is_recent = |at| time::now().since(at) < 2 * timing.renew_every;
-        self.record().runs.len() > 1
-            && uptime >= timing.earlier_runs_after
-            && self.renewed_at().is_some_and(is_recent)
-            && !self.has_unreadable_stub.get()
-    }
+        if !self.renewed_at().is_some_and(is_recent) || self.has_unreadable_stub.get() {
+            return Ok(Vec::new());
+        }
 
-    /// Deletes the claims that the directory records of its earlier runs.
-    #[boxed]
-    pub async fn delete_earlier_runs(&self) -> Result<(), BucketError> {
-        let runs = self.record().runs.clone();
-        let stores: BTreeSet<_> = runs.iter().flat_map(|run| &run.stores).collect();
+        self.note_replaced(uptime.as_millis() as u64).await;
+        let is_due = |at_ms| {
+            let waited = uptime.saturating_sub(Duration::from_millis(at_ms));
+            waited >= timing.earlier_runs_after
+        };
+        let mut due = self.record().runs.clone();
+        due.retain(|one| one.replaced_at_ms.is_some_and(is_due));
+        if due.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let stores: BTreeSet<_> = due.iter().flat_map(|run| &run.stores).collect();
+        let mut deleted = Vec::new();
         for Text(store) in stores {
             for (key, _) in claim::list(&self.store.client, *store).await? {
-                if self.has_recorded(&key) {
+                if ClaimKey::parse(&key).is_some_and(|key| due.iter().any(|run| run.has(&key))) {
                     self.store.client.remove(&key).await?;
+                    deleted.push(key);
                 }
             }
         }
-        self.update(|record| record.runs.retain(|one| one.run.0 == self.run)).await
+
+        self.update(|record| record.runs.retain(|one| !due.contains(one))).await?;
+        Ok(deleted)
+    }
+
+    /// Begins the period of the earlier runs that have none. Each run has its own, since an original
+    /// may still need the claim of the very run in which this directory was cloned from it.
+    async fn note_replaced(&self, uptime_ms: u64) {
+        // A time may also be ahead, if the saved uptime was lost or set back by a crash.
+        let lacks_time = |one: &RecordedRun| {
+            one.run.0 != self.run && one.replaced_at_ms.is_none_or(|at_ms| at_ms > uptime_ms)
+        };
+        let set_times = |record: &mut Record| {
+            for one in record.runs.iter_mut().filter(|one| lacks_time(one)) {
+                one.replaced_at_ms = Some(uptime_ms);
+            }
+        };
+
+        if self.record().runs.iter().any(lacks_time) {
+            self.update_times(set_times).await;
+        }
     }
 }

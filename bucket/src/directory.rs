@@ -1,11 +1,13 @@
 //! What a data directory has of a bucket: its stubs, those of its snapshots, and its record.
 
-use crate::claim::{ClaimedNamespace, ClaimedStub};
+use crate::claim::{ClaimKey, ClaimedNamespace, ClaimedStub};
 use crate::error::BucketError;
+use crate::plan::Waits;
 use crate::text::Text;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use m3_io::{boxed, file};
+use m3_io::boxed;
+use m3_io::file::{self, DirEntry};
 use m3_metric::NamespaceId;
 use m3_shard::block::{self, BlockError, BlockName, ObjectId, RandomId, Stub, stub};
 use m3_shard::register::NamespaceFile;
@@ -24,6 +26,8 @@ pub const RECORD_FILE: &str = "blocks/bucket.json";
 const RECORD_VERSION: u32 = 1;
 /// The most bytes of the record, of a namespace's document and of its tombstones.
 pub const DOCUMENT_BYTES_MAX: u64 = 256 << 20;
+/// How often the snapshots are read, if one is renamed, added or removed each time.
+const SNAPSHOT_SCANS_MAX: usize = 20;
 
 /// What a data directory remembers of its bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +59,9 @@ pub struct Record {
     pub is_downloading: bool,
     /// The objects that were downloaded since, which peers may still offer.
     pub downloaded: BTreeSet<Text<ObjectId>>,
+    /// The uploads that have been waiting for long; `None` if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits: Option<Waits>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +71,16 @@ pub struct RecordedRun {
     /// The counter of its last claim. If this directory is a clone, the original has later ones.
     pub counter: u64,
     pub stores: BTreeSet<Text<RandomId>>,
+    /// The total uptime at which a later run was known to have claimed all objects of the directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced_at_ms: Option<u64>,
+}
+
+impl RecordedRun {
+    /// Whether the run had written that claim when this was recorded.
+    pub(crate) fn has(&self, key: &ClaimKey) -> bool {
+        self.run.0 == key.run && key.counter <= self.counter
+    }
 }
 
 impl Record {
@@ -81,6 +98,7 @@ impl Record {
             lacks_history: false,
             is_downloading: false,
             downloaded: BTreeSet::new(),
+            waits: None,
         }
     }
 
@@ -113,6 +131,23 @@ async fn read_if_there(path: &Path) -> io::Result<Option<Vec<u8>>> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         read => read.map(Some),
     }
+}
+
+async fn list_if_there(dir: &Path) -> io::Result<Vec<DirEntry>> {
+    match file::list_dir(dir).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed,
+    }
+}
+
+async fn subdirectories(dir: &Path) -> io::Result<BTreeSet<String>> {
+    let entries = list_if_there(dir).await?.into_iter();
+    Ok(entries.filter(|entry| entry.is_dir).map(|entry| entry.name).collect())
+}
+
+/// The name of the stub that a file is, or was before its quarantine.
+fn stub_name(file: &str) -> Option<BlockName> {
+    BlockName::parse(file).or_else(|| BlockName::parse_corrupt(file)).filter(BlockName::is_stub)
 }
 
 /// The stubs on a disk.
@@ -171,7 +206,7 @@ impl Stubs {
         listed: &BTreeSet<NamespaceFile>,
     ) -> Result<Contents, BucketError> {
         let mut seen = BTreeSet::new();
-        let mut contents = self.scan_one(&self.data_dir, &mut seen).await?;
+        let mut contents = self.scan_own(&mut seen).await?;
         for file in listed {
             if seen.insert(*file) {
                 self.add_missing(*file, &mut contents);
@@ -181,17 +216,63 @@ impl Stubs {
         // After the node's own: a snapshot links a stub before the node may remove it.
         let snapshots = self.data_dir.join(snapshots);
         if file::exists(&snapshots).await? {
-            for entry in file::list_dir(&snapshots).await?.iter().filter(|entry| entry.is_dir) {
-                let snapshot = snapshots.join(&entry.name);
-                contents.objects.extend(self.scan_one(&snapshot, &mut seen).await?.objects);
-                // A snapshot that was renamed meanwhile has looked empty.
-                file::list_dir(&snapshot).await?;
-            }
-            file::sync_dir(&snapshots).await?;
+            contents.objects.extend(self.scan_snapshots(&snapshots, &mut seen).await?);
         }
 
         self.known.borrow_mut().retain(|file, _| seen.contains(file));
         Ok(contents)
+    }
+
+    /// The objects of all snapshots in `dir`. A snapshot is renamed when it is finished and before
+    /// it is removed, and then looks empty. So the scan is repeated until the names have stayed.
+    async fn scan_snapshots(
+        &self,
+        dir: &Path,
+        seen: &mut BTreeSet<NamespaceFile>,
+    ) -> Result<BTreeSet<ObjectId>, BucketError> {
+        let mut objects = BTreeSet::new();
+        let mut names = subdirectories(dir).await?;
+        let mut unread = names.clone();
+
+        for _ in 0..SNAPSHOT_SCANS_MAX {
+            for name in &unread {
+                objects.extend(self.scan_snapshot(&dir.join(name), seen).await?);
+            }
+
+            let names_after = subdirectories(dir).await?;
+            if names_after == names {
+                file::sync_dir(dir).await?;
+                return Ok(objects);
+            }
+            unread = &names_after - &names;
+            names = names_after;
+        }
+        Err(BucketError::SnapshotsChange)
+    }
+
+    /// The objects of a snapshot, any part of which may vanish meanwhile.
+    async fn scan_snapshot(
+        &self,
+        snapshot: &Path,
+        seen: &mut BTreeSet<NamespaceFile>,
+    ) -> Result<Vec<ObjectId>, BucketError> {
+        let blocks = snapshot.join(BLOCKS_DIR);
+        let mut objects = Vec::new();
+
+        for number in subdirectories(&blocks).await? {
+            let Ok(namespace) = number.parse().map(NamespaceId) else { continue };
+            let dir = blocks.join(number);
+            for entry in list_if_there(&dir).await? {
+                let Some(name) = stub_name(&entry.name) else { continue };
+                seen.insert((namespace, name));
+                match self.get_in(&dir, (namespace, name)).await {
+                    Ok(stub) => objects.push(stub.object.id),
+                    Err(error) if error.is_gone() || error.is_corruption() => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        Ok(objects)
     }
 
     /// Adds a stub without a file, so that its object stays and it can be restored from the claim.
@@ -216,13 +297,9 @@ impl Stubs {
         }
     }
 
-    async fn scan_one(
-        &self,
-        data_dir: &Path,
-        seen: &mut BTreeSet<NamespaceFile>,
-    ) -> Result<Contents, BucketError> {
+    async fn scan_own(&self, seen: &mut BTreeSet<NamespaceFile>) -> Result<Contents, BucketError> {
         let mut contents = Contents::default();
-        let blocks = data_dir.join(BLOCKS_DIR);
+        let blocks = self.data_dir.join(BLOCKS_DIR);
         if !file::exists(&blocks).await? {
             return Ok(contents);
         }
@@ -260,8 +337,7 @@ impl Stubs {
         let mut stubs = Vec::new();
         for entry in &entries {
             let served = BlockName::parse(&entry.name);
-            let name = served.or_else(|| BlockName::parse_corrupt(&entry.name));
-            let Some(name) = name.filter(BlockName::is_stub) else { continue };
+            let Some(name) = stub_name(&entry.name) else { continue };
             seen.insert((namespace, name));
 
             match self.get_in(dir, (namespace, name)).await {

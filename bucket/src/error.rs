@@ -34,6 +34,8 @@ pub enum BucketError {
     BadRecord { path: PathBuf, why: String },
     #[error("the claims change faster than they are read")]
     ClaimsChange,
+    #[error("the snapshots are created, renamed or removed faster than their stubs are read")]
+    SnapshotsChange,
     #[error(
         "the bucket does not list this node's claim {0}, so no object is deleted. See that no \
          lifecycle rule removes objects there"

@@ -13,13 +13,14 @@ mod periods;
 #[cfg(test)]
 mod tests;
 mod uploads;
+mod waits;
 
 pub use periods::PERIOD_MAX;
+pub use waits::Waits;
 
 use crate::inventory::{Inventory, LocalFile, ObjectState, StubFile, fingerprint};
 use crate::job::Job;
 use crate::options::Timing;
-use m3_io::time::Monotonic;
 use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::block::{BlockName, FinishedFile, Input};
 use m3_shard::register::NamespaceFile;
@@ -60,7 +61,8 @@ impl ShardGroup {
 /// What holds for all namespaces of a node at one moment.
 #[derive(Clone, Debug)]
 pub struct Situation {
-    pub now: Monotonic,
+    /// The total uptime, in which waits are measured so that they continue after a restart.
+    pub uptime: Duration,
     pub now_ns: i64,
     /// Periods that end before this are uploaded.
     pub uploads_before_ns: i64,
@@ -70,7 +72,7 @@ pub struct Situation {
     /// Whether `clean_tombstones` waits for the objects with deleted samples.
     pub is_cleaning: bool,
     /// When the objects of a peer last changed. For a while after that, it is taken to be at work.
-    pub peers_changed_at: Monotonic,
+    pub peers_changed_at: Duration,
     pub object_bytes_max: u64,
 }
 
@@ -124,15 +126,15 @@ impl<'a> PeriodFiles<'a> {
     }
 }
 
-/// A period that has work waiting.
+/// A period that has work waiting. Its times are total uptimes.
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
-    since: Monotonic,
+    since: Duration,
     /// Of the names of its files.
     fingerprint: u64,
-    changed_at: Monotonic,
+    changed_at: Duration,
     /// When it may be tried again after a failure.
-    retry_at: Monotonic,
+    retry_at: Duration,
 }
 
 #[derive(Debug)]
@@ -215,16 +217,17 @@ impl Planner {
             return None;
         }
 
-        let waiting = self.note_waiting(period, now.now);
+        let waiting = self.note_waiting(period, now.uptime);
         // Before its turn a replica cannot tell whether the period has anything to upload.
-        let is_own_turn = |rank| now.now.since(waiting.since) >= self.timing.takeover * rank;
+        let is_own_turn =
+            |rank| now.uptime.saturating_sub(waiting.since) >= self.timing.takeover * rank;
         if wanted.iter().any(|one| one.reason == Reason::Due && is_own_turn(one.rank)) {
             plan.oldest_due_ns.get_or_insert(period.range_ns.1);
         }
 
-        let unchanged_for = now.now.since(waiting.changed_at);
+        let unchanged_for = now.uptime.saturating_sub(waiting.changed_at);
         plan.wants_flush |= is_in_memory && unchanged_for >= self.timing.settle;
-        if now.now < waiting.retry_at && !now.is_cleaning {
+        if now.uptime < waiting.retry_at && !now.is_cleaning {
             return Some(Vec::new());
         }
         if !replacements.is_empty() {
@@ -233,7 +236,7 @@ impl Planner {
 
         // Files are rewritten once, not for each group of their shards.
         let has_waited = unchanged_for >= self.timing.settle * TRIM_WAIT_FACTOR
-            || now.now.since(waiting.since) >= self.timing.takeover;
+            || now.uptime.saturating_sub(waiting.since) >= self.timing.takeover;
         let is_covered = |job: &Job| has_waited || covers_all(period, job, now);
         let trims: Vec<_> = trims.into_iter().filter(is_covered).collect();
         if !trims.is_empty() && !now.is_cleaning {
@@ -244,7 +247,7 @@ impl Planner {
         Some(wanted.into_iter().filter(is_due).map(|one| Job::Upload(one.upload)).collect())
     }
 
-    fn note_waiting(&mut self, period: &PeriodFiles<'_>, now: Monotonic) -> Waiting {
+    fn note_waiting(&mut self, period: &PeriodFiles<'_>, now: Duration) -> Waiting {
         let fingerprint = fingerprint(&period.names().collect::<Vec<_>>());
         let new = Waiting { since: now, fingerprint, changed_at: now, retry_at: now };
         let waiting =
@@ -264,9 +267,11 @@ impl Planner {
         now: &Situation,
     ) -> bool {
         let Timing { settle, takeover, .. } = self.timing;
-        let waited = now.now.since(waiting.since);
-        let is_quiet = now.now.since(waiting.changed_at) >= settle && !period.has_unflushed();
-        let are_peers_idle = wanted.rank == 0 || now.now.since(now.peers_changed_at) >= takeover;
+        let waited = now.uptime.saturating_sub(waiting.since);
+        let is_quiet =
+            now.uptime.saturating_sub(waiting.changed_at) >= settle && !period.has_unflushed();
+        let are_peers_idle =
+            wanted.rank == 0 || now.uptime.saturating_sub(now.peers_changed_at) >= takeover;
         let has_turn = |after: Duration| are_peers_idle && waited >= after + takeover * wanted.rank;
 
         match wanted.reason {
@@ -346,9 +351,9 @@ impl Planner {
     }
 
     /// Has a period wait after a failure, so that it does not hold up the others.
-    pub fn postpone(&mut self, namespace: NamespaceId, range_ns: Period, now: Monotonic) {
+    pub fn postpone(&mut self, namespace: NamespaceId, range_ns: Period, now: Duration) {
         if let Some(waiting) = self.waiting.get_mut(&(namespace, range_ns)) {
-            waiting.retry_at = now.plus(self.timing.retry_after);
+            waiting.retry_at = now + self.timing.retry_after;
         }
     }
 }

@@ -94,7 +94,7 @@ impl ClaimStatus {
             name: stored.claim.name.clone(),
             objects: stored.claim.objects.len() as u64,
             age_seconds,
-            // A node that has restarted deletes its earlier claims after a day.
+            // A node that has restarted deletes its earlier claims after a day of uptime.
             stale: stored.claim.kind != HolderKind::Backup && age_seconds > 2 * STALE_AFTER_S,
         }
     }

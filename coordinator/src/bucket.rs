@@ -74,10 +74,12 @@ struct Summary {
     /// `None` while the node has no placement.
     offers: Option<Vec<Offer>>,
     status: NamespaceStatus,
+    /// Whether this run has listed its files. Until then the other fields say nothing.
+    is_listed: bool,
     has_corrupt_stubs: bool,
     plan: Plan,
-    /// A hash of the files that `plan` was made for, and when that was.
-    planned: Option<(u64, Monotonic)>,
+    /// A hash of the files that `plan` was made for, and the total uptime then.
+    planned: Option<(u64, Duration)>,
     /// A hash of the stubs and tombstones that the claim has.
     claimed: Option<u64>,
     /// The last failure, until a round succeeds or nothing is left to do.
@@ -119,23 +121,30 @@ impl Coordinator {
         let store = Rc::clone(self.node.bucket().ok_or(BucketError::NoBucket)?);
         let data_dir = self.node.data_dir();
         let timing = store.setup.timing;
+        let claimant = Claimant::start(Rc::clone(&store), data_dir, holder).await?;
+
+        let uptime = self.node.shared().uptime.total();
+        let mut planner = Planner::new(timing);
+        let waits = claimant.record().waits.clone();
+        let peers_changed_at = waits.map_or(uptime, |waits| planner.resume(&waits, uptime));
+
         let manager = Rc::new(BucketManager {
             shared: Arc::clone(&self.shared),
             node: Rc::clone(&self.node),
             port: Rc::clone(&self.port),
             cluster: Rc::clone(&self.cluster),
-            claimant: Claimant::start(Rc::clone(&store), data_dir, holder).await?,
+            claimant,
             store,
             timing,
             purging: self.deleter.purging.clone(),
             deleting: self.deleter.turn.clone(),
             stubs: Stubs::new(data_dir),
-            planner: RefCell::new(Planner::new(timing)),
+            planner: RefCell::new(planner),
             summaries: RefCell::default(),
             states: RefCell::default(),
             is_verified: Cell::new(false),
             claims: RefCell::default(),
-            peers: RefCell::new(peers::Peers::new(time::now())),
+            peers: RefCell::new(peers::Peers::new(peers_changed_at)),
             flushes: Cell::default(),
             uploads: Cell::default(),
         });
@@ -154,6 +163,10 @@ impl BucketManager {
 
     fn with_summary<T>(&self, namespace: NamespaceId, work: impl FnOnce(&mut Summary) -> T) -> T {
         work(self.summaries.borrow_mut().entry(namespace).or_default())
+    }
+
+    fn uptime(&self) -> Duration {
+        self.node.shared().uptime.total()
     }
 
     fn is_downloading(&self) -> bool {
@@ -176,10 +189,17 @@ impl BucketManager {
                 }
             }
 
+            Box::pin(self.save_waits()).await;
             if !has_worked {
                 time::tick(self.timing.look_every).await;
             }
         }
+    }
+
+    async fn save_waits(&self) {
+        let changed_at = self.peers.borrow().changed_at;
+        let waits = self.planner.borrow().long_waits(&self.namespaces(), self.uptime(), changed_at);
+        self.claimant.save_waits(waits).await;
     }
 
     fn note_failure(&self, namespace: NamespaceId, error: &BucketError) {
@@ -228,7 +248,7 @@ impl BucketManager {
         };
         let done = self.run_period(namespace, range_ns, false).await;
         if !matches!(done, Ok(true)) {
-            self.planner.borrow_mut().postpone(namespace, range_ns, time::now());
+            self.planner.borrow_mut().postpone(namespace, range_ns, self.uptime());
         }
         if matches!(done, Err(BucketError::NotAdopted(_))) {
             let Timing { retry_after, takeover, .. } = self.timing;
@@ -286,14 +306,15 @@ impl BucketManager {
     /// The next round of a namespace. A plan without work stands for a while if no file changes.
     fn plan(&self, inventory: &Inventory, situation: &Situation) -> Option<Round> {
         let fingerprint = inventory.fingerprint();
-        let is_current = |(of, at): (u64, Monotonic)| {
-            of == fingerprint && situation.now.since(at) < self.timing.look_every * IDLE_LOOKS
+        let is_current = |(of, at): (u64, Duration)| {
+            of == fingerprint
+                && situation.uptime.saturating_sub(at) < self.timing.look_every * IDLE_LOOKS
         };
 
         self.with_summary(inventory.namespace, |summary| {
             if summary.plan.is_waiting || !summary.planned.is_some_and(is_current) {
                 summary.plan = self.planner.borrow_mut().plan(inventory, situation);
-                summary.planned = Some((fingerprint, situation.now));
+                summary.planned = Some((fingerprint, situation.uptime));
             }
             summary.plan.round.take()
         })
@@ -324,7 +345,7 @@ impl BucketManager {
         let memory = Some(storage.memory.limit()).filter(|limit| *limit > 0).unwrap_or(u64::MAX);
 
         Some(Situation {
-            now: time::now(),
+            uptime: self.uptime(),
             now_ns,
             uploads_before_ns: if self.is_downloading() {
                 i64::MIN

@@ -44,6 +44,20 @@ fn objects_are_safe_in_races_with_collection_deletions_moves_and_damage() {
 }
 
 #[test]
+#[ignore = "system"]
+fn the_claims_of_earlier_runs_go_after_a_day_of_short_runs() {
+    let report = run_bucket(35).unwrap_or_else(|failure| panic!("{failure}"));
+    assert_eq!(report.count(Event::Scenario), 1);
+}
+
+#[test]
+#[ignore = "system"]
+fn snapshots_that_are_renamed_do_not_disturb_claims() {
+    let report = run_bucket(38).unwrap_or_else(|failure| panic!("{failure}"));
+    assert_eq!(report.count(Event::Scenario), 1);
+}
+
+#[test]
 fn a_seed_with_a_bucket_gives_the_same_run_each_time() {
     let [first, second] = [0, 0].map(|seed| run_bucket(seed).unwrap_or_else(|it| panic!("{it}")));
     assert_eq!(first, second);

@@ -174,7 +174,7 @@ fn write_record(dir: &Path, url: &str, directory: &str, keys: &[ClaimKey]) -> io
     let mut record = read_record(dir).unwrap_or_else(|_| Record::new(url.to_owned(), store));
     url.clone_into(&mut record.url);
     directory.clone_into(&mut record.directory);
-    record.runs = vec![RecordedRun { run: Text(run), counter, stores }];
+    record.runs = vec![RecordedRun { run: Text(run), counter, stores, replaced_at_ms: None }];
 
     helper::write_file(&dir.join(RECORD_FILE), &serde_json::to_vec_pretty(&record)?)?;
     helper::sync_dir(&dir.join(BLOCKS_DIR))

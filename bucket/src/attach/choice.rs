@@ -1,7 +1,8 @@
 //! Chooses the claims that the ID of `bucket attach` names: a store, a data directory or a claim.
 //!
 //! Invariant: nothing is guessed. A store may have the claims of an original and of its copies,
-//! such as a rehearsal or a staging system, and only the operator knows which is which.
+//! such as a rehearsal or a staging system, and only the operator knows which is which. A copy of
+//! a cluster has the cluster's id, so it shows only in claims that cannot be of one cluster.
 
 use crate::claim::{self, ClaimKey, HolderKind, StoredClaim};
 use crate::error::BucketError;
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// After a store, it stands for the replicas of the cluster with that id.
 const CLUSTER_SUFFIX: &str = "/cluster";
-/// After a cluster, it precedes the claim that is chosen for a replica with a clone.
+/// After a cluster, it precedes each claim that is chosen among rivals.
 const WITH: char = '+';
 
 /// The last claim of each data directory that `id` stands for, the newest one last.
@@ -67,24 +68,25 @@ fn choose(mut claims: Vec<StoredClaim>, id: &str) -> Result<Vec<StoredClaim>, Bu
     }
 
     let (id, choices) = id.split_at(id.find(WITH).unwrap_or(id.len()));
-    for name in choices.split(WITH).skip(1) {
-        let chosen = last.iter().find(|one| claim::name_of(&one.key) == name).cloned();
-        let chosen = chosen.ok_or_else(|| BucketError::NoSuchClaim(name.to_owned()))?;
-        last.retain(|one| one.holder() != chosen.holder() || one.key == chosen.key);
-    }
+    let chosen = BTreeSet::from_iter(choices.split(WITH).skip(1));
+    let last = apply_choices(last, &chosen)?;
 
     let mut candidates: BTreeMap<String, Vec<StoredClaim>> = BTreeMap::new();
     let mut undecided = BTreeSet::new();
     for one in &last {
         let has_clone = last.iter().filter(|other| other.holder() == one.holder()).count() > 1;
-        let name = match one.claim.kind {
-            HolderKind::Replica if has_clone && !claim::is_named(&one.key, id) => {
-                undecided.insert(cluster_of(one));
-                format!("{}{choices}{WITH}{}", cluster_of(one), claim::name_of(&one.key))
-            }
-            _ if has_clone => claim::name_of(&one.key).to_owned(),
-            HolderKind::Replica if !claim::is_named(&one.key, id) => cluster_of(one),
-            _ => one.holder().to_owned(),
+        let needs_choice = !chosen.contains(claim::name_of(&one.key))
+            && last.iter().any(|other| are_rivals(one, other));
+        let is_in_cluster = one.claim.kind == HolderKind::Replica && !claim::is_named(&one.key, id);
+        let name = if is_in_cluster && needs_choice {
+            undecided.insert(cluster_of(one));
+            format!("{}{choices}{WITH}{}", cluster_of(one), claim::name_of(&one.key))
+        } else if is_in_cluster {
+            cluster_of(one)
+        } else if has_clone {
+            claim::name_of(&one.key).to_owned()
+        } else {
+            one.holder().to_owned()
         };
         candidates.entry(name).or_default().push(one.clone());
     }
@@ -101,6 +103,62 @@ fn choose(mut claims: Vec<StoredClaim>, id: &str) -> Result<Vec<StoredClaim>, Bu
         return Err(BucketError::SeveralCandidates { id: id.to_owned(), candidates });
     }
     candidates.into_values().next().ok_or_else(|| BucketError::NoSuchClaim(id.to_owned()))
+}
+
+/// Leaves out the rivals of the claims with these `names`, and the nodes that go with those rivals.
+fn apply_choices(
+    claims: Vec<StoredClaim>,
+    names: &BTreeSet<&str>,
+) -> Result<Vec<StoredClaim>, BucketError> {
+    let mut chosen = Vec::new();
+    for name in names {
+        let found = claims.iter().find(|one| claim::name_of(&one.key) == *name).cloned();
+        chosen.push(found.ok_or_else(|| BucketError::NoSuchClaim((*name).to_owned()))?);
+    }
+
+    let is_chosen = |one: &StoredClaim| names.contains(claim::name_of(&one.key));
+    let is_rejected =
+        |one: &StoredClaim| !is_chosen(one) && chosen.iter().any(|other| are_rivals(one, other));
+    let (rejected, mut kept): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_rejected);
+
+    // A node that no claim knows may have joined later. It stays, unless it would only add settings.
+    chosen.retain(|one| !members_of(one).is_empty());
+    let is_foreign = |one: &StoredClaim| {
+        let has_it = |other: &StoredClaim| members_of(other).contains(node_of(one));
+        chosen.iter().any(|other| are_of_one_cluster(one, other))
+            && !chosen.iter().any(has_it)
+            && (rejected.iter().any(has_it) || one.claim.objects.is_empty())
+    };
+    kept.retain(|one| is_chosen(one) || !is_foreign(one));
+    Ok(kept)
+}
+
+/// Whether one of two claims may be of a copy of the other's system: both are of the same data
+/// directory or the same node, or their placements have no node in common.
+fn are_rivals(one: &StoredClaim, other: &StoredClaim) -> bool {
+    let are_apart = || {
+        let [own, others] = [one, other].map(members_of);
+        !own.is_empty() && !others.is_empty() && own.is_disjoint(&others)
+    };
+    let is_copy = one.holder() == other.holder()
+        || are_of_one_cluster(one, other) && (node_of(one) == node_of(other) || are_apart());
+    one.key != other.key && is_copy
+}
+
+fn are_of_one_cluster(one: &StoredClaim, other: &StoredClaim) -> bool {
+    [one, other].iter().all(|of| of.claim.kind == HolderKind::Replica)
+        && cluster_of(one) == cluster_of(other)
+}
+
+/// The id of a claim's node, which all releases write into its name, with escapes.
+fn node_of(one: &StoredClaim) -> &str {
+    one.claim.name.split_once(" at ").map_or(&one.claim.name, |(node, _)| node)
+}
+
+/// The nodes in the placements of a claim's node, spelled as by [`node_of`].
+fn members_of(one: &StoredClaim) -> BTreeSet<String> {
+    let members = one.claim.lineage.iter().flat_map(|lineage| &lineage.members);
+    members.map(|id| id.escape_default().to_string()).collect()
 }
 
 /// The name for all replicas of a claim's cluster. Earlier releases do not say which that is.
@@ -126,6 +184,7 @@ mod tests {
     use super::*;
     use crate::claim::{Claim, Lineage};
     use crate::text::Text;
+    use m3_shard::block::ObjectId;
 
     const STORE: u8 = 1;
 
@@ -143,7 +202,8 @@ mod tests {
         let earlier_runs = earlier_runs.iter().map(|(run, last)| (Text(id(*run)), *last)).collect();
 
         let mut claim = Claim::new(kind, holder.to_owned(), std::iter::empty());
-        claim.lineage = Some(Lineage { store: Text(id(home)), earlier_runs });
+        claim.lineage =
+            Some(Lineage { store: Text(id(home)), earlier_runs, members: BTreeSet::new() });
         StoredClaim { key: key.to_string(), written_ns: Some(counter as i64), claim }
     }
 
@@ -196,6 +256,63 @@ mod tests {
             );
         }
         assert_eq!(chosen(&claims, &with_both), Ok(vec![1, 2, 5]));
+    }
+
+    /// The claim of `node` in its own data directory. `members` has a letter for each node.
+    fn member(node: char, number: u8, members: &str) -> StoredClaim {
+        let mut one = replica(STORE, (&format!("directory-{number}"), number, number.into()));
+        one.claim.name = format!("{node} at host-{number}:/data");
+        one.claim.objects.insert(Text(ObjectId { store: id(STORE), id: id(number) }));
+        one.claim.lineage.as_mut().unwrap().members = members.chars().map(String::from).collect();
+        one
+    }
+
+    /// The end of an ID that chooses the claims at these positions.
+    fn with(claims: &[StoredClaim], positions: &[usize]) -> String {
+        let names = positions.iter().map(|at| claim::name_of(&claims[*at].key));
+        format!("{CLUSTER_SUFFIX}+{}", Vec::from_iter(names).join("+"))
+    }
+
+    #[test]
+    fn a_restored_copy_of_a_cluster_is_not_mixed_with_the_original() {
+        // Claims of earlier releases have no members.
+        for members in ["ab", ""] {
+            let nodes = [('a', 1), ('b', 2), ('a', 3), ('b', 4)];
+            let claims = nodes.map(|(node, number)| member(node, number, members));
+
+            for suffix in ["", CLUSTER_SUFFIX, &with(&claims, &[0])] {
+                let error = chosen(&claims, suffix).unwrap_err();
+                assert!(error.contains("of b at host-2") && error.contains("of b at host-4"));
+            }
+            assert_eq!(chosen(&claims, &with(&claims, &[0, 1])), Ok(vec![1, 2]));
+            assert_eq!(chosen(&claims, &with(&claims, &[2, 3])), Ok(vec![3, 4]));
+        }
+    }
+
+    #[test]
+    fn nodes_that_only_one_copy_of_a_cluster_has_go_with_that_copy() {
+        let mut spare = member('s', 5, "ay");
+        spare.claim.objects.clear();
+        let original = [member('a', 1, "ax"), member('x', 2, "ax")];
+        let copy = [member('a', 3, "ay"), member('y', 4, "ay"), spare];
+        let claims = [&original[..], &copy].concat();
+        assert_eq!(chosen(&claims, &with(&claims, &[0])), Ok(vec![1, 2]));
+        assert_eq!(chosen(&claims, &with(&claims, &[2])), Ok(vec![3, 4]));
+
+        let all_replaced = [member('x', 1, "xy"), member('y', 2, "xy"), member('a', 3, "a")];
+        assert!(chosen(&all_replaced, "").is_err());
+        assert_eq!(chosen(&all_replaced, &with(&all_replaced, &[1])), Ok(vec![1, 2]));
+    }
+
+    #[test]
+    fn a_replaced_node_is_no_choice_and_both_disks_of_a_node_can_be_chosen() {
+        let replaced = [member('a', 1, "ab"), member('b', 2, "bx"), member('x', 3, "bx")];
+        assert_eq!(chosen(&replaced, ""), Ok(vec![1, 2, 3]));
+
+        let disks = [member('a', 1, "ab"), member('a', 2, "ab"), member('b', 3, "abx")];
+        let claims = [&disks[..], &[member('x', 4, "abx")]].concat();
+        assert_eq!(chosen(&claims, &with(&claims, &[1])), Ok(vec![2, 3, 4]));
+        assert_eq!(chosen(&claims, &with(&claims, &[0, 1])), Ok(vec![1, 2, 3, 4]));
     }
 
     #[test]

@@ -93,13 +93,13 @@ fn add_stub(inventory: &mut Inventory, number: u8, members: &[u32], inputs: &[u8
 /// Day 30, after an uptime of `seconds`, on the replica at `position` of three.
 fn situation(seconds: u64, position: u32) -> Situation {
     Situation {
-        now: Monotonic(0).plus(Duration::from_secs(seconds)),
+        uptime: Duration::from_secs(seconds),
         now_ns: 30 * DAY_NS,
         uploads_before_ns: 23 * DAY_NS,
         groups: vec![ShardGroup { shards: ShardSet::all(SHARDS), position, replicas: 3 }],
         may_upload: true,
         is_cleaning: false,
-        peers_changed_at: Monotonic(0),
+        peers_changed_at: Duration::ZERO,
         object_bytes_max: OBJECT_BYTES_MAX,
     }
 }
@@ -107,7 +107,7 @@ fn situation(seconds: u64, position: u32) -> Situation {
 /// The jobs at `now` of a node whose files have not changed since its start.
 fn jobs(inventory: &Inventory, now: &Situation) -> Vec<Job> {
     let mut planner = planner();
-    planner.plan(inventory, &Situation { now: Monotonic(0), ..now.clone() });
+    planner.plan(inventory, &Situation { uptime: Duration::ZERO, ..now.clone() });
     planner.plan(inventory, now).round.map(|round| round.jobs).unwrap_or_default()
 }
 
@@ -143,6 +143,28 @@ fn each_further_replica_waits_another_hour() {
     assert_eq!([0, 1].map(backlog), [Some(PERIOD.1), None]);
     assert!(!uploads(HOUR_S - 1, 1) && uploads(HOUR_S, 1));
     assert!(!uploads(2 * HOUR_S - 1, 2) && uploads(2 * HOUR_S, 2));
+}
+
+#[test]
+fn a_replica_that_restarts_every_half_hour_gets_its_turn_after_two_hours() {
+    let inventory = replica(&[0], 1000);
+    let mut saved = None::<String>;
+    let mut has_uploaded = Vec::new();
+
+    for run in 0..4 {
+        let [start, end] = [run, run + 1].map(|halves| situation(halves * HOUR_S / 2, 2));
+        let mut planner = planner();
+        let waits = saved.map(|text| serde_json::from_str(&text).unwrap());
+        let peers_changed_at = waits.map_or(start.uptime, |of| planner.resume(&of, start.uptime));
+
+        planner.plan(&inventory, &Situation { peers_changed_at, ..start });
+        let end = Situation { peers_changed_at, ..end };
+        has_uploaded.push(planner.plan(&inventory, &end).round.is_some());
+
+        let waits = planner.long_waits(&[inventory.namespace], end.uptime, peers_changed_at);
+        saved = waits.map(|waits| serde_json::to_string(&waits).unwrap());
+    }
+    assert_eq!(has_uploaded, [false, false, false, true]);
 }
 
 #[test]

@@ -70,7 +70,7 @@ impl BucketManager {
             missing.clone_from(&contents.missing);
             Ok(contents)
         };
-        Box::pin(self.claimant.renew(scan)).await?;
+        Box::pin(self.claimant.renew(self.members(), scan)).await?;
         self.claims.borrow_mut().objects = objects;
 
         for (namespace, name) in missing {
@@ -100,9 +100,9 @@ impl BucketManager {
 
     /// A hash of what the claim should say of a namespace.
     pub(super) fn claim_fingerprint(&self, inventory: &Inventory) -> u64 {
-        let namespaces =
-            (!inventory.stubs.is_empty()).then(|| self.node.catalog().namespaces_digest);
-        fingerprint(&(inventory.stubs_fingerprint(), namespaces, self.is_downloading()))
+        let for_attach = (!inventory.stubs.is_empty())
+            .then(|| (self.node.catalog().namespaces_digest, self.members()));
+        fingerprint(&(inventory.stubs_fingerprint(), for_attach, self.is_downloading()))
     }
 
     pub(super) fn check_verified(&self) -> Result<(), BucketError> {
@@ -167,11 +167,19 @@ impl BucketManager {
             }
         }
 
-        let has_corrupt_stubs = self.summaries.borrow().values().any(|of| of.has_corrupt_stubs);
-        if self.claimant.may_delete_earlier_runs() && !has_corrupt_stubs {
-            self.claimant.delete_earlier_runs().await?;
+        if self.claimant.record().runs.len() > 1 && self.are_stubs_intact() {
+            let deleted = self.claimant.delete_earlier_runs(self.uptime()).await?;
+            self.claims.borrow_mut().all.retain(|one| !deleted.contains(&one.key));
         }
         Ok(())
+    }
+
+    /// Whether no stub is in quarantine. Only the claim of an earlier run may name its object.
+    fn are_stubs_intact(&self) -> bool {
+        let summaries = self.summaries.borrow();
+        let is_intact =
+            |id| summaries.get(id).is_some_and(|of| of.is_listed && !of.has_corrupt_stubs);
+        self.namespaces().iter().all(is_intact)
     }
 
     /// A collection may keep failing, as on an unreadable claim. Nothing else waits for it.
@@ -268,9 +276,14 @@ impl BucketManager {
             self.claimant.update(|record| record.lacks_history = history.is_some()).await?;
         }
 
+        let status_of = |one: &StoredClaim| {
+            let status = ClaimStatus::of(one, client.bucket().now_ns());
+            // After a downtime an earlier run's claim is old, but it needs no operator.
+            ClaimStatus { stale: status.stale && !self.claimant.has_recorded(&one.key), ..status }
+        };
         let mut claims = self.claims.borrow_mut();
         claims.collected_at = Some(time::now());
-        claims.all = all.iter().map(|one| ClaimStatus::of(one, client.bucket().now_ns())).collect();
+        claims.all = all.iter().map(status_of).collect();
         claims.history = history;
         Ok(())
     }

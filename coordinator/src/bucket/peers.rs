@@ -15,7 +15,6 @@ use m3_bucket::job::Job;
 use m3_bucket::plan::ShardGroup;
 use m3_bucket::{BucketError, Text};
 use m3_dbnode::replica::Period;
-use m3_io::time::{self, Monotonic};
 use m3_io::{BoxFuture, CoreId};
 use m3_metric::ShardSet;
 use m3_metric::wire::Wire;
@@ -33,13 +32,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Peers {
     /// The last response of each node; `None` from one without a bucket.
     lists: BTreeMap<Arc<str>, Option<Rc<ObjectList>>>,
-    /// When the objects of one last changed.
-    pub(super) changed_at: Monotonic,
+    /// The total uptime at which the objects of one last changed.
+    pub(super) changed_at: Duration,
 }
 
 impl Peers {
-    pub(super) const fn new(now: Monotonic) -> Self {
-        Self { lists: BTreeMap::new(), changed_at: now }
+    pub(super) const fn new(changed_at: Duration) -> Self {
+        Self { lists: BTreeMap::new(), changed_at }
     }
 }
 
@@ -132,15 +131,27 @@ impl BucketManager {
         let listed = response.map_err(|error| BucketError::Peer(error.into()))?.objects;
 
         let mut peers = self.peers.borrow_mut();
+        // The first list of a run is no sign that the peer is at work.
+        let is_first = !peers.lists.contains_key(id);
         let list = listed.map(|list| match known.filter(|known| known.digest == list.digest) {
             Some(known) => Rc::new(ObjectList { offers: known.offers.clone(), ..list }),
+            None if is_first => Rc::new(list),
             None => {
-                peers.changed_at = time::now();
+                peers.changed_at = self.uptime();
                 Rc::new(list)
             }
         });
         peers.lists.insert(Arc::clone(id), list.clone());
         Ok(list)
+    }
+
+    /// The ids of the nodes in the cluster's placements.
+    pub(super) fn members(&self) -> BTreeSet<String> {
+        let mut members = BTreeSet::new();
+        for layout in self.cluster.get().into_iter().flat_map(|cluster| cluster.layouts()) {
+            members.extend(layout.topology.instances().map(ToString::to_string));
+        }
+        members
     }
 
     /// The shards that this node serves, by their replicas. `None` while it has no placement.

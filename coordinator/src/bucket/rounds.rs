@@ -110,6 +110,7 @@ impl BucketManager {
         let objects: BTreeSet<_> = stubs.iter().map(|one| one.stub.object_ref()).collect();
         self.with_summary(namespace, |summary| {
             summary.offers = has_placement.then(|| listing.inventory.offers().collect());
+            summary.is_listed = true;
             summary.has_corrupt_stubs = !listing.corrupt_stubs.is_empty();
             summary.status = NamespaceStatus {
                 name: namespace_name.clone(),

@@ -4,8 +4,8 @@
 //!
 //! Suggested reading order: `server` (the faults, and what must hold at each request), `database`
 //! (the clients), this file (the steps), `copies`, `settle` (what must hold in the end),
-//! `recovery`, `races` (schedules that chance would not find), `damage`, `throttling`, `storage`,
-//! `request` and `disks`.
+//! `recovery`, `races` (schedules that chance would not find), `damage`, `throttling`,
+//! `routines`, `storage`, `request` and `disks`.
 
 mod copies;
 mod damage;
@@ -14,6 +14,7 @@ mod disks;
 mod races;
 mod recovery;
 mod request;
+mod routines;
 mod server;
 mod settle;
 mod storage;
@@ -77,7 +78,7 @@ pub(super) fn setup(rng: &mut Rng, collects: bool) -> Arc<BucketSetup> {
     Arc::new(setup)
 }
 
-/// Sets the uptime after which a node deletes the claims of earlier runs, from its next start on.
+/// Sets the total uptime after which a node deletes the claims of earlier runs, from its next start on.
 fn set_day(node: &Machine, day: Duration) {
     let mut settings = node.settings.borrow_mut();
     let setup = settings.bucket.as_mut().expect("the node has a bucket");

@@ -268,7 +268,12 @@ impl Plan {
 
         let race = bucket::Race::ALL[(seed / 45) as usize % bucket::Race::ALL.len()];
         let race = (seed % 45 == 2).then_some(race);
-        let race = race.or((seed % 90 == 20).then_some(bucket::Race::ThrottledReads));
+        let race = race.or(match seed % 90 {
+            20 => Some(bucket::Race::ThrottledReads),
+            35 => Some(bucket::Race::FrequentRestarts),
+            38 => Some(bucket::Race::FrequentSnapshots),
+            _ => None,
+        });
         let (nodes, members, replicas) = match (race, seed % 15) {
             (Some(race), _) => race.cluster(),
             (_, 1) => (2, 1 + rng.below(2) as u8, 1),

@@ -8,7 +8,7 @@ use super::request::Request;
 use super::server::Gate;
 use super::settle::shards_of;
 use super::storage::objects_of_claim;
-use super::{CLEAN, TIMING, damage, disks, soon, throttling};
+use super::{CLEAN, TIMING, damage, disks, routines, soon, throttling};
 use crate::cluster::machine::Machine;
 use crate::cluster::moves::Operation;
 use crate::cluster::network::Cuts;
@@ -51,6 +51,10 @@ pub(in crate::cluster) enum Race {
     RemovalOfStubs,
     /// Queries meet a bucket that throttles them, or is unreachable.
     ThrottledReads,
+    /// A node restarts so often that no run lasts a day.
+    FrequentRestarts,
+    /// Snapshots are created and removed while claims are written.
+    FrequentSnapshots,
 }
 
 impl Race {
@@ -77,6 +81,8 @@ impl Race {
             Self::DeletionOverCorruptStub
             | Self::ReadsOfCorruptStub
             | Self::RemovalOfStubs
+            | Self::FrequentRestarts
+            | Self::FrequentSnapshots
             | Self::ThrottledReads => (2, 0, 1),
             Self::MoveOfMissingObject => (2, 1, 1),
             _ => (2, 2, 2),
@@ -94,6 +100,8 @@ impl Race {
             Self::ReadsOfCorruptStub => damage::read_corrupt_stub(sim, database).await,
             Self::RemovalOfStubs => damage::remove_stubs(sim, database).await,
             Self::ThrottledReads => throttling::read_while_throttled(sim, database).await,
+            Self::FrequentRestarts => routines::restart_often(sim, database).await,
+            Self::FrequentSnapshots => routines::snapshot_often(sim, database).await,
             _ => self.adopt_garbage(sim, database).await,
         }
     }
