@@ -296,8 +296,8 @@ impl Claimant {
         Ok(deleted)
     }
 
-    /// Begins the period of the earlier runs that have none. Each run has its own, since an original
-    /// may still need the claim of the very run in which this directory was cloned from it.
+    /// Begins the period of the earlier runs that have none. Each run has its own, since an
+    /// original may still need the claim of the run in which this directory was cloned from it.
     async fn note_replaced(&self, uptime_ms: u64) {
         // A time may also be ahead, if the saved uptime was lost or set back by a crash.
         let lacks_time = |one: &RecordedRun| {

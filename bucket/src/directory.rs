@@ -71,7 +71,7 @@ pub struct RecordedRun {
     /// The counter of its last claim. If this directory is a clone, the original has later ones.
     pub counter: u64,
     pub stores: BTreeSet<Text<RandomId>>,
-    /// The total uptime at which a later run was known to have claimed all objects of the directory.
+    /// The total uptime at which a later run had claimed all objects of the directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_at_ms: Option<u64>,
 }

@@ -97,8 +97,8 @@ pub struct Timing {
     pub retry_after: Duration,
     pub renew_every: Duration,
     pub collect_every: Duration,
-    /// The total uptime for which the claims of an earlier run stay after they were replaced. A node
-    /// that this directory was cloned from has renewed its claim many times by then.
+    /// The total uptime for which the claims of an earlier run stay after they were replaced. A
+    /// node that this directory was cloned from has renewed its claim many times by then.
     pub earlier_runs_after: Duration,
 }
 

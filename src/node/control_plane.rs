@@ -257,7 +257,7 @@ impl ControlPlane {
         Ok(control_plane)
     }
 
-    /// Takes the time from the clocks that `node` knows, from now on, and gives it the saved uptime.
+    /// Takes the time from the clocks that `node` knows from now on, and gives it the saved uptime.
     pub(super) fn with_time_of(self, node: &Rc<DbNode>) -> Self {
         node.shared().uptime.load(Duration::from_millis(self.uptime_ms()));
         Self { node: Some(Rc::clone(node)), ..self }

@@ -121,7 +121,7 @@ fn apply_choices(
         |one: &StoredClaim| !is_chosen(one) && chosen.iter().any(|other| are_rivals(one, other));
     let (rejected, mut kept): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_rejected);
 
-    // A node that no claim knows may have joined later. It stays, unless it would only add settings.
+    // A node that no claim knows may have joined later. It stays, unless it has no objects.
     chosen.retain(|one| !members_of(one).is_empty());
     let is_foreign = |one: &StoredClaim| {
         let has_it = |other: &StoredClaim| members_of(other).contains(node_of(one));

@@ -1,7 +1,7 @@
 //! The long waits of the planner, which continue after a restart.
 //!
-//! A replica waits hours for its turn to upload, and days before it merges a disputed object. A node
-//! that restarts more often would never get there.
+//! A replica waits hours for its turn to upload, and days before it merges a disputed object. A
+//! node that restarts more often would never get there.
 
 use super::{Planner, Waiting};
 use m3_metric::NamespaceId;

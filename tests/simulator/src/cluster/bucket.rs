@@ -78,7 +78,7 @@ pub(super) fn setup(rng: &mut Rng, collects: bool) -> Arc<BucketSetup> {
     Arc::new(setup)
 }
 
-/// Sets the total uptime after which a node deletes the claims of earlier runs, from its next start on.
+/// Sets the uptime after which a node deletes the claims of earlier runs, from its next start on.
 fn set_day(node: &Machine, day: Duration) {
     let mut settings = node.settings.borrow_mut();
     let setup = settings.bucket.as_mut().expect("the node has a bucket");
