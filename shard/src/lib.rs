@@ -24,6 +24,7 @@ pub mod column;
 pub mod commitlog;
 pub mod compact;
 pub mod details;
+pub mod estimate;
 pub mod exemplars;
 pub mod extent;
 pub mod filter;
