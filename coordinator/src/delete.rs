@@ -11,7 +11,7 @@ mod expire;
 mod free;
 mod measure;
 
-pub use expire::ExpiredBlocks;
+pub use expire::{ExpiredBlocks, Freed};
 pub use measure::Measurement;
 
 use crate::CoordinatorError;

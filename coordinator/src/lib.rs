@@ -51,7 +51,7 @@ pub mod token_bucket;
 pub mod usage;
 mod write;
 
-pub use delete::{Deleter, ExpiredBlocks, Measurement};
+pub use delete::{Deleter, ExpiredBlocks, Freed, Measurement};
 pub use downsample::WindowEvaluator;
 pub use error::CoordinatorError;
 pub use export::Export;

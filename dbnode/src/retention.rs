@@ -23,7 +23,10 @@ pub use holds::Holds;
 pub use raised::FreedUntil;
 pub use report::{Precision, Report, Usage};
 pub use rule::{RULES_MAX, Rule, RuleError, duration_text};
-pub use size::{DiskUsage, NamespaceUsage, SizePlan, SizeReport};
+pub use size::{
+    CLOCK_PERIOD, DiskUsage, FileSystemSize, NamespaceUsage, SizePlan, SizePressure, SizeReport,
+    SteadyClock,
+};
 
 use crate::namespace::Namespace;
 use m3_cluster::tenants::{Tenancy, TenantLimits};

@@ -470,6 +470,19 @@ impl Volumes {
         has_ended: impl Fn(i64) -> bool,
         pinned: &[(i64, i64)],
     ) -> Option<Vec<Rc<VolumeFile>>> {
+        let due = self.due_for_merge(shards, files_max, has_ended, pinned);
+        due.into_iter().min_by_key(|files| Reverse(files.len()))
+    }
+
+    /// The files of each block that [`Self::to_merge`] chooses from.
+    #[must_use]
+    pub fn due_for_merge(
+        &self,
+        shards: ShardMap,
+        files_max: usize,
+        has_ended: impl Fn(i64) -> bool,
+        pinned: &[(i64, i64)],
+    ) -> Vec<Vec<Rc<VolumeFile>>> {
         let mut by_block: BTreeMap<(i64, i64), Vec<&Rc<VolumeFile>>> = BTreeMap::new();
         // On a replica the order of files decides nothing, so those of other cores are no obstacle.
         let counts = |file: &&Rc<VolumeFile>| !self.is_replica() || file.name.part.is_of(shards);
@@ -492,7 +505,7 @@ impl Volumes {
             pinned.iter().any(|&(from_ns, to_ns)| name.overlaps(from_ns, to_ns))
                 || !self.is_replica() && stubs.iter().any(is_later)
         };
-        let mut chosen: Option<&Vec<&Rc<VolumeFile>>> = None;
+        let mut due = Vec::new();
 
         for ((start_ns, end_ns), files) in &by_block {
             let largest = files.iter().map(|file| file.bytes).max().unwrap_or_default();
@@ -500,18 +513,12 @@ impl Volumes {
             let is_due = files.len() >= files_max.max(2)
                 || files.len() > 1 && has_ended(*end_ns) && others >= largest / LATE_PART;
             let is_ours = files.iter().all(|file| file.name.part.is_of(shards));
-            let is_best = chosen.is_none_or(|chosen| chosen.len() < files.len());
-            if is_due
-                && is_ours
-                && is_best
-                && is_apart(*start_ns, *end_ns)
-                && !must_wait(&files[0].name)
-            {
-                chosen = Some(files);
+            if is_due && is_ours && is_apart(*start_ns, *end_ns) && !must_wait(&files[0].name) {
+                due.push(files.iter().map(|file| Rc::clone(file)).collect());
             }
         }
 
-        chosen.map(|files| files.iter().map(|file| Rc::clone(file)).collect())
+        due
     }
 
     /// Replaces the compacted files `merged` by their output, if any: all samples may have been

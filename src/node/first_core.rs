@@ -56,6 +56,9 @@ impl FirstCore {
         });
         let backups =
             Backups { core: core(), snapshots: snapshots.clone(), stats: Cell::default() };
+        let is_change_refused = Cell::new(false);
+        let retention =
+            Rc::new(Retention { core: core(), control_plane: plane(), is_change_refused });
         let forwarding =
             Forwarding { core: core(), control_plane: plane(), has_closed: Notify::new() };
 
@@ -69,8 +72,8 @@ impl FirstCore {
             election: Rc::new(Election::new(core(), plane())),
             freeing: Rc::new(Freeing::new(core(), plane())),
             old_logs: Rc::new(OldLogs::new(core())),
-            retention: Rc::new(Retention { core: core(), control_plane: plane() }),
-            size: Rc::new(SizeRetention::new(core(), plane())),
+            size: Rc::new(SizeRetention::new(retention.clone())),
+            retention,
             metadata,
             snapshots,
             missing,
@@ -189,9 +192,7 @@ impl FirstCore {
                 respond(back, &self.size, async |size| drop(size.check(false).await))
             }
             NodeMessage::TrySize(limit, keep, back) => {
-                respond(back, &self.size, async move |size| {
-                    size.plan(limit, keep).await.map(|plan| plan.report)
-                })
+                respond(back, &self.size, async move |size| size.try_out(limit, keep).await)
             }
             NodeMessage::Resign(back) => respond(back, election, async |of| of.resign(false).await),
             NodeMessage::Withdraw(back) => {

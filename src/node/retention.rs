@@ -11,6 +11,7 @@ use m3_io::time;
 use m3_metric::Span;
 use m3_state::message::NotInForce;
 use m3_status::problems::Topic;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,9 +48,16 @@ pub(super) fn serve_once_checked(core: &Rc<Core>) {
 pub(super) struct Retention {
     pub core: Rc<Core>,
     pub control_plane: Rc<ControlPlane>,
+    /// Whether the last check of a configured change has not put it into force.
+    pub is_change_refused: Cell<bool>,
 }
 
 impl Retention {
+    /// Whether a configured change may come into force at any moment.
+    pub(super) fn is_checking_change(&self) -> bool {
+        self.core.node.catalog().wanted_retention.is_some() && !self.is_change_refused.get()
+    }
+
     pub(super) fn start(self: &Rc<Self>) {
         let tasks = &self.core.tasks;
         tasks.spawn("check-retention", self, async |this| this.check_retention_changes().await);
@@ -79,6 +87,7 @@ impl Retention {
                 outcome = Box::pin(self.change_retention(false)).await;
             }
             checked = wanted;
+            self.is_change_refused.set(outcome.is_err());
 
             problems.set(
                 Topic::Retention,
@@ -190,7 +199,13 @@ impl Retention {
         let mut freed = Ok(());
         match self.control_plane.expiry(&self.core.node.catalog(), self.core.earliest_clock_ns()) {
             Some(expiry) => {
-                freed = self.core.coordinator.deleter.free_expired(&expiry, blocks).await
+                freed = self
+                    .core
+                    .coordinator
+                    .deleter
+                    .free_expired(&expiry, blocks, None)
+                    .await
+                    .map(drop)
             }
             None => *blocks = ExpiredBlocks::default(),
         }

@@ -402,6 +402,14 @@ impl Worker {
                 let is_replayed = self.core.lifecycle.is_replayed();
                 back.send(is_replayed.then(|| self.core.node.transfers.unflushed_blocks()))
             }
+            NodeMessage::CompactableBytes(back) => {
+                back.send(self.core.node.compactor.compactable_bytes())
+            }
+            NodeMessage::SizePressure(pressure, back) => {
+                self.core.node.retention.cache_bytes_max.set(pressure.cache_bytes_max);
+                self.core.node.compactor.compacts_all.set(pressure.compacts_all);
+                back.send(());
+            }
             NodeMessage::Expire(back) if !self.core.lifecycle.is_replayed() => back.send(()),
             NodeMessage::Expire(back) => {
                 respond(back, &self.core.node, async |node| node.retention.expire().await)

@@ -20,6 +20,7 @@ mod mutants;
 mod panics;
 mod progress;
 mod retention;
+mod retention_size;
 mod ruler;
 mod scraping;
 mod seeds;

@@ -28,8 +28,17 @@ pub struct ExpiredBlocks {
     retry_at: Option<Monotonic>,
 }
 
+/// The result of [`Deleter::free_expired`].
+#[derive(Clone, Copy, Debug)]
+pub struct Freed {
+    pub bytes: u64,
+    /// Whether no block is left to examine or to try again.
+    pub is_complete: bool,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct Examined {
+    freed_bytes: u64,
     /// Changes with the block's files, and when more series expire.
     signature: u32,
     /// Expired bytes that are too few for a rewrite.
@@ -62,12 +71,16 @@ impl ExpiredBlocks {
 impl Deleter {
     /// Examines the blocks that have changed since the last call, and frees their expired series.
     /// Returns early if the catalog changes. A block that fails does not hold up the others.
+    ///
+    /// With `wanted_bytes`, it rewrites the oldest blocks however little each one frees, until it
+    /// has freed that much.
     #[boxed]
     pub async fn free_expired(
         &self,
         expiry: &Expiry,
         known: &mut ExpiredBlocks,
-    ) -> Result<(), CoordinatorError> {
+        wanted_bytes: Option<u64>,
+    ) -> Result<Freed, CoordinatorError> {
         let catalog = self.node.catalog();
         let list = |back| RetentionMessage::List(expiry.clone(), back).into();
         let mut blocks: BTreeMap<Period, u32> = BTreeMap::new();
@@ -77,7 +90,9 @@ impl Deleter {
         }
         known.examined.retain(|block, _| blocks.contains_key(block));
 
-        let retries = known.retry_at.is_none_or(|at| at <= time::now());
+        let is_urgent = wanted_bytes.is_some();
+        let retries = is_urgent || known.retry_at.is_none_or(|at| at <= time::now());
+        let mut freed = Freed { bytes: 0, is_complete: true };
         let mut retries_took = Duration::ZERO;
         let mut result = Ok(());
         for (block, signature) in blocks {
@@ -85,15 +100,20 @@ impl Deleter {
             if before.is_some_and(|before| !(retries && before.is_unfinished())) {
                 continue;
             }
-            if !Arc::ptr_eq(&catalog, &self.node.catalog()) {
+            let is_enough = wanted_bytes.is_some_and(|wanted| freed.bytes >= wanted);
+            if is_enough || !Arc::ptr_eq(&catalog, &self.node.catalog()) {
+                freed.is_complete = false;
                 break;
             }
 
             let begun = time::now();
-            let examined = self.free_block(expiry, block).await.unwrap_or_else(|error| {
-                result = Err(error);
-                Examined { has_failed: true, ..Examined::default() }
-            });
+            let examined =
+                self.free_block(expiry, block, is_urgent).await.unwrap_or_else(|error| {
+                    result = Err(error);
+                    Examined { has_failed: true, ..Examined::default() }
+                });
+            freed.bytes += examined.freed_bytes;
+            freed.is_complete &= !examined.has_failed;
             if examined.is_unfinished() {
                 retries_took += time::now().since(begun);
             }
@@ -103,13 +123,14 @@ impl Deleter {
         if retries {
             known.retry_at = Some(time::now().plus(retries_took * RETRIES_PART));
         }
-        result
+        result.map(|()| freed)
     }
 
     async fn free_block(
         &self,
         expiry: &Expiry,
         block: Period,
+        is_urgent: bool,
     ) -> Result<Examined, CoordinatorError> {
         let _purging = self.purging.acquire(1).await;
         let find = |back| RetentionMessage::Find(expiry.clone(), block, back).into();
@@ -119,7 +140,8 @@ impl Deleter {
         let file_bytes: u64 = cores.iter().map(|core| core.file_bytes).sum();
         let waiting_bytes = cores.iter().map(|core| core.waiting_bytes).sum();
         let examined = Examined { waiting_bytes, ..Examined::default() };
-        if bytes <= file_bytes / FREED_PART && !cores.iter().any(|core| core.is_overdue) {
+        let too_few_bytes = if is_urgent { 0 } else { file_bytes / FREED_PART };
+        if bytes <= too_few_bytes && !cores.iter().any(|core| core.is_overdue) {
             return Ok(Examined { postponed_bytes: bytes, ..examined });
         }
 
@@ -150,7 +172,7 @@ impl Deleter {
         self.node.retention.expired_bytes.update(|freed| freed + bytes);
         let from = Timestamp(block.first_ns).second();
         tracing::info!(%from, bytes, "freed the series of a block that retention rules had hidden");
-        Ok(examined)
+        Ok(Examined { freed_bytes: bytes, ..examined })
     }
 
     /// Does this core's part.

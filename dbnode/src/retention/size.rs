@@ -3,6 +3,12 @@
 //! Invariant: a namespace loses all its samples before a cutoff, and none after it. So what is left
 //! has no hole.
 
+mod clock;
+mod file_system;
+
+pub use clock::{CLOCK_PERIOD, SteadyClock};
+pub use file_system::FileSystemSize;
+
 use crate::replica::Period;
 use m3_metric::time::NS_PER_S;
 use m3_metric::{NamespaceId, Span};
@@ -11,12 +17,18 @@ use std::collections::BTreeMap;
 
 /// The newest blocks of a namespace, whose files are still being compacted.
 const COMPACTED_BLOCKS: usize = 2;
+/// A deletion that frees less than 1/N of its blocks is not worth their samples.
+const FREED_PART: u64 = 16;
 
 #[derive(Debug, Default)]
 pub struct DiskUsage {
     pub namespaces: Vec<NamespaceUsage>,
-    /// The commit log, the bucket's cache, and corrupt files.
+    /// The commit log and corrupt files.
     pub other_bytes: u64,
+    /// By how much the commit log grows during an import.
+    pub log_growth_bytes: u64,
+    /// The bucket's cache, which gets only the space that is left.
+    pub cache_bytes: u64,
     /// The files of deleted namespaces, which go first.
     pub deleted_bytes: u64,
     /// Whether raw samples will be free to go once they are downsampled. Aggregates stay meanwhile.
@@ -28,12 +40,15 @@ pub struct NamespaceUsage {
     pub id: NamespaceId,
     pub is_aggregated: bool,
     pub retention: Span,
+    pub now_ns: i64,
     /// The oldest instant that is served.
     pub kept_from_ns: i64,
     /// Samples from this instant on must stay.
     pub needed_from_ns: i64,
     /// The bytes of each block, by its last and its first instant.
     pub blocks: BTreeMap<(i64, i64), u64>,
+    /// Of those, the bytes of the files that snapshots link.
+    pub linked: BTreeMap<(i64, i64), u64>,
     /// The blocks whose files lack samples, because a core has not flushed them yet.
     pub unflushed: Vec<Period>,
 }
@@ -43,6 +58,8 @@ pub struct NamespaceUsage {
 pub struct SizeReport {
     pub limit_bytes: u64,
     pub used_bytes: u64,
+    /// What can be added before visible samples are deleted.
+    pub free_bytes: u64,
     pub deleted_bytes: u64,
     /// The part of the visible blocks' bytes that is deleted.
     pub deleted_percent: u64,
@@ -65,27 +82,45 @@ pub struct SizePlan {
     pub report: SizeReport,
     pub purges_deleted: bool,
     pub cutoffs_ns: BTreeMap<NamespaceId, i64>,
+    /// The visible samples before the cutoffs.
+    pub lost_bytes: u64,
+    /// By how much the node exceeds the limit if it deletes all but visible samples.
+    pub over_bytes: u64,
+    /// Whether snapshots link nearly all the files before the cutoffs.
+    pub frees_nothing: bool,
+    /// What the blocks that stay leave to the bucket's cache.
+    pub cache_bytes_max: u64,
+}
+
+/// What the cores do for `retentionSize`.
+#[derive(Clone, Copy, Debug)]
+pub struct SizePressure {
+    /// For the bucket's caches of all cores together.
+    pub cache_bytes_max: u64,
+    /// Whether every block with several files is compacted, however little that saves.
+    pub compacts_all: bool,
 }
 
 impl DiskUsage {
     /// Hidden blocks go first, then those of raw samples, then aggregated ones; each oldest first.
+    /// No visible block goes for `awaited_bytes`, which other means may yet free.
     #[must_use]
-    pub fn plan(&self, limit_bytes: u64) -> SizePlan {
+    pub fn plan_awaiting(&self, limit_bytes: u64, awaited_bytes: u64) -> SizePlan {
         let mut blocks = Vec::new();
         for (index, namespace) in self.namespaces.iter().enumerate() {
-            for ((last_ns, _), bytes) in &namespace.blocks {
+            for (block @ (last_ns, _), bytes) in &namespace.blocks {
                 let is_visible = *last_ns >= namespace.kept_from_ns;
-                blocks.push((is_visible, namespace.is_aggregated, *last_ns, index, *bytes));
+                let linked = namespace.linked.get(block).copied().unwrap_or(0);
+                blocks.push((is_visible, namespace.is_aggregated, *last_ns, index, *bytes, linked));
             }
         }
         blocks.sort_unstable();
 
-        let newest =
-            self.namespaces.iter().flat_map(|one| one.blocks.values().rev().take(COMPACTED_BLOCKS));
-        let room = limit_bytes.saturating_sub(newest.copied().max().unwrap_or(0));
+        let compacted = self.namespaces.iter().map(NamespaceUsage::compacted_bytes).max();
+        let room = limit_bytes.saturating_sub(compacted.unwrap_or(0));
         let used_bytes = self.other_bytes
             + self.deleted_bytes
-            + blocks.iter().map(|(.., bytes)| bytes).sum::<u64>();
+            + blocks.iter().map(|(.., bytes, _)| bytes).sum::<u64>();
         let mut plan = SizePlan {
             purges_deleted: self.deleted_bytes > 0 && used_bytes > room,
             ..SizePlan::default()
@@ -93,17 +128,30 @@ impl DiskUsage {
         let mut left = used_bytes - if plan.purges_deleted { self.deleted_bytes } else { 0 };
 
         let mut visible = 0;
-        let mut lost = 0;
-        for (is_visible, is_aggregated, last_ns, index, bytes) in blocks {
+        let mut cut_off = 0;
+        let mut freed = 0;
+        let mut deletable = 0;
+        for (is_visible, is_aggregated, last_ns, index, bytes, linked) in blocks {
             let namespace = &self.namespaces[index];
             visible += bytes * u64::from(is_visible);
             let is_spared = is_visible && is_aggregated && self.is_waiting;
-            if left > room && !is_spared && last_ns < namespace.needed_from_ns {
-                plan.cutoffs_ns.insert(namespace.id, last_ns + 1);
-                left -= bytes;
-                lost += bytes * u64::from(is_visible);
+            if is_spared || last_ns >= namespace.needed_from_ns {
+                continue;
             }
+
+            if left.saturating_sub(if is_visible { awaited_bytes } else { 0 }) <= room {
+                deletable += bytes;
+                continue;
+            }
+            plan.cutoffs_ns.insert(namespace.id, last_ns + 1);
+            plan.lost_bytes += bytes * u64::from(is_visible);
+            left -= bytes;
+            cut_off += bytes;
+            freed += bytes - linked;
         }
+        plan.over_bytes = (left + plan.lost_bytes).saturating_sub(room);
+        plan.frees_nothing = freed < cut_off / FREED_PART;
+        plan.cache_bytes_max = room.saturating_sub(left);
 
         let raw = self.namespaces.iter().find(|one| !one.is_aggregated);
         let effective = |raw: &NamespaceUsage| {
@@ -111,10 +159,11 @@ impl DiskUsage {
         };
         plan.report = SizeReport {
             limit_bytes,
-            used_bytes,
+            used_bytes: used_bytes + self.cache_bytes,
+            free_bytes: room.saturating_sub(visible + self.other_bytes + self.log_growth_bytes),
             deleted_bytes: used_bytes - left,
-            deleted_percent: (100 * lost).div_ceil(visible.max(1)),
-            excess_bytes: left.saturating_sub(room),
+            deleted_percent: (100 * plan.lost_bytes).div_ceil(visible.max(1)),
+            excess_bytes: (left - deletable).saturating_sub(room),
             effective_seconds: raw.and_then(effective),
         };
         plan
@@ -122,8 +171,28 @@ impl DiskUsage {
 }
 
 impl NamespaceUsage {
+    /// The time from which `retentionSizeKeep` counts back: now, or the start of the newest block
+    /// if that has ended, since its last sample may be at the very beginning. Samples from the
+    /// future do not count.
+    #[must_use]
+    pub fn newest_ns(&self) -> i64 {
+        let unflushed = self.unflushed.iter().map(|block| (block.last_ns, block.first_ns));
+        let all = self.blocks.keys().copied().chain(unflushed);
+        let newest = all.filter(|(_, first_ns)| *first_ns <= self.now_ns).max();
+        let ended = newest.filter(|(last_ns, _)| *last_ns < self.now_ns);
+        ended.map_or(self.now_ns, |(_, first_ns)| first_ns)
+    }
+
+    /// The largest block whose files are still being compacted.
+    fn compacted_bytes(&self) -> u64 {
+        let is_future = |((_, first_ns), _): &(&(i64, i64), &u64)| *first_ns > self.now_ns;
+        let newest = self.blocks.iter().filter(is_future).count() + COMPACTED_BLOCKS;
+        self.blocks.values().rev().take(newest).copied().max().unwrap_or(0)
+    }
+
     /// Extrapolates the complete blocks that stay to the space of all that stay, and to the
-    /// `free_bytes`. The newest block is never complete, and a hidden one may be half removed.
+    /// `free_bytes`. The newest block is never complete, nor is one from the future, and a hidden
+    /// one may be half removed.
     fn effective_seconds(&self, cutoff_ns: Option<i64>, free_bytes: u64) -> Option<u64> {
         let mut kept = self.blocks.range((cutoff_ns.unwrap_or(i64::MIN), i64::MIN)..);
         let space = kept.clone().map(|(_, bytes)| bytes).sum::<u64>() + free_bytes;
@@ -131,7 +200,8 @@ impl NamespaceUsage {
 
         let complete = kept.filter(|((last_ns, first_ns), _)| {
             let overlaps = |one: &Period| one.first_ns <= *last_ns && *first_ns <= one.last_ns;
-            *last_ns >= self.kept_from_ns && !self.unflushed.iter().any(overlaps)
+            (self.kept_from_ns..self.now_ns).contains(last_ns)
+                && !self.unflushed.iter().any(overlaps)
         });
         let bytes = complete.clone().map(|(_, bytes)| bytes).sum::<u64>();
         let seconds: i64 =
@@ -152,6 +222,8 @@ mod tests {
             id: NamespaceId(id),
             is_aggregated: id > 0,
             retention: Span::from_s(30),
+            now_ns: 10 * NS_PER_S,
+            linked: BTreeMap::new(),
             kept_from_ns: hidden_blocks * NS_PER_S,
             needed_from_ns: 8 * NS_PER_S,
             blocks: (0..10).map(|at| (((at + 1) * NS_PER_S - 1, at * NS_PER_S), 10)).collect(),
@@ -170,7 +242,7 @@ mod tests {
 
             let usage = DiskUsage { namespaces: vec![raw], ..DiskUsage::default() };
             let compaction_bytes = if partial_blocks == 0 { 10 } else { 4 };
-            let report = usage.plan(200 + compaction_bytes).report;
+            let report = usage.plan_awaiting(200 + compaction_bytes, 0).report;
             assert_eq!(report.effective_seconds, seconds, "{partial_blocks}");
         }
     }
@@ -182,8 +254,47 @@ mod tests {
             raw.blocks.values_mut().take(hidden_blocks as usize).for_each(|bytes| *bytes = 5);
 
             let usage = DiskUsage { namespaces: vec![raw], ..DiskUsage::default() };
-            assert_eq!(usage.plan(210).report.effective_seconds, seconds, "{hidden_blocks}");
+            let report = usage.plan_awaiting(210, 0).report;
+            assert_eq!(report.effective_seconds, seconds, "{hidden_blocks}");
         }
+    }
+
+    #[test]
+    fn the_cache_gets_only_what_the_blocks_leave() {
+        let namespaces = vec![namespace(0, 0)];
+        let usage = DiskUsage { namespaces, cache_bytes: 500, ..DiskUsage::default() };
+        let plan = usage.plan_awaiting(140, 0);
+        assert_eq!((plan.lost_bytes, plan.report.excess_bytes), (0, 0));
+        assert_eq!((plan.cache_bytes_max, plan.report.used_bytes), (30, 600));
+    }
+
+    #[test]
+    fn awaited_space_spares_visible_blocks_only() {
+        let usage = DiskUsage { namespaces: vec![namespace(0, 2)], ..DiskUsage::default() };
+        for (awaited, cutoff_s) in [(0, 5), (20, 3), (u64::MAX, 2)] {
+            let plan = usage.plan_awaiting(60, awaited);
+            assert_eq!(plan.cutoffs_ns[&NamespaceId(0)], cutoff_s * NS_PER_S, "{awaited}");
+            assert_eq!((plan.over_bytes, plan.report.excess_bytes), (30, 0), "{awaited}");
+        }
+    }
+
+    #[test]
+    fn a_deletion_frees_nothing_until_it_reaches_a_block_that_no_snapshot_links() {
+        let mut raw = namespace(0, 0);
+        raw.linked = raw.blocks.clone().into_iter().take(4).collect();
+        let usage = DiskUsage { namespaces: vec![raw], ..DiskUsage::default() };
+        let frees_nothing = [200, 70, 60].map(|limit| usage.plan_awaiting(limit, 0).frees_nothing);
+        assert_eq!(frees_nothing, [false, true, false]);
+    }
+
+    #[test]
+    fn samples_from_the_future_change_neither_what_is_newest_nor_the_estimate() {
+        let mut raw = NamespaceUsage { now_ns: 50 * NS_PER_S, ..namespace(0, 0) };
+        raw.blocks.extend((60..63).map(|at| (((at + 1) * NS_PER_S - 1, at * NS_PER_S), 1)));
+        assert_eq!((raw.newest_ns(), raw.compacted_bytes()), (9 * NS_PER_S, 10));
+
+        let usage = DiskUsage { namespaces: vec![raw], ..DiskUsage::default() };
+        assert_eq!(usage.plan_awaiting(210, 0).report.effective_seconds, Some(20));
     }
 
     #[test]
@@ -192,7 +303,7 @@ mod tests {
             namespaces: vec![namespace(0, 0), namespace(1, 2)],
             other_bytes: 5,
             deleted_bytes: 5,
-            is_waiting: false,
+            ..DiskUsage::default()
         };
         for (limit, cutoffs, excess, seconds) in [
             (1000, [0, 0], 0, 30),
@@ -203,7 +314,7 @@ mod tests {
             (95, [8, 4], 0, 2),
             (50, [8, 8], 5, 2),
         ] {
-            let SizePlan { report, purges_deleted, cutoffs_ns } = usage.plan(limit);
+            let SizePlan { report, purges_deleted, cutoffs_ns, .. } = usage.plan_awaiting(limit, 0);
             let cutoff = |id| cutoffs_ns.get(&NamespaceId(id)).map_or(0, |ns| ns / NS_PER_S);
             assert_eq!([0, 1].map(cutoff), cutoffs, "{limit}");
             assert_eq!((report.excess_bytes, report.effective_seconds), (excess, Some(seconds)));

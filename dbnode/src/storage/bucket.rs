@@ -68,7 +68,8 @@ impl DbNode {
         })
     }
 
-    /// Keeps the cache of the bucket from taking the disk's reserve; never returns.
+    /// Keeps the cache of the bucket from taking the disk's reserve, or the space that blocks need
+    /// within `retentionSize`; never returns.
     #[boxed]
     pub async fn fit_cache_always(&self) {
         let Some(objects) = self.bucket() else { return };
@@ -78,7 +79,10 @@ impl DbNode {
                 let reserve =
                     (CACHE_MARGIN * wanted_bytes(space)).max(self.compactor.reserve_bytes());
                 let spare = space.available.cast_signed() - reserve.cast_signed();
-                objects.fit_cache(spare / cores).await;
+                let bytes_max = self.retention.cache_bytes_max.get() / cores.cast_unsigned();
+                let allowed = i64::try_from(bytes_max).unwrap_or(i64::MAX)
+                    - objects.stats().cache_bytes.cast_signed();
+                objects.fit_cache(allowed.min(spare / cores)).await;
             }
             time::tick(objects.setup.timing.look_every).await;
         }

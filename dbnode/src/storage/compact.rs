@@ -42,6 +42,10 @@ pub struct Compactor {
     pub(super) pinned: Cell<Option<Period>>,
     /// The blocks for whose compaction there was no memory, and when.
     deferred: RefCell<Vec<(NamespaceId, RangeNs, Monotonic)>>,
+    /// Set while samples would otherwise be deleted for `retentionSize`.
+    pub compacts_all: Cell<bool>,
+    /// The inputs of the running compaction, which are on disk beside its output for a while.
+    merging_bytes: Cell<u64>,
 }
 
 impl Compactor {
@@ -59,6 +63,8 @@ impl Compactor {
             lock: Semaphore::new(1),
             pinned: Cell::new(None),
             deferred: RefCell::default(),
+            compacts_all: Cell::new(false),
+            merging_bytes: Cell::new(0),
         }
     }
 
@@ -83,7 +89,8 @@ impl Compactor {
             let now_ns = time::wall_ns();
             let has_ended = |last_ns: i64| now_ns.saturating_sub(LATE_NS) > last_ns;
             let volumes = store.volumes();
-            let files_max = self.flusher.options.files_per_block_max;
+            let usual_max = self.flusher.options.files_per_block_max;
+            let files_max = if self.compacts_all.get() { 2 } else { usual_max };
             let pinned = self.left_alone(namespace);
             let Some(files) = volumes.to_merge(shards, files_max, has_ended, &pinned) else {
                 return false;
@@ -103,7 +110,11 @@ impl Compactor {
             return true;
         };
 
-        match self.merge(namespace, files, None).await {
+        self.merging_bytes.set(files.iter().map(|file| file.bytes).sum());
+        let merged = self.merge(namespace, files, None).await;
+        self.merging_bytes.set(0);
+
+        match merged {
             Ok(()) => true,
             Err(error) => {
                 tracing::error!(namespace = namespace.0, %error, "compaction failed");
@@ -116,6 +127,22 @@ impl Compactor {
                 false
             }
         }
+    }
+
+    /// The most that compacting all blocks can free: a block keeps at least its largest file.
+    #[must_use]
+    pub fn compactable_bytes(&self) -> u64 {
+        let shards = self.state.shared.shards;
+        let mut bytes = self.merging_bytes.get();
+
+        for store in self.state.store.borrow().namespaces() {
+            let pinned = self.left_alone(store.id());
+            for files in store.volumes().due_for_merge(shards, 2, |_| true, &pinned) {
+                let sizes = files.iter().map(|file| file.bytes);
+                bytes += sizes.clone().sum::<u64>() - sizes.max().unwrap_or(0);
+            }
+        }
+        bytes
     }
 
     /// The ranges of time that are being uploaded, or have lately lacked memory.

@@ -215,6 +215,12 @@ impl FlushManager {
         self.in_memory_since.get()
     }
 
+    /// The number of this run in the names of block files.
+    #[must_use]
+    pub const fn epoch(&self) -> u32 {
+        self.epoch
+    }
+
     /// The number of the last file that the core started to write.
     pub(super) const fn last_file(&self) -> FileNumber {
         FileNumber { epoch: self.epoch, number: self.number.get() }

@@ -75,6 +75,8 @@ pub struct Retention {
     pub waiting_bytes: Cell<u64>,
     /// On core 0, while the node exceeds `retentionSize`: the age from which blocks are uploaded.
     pub uploads_early_after: Cell<Option<Duration>>,
+    /// What `retentionSize` leaves to the bucket's caches of all cores.
+    pub cache_bytes_max: Cell<u64>,
 }
 
 impl Retention {
@@ -87,6 +89,7 @@ impl Retention {
             postponed_bytes: Cell::new(0),
             waiting_bytes: Cell::new(0),
             uploads_early_after: Cell::new(None),
+            cache_bytes_max: Cell::new(u64::MAX),
         }
     }
 

@@ -15,7 +15,7 @@ use m3_coordinator::usage::Usage;
 use m3_dbnode::catalog::Catalog;
 use m3_dbnode::error::SnapshotError;
 use m3_dbnode::replica::Period;
-use m3_dbnode::retention::SizeReport;
+use m3_dbnode::retention::{SizePressure, SizeReport};
 use m3_dbnode::snapshots::SNAPSHOTS_MAX;
 use m3_dbnode::storage::SnapshotJob;
 use m3_formats::statsd::Values;
@@ -111,6 +111,10 @@ pub enum NodeMessage {
     /// Return the blocks with samples that are in no file yet; `None` during the replay. From core
     /// 0 to all.
     UnflushedBlocks(ReplyTo<Option<Vec<Period>>>),
+    /// Return the most that compactions can free. From core 0 to all.
+    CompactableBytes(ReplyTo<u64>),
+    /// Do this for `retentionSize` from now on. From core 0 to all.
+    SizePressure(SizePressure, ReplyTo<()>),
     /// Free what has expired now. From core 0 to all.
     Expire(ReplyTo<()>),
     /// Finish the running downsampling job and hand the leadership to another node. To core 0.
@@ -220,6 +224,8 @@ impl NodeMessage {
             Self::TrySize(..) => "try size",
             Self::DirtyFrom(_) => "dirty from",
             Self::UnflushedBlocks(_) => "unflushed blocks",
+            Self::CompactableBytes(_) => "compactable bytes",
+            Self::SizePressure(..) => "size pressure",
             Self::Expire(_) => "expire",
             Self::Deletions(_) => "deletions",
             Self::FinishLines(_) => "finish lines",

@@ -7,7 +7,9 @@ use super::{ControlError, ControlPlane};
 use m3_cluster::{Error, Kv};
 use m3_config::Config;
 use m3_dbnode::catalog::Catalog;
+use m3_dbnode::retention::{FileSystemSize, SteadyClock};
 use m3_io::mesh::Port;
+use m3_io::time;
 use m3_metric::NamespaceId;
 use m3_state::message::NodeMessage;
 use serde::{Deserialize, Serialize};
@@ -22,6 +24,9 @@ pub(in crate::node) struct SizeCutoffs {
     pub settings: Option<String>,
     /// By the number of the namespace.
     pub cutoffs_ns: BTreeMap<u32, i64>,
+    pub clock: Option<SteadyClock>,
+    /// Only while the limit is a percentage.
+    pub file_system: Option<FileSystemSize>,
 }
 
 impl SizeCutoffs {
@@ -34,7 +39,8 @@ impl SizeCutoffs {
     /// before the first check, and it would wait for a confirmation.
     pub(super) async fn store_first_limit(kv: &dyn Kv, config: &Config) -> Result<(), Error> {
         if let settings @ Some(_) = Self::settings_of(config) {
-            kv.set(KEY, Self { settings, ..Self::default() }.encode()).await?;
+            let clock = Some(SteadyClock::new(time::wall_ns()));
+            kv.set(KEY, Self { settings, clock, ..Self::default() }.encode()).await?;
         }
         Ok(())
     }
@@ -61,6 +67,20 @@ impl SizeCutoffs {
 impl ControlPlane {
     pub(in crate::node) fn size_cutoffs(&self) -> SizeCutoffs {
         self.size_cutoffs.borrow().clone()
+    }
+
+    /// Takes a state that differs from the last only in its clock and its file system.
+    pub(in crate::node) fn note_size_state(&self, state: SizeCutoffs) {
+        let before = self.size_cutoffs.replace(state);
+        debug_assert_eq!(before.cutoffs_ns, self.size_cutoffs.borrow().cutoffs_ns);
+    }
+
+    /// A failure is harmless: with an older clock, the next run keeps more samples for a while.
+    pub(in crate::node) async fn save_size_state(&self) {
+        let document = self.size_cutoffs.borrow().encode();
+        if let Err(error) = self.kv.set(KEY, document).await {
+            tracing::debug!(%error, "the clock of retentionSize is not stored");
+        }
     }
 
     /// Stores the cutoffs, sends them to all cores as any change of retention, and frees the files.

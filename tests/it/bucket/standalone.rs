@@ -3,7 +3,7 @@
 use super::storage::{Storage, URL};
 use super::{SERIES, Samples, query_path, reads, status, total, wait_until_uploaded};
 use crate::backup::text;
-use crate::harness::{Node, Random, TempDir, assert_contains, now_ms, wait_until};
+use crate::harness::{Node, Random, TempDir, assert_contains, now_ms, numbered_body, wait_until};
 use serde_json::Value as Json;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -121,6 +121,25 @@ fn samples_go_to_seaweedfs_and_back() {
 fn samples_go_to_minio_and_back() {
     let Some(storage) = Storage::minio() else { return };
     samples_go_to_the_bucket_and_back(&storage, Random::new("samples_go_to_minio"));
+}
+
+#[test]
+#[ignore = "system"]
+fn the_cache_gives_way_to_blocks_within_a_size_limit() {
+    let Some(storage) = Storage::minio() else { return };
+    let mut random = Random::new("the_cache_gives_way");
+    let (mut node, samples) = uploaded(&storage, &["--cores", "0"], &mut random);
+    restart(&storage, &mut node, &["--cores", "0", "--retention.size", "2MiB"]);
+    wait_until("the cache is used", || {
+        samples.assert_served(&mut node.client());
+        node.metric("m3ring_bucket_cache_bytes") > 0.0
+    });
+
+    let now = now_ms();
+    let newest = Vec::from_iter((now - 1000..now).map(|ms| (ms, random.below(u64::MAX) as f64)));
+    node.client().remote_write(&numbered_body("newest", 250, &newest)).expect(200);
+    wait_until("the cache is empty", || node.metric("m3ring_bucket_cache_bytes") == 0.0);
+    samples.assert_served(&mut node.client());
 }
 
 #[test]

@@ -1,0 +1,199 @@
+//! Tells the operator when `retentionSize` keeps less than they would expect, or frees nothing.
+
+use super::usage::{Block, Measured};
+use crate::node::core::Core;
+use m3_dbnode::retention::{CLOCK_PERIOD, FileSystemSize, SizePlan, SizeReport, duration_text};
+use m3_dbnode::storage::lacking_bytes;
+use m3_io::time::{self, Monotonic};
+use m3_metric::{NamespaceId, Span, Timestamp};
+use m3_status::problems::Topic;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Deleting old samples so soon after they were written is a problem.
+const BACKFILL_RECENT: Duration = Duration::from_secs(3600);
+/// Some file systems free the space of a deleted file seconds later.
+const FREED_WITHIN: Duration = Duration::from_secs(15);
+/// Less than 1/N of a file system is lost among the writes of its other users.
+const NOTICEABLE_PART: u64 = 100;
+
+/// A deletion whose effect is yet to be checked.
+struct Deletion {
+    at: Monotonic,
+    bytes: u64,
+    /// The node's files and the free space together. A deletion that frees space keeps their sum.
+    capacity_bytes: u64,
+}
+
+/// What earlier checks have seen.
+#[derive(Default)]
+pub(super) struct SizeProblems {
+    /// For each block [`Measured::flushes`], and when that last grew while the block was old.
+    backfills: BTreeMap<(NamespaceId, Block), (u64, Option<Monotonic>)>,
+    deletion: Option<Deletion>,
+}
+
+impl SizeProblems {
+    /// Reports on a check that has carried out `plan`.
+    pub(super) fn update(
+        &mut self,
+        core: &Core,
+        (measured, plan): (&Measured, &SizePlan),
+        file_system: Option<FileSystemSize>,
+    ) {
+        let set = |subject, text| core.problems.set(Topic::Retention, subject, text);
+        set("size", excess(measured, &plan.report).or_else(|| short_history(core, &plan.report)));
+        set("size: clock", cutoff_ahead(core));
+        set("size: snapshots", plan.frees_nothing.then(|| linked(plan)));
+        set("size: file system", file_system.and_then(|size| shrunk(measured, size)));
+
+        let keep_ns = core.shared.settings.config.retention_size_keep.as_nanos() as i64;
+        self.note_backfills(measured, measured.now_ns.saturating_sub(keep_ns));
+        if let Some(text) = self.deleted_backfill(measured, plan) {
+            core.problems.note(Topic::Retention, "size: backfill", text);
+        }
+        if let Some(text) = self.unfreed_deletion(measured, plan) {
+            core.problems.note(Topic::Retention, "size: not freed", text);
+        }
+    }
+
+    /// Notes the flushes to blocks that had ended before `old_before_ns`.
+    fn note_backfills(&mut self, measured: &Measured, old_before_ns: i64) {
+        self.backfills.retain(|block, _| measured.flushes.contains_key(block));
+        for (key @ (_, (last_ns, _)), flushes) in &measured.flushes {
+            let (known, written_at) = self.backfills.entry(*key).or_default();
+            if std::mem::replace(known, *flushes) < *flushes {
+                *written_at = (*last_ns < old_before_ns).then(time::now);
+            }
+        }
+    }
+
+    fn deleted_backfill(&self, measured: &Measured, plan: &SizePlan) -> Option<String> {
+        let is_recent = |at: Monotonic| time::now().since(at) < BACKFILL_RECENT;
+        let cutoffs_ns = measured.usage.namespaces.iter().filter_map(|namespace| {
+            let cutoff_ns = *plan.cutoffs_ns.get(&namespace.id)?;
+            let flushed = self.backfills.iter().filter_map(|((id, (last_ns, _)), (_, at))| {
+                (*id == namespace.id && at.is_some_and(is_recent)).then_some(*last_ns)
+            });
+            let mut written = flushed.chain(namespace.unflushed.iter().map(|block| block.last_ns));
+            let deleted_ns = namespace.kept_from_ns..cutoff_ns;
+            written.any(|last_ns| deleted_ns.contains(&last_ns)).then_some(cutoff_ns)
+        });
+
+        Some(format!(
+            "retentionSize has deleted samples from before {} that were imported or backfilled \
+             within the last hour. The node rejects samples of that time from now on. Raise the \
+             size before you write more history",
+            Timestamp(cutoffs_ns.max()?).second()
+        ))
+    }
+
+    fn unfreed_deletion(&mut self, measured: &Measured, plan: &SizePlan) -> Option<String> {
+        let space = measured.space;
+        let capacity_bytes = space.available + plan.report.used_bytes;
+        let due = self.deletion.take_if(|last| time::now().since(last.at) >= FREED_WITHIN);
+
+        let bytes = plan.report.deleted_bytes;
+        let is_noticeable = bytes > space.total / NOTICEABLE_PART || lacking_bytes(space) > 0;
+        if !plan.cutoffs_ns.is_empty() && is_noticeable {
+            self.deletion.get_or_insert(Deletion { at: time::now(), bytes, capacity_bytes });
+        }
+
+        let due = due?;
+        (due.capacity_bytes.saturating_sub(capacity_bytes) > due.bytes / 4 * 3).then(|| {
+            format!(
+                "retentionSize has deleted {} MiB, but the free disk space has not grown by that. \
+                 Snapshots of the file system may keep the files: remove them, or the disk can fill",
+                mib(due.bytes)
+            )
+        })
+    }
+}
+
+const fn mib(bytes: u64) -> u64 {
+    bytes.div_ceil(1 << 20)
+}
+
+fn excess(measured: &Measured, report: &SizeReport) -> Option<String> {
+    if report.excess_bytes == 0 {
+        return None;
+    }
+
+    let mut text = format!(
+        "retentionSize lacks {} MiB for the commit log, a compaction, and the samples that must \
+         stay: those of retentionSizeKeep, and those that wait for downsampling or an upload. \
+         Raise it, or send fewer samples",
+        mib(report.excess_bytes)
+    );
+
+    let wall_ns = time::wall_ns();
+    if wall_ns.saturating_sub(measured.now_ns) > CLOCK_PERIOD.as_nanos() as i64 {
+        text.push_str(&format!(
+            ". The clock has jumped, or the node was down: until the clock has been steady for \
+             one or two hours, retentionSizeKeep counts back from {}",
+            Timestamp(measured.now_ns).second()
+        ));
+    }
+
+    let blocks = measured.usage.namespaces.iter().flat_map(|namespace| &namespace.blocks);
+    let future = blocks.filter(|((_, first_ns), _)| *first_ns > wall_ns).map(|(_, bytes)| bytes);
+    let future_bytes: u64 = future.sum();
+    if future_bytes > 0 {
+        text.push_str(&format!(
+            ". {} MiB of samples are ahead of the clock, and stay too: correct the clock, or \
+             delete them with delete_series",
+            mib(future_bytes)
+        ));
+    }
+    Some(text)
+}
+
+fn short_history(core: &Core, report: &SizeReport) -> Option<String> {
+    let catalog = core.node.catalog();
+    let raw = catalog.unaggregated();
+    let has_retention = raw.registered || !core.shared.settings.config.retention.is_zero();
+    let effective = Span::from_s(report.effective_seconds?.cast_signed());
+
+    (has_retention && effective + Span::from_s(1) < raw.options.retention).then(|| {
+        let hours = Span::from_s((effective.to_ms() / 3_600_000).max(1) * 3600).min(effective);
+        let [fitting, wanted] = [hours, raw.options.retention].map(duration_text);
+        format!(
+            "retentionSize has room for about {fitting} of samples, but the retention is \
+             {wanted}: raise the size, or shorten the retention"
+        )
+    })
+}
+
+fn cutoff_ahead(core: &Core) -> Option<String> {
+    let cutoff_ns = core.node.catalog().extents.values().map(|extent| extent.cutoff()).max()?;
+    (cutoff_ns > time::wall_ns()).then(|| {
+        format!(
+            "retentionSize has deleted the samples before {}, which is ahead of the clock, so \
+             current samples are rejected until then. The clock is behind, or was ahead for hours",
+            Timestamp(cutoff_ns).second()
+        )
+    })
+}
+
+fn linked(plan: &SizePlan) -> String {
+    format!(
+        "the node exceeds retentionSize by {} MiB, but deleting its oldest blocks would free \
+         nothing, since a snapshot or a running backup links their files. They stay until that is \
+         removed, or until newer blocks have to go too",
+        mib(plan.over_bytes)
+    )
+}
+
+fn shrunk(measured: &Measured, size: FileSystemSize) -> Option<String> {
+    let total_bytes = measured.space.total;
+    let unfreed_bytes = size.unfreed_bytes(total_bytes);
+    (unfreed_bytes > total_bytes / NOTICEABLE_PART).then(|| {
+        format!(
+            "deleting for retentionSize has freed nothing: the file system has shrunk by those {} \
+             MiB, as ZFS does while snapshots keep the files. The limit stays a percentage of the \
+             earlier size. Remove the snapshots, or accept the smaller size with POST \
+             /api/v1/retention/force",
+            mib(unfreed_bytes)
+        )
+    })
+}
