@@ -22,6 +22,7 @@ mod find;
 mod graphite;
 mod ha;
 pub mod handler;
+mod import_room;
 mod listing;
 mod offload;
 mod queries;

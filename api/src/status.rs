@@ -64,7 +64,7 @@ impl StatusHandler {
             StatusCall::Tenants { caller, name, metrics_max } => {
                 json = self.tenants_status(&caller, name, metrics_max).await?;
             }
-            StatusCall::Import => self.import_status(&mut json).await,
+            StatusCall::Import => self.import_status(&mut json).await?,
             StatusCall::Relabeling(caller) => {
                 json = self.relabeling.relabel_status(&caller).await?
             }

@@ -1,6 +1,8 @@
 //! `retentionSize` in a real node.
 
 use crate::harness::{Node, assert_contains, now_ms, numbered_body, wait_until};
+use crate::migration::{command, run};
+use serde_json::json;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 const DAY_MS: i64 = 86_400_000;
@@ -10,10 +12,30 @@ const SAMPLES: i64 = 1000;
 const LIMITED: [&str; 4] = ["--io.workers", "2", "--storage.tsdb.retention.size", "2MB"];
 
 /// A day of values that do not compress.
-fn body(day: i64) -> Vec<u8> {
+fn samples(day: i64) -> Vec<(i64, f64)> {
     let sample = |ms: i64| (ms, BuildHasherDefault::<DefaultHasher>::new().hash_one(ms) as f64);
-    let times = (0..SAMPLES).map(|at| day * DAY_MS + 1000 + at * 60_000);
-    numbered_body("m", SERIES, &Vec::from_iter(times.map(sample)))
+    (0..SAMPLES).map(|at| day * DAY_MS + 1000 + at * 60_000).map(sample).collect()
+}
+
+fn body(day: i64) -> Vec<u8> {
+    numbered_body("m", SERIES, &samples(day))
+}
+
+/// The ten days before `today` as JSON lines, which take about 1.4 MiB when stored.
+fn json_lines(today: i64) -> String {
+    let mut text = String::new();
+    for day in today - 10..today {
+        let (times, values): (Vec<_>, Vec<_>) = samples(day).into_iter().unzip();
+        let rest = format!("\"values\":{},\"timestamps\":{}}}\n", json!(values), json!(times));
+        for n in 0..SERIES {
+            text += &format!("{{\"metric\":{{\"__name__\":\"m\",\"n\":\"{n}\"}},{rest}");
+        }
+    }
+    text
+}
+
+fn stored_samples(node: &Node) -> f64 {
+    node.client().number("sum(count_over_time(m[99d])) or vector(0)", now_ms())
 }
 
 /// How many days up to `last` are stored. They must all be complete.
@@ -124,4 +146,50 @@ fn the_commit_log_of_a_run_without_a_limit_costs_no_samples() {
         files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum::<u64>() < 3 << 20
     });
     assert_eq!(kept_days(&node, today - 1), 24);
+}
+
+#[test]
+fn an_import_that_does_not_fit_says_so_before_it_stores_anything() {
+    let today = now_ms() / DAY_MS;
+    let mut node = Node::start(&["--io.workers", "2", "--retention.size", "1MiB"]);
+    std::fs::write(node.dir().path().join("file"), json_lines(today)).unwrap();
+    let too_large = ["200000 samples of the import take about 1.", "retentionSize of 1.0 MiB"];
+
+    let (code, text) = run(&node, &["import", "jsonl", "file"]);
+    assert_contains(&text, &too_large);
+    assert_eq!((code, stored_samples(&node)), (Some(1), 0.0));
+
+    node.terminate();
+    node.restart(&["--io.workers", "2", "--retention.size", "3MiB"]);
+    let (code, text) = run(&node, &["import", "jsonl", "file"]);
+    assert_eq!((code, kept_days(&node, today - 1)), (Some(0), 10), "{text}");
+}
+
+#[test]
+#[ignore = "system"]
+fn an_import_of_unknown_size_stops_at_the_limit_unless_it_is_forced() {
+    let today = now_ms() / DAY_MS;
+    let node = Node::start(&["--io.workers", "2", "--retention.size", "1MiB"]);
+    let path = node.dir().path().join("file");
+    std::fs::write(&path, json_lines(today)).unwrap();
+    let (_, text) = run(&node, &["import", "jsonl", "file", "--dry-run"]);
+    assert_contains(&text, &["warning: 200000 samples of the import take"]);
+
+    let mut import = command(&node, &["import", "jsonl", "-"]);
+    let output = import.stdin(std::fs::File::open(&path).unwrap()).output().unwrap();
+    assert_contains(&String::from_utf8_lossy(&output.stderr), &["higher --retention.size"]);
+    assert_contains(&String::from_utf8_lossy(&output.stdout), &["incomplete: "]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!((1.0..140_000.0).contains(&stored_samples(&node)));
+
+    let body = json_lines(today);
+    let response = node.client().send("POST", "/api/v1/import", &[], body.as_bytes()).expect(400);
+    assert_contains(&response.text(), &["retentionSize of 1.0 MiB", "the import ended there"]);
+
+    let (_, text) = run(&node, &["import", "jsonl", "file", "--force"]);
+    assert_contains(&text, &["warning: ", "deletes its oldest samples", "200000 samples read"]);
+    wait_until("the oldest day is deleted", || {
+        let text = run(&node, &["import", "jsonl", "file", "--dry-run"]).1;
+        text.contains("retentionSize has deleted that time for good")
+    });
 }

@@ -72,7 +72,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("tools/client", &["metric", "io", "s3"]),
     ("backup", &["metric", "io", "s3", "shard", "bucket"]),
-    ("tools/migration", &["metric", "io", "formats", "client"]),
+    ("tools/migration", &["metric", "io", "formats", "shard", "client"]),
     ("tests/support", &[]),
 ];
 

@@ -8,6 +8,7 @@
 //! response is then an error, which names the first and says how many samples were stored.
 
 use super::{HttpHandler, WriteFailure};
+use crate::import_room::BodySize;
 use crate::time_zone;
 use m3_formats::Encoding;
 use m3_formats::import::{self, Layout, Limits, ReadError, Reader, Rows, State, csv};
@@ -33,6 +34,7 @@ const BUFFER_BYTES: u64 = 4 << 20;
 struct Tally {
     outcome: WriteOutcome,
     dropped: DroppedSamples,
+    size: BodySize,
     invalid_lines: u64,
     first_invalid: Option<ReadError>,
     /// What was skipped or assumed in reading the body.
@@ -114,6 +116,7 @@ impl HttpHandler {
         let failure = WriteFailure::of(&Ok(Reply::Write(tally.outcome)));
         let failure = failure.or_else(|| WriteFailure::of(&result));
         let mut response = routed.shape.render(result);
+        tally.notes.warnings.extend(tally.size.warning());
         push_warnings(&mut response, &tally.notes);
         push_dropped(&mut response, tally.dropped);
         if let Some(failure) = failure {
@@ -175,6 +178,7 @@ impl HttpHandler {
 
             if rows.is_full() || state == State::End {
                 buffers.settle(BUFFER_BYTES);
+                tally.size.admit(&self.calls.core, call.options.storage.as_ref(), &rows).await?;
                 for piece in rows.remote_writes(piece_bytes) {
                     self.store_piece(&call, piece, request, tally).await?;
                     call.options.continues_import = true;

@@ -1,6 +1,8 @@
-//! `/api/v1/status/import`: which times each namespace accepts, for `m3ring import`.
+//! `/api/v1/status/import`: which times each namespace accepts and what room it has, for
+//! `m3ring import`.
 
 use crate::StatusHandler;
+use m3_http::api::ApiError;
 use m3_http::reply::json::{Object, push_list};
 use m3_io::{helper, time};
 use m3_metric::StoragePolicy;
@@ -9,7 +11,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 impl StatusHandler {
-    pub(super) async fn import_status(&self, json: &mut String) {
+    pub(super) async fn import_status(&self, json: &mut String) -> Result<(), ApiError> {
+        let size = self.core.size_report().await?;
         let dir = self.core.shared.settings.config.data_dir.join("commitlog");
         let directory = match helper::run("import-status", move || identity(&dir)) {
             Ok(reply) => reply.await.unwrap_or_default(),
@@ -24,7 +27,7 @@ impl StatusHandler {
         push_list(object.key("namespaces"), &catalog.namespaces, |out, namespace| {
             let options = catalog.write_options(namespace);
             let mut object = Object::begin(out);
-            let accepted = options.accepted(now_ns);
+            let accepted = self.core.accepted_ms(namespace);
             let retention_ns = options.retention.0;
             object.text("name", &namespace.name).plain("id", namespace.id.0);
             object.plain("implicit", !namespace.registered);
@@ -37,10 +40,23 @@ impl StatusHandler {
             object.plain("graphiteStepMs", step_ms);
             object.plain("retentionMs", retention_ns / NS_PER_MS);
             object.plain("coldWrites", options.window.is_none_or(|window| window.cold_writes));
-            object.plain("oldestAccepted", accepted.start.to_ms());
-            object.plain("newestAccepted", accepted.end.to_ms()).end();
+
+            let cutoff_ns = catalog.extents.get(&namespace.id).map_or(i64::MIN, |of| of.cutoff());
+            if cutoff_ns > i64::MIN {
+                object.plain("deletedBefore", cutoff_ns / NS_PER_MS);
+            }
+            if let Some(room) = size.as_ref().map(|size| self.core.room_in(namespace, size)) {
+                let mut inner = Object::begin(object.key("room"));
+                inner.plain("limitBytes", room.limit_bytes).plain("freeBytes", room.free_bytes);
+                inner.plain("deletedFirstBefore", room.deleted_first_before_ms);
+                inner.plain("blockMs", room.block_ms).end();
+            }
+
+            object.plain("oldestAccepted", accepted.start());
+            object.plain("newestAccepted", accepted.end()).end();
         });
         object.end();
+        Ok(())
     }
 }
 

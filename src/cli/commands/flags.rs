@@ -171,7 +171,7 @@ pub(in crate::cli) static FLAGS: &[Flag] = &[
     Flag {
         name: "force",
         value: "",
-        about: "Import although the node will reject the oldest samples.",
+        about: "Import although the node will reject or delete the oldest samples.",
         commands: &["import"],
     },
     Flag {
@@ -207,7 +207,7 @@ pub(in crate::cli) static FLAGS: &[Flag] = &[
     Flag {
         name: "force",
         value: "",
-        about: "Go on although the node rejects the oldest samples.",
+        about: "Go on although the node rejects or deletes the oldest samples.",
         commands: &["rules backfill"],
     },
     Flag {

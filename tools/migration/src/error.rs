@@ -16,6 +16,9 @@ pub enum MigrationError {
     /// The node would reject samples for their age. The text says how to change that.
     #[error("{0}")]
     TooOld(String),
+    /// The samples do not fit into the node's `retentionSize`. The text says what to do.
+    #[error("{0}")]
+    TooLarge(String),
     /// A request to the node or to another server has failed.
     #[error("{0}")]
     Request(String),

@@ -7,6 +7,7 @@
 mod check;
 mod checkpoint;
 mod labels;
+mod size;
 mod target;
 mod writer;
 
@@ -83,14 +84,16 @@ impl Import<'_> {
         let parts = selected_parts(self.source, &mut scan)?;
         let result = scan.read(self.source, &parts, |_, _| true);
         *counts = scan.counts.clone();
-        if let Some(advice) = scan.advice(&parts) {
+        let too_large = scan.size.as_mut().and_then(|size| size.require_fit().err());
+        for advice in scan.advice(&parts).into_iter().chain(too_large.map(|why| why.to_string())) {
             self.observer.warn(&advice);
         }
         result
     }
 
     /// Sends what `checkpoint` does not cover. Unless `is_forced`, it stops before it sends a
-    /// sample that is too old for the node. `counts` is also set if it fails.
+    /// sample that is too old for the node, or that does not fit into its `retentionSize`. `counts`
+    /// is also set if it fails.
     pub fn run(
         self,
         checkpoint: &mut Checkpoint,
@@ -103,6 +106,12 @@ impl Import<'_> {
         let resumed = checkpoint.resume(&parts);
         if !is_forced && resumed.is_none() {
             scan.check(source, &parts)?;
+        }
+
+        let is_read_once = parts.iter().any(|selected| selected.part.version.is_none());
+        let must_fit = !is_forced && (is_read_once || resumed.is_some());
+        if must_fit && target.room.is_some() {
+            observer.note("the size is not known in advance: the import stops if the node is full");
         }
         if let Some(resumed) = &resumed {
             let read = resumed.counts.read;
@@ -125,9 +134,11 @@ impl Import<'_> {
             let link = writer::Link { requests, responses };
             let mut writer =
                 Writer::new(selection, (target, is_forced), link, checkpoint, observer);
+            writer.must_fit = must_fit;
             let result = writer.send(source, &parts, resumed.unwrap_or_default());
+            let size = writer.size.take();
             *counts = writer.into_counts();
-            result
+            result.and_then(|()| size.map_or(Ok(()), |size| size.require_kept(target)))
         })
     }
 }

@@ -1,7 +1,8 @@
-//! Reads a source without sending it: for a dry run, and to find samples that are too old for the
-//! node before an import starts.
+//! Reads a source without sending it: for a dry run, and to find out before an import starts
+//! whether samples are too old or too many for the node.
 
 use super::labels::Labeler;
+use super::size::SizeCheck;
 use super::{Counts, Observer, Progress, SelectedPart, Target};
 use crate::{MigrationError, Selection, Sink, Source};
 use m3_metric::Histogram;
@@ -17,6 +18,7 @@ pub(super) struct Scan<'a> {
     pub(super) counts: Counts,
     labeler: Labeler<'a>,
     oldest_ms: i64,
+    pub(super) size: Option<SizeCheck>,
     /// The name of the part that is read, and the fractions done at its start and at its end.
     part: (String, u64, Option<(f64, f64)>),
     shows_progress: bool,
@@ -36,6 +38,7 @@ impl<'a> Scan<'a> {
             counts: Counts::default(),
             labeler: Labeler::new(&target.labels),
             oldest_ms,
+            size: SizeCheck::new(target, &selection.times_ms),
             part: Default::default(),
             shows_progress: true,
         }
@@ -60,8 +63,9 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// Fails if a selected sample is too old. Reads only parts that may have one and that can be
-    /// read twice, up to the first that has one.
+    /// Fails if a selected sample is too old, or if they do not fit. Reads only parts that can be
+    /// read twice, up to the first with an old sample. Without a size limit it skips those that
+    /// cannot have one.
     pub(super) fn check(
         &mut self,
         source: &mut dyn Source,
@@ -74,13 +78,22 @@ impl<'a> Scan<'a> {
             let first_ms = selected.part.times_ms.as_ref().map_or(0, |times| *times.start());
             selected.part.version.is_some() && first_ms.max(start_ms) < limit_ms
         };
-        if parts.iter().any(may_be_too_old) {
+        let has_limit = self.size.is_some();
+        let is_measured = |selected: &SelectedPart| has_limit && selected.part.version.is_some();
+        if parts.iter().any(is_measured) {
+            self.observer.note("checking whether the samples fit on the node");
+        } else if parts.iter().any(may_be_too_old) {
             self.observer.note("checking whether the node accepts the oldest samples");
         }
 
         self.shows_progress = false;
-        self.read(source, parts, |part, has_found| !has_found && may_be_too_old(part))?;
-        self.advice(parts).map_or(Ok(()), |advice| Err(MigrationError::TooOld(advice)))
+        self.read(source, parts, |part, has_found| {
+            !has_found && (is_measured(part) || may_be_too_old(part))
+        })?;
+        if let Some(advice) = self.advice(parts) {
+            return Err(MigrationError::TooOld(advice));
+        }
+        self.size.as_mut().map_or(Ok(()), SizeCheck::require_fit)
     }
 
     /// What to do about samples that are too old, if there were any.
@@ -93,15 +106,20 @@ impl<'a> Scan<'a> {
         (self.oldest_ms < self.target.oldest_ms).then(|| self.target.advice(oldest_ms))
     }
 
+    /// Counts samples of a series, and has `measure` add them to the size if it is selected.
     fn count(
         &mut self,
         labels: &[u8],
         times_ms: impl Iterator<Item = i64>,
+        measure: impl FnOnce(&mut SizeCheck),
     ) -> Result<(), MigrationError> {
         if !(self.selection.has_series)(labels) {
             return Ok(());
         }
         self.labeler.apply(labels, self.observer)?;
+        if let Some(size) = &mut self.size {
+            measure(size);
+        }
 
         let mut read = 0;
         let mut old = 0;
@@ -125,8 +143,15 @@ impl<'a> Scan<'a> {
 }
 
 impl Sink for Scan<'_> {
-    fn floats(&mut self, labels: &[u8], times_ms: &[i64], _: &[f64]) -> Result<(), MigrationError> {
-        self.count(labels, times_ms.iter().copied())
+    fn floats(
+        &mut self,
+        labels: &[u8],
+        times_ms: &[i64],
+        values: &[f64],
+    ) -> Result<(), MigrationError> {
+        self.count(labels, times_ms.iter().copied(), |size| {
+            size.add_floats(labels, times_ms, values)
+        })
     }
 
     fn histograms(
@@ -134,7 +159,8 @@ impl Sink for Scan<'_> {
         labels: &[u8],
         histograms: &[(i64, Histogram)],
     ) -> Result<(), MigrationError> {
-        self.count(labels, histograms.iter().map(|(ms, _)| *ms))
+        let times_ms = histograms.iter().map(|(ms, _)| *ms);
+        self.count(labels, times_ms, |size| size.add_histograms(labels, histograms))
     }
 
     fn reject(&mut self, samples: u64, why: &str) {

@@ -7,6 +7,7 @@ use m3_formats::remote_write::forward::split;
 use m3_io::{Backoff, helper, time};
 use m3_metric::time::NS_PER_MS;
 use m3_metric::{ErrorCode, Permission, RejectedSamples, Timestamp};
+use m3_shard::estimate::Room;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -36,6 +37,10 @@ pub struct Target {
     now_ms: i64,
     /// The oldest time that the namespace accepted then.
     pub(super) oldest_ms: i64,
+    /// The time before which `retentionSize` had deleted all samples then.
+    deleted_before_ms: Option<i64>,
+    /// What `retentionSize` left then; `None` without one, or if the node is too old to say.
+    pub(super) room: Option<Room>,
     /// How far ahead of its clock the node accepts samples.
     ahead_ms: i64,
     /// The step with which the node renders the namespace's Graphite series, if it says.
@@ -50,20 +55,7 @@ impl Target {
     /// Asks `node` about the namespace with this name, or else about its unaggregated one. `query`
     /// has further parameters of the writes.
     pub fn open(node: Node, name: Option<&str>, query: &str) -> Result<Self, MigrationError> {
-        let wanted = "ask the node what it accepts";
-        let request = NodeRequest::new("GET", STATUS_ROUTE, Permission::Write, wanted);
-
-        let text = match node.exchange(request).map_err(failed)? {
-            NodeResponse { status: 404, .. } => {
-                return Err(failed(format!(
-                    "the server has no {STATUS_ROUTE}: M3RING_URL must be the address of a node's \
-                     HTTP API, as in http://db1:7201, and the node must be as new as this command"
-                )));
-            }
-            response => node.accept(wanted, response).map_err(failed)?,
-        };
-
-        let status: Value = serde_json::from_str(&text).unwrap_or_default();
+        let status = status_of(&node)?;
         let status = &status["data"];
         let malformed = || failed(format!("the response of {STATUS_ROUTE} is not a node's"));
         let all = status["namespaces"].as_array().ok_or_else(malformed)?;
@@ -93,11 +85,21 @@ impl Target {
             retention_ms,
             now_ms,
             oldest_ms: number(found, "oldestAccepted")?,
+            deleted_before_ms: found["deletedBefore"].as_i64(),
+            room: room_of(&found["room"]),
             ahead_ms: number(found, "newestAccepted")?.saturating_sub(now_ms),
             graphite_step_ms: found["graphiteStepMs"].as_i64(),
             labels: AddedLabels::default(),
             identity: format!("{directory} {} {retention_ms} {has_cold_writes}", found["id"]),
         })
+    }
+
+    /// Asks the node before which time `retentionSize` has deleted all samples by now.
+    pub(super) fn ask_deleted_before_ms(&self) -> Result<Option<i64>, MigrationError> {
+        let status = status_of(&self.node)?;
+        let mut all = status["data"]["namespaces"].as_array().into_iter().flatten();
+        let found = all.find(|one| one["name"] == self.namespace);
+        Ok(found.and_then(|found| found["deletedBefore"].as_i64()))
     }
 
     /// The newest time that the namespace accepts.
@@ -128,7 +130,11 @@ impl Target {
             ));
         }
 
-        if age_ms > self.retention_ms && self.is_implicit {
+        if self.deleted_before_ms.is_some_and(|before_ms| oldest_ms < before_ms) {
+            text.push_str(
+                "\n  retentionSize has deleted that time for good, also if it is raised.",
+            );
+        } else if age_ms > self.retention_ms && self.is_implicit {
             text.push_str(&format!("\n  To keep them, restart the node with --retention {days}d."));
         } else if age_ms > self.retention_ms {
             text.push_str(&format!(
@@ -212,6 +218,31 @@ impl Target {
             unaggregated,
         })
     }
+}
+
+fn status_of(node: &Node) -> Result<Value, MigrationError> {
+    let wanted = "ask the node what it accepts";
+    let request = NodeRequest::new("GET", STATUS_ROUTE, Permission::Write, wanted);
+
+    let text = match node.exchange(request).map_err(failed)? {
+        NodeResponse { status: 404, .. } => {
+            return Err(failed(format!(
+                "the server has no {STATUS_ROUTE}: M3RING_URL must be the address of a node's HTTP \
+                 API, as in http://db1:7201, and the node must be as new as this command"
+            )));
+        }
+        response => node.accept(wanted, response).map_err(failed)?,
+    };
+    Ok(serde_json::from_str(&text).unwrap_or_default())
+}
+
+fn room_of(room: &Value) -> Option<Room> {
+    Some(Room {
+        limit_bytes: room["limitBytes"].as_u64()?,
+        free_bytes: room["freeBytes"].as_u64()?,
+        deleted_first_before_ms: room["deletedFirstBefore"].as_i64()?,
+        block_ms: room["blockMs"].as_i64()?,
+    })
 }
 
 /// The count and the last reason in the response to a write whose other samples are stored.

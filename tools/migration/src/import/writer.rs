@@ -2,6 +2,7 @@
 
 use super::checkpoint::{Checkpoint, Position};
 use super::labels::Labeler;
+use super::size::SizeCheck;
 use super::{Counts, Observer, Progress, SelectedPart, Target};
 use crate::{MigrationError, Selection, Sink, Source};
 use m3_formats::remote_write::forward::{append_floats, append_histograms, compress_into};
@@ -43,6 +44,10 @@ pub(super) struct Writer<'a> {
     selection: &'a Selection<'a>,
     /// The target, if a sample that is too old for it ends the import.
     limit: Option<&'a Target>,
+    /// Of the samples that this run has added to requests.
+    pub(super) size: Option<SizeCheck>,
+    /// Whether a request that does not fit ends the import.
+    pub(super) must_fit: bool,
     labeler: Labeler<'a>,
     link: Link,
     checkpoint: &'a Checkpoint,
@@ -74,6 +79,8 @@ impl<'a> Writer<'a> {
         Self {
             selection,
             limit: (!is_forced).then_some(target),
+            size: SizeCheck::new(target, &selection.times_ms),
+            must_fit: false,
             labeler: Labeler::new(&target.labels),
             link,
             checkpoint,
@@ -133,6 +140,11 @@ impl<'a> Writer<'a> {
 
     /// Sends the open batch, once the node has responded to the one before it.
     fn flush(&mut self) -> Result<(), MigrationError> {
+        if let Err(error) = self.check_size() {
+            self.has_failed = true;
+            return self.wait().and(Err(error));
+        }
+
         let body = (self.open.sent > 0).then(|| {
             compress_into(&self.message, &mut self.spare);
             std::mem::take(&mut self.spare)
@@ -147,6 +159,15 @@ impl<'a> Writer<'a> {
         }
 
         self.in_flight = Some(batch);
+        Ok(())
+    }
+
+    fn check_size(&mut self) -> Result<(), MigrationError> {
+        let Some(size) = &mut self.size else { return Ok(()) };
+        if self.must_fit {
+            size.require_fit()?;
+        }
+        size.warn(self.observer);
         Ok(())
     }
 
@@ -191,13 +212,15 @@ impl<'a> Writer<'a> {
         skipped
     }
 
-    /// Adds the selected ones of a series' samples, by calling `append` for ranges of them.
+    /// Adds the selected ones of a series' samples, by calling `append` and `measure` for ranges
+    /// of them.
     fn add<T>(
         &mut self,
         labels: &[u8],
         (samples, at_once): (&[T], usize),
         time_ms: impl Fn(&T) -> i64,
         append: impl Fn(&mut Vec<u8>, &[u8], Range<usize>),
+        measure: impl Fn(&mut SizeCheck, Range<usize>),
     ) -> Result<(), MigrationError> {
         if !(self.selection.has_series)(labels) {
             return Ok(());
@@ -221,6 +244,9 @@ impl<'a> Writer<'a> {
             }
             self.open.sent += range.len() as u64;
             self.open.samples_of_part += range.len() as u64;
+            if let Some(size) = &mut self.size {
+                measure(size, range.clone());
+            }
             append(&mut self.message, labels, range);
             if self.message.len() >= MESSAGE_BYTES {
                 self.flush()?;
@@ -240,7 +266,10 @@ impl Sink for Writer<'_> {
         let append = |message: &mut Vec<u8>, labels: &[u8], range: Range<usize>| {
             append_floats(message, labels, &times_ms[range.clone()], &values[range]);
         };
-        self.add(labels, (times_ms, FLOATS_AT_ONCE), |ms| *ms, append)
+        let measure = |size: &mut SizeCheck, range: Range<usize>| {
+            size.add_floats(labels, &times_ms[range.clone()], &values[range]);
+        };
+        self.add(labels, (times_ms, FLOATS_AT_ONCE), |ms| *ms, append, measure)
     }
 
     fn histograms(
@@ -251,7 +280,10 @@ impl Sink for Writer<'_> {
         let append = |message: &mut Vec<u8>, labels: &[u8], range: Range<usize>| {
             append_histograms(message, labels, &histograms[range]);
         };
-        self.add(labels, (histograms, HISTOGRAMS_AT_ONCE), |(ms, _)| *ms, append)
+        let measure = |size: &mut SizeCheck, range: Range<usize>| {
+            size.add_histograms(labels, &histograms[range]);
+        };
+        self.add(labels, (histograms, HISTOGRAMS_AT_ONCE), |(ms, _)| *ms, append, measure)
     }
 
     fn reject(&mut self, samples: u64, why: &str) {
