@@ -41,7 +41,7 @@ fn set_limit(session: &mut Session, kb: u64) {
 
 /// Writes values that do not compress, a millisecond apart, and waits for their flush.
 async fn write(client: &mut Client, (name, series): (&str, usize), times_ms: Range<i64>) {
-    let mut rng = Rng::new(times_ms.start.cast_unsigned());
+    let mut rng = Rng::new(time::now().0);
     for number in 0..series {
         let mut body = WriteRequestWriter::default();
         let samples = times_ms.clone().map(|ms| (ms, f64::from_bits(rng.next_u64() >> 2)));
@@ -157,7 +157,7 @@ fn a_commit_log_that_waits_for_a_slow_flush_costs_no_history() {
             write_days(&mut client, ("m", 6), 1..12).await;
             world.stall_syncs(is_new_block_file);
             for writes in 0.. {
-                assert!(writes < 100, "the commit log does not grow");
+                assert!(writes < 100, "the log does not grow: {}", size("usedBytes").await);
                 if size("usedBytes").await > size("limitBytes").await {
                     break;
                 }
