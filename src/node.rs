@@ -55,6 +55,7 @@ use crate::data_dir;
 use m3_config::Config;
 use m3_coordinator::message::Message;
 use m3_coordinator::result_cache::ResultCache;
+use m3_coordinator::routes::Routes;
 use m3_coordinator::sync_pacer::SyncPacer;
 use m3_coordinator::tenants::registry::Registry;
 use m3_dbnode::memory::Memory;
@@ -318,7 +319,7 @@ fn shared(
             results: query
                 .results_bytes_max
                 .map_or_else(|| ResultCache::for_memory(storage.memory.limit()), ResultCache::new),
-            routes: Arc::new(m3_coordinator::routes::Routes::new(core_count)),
+            routes: Arc::new(Routes::new(core_count).within(Arc::clone(&storage.memory))),
             tenants: Registry::new(
                 settings.config.tenants.max,
                 settings.config.tenants.active_window,

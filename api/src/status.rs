@@ -135,8 +135,8 @@ impl StatusHandler {
     pub(crate) async fn metrics(&self) -> Result<Reply, ApiError> {
         let all = self.core.core_stats().await?;
         let space = self.core.coordinator.disk_space().await;
-        let Shared { started, driver, storage, queries, .. } = &*self.core.shared;
-        let node = NodeStats::gather(*started, driver, storage, queries);
+        let Shared { started, driver, storage, queries, transfers, .. } = &*self.core.shared;
+        let node = NodeStats::gather(*started, driver, storage, queries, transfers.largest_bytes());
         let text = m3_telemetry::render(node, &self.core.coordinator.catalog(), &all, space);
         Ok(Reply::Metrics(text))
     }

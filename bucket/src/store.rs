@@ -13,6 +13,7 @@ use crate::cache::{CACHE_DIR, Cache, PIECE_BYTES};
 use crate::error::BucketError;
 use crate::in_flight::InFlight;
 use crate::options::BucketSetup;
+use m3_io::budget::Share;
 use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Semaphore, boxed, try_join_all};
 use m3_s3::client::{Client, Multipart, RequestStats, Urgency};
@@ -40,8 +41,6 @@ const CACHED_AT_ONCE: usize = 8;
 /// A query prefetches at most so many bytes, and 1/N of the core's cache.
 const PREFETCH_BYTES_MAX: u64 = 32 << 20;
 const PREFETCH_PART: u64 = 8;
-/// The responses for queries take 1/N of the memory limit until they are in the cache.
-const TRANSFERS_PART: u64 = 16;
 /// A response is in memory so many times: in a buffer that grows by doubling, and as pieces.
 const TRANSFER_COPIES: u64 = 3;
 
@@ -54,6 +53,8 @@ pub struct StoreStats {
     /// Pieces that queries had to request.
     pub cache_misses: u64,
     pub cache_bytes: u64,
+    /// The memory of the responses that are not in the cache yet.
+    pub response_bytes: u64,
 }
 
 impl AddAssign for StoreStats {
@@ -62,6 +63,7 @@ impl AddAssign for StoreStats {
         self.cache_hits += other.cache_hits;
         self.cache_misses += other.cache_misses;
         self.cache_bytes += other.cache_bytes;
+        self.response_bytes += other.response_bytes;
     }
 }
 
@@ -74,6 +76,7 @@ pub struct ObjectStore {
     in_flight: InFlight,
     /// A permit for each byte that queries may be requesting or writing to the cache.
     transfers: Semaphore,
+    transfer_bytes_max: u64,
     span_bytes_max: u64,
     /// The core's share of the rate of background work; 0 is no limit.
     bytes_per_second: u64,
@@ -98,8 +101,8 @@ impl ObjectStore {
         let reads_max = options.concurrency.div_ceil(cores.into()).max(1);
         let client = Client::new(Arc::clone(&setup.bucket), reads_max);
         let path = data_dir.join(CACHE_DIR).join(format!("core-{:04}", core.0));
-        let memory = if memory_limit == 0 { u64::MAX } else { memory_limit };
-        let transfer_bytes = memory / TRANSFERS_PART / TRANSFER_COPIES / u64::from(cores);
+        let memory = Share::BucketResponses.of_or_unlimited(memory_limit);
+        let transfer_bytes = memory / TRANSFER_COPIES / u64::from(cores);
         let transfer_bytes = transfer_bytes.max(PIECE_BYTES);
 
         Rc::new(Self {
@@ -107,6 +110,7 @@ impl ObjectStore {
             cache: Cache::new(path, options.cache_bytes / u64::from(cores)),
             in_flight: InFlight::default(),
             transfers: Semaphore::new(transfer_bytes as usize),
+            transfer_bytes_max: transfer_bytes,
             span_bytes_max: SPAN_BYTES_MAX.min(transfer_bytes),
             bytes_per_second: options.bytes_per_second.div_ceil(cores.into()),
             paced_until: Cell::new(time::now()),
@@ -134,11 +138,13 @@ impl ObjectStore {
 
     #[must_use]
     pub fn stats(&self) -> StoreStats {
+        let requested = self.transfer_bytes_max.saturating_sub(self.transfers.available() as u64);
         StoreStats {
             requests: self.client.stats(),
             cache_hits: self.hits.get(),
             cache_misses: self.misses.get(),
             cache_bytes: self.cache.bytes(),
+            response_bytes: requested * TRANSFER_COPIES,
         }
     }
 

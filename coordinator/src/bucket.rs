@@ -31,6 +31,7 @@ use m3_bucket::status::NamespaceStatus;
 use m3_bucket::store::ObjectStore;
 use m3_bucket::{BucketError, Text, Timing};
 use m3_dbnode::DbNode;
+use m3_io::budget::Share;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Semaphore, boxed, spawn};
@@ -342,7 +343,7 @@ impl BucketManager {
         let after_ns = i64::try_from(after.as_nanos()).unwrap_or(i64::MAX);
         let storage = self.node.shared();
         // An upload has the labels of all its files in memory, a few percent of their bytes.
-        let memory = Some(storage.memory.limit()).filter(|limit| *limit > 0).unwrap_or(u64::MAX);
+        let memory = Share::BucketObjects.of_or_unlimited(storage.memory.limit());
 
         Some(Situation {
             uptime: self.uptime(),

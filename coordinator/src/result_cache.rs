@@ -8,6 +8,7 @@
 //! look a result up, never to read or to change it.
 
 use m3_dbnode::changes::AGES;
+use m3_io::budget::Share;
 use m3_metric::fetch::FetchStats;
 use m3_metric::value::Series;
 use m3_metric::{Caller, Span, slices};
@@ -24,10 +25,6 @@ pub const SETTLED_AFTER: Span = Span::from_s(300);
 
 /// Bytes of a series beside its labels and samples, and of an entry, estimated.
 const OVERHEAD_BYTES: u64 = 128;
-/// By default the cache takes this fraction of the memory limit, within these bounds.
-const MEMORY_PART: u64 = 32;
-const DEFAULT_BYTES_MIN: u64 = 32 << 20;
-const DEFAULT_BYTES_MAX: u64 = 4 << 30;
 /// A single result may take this fraction of the cache: one in so many.
 const LARGEST_PART: u64 = 4;
 /// The most cached results, however small they are.
@@ -229,8 +226,13 @@ impl ResultCache {
     /// it, since a result is copied without a pause.
     #[must_use]
     pub fn for_memory(limit: u64) -> Self {
-        let bytes_max = (limit / MEMORY_PART).clamp(DEFAULT_BYTES_MIN, DEFAULT_BYTES_MAX);
-        Self { bytes_max, ..Self::new(DEFAULT_BYTES_MIN) }
+        let smallest = Self::new(Share::QueryCache.of(0));
+        Self { bytes_max: Share::QueryCache.of(limit), ..smallest }
+    }
+
+    #[must_use]
+    pub const fn bytes_max(&self) -> u64 {
+        self.bytes_max
     }
 
     #[must_use]

@@ -9,6 +9,7 @@ pub(crate) use growth::Growth;
 pub(crate) use table::{NONE, REJECTED, RouteTable, Tag};
 
 use arc_swap::ArcSwap;
+use m3_dbnode::memory::Memory;
 use m3_io::CoreId;
 use m3_metric::{FingerprintKey, NamespaceId, slices};
 use std::collections::BTreeMap;
@@ -23,6 +24,8 @@ const ENTRIES_PER_CORE_MAX: usize = 16 << 20;
 /// The number of rejected series at which a table starts over, if they are most of its entries. A
 /// client that is over the series limit may send new ones without end.
 pub(crate) const REJECTED_MAX: usize = 1 << 18;
+/// The memory of the entry of a series beyond the limits of its tenant.
+pub(crate) const REJECTED_BYTES: u64 = 64;
 /// A table starts over when the series of more than this part of its entries were evicted. That
 /// frees the entries of series that have ended.
 const EVICTED_PART_MAX: f64 = 0.5;
@@ -49,6 +52,7 @@ pub struct Routes {
     rounds: ArcSwap<BTreeMap<(NamespaceId, CoreId), u64>>,
     cores: u16,
     entries_max: usize,
+    memory: Option<Arc<Memory>>,
 }
 
 impl fmt::Debug for Routes {
@@ -67,7 +71,15 @@ impl Routes {
             rounds: ArcSwap::default(),
             cores,
             entries_max: (usize::from(cores) * ENTRIES_PER_CORE_MAX).min(PLACES_MAX / 4 * 3),
+            memory: None,
         }
+    }
+
+    /// Has a large table start over if `memory` has no room for its copy. After a burst most of its
+    /// series have ended, and on a coordinator nothing else would free them.
+    #[must_use]
+    pub fn within(self, memory: Arc<Memory>) -> Self {
+        Self { memory: Some(memory), ..self }
     }
 
     /// The current table, for a layout with `width` replicas. It may be narrower until its copy.
@@ -95,7 +107,8 @@ impl Routes {
             || table.rejected() > REJECTED_MAX.max(table.len() * table.width() / 2)
     }
 
-    /// Replaces a table by a larger copy without yielding; `None` as in [`RouteTable::begin_copy`].
+    /// Replaces a table by a larger copy without yielding; `None` as in [`RouteTable::begin_copy`],
+    /// and if it starts over instead.
     ///
     /// A large table needs this only if single requests fill it before [`Self::due_growth`] is
     /// called. The work is then proportional to those requests.
@@ -123,7 +136,18 @@ impl Routes {
         width: usize,
     ) -> Option<Growth> {
         let size = table.begin_copy(width)?;
+        let lacks_room = |memory: &Arc<Memory>| !memory.has_room_after_flushes(size.bytes());
+        if table.len() > COPIED_AT_ONCE_MAX && self.memory.as_ref().is_some_and(lacks_room) {
+            self.clear(|of| of == id);
+            return None;
+        }
         Some(Growth { routes: Arc::clone(self), id, table: Arc::clone(table), size })
+    }
+
+    /// The memory of the entries of series beyond the limits of their tenants.
+    #[must_use]
+    pub fn rejected_bytes(&self) -> u64 {
+        self.tables.load().values().map(|table| table.beyond_limits() * REJECTED_BYTES).sum()
     }
 
     /// The current round of a core of this node.

@@ -40,7 +40,7 @@ use m3_dbnode::catalog::Catalog;
 use m3_dbnode::request::{Destination, Origin, WriteResponse};
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Drained, boxed};
+use m3_io::{Drained, boxed, budget};
 use m3_metric::{NamespaceId, Sample, Span, Timestamp, WriteBatch, WriteOutcome};
 use m3_shard::SampleValidator;
 use rewrite::Rewriter;
@@ -55,8 +55,6 @@ use tier::{Naming, RuleCache, TierSplit};
 const STOPPING: &str = "the node is stopping";
 /// A sample that arrives this soon after its timestamp needs no stamp.
 const PUNCTUAL: Span = Span::from_s(60);
-/// The outcomes of relabeling on all cores take at most 1/N of the memory limit.
-const OUTCOMES_MEMORY_PART: u64 = 8;
 
 /// The write path of one core.
 pub struct Writer {
@@ -110,10 +108,8 @@ impl Writer {
         stats: Rc<RefCell<CallStats>>,
     ) -> Self {
         let standalone = Rc::new(Layout::standalone(shared.storage.shards));
-        let outcomes_bytes_max = match shared.storage.memory.limit() {
-            0 => usize::MAX,
-            limit => (limit / OUTCOMES_MEMORY_PART) as usize / port.peers().len(),
-        };
+        let of_node = budget::Share::Relabeling.of_or_unlimited(shared.storage.memory.limit());
+        let outcomes_bytes_max = of_node as usize / port.peers().len();
         let rewriter = Rewriter::new(Arc::clone(&shared.routes.key), outcomes_bytes_max);
 
         Self {

@@ -5,12 +5,15 @@
 //! headers and bodies while they arrive (`http::server`), bodies while they are decompressed
 //! (`http::api`), responses while they are written. Writes that add series and queries that read
 //! samples allocate gradually, and recheck the limit every few milliseconds.
+//!
+//! New series must also leave the memory free that the next flush of every core will take. Samples
+//! of known series and queries may use it, but make it scarce, which starts that flush.
 
 mod huge_pages;
 
 pub use huge_pages::HugePages;
 
-use m3_io::budget::{Budget, MemoryReservation, WAIT_MAX};
+use m3_io::budget::{Budget, MemoryReservation, Share, WAIT_MAX};
 use m3_io::time::{self, Monotonic};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -29,19 +32,8 @@ pub fn share_of(available: u64) -> u64 {
 const ROOM_MIN: u64 = 96 << 20;
 
 /// The minimum interval at which a core returns memory to the OS, unless usage has grown by
-/// 1/[`COLLECT_GROWTH_PART`] of the limit since.
+/// [`Share::AllocatorGrowth`] since.
 const COLLECT_EVERY: Duration = Duration::from_secs(2);
-const COLLECT_GROWTH_PART: u64 = 128;
-/// Memory is scarce when less than 1/N of the limit is left.
-const SCARCE_PART: u64 = 8;
-/// Writes wait when less than 1/N of the limit is left and more is about to be freed, which leaves
-/// room for writes in progress.
-const WAIT_PART: u64 = 16;
-/// The most room that is left for writes in progress.
-const WAIT_ROOM_MAX: u64 = 64 << 20;
-/// After writes were rejected, they are admitted again once 1/N of the limit is free. Otherwise a
-/// node at its limit would accept a few requests out of many whenever a little memory is freed.
-const FREE_AGAIN_PART: u64 = 32;
 const SMALL_QUERY_BYTES: u64 = 1 << 20;
 
 thread_local! {
@@ -75,8 +67,10 @@ pub struct Memory {
     rejected_queries: AtomicU64,
     /// Whether a write was rejected and little memory has been freed since.
     writes_wait: AtomicBool,
-    /// What the next flushes of all cores will take to copy long labels.
+    /// What the next flushes of all cores will take.
     flush_bytes: AtomicU64,
+    /// How often new series did not fit.
+    series_waits: AtomicU64,
     pub huge_pages: HugePages,
 }
 
@@ -93,6 +87,7 @@ impl Memory {
             rejected_queries: AtomicU64::default(),
             writes_wait: AtomicBool::default(),
             flush_bytes: AtomicU64::default(),
+            series_waits: AtomicU64::default(),
             huge_pages: HugePages::default(),
         }
     }
@@ -107,6 +102,12 @@ impl Memory {
     #[must_use]
     pub fn limit(&self) -> u64 {
         self.budget.limit()
+    }
+
+    /// The bytes of a share of the limit ([`Share::of`]).
+    #[must_use]
+    pub fn share(&self, share: Share) -> u64 {
+        self.budget.share(share)
     }
 
     /// Whether the limit is reached even after this core has returned its free memory.
@@ -133,19 +134,69 @@ impl Memory {
         }
     }
 
-    fn has_room_after_flushes(&self, bytes: u64) -> bool {
-        self.budget.has_room(bytes + self.flush_bytes.load(Ordering::Relaxed))
+    /// What the next flushes of all cores will take.
+    #[must_use]
+    pub fn flush_bytes(&self) -> u64 {
+        self.flush_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether `bytes` are free besides [`Self::flush_bytes`].
+    #[must_use]
+    pub fn has_room_after_flushes(&self, bytes: u64) -> bool {
+        self.budget.has_room(bytes.saturating_add(self.flush_bytes()))
+    }
+
+    /// Whether new series of `bytes` would leave room for flushes and for other writes.
+    pub(crate) fn has_room_for_series(&self, bytes: u64) -> bool {
+        self.has_room_after_flushes(bytes.saturating_add(self.share(Share::WriteRoom)))
+    }
+
+    /// Reserves `bytes` for new series, if they leave `room` besides that of flushes. Otherwise it
+    /// counts a shortage.
+    pub(crate) fn reserve_for_series(&self, bytes: u64, room: u64) -> Option<MemoryReservation> {
+        let has_room = || self.has_room_after_flushes(bytes + room);
+        let fits = has_room() || self.collect() && has_room();
+        let reservation = fits.then(|| self.budget.reserve(bytes)).flatten();
+        if reservation.is_none() {
+            self.series_waits.fetch_add(1, Ordering::Relaxed);
+        }
+        reservation
+    }
+
+    /// Pauses a write whose new series do not fit, or rejects it if waiting does not help.
+    pub(crate) async fn delay_series(&self, until: Monotonic) -> Result<(), NoMemory> {
+        if self.budget.delay_write(until).await {
+            return Ok(());
+        }
+        Err(self.rejection(&format!(
+            "new series are rejected for now, since {} MiB must stay free for flushes and writes",
+            (self.flush_bytes() + self.share(Share::WriteRoom)).div_ceil(1 << 20)
+        )))
+    }
+
+    /// A counter that increases whenever new series do not fit or a write is rejected.
+    pub(crate) fn shortages(&self) -> u64 {
+        self.series_waits.load(Ordering::Relaxed) + self.budget.rejected_writes()
     }
 
     /// Whether little memory is left, or too little for a write that waits.
     #[must_use]
     pub fn is_scarce(&self) -> bool {
-        !self.has_room_after_flushes(self.limit() / SCARCE_PART) || self.budget.has_waiting_writes()
+        !self.has_room_after_flushes(self.share(Share::Scarce)) || self.budget.has_waiting_writes()
+    }
+
+    /// What can be taken before memory is scarce.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        match self.limit() {
+            0 => u64::MAX,
+            limit => (limit - self.share(Share::Scarce))
+                .saturating_sub(self.budget.used() + self.flush_bytes()),
+        }
     }
 
     /// Whether so little is left that writes should wait for more.
-    fn is_short(&self) -> bool {
-        !self.has_room_after_flushes((self.limit() / WAIT_PART).min(WAIT_ROOM_MAX))
+    pub(crate) fn is_short(&self) -> bool {
+        !self.has_room_for_series(0)
     }
 
     /// Delays a request while memory is short and more is about to be freed, at most until `until`.
@@ -159,7 +210,7 @@ impl Memory {
     /// Returns whether it did.
     pub fn collect(&self) -> bool {
         let now = time::now();
-        let little = self.limit() / COLLECT_GROWTH_PART;
+        let little = self.share(Share::AllocatorGrowth);
         if let Some((last, left)) = COLLECTED.get()
             && now.since(last) < COLLECT_EVERY
             && self.budget.used() <= left.saturating_add(little)
@@ -183,27 +234,25 @@ impl Memory {
     /// Waits first if memory may be freed.
     pub async fn admit_write(&self) -> Result<(), NoMemory> {
         let waits = self.writes_wait.load(Ordering::Relaxed);
-        let room = if waits { self.limit() / FREE_AGAIN_PART } else { 0 };
-        self.wait_for_room(room, time::now().plus(WAIT_MAX)).await?;
+        // Otherwise a full node would accept a few requests out of many whenever a little is freed.
+        let room = if waits { self.share(Share::WritesResume) } else { 0 };
+        let until = time::now().plus(WAIT_MAX);
+        while self.wait(until).await || room > 0 && !self.budget.has_room(room) {
+            self.delay_write(until).await?;
+        }
         if waits {
             self.writes_wait.store(false, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// Lets an admitted write continue once the limit is not reached, or rejects its remainder.
-    pub async fn continue_write(&self, until: Monotonic) -> Result<(), NoMemory> {
-        self.wait_for_room(0, until).await
-    }
-
-    async fn wait_for_room(&self, room: u64, until: Monotonic) -> Result<(), NoMemory> {
-        while self.wait(until).await || room > 0 && !self.budget.has_room(room) {
-            if !self.budget.delay_write(until).await {
-                self.writes_wait.store(true, Ordering::Relaxed);
-                return Err(self.rejection("the write is rejected for now"));
-            }
+    /// Pauses a write at the limit, or rejects it if waiting does not help.
+    pub(crate) async fn delay_write(&self, until: Monotonic) -> Result<(), NoMemory> {
+        if self.budget.delay_write(until).await {
+            return Ok(());
         }
-        Ok(())
+        self.writes_wait.store(true, Ordering::Relaxed);
+        Err(self.rejection("the write is rejected for now"))
     }
 
     /// Lets a query start or continue, unless the limit is reached.

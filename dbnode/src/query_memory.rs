@@ -10,6 +10,7 @@ use crate::error::FetchError;
 use crate::memory::{Memory, NoMemory};
 use crate::tenant::QueryOwner;
 use m3_cluster::tenants::Limit;
+use m3_io::budget::Share;
 use m3_query::QueryError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -18,8 +19,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 const PIECE_BYTES: u64 = 64 << 10;
 /// It is also at most 1/N ahead, so that the results of many cores count no more than that of one.
 const AHEAD_PART: u64 = 128;
-/// Results that together take more than 1/N of `memory.limit` have to leave some of it free.
-const LARGE_PART: u64 = 8;
 /// A query leaves 1/N of its own size free, and the size of all others.
 const OWN_PART: u64 = 4;
 /// However large the others are, it need not leave more than so many times its size.
@@ -54,7 +53,7 @@ impl QueriesMemory {
     fn check_room(&self, of_one: u64, of_all: u64) -> Result<(), NoMemory> {
         let free_min = of_one / OWN_PART + of_all.saturating_sub(of_one);
         let free_min = free_min.min(of_one.saturating_mul(FREE_FACTOR_MAX));
-        if of_all <= self.memory.limit() / LARGE_PART || self.memory.has_room(free_min) {
+        if of_all <= self.memory.share(Share::QueryResults) || self.memory.has_room(free_min) {
             return Ok(());
         }
         Err(self.memory.reject_large_query(of_one))

@@ -40,6 +40,7 @@ mod opener;
 mod peer_series;
 mod read;
 mod reader;
+mod reclaim;
 mod release;
 mod replay;
 mod retention;
@@ -74,6 +75,7 @@ use crate::catalog::Catalog;
 use crate::changes::{AGES, ChangedSeries, SeriesValues};
 use crate::cluster_time::{ClockReading, ClusterTime};
 use crate::downsample::RawTarget;
+use crate::memory::NoMemory;
 use crate::request::{Destination, Origin, WriteJob, WriteResponse};
 use crate::shared::Shared;
 use crate::turn::QueryTurns;
@@ -90,8 +92,10 @@ use m3_shard::series::AggregateMode;
 use m3_shard::{
     Admission, CoreStore, LearnedSeries, NamespaceStore, StoreOutcome, ValidationResult,
 };
+use reclaim::AdmittedSamples;
 use state::CoreState;
 use std::cell::RefCell;
+use std::ops::Range;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
@@ -206,6 +210,12 @@ impl DbNode {
         &self.state.shared
     }
 
+    /// The memory of the samples that queries on this core have loaded from files.
+    #[must_use]
+    pub fn read_batch_bytes(&self) -> u64 {
+        self.state.batches.bytes()
+    }
+
     /// The queries' turns on this core.
     #[must_use]
     pub fn turns(&self) -> &QueryTurns {
@@ -259,8 +269,7 @@ impl DbNode {
         }
         self.windows.downsampler.borrow_mut().follow_moves(&self.state.store.borrow(), namespace);
         let old = self.state.with(namespace, NamespaceStore::end_eviction);
-        // Dropping is slow, since each series has many allocations.
-        let _ = self.compactor.helper.run(move || drop(old)).await;
+        self.flusher.free_evicted(old).await;
     }
 
     /// From now on resolves samples with equal timestamps by their stamps, as replicas do.
@@ -294,7 +303,7 @@ impl DbNode {
             Box::pin(self.wait_unless_deferred(to.namespace, samples.len())).await;
         }
         let until = time::now().plus(WAIT_MAX);
-        self.flusher.wait_for_memory(until).await;
+        self.flusher.wait_to_write(until).await;
 
         let _late = self.windows.expect_late(to, samples).await;
         self.write_parts(to, samples, buffer, until).await.unwrap_or_else(|error| {
@@ -430,20 +439,17 @@ impl DbNode {
         let mut done = 0;
 
         while done < samples.len() {
-            if done > 0 {
-                // Aggregated values skip the check: they are few, and nobody would resend them.
-                if to.origin != Origin::Windows {
-                    self.flusher.update_relief();
-                    if let Err(full) = self.state.shared.memory.continue_write(until).await {
-                        response.counts.unavailable.add((samples.len() - done) as u64, full.text);
-                        break;
-                    }
+            let end = samples.len().min(done + SAMPLES_AT_ONCE);
+            let admitted = match self.admit_part(to, (samples, buffer), done..end, until).await {
+                Ok(admitted) => admitted,
+                Err(full) => {
+                    response.counts.unavailable.add((samples.len() - done) as u64, full.text);
+                    break;
                 }
-                m3_io::yield_now().await;
-            }
+            };
 
             self.state.check_usable().map_err(|_| WriteError::ending())?;
-            let part = samples.part(done..samples.len().min(done + SAMPLES_AT_ONCE));
+            let part = samples.part(done..done + admitted.count);
             let part = part.with_histograms(HISTOGRAMS_AT_ONCE);
             let bytes_max = self.log_bytes_max(to.namespace, part, buffer);
             abort_on_panic_future(pin!(self.state.log.room(bytes_max))).await?;
@@ -461,9 +467,40 @@ impl DbNode {
                 }
             }
             done += part.len();
+
+            if admitted.reservation.is_some() {
+                // The new series count as reserved until they count as resident.
+                self.state.shared.memory.budget().read_again();
+                self.flusher.publish_flush_bytes();
+            }
         }
 
         Ok(response)
+    }
+
+    /// Checks the memory limit before the samples `part` of a write, and yields unless they are the
+    /// first.
+    async fn admit_part(
+        &self,
+        to: Destination,
+        (samples, buffer): (&Samples, &[u8]),
+        part: Range<usize>,
+        until: Monotonic,
+    ) -> Result<AdmittedSamples, NoMemory> {
+        // Aggregated values skip the check: they are few, and nobody would resend them.
+        let is_checked = to.origin != Origin::Windows;
+        if part.start > 0 {
+            if is_checked {
+                self.flusher.continue_write(until).await?;
+            }
+            m3_io::yield_now().await;
+        }
+
+        // The store of a core that is about to exit may be inconsistent.
+        if !is_checked || self.state.check_usable().is_err() {
+            return Ok(AdmittedSamples { count: part.len(), reservation: None });
+        }
+        self.flusher.admit_series(to.namespace, (&samples.as_slice()[part], buffer), until).await
     }
 
     /// Stores one chunk and feeds the downsampler. Returns `None` if the namespace was deleted.

@@ -10,7 +10,7 @@
 
 use crate::message::{Request, Response, TransferGuard};
 use date::DateLine;
-use m3_io::budget::Budget;
+use m3_io::budget::{Budget, Share};
 use m3_io::net::accept::{self, Admission, ConnectionCounter, ListenerTimeouts, Server};
 use m3_io::net::tls::Protocols;
 use m3_io::net::{AcceptError, TcpListener, TcpStream};
@@ -135,9 +135,6 @@ pub trait Handler: 'static {
     }
 }
 
-/// No buffers are kept for reuse when less than 1/n of the memory limit is left.
-const SCARCE_PART: u64 = 8;
-
 /// Connections per core that are accepted even at the memory limit; any more get a 503.
 const CONNECTIONS_GUARANTEED: usize = 1000;
 
@@ -167,7 +164,7 @@ impl<H> ServerState<H> {
 
     /// Keeps the buffer of a body for the next one, unless little memory is left.
     fn keep_body(&self, body: Vec<u8>) {
-        if self.budget.has_room(self.budget.limit() / SCARCE_PART) {
+        if self.budget.has_room(self.budget.share(Share::Scarce)) {
             self.bodies.give(body, self.limits.spare_body_bytes);
         }
     }

@@ -19,6 +19,7 @@ pub(crate) struct Text(u64);
 #[derive(Default)]
 pub(crate) struct Arena {
     chunks: Vec<Vec<u8>>,
+    text_bytes: u64,
 }
 
 impl Arena {
@@ -32,6 +33,7 @@ impl Arena {
         let chunk = &mut self.chunks[index];
         let offset = ((index as u64) << CHUNK_SHIFT) | chunk.len() as u64;
         chunk.extend_from_slice(bytes);
+        self.text_bytes += bytes.len() as u64;
         Text(offset << 16 | bytes.len() as u64)
     }
 
@@ -45,6 +47,11 @@ impl Arena {
 
     pub(crate) fn str(&self, text: Text) -> &str {
         std::str::from_utf8(self.bytes(text)).expect("a canonical block is UTF-8")
+    }
+
+    /// The bytes of all texts.
+    pub(crate) const fn text_bytes(&self) -> u64 {
+        self.text_bytes
     }
 
     /// Bytes taken from the allocator.

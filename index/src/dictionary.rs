@@ -11,6 +11,7 @@ use crate::arena::{Arena, Text};
 use crate::list::{List, Tails};
 use crate::order::Order;
 use crate::slab::Slab;
+use crate::table::TableSize;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use m3_metric::labels::{LabelChange, changes, read_label};
@@ -55,6 +56,8 @@ pub(crate) struct Dictionary {
     /// The labels of the last series, and their pairs. The lists of these and their names are open.
     last_labels: Vec<u8>,
     last_pairs: Vec<u32>,
+    /// The labels of all series.
+    label_count: u64,
 }
 
 impl Default for Dictionary {
@@ -68,6 +71,7 @@ impl Default for Dictionary {
             hasher: RandomState::default(),
             last_labels: Vec::new(),
             last_pairs: Vec::new(),
+            label_count: 0,
         }
     }
 }
@@ -104,6 +108,7 @@ impl Dictionary {
             at += 1;
         }
         tails.advance();
+        self.label_count += self.last_pairs.len() as u64;
 
         canonical.clone_into(&mut previous);
         self.last_labels = previous;
@@ -183,6 +188,17 @@ impl Dictionary {
         hasher.write(value);
         let hash = hasher.finish();
         ((hash >> 56) as usize % TABLE_PARTS, hash as u32)
+    }
+
+    /// The contents of a label table of all series.
+    pub(crate) fn table_size(&self, series: u64) -> TableSize {
+        TableSize {
+            rows: series,
+            labels: self.label_count,
+            names: self.names.len() as u64,
+            values: self.pairs.len().into(),
+            text_bytes: self.arena.text_bytes(),
+        }
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {

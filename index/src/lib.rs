@@ -91,6 +91,12 @@ impl Index {
         self.tails.ordinals()
     }
 
+    /// About the most memory that a [`TableBuilder`] takes for all series.
+    #[must_use]
+    pub fn table_building_bytes(&self) -> u64 {
+        self.dictionary.table_size(self.series_count()).building_bytes()
+    }
+
     /// Bytes of memory of the index: exact for texts and tables, estimated for bitmaps.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {

@@ -9,8 +9,11 @@
 //! Code that can free memory announces it ([`Budget::relief`]). While a release is pending, and for
 //! a while after it, writes wait instead of being rejected ([`Budget::delay_write`]).
 
+mod share;
 #[cfg(test)]
 mod tests;
+
+pub use share::{Definition, Share};
 
 use crate::process::resident_bytes;
 use crate::time::{self, Monotonic};
@@ -27,10 +30,6 @@ pub const FRESH_FOR: Duration = Duration::from_millis(5);
 pub const WAIT_MAX: Duration = Duration::from_secs(8);
 /// How often a task that waits for memory checks again.
 pub const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// A large write leaves 1/N of the limit, up to so many bytes. That is twice the room below which
-/// all writes wait.
-const HEADROOM_PART: u64 = 8;
-const HEADROOM_BYTES_MAX: u64 = 128 << 20;
 
 /// The memory budget, shared by all cores.
 #[derive(Debug)]
@@ -83,6 +82,13 @@ impl Budget {
         self.limit
     }
 
+    /// The bytes of a share of the limit ([`Share::of`]).
+    #[inline]
+    #[must_use]
+    pub fn share(&self, share: Share) -> u64 {
+        share.of(self.limit)
+    }
+
     /// Resident bytes by a fresh reading, plus reserved bytes.
     #[must_use]
     pub fn used(&self) -> u64 {
@@ -122,7 +128,7 @@ impl Budget {
     /// An empty reservation that leaves room to others. A large write keeps what it has while it
     /// waits for more, and would make ordinary ones wait as long.
     pub fn for_large_write(self: &Arc<Self>) -> MemoryReservation {
-        let headroom = (self.limit / HEADROOM_PART).min(HEADROOM_BYTES_MAX);
+        let headroom = self.share(Share::LargeWriteRoom);
         MemoryReservation { budget: Arc::clone(self), bytes: 0, headroom }
     }
 

@@ -78,6 +78,12 @@ impl Pool {
         Arc::new(Self { what, bytes_max, bytes: AtomicUsize::new(0), has_room: Box::new(has_room) })
     }
 
+    /// What all accounts hold.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Relaxed)
+    }
+
     #[must_use]
     pub fn open_account(self: &Arc<Self>, owner: Owner) -> Arc<Account> {
         Arc::new(Account { pool: Arc::clone(self), owner, bytes: AtomicUsize::new(0) })

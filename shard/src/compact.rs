@@ -14,7 +14,7 @@
 mod merger;
 mod trim;
 
-pub use merger::Inputs;
+pub use merger::{Inputs, MemoryCheck};
 pub use trim::trim;
 
 use crate::block::{BlockBuilder, BlockError, BlockName, Files, FinishedFile, Output, Volume};
@@ -32,7 +32,7 @@ use std::rc::Rc;
 /// what the tombstones of `list` cover. Returns nothing if no sample is left.
 ///
 /// # Errors
-/// If a file cannot be read or written. Then nothing has changed.
+/// If a file cannot be read or written, or `has_room` says no. Then nothing has changed.
 #[boxed]
 pub async fn merge(
     helper: &Helper,
@@ -41,6 +41,7 @@ pub async fn merge(
     dir: &Path,
     list: &VolumeList,
     files: &[Rc<VolumeFile>],
+    has_room: Option<MemoryCheck>,
 ) -> Result<Option<FinishedFile>, BlockError> {
     let newest = files.last().expect("some files are merged").name;
     debug_assert!(
@@ -55,7 +56,8 @@ pub async fn merge(
     let merges = 1 + files.iter().map(|file| file.name.volume.merges).max().unwrap_or_default();
     let name = BlockName { volume: Volume { merges, ..newest.volume }, ..newest };
     let target = CopyTarget { dir, namespace, name, parts: &[ShardRange::ALL] };
-    copy(helper, shards, target, list, files).await
+    let inputs = Inputs::open(list, files, (target.parts, None)).await?;
+    write_named(helper, shards, target, inputs.within(has_room)).await
 }
 
 /// The file that [`copy`] writes.
@@ -83,8 +85,18 @@ pub async fn copy(
     list: &VolumeList,
     files: &[Rc<VolumeFile>],
 ) -> Result<Option<FinishedFile>, BlockError> {
+    let inputs = Inputs::open(list, files, (target.parts, None)).await?;
+    write_named(helper, shards, target, inputs).await
+}
+
+async fn write_named(
+    helper: &Helper,
+    shards: ShardMap,
+    target: CopyTarget<'_>,
+    inputs: Inputs,
+) -> Result<Option<FinishedFile>, BlockError> {
     let mut out = Files::new(target.dir);
-    let written = match write_copy(helper, shards, (target, None), list, files, &mut out).await {
+    let written = match write_copy(helper, shards, target, inputs, &mut out).await {
         Ok(()) => out.name_all().await.map_err(BlockError::Io),
         Err(error) => Err(error),
     };
@@ -113,9 +125,9 @@ pub async fn export(
     list: &VolumeList,
     files: &[Rc<VolumeFile>],
 ) -> Result<Option<(FinishedFile, File)>, BlockError> {
+    let inputs = Inputs::open(list, files, (target.parts, Some(wanted))).await?;
     let mut out = Files::new(target.dir);
-    let open = match write_copy(helper, shards, (target, Some(wanted)), list, files, &mut out).await
-    {
+    let open = match write_copy(helper, shards, target, inputs, &mut out).await {
         Ok(()) => out.open_last().await.map_err(BlockError::Io),
         Err(error) => Err(error),
     };
@@ -126,13 +138,11 @@ pub async fn export(
 async fn write_copy(
     helper: &Helper,
     shards: ShardMap,
-    (target, wanted): (CopyTarget<'_>, Option<&ShardSet>),
-    list: &VolumeList,
-    files: &[Rc<VolumeFile>],
+    target: CopyTarget<'_>,
+    inputs: Inputs,
     out: &mut Files<'_>,
 ) -> Result<(), BlockError> {
-    let CopyTarget { namespace, name, parts, .. } = target;
-    let inputs = Inputs::open(list, files, (parts, wanted)).await?;
+    let CopyTarget { namespace, name, .. } = target;
     let builder = BlockBuilder::new(inputs.content(), namespace, &name, shards);
 
     let append = async |bytes| Ok(out.append(Output { name, bytes, is_last: false }).await?);

@@ -14,7 +14,7 @@ mod order;
 mod tests;
 
 use crate::block::{Files, FinishedFile, Volume};
-use crate::namespace::FrozenBatch;
+use crate::namespace::{FrozenBatch, NamespaceStore};
 use crate::owner::{ShardMap, ShardRange};
 use crate::store::CoreStore;
 use encode::{Encoded, Encoder};
@@ -49,6 +49,12 @@ impl FlushError {
     pub fn is_full(&self) -> bool {
         matches!(self, Self::Io(error) if file::is_full(error))
     }
+}
+
+/// `most`, or fewer if the labels of so many series may not fit into a batch.
+fn series_at_once(store: &NamespaceStore, most: usize) -> usize {
+    let longest = store.label_bytes_max(1).max(1) as usize;
+    (BATCH_BYTES / longest).clamp(1, most)
 }
 
 /// The state shared by all flushes of a core.
@@ -106,10 +112,14 @@ impl Flusher {
         files: &mut Files<'_>,
     ) -> Result<(), FlushError> {
         let mut batch = FrozenBatch::default();
-        for series in order.chunks(SERIES_AT_ONCE) {
+        let mut rest = order;
+        while !rest.is_empty() {
             {
                 let mut store = store.borrow_mut();
                 let store = store.namespace_mut(namespace).ok_or(FlushError::Deleted)?;
+                let series;
+                (series, rest) =
+                    rest.split_at(series_at_once(store, SERIES_AT_ONCE).min(rest.len()));
                 store.copy_frozen(series, &mut batch);
             }
             yield_now().await;

@@ -51,8 +51,8 @@ pub mod volumes;
 pub use extent::Extent;
 pub use labels::LabelPicker;
 pub use namespace::{
-    Admission, HeadStats, LearnedSeries, NamespaceStore, OldSeries, ReadBuffer,
-    SERIES_LIMIT_REACHED, StoreOptions, StoreOutcome, Window, WriteStats,
+    Admission, HeadStats, LearnedSeries, NamespaceStore, NewSeries, OldSeries, ReadBuffer,
+    SERIES_LIMIT_REACHED, SeriesSize, StoreOptions, StoreOutcome, Window, WriteStats,
 };
 pub use owner::{ShardMap, ShardRange};
 pub use packed::PackedSeries;

@@ -25,6 +25,7 @@ use admit::Reservations;
 use deferred::DeferredWrites;
 use duplicates::LookupBudget;
 use evict::Eviction;
+use footprint::{FrozenFlush, FrozenIndex};
 use m3_index::{Index, Matchers, Postings, TABLE_ROWS_MAX};
 use m3_io::CoreId;
 use m3_metric::labels::LabelLimits;
@@ -41,6 +42,7 @@ mod deferred;
 mod delete;
 mod duplicates;
 mod evict;
+mod footprint;
 mod freeze;
 mod head;
 mod histograms;
@@ -55,6 +57,7 @@ mod write;
 
 pub use admit::Admission;
 pub use evict::OldSeries;
+pub use footprint::{NewSeries, SeriesSize};
 pub use freeze::FrozenBatch;
 pub use head::{ActiveSeries, HeadStats};
 pub use outcome::{LearnedSeries, StoreOutcome};
@@ -120,6 +123,8 @@ pub struct NamespaceStore {
     /// Label bytes of the other series that the current generation has saved by edits.
     saved_label_bytes: u64,
     index: Index,
+    frozen_index: FrozenIndex,
+    frozen_flush: FrozenFlush,
     /// The state of an eviction in progress.
     eviction: Option<Eviction>,
     moves: u64,
@@ -189,6 +194,8 @@ impl NamespaceStore {
             repeated_label_bytes: 0,
             saved_label_bytes: 0,
             index: Index::default(),
+            frozen_index: FrozenIndex::default(),
+            frozen_flush: FrozenFlush::default(),
             eviction: None,
             moves: 0,
             active: BTreeMap::new(),
@@ -366,6 +373,7 @@ impl NamespaceStore {
         let bytes = payload.len() - before;
         if series < self.logged_before {
             self.repeated_label_bytes += bytes as u64;
+            self.frozen_index.written_again += 1;
         } else {
             self.saved_label_bytes += labels.len().saturating_sub(bytes) as u64;
         }

@@ -246,6 +246,20 @@ impl SeriesTable {
         self.of_all((times_ns.len() - ended) as u64)
     }
 
+    /// The memory of the next piece of entries and of the doubled hash table, if they are near.
+    #[must_use]
+    pub fn growth_bytes(&self) -> u64 {
+        let is_near = |len: usize, capacity: usize| len >= capacity / 8 * 7;
+        let piece = self.hot.last().filter(|piece| is_near(piece.len(), piece.capacity()));
+        let entries = piece.map_or(0, |piece| PIECE.min(2 * piece.capacity()));
+
+        let mut bytes = entries * (size_of::<Hot>() + size_of::<Cold>());
+        if is_near(self.by_hash.len(), self.by_hash.capacity()) {
+            bytes += 2 * self.by_hash.allocation_size();
+        }
+        bytes as u64
+    }
+
     /// Bytes of memory of entries, labels and the hash table; streams are counted separately.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {

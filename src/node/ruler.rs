@@ -105,6 +105,7 @@ impl Ruler {
 
     pub(super) fn stats(&self) -> RulerStats {
         let are_files_bad = self.manager.as_ref().is_some_and(|manager| manager.are_files_bad());
-        RulerStats { are_files_bad, ..self.scheduler.stats() }
+        let memory = self.manager.as_ref().map(|manager| manager.memory()).unwrap_or_default();
+        RulerStats { are_files_bad, memory, ..self.scheduler.stats() }
     }
 }

@@ -8,7 +8,6 @@ use crate::prometheus::free_addr;
 use m3_formats::remote_write::WriteRequestWriter;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// A body of `count` series `metric{n}` with one sample each.
 pub fn series(metric: &str, first: usize, count: usize, ms: i64) -> Vec<u8> {
@@ -189,42 +188,37 @@ const SLACK_MIB: u64 = 48;
 
 #[test]
 #[ignore = "system"]
-fn a_flood_of_series_ends_at_the_memory_limit_and_the_node_survives() {
+fn a_flood_of_series_stays_within_the_memory_limit_and_the_node_recovers() {
     let node = start_with("memory: { limit: 160000000 }\n", &["--cores", "0"]);
     let mut client = node.client();
     let now = now_ms();
-    let mut rejected = None;
-    for round in 0..500 {
-        let response = client.remote_write(&series("flood", round * 2000, 2000, now));
-        if response.status == 503 {
-            rejected = Some(round);
-            break;
+    let mut write = |name, first| {
+        let body = series(name, first, 2000, now);
+        until("the write to be accepted", PATIENCE, || {
+            let response = client.remote_write(&body);
+            (response.status != 503).then(|| response.expect(200))
+        });
+    };
+
+    // Until the node has evicted series to make room for further ones.
+    let evictions = || node.metric("m3ring_memory_reclaims_total{result=\"evicted\"}");
+    let mut stored = 0;
+    while evictions() == 0.0 {
+        assert!(stored < 2_000_000, "the limit is never reached");
+        for _ in 0..10 {
+            write("flood", stored);
+            stored += 2000;
         }
-        response.expect(200);
     }
 
-    let stored = rejected.expect("the limit is reached") * 2000;
-    // A flush may free a little, and then no more: trying again does not help for ever.
-    let mut in_a_row = 0;
-    let mut more = 0;
-
-    while in_a_row < 50 {
-        let response = client.remote_write(&series("more", more * 2000, 2000, now));
-        if response.status == 200 {
-            in_a_row = 0;
-            more += 1;
-            assert!(more * 2000 < stored, "more series are taken than there was room for");
-            continue;
-        }
-
-        response.expect(503);
-        in_a_row += 1;
-        std::thread::sleep(Duration::from_millis(if in_a_row < 40 { 10 } else { 500 }));
-    }
+    write("after", 0);
+    wait_until("queries to be served", || {
+        client.query("count(after)", now as f64 / 1e3).status == 200
+    });
+    assert_eq!(client.value("count(after)", now), "2000");
 
     let peak = node.peak_mib();
     assert!(peak < 160 + SLACK_MIB, "{peak} MiB were resident");
-    client.get("/health").expect(200);
     println!("{stored} series were stored, {peak} MiB were resident");
 }
 

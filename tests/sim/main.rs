@@ -5,6 +5,7 @@
 #![cfg(debug_assertions)]
 
 mod bucket;
+mod bursts;
 mod clock;
 mod cluster;
 mod cores;

@@ -144,25 +144,19 @@ fn flushes_and_compactions_of_long_labels_stay_near_the_limit() {
         let before = meter.resident_bytes();
         let heap = Measurement::start();
 
-        for request in 0.. {
+        // More than fit, so flushes, evictions and compactions run at the limit.
+        for request in 0..100 {
             let mut writer = WriteRequestWriter::default();
             for series in 0..20 {
                 let value = format!("{request:04}{series:02}").repeat(10_000);
                 writer.push(&[("__name__", "long"), ("v", &value)], &[(m3_sim::now_ms(), 1.0)]);
             }
-            if client
-                .write(&[], &writer.body())
-                .await
-                .map_or(true, |response| response.status != 200)
-            {
-                assert!(request > 20, "only {request} writes are accepted");
-                break;
-            }
+            client.write(&[], &writer.body()).await.expect("a response").assert_status(200);
             time::sleep(Duration::from_millis(100)).await;
         }
 
         time::sleep(Duration::from_secs(5)).await;
         let peak = before + heap.usage().peak_bytes;
-        assert!(peak < LIMIT / 10 * 11, "{peak} bytes");
+        assert!(peak < LIMIT / 20 * 21, "{peak} bytes");
     });
 }

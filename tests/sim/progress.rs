@@ -115,3 +115,9 @@ fn files_that_hang_stop_neither_scrapes_nor_the_disk() {
 fn nodes_whose_log_is_not_read_go_on_serving() {
     play(ProgressScenario::StuckLog);
 }
+
+#[test]
+#[ignore = "system"]
+fn nodes_take_more_series_than_their_memory_holds_and_recover() {
+    play(ProgressScenario::SeriesBurst);
+}

@@ -85,7 +85,7 @@ fn concurrent_prefetches_and_sparse_reads_stay_within_their_part_of_the_memory()
             let results = try_join_all(16, (0..16).map(&read)).await.unwrap();
             assert!(results.iter().all(|result| *result == expected));
             // The server and hedged requests get as much again.
-            let bytes_max = 2 * MEMORY_LIMIT / TRANSFERS_PART;
+            let bytes_max = 2 * Share::BucketResponses.of(MEMORY_LIMIT);
             assert!(heap.usage().peak_bytes <= bytes_max, "{cache_bytes}: {:?}", heap.usage());
         };
         m3_io::runtime::run_here(Driver::Epoll, Box::pin(run)).unwrap();

@@ -151,6 +151,13 @@ pub(super) struct CopySize {
 }
 
 impl CopySize {
+    /// The memory of the table once it is full.
+    pub(super) const fn bytes(self) -> u64 {
+        let decisions = if self.has_decisions { 2 * size_of::<AtomicU64>() } else { 0 };
+        let entry = size_of::<Entry>() + (self.width - 1) * size_of::<Cell>() + decisions;
+        (self.places * size_of::<AtomicU32>() + self.places / 4 * 3 * entry) as u64
+    }
+
     /// An empty table. This takes long if the allocator has to clear memory that was used before.
     pub(super) fn allocate(self) -> RouteTable {
         let table = RouteTable::with_places(self.generation, self.width, self.places);
@@ -253,6 +260,10 @@ impl RouteTable {
     /// Counts entries of series that a tenant's limits have rejected, and returns all so far.
     pub(crate) fn add_beyond_limits(&self, count: u64) -> u64 {
         self.counts.beyond_limits.fetch_add(count, Relaxed) + count
+    }
+
+    pub(super) fn beyond_limits(&self) -> u64 {
+        self.counts.beyond_limits.load(Relaxed)
     }
 
     /// The entry with `key`, which is expected to follow entry `previous`.

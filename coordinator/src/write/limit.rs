@@ -13,7 +13,7 @@ mod share;
 use super::rewrite::retain_samples;
 use super::{Traffic, Writer};
 use crate::cluster::layout::Side;
-use crate::routes::{REJECTED_MAX, RouteTable};
+use crate::routes::{REJECTED_BYTES, REJECTED_MAX, RouteTable};
 use crate::rpc::{SeriesLimits, SeriesVerdict, TenantReport};
 use crate::tenant_leader::leaders::{Leaders, series_id};
 use crate::tenants::registry::TenantState;
@@ -21,7 +21,7 @@ use m3_cluster::tenants::{Limit, Tenancy};
 use m3_dbnode::forward::ThrottledTenant;
 use m3_dbnode::request::Destination;
 use m3_io::time::{self, Monotonic};
-use m3_io::{boxed, spawn};
+use m3_io::{boxed, budget, spawn};
 use m3_metric::{Labels, Sample, SeriesExemplar, Span, WriteBatch, WriteOutcome};
 use runs::{Kind, Runs};
 use share::Share;
@@ -38,8 +38,6 @@ const WAIT_MAX: Duration = Duration::from_secs(25);
 const STREAMED_WAIT_MAX: Duration = Duration::from_secs(600);
 /// Older samples are history, also if their sender does not say that it imports.
 const LIVE_AGE_MAX: Span = Span::from_s(3600);
-/// The routes may have one rejected series for so many bytes of the memory limit. That is 3% of it.
-const MEMORY_BYTES_PER_REJECTED: u64 = 2048;
 /// The error of series that have no verdict.
 const NOT_COUNTED: &str = "the active series of the tenant cannot be counted now: try again";
 
@@ -289,7 +287,8 @@ impl TenantWrite {
 
     /// Clears the routes when they are mostly of rejected series, which no eviction would free.
     fn bound_routes(&self, table: &RouteTable, added: usize) {
-        let by_memory = self.writer.shared.storage.memory.limit() / MEMORY_BYTES_PER_REJECTED;
+        let by_memory =
+            self.writer.shared.storage.memory.share(budget::Share::RejectedSeries) / REJECTED_BYTES;
         let most = by_memory.max(REJECTED_MAX.max(table.len() / 2) as u64);
         if table.add_beyond_limits(added as u64) > most {
             self.writer.shared.routes.clear(|of| of.namespace == self.to.namespace);

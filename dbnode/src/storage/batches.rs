@@ -3,6 +3,7 @@
 //! A reader takes half of what the others leave, so concurrent queries load smaller batches instead
 //! of more memory. None waits for another, since a query can have several readers.
 
+use m3_io::budget::Share;
 use std::cell::Cell;
 
 /// The bounds of a batch while no other is loaded.
@@ -12,9 +13,6 @@ const SAMPLES_MAX: u64 = 4 << 20;
 const SHRINK_MAX: u64 = 32;
 /// Approximate memory of a loaded sample with its decoded timestamp.
 const SAMPLE_BYTES: u64 = 8;
-/// The batches on all cores take 1/N of the memory limit. That is less than a node keeps free, so
-/// queries of many series also fit under a small limit.
-const MEMORY_PART: u64 = 12;
 
 pub(super) struct Batches {
     capacity: u64,
@@ -24,8 +22,8 @@ pub(super) struct Batches {
 impl Batches {
     /// A `memory_limit` of 0 is none.
     pub(super) fn new(memory_limit: u64, cores: u16) -> Self {
-        let bytes = if memory_limit == 0 { u64::MAX } else { memory_limit };
-        let capacity = bytes / MEMORY_PART / SAMPLE_BYTES / u64::from(cores);
+        let capacity =
+            Share::ReadBatches.of_or_unlimited(memory_limit) / SAMPLE_BYTES / u64::from(cores);
         Self { capacity: capacity.max(2 * SAMPLES_MIN), samples: Cell::new(0) }
     }
 
@@ -33,6 +31,11 @@ impl Batches {
     pub(super) fn samples_max(&self) -> u64 {
         let alone = SAMPLES_MAX.min(self.capacity / 2);
         (self.capacity.saturating_sub(self.samples.get()) / 2).clamp(alone / SHRINK_MAX, alone)
+    }
+
+    /// The memory of the batches that are loaded.
+    pub(super) const fn bytes(&self) -> u64 {
+        self.samples.get() * SAMPLE_BYTES
     }
 
     pub(super) fn hold(&self, samples: u64) -> HeldBatch<'_> {

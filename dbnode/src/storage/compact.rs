@@ -2,27 +2,27 @@
 
 use super::files::BlockFiles;
 use super::flush::FlushManager;
-use super::flush::{LABEL_COPIES, LATE_NS, QUERIES_EVERY, RETRY_AFTER};
+use super::flush::{LATE_NS, QUERIES_EVERY, RETRY_AFTER};
 use super::state::CoreState;
 use crate::replica::Period;
 use m3_index::Postings;
-use m3_io::budget::MemoryReservation;
+use m3_io::budget::Share;
 use m3_io::idle::Helper;
 use m3_io::time::Monotonic;
 use m3_io::{Semaphore, boxed, file, time};
 use m3_metric::{NamespaceId, SeriesOrdinal};
 use m3_shard::block::{BlockError, BlockFile, FinishedFile, Stub, stub};
-use m3_shard::compact;
+use m3_shard::compact::{self, MemoryCheck};
 use m3_shard::volumes::{VolumeFile, VolumeList};
 use std::cell::{Cell, RefCell};
 use std::path::Path;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// A core looks for files to compact once per this many flush checks.
 const LOOKS_OF_FLUSHES: u32 = 5;
-/// A label table seldom has more for each series, which is little beside the series in memory.
-const USUAL_TABLE_BYTES: u64 = 512;
+/// The memory of a series in an open file, besides its labels.
+const ROW_BYTES: u64 = 16;
 /// The labels of smaller files are not worth a look.
 const LARGE_FILE_BYTES: u64 = 256 << 10;
 const DEFERRED_FOR: Duration = Duration::from_secs(300);
@@ -104,18 +104,32 @@ impl Compactor {
             return false;
         }
 
-        let Some(_reserved) = self.reserve_memory(namespace, &dir, &files).await else {
-            let block = (files[0].name.start_ns, files[0].name.last_ns);
-            self.deferred.borrow_mut().push((namespace, block, time::now()));
-            return true;
+        let block = (files[0].name.start_ns, files[0].name.last_ns);
+        // A strong reference would make the merge wait, as for a query that still lists the file.
+        let inputs = Vec::from_iter(files.iter().map(Rc::downgrade));
+        let has_room = self.memory_check();
+        let merged = match has_room(open_bytes(namespace, &dir, &files).await) {
+            true => {
+                self.merging_bytes.set(files.iter().map(|file| file.bytes).sum());
+                self.merge_within(namespace, files, None, Some(has_room)).await
+            }
+            false => Err(BlockError::NoMemory),
         };
-
-        self.merging_bytes.set(files.iter().map(|file| file.bytes).sum());
-        let merged = self.merge(namespace, files, None).await;
         self.merging_bytes.set(0);
 
         match merged {
             Ok(()) => true,
+            Err(BlockError::NoMemory) => {
+                inputs.iter().filter_map(Weak::upgrade).for_each(|file| file.close());
+                tracing::warn!(
+                    namespace = namespace.0,
+                    retry_after_s = DEFERRED_FOR.as_secs(),
+                    "block files are not compacted, since their labels need more memory than is \
+                     free: raise memory.limit"
+                );
+                self.deferred.borrow_mut().push((namespace, block, time::now()));
+                true
+            }
             Err(error) => {
                 tracing::error!(namespace = namespace.0, %error, "compaction failed");
                 self.files.quarantine(namespace).await;
@@ -155,34 +169,26 @@ impl Compactor {
         all.filter(|(of, _)| *of == namespace).map(|(_, range)| range).collect()
     }
 
-    /// Reserves the memory for merging very long labels. Usual ones are merged even at the limit.
-    async fn reserve_memory(
-        &self,
-        namespace: NamespaceId,
-        dir: &Path,
-        files: &[Rc<VolumeFile>],
-    ) -> Option<MemoryReservation> {
-        let mut bytes = 0;
-        for file in files.iter().filter(|file| file.bytes >= LARGE_FILE_BYTES) {
-            let size = BlockFile::read_label_size(dir, namespace, &file.name).await;
-            let (series, table_bytes) = size.unwrap_or_default();
-            bytes += LABEL_COPIES
-                * table_bytes.min(file.bytes).saturating_sub(USUAL_TABLE_BYTES * series);
-        }
+    /// Reserves the memory that a compaction is about to take, in place of what it has reserved
+    /// before. A small one runs even at the limit.
+    fn memory_check(&self) -> MemoryCheck {
+        let flusher = Rc::clone(&self.flusher);
+        let reservation = RefCell::new(self.state.shared.memory.budget().nothing());
 
-        // The bytes count twice once they are resident.
-        let budget = self.state.shared.memory.budget();
-        let mut reserved = budget.nothing();
-        if bytes == 0 || budget.has_room(2 * bytes) && reserved.extend(bytes) {
-            return Some(reserved);
-        }
+        Box::new(move |bytes| {
+            let memory = &flusher.state.shared.memory;
+            let mut reservation = reservation.borrow_mut();
+            reservation.settle(u64::MAX);
+            if bytes <= flusher.few_series_bytes() {
+                return true;
+            }
 
-        let needed_mib = (2 * bytes) >> 20;
-        tracing::warn!(
-            needed_mib,
-            "block files with very long labels are not compacted: raise memory.limit"
-        );
-        None
+            // The bytes count twice once they are resident. Between flushes their room may be used,
+            // or a node that active series fill would never compact.
+            let flush_bytes = if flusher.is_writing() { memory.flush_bytes() } else { 0 };
+            let room = 2 * bytes + flush_bytes + memory.share(Share::WriteRoom);
+            memory.has_room(room) && reservation.extend(bytes)
+        })
     }
 
     /// Whether the disk has space for a compacted copy of `files`, besides a reserve for what
@@ -206,6 +212,16 @@ impl Compactor {
         files: Vec<Rc<VolumeFile>>,
         expired: Option<Postings>,
     ) -> Result<(), BlockError> {
+        self.merge_within(namespace, files, expired, None).await
+    }
+
+    async fn merge_within(
+        &self,
+        namespace: NamespaceId,
+        files: Vec<Rc<VolumeFile>>,
+        expired: Option<Postings>,
+        has_room: Option<MemoryCheck>,
+    ) -> Result<(), BlockError> {
         debug_assert!(
             files.iter().all(|file| file.name.part.is_of(self.state.shared.shards)),
             "no other core reads the files that are replaced"
@@ -222,7 +238,7 @@ impl Compactor {
             )
         };
 
-        let merged = self.write_merged(namespace, &dir, list, &files, expired).await?;
+        let merged = self.write_merged(namespace, &dir, list, &files, expired, has_room).await?;
         let is_replaced = {
             let mut store = self.state.store.borrow_mut();
             let store = store.namespace_mut(namespace);
@@ -254,6 +270,7 @@ impl Compactor {
         mut list: VolumeList,
         files: &[Rc<VolumeFile>],
         expired: Option<Postings>,
+        has_room: Option<MemoryCheck>,
     ) -> Result<Option<FinishedFile>, BlockError> {
         debug_assert_eq!(self.lock.available(), 0, "the caller holds the compaction lock");
 
@@ -274,7 +291,7 @@ impl Compactor {
         }
         let helper = &self.helper;
         let shards = self.state.shared.shards;
-        compact::merge(helper, shards, namespace, dir, &list, files).await
+        compact::merge(helper, shards, namespace, dir, &list, files, has_room).await
     }
 
     /// Rewrites a stub without freed shards and `expired` rows. Its object stays as it is.
@@ -314,6 +331,19 @@ impl Compactor {
             let Some(store) = store.namespace(namespace) else { return Ok(None) };
             (Rc::clone(store.volumes().dir()), store.volumes().list().without_memory())
         };
-        self.write_merged(namespace, &dir, list, files, expired).await
+        self.write_merged(namespace, &dir, list, files, expired, None).await
     }
+}
+
+/// About the memory that opening the closed ones of `files` takes.
+async fn open_bytes(namespace: NamespaceId, dir: &Path, files: &[Rc<VolumeFile>]) -> u64 {
+    let mut bytes = 0;
+    for file in files.iter().filter(|file| file.bytes >= LARGE_FILE_BYTES) {
+        if file.opened().is_none() {
+            let size = BlockFile::read_label_size(dir, namespace, &file.name).await;
+            let (series, table_bytes) = size.unwrap_or_default();
+            bytes += table_bytes.min(file.bytes) + series * ROW_BYTES;
+        }
+    }
+    bytes
 }

@@ -6,73 +6,124 @@
 //! finished.
 
 use super::flush::FlushManager;
+use m3_io::budget::MemoryReservation;
 use m3_io::yield_now;
 use m3_metric::NamespaceId;
-use m3_shard::NamespaceStore;
+use m3_shard::{NamespaceStore, SeriesSize};
 use std::ops::Range;
 
 /// Series that are moved between two yields: a few tenths of a millisecond.
 const SERIES_AT_ONCE: u32 = 128;
 /// Series that are counted between two yields.
 const COUNTED_AT_ONCE: usize = 4096;
-/// Bytes that a series takes in the table and the index, besides its labels.
-const SERIES_BYTES: u64 = 300;
+/// [`Threshold::SomeMemory`] is 1/N of the memory of a namespace's series, and of what counts as
+/// few series on a core.
+const UNUSED_PART: u64 = 8;
+
+/// What an eviction must free to be worthwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Threshold {
+    /// See [`NamespaceStore::is_eviction_due`].
+    ManySeries,
+    /// By bytes, since a few series with long labels can fill the memory.
+    SomeMemory,
+    AnySeries,
+}
+
+/// What has become of the evictions that were worthwhile.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Evicted {
+    pub(super) has_begun: bool,
+    /// Whether the series that stay in a namespace did not fit twice.
+    pub(super) lacks_memory: bool,
+}
 
 impl FlushManager {
-    /// Starts evicting series without samples where that is worthwhile, or with `is_forced` where
-    /// there are any. Must be called before the flush starts.
-    pub(super) async fn evict_series(&self, is_forced: bool) {
+    /// Starts evicting series without samples. Must be called before the flush starts.
+    pub(super) async fn evict_series(&self, threshold: Threshold) -> Evicted {
         debug_assert!(!self.is_writing(), "series do not move during a flush");
 
+        let mut evicted = Evicted::default();
         for namespace in self.state.namespaces() {
-            // It ends early if the namespace is deleted.
-            let _ = self.collect_series_of(namespace, is_forced).await;
+            let Some((all, unused)) = self.find_unused(namespace, threshold).await else {
+                continue;
+            };
+            let bytes = self.state.with(namespace, |store| store.moving_bytes(all - unused));
+            let bytes = bytes.unwrap_or_default();
+            match self.reserve_to_move(bytes) {
+                Some(reservation) => {
+                    let step_bytes = bytes / all.count.div_ceil(SERIES_AT_ONCE.into()).max(1);
+                    // It ends early if the namespace is deleted.
+                    let moved =
+                        self.move_series(namespace, unused.count, reservation, step_bytes).await;
+                    evicted.has_begun |= moved.is_some();
+                }
+                None => evicted.lacks_memory = true,
+            }
         }
+        evicted
     }
 
-    async fn collect_series_of(&self, namespace: NamespaceId, is_forced: bool) -> Option<()> {
-        let unused_min = if is_forced { 1 } else { self.options.unused_series_min };
+    /// All series of a namespace and those without samples, if evicting these is worthwhile.
+    async fn find_unused(
+        &self,
+        namespace: NamespaceId,
+        threshold: Threshold,
+    ) -> Option<(SeriesSize, SeriesSize)> {
+        let is_by_count = threshold == Threshold::ManySeries;
+        let unused_min = if is_by_count { self.options.unused_series_min } else { 1 };
         // Nothing is counted if there are too few series at all.
         let may_be_due =
-            |store: &mut NamespaceStore| store.is_eviction_due(store.series_count(), unused_min);
-        self.state.with(namespace, may_be_due)?.then_some(())?;
+            |store: &NamespaceStore| store.is_eviction_due(store.series_count(), unused_min);
+        self.state.with(namespace, |store| may_be_due(store))?.then_some(())?;
 
         let unused = self.count_unused(namespace).await?;
-        let _room = {
-            let mut store = self.state.store.borrow_mut();
-            let store = store.namespace_mut(namespace)?;
-            let counted = if is_forced && unused > 0 { store.series_count() } else { unused };
-            if !store.is_eviction_due(counted, unused_min) {
-                return None;
-            }
+        let store = self.state.store.borrow();
+        let store = store.namespace(namespace)?;
+        let all = store.series_size();
+        let is_much = unused.bytes() > all.bytes().max(self.few_series_bytes()) / UNUSED_PART;
 
-            // Surviving series are in memory twice for a while.
-            let count = u64::from(store.series_count());
-            let bytes = store.label_bytes() + count * SERIES_BYTES;
-            let staying = count - u64::from(unused).min(count);
-            let budget = self.state.shared.memory.budget();
-            let Some(room) = budget.reserve(bytes / count.max(1) * staying) else {
-                tracing::warn!(unused, "not enough memory to evict unused series");
-                return None;
-            };
-
-            store.begin_eviction();
-            room
+        let is_due = match threshold {
+            Threshold::AnySeries if unused.count > 0 => may_be_due(store),
+            Threshold::SomeMemory if is_much => may_be_due(store),
+            _ => store.is_eviction_due(unused.count as u32, self.options.unused_series_min),
         };
+        is_due.then_some((all, unused))
+    }
 
+    /// The series that stay are in memory twice, until the flush that follows has ended. A few may
+    /// exceed the limit, since nothing else would bring the node below it.
+    fn reserve_to_move(&self, bytes: u64) -> Option<MemoryReservation> {
+        let memory = &self.state.shared.memory;
+        if bytes <= self.few_series_bytes() {
+            return Some(memory.budget().nothing());
+        }
+        memory.has_room_after_flushes(bytes).then(|| memory.budget().reserve(bytes)).flatten()
+    }
+
+    /// About `step_bytes` of the reservation become resident between two yields.
+    async fn move_series(
+        &self,
+        namespace: NamespaceId,
+        unused: u64,
+        mut reservation: MemoryReservation,
+        step_bytes: u64,
+    ) -> Option<()> {
+        self.state.with(namespace, NamespaceStore::begin_eviction)?;
         while self.state.with(namespace, |store| store.collect(SERIES_AT_ONCE))? {
+            reservation.settle(step_bytes);
             yield_now().await;
         }
 
-        self.count(|stats| stats.series_left += u64::from(unused));
+        self.count(|stats| stats.series_left += unused);
         tracing::info!(namespace = namespace.0, unused, "evicting unused series from memory");
         Some(())
     }
 
-    /// The number of series without samples in memory.
-    async fn count_unused(&self, namespace: NamespaceId) -> Option<u32> {
+    /// The series without samples in memory.
+    async fn count_unused(&self, namespace: NamespaceId) -> Option<SeriesSize> {
         let Range { start, end } = self.state.with(namespace, |store| store.ordinals())?;
-        let mut unused = 0;
+        let mut unused = SeriesSize::default();
         for begin in (start..end).step_by(COUNTED_AT_ONCE) {
             let series = begin..end.min(begin + COUNTED_AT_ONCE as u32);
             unused += self.state.with(namespace, |store| store.count_unused(series))?;

@@ -290,10 +290,13 @@ impl Scanner {
     }
 
     /// The memory that further open files of a namespace may take. Twice their limit is allowed
-    /// until the next tick closes the unused ones, so that new files can replace those.
+    /// until the next tick closes the unused ones, so that new files can replace those. They must
+    /// not make memory scarce, or a search of large files would fail for what it has cached.
     fn room(&self, namespace: NamespaceId) -> u64 {
         let open = self.state.with(namespace, |store| store.volumes().memory_bytes());
-        (2 * self.state.open_files_bytes_max()).saturating_sub(open.unwrap_or_default())
+        let room = (2 * self.state.open_files_bytes_max()).saturating_sub(open.unwrap_or_default());
+        let shared = &self.state.shared;
+        room.min(shared.memory.spare_bytes() / u64::from(shared.shards.core_count))
     }
 
     /// The matches in one file; `None` if there are none.

@@ -8,6 +8,7 @@
 //! A failed flush is retried with the same samples, which the commit log keeps until then.
 
 use super::files::BlockFiles;
+use super::reclaim::Reclaimer;
 use super::state::CoreState;
 use crate::memory;
 use m3_io::budget::PendingRelease;
@@ -15,13 +16,13 @@ use m3_io::idle::Helper;
 use m3_io::time::Monotonic;
 use m3_io::{Notify, Semaphore, boxed, file, race, time, yield_now};
 use m3_metric::NamespaceId;
-use m3_shard::NamespaceStore;
 use m3_shard::block::{self, FinishedFile, Volume};
 use m3_shard::commitlog::{Generation, LogFailed, LogRejection, SegmentId};
 use m3_shard::flush::{FlushError, Flusher};
 use m3_shard::register::{NeededSegments, RegisterChange, RegisterFile};
 use m3_shard::replay::ReplayStats;
 use m3_shard::tombstones::FileNumber;
+use m3_shard::{NamespaceStore, OldSeries};
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
@@ -51,10 +52,6 @@ const IDLE_LOOKS_APART: u32 = 5;
 const SHORT_LOGS_BYTES: u64 = 64 << 10;
 /// Bytes of exemplars that are rewritten to the commit log at once.
 const LOG_BYTES_AT_ONCE: u64 = 1 << 20;
-/// The memory that is free when a flush begins is enough for new series with labels of this size.
-const USUAL_LABEL_BYTES: u64 = 2 << 10;
-/// For each further byte it takes so many: growing dictionaries, the label table and its pages.
-pub(super) const LABEL_COPIES: u64 = 5;
 
 /// When a core flushes and compacts.
 #[derive(Clone, Copy, Debug)]
@@ -129,10 +126,7 @@ pub struct FlushManager {
     has_written: Cell<bool>,
     /// How often [`Self::request_cleanup`] was called, and how many of these calls are carried out.
     cleanups: Cell<(u64, u64)>,
-    /// [`Self::series_and_label_bytes`] when the last complete flush began.
-    flushed_labels: Cell<(u64, u64)>,
-    /// This core's estimate for [`memory::Memory::expect_flush`].
-    expected_bytes: Cell<u64>,
+    pub(super) reclaimer: Reclaimer,
     /// Held while this core can free memory.
     relief: RefCell<Option<PendingRelease>>,
     /// Held while samples are deleted from memory, to keep a flush from starting.
@@ -149,6 +143,9 @@ pub struct FlushStats {
     pub merged: u64,
     /// Series evicted from memory.
     pub series_left: u64,
+    /// Attempts to free memory near the limit that have evicted series, and the others.
+    pub helpful_reclaims: u64,
+    pub fruitless_reclaims: u64,
     /// How long the flush in progress has been running; 0 if none is.
     pub running_s: u64,
 }
@@ -198,8 +195,7 @@ impl FlushManager {
             is_writing: Cell::new(false),
             has_written: Cell::new(false),
             cleanups: Cell::default(),
-            flushed_labels: Cell::default(),
-            expected_bytes: Cell::new(0),
+            reclaimer: Reclaimer::default(),
             relief: RefCell::new(None),
             freezing: Semaphore::new(1),
         }
@@ -294,24 +290,31 @@ impl FlushManager {
     /// Waits until a flush is due, and flushes. Fails if the commit log fails or is closed.
     #[boxed]
     pub async fn flush_when_due(&self) -> Result<(), LogFailed> {
+        // The caller has freed the series that the last call evicted.
+        self.note_release();
+
         let mut logged_bytes = None;
         loop {
             let bytes = self.state.log.stats().bytes;
             self.is_idle.set(logged_bytes.replace(bytes) == Some(bytes) && !self.is_needed_soon());
             race(self.next_look(self.options.look_every), self.hurry.notified()).await;
 
-            if self.is_flush_due() {
+            // Freeing the samples of the last flush costs less than an attempt, and may be enough.
+            let is_due = self.is_flush_due();
+            let is_attempt = !self.has_written.get() && self.begin_attempt();
+            if is_due || is_attempt {
                 // The next log generation redefines all series, so renumbering them now costs
                 // nothing. An unreleased log may have samples of series that have none in memory,
                 // and deleting those requires the series to exist.
                 let may_evict = self.is_log_released.get() && !self.is_stopping();
                 let (wanted, _) = self.cleanups.get();
                 if may_evict {
-                    self.evict_series(self.is_cleanup_pending()).await;
+                    self.evict_before_flush().await?;
                 }
 
                 self.free_if_scarce().await;
                 self.flush().await?;
+                self.await_writes();
                 if may_evict {
                     self.cleanups.update(|(requested, _)| (requested, wanted));
                 }
@@ -324,7 +327,10 @@ impl FlushManager {
                 self.has_written.set(false);
             }
 
-            self.free_if_scarce().await;
+            if self.has_written.get() && self.is_memory_wanted() {
+                self.free_flushed().await;
+                self.note_release();
+            }
             self.update_relief();
         }
     }
@@ -381,6 +387,12 @@ impl FlushManager {
         !self.are_old_logs_gone.get() && self.stats.get().flushes > 0
     }
 
+    /// Whether the logs of earlier runs wait for this core's first flush. No core evicts series
+    /// before they are gone.
+    pub(super) const fn keeps_old_logs(&self) -> bool {
+        !self.are_old_logs_gone.get() && self.stats.get().flushes == 0
+    }
+
     const fn is_stopping(&self) -> bool {
         self.stop_bytes_max.get().is_some()
     }
@@ -391,7 +403,7 @@ impl FlushManager {
         self.unflushed_bytes() + self.unreleased_bytes.get()
     }
 
-    /// Delays a write or a query while memory is short and a flush is about to free some, at most
+    /// Delays a query while memory is short and a flush is about to free some, at most
     /// until `until`. Returns whether the memory limit is still reached.
     pub async fn wait_for_memory(&self, until: Monotonic) -> bool {
         self.update_relief();
@@ -399,39 +411,61 @@ impl FlushManager {
     }
 
     /// Tells all cores whether this one frees memory as soon as it is scarce: a flush is running or
-    /// worth it, or memory holds flushed samples. It must not depend on whether memory is scarce
-    /// now, because another core can fill it before the next update.
+    /// worth it, memory holds flushed samples, or series are about to be evicted. It must not
+    /// depend on whether memory is scarce now, because another core can fill it before the next
+    /// update.
     pub fn update_relief(&self) {
         let memory = &self.state.shared.memory;
-        let is_near = memory.limit() > 0
-            && (self.is_writing.get() || self.has_written.get() || self.is_flush_worth_it());
+        if memory.limit() == 0 {
+            return;
+        }
+
+        let is_near = self.is_writing.get()
+            || self.has_written.get()
+            || self.is_flush_worth_it()
+            || self.is_reclaiming();
         let mut relief = self.relief.borrow_mut();
         if is_near != relief.is_some() {
             *relief = is_near.then(|| memory.budget().relief());
         }
-
-        let (series, bytes) = self.series_and_label_bytes();
-        let (flushed_series, flushed_bytes) = self.flushed_labels.get();
-        let usual_bytes = USUAL_LABEL_BYTES * series.saturating_sub(flushed_series);
-        let expected = LABEL_COPIES * bytes.saturating_sub(flushed_bytes + usual_bytes);
-        memory.expect_flush(self.expected_bytes.replace(expected), expected);
+        self.publish_flush_bytes();
     }
 
-    fn series_and_label_bytes(&self) -> (u64, u64) {
-        let store = self.state.store.borrow();
-        let series = store.namespaces().map(|of| u64::from(of.series_count())).sum();
-        (series, store.namespaces().map(NamespaceStore::label_bytes).sum())
+    fn is_memory_wanted(&self) -> bool {
+        self.state.shared.memory.is_scarce() || self.is_reclaiming()
     }
 
     /// While memory is scarce, frees the samples that are already in block files.
     async fn free_if_scarce(&self) {
-        if self.state.shared.memory.is_scarce() && self.has_written.get() {
+        if self.is_memory_wanted() {
+            self.free_flushed().await;
+        }
+    }
+
+    /// Frees the samples that are already in block files, and returns their memory to the OS.
+    pub(super) async fn free_flushed(&self) {
+        if self.has_written.get() {
             self.free_written(true).await;
-            // The encoder thread's allocator holds freed memory; return it to the OS.
-            let _ = self.flusher.helper.run(memory::release_all).await;
-            self.state.shared.memory.collect();
+            self.return_memory().await;
             self.has_written.set(false);
         }
+    }
+
+    /// Frees evicted series. Dropping them is slow, since each has many allocations. The thread of
+    /// compactions would not get to it while writes keep the core busy.
+    pub(super) async fn free_evicted(&self, old: Option<OldSeries>) {
+        let is_needed = self.is_memory_wanted();
+        let _ = self.flusher.helper.run(move || drop(old)).await;
+        if is_needed {
+            self.return_memory().await;
+        }
+    }
+
+    /// The allocators of the core and of its encoder thread hold freed memory.
+    async fn return_memory(&self) {
+        let _ = self.flusher.helper.run(memory::release_all).await;
+        memory::release_all();
+        self.state.shared.memory.budget().read_again();
     }
 
     /// Bytes of the log that a flush would release.
@@ -535,7 +569,6 @@ impl FlushManager {
             (self.state.log.cut(), store.exemplars().numbers())
         };
 
-        let frozen_labels = self.series_and_label_bytes();
         let mut written = Vec::new();
         self.is_writing.set(true);
         self.update_relief();
@@ -573,9 +606,9 @@ impl FlushManager {
             }
         }
 
-        self.flushed_labels.set(frozen_labels);
         self.is_writing.set(false);
         self.has_written.set(true);
+        self.publish_flush_bytes();
         self.count(|stats| {
             stats.flushes += 1;
             stats.files += files;

@@ -40,6 +40,8 @@ impl DbNode {
                     release_with_pool();
                 }
             }
+            // What a running flush has yet to take shrinks, also while no write reaches this core.
+            self.flusher.publish_flush_bytes();
             if !memory.is_scarce() {
                 continue;
             }

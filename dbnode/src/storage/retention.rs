@@ -8,6 +8,7 @@ use super::files::BlockFiles;
 use super::state::CoreState;
 use crate::snapshots;
 use m3_bucket::plan::PERIOD_MAX;
+use m3_io::budget::Share;
 use m3_io::file::{self, DiskSpace};
 use m3_io::{boxed, time};
 use m3_metric::{NamespaceId, Timestamp};
@@ -25,11 +26,6 @@ const SPACE_EVERY: Duration = Duration::from_secs(1);
 const SPACE_PART: u64 = 20;
 /// On large disks, this much free space is enough.
 const SPACE_WANTED_MAX: u64 = 4 << 30;
-/// Memory that the labels and directories of open block files may take.
-const OPEN_FILES_BYTES: u64 = 64 << 20;
-/// Open block files may use 1/N of the memory limit if that exceeds [`OPEN_FILES_BYTES`], and never
-/// more than 2/N.
-const OPEN_FILES_PART: u64 = 16;
 
 /// How many bytes must be freed until disk space is no longer short.
 #[must_use]
@@ -274,12 +270,7 @@ impl CoreState {
     /// The memory that the open block files of a namespace may take on this core.
     pub(super) fn open_files_bytes_max(&self) -> u64 {
         let memory = &self.shared.memory;
-        let part = memory.limit() / OPEN_FILES_PART;
-        let bytes_max = match memory.limit() {
-            _ if memory.is_scarce() => 0,
-            0 => OPEN_FILES_BYTES,
-            _ => part.max(OPEN_FILES_BYTES.min(2 * part)),
-        };
+        let bytes_max = if memory.is_scarce() { 0 } else { memory.share(Share::OpenFiles) };
         bytes_max / u64::from(self.shared.shards.core_count)
     }
 }

@@ -10,7 +10,7 @@ use super::derive::derive;
 use super::layout::{DERIVED, LISTED, NEAR, SAME};
 use super::packed::{PAD_BYTES, pack, packed_bytes, width_of};
 use super::texts::{block_len, write_offsets, write_texts};
-use super::{MAGIC, TABLE_ROWS_MAX};
+use super::{MAGIC, TABLE_ROWS_MAX, TableSize};
 use crate::dictionary::next_label;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
@@ -52,6 +52,9 @@ pub fn metric_name(canonical: &[u8]) -> &[u8] {
 #[derive(Default)]
 pub struct TableBuilder {
     rows: u32,
+    /// The distinct values of all names, and their bytes.
+    value_count: u64,
+    text_bytes: u64,
     names: Vec<Name>,
     name_numbers: HashMap<Box<[u8]>, u32, RandomState>,
     hasher: RandomState,
@@ -152,6 +155,18 @@ impl TableBuilder {
         self.rows
     }
 
+    /// About the memory that [`Self::finish`] would take on top of what the builder has.
+    #[must_use]
+    pub fn finishing_bytes(&self) -> u64 {
+        let size = TableSize {
+            rows: self.rows.into(),
+            values: self.value_count,
+            text_bytes: self.text_bytes,
+            ..TableSize::default()
+        };
+        size.finishing_bytes()
+    }
+
     /// Adds a row. Rows that come in [`table_order`] take the least space.
     ///
     /// # Panics
@@ -220,7 +235,12 @@ impl TableBuilder {
                 }
                 None => self.name(text),
             };
+            let known = self.names[name as usize].ends.len();
             let number = self.names[name as usize].number(&self.hasher, value);
+            if number as usize > known {
+                self.value_count += 1;
+                self.text_bytes += value.len() as u64;
+            }
             labels.push(Label { name, number, len: before - rest.len() });
         }
 
@@ -302,6 +322,11 @@ impl TableBuilder {
         if self.open.rows > 0 {
             self.close();
         }
+        for name in &mut self.names {
+            name.table = HashTable::new();
+            name.values.shrink_to_fit();
+        }
+
         let mut order: Vec<usize> = (0..self.names.len()).collect();
         order.sort_unstable_by(|&a, &b| self.names[a].text.cmp(&self.names[b].text));
         let sorted: Vec<Vec<u32>> = order.iter().map(|&id| self.names[id].sorted()).collect();

@@ -2,13 +2,14 @@
 
 use crate::load::{Documents, LoadedGroup, Usage};
 use crate::manager::Manager;
-use crate::memory::{Part, owner_of};
+use crate::memory::{bytes_of, owner_of};
 use crate::store::{Document, FILES, StoreError, digest, named_groups};
 use m3_cluster::tenants::Limit;
 use m3_coordinator::tenants::reads::LimitExceeded;
 use m3_http::api::ApiError;
 use m3_http::api::ruler::{RulerAction, RulerCall};
 use m3_http::reply::JSON;
+use m3_io::budget::Share;
 use m3_io::{boxed, run_blocking, time};
 use m3_metric::Tenant;
 use m3_ruler::file::{Group, Parsed, parse_group_within, write_namespaces};
@@ -160,7 +161,7 @@ impl Manager {
 
     /// Parses a posted group, if the node has the memory to add it to a namespace of that size.
     async fn parse(&self, yaml: String, namespace_bytes: usize) -> Result<Parsed<Group>, ApiError> {
-        let bytes_max = Part::YAML.of(self.env.budget()).min(FILE_EXPANDED_BYTES_MAX);
+        let bytes_max = bytes_of(Share::RuleYaml, self.env.budget()).min(FILE_EXPANDED_BYTES_MAX);
         let may_have_aliases = yaml.contains('&') && yaml.contains('*');
         let expanded = if may_have_aliases {
             bytes_max
@@ -188,7 +189,8 @@ impl Manager {
         documents: &Documents,
     ) -> Result<Arc<str>, ApiError> {
         let Usage { own_bytes, others_bytes } = Usage::of(tenant, documents);
-        let share = owner_of(tenant).share(Part::DEFINITIONS.of(self.env.budget()), others_bytes);
+        let share =
+            owner_of(tenant).share(bytes_of(Share::RuleGroups, self.env.budget()), others_bytes);
         // A tenant whose share has shrunk can still replace a group by one that is no larger.
         let bytes_max = share.saturating_sub(own_bytes) + replaced.map_or(0, |old| old.bytes);
 

@@ -7,9 +7,10 @@
 //! some, so it removes only the entry. The rules go unless another puts it back in time.
 
 use crate::manager::Manager;
-use crate::memory::Part;
+use crate::memory::bytes_of;
 use crate::store::{Document, FILES, StoreError, base_name, digest_of_texts};
 use m3_config::watch::{Rejection, poll_file};
+use m3_io::budget::Share;
 use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{race, run_blocking, time};
 use m3_state::settings::rule_files::{Namespace, RuleFilesError, check_complete, read_files};
@@ -87,7 +88,7 @@ impl Manager {
 
     async fn adopt_files(&self, texts: Arc<[Namespace]>) -> Result<(), StoreError> {
         let document = Document { namespaces: texts.to_vec(), ..Document::default() };
-        let loader = self.loader(&document.tenant, Part::DEFINITIONS.of(self.env.budget()));
+        let loader = self.loader(&document.tenant, bytes_of(Share::RuleFiles, self.env.budget()));
         let loaded = run_blocking(move || loader.load_files(&document)).await?;
 
         loaded.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));

@@ -3,10 +3,8 @@
 use crate::leaders::{POLL_EVERY, PROBE_WITHIN, PeerRequest};
 use crate::manager::Manager;
 use crate::notifier::Entries;
+use m3_io::budget::Share;
 use m3_io::time;
-
-/// Memory counts as full until 1/N of the limit is free again.
-const FREE_AGAIN_PART: u64 = 16;
 
 #[derive(Debug, thiserror::Error)]
 enum Impairment {
@@ -54,7 +52,7 @@ impl Manager {
         let budget = self.env.budget();
         match impairment {
             Impairment::Memory => {
-                self.is_memory_full() || !budget.has_room(budget.limit() / FREE_AGAIN_PART)
+                self.is_memory_full() || !budget.has_room(budget.share(Share::RulesResume))
             }
             Impairment::Alertmanagers(wanted) => {
                 !self.env.notifier.probe(PROBE_WITHIN).await.is_superset(wanted)

@@ -5,8 +5,9 @@
 //! Always holds: a group that does not fit is loaded as one that fails with the reason, and never
 //! displaces an unchanged one. So any stored namespace can be listed, read, edited and deleted.
 
-use crate::memory::owner_of;
+use crate::memory::{bytes_of, owner_of};
 use crate::store::{Document, FILES, StoreError, digest_of_texts, named_groups};
+use m3_io::budget::{Budget, Share};
 use m3_metric::Tenant;
 use m3_ruler::compiled::{Accounts, CompiledGroup};
 use m3_ruler::file::{Group, parse_group_within, write_group};
@@ -98,12 +99,13 @@ pub(crate) fn room_for(
     name: &str,
     tenant: &Tenant,
     documents: &Documents,
-    pool_bytes: usize,
+    budget: &Budget,
 ) -> usize {
     if name == FILES {
-        return pool_bytes;
+        return bytes_of(Share::RuleFiles, budget);
     }
 
+    let pool_bytes = bytes_of(Share::RuleGroups, budget);
     let Usage { own_bytes, others_bytes } = Usage::of(tenant, documents);
     let share = owner_of(tenant).share(pool_bytes, 0).min(pool_bytes.saturating_sub(others_bytes));
     (share + documents.get(name).map_or(0, |replaced| replaced.bytes)).saturating_sub(own_bytes)

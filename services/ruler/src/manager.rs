@@ -4,7 +4,7 @@ use crate::backend::Environment;
 use crate::candidacy::Candidacy;
 use crate::forwarding::warn_if_unlabeled;
 use crate::load::{Documents, Loaded, Loader, room_for};
-use crate::memory::{Part, Pools};
+use crate::memory::{Pools, bytes_of};
 use crate::scheduler::Scheduler;
 use crate::store::{self, Document, FILES, StoreError};
 use m3_cluster::Kv;
@@ -13,6 +13,7 @@ use m3_config::watch::WatchedFile;
 use m3_coordinator::owner::Work;
 use m3_coordinator::polls::Subject;
 use m3_http::client::Url;
+use m3_io::budget::Share;
 use m3_io::time::Monotonic;
 use m3_io::{Notify, Semaphore, boxed, run_blocking, time};
 use m3_metric::Tenant;
@@ -26,6 +27,7 @@ use m3_state::ruler::{Assignment, Groups, PeersBacklog, RulerMessage};
 use m3_state::settings::rule_files::Namespace;
 use m3_status::others::OtherNodes;
 use m3_status::problems::Topic;
+use m3_telemetry::RulerMemory;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -157,6 +159,16 @@ impl Manager {
         self.files.borrow().error.is_some()
     }
 
+    /// The memory of the node's rules.
+    pub fn memory(&self) -> RulerMemory {
+        let mut memory = self.pools.memory();
+        for (name, loaded) in self.documents.borrow().iter().flatten() {
+            let sum = if name == FILES { &mut memory.file_bytes } else { &mut memory.group_bytes };
+            *sum += loaded.bytes as u64;
+        }
+        memory
+    }
+
     /// Works on a response on a helper thread. Other threads stay free for edits and files.
     pub(crate) async fn offload_response<T: Send + 'static>(
         &self,
@@ -215,7 +227,6 @@ impl Manager {
         let prefix = self.prefix();
         let kv = self.node.shared_store().map_or(self.node.own_store(), |shared| shared);
         let mut watch = kv.watch(&prefix);
-        let pool_bytes = Part::DEFINITIONS.of(self.env.budget());
         // The stored form of the documents that have groups which did not fit.
         let mut incomplete = BTreeMap::<String, Vec<u8>>::new();
 
@@ -238,7 +249,7 @@ impl Manager {
             incomplete.retain(|name, _| documents.get(name).is_some_and(|of| of.has_failures()));
             for (name, stored) in &incomplete {
                 let Loaded { tenant, bytes_max, .. } = &*documents[name];
-                if room_for(name, tenant, &documents, pool_bytes) > *bytes_max {
+                if room_for(name, tenant, &documents, self.env.budget()) > *bytes_max {
                     self.apply(name, Some(stored.clone()), &mut documents).await;
                 }
             }
@@ -270,9 +281,10 @@ impl Manager {
         documents: &Documents,
     ) -> Result<Loaded, StoreError> {
         let document = run_blocking(move || Document::decode(&stored)).await?;
-        let pool_bytes = Part::DEFINITIONS.of(self.env.budget());
-        let loader =
-            self.loader(&document.tenant, room_for(name, &document.tenant, documents, pool_bytes));
+        let loader = self.loader(
+            &document.tenant,
+            room_for(name, &document.tenant, documents, self.env.budget()),
+        );
         if name == FILES {
             return run_blocking(move || loader.load_files(&document)).await;
         }
@@ -286,7 +298,7 @@ impl Manager {
             tenant: tenant.clone(),
             accounts: self.pools.accounts_of(tenant),
             bytes_max,
-            yaml_bytes_max: Part::YAML.of(self.env.budget()),
+            yaml_bytes_max: bytes_of(Share::RuleYaml, self.env.budget()),
         }
     }
 

@@ -1,33 +1,18 @@
 //! The parts of `memory.limit` that rules may take, and each tenant's accounts (decision 0065).
 
 use m3_http::api::ApiError;
-use m3_io::budget::Budget;
+use m3_io::budget::{Budget, Share};
 use m3_metric::Tenant;
 use m3_ruler::compiled::Accounts;
 use m3_ruler::memory::{Account, Charge, NoMemory, Owner, Pool};
+use m3_telemetry::RulerMemory;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-/// Each purpose may take 1/N of the limit.
-#[derive(Clone, Copy)]
-pub(crate) struct Part(u64);
-
-impl Part {
-    /// The groups of the configuration API. The rule files have as much again.
-    pub(crate) const DEFINITIONS: Self = Self(8);
-    /// The YAML of the group that is being parsed, with its aliases expanded.
-    pub(crate) const YAML: Self = Self(32);
-    /// The queues of all cores for all Alertmanagers.
-    pub(crate) const NOTIFICATIONS: Self = Self(8);
-    const RESULTS: Self = Self(4);
-    const LISTED_ALERTS: Self = Self(8);
-    const REQUESTS: Self = Self(4);
-
-    pub(crate) fn of(self, budget: &Budget) -> usize {
-        let limit = if budget.limit() == 0 { u64::MAX } else { budget.limit() };
-        (limit / self.0) as usize
-    }
+/// The bytes that rules may take for one purpose.
+pub(crate) fn bytes_of(share: Share, budget: &Budget) -> usize {
+    share.of_or_unlimited(budget.limit()) as usize
 }
 
 pub(crate) fn owner_of(tenant: &Tenant) -> Owner {
@@ -47,17 +32,28 @@ pub(crate) struct Pools {
 
 impl Pools {
     pub(crate) fn new(budget: &Arc<Budget>) -> Self {
-        let pool = |what, part: Part| {
+        let pool = |what, share| {
             let budget = Arc::clone(budget);
-            let pool =
-                Pool::new(what, part.of(&budget), move |bytes| budget.has_room(bytes as u64));
+            let pool = Pool::new(what, bytes_of(share, &budget), move |bytes| {
+                budget.has_room(bytes as u64)
+            });
             TenantAccounts { pool, by_tenant: RefCell::default() }
         };
 
         Self {
-            results: pool("alerts and results of rules", Part::RESULTS),
-            listed_alerts: pool("listed alerts", Part::LISTED_ALERTS),
-            requests: pool("requests about rules", Part::REQUESTS),
+            results: pool("alerts and results of rules", Share::RuleResults),
+            listed_alerts: pool("listed alerts", Share::ListedAlerts),
+            requests: pool("requests about rules", Share::RuleRequests),
+        }
+    }
+
+    /// What the pools hold.
+    pub(crate) fn memory(&self) -> RulerMemory {
+        RulerMemory {
+            result_bytes: self.results.pool.bytes() as u64,
+            listed_alert_bytes: self.listed_alerts.pool.bytes() as u64,
+            request_bytes: self.requests.pool.bytes() as u64,
+            ..RulerMemory::default()
         }
     }
 

@@ -7,13 +7,13 @@
 mod listing;
 mod queue;
 
-use crate::memory::Part;
+use crate::memory::bytes_of;
 use crate::outages::Outages;
 use listing::Listed;
 use m3_config::ruler::AlertmanagerConfig;
 use m3_coordinator::relabel::{RuleConfig, Rules};
 use m3_http::client::{ClientRequest, Url};
-use m3_io::budget::Budget;
+use m3_io::budget::{Budget, Share};
 use m3_io::{Backoff, Gate, Notify, join_all, race, spawn, time};
 use m3_metric::quote::quote;
 use m3_metric::{Labels, LabelsBuilder};
@@ -155,7 +155,7 @@ impl Notifier {
             alertmanagers: RefCell::default(),
             invalid_alerts: Cell::new(0),
             has_failed: Arc::clone(&shared.has_failed_alerts),
-            bytes_max: Part::NOTIFICATIONS.of(&budget)
+            bytes_max: bytes_of(Share::Notifications, &budget)
                 / usize::from(shared.storage.shards.core_count),
             budget,
         }
@@ -333,7 +333,13 @@ impl Notifier {
         let all = self.alertmanagers.borrow();
         let queues = all.iter().map(|one| (alerts_url(&one.id.1), one.queue.borrow().stats()));
         let invalid_alerts = self.invalid_alerts.get();
-        RulerStats { queues: queues.collect(), invalid_alerts, ..RulerStats::default() }
+        let queued_bytes = all.iter().map(|one| one.queue.borrow().bytes() as u64).sum();
+        RulerStats {
+            queues: queues.collect(),
+            queued_bytes,
+            invalid_alerts,
+            ..RulerStats::default()
+        }
     }
 }
 

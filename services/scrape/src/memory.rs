@@ -4,16 +4,14 @@
 //! targets share, so endless responses fail each other, but no target that has worked so far.
 
 use crate::error::ScrapeError;
-use m3_io::budget::{Budget, MemoryReservation};
+use m3_io::budget::{Budget, MemoryReservation, Share};
 use std::sync::Arc;
 
 /// What any scrape may take.
 const FREE_BYTES: usize = 1 << 20;
-/// The shared budget is 1/N of the memory limit.
-const GROWTH_PART: u64 = 4;
 
 pub(crate) fn growth_budget(node: &Budget) -> Arc<Budget> {
-    Budget::reading(node.limit() / GROWTH_PART, || 0)
+    Budget::reading(node.share(Share::ScrapeGrowth), || 0)
 }
 
 pub(crate) struct Allowance {
@@ -38,7 +36,7 @@ impl Allowance {
         self.used += bytes;
         if self.used > self.covered {
             if !self.growth.extend((self.used - self.covered) as u64) {
-                return Err(ScrapeError::Growth((self.node.limit() / GROWTH_PART) >> 20));
+                return Err(ScrapeError::Growth(self.node.share(Share::ScrapeGrowth) >> 20));
             }
             self.covered = self.used;
         }

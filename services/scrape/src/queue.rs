@@ -1,11 +1,13 @@
 //! The scrapes of one target that wait to be stored.
 //!
 //! No sender would retry them, so they are kept while the node has no quorum, memory or disk space.
-//! Beyond the core's share of `scrape.bufferBytes`, a target's oldest ones are dropped.
+//! Beyond the core's share of `scrape.bufferBytes`, a target's oldest ones are dropped. While
+//! memory is scarce, the limit may be lower.
 
 use crate::environment::Environment;
 use crate::handover;
 use crate::write::Scrape;
+use m3_io::budget::Share;
 use m3_io::{Backoff, race, spawn, time};
 use m3_state::scrape::Target;
 use m3_status::problems::Topic;
@@ -52,7 +54,8 @@ impl Queue {
 
     pub(crate) fn push(self: &Rc<Self>, entry: Entry) {
         let env = &self.env;
-        let share = env.config().scrape.buffer_bytes / env.core.port.peers().len();
+        let (bytes_max, limit) = self.bytes_max();
+        let share = bytes_max / env.core.port.peers().len();
         let period = WRITE_EVERY.min(entry.target.interval / WAIT_PART);
         env.buffered_bytes.update(|bytes| bytes + entry.scrape.memory_bytes());
 
@@ -63,13 +66,25 @@ impl Queue {
             self.release(&oldest);
             let why =
                 self.error.borrow().clone().unwrap_or_else(|| "writes are too slow".to_owned());
-            self.note_dropped(&format!("scrape.bufferBytes is used up, since {why}"));
+            self.note_dropped(&format!("{limit} is used up, since {why}"));
         }
         entries.push_back(entry);
 
         if !self.is_writing.replace(true) {
             spawn(Rc::clone(self).write_all(period));
         }
+    }
+
+    /// What the queues of all cores may hold, and the name of that limit. Scrapes of new series
+    /// must not take the memory that storing them needs.
+    fn bytes_max(&self) -> (usize, &'static str) {
+        let configured = self.env.config().scrape.buffer_bytes;
+        let memory = &self.env.core.shared.storage.memory;
+        let share = memory.share(Share::ScrapeQueues) as usize;
+        if share < configured && memory.is_scarce() {
+            return (share, "their share of memory.limit");
+        }
+        (configured, "scrape.bufferBytes")
     }
 
     pub(crate) fn note_dropped(&self, why: &str) {

@@ -105,6 +105,7 @@ impl Scheduler {
         ScrapingStats {
             pools,
             buffered_bytes: self.env.buffered_bytes.get() as u64,
+            growth_bytes: self.env.assignment.borrow().growth.used(),
             is_file_bad: false,
         }
     }

@@ -7,6 +7,7 @@ use m3_bucket::{BucketError, BucketSetup};
 use m3_config::relabel_file::{LoadedRules, RelabelFileError};
 use m3_config::{Config, RestrictTags};
 use m3_dbnode::storage::FlushOptions;
+use m3_io::budget::Share;
 use m3_io::cgroup::cpu_quota;
 use m3_io::descriptors::DescriptorShares;
 use m3_io::{rlimits, runtime};
@@ -18,8 +19,6 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A flush begins at the latest when the commit logs of all cores reach 1/N of the memory limit.
-const FLUSH_MEMORY_PART: u64 = 8;
 /// However many cores there are, a smaller commit log is not worth a flush.
 const LOG_BYTES_MIN: u64 = 8 << 20;
 /// A flush also begins when the commit logs reach 1/N of `retentionSize`. They may take twice that.
@@ -87,10 +86,8 @@ impl Settings {
     pub fn flush_options(&self) -> FlushOptions {
         // Samples take about as much space in memory as in the commit log. Memory holds the samples
         // of two flushes, and more arrive while they are written.
-        let most = match self.memory_limit {
-            0 => u64::MAX,
-            limit => limit / FLUSH_MEMORY_PART / self.cpus.len().max(1) as u64,
-        };
+        let of_node = Share::UnflushedSamples.of_or_unlimited(self.memory_limit);
+        let most = of_node / self.cpus.len().max(1) as u64;
         let most = most.min(self.flush.grown_log_bytes_max);
 
         // More than two cores share the size of two logs. It grows again with a core's series.

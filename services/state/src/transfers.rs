@@ -3,15 +3,13 @@
 //! A client's connections reach any core, so all cores share the counts. Only large transfers take
 //! the lock.
 
-use m3_io::budget::Budget;
+use m3_io::budget::{Budget, Share};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A client may always have so many transfers, or 1/[`CLIENT_PART`] of the memory limit in them.
+/// A client may always have so many transfers, or [`Share::ClientTransfers`] in them. It may have
+/// more as long as they leave [`Share::TransferRoom`] free.
 const CLIENT_TRANSFERS: u32 = 4;
-const CLIENT_PART: u64 = 16;
-/// It may have more as long as they leave 1/N of the limit free.
-const FREE_PART: u64 = 4;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -44,6 +42,12 @@ impl Transfers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The bytes of the client that has most.
+    #[must_use]
+    pub fn largest_bytes(&self) -> u64 {
+        self.lock().values().map(|usage| usage.bytes).max().unwrap_or(0)
+    }
+
     pub fn begin(
         &self,
         client: u64,
@@ -55,9 +59,10 @@ impl Transfers {
 
         let mut by_client = self.lock();
         let usage = by_client.entry(client).or_default();
-        let is_beyond_share = usage.count >= CLIENT_TRANSFERS && usage.bytes > limit / CLIENT_PART;
+        let is_beyond_share =
+            usage.count >= CLIENT_TRANSFERS && usage.bytes > budget.share(Share::ClientTransfers);
         // The bytes of requests may have yet to arrive.
-        if limit > 0 && is_beyond_share && free < limit / FREE_PART + usage.bytes {
+        if limit > 0 && is_beyond_share && free < budget.share(Share::TransferRoom) + usage.bytes {
             return Err(TooManyTransfers(*usage));
         }
 

@@ -452,6 +452,8 @@ fn commit_log(text: &mut Exposition, s: &Scrape<'_>) {
 fn resources(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "The limit on resident memory (memory.limit); 0 means no limit.";
     text.gauge("m3ring_memory_limit_bytes", help, s.node.memory_limit as f64);
+    super::memory::shares(text, s);
+    super::memory::reclaiming(text, s);
     let help = "Request bodies and responses that were rejected because they did not fit into the \
                 memory limit.";
     text.counter("m3ring_memory_promises_refused_total", help, s.node.reservations_rejected);

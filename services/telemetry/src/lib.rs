@@ -10,6 +10,7 @@ mod families;
 mod ha;
 pub mod log;
 mod m3msg;
+mod memory;
 #[cfg(test)]
 mod reference;
 pub mod rejections;
@@ -23,7 +24,7 @@ mod tenants;
 
 pub use cluster::lost_files;
 pub use families::render;
-pub use ruler::{GroupStats, QueueStats, RulerStats};
+pub use ruler::{GroupStats, QueueStats, RulerMemory, RulerStats};
 pub use scrape::NodeStats;
 pub use scraping::{PoolStats, ScrapingStats};
 pub use tenants::TenantStats;
@@ -80,6 +81,8 @@ pub struct NamespaceStats {
     pub writes: WriteStats,
     pub series: u64,
     pub memory_bytes: u64,
+    /// The part of that memory that open block files take.
+    pub open_file_bytes: u64,
     /// Block files that this core reads.
     pub files: u64,
     pub file_bytes: u64,
@@ -197,6 +200,8 @@ pub struct CoreStats {
     pub exemplars: (u64, u64),
     /// Bytes of the commit log that wait for a flush.
     pub unflushed_bytes: u64,
+    /// The memory of the samples that queries have loaded from files.
+    pub read_batch_bytes: u64,
     /// The anti-entropy counters; `None` on a standalone node.
     pub anti_entropy: Option<AntiEntropyStats>,
     /// Rejected writes by status.
@@ -288,6 +293,7 @@ impl CoreStats {
                 writes: store.stats(),
                 series: u64::from(store.series_count()),
                 memory_bytes: store.memory_bytes(),
+                open_file_bytes: store.volumes().memory_bytes(),
                 files: store.volumes().all().count() as u64,
                 file_bytes: store.volumes().disk_bytes(),
                 first_ns: start_ns.into_iter().chain(head_start_ns).min(),
@@ -312,6 +318,7 @@ impl CoreStats {
             flushes: node.flusher.stats(),
             downsampled: node.windows.downsampler().stats(time::wall_ns()),
             unflushed_bytes: node.log().bytes_since_cut(),
+            read_batch_bytes: node.read_batch_bytes(),
             exemplars: (exemplars.len() as u64, exemplars.memory_bytes() as u64),
             ..Self::default()
         }

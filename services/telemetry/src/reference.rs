@@ -5,8 +5,9 @@ use super::families::SECTIONS;
 use super::scrape::{NodeStats, Scrape};
 use super::{CoreStats, PlacementStats};
 use m3_cluster::topology::Topology;
+use m3_io::budget::{Definition, Share};
 use m3_io::file::DiskSpace;
-use m3_testing::generated::{check_help, check_page};
+use m3_testing::generated::{check_help, check_page, check_table};
 
 const INTRODUCTION: &str = "\
 # Metrics reference
@@ -53,4 +54,27 @@ fn the_metrics_reference_is_up_to_date() {
     }
 
     check_page("metrics.md", &page);
+}
+
+#[test]
+fn the_reference_of_the_shares_of_memory_is_up_to_date() {
+    let catalog = Default::default();
+    let scrape = Scrape { cores: &[], catalog: &catalog, space: None, node: NodeStats::default() };
+    let mut consumers = "| Purpose | Share | Holds |\n|---|---|---|\n".to_owned();
+    let mut thresholds = "| Threshold | Meaning |\n|---|---|\n".to_owned();
+
+    for share in Share::all() {
+        let Definition { name, divisor, bytes_min, bytes_max, about } = share.definition();
+        let mut size = if divisor == 1 { "All".to_owned() } else { format!("1/{divisor}") };
+        size.extend(bytes_min.map(|bytes| format!(", at least {} MiB", bytes >> 20)));
+        size.extend(bytes_max.map(|bytes| format!(", at most {} MiB", bytes >> 20)));
+
+        match super::memory::used_bytes(share, &scrape) {
+            Some(_) => consumers += &format!("| `{name}` | {size} | {about} |\n"),
+            None => thresholds += &format!("| {size} | {about} |\n"),
+        }
+    }
+
+    check_table("limits.md", &consumers);
+    check_table("limits.md", &thresholds);
 }

@@ -13,10 +13,24 @@ pub struct RulerStats {
     pub groups: Vec<(GroupId, GroupStats)>,
     /// By the URL of the Alertmanager.
     pub queues: BTreeMap<String, QueueStats>,
+    /// The memory of the alerts in the queues.
+    pub queued_bytes: u64,
+    /// The memory of the rules on all cores; core 0 has it.
+    pub memory: RulerMemory,
     /// Alerts that could not be relabeled.
     pub invalid_alerts: u64,
     /// Whether the last reload of the rule files failed; core 0 has it.
     pub are_files_bad: bool,
+}
+
+/// What the rules of a node hold of their shares of the memory limit.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RulerMemory {
+    pub group_bytes: u64,
+    pub file_bytes: u64,
+    pub result_bytes: u64,
+    pub listed_alert_bytes: u64,
+    pub request_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -30,6 +30,12 @@ pub struct NodeStats {
     pub(super) memory_rejected: (u64, u64),
     pub(super) reservations_rejected: u64,
     pub(super) queries_bytes: u64,
+    /// The memory that is kept free for flushes.
+    pub(super) flush_reserve_bytes: u64,
+    pub(super) rejected_series_bytes: u64,
+    /// The unfinished bodies and unread responses of the client that has most.
+    pub(super) transfer_bytes: u64,
+    pub(super) cache_bytes_max: u64,
     pub(super) reads: Vec<ReadTotal>,
     pub(super) cache_bytes: f64,
     pub(super) cache_hits: u64,
@@ -46,6 +52,7 @@ impl NodeStats {
         driver: &DriverReport,
         storage: &m3_dbnode::Shared,
         queries: &m3_coordinator::shared::Shared,
+        transfer_bytes: u64,
     ) -> Self {
         let cache = queries.results.stats();
         Self {
@@ -56,6 +63,10 @@ impl NodeStats {
             memory_rejected: storage.memory.rejected(),
             reservations_rejected: storage.memory.budget().rejected(),
             queries_bytes: storage.queries_memory.bytes(),
+            flush_reserve_bytes: storage.memory.flush_bytes(),
+            rejected_series_bytes: queries.routes.rejected_bytes(),
+            transfer_bytes,
+            cache_bytes_max: queries.results.bytes_max(),
             reads: storage.recent.totals().collect(),
             cache_bytes: cache.bytes as f64,
             cache_hits: cache.found,

@@ -10,6 +10,8 @@ pub struct ScrapingStats {
     /// By the name of the job.
     pub pools: BTreeMap<String, PoolStats>,
     pub buffered_bytes: u64,
+    /// What the scrapes on all cores take beyond their usual size.
+    pub growth_bytes: u64,
     /// Whether the last reload of the jobs failed; core 0 has it.
     pub is_file_bad: bool,
 }

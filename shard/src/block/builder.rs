@@ -188,6 +188,12 @@ impl BlockBuilder {
         self.pages.take()
     }
 
+    /// About the memory that [`Self::finish`] would take on top of what the builder has.
+    #[must_use]
+    pub fn finishing_bytes(&self) -> u64 {
+        self.labels.finishing_bytes() + (self.timelines.bytes.len() + self.rows.len()) as u64
+    }
+
     /// Returns the rest of the file.
     #[must_use]
     pub fn finish(mut self) -> (Vec<u8>, BlockSummary) {

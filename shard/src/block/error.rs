@@ -23,6 +23,9 @@ pub enum BlockError {
     /// Another read found the file corrupt and renamed it.
     #[error("another read has found it corrupt")]
     Quarantined,
+    /// The caller has no memory for the file that is being written.
+    #[error("its labels need more memory than is free")]
+    NoMemory,
     /// The bucket does not respond, or rejects the request.
     #[error("{0}")]
     Bucket(Box<dyn std::error::Error + Send + Sync>),

@@ -16,6 +16,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 const SERIES_AT_ONCE: u64 = 1024;
+/// A batch of series with long labels ends at so many bytes of them.
+const LABEL_BYTES_AT_ONCE: usize = 1 << 20;
 /// Series of a long period are read in smaller batches, of about so many samples.
 const SAMPLES_AT_ONCE: u64 = 8 << 20;
 /// Bytes of an output that are written at once.
@@ -35,7 +37,11 @@ struct Input {
 pub struct Inputs {
     each: Vec<Input>,
     is_replica: bool,
+    has_room: Option<MemoryCheck>,
 }
+
+/// Says whether an output may take so many bytes more to be finished.
+pub type MemoryCheck = Box<dyn Fn(u64) -> bool>;
 
 /// What is done with each series, on the helper thread.
 pub(super) trait Consumer: Send + 'static {
@@ -51,6 +57,11 @@ pub(super) trait Consumer: Send + 'static {
     ) -> Result<(), BlockError>;
 
     fn take_ready(&mut self) -> Vec<Self::Ready>;
+
+    /// The memory that it will take after the last series, on top of what it has.
+    fn finishing_bytes(&self) -> u64 {
+        0
+    }
 }
 
 impl Inputs {
@@ -78,7 +89,13 @@ impl Inputs {
             let rows = rows.and_not(deleted.whole());
             each.push(Input { file, deleted, rows });
         }
-        Ok(Self { each, is_replica: list.is_replica() })
+        Ok(Self { each, is_replica: list.is_replica(), has_room: None })
+    }
+
+    /// Has a merge fail with [`BlockError::NoMemory`] as soon as `has_room` says no. How many
+    /// labels the files have in common shows only while they are merged.
+    pub(super) fn within(self, has_room: Option<MemoryCheck>) -> Self {
+        Self { has_room, ..self }
     }
 
     /// The kinds of data that the files may contain.
@@ -145,6 +162,9 @@ impl Inputs {
             let ready;
             (merger, consumer, batch, ready) =
                 helper.run(job).await.map_err(|_| ENCODER_ENDED)??;
+            if self.has_room.as_ref().is_some_and(|check| !check(consumer.finishing_bytes())) {
+                return Err(BlockError::NoMemory);
+            }
             for ready in ready {
                 write(ready).await?;
             }
@@ -236,6 +256,10 @@ impl Consumer for Encoder {
     fn take_ready(&mut self) -> Vec<Vec<u8>> {
         Vec::from_iter((self.builder.ready_bytes() >= WRITE_BYTES).then(|| self.builder.take()))
     }
+
+    fn finishing_bytes(&self) -> u64 {
+        self.builder.finishing_bytes()
+    }
 }
 
 impl Batch {
@@ -287,7 +311,7 @@ impl Merger {
         }
 
         let mut batch = Batch { rows: vec![Vec::new(); self.tables.len()], ..Batch::default() };
-        while batch.series.len() < self.series_at_once {
+        while batch.series.len() < self.series_at_once && batch.labels.len() < LABEL_BYTES_AT_ONCE {
             let begin = batch.labels.len();
             let places = batch.places.len();
             let mut first: Option<&[u8]> = None;

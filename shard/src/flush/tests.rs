@@ -283,7 +283,8 @@ async fn merge(store: &RefCell<CoreStore>, helper: &Helper, random: &mut Random)
         (volumes.to_merge(SHARDS, 2, |_| true, &[]), volumes.dir().clone(), volumes.list(), purged)
     });
     let Some(files) = files else { return };
-    let merged = compact::merge(helper, SHARDS, NAMESPACE, &dir, &list, &files).await.unwrap();
+    let merged =
+        compact::merge(helper, SHARDS, NAMESPACE, &dir, &list, &files, None).await.unwrap();
     with(store, |store| store.volumes_mut().replace(&files, merged, purged));
 
     for file in files.iter().filter(|_| random.below(3) > 0) {

@@ -12,7 +12,7 @@
 //! Always holds: until then each series moves at most once, so an old ordinal leads to the current
 //! one in a single step.
 
-use super::NamespaceStore;
+use super::{FrozenIndex, NamespaceStore, SeriesSize};
 use crate::series::{NO_SUCCESSOR, SampleRoute};
 use crate::table::OldRegion;
 use m3_index::{Index, Matchers, Postings, ValueCursor};
@@ -105,10 +105,14 @@ impl NamespaceStore {
             || self.table.hot(series).route() == SampleRoute::HandedBack
     }
 
-    /// How many of `series` have no samples in memory.
+    /// Those of `series` that have no samples in memory.
     #[must_use]
-    pub fn count_unused(&self, series: Range<u32>) -> u32 {
-        series.map(|series| u32::from(!self.has_samples(series))).sum()
+    pub fn count_unused(&self, series: Range<u32>) -> SeriesSize {
+        let mut unused = SeriesSize::default();
+        for series in series.filter(|series| !self.has_samples(*series)) {
+            unused += SeriesSize { count: 1, label_bytes: self.labels_len(SeriesOrdinal(series)) };
+        }
+        unused
     }
 
     /// How many series were moved or evicted since startup.
@@ -140,6 +144,7 @@ impl NamespaceStore {
         self.table.begin_region();
         let first = SeriesOrdinal(self.table.ordinals().start);
         let index = std::mem::replace(&mut self.index, Index::starting_at(first));
+        self.frozen_index = FrozenIndex::default();
         self.eviction =
             Some(Eviction { index, left, last: (NO_SUCCESSOR, NO_SUCCESSOR), removed: 0 });
     }

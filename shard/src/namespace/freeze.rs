@@ -68,6 +68,7 @@ impl NamespaceStore {
         self.stamps.rotate_left(1);
         self.stamps[State::Current as usize] = Stamps::default();
         self.logged_before = self.table.ordinals().end;
+        self.freeze_footprint();
         self.repeated_label_bytes = 0;
         self.saved_label_bytes = 0;
         debug_assert!(
@@ -127,6 +128,7 @@ impl NamespaceStore {
             return;
         }
 
+        self.frozen_flush.copied += 1;
         let histograms = out.histograms.len();
         self.histograms[State::Frozen as usize].copy(series, &mut out.histograms);
 

@@ -2,16 +2,32 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests read and write the repository")]
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const COMMAND: &str = "M3RING_WRITE_DOCS=1 cargo test --lib reference";
 
 /// Asserts that `docs/{name}` has the content `text`, or writes it if [`COMMAND`] runs the test.
 pub fn check_page(name: &str, text: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
-    let text = format!("{text}\n<!-- Generated from the code by: {COMMAND} -->\n");
+    check_file(name, &format!("{text}\n<!-- Generated from the code by: {COMMAND} -->\n"));
+}
+
+/// Like [`check_page`], for one table of a page. It is found by its first line.
+pub fn check_table(name: &str, table: &str) {
+    let page = std::fs::read_to_string(path_of(name)).expect("the page exists");
+    let head = table.lines().next().expect("a table has a head");
+    let (before, rest) = page.split_once(head).expect("the page has the head of the table");
+    let after = rest.find("\n\n").map_or("", |end| &rest[end + 1..]);
+    check_file(name, &format!("{before}{table}{after}"));
+}
+
+fn path_of(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name)
+}
+
+fn check_file(name: &str, text: &str) {
+    let path = path_of(name);
     if std::env::var_os("M3RING_WRITE_DOCS").is_some() {
-        std::fs::write(&path, &text).expect("the manual is writable");
+        std::fs::write(&path, text).expect("the manual is writable");
     }
     let is_current = std::fs::read_to_string(path).is_ok_and(|page| page == text);
     assert!(is_current, "docs/{name} is out of date. Regenerate it with: {COMMAND}");

@@ -221,8 +221,9 @@ impl Plan {
             matches!(script, Script::CannotCallOut | Script::CannotReachOnePeer | Script::SlowDisk);
 
         // The bucket is on the machine of Alertmanager, and two scripts count all work.
-        let has_ruler =
-            !has_bucket && !matches!(script, Script::ClientsLeave | Script::FailingWrites);
+        let has_ruler = !has_bucket
+            && !matches!(script, Script::ClientsLeave | Script::FailingWrites)
+            && script != Script::SeriesBurst;
         let plan = Self {
             nodes,
             members: nodes,
@@ -588,6 +589,10 @@ impl Plan {
             let collects = matches!(self.moves, Moves::Scripted(Scenario::Bucket(_)));
             settings.bucket = Some(bucket::setup(rng, collects));
             settings.flush.look_every /= if collects { 3 } else { 1 };
+        }
+
+        if self.moves == Moves::Scripted(Scenario::Progress(ProgressScenario::SeriesBurst)) {
+            super::progress::series_burst::limit_memory(&mut settings);
         }
 
         self.shrink_pools(&mut settings);

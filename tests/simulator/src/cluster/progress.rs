@@ -5,6 +5,7 @@ mod half_broken;
 pub(super) mod host;
 mod load;
 mod overload;
+pub(super) mod series_burst;
 mod stuck_log;
 
 use super::Simulation;
@@ -31,10 +32,11 @@ pub enum ProgressScenario {
     FailingNameServer,
     HangingMount,
     StuckLog,
+    SeriesBurst,
 }
 
 impl ProgressScenario {
-    pub(super) const ALL: [Self; 18] = [
+    pub(super) const ALL: [Self; 19] = [
         Self::Burst,
         Self::AboveCapacity,
         Self::Stall,
@@ -53,6 +55,7 @@ impl ProgressScenario {
         Self::FailingNameServer,
         Self::HangingMount,
         Self::StuckLog,
+        Self::SeriesBurst,
     ];
 
     pub(super) async fn play(self, sim: &Rc<Simulation>) {
@@ -76,6 +79,7 @@ impl ProgressScenario {
             Self::FailingNameServer => host::failing_name_server(load).await,
             Self::HangingMount => host::hanging_mount(load).await,
             Self::StuckLog => stuck_log::stuck_log(load).await,
+            Self::SeriesBurst => series_burst::play(load).await,
         }
         load.set_cost_ms(0);
     }

@@ -57,6 +57,21 @@ fn an_idle_core_keeps_no_replaced_table() {
     assert_eq!(write(&mut idle, 0), SERIES_PER_REQUEST);
 }
 
+#[test]
+fn a_large_table_starts_over_if_its_copy_does_not_fit_into_memory() {
+    for (limit, is_kept) in [(1, false), (u64::MAX, true)] {
+        let routes = Routes::new(CORES).within(Arc::new(m3_dbnode::memory::Memory::new(limit)));
+        let mut router =
+            Router::new(NamespaceId(0), layout(CORES), LabelLimits::default(), Arc::new(routes));
+        for first in (0..2 * SERIES).step_by(SERIES_PER_REQUEST) {
+            write(&mut router, first);
+        }
+
+        assert_eq!(router.series_count() == 2 * SERIES, is_kept);
+        assert_eq!(write(&mut router, 2 * SERIES - SERIES_PER_REQUEST), SERIES_PER_REQUEST);
+    }
+}
+
 /// The threads add the same series, while the table grows and is cleared.
 #[test]
 fn threads_never_get_the_ordinal_of_another_series() {

@@ -1,0 +1,233 @@
+//! Keeps memory free for flushes, and recovers from the memory limit (decision 0082).
+//!
+//! A core publishes what its next flush will take, and new series must leave that free. Under
+//! pressure it makes *attempts*: it evicts the series without samples in memory and flushes the
+//! others, however short the commit log is. So the next attempt can evict those that have ended.
+//!
+//! Always holds: an attempt needs no free memory beyond that of a flush. If the series that stay do
+//! not fit twice, writes are held for one flush, after which none has to stay.
+
+mod schedule;
+
+use super::evict::{Evicted, Threshold};
+use super::flush::FlushManager;
+use crate::memory::NoMemory;
+use m3_io::budget::{LOOK_EVERY, MemoryReservation, Share, WAIT_MAX};
+use m3_io::time::{self, Monotonic};
+use m3_metric::{NamespaceId, Sample};
+use m3_shard::commitlog::LogFailed;
+use m3_shard::{NamespaceStore, NewSeries, SeriesSize};
+use schedule::{Pressure, Schedule};
+use std::cell::{Cell, RefCell};
+
+/// Near the limit, a write adds series with so many label bytes between two checks.
+const NEW_LABEL_BYTES_AT_ONCE: u64 = 256 << 10;
+
+/// A core's state of keeping and making room.
+#[derive(Default)]
+pub(super) struct Reclaimer {
+    schedule: RefCell<Schedule>,
+    /// [`crate::memory::Memory::shortages`] at the last look.
+    shortages: Cell<u64>,
+    attempt: Cell<Option<Attempt>>,
+    holds_writes: Cell<bool>,
+    may_await_writes: Cell<bool>,
+    /// This core's part of [`crate::memory::Memory::flush_bytes`].
+    published_bytes: Cell<u64>,
+}
+
+/// An attempt lasts until the evicted series are freed.
+#[derive(Clone, Copy)]
+struct Attempt {
+    reason: Pressure,
+    has_evicted: bool,
+}
+
+/// The first samples of a write, for whose new series there is memory.
+pub(super) struct AdmittedSamples {
+    pub(super) count: usize,
+    /// Near the limit, the memory of those series.
+    pub(super) reservation: Option<MemoryReservation>,
+}
+
+impl FlushManager {
+    /// This core's part of [`Share::FewSeries`].
+    pub(super) fn few_series_bytes(&self) -> u64 {
+        let shared = &self.state.shared;
+        shared.memory.share(Share::FewSeries) / u64::from(shared.shards.core_count)
+    }
+
+    fn has_few_series(&self) -> bool {
+        let store = self.state.store.borrow();
+        let bytes: u64 = store.namespaces().map(|store| store.series_size().bytes()).sum();
+        bytes < self.few_series_bytes()
+    }
+
+    /// Tells all cores how much memory this one needs to flush, and for its tables to grow.
+    pub(super) fn publish_flush_bytes(&self) {
+        let mut flush = 0;
+        let mut growth = 0;
+        for store in self.state.store.borrow().namespaces() {
+            // A core runs one flush of one namespace at a time.
+            let running = if self.is_writing() { store.running_flush_bytes() } else { 0 };
+            flush = store.flush_bytes().max(running).max(flush);
+            growth += store.growth_bytes();
+        }
+
+        let bytes = flush + growth;
+        self.state.shared.memory.expect_flush(self.reclaimer.published_bytes.replace(bytes), bytes);
+    }
+
+    /// Notes that the flush after an eviction has ended.
+    pub(super) fn await_writes(&self) {
+        self.reclaimer.may_await_writes.set(true);
+    }
+
+    /// Whether evicted series are freed as soon as the writes in progress have ended, which may have
+    /// their ordinals. Such a write would wait in vain for that memory.
+    fn awaits_writes(&self) -> bool {
+        self.reclaimer.may_await_writes.get()
+            && self.state.store.borrow().namespaces().any(NamespaceStore::is_collected)
+    }
+
+    /// Delays a write while an attempt holds writes, or memory is short and about to be freed.
+    pub(super) async fn wait_to_write(&self, until: Monotonic) {
+        let memory = &self.state.shared.memory;
+        self.update_relief();
+        while self.reclaimer.holds_writes.get() && time::now() < until {
+            time::sleep(LOOK_EVERY).await;
+        }
+        while memory.is_short() && !self.awaits_writes() && memory.budget().wait(until).await {}
+    }
+
+    /// Lets a write continue once the limit is not reached, or rejects its remainder.
+    pub(super) async fn continue_write(&self, until: Monotonic) -> Result<(), NoMemory> {
+        let memory = &self.state.shared.memory;
+        loop {
+            self.wait_to_write(until).await;
+            if !memory.is_full() {
+                return Ok(());
+            }
+            memory.delay_write(if self.awaits_writes() { time::now() } else { until }).await?;
+        }
+    }
+
+    /// Waits until there is memory for the series that the first of `samples` add, and for their
+    /// flush. At least one sample is admitted.
+    pub(super) async fn admit_series(
+        &self,
+        namespace: NamespaceId,
+        (samples, buffer): (&[Sample], &[u8]),
+        until: Monotonic,
+    ) -> Result<AdmittedSamples, NoMemory> {
+        let memory = &self.state.shared.memory;
+        let cores = u64::from(self.state.shared.shards.core_count);
+        let all = AdmittedSamples { count: samples.len(), reservation: None };
+
+        // No series is looked up if all of them may be new, in such a write on every core.
+        let most = SeriesSize { count: samples.len() as u64, label_bytes: buffer.len() as u64 };
+        if memory.has_room_for_series(most.bytes_as_new() * cores) {
+            return Ok(all);
+        }
+
+        let find =
+            |store: &mut NamespaceStore| store.new_series(samples, buffer, NEW_LABEL_BYTES_AT_ONCE);
+        let Some(NewSeries { size, samples: count }) = self.state.with(namespace, find) else {
+            return Ok(all);
+        };
+
+        // Evicting so few series would make no room for these.
+        while size.count > 0 && !self.has_few_series() {
+            // A write that cannot wait may use the room that is left for writes in progress.
+            let may_wait = !self.awaits_writes();
+            let room = if may_wait { memory.share(Share::WriteRoom) } else { 0 };
+            if let Some(reservation) = memory.reserve_for_series(size.bytes_as_new(), room) {
+                return Ok(AdmittedSamples { count, reservation: Some(reservation) });
+            }
+            self.observe_pressure();
+            self.update_relief();
+            memory.delay_series(if may_wait { until } else { time::now() }).await?;
+        }
+        Ok(AdmittedSamples { count, reservation: None })
+    }
+
+    fn observe_pressure(&self) {
+        let memory = &self.state.shared.memory;
+        let shortages = memory.shortages();
+        let has_lacked = self.reclaimer.shortages.replace(shortages) != shortages;
+
+        let pressure = if !has_lacked && !memory.is_scarce() {
+            None
+        } else if self.has_few_series() && !self.keeps_old_logs() {
+            // There is nothing to gain on this core.
+            None
+        } else if has_lacked || memory.is_nearly_full() {
+            Some(Pressure::Urgent)
+        } else {
+            Some(Pressure::Scarce)
+        };
+        self.reclaimer.schedule.borrow_mut().observe(time::now(), pressure);
+    }
+
+    /// Whether an attempt is running, or begins soon enough for a write to wait for it.
+    pub(super) fn is_reclaiming(&self) -> bool {
+        let soon = || time::now().plus(WAIT_MAX / 2);
+        self.reclaimer.attempt.get().is_some()
+            || self.reclaimer.schedule.borrow().is_urgent_by(soon)
+    }
+
+    /// Begins an attempt if one is due, and says whether it has. The caller then evicts and flushes.
+    pub(super) fn begin_attempt(&self) -> bool {
+        self.observe_pressure();
+        let reason = self.reclaimer.schedule.borrow().due(time::now());
+        self.reclaimer.attempt.set(reason.map(|reason| Attempt { reason, has_evicted: false }));
+        reason.is_some()
+    }
+
+    /// The eviction before a flush.
+    pub(super) async fn evict_before_flush(&self) -> Result<(), LogFailed> {
+        let threshold = match self.reclaimer.attempt.get() {
+            _ if self.is_cleanup_pending() => Threshold::AnySeries,
+            Some(_) => Threshold::SomeMemory,
+            None => Threshold::ManySeries,
+        };
+        let Evicted { mut has_begun, lacks_memory } = self.evict_series(threshold).await;
+        let Some(Attempt { reason, .. }) = self.reclaimer.attempt.get() else { return Ok(()) };
+
+        if lacks_memory && reason == Pressure::Urgent {
+            self.reclaimer.holds_writes.set(true);
+            let again = self.flush_and_evict(threshold).await;
+            self.reclaimer.holds_writes.set(false);
+            has_begun |= again?.has_begun;
+        }
+
+        self.reclaimer.attempt.set(Some(Attempt { reason, has_evicted: has_begun }));
+        Ok(())
+    }
+
+    async fn flush_and_evict(&self, threshold: Threshold) -> Result<Evicted, LogFailed> {
+        self.flush().await?;
+        self.free_flushed().await;
+
+        let evicted = self.evict_series(threshold).await;
+        if evicted.lacks_memory {
+            tracing::warn!("not enough memory to evict unused series; it is tried again");
+        }
+        Ok(evicted)
+    }
+
+    /// Notes that the core has freed what it could, which ends an attempt.
+    pub(super) fn note_release(&self) {
+        self.reclaimer.may_await_writes.set(false);
+        self.reclaimer.shortages.set(self.state.shared.memory.shortages());
+        let mut schedule = self.reclaimer.schedule.borrow_mut();
+        schedule.note_release();
+
+        let Some(Attempt { reason, has_evicted }) = self.reclaimer.attempt.take() else { return };
+        schedule.note_attempt(time::now(), reason, has_evicted);
+        self.count(|stats| match has_evicted {
+            true => stats.helpful_reclaims += 1,
+            false => stats.fruitless_reclaims += 1,
+        });
+    }
+}

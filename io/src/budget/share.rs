@@ -1,0 +1,162 @@
+//! Every part of `memory.limit`: what each consumer may take, and the thresholds of free memory.
+//!
+//! No other file divides the limit. The shares of consumers add up to more than all of it, since
+//! each of them also checks the resident memory. `docs/limits.md` has a table made from this one.
+
+const MIB: u64 = 1 << 20;
+
+/// A part of the memory limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    UnflushedSamples,
+    QueryResults,
+    QueryCache,
+    ReadBatches,
+    OpenFiles,
+    BucketResponses,
+    ClientTransfers,
+    Relabeling,
+    RejectedSeries,
+    ScrapeGrowth,
+    ScrapeQueues,
+    RuleGroups,
+    RuleFiles,
+    RuleResults,
+    ListedAlerts,
+    RuleRequests,
+    Notifications,
+    RuleYaml,
+    BucketObjects,
+    FewSeries,
+    TransferRoom,
+    Scarce,
+    LargeWriteRoom,
+    WriteRoom,
+    RulesResume,
+    WritesResume,
+    AllocatorGrowth,
+}
+
+/// The size and the meaning of a [`Share`].
+#[derive(Clone, Copy, Debug)]
+pub struct Definition {
+    /// For a consumer, the value of the label `purpose` in metrics.
+    pub name: &'static str,
+    /// The share is the limit divided by this, within the bounds.
+    pub divisor: u64,
+    pub bytes_min: Option<u64>,
+    pub bytes_max: Option<u64>,
+    /// For the manual.
+    pub about: &'static str,
+}
+
+const fn row(name: &'static str, divisor: u64, about: &'static str) -> Definition {
+    Definition { name, divisor, bytes_min: None, bytes_max: None, about }
+}
+
+impl Definition {
+    const fn at_least(self, bytes: u64) -> Self {
+        Self { bytes_min: Some(bytes), ..self }
+    }
+
+    const fn at_most(self, bytes: u64) -> Self {
+        Self { bytes_max: Some(bytes), ..self }
+    }
+}
+
+/// In the order of the variants.
+const TABLE: [(Share, Definition); 27] = {
+    use Share::*;
+
+    [
+        (UnflushedSamples, row("unflushed_samples", 8, "The commit logs at which a flush begins")),
+        (QueryResults, row("query_results", 8, "Results of queries; more must leave memory free")),
+        (
+            QueryCache,
+            row("query_cache", 32, "Cached results, unless `memory.queryCache` is set")
+                .at_least(32 * MIB)
+                .at_most(4096 * MIB),
+        ),
+        (ReadBatches, row("read_batches", 12, "Samples that queries have loaded from files")),
+        (
+            OpenFiles,
+            row("open_files", 16, "Labels of a namespace's open block files; never above 1/8")
+                .at_least(64 * MIB),
+        ),
+        (BucketResponses, row("bucket_responses", 16, "Responses that are not in the cache yet")),
+        (
+            ClientTransfers,
+            row("client_transfers", 16, "One client's unfinished bodies and unread responses"),
+        ),
+        (Relabeling, row("relabeling", 8, "Cached outcomes of relabeling")),
+        (RejectedSeries, row("rejected_series", 32, "Routes of series beyond a tenant's limits")),
+        (ScrapeGrowth, row("scrape_growth", 4, "What scrapes take beyond their usual size")),
+        (ScrapeQueues, row("scrape_queues", 8, "Scrapes that wait, while memory is scarce")),
+        (RuleGroups, row("rule_groups", 8, "Groups of the configuration API")),
+        (RuleFiles, row("rule_files", 8, "Groups of rule files")),
+        (RuleResults, row("rule_results", 4, "Alerts and results of rules")),
+        (ListedAlerts, row("listed_alerts", 8, "Alerts in responses")),
+        (RuleRequests, row("rule_requests", 4, "Other requests and responses about rules")),
+        (Notifications, row("notifications", 8, "Alerts that wait for Alertmanagers")),
+        (RuleYaml, row("rule_yaml", 32, "The largest rule group, with its aliases expanded")),
+        (BucketObjects, row("bucket_objects", 1, "The files that all workers upload at once")),
+        (
+            FewSeries,
+            row("few_series", 64, "So many bytes of series need no free memory to be maintained")
+                .at_least(2 * MIB),
+        ),
+        (TransferRoom, row("transfer_room", 4, "A client beyond its share leaves this free")),
+        (Scarce, row("scarce", 8, "With less free, the node flushes early and empties caches")),
+        (
+            LargeWriteRoom,
+            row("large_write_room", 8, "A large write leaves this free").at_most(128 * MIB),
+        ),
+        (
+            WriteRoom,
+            row("write_room", 16, "With less free, writes wait and no series is added")
+                .at_most(64 * MIB),
+        ),
+        (RulesResume, row("rules_resume", 16, "With this free, a full node leads rules again")),
+        (WritesResume, row("writes_resume", 32, "With this free, a full node takes writes again")),
+        (
+            AllocatorGrowth,
+            row("allocator_growth", 128, "After such growth, freed memory is returned at once"),
+        ),
+    ]
+};
+
+const _: () = {
+    let mut at = 0;
+    while at < TABLE.len() {
+        assert!(TABLE[at].0 as usize == at, "the table is in the order of the variants");
+        at += 1;
+    }
+};
+
+impl Share {
+    pub fn all() -> impl Iterator<Item = Self> {
+        TABLE.iter().map(|(share, _)| *share)
+    }
+
+    #[inline]
+    #[must_use]
+    pub const fn definition(self) -> Definition {
+        TABLE[self as usize].1
+    }
+
+    /// The bytes of this share. A `limit` of 0 is none, and gives the lower bound or 0.
+    #[inline]
+    #[must_use]
+    pub fn of(self, limit: u64) -> u64 {
+        let Definition { divisor, bytes_min, bytes_max, .. } = self.definition();
+        let part = limit / divisor;
+        let bytes = part.clamp(bytes_min.unwrap_or(0), bytes_max.unwrap_or(u64::MAX));
+        if self == Self::OpenFiles && limit > 0 { bytes.min(2 * part) } else { bytes }
+    }
+
+    /// Like [`Self::of`], but without a limit the share is more than any machine has.
+    #[must_use]
+    pub fn of_or_unlimited(self, limit: u64) -> u64 {
+        self.of(if limit == 0 { u64::MAX } else { limit })
+    }
+}

@@ -1,0 +1,127 @@
+//! A sender writes several times the series that fit into `memory.limit`, on one node or on all.
+//!
+//! A host's resident memory is modeled from the series that its node reports, so that it follows
+//! from the seed. `tests/sim/bursts.rs` counts the allocations of a node instead.
+
+use super::load::{Load, SECOND};
+use crate::cluster::counts::metric;
+use crate::cluster::machine::Machine;
+use crate::cluster::settle::compare_digests;
+use crate::cluster::{Event, machine, now_ms, until, writers};
+use m3_formats::remote_write::WriteRequestWriter;
+use m3_io::sim::{Activity, HostId, Meter, host_and_age};
+use m3_io::{Either, race, time};
+use m3_state::settings::Settings;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::rc::Rc;
+
+const LIMIT: u64 = 64 << 20;
+/// What a node takes without series. Few of them then fill it, which keeps a run short.
+const BASE_BYTES: u64 = 48 << 20;
+const LABEL_BYTES: usize = 4 << 10;
+/// The labels are in the table and in the index.
+const SERIES_BYTES: u64 = 2 * LABEL_BYTES as u64 + 300;
+const SERIES_AT_ONCE: u64 = 50;
+const REQUESTS: u64 = 70;
+
+/// Also restores the threshold of a real node, which does not evict so few series by itself.
+pub(in crate::cluster) const fn limit_memory(settings: &mut Settings) {
+    settings.memory_limit = LIMIT;
+    settings.flush.unused_series_min = 10_000;
+}
+
+/// The resident bytes of the hosts that have little memory.
+#[derive(Default)]
+struct Hosts(RefCell<BTreeMap<HostId, u64>>);
+
+impl Meter for Hosts {
+    fn switch(&self, activity: Activity) -> Activity {
+        activity
+    }
+
+    fn end_poll(&self) {}
+
+    fn read_clock(&self) -> u64 {
+        0
+    }
+
+    fn resident_bytes(&self) -> u64 {
+        let here = host_and_age().and_then(|(host, _)| self.0.borrow().get(&host).copied());
+        here.unwrap_or(0)
+    }
+}
+
+impl Hosts {
+    /// Follows the series of `nodes`, and fails the run if one exceeds its limit by a twentieth.
+    async fn follow(&self, nodes: &[Rc<Machine>]) -> Infallible {
+        loop {
+            for node in nodes {
+                let bytes = BASE_BYTES + SERIES_BYTES * metric(node, "m3ring_series{").await;
+                assert!(bytes <= LIMIT + LIMIT / 20, "{node:?} takes {bytes} bytes");
+                self.0.borrow_mut().insert(node.id, bytes);
+            }
+            time::sleep(SECOND / 2).await;
+        }
+    }
+}
+
+pub(super) async fn play(load: &Load) {
+    let sim = &load.sim;
+    let mut small = sim.shuffled();
+    small.truncate(*sim.one_of(&[1, sim.machines.len()]));
+    small.iter().for_each(|node| sim.log_fault(Event::HalfBrokenNode, node));
+
+    let hosts = Rc::new(Hosts::default());
+    sim.world.set_meter(Rc::clone(&hosts) as Rc<dyn Meter>);
+    let Either::Left(()) = race(burst_and_recover(load), hosts.follow(&small)).await;
+
+    let mut reclaims = 0;
+    for node in &small {
+        reclaims += metric(node, "m3ring_memory_reclaims_total{result=\"evicted\"}").await;
+    }
+    assert!(reclaims > 0, "the burst has reached no limit");
+
+    // The checks that follow know only the usual series.
+    hosts.0.borrow_mut().clear();
+    let delete = "/api/v1/admin/tsdb/delete_series?match[]=burst";
+    until("the burst is not deleted", async || sim.any_node().send("POST", delete, &[], b"").await)
+        .await;
+}
+
+async fn burst_and_recover(load: &Load) {
+    let sim = &load.sim;
+    // Nodes that are not replicas of every series need more of them to be full.
+    let requests = REQUESTS * sim.machines.len() as u64 / 3;
+    for request in 0..requests {
+        let body = new_series(request);
+        until("new series are still rejected", async || {
+            let node = sim.any_node();
+            node.success(node.client().write(&[], &body).await)
+        })
+        .await;
+        time::sleep(SECOND / 8).await;
+    }
+
+    until("a node has not recovered from the burst", async || {
+        for node in &sim.machines {
+            writers::write_all_series(sim, node, now_ms()).await?;
+        }
+        compare_digests(sim, machine::NAMESPACE).await
+    })
+    .await;
+
+    let count = "/api/v1/query?query=count(count_over_time(burst[1h]))";
+    let counted = until("the burst is not read", async || sim.any_node().get(count).await).await;
+    assert_eq!(counted["data"]["result"][0]["value"][1], (requests * SERIES_AT_ONCE).to_string());
+}
+
+fn new_series(request: u64) -> Vec<u8> {
+    let mut writer = WriteRequestWriter::default();
+    for series in 0..SERIES_AT_ONCE {
+        let id = format!("{:0LABEL_BYTES$}", request * SERIES_AT_ONCE + series);
+        writer.push(&[("__name__", "burst"), ("id", &id)], &[(now_ms(), 1.0)]);
+    }
+    writer.body()
+}
