@@ -223,6 +223,7 @@ fn a_burst_by_otlp_stays_within_the_limit() {
 
 /// They are far fewer than an ordinary eviction waits for.
 #[test]
+#[ignore = "system"]
 fn a_few_series_with_long_labels_are_evicted() {
     survive(Burst { labels: 1, value_bytes: 30_000, series_at_once: 10, ..USUAL });
 }

@@ -213,7 +213,8 @@ impl Scanner {
         );
         // How much more memory the open files may take.
         let mut room = if closed.is_empty() { 0 } else { self.room(namespace) };
-        let mut opener = Opener::new(&volumes, closed);
+        let spare_bytes = if closed.is_empty() { 0 } else { self.spare_bytes() };
+        let mut opener = Opener::new(&volumes, closed, spare_bytes.saturating_sub(room));
         if purpose != Purpose::Replication {
             opener.narrow_to(search.written, search.selectors);
         }
@@ -295,8 +296,13 @@ impl Scanner {
     fn room(&self, namespace: NamespaceId) -> u64 {
         let open = self.state.with(namespace, |store| store.volumes().memory_bytes());
         let room = (2 * self.state.open_files_bytes_max()).saturating_sub(open.unwrap_or_default());
+        room.min(self.spare_bytes() / 2)
+    }
+
+    /// This core's part of what can be taken before memory is scarce.
+    fn spare_bytes(&self) -> u64 {
         let shared = &self.state.shared;
-        room.min(shared.memory.spare_bytes() / u64::from(shared.shards.core_count))
+        shared.memory.spare_bytes() / u64::from(shared.shards.core_count)
     }
 
     /// The matches in one file; `None` if there are none.

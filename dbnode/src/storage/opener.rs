@@ -33,11 +33,19 @@ pub(super) struct Opener<'a> {
     key: Option<Rc<ExtractKey>>,
     /// The labels and directories of the largest file so far.
     bytes_max: Option<u64>,
+    /// Files that are read at once have at most this size together. Those of a burst of series are
+    /// nearly all labels, however few the files before them had.
+    spare_bytes: u64,
 }
 
 impl<'a> Opener<'a> {
-    pub(super) const fn new(volumes: &'a VolumeList, closed: VecDeque<&'a VolumeFile>) -> Self {
-        Self { volumes, waiting: closed, ready: VecDeque::new(), key: None, bytes_max: None }
+    pub(super) const fn new(
+        volumes: &'a VolumeList,
+        closed: VecDeque<&'a VolumeFile>,
+        spare_bytes: u64,
+    ) -> Self {
+        let ready = VecDeque::new();
+        Self { volumes, waiting: closed, ready, key: None, bytes_max: None, spare_bytes }
     }
 
     /// Extracts the series of these selectors instead of opening the files, if that pays.
@@ -80,7 +88,14 @@ impl<'a> Opener<'a> {
         let count = self
             .bytes_max
             .map_or(1, |bytes| (BYTES_AT_ONCE / bytes.max(1)).clamp(1, FILES_AT_ONCE));
-        let files = Vec::from_iter(self.waiting.drain(..self.waiting.len().min(count as usize)));
+        let mut sum = 0;
+        let fits = |file: &&&VolumeFile| {
+            sum += file.bytes;
+            sum <= self.spare_bytes
+        };
+        let count = self.waiting.iter().take(count as usize).take_while(fits).count().max(1);
+
+        let files = Vec::from_iter(self.waiting.drain(..count));
         let results =
             budget.wait(join_all(files.into_iter().map(|file| self.read(file, has_room)))).await?;
 

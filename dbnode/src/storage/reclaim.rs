@@ -83,8 +83,8 @@ impl FlushManager {
         self.reclaimer.may_await_writes.set(true);
     }
 
-    /// Whether evicted series are freed as soon as the writes in progress have ended, which may have
-    /// their ordinals. Such a write would wait in vain for that memory.
+    /// Whether evicted series are freed as soon as the writes in progress have ended, which may
+    /// have their ordinals. Such a write would wait in vain for that memory.
     fn awaits_writes(&self) -> bool {
         self.reclaimer.may_await_writes.get()
             && self.state.store.borrow().namespaces().any(NamespaceStore::is_collected)
@@ -176,7 +176,7 @@ impl FlushManager {
             || self.reclaimer.schedule.borrow().is_urgent_by(soon)
     }
 
-    /// Begins an attempt if one is due, and says whether it has. The caller then evicts and flushes.
+    /// Begins an attempt if one is due, and returns whether it has. The caller evicts and flushes.
     pub(super) fn begin_attempt(&self) -> bool {
         self.observe_pressure();
         let reason = self.reclaimer.schedule.borrow().due(time::now());
