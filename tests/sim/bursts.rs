@@ -49,6 +49,10 @@ fn limit() -> u64 {
     LIMIT * scale()
 }
 
+fn peak_max() -> u64 {
+    limit() + limit() / 20
+}
+
 fn post(path: &str, content_type: &str, body: &[u8]) -> Vec<u8> {
     let head = format!(
         "POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {content_type}\r\n\
@@ -145,12 +149,17 @@ async fn metric(prefix: &str) -> u64 {
 
 /// Runs `script`, and checks the node's peak.
 fn within_limit(cores: usize, script: impl AsyncFnOnce(&HeapMeter) + 'static) {
-    within_limit_with(Config::default(), cores, script);
+    within(peak_max(), Config::default(), cores, script);
 }
 
-fn within_limit_with(config: Config, cores: usize, script: impl AsyncFnOnce(&HeapMeter) + 'static) {
+fn within(
+    bytes_max: u64,
+    config: Config,
+    cores: usize,
+    script: impl AsyncFnOnce(&HeapMeter) + 'static,
+) {
     let config = Config { memory_limit: limit() as usize, ..config };
-    run_metered(cores, &config, async |_: Client, meter: &HeapMeter| {
+    run_metered(cores, &config, async move |_: Client, meter: &HeapMeter| {
         let before = meter.resident_bytes();
         let heap = Measurement::start();
         script(meter).await;
@@ -158,20 +167,25 @@ fn within_limit_with(config: Config, cores: usize, script: impl AsyncFnOnce(&Hea
         let peak = before + heap.usage().peak_bytes;
         let reclaims = metric("m3ring_memory_reclaims_total").await;
         println!("{before} bytes at first, {peak} at most, {reclaims} attempts");
-        assert!(peak <= limit() + limit() / 20, "a peak of {peak} bytes");
+        assert!(peak <= bytes_max, "a peak of {peak} bytes");
     });
 }
 
 fn survive(burst: Burst) {
     let burst = Burst { requests: burst.requests * scale(), ..burst };
-    within_limit(burst.cores, async move |_: &HeapMeter| {
+    // A query after the burst reads the label table of a block file without reserving memory.
+    let with_one_table = limit() + limit() / 4;
+    within(with_one_table, Config::default(), burst.cores, async move |meter: &HeapMeter| {
+        let before = meter.resident_bytes();
         let heap = Measurement::start();
         accepted(&steady(0..300)).await;
         for sender in Vec::from_iter((0..SENDERS).map(|sender| spawn_join(burst.send(sender)))) {
             sender.await;
         }
 
-        println!("{burst:?}: {} bytes until its end", heap.usage().peak_bytes);
+        let peak = before + heap.usage().peak_bytes;
+        println!("{burst:?}: {peak} bytes until its end");
+        assert!(peak <= peak_max(), "a peak of {peak} bytes in the burst");
 
         // Compactions run meanwhile.
         for second in (0..=RECOVERED_WITHIN.as_secs() + 10).step_by(10) {
@@ -184,7 +198,6 @@ fn survive(burst: Burst) {
             time::sleep(10 * SECOND).await;
         }
 
-        println!("{burst:?}: {} bytes until the recovery", heap.usage().peak_bytes);
         assert!(metric("m3ring_series_left_total").await > 0, "{burst:?} fits");
         let sent = burst.requests * burst.series_at_once;
         assert!(metric("m3ring_samples_stored_total").await >= sent);
@@ -318,7 +331,7 @@ fn a_burst_by_scraping_stays_within_the_limit() {
     let config = m3ring::cli::load_config(args, |_| None, |_| Ok(FILE.to_owned()));
     let config = Config { files: Vec::new(), ..config.expect("the configuration loads") };
 
-    within_limit_with(config, 2, async |_: &HeapMeter| {
+    within(peak_max(), config, 2, async |_: &HeapMeter| {
         spawn(export_burst(30 * scale()));
         time::sleep(30 * scale() as u32 * SECOND + RECOVERED_WITHIN).await;
 
