@@ -11,7 +11,7 @@ use crate::arena::{Arena, Text};
 use crate::list::{List, Tails};
 use crate::order::Order;
 use crate::slab::Slab;
-use crate::table::TableSize;
+use crate::table_size::TableSize;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use m3_metric::labels::{LabelChange, changes, read_label};

@@ -29,6 +29,7 @@ mod recent;
 mod search;
 mod slab;
 mod table;
+mod table_size;
 
 pub use cardinality::PairCount;
 pub use error::IndexError;

@@ -25,11 +25,9 @@ mod packed;
 mod partial;
 mod runs;
 mod search;
-mod size;
 mod texts;
 
 pub use builder::{TableBuilder, metric_name, table_order};
-pub(crate) use size::TableSize;
 
 use crate::recent::Recent;
 use layout::{Column, Group, Layout, MetricRows, Values};

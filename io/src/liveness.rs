@@ -9,7 +9,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::cell::OnceCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -51,20 +50,6 @@ struct StuckCore {
     ticks: u64,
 }
 
-thread_local! {
-    /// Set on the thread of a real core. Simulated cores share a thread, and only tick.
-    static OWN: OnceCell<(Arc<Liveness>, CoreId)> = const { OnceCell::new() };
-}
-
-/// Records a turn of this thread's event loop.
-pub(crate) fn note_turn() {
-    OWN.with(|own| {
-        if let Some((liveness, core)) = own.get() {
-            liveness.note_turn(*core);
-        }
-    });
-}
-
 impl Liveness {
     #[must_use]
     pub fn new(cores: usize) -> Self {
@@ -73,9 +58,10 @@ impl Liveness {
 
     /// The task that each core runs from its start to its end.
     pub async fn run(self: Arc<Self>, core: CoreId) {
+        // Simulated cores share a thread, and only tick.
         if runtime::core::current().is_some() {
-            let is_first = OWN.with(|own| own.set((Arc::clone(&self), core)).is_ok());
-            assert!(is_first, "a core belongs to one node");
+            let this = Arc::clone(&self);
+            runtime::core::observe_turns(move || this.note_turn(core));
         }
 
         let mut ticks = 0;

@@ -31,7 +31,7 @@ use rustix::thread::CpuSet;
 
 use crate::driver::{Driver, DriverReport};
 use crate::error::IoError;
-use crate::{CoreId, affinity, blocking, liveness, log, panics, pool, spawn_join, time};
+use crate::{CoreId, affinity, blocking, log, panics, pool, spawn_join, time};
 
 /// Options of the cores.
 #[derive(Clone, Debug)]
@@ -370,7 +370,7 @@ fn block_on<T>(runtime: &compio::runtime::Runtime, future: impl Future<Output = 
     runtime.block_on(async {
         let mut future = pin!(future);
         poll_fn(|cx| {
-            liveness::note_turn();
+            core::note_turn();
             core::watch_panics(cx.waker());
             assert!(!core::panicked(), "a task of this runtime panicked");
             let polled = future.as_mut().poll(cx);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::DropNotice;
 use super::queue::{Entry, LogStatus, Queue};
 use crate::runtime::mask;
-use crate::{helper, privilege, time};
+use crate::{blocking, privilege, time};
 
 /// The pause before a condition is checked again that wakes nobody.
 const POLL_EVERY: Duration = Duration::from_millis(5);
@@ -123,7 +123,7 @@ impl Writer {
             if is_idle() {
                 return;
             }
-            helper::sleep(POLL_EVERY);
+            blocking::sleep(POLL_EVERY);
         }
     }
 }
@@ -154,7 +154,7 @@ impl<W: Write> Output<W> {
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 // Any process that shares the pipe can make it non-blocking.
-                Err(error) if error.kind() == ErrorKind::WouldBlock => helper::sleep(POLL_EVERY),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => blocking::sleep(POLL_EVERY),
                 Err(error) => return Err(error),
             }
         }

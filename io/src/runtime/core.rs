@@ -1,6 +1,6 @@
 //! State of a core's thread: its number, its driver, its tasks.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::task::Waker;
 
 use crate::CoreId;
@@ -13,6 +13,7 @@ thread_local! {
     static TASKS_MAX: Cell<usize> = const { Cell::new(usize::MAX) };
     static PANICKED: Cell<bool> = const { Cell::new(false) };
     static ROOT: RefCell<Option<Waker>> = const { RefCell::new(None) };
+    static TURN_OBSERVER: OnceCell<Box<dyn Fn()>> = const { OnceCell::new() };
 }
 
 /// Marks the thread as one of the node's cores.
@@ -31,6 +32,21 @@ pub(super) fn note_runtime(driver: Driver, tasks_max: usize) {
     DRIVER.set(driver);
     TASKS_MAX.set(tasks_max);
     PANICKED.set(false);
+}
+
+/// From now on calls `observer` at each turn of this thread's event loop.
+pub(crate) fn observe_turns(observer: impl Fn() + 'static) {
+    let is_first = TURN_OBSERVER.with(|slot| slot.set(Box::new(observer)).is_ok());
+    assert!(is_first, "a core has one observer");
+}
+
+/// Tells the observer of a turn of the event loop.
+pub(super) fn note_turn() {
+    TURN_OBSERVER.with(|slot| {
+        if let Some(observer) = slot.get() {
+            observer();
+        }
+    });
 }
 
 /// The driver of this thread's runtime.
