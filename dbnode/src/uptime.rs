@@ -1,7 +1,7 @@
 //! The total uptime of a data directory: how long nodes have served from it, over all their runs.
 //!
 //! It measures the periods that may be longer than a run (decision 0083). The wall clock may be
-//! wrong, and the monotonic clock begins anew at each start. Core 0 saves the total with the
+//! wrong, and the monotonic clock is reset at each start. Core 0 saves the total with the
 //! [`crate::grace_period::GracePeriods`].
 //!
 //! Invariant: it never runs ahead. A crash sets it back to the last save, so a period can only get

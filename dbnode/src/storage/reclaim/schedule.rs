@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The longest pause leaves two attempts and their flushes within a minute.
 const URGENT_PAUSES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(16));
 const PATIENT_PAUSES: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(3600));
-/// After memory was not scarce for so long, the pauses begin anew.
+/// After memory was not scarce for so long, the backoff is reset.
 const CALM_AFTER: Duration = Duration::from_secs(600);
 
 /// How much a core is asked to free memory.
