@@ -1,12 +1,15 @@
 //! Connecting to other machines: names, several addresses, a deadline, TLS.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use super::dns::Resolved;
+use super::tcp::AbortHandle;
 use super::tls::Connector;
 use super::tls::connector::{HandshakeError, is_untrusted};
 use super::{TcpStream, dns};
+use crate::task::spawn;
 use crate::time::{self, Monotonic};
 
 /// Connects to `to`, written as `HOST:PORT`, within `most`. The addresses of a name are tried one
@@ -38,15 +41,20 @@ impl Rotation {
     ) -> io::Result<TcpStream> {
         let deadline = time::now().plus(most);
         let late = || io::Error::new(io::ErrorKind::TimedOut, format!("{to} does not respond"));
-        self.update(dns::resolve(to, most).await?);
+        let Resolved { addresses, unconfirmed } = dns::resolve(to, most).await?;
+        self.update(addresses);
 
         let mut last = late();
         for untried in (1..=self.addresses.len()).rev() {
             let share = left(deadline) / u32::try_from(untried).unwrap_or(u32::MAX);
-            match time::timeout(share, TcpStream::connect(self.take_turn())).await {
+            let address = self.take_turn();
+            match time::timeout(share, TcpStream::connect(address)).await {
                 Ok(Ok(stream)) => {
                     stream.set_nodelay(true)?;
                     secure(&stream, to, tls, deadline).await?;
+                    if let Some(name) = unconfirmed {
+                        spawn(close_if_moved(stream.ending(), name, address.ip()));
+                    }
                     return Ok(stream);
                 }
                 Ok(Err(error)) => last = error,
@@ -73,6 +81,14 @@ impl Rotation {
         let next = self.addresses[0];
         self.addresses.rotate_left(1);
         next
+    }
+}
+
+/// Closes a connection to one of the last addresses of `name`, if the name turns out to have lost
+/// it. It may belong to another host by now.
+async fn close_if_moved(connection: AbortHandle, name: String, ip: IpAddr) {
+    if dns::has_lost(&name, ip, || connection.is_open()).await {
+        connection.end();
     }
 }
 

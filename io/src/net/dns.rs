@@ -26,6 +26,8 @@ pub use lookups::{FailingName, failing_names, retry_failing_names};
 
 /// How long a connection waits for a lookup if it could use the last addresses instead.
 const FRESH_ADDRESSES_WAIT: Duration = Duration::from_millis(500);
+/// How often the addresses of a name are renewed that no connection has needed yet.
+pub const PREPARE_EVERY: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordType {
@@ -86,15 +88,48 @@ pub async fn look_up(name: &str, record_type: RecordType) -> Result<Vec<Record>,
     outcome.failure.map_or(Ok(outcome.records), Err)
 }
 
-/// The addresses of `host:port`, IPv4 first; never empty. The host is a name, an IPv4 address or an
+/// Looks up `host:port` ahead of a connection, which then has last addresses if DNS fails. Does
+/// nothing within [`PREPARE_EVERY`] of another lookup of that name.
+#[boxed]
+pub async fn prepare(host_port: &str) {
+    let name = host_port.rsplit_once(':').map(|(host, _)| host);
+    let name = name.filter(|name| !name.starts_with('[') && name.parse::<IpAddr>().is_err());
+    if let Some(lookup) = name.and_then(|name| Lookup::ahead_of_use(name, PREPARE_EVERY)) {
+        lookup.outcome().await;
+    }
+}
+
+/// Whether `name` has lost the address `ip`. Waits for a lookup that succeeds, while `is_needed`.
+pub(super) async fn has_lost(name: &str, ip: IpAddr, is_needed: impl Fn() -> bool) -> bool {
+    while is_needed() {
+        let outcome = Lookup::join(name, Query::Addresses).outcome().await;
+        if outcome.failure.is_none() {
+            return !outcome.records.contains(&Record::Address(ip));
+        }
+        time::sleep(lookups::RETRY_AFTER).await;
+    }
+    false
+}
+
+/// The addresses to connect to.
+#[derive(Debug)]
+pub(super) struct Resolved {
+    /// IPv4 first; never empty.
+    pub addresses: Vec<SocketAddr>,
+    /// The name, if they are from an earlier lookup of it.
+    pub unconfirmed: Option<String>,
+}
+
+/// The addresses of `host:port`. The host is a name, an IPv4 address or an
 /// IPv6 address in brackets. While lookups fail or are slow, a name has its last addresses.
 ///
 /// # Errors
 /// `NotFound` if the name has no address, or `TimedOut` after `most`. Each quotes `host_port`.
 #[boxed]
-pub(super) async fn resolve(host_port: &str, most: Duration) -> io::Result<Vec<SocketAddr>> {
+pub(super) async fn resolve(host_port: &str, most: Duration) -> io::Result<Resolved> {
+    let literal = |address| Resolved { addresses: vec![address], unconfirmed: None };
     if let Ok(address) = host_port.parse() {
-        return Ok(vec![address]);
+        return Ok(literal(address));
     }
 
     let failed =
@@ -105,7 +140,7 @@ pub(super) async fn resolve(host_port: &str, most: Duration) -> io::Result<Vec<S
         return Err(failed(io::ErrorKind::InvalidInput, "write it as HOST:PORT"));
     };
     if let Some(address) = config::parse_address(host.trim_matches(['[', ']']), port) {
-        return Ok(vec![address]);
+        return Ok(literal(address));
     }
 
     let lookup = Lookup::join(host, Query::Addresses);
@@ -115,7 +150,10 @@ pub(super) async fn resolve(host_port: &str, most: Duration) -> io::Result<Vec<S
         (_, None) => FRESH_ADDRESSES_WAIT.min(most / 4).saturating_sub(lookup.age()),
         (_, Some(_)) => Duration::ZERO,
     };
-    let outcome = match time::timeout(wait, lookup.outcome()).await {
+    let awaited = time::timeout(wait, lookup.outcome()).await;
+    let is_confirmed = awaited.as_ref().is_ok_and(|outcome| outcome.failure.is_none());
+    let unconfirmed = (!is_confirmed).then(|| host.to_owned());
+    let outcome = match awaited {
         Ok(outcome) => outcome,
         Err(_) if !last.records.is_empty() => last,
         Err(_) => {
@@ -129,7 +167,7 @@ pub(super) async fn resolve(host_port: &str, most: Duration) -> io::Result<Vec<S
         _ => None,
     }));
     match outcome.failure {
-        _ if !addresses.is_empty() => Ok(addresses),
+        _ if !addresses.is_empty() => Ok(Resolved { addresses, unconfirmed }),
         Some(why) => Err(failed(io::ErrorKind::Other, &why.to_string())),
         None => Err(failed(io::ErrorKind::NotFound, "no such host")),
     }

@@ -257,6 +257,10 @@ impl Shared {
 pub(super) struct AbortHandle(Weak<Shared>);
 
 impl AbortHandle {
+    pub(super) fn is_open(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+
     pub(super) fn end(&self) {
         if let Some(shared) = self.0.upgrade() {
             shared.end();

@@ -13,8 +13,9 @@ use super::{LookupError, Record, RecordType};
 use crate::blocking;
 use crate::net::{TcpStream, UdpSocket};
 
-/// The size of a response by UDP that the server is told to keep to, which needs no fragments.
-const DATAGRAM_BYTES_OFFERED: u16 = 1232;
+/// The size of a response by UDP that the server is told to keep to, as in Prometheus. Consul drops
+/// the records beyond it, and by default does not say so.
+const DATAGRAM_BYTES_OFFERED: u16 = 4096;
 /// The size that is accepted, since some servers send more than they were told.
 const DATAGRAM_BYTES_ACCEPTED: usize = 16 << 10;
 const HEADER_BYTES: usize = 12;
@@ -26,11 +27,17 @@ pub(super) enum Response {
     NoSuchName,
 }
 
+/// How a request is sent.
+#[derive(Clone, Copy)]
+pub(super) struct Transport {
+    pub has_edns: bool,
+    pub requires_tcp: bool,
+}
+
 struct Request<'a> {
     server: SocketAddr,
     name: &'a str,
     record_type: RecordType,
-    requires_tcp: bool,
 }
 
 /// `name` must be valid, and has no final dot.
@@ -38,23 +45,33 @@ pub(super) async fn ask(
     server: SocketAddr,
     name: &str,
     record_type: RecordType,
-    requires_tcp: bool,
+    mut transport: Transport,
 ) -> Result<Response, LookupError> {
-    let request = Request { server, name, record_type, requires_tcp };
+    let request = Request { server, name, record_type };
     let unreachable = |why: io::Error| LookupError::Unreachable { server, why: why.to_string() };
 
-    let mut response = request.send(true).await.map_err(unreachable)?;
+    let mut response = request.send(transport).await.map_err(unreachable)?;
     // That is how a server without EDNS responds (RFC 6891, section 7).
-    if matches!(header_buffer::rcode(&response), Ok(RCODE::FormatError | RCODE::NotImplemented)) {
-        response = request.send(false).await.map_err(unreachable)?;
+    let code = header_buffer::rcode(&response);
+    if transport.has_edns && matches!(code, Ok(RCODE::FormatError | RCODE::NotImplemented)) {
+        transport.has_edns = false;
+        response = request.send(transport).await.map_err(unreachable)?;
     }
-    request.decode(&response)
+
+    match request.decode(&response) {
+        // Some forwarders cut a response without saying so.
+        Err(invalid @ LookupError::InvalidResponse { .. }) if !transport.requires_tcp => {
+            let again = request.send(Transport { requires_tcp: true, ..transport }).await;
+            request.decode(&again.map_err(|_| invalid)?)
+        }
+        decoded => decoded,
+    }
 }
 
 impl Request<'_> {
-    async fn send(&self, has_edns: bool) -> io::Result<Vec<u8>> {
-        let request = self.encode(has_edns)?;
-        if !self.requires_tcp {
+    async fn send(&self, transport: Transport) -> io::Result<Vec<u8>> {
+        let request = self.encode(transport.has_edns)?;
+        if !transport.requires_tcp {
             let response = self.send_by_udp(&request).await?;
             let is_truncated = header_buffer::has_flags(&response, PacketFlag::TRUNCATION);
             if is_truncated == Ok(false) && response.len() < DATAGRAM_BYTES_ACCEPTED {

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::config::ConfigCache;
-use super::search::{self, Found, Slots};
+use super::search::{self, Found, Origin, Slots};
 use super::{LookupError, Record, RecordType};
 use crate::oneshot::{PendingReply, ReplyTo, oneshot};
 use crate::process_wide::{ProcessWide, lock};
@@ -22,11 +22,15 @@ const NAMES_MAX: usize = 100_000;
 /// The lookups that wait for name servers at the same time, of names without records.
 const FIRST_LOOKUPS_MAX: usize = 256;
 /// Those of names whose last addresses can be used meanwhile.
-const REPEATED_LOOKUPS_MAX: usize = 64;
+const REPEATED_LOOKUPS_MAX: usize = 128;
+/// Those of names that have such addresses, and whose last lookup has failed.
+const FAILING_LOOKUPS_MAX: usize = 64;
 /// A lookup that takes longer counts as failing before it has ended.
 const FAILING_AFTER: Duration = Duration::from_secs(8);
 /// The pause between lookups of a failing name that nobody asks for.
-const RETRY_AFTER: Duration = Duration::from_secs(5);
+pub(super) const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// An older failure does not suggest that the next lookup fails too.
+const FAILURE_KEPT_FOR: Duration = Duration::from_secs(30);
 /// How long after its last use a failing name is retried and reported.
 const REPORTED_FOR: Duration = Duration::from_secs(600);
 
@@ -35,6 +39,13 @@ pub(super) enum Query {
     /// Those of both families, for a connection.
     Addresses,
     Records(RecordType),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Use,
+    /// Nothing needs the name yet, so a failure is not reported.
+    Preparation,
 }
 
 type Key = (String, Query);
@@ -50,9 +61,11 @@ pub(super) struct Outcome {
 #[derive(Default)]
 struct Entry {
     last: Outcome,
+    /// Where records were last found.
+    origin: Option<Origin>,
     running: Option<Running>,
-    used_at: Monotonic,
-    ended_at: Monotonic,
+    used_at: Option<Monotonic>,
+    ended_at: Option<Monotonic>,
 }
 
 struct Running {
@@ -63,9 +76,11 @@ struct Running {
 struct Resolver {
     names: Mutex<BTreeMap<Key, Entry>>,
     config: ConfigCache,
-    /// Separate, so that a new name does not wait behind the many that have addresses.
+    /// Separate, so that a new name does not wait behind the many that have addresses, nor one of
+    /// those behind a zone that is silent.
     first_lookups: Slots,
     repeated_lookups: Slots,
+    failing_lookups: Slots,
     system_lookups: Slots,
 }
 
@@ -78,6 +93,7 @@ impl Default for Resolver {
             config: ConfigCache::default(),
             first_lookups: Slots::new(FIRST_LOOKUPS_MAX),
             repeated_lookups: Slots::new(REPEATED_LOOKUPS_MAX),
+            failing_lookups: Slots::new(FAILING_LOOKUPS_MAX),
             system_lookups: Slots::new(search::SYSTEM_LOOKUPS_MAX),
         }
     }
@@ -94,6 +110,18 @@ pub(super) struct Lookup {
 impl Lookup {
     /// Joins the lookup of `name`, which it starts unless one runs.
     pub(super) fn join(name: &str, query: Query) -> Self {
+        Self::join_for(name, query, Purpose::Use)
+    }
+
+    /// Joins a lookup of the addresses of `name`, unless one has ended within `fresh_for`.
+    pub(super) fn ahead_of_use(name: &str, fresh_for: Duration) -> Option<Self> {
+        let key = (name.to_ascii_lowercase(), Query::Addresses);
+        let ended_at = lock(&RESOLVER.get().names).get(&key).and_then(|entry| entry.ended_at);
+        let is_due = ended_at.is_none_or(|at| time::now().since(at) >= fresh_for);
+        is_due.then(|| Self::join_for(name, Query::Addresses, Purpose::Preparation))
+    }
+
+    fn join_for(name: &str, query: Query, purpose: Purpose) -> Self {
         let resolver = RESOLVER.get();
         let key = (name.to_ascii_lowercase(), query);
         let now = time::now();
@@ -104,18 +132,22 @@ impl Lookup {
             evict(&mut names);
         }
         let entry = names.entry(key.clone()).or_default();
-        entry.used_at = now;
+        if purpose == Purpose::Use {
+            entry.used_at = Some(now);
+        }
 
         let is_new = entry.running.is_none();
         let running = entry.running.get_or_insert(Running { begun_at: now, callers: Vec::new() });
         running.callers.retain(|caller| !caller.is_abandoned());
         running.callers.push(caller);
-        let lookup = Self { last: entry.last.clone(), begun_at: running.begun_at, reply };
+        let mut last = entry.last.clone();
+        let has_rested = entry.ended_at.is_some_and(|at| now.since(at) >= FAILURE_KEPT_FOR);
+        last.failure.take_if(|_| is_new && has_rested);
+        let lookup = Self { last, begun_at: running.begun_at, reply };
         drop(names);
 
         if is_new {
-            let is_repeated = query == Query::Addresses && !lookup.last.records.is_empty();
-            spawn(Task { resolver, key, is_repeated }.run());
+            spawn(Task { resolver, key }.run());
         }
         lookup
     }
@@ -140,31 +172,42 @@ fn evict(names: &mut BTreeMap<Key, Entry>) {
 struct Task {
     resolver: Arc<Resolver>,
     key: Key,
-    is_repeated: bool,
 }
 
 impl Task {
     async fn run(self) {
-        let Resolver { config, first_lookups, repeated_lookups, system_lookups, .. } =
-            &*self.resolver;
+        let resolver = &*self.resolver;
         let (name, query) = &self.key;
         let types: &[RecordType] = match query {
             Query::Addresses => &[RecordType::A, RecordType::Aaaa],
             Query::Records(record_type) => &[*record_type],
         };
 
-        let found = match config.current().await {
+        let (origin, dns) = {
+            let names = lock(&resolver.names);
+            let Entry { origin, last, .. } = &names[&self.key];
+            let slots = match &last.failure {
+                _ if *query != Query::Addresses || last.records.is_empty() => {
+                    &resolver.first_lookups
+                }
+                None => &resolver.repeated_lookups,
+                Some(_) => &resolver.failing_lookups,
+            };
+            (origin.clone(), slots)
+        };
+
+        let mut found = match resolver.config.current().await {
             Ok(config) => {
-                let dns = if self.is_repeated { repeated_lookups } else { first_lookups };
-                search::Search { config: &config, name, types, dns, system: system_lookups }
-                    .run()
-                    .await
+                let origin = origin.as_ref();
+                let system = &resolver.system_lookups;
+                search::Search { config: &config, name, origin, types, dns, system }.run().await
             }
             Err(why) => Found::failed(types, &why),
         };
 
         let mut names = lock(&self.resolver.names);
         let entry = names.get_mut(&self.key).expect("a name stays while its lookup runs");
+        entry.origin = found.origin.take().or(entry.origin.take());
         entry.last = entry.last.updated(found);
     }
 }
@@ -174,7 +217,7 @@ impl Drop for Task {
         let mut names = lock(&self.resolver.names);
         let entry = names.get_mut(&self.key).expect("a name stays while its lookup runs");
         let running = entry.running.take().expect("only this task ends the lookup");
-        entry.ended_at = time::now();
+        entry.ended_at = Some(time::now());
         let outcome = entry.last.clone();
         drop(names);
 
@@ -184,7 +227,7 @@ impl Drop for Task {
 
 impl Outcome {
     fn updated(&self, found: Found) -> Self {
-        let Found { mut records, failures } = found;
+        let Found { mut records, failures, .. } = found;
         let has_failed =
             |record: &&Record| failures.iter().any(|(of, _)| *of == record.record_type());
         let kept = Vec::from_iter(self.records.iter().filter(has_failed).cloned());
@@ -211,7 +254,8 @@ pub struct FailingName {
 impl Entry {
     fn failure(&self, query: Query, now: Monotonic) -> Option<LookupError> {
         // Service discovery reports its own failures.
-        if query != Query::Addresses || now.since(self.used_at) >= REPORTED_FOR {
+        let is_used = self.used_at.is_some_and(|at| now.since(at) < REPORTED_FOR);
+        if query != Query::Addresses || !is_used {
             return None;
         }
         let is_late =
@@ -239,11 +283,10 @@ pub fn retry_failing_names() {
 
     let mut tasks = Vec::new();
     for (key, entry) in lock(&resolver.names).iter_mut() {
-        let is_due = entry.running.is_none() && now.since(entry.ended_at) >= RETRY_AFTER;
-        if is_due && entry.failure(key.1, now).is_some() {
+        let is_due = entry.ended_at.is_some_and(|at| now.since(at) >= RETRY_AFTER);
+        if is_due && entry.running.is_none() && entry.failure(key.1, now).is_some() {
             entry.running = Some(Running { begun_at: now, callers: Vec::new() });
-            let is_repeated = !entry.last.records.is_empty();
-            tasks.push(Task { resolver: Arc::clone(&resolver), key: key.clone(), is_repeated });
+            tasks.push(Task { resolver: Arc::clone(&resolver), key: key.clone() });
         }
     }
     tasks.into_iter().for_each(|task| spawn(task.run()));

@@ -1,12 +1,12 @@
 //! One lookup: the sources of `nsswitch.conf`, the domains of the search list, and the servers.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::pin::pin;
 use std::time::Duration;
 
 use super::config::{Config, Source};
-use super::exchange::{self, Response};
+use super::exchange::{self, Response, Transport};
 use super::{LookupError, Record, RecordType};
 use crate::task::{Either, race};
 use crate::{external, time};
@@ -53,11 +53,26 @@ impl Drop for Slot {
 pub(super) struct Found {
     pub records: Vec<Record>,
     pub failures: Vec<(RecordType, LookupError)>,
+    /// `None` unless the records are from DNS.
+    pub origin: Option<Origin>,
+}
+
+/// Where a lookup has found records.
+#[derive(Clone, Debug)]
+pub(super) struct Origin {
+    /// With its search domain.
+    name: String,
+    server: SocketAddr,
 }
 
 impl Found {
+    /// Whether all failures are responses of a server.
+    fn is_rejected(&self) -> bool {
+        self.failures.iter().all(|(_, why)| matches!(why, LookupError::Rejected { .. }))
+    }
+
     pub(super) fn failed(types: &[RecordType], why: &LookupError) -> Self {
-        Self { records: Vec::new(), failures: types.iter().map(|of| (*of, why.clone())).collect() }
+        Self { failures: types.iter().map(|of| (*of, why.clone())).collect(), ..Self::default() }
     }
 }
 
@@ -65,14 +80,23 @@ pub(super) struct Search<'a> {
     pub config: &'a Config,
     /// In lower case. With a final dot it is not searched in other domains.
     pub name: &'a str,
+    /// That of the last lookup that found records.
+    pub origin: Option<&'a Origin>,
     /// One type, or A and AAAA.
     pub types: &'a [RecordType],
     pub dns: &'a Slots,
     pub system: &'a Slots,
 }
 
-/// The order in which servers are asked.
-type Servers = RefCell<Vec<SocketAddr>>;
+/// What one lookup has learned about the servers.
+struct Servers {
+    /// The order in which they are asked.
+    order: RefCell<Vec<SocketAddr>>,
+    /// The last one that has responded with records.
+    with_records: Cell<Option<SocketAddr>>,
+    /// Why the server of the [`Search::origin`] has not responded.
+    origin_outage: RefCell<Option<LookupError>>,
+}
 
 impl Search<'_> {
     pub(super) async fn run(&self) -> Found {
@@ -117,7 +141,7 @@ impl Search<'_> {
     fn with_addresses(&self, addresses: &[IpAddr]) -> Found {
         let records = addresses.iter().map(|address| Record::Address(*address));
         let records = records.filter(|record| self.types.contains(&record.record_type()));
-        Found { records: records.collect(), failures: Vec::new() }
+        Found { records: records.collect(), ..Found::default() }
     }
 
     /// Asks the C library, for sources such as mDNS. Its errors do not tell a missing name from a
@@ -140,12 +164,21 @@ impl Search<'_> {
 
     /// The first domain with records wins. Otherwise a failure in any domain leaves the result
     /// open, unless a server has said before that the name exists with other records only.
+    ///
+    /// The domain that had the records last time decides between a failure and a missing name. If
+    /// it fails, a later domain is not asked, since its records would be those of another host.
+    /// And while the server that had them is down, another may just not know the internal names.
     async fn in_dns(&self) -> Found {
         let _slot = self.dns.acquire().await;
-        let servers = Servers::new(self.config.resolv.servers_in_order());
+        let servers = Servers {
+            order: RefCell::new(self.config.resolv.servers_in_order()),
+            with_records: Cell::new(None),
+            origin_outage: RefCell::new(None),
+        };
 
         let mut failures = Vec::new();
-        let mut exists = false;
+        let mut is_decided = false;
+        let mut is_missing_in_a_domain = false;
         for name in self.config.resolv.names_to_try(self.name).filter(|name| is_valid(name)) {
             let mut found = Found::default();
             let mut is_missing = false;
@@ -158,14 +191,32 @@ impl Search<'_> {
             }
 
             if !found.records.is_empty() {
-                return found;
+                let origin = servers.with_records.get().map(|server| Origin { name, server });
+                return Found { origin, ..found };
             }
-            if !is_missing && !exists && failures.is_empty() {
-                exists = found.failures.is_empty();
+
+            if self.origin.is_some_and(|origin| origin.name == name) {
+                let outage = servers.origin_outage.take();
+                if let Some(why) = outage.filter(|_| found.failures.is_empty()) {
+                    return Found::failed(self.types, &why);
+                }
+                if !is_missing && !found.failures.is_empty() {
+                    return found;
+                }
+                is_decided = true;
+                failures.clear();
+                continue;
+            }
+
+            // systemd-resolved refuses every name without a dot.
+            is_missing |= is_missing_in_a_domain && !name.contains('.') && found.is_rejected();
+            is_missing_in_a_domain |= is_missing;
+            if !is_missing && !is_decided && failures.is_empty() {
+                is_decided = found.failures.is_empty();
                 failures = found.failures;
             }
         }
-        Found { records: Vec::new(), failures }
+        Found { failures, ..Found::default() }
     }
 
     async fn ask_all_types(
@@ -198,19 +249,36 @@ impl Search<'_> {
         record_type: RecordType,
     ) -> Result<Response, LookupError> {
         let resolv = &self.config.resolv;
-        let order = servers.borrow().repeat(resolv.attempts);
+        let order = servers.order.borrow().repeat(resolv.attempts);
+        // Only discovery needs many records. Some servers fail for EDNS, which glibc does not send.
+        let has_edns = self.types.len() == 1;
+        let transport = Transport { has_edns, requires_tcp: resolv.requires_tcp };
 
         let mut failure = None;
         for server in order {
-            let response = exchange::ask(server, name, record_type, resolv.requires_tcp);
-            match time::timeout(resolv.timeout, response).await {
-                Ok(Ok(response)) => return Ok(response),
-                Ok(Err(why)) => failure = Some(why),
-                Err(_) => {
-                    // The remaining domains of this lookup do not wait for that server again.
-                    servers.borrow_mut().sort_by_key(|other| *other == server);
-                    failure.get_or_insert(LookupError::Timeout(server));
+            let response = exchange::ask(server, name, record_type, transport);
+            let response = time::timeout(resolv.timeout, response).await;
+            let response = response.unwrap_or(Err(LookupError::Timeout(server)));
+            if self.origin.is_some_and(|origin| origin.server == server) {
+                let is_outage = |why: &LookupError| {
+                    matches!(why, LookupError::Timeout(_) | LookupError::Unreachable { .. })
+                };
+                servers.origin_outage.replace(response.as_ref().err().cloned().filter(is_outage));
+            }
+
+            match response {
+                Ok(response) => {
+                    if matches!(&response, Response::Records(all) if !all.is_empty()) {
+                        servers.with_records.set(Some(server));
+                    }
+                    return Ok(response);
                 }
+                Err(why @ LookupError::Timeout(_)) => {
+                    // The remaining domains of this lookup do not wait for that server again.
+                    servers.order.borrow_mut().sort_by_key(|other| *other == server);
+                    failure.get_or_insert(why);
+                }
+                Err(why) => failure = Some(why),
             }
         }
         Err(failure.expect("there is a server, and at least one attempt"))

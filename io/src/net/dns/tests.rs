@@ -3,8 +3,9 @@
 use std::rc::Rc;
 
 use super::config::{ResolvConf, Source, parse_sources};
+use super::exchange::Transport;
 use super::*;
-use crate::net::{Options, UdpSocket};
+use crate::net::{Options, TcpListener, UdpSocket, connect};
 use crate::sim::NameServerReply::{NoSuchName, Records, ServerFailure, Silence};
 use crate::sim::{HostId, NameServer, NameServerReply, World};
 use crate::testing::on_each;
@@ -13,6 +14,7 @@ use crate::{blocking, file, join_all, race, spawn_join};
 const SECOND: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(600);
 const ONE_SERVER: &str = "nameserver 10.0.0.2\n";
+const WITH_EDNS: Transport = Transport { has_edns: true, requires_tcp: false };
 const TWO_SERVERS: &str = "nameserver 10.0.0.2\nnameserver 10.0.0.3\n";
 
 /// Runs `test` on a host with that `resolv.conf`, beside servers at 10.0.0.2 and 10.0.0.3.
@@ -42,7 +44,7 @@ fn addresses(all: &[&str]) -> NameServerReply {
 async fn timed(host: &str, most: Duration) -> (String, u64) {
     let begun = time::now();
     let text = match resolve(&format!("{host}:80"), most).await {
-        Ok(all) => Vec::from_iter(all.iter().map(|one| one.ip().to_string())).join(" "),
+        Ok(all) => Vec::from_iter(all.addresses.iter().map(|one| one.ip().to_string())).join(" "),
         Err(error) => error.to_string(),
     };
     (text, time::now().since(begun).as_secs())
@@ -105,6 +107,20 @@ fn connections_use_the_last_addresses_while_lookups_fail_and_that_is_reported() 
 }
 
 #[test]
+fn an_outage_of_long_ago_does_not_keep_a_connection_from_the_new_address() {
+    simulate(ONE_SERVER, async |server, _| {
+        for reply in [addresses(&["10.1.0.1"]), ServerFailure] {
+            server.set_zone(move |_, _| reply.clone());
+            assert_eq!(resolved("db.test").await, "10.1.0.1");
+        }
+
+        time::sleep(1000 * SECOND).await;
+        server.set_zone(|_, _| addresses(&["10.1.0.2"]));
+        assert_eq!(resolved("db.test").await, "10.1.0.2");
+    });
+}
+
+#[test]
 fn a_name_that_is_gone_loses_its_addresses() {
     simulate(ONE_SERVER, async |server, _| {
         server.set_zone(|_, _| addresses(&["10.1.0.1"]));
@@ -117,6 +133,112 @@ fn a_name_that_is_gone_loses_its_addresses() {
         server.set_zone(|_, _| ServerFailure);
         assert!(resolved("pod.test").await.ends_with("10.0.0.2:53 responded with SERVFAIL"));
     });
+}
+
+#[test]
+fn the_domain_that_had_a_name_decides_between_a_failure_and_a_missing_name() {
+    simulate("nameserver 10.0.0.2\nsearch prod.test corp.test\n", async |server, _| {
+        let set = |in_prod: NameServerReply, in_corp: NameServerReply| {
+            server.set_zone(move |name, _| match name.split_once('.') {
+                Some((_, "prod.test")) => in_prod.clone(),
+                Some(_) => in_corp.clone(),
+                None => ServerFailure,
+            });
+        };
+
+        set(addresses(&["10.1.0.1"]), addresses(&["10.2.0.1"]));
+        assert_eq!(resolved("db").await, "10.1.0.1");
+
+        set(ServerFailure, addresses(&["10.2.0.1"]));
+        assert_eq!(resolved("db").await, "10.1.0.1");
+        assert_eq!(failing_names().len(), 1);
+
+        set(NoSuchName, ServerFailure);
+        time::sleep(10 * SECOND).await;
+        retry_failing_names();
+        time::sleep(SECOND).await;
+        assert!(resolved("db").await.ends_with("no such host"));
+
+        set(NoSuchName, NoSuchName);
+        assert!(resolved("mistyped").await.ends_with("no such host"));
+        assert_eq!(failing_names(), []);
+    });
+}
+
+#[test]
+fn a_second_server_that_never_had_a_name_does_not_remove_it() {
+    simulate(TWO_SERVERS, async |internal, public| {
+        internal.set_zone(|_, _| addresses(&["10.1.0.1"]));
+        public.set_zone(|_, _| NoSuchName);
+        assert_eq!(resolved("db.test").await, "10.1.0.1");
+        assert_eq!(look_up("db.test", RecordType::A).await.unwrap().len(), 1);
+
+        internal.set_zone(|_, _| Silence);
+        for _ in 0..3 {
+            assert_eq!(resolved("db.test").await, "10.1.0.1");
+            assert!(look_up("db.test", RecordType::A).await.is_err());
+        }
+        assert_eq!(failing_names().len(), 1);
+    });
+}
+
+#[test]
+fn a_silent_zone_does_not_delay_the_names_of_others() {
+    simulate(ONE_SERVER, async |server, _| {
+        let names = Vec::from_iter((0..600).map(|number| format!("host{number}.silent.test")));
+        let use_all = || join_all(names.iter().map(|name| resolved(name)));
+        server.set_zone(|_, _| addresses(&["10.1.0.1"]));
+        use_all().await;
+        resolved("db.test").await;
+
+        server
+            .set_zone(|name, _| if name == "db.test" { addresses(&["10.1.0.2"]) } else { Silence });
+        for _ in 0..10 {
+            time::sleep(10 * SECOND).await;
+            use_all().await;
+        }
+        assert_eq!(resolved("db.test").await, "10.1.0.2");
+    });
+}
+
+#[test]
+fn a_prepared_name_has_addresses_when_its_first_connection_comes_in_an_outage() {
+    simulate(ONE_SERVER, async |server, _| {
+        server.set_zone(|_, _| addresses(&["10.1.0.1"]));
+        for host_port in ["pager.test:80", "pager.test:81", "10.1.0.7:80", "[::7]:80"] {
+            prepare(host_port).await;
+        }
+        assert_eq!(server.take_requests().len(), 2);
+
+        server.set_zone(|_, _| ServerFailure);
+        time::sleep(PREPARE_EVERY).await;
+        prepare("pager.test:80").await;
+        assert_eq!(failing_names(), []);
+        assert_eq!(resolved("pager.test").await, "10.1.0.1");
+    });
+}
+
+#[test]
+fn a_connection_to_a_last_address_ends_if_the_name_has_moved() {
+    for (later, is_closed) in [("10.0.0.1", false), ("10.1.0.2", true)] {
+        simulate(ONE_SERVER, async move |server, _| {
+            let address = "10.0.0.1:80".parse().unwrap();
+            let _listener = TcpListener::bind(address, Options::default()).unwrap();
+            server.set_zone(|_, _| addresses(&["10.0.0.1"]));
+            prepare("db.test:80").await;
+
+            server.set_zone(|_, _| Silence);
+            let stream = connect("db.test:80", None, 10 * SECOND).await.unwrap();
+            let has_ended = async || {
+                time::timeout(60 * SECOND, stream.read(Vec::with_capacity(1))).await.is_ok()
+            };
+            time::sleep(60 * SECOND).await;
+            stream.write_all(vec![0]).await.0.unwrap();
+
+            server.set_zone(move |_, _| addresses(&[later]));
+            assert_eq!(has_ended().await, is_closed);
+        });
+    }
 }
 
 #[test]
@@ -178,6 +300,8 @@ fn discovery_tells_missing_records_from_a_failure_for_each_type() {
     ];
 
     simulate("nameserver 10.0.0.2\nsearch corp.test\n", async move |server, _| {
+        // What was found for a name before affects its next lookup.
+        let mut names = (0..).map(|number| format!("_app._tcp.svc{number}"));
         for record in &all {
             let others = Records(all.iter().filter(|other| *other != record).cloned().collect());
             let everything = Records(all.to_vec());
@@ -193,11 +317,11 @@ fn discovery_tells_missing_records_from_a_failure_for_each_type() {
                 (Silence, Silence, None),
             ] {
                 let case = format!("{record:?}: {plain:?}, {in_domain:?}");
-                server.set_zone(move |name, _| match name {
-                    "_app._tcp.svc" => plain.clone(),
-                    _ => in_domain.clone(),
+                server.set_zone(move |name, _| match name.ends_with(".corp.test") {
+                    true => in_domain.clone(),
+                    false => plain.clone(),
                 });
-                let found = look_up("_app._tcp.svc", record.record_type()).await;
+                let found = look_up(&names.next().unwrap(), record.record_type()).await;
                 assert_eq!(found.ok(), expected, "{case}");
             }
         }
@@ -275,7 +399,7 @@ fn only_a_dynamic_program_leaves_other_sources_to_the_c_library() {
 fn the_real_system_resolves_localhost_and_errors_quote_the_input() {
     on_each(|_| async {
         let found = resolve("localhost:7201", PATIENCE).await.unwrap();
-        assert!(found.iter().all(|addr| addr.port() == 7201 && addr.ip().is_loopback()));
+        assert!(found.addresses.iter().all(|addr| addr.port() == 7201 && addr.ip().is_loopback()));
         assert_eq!(resolved("127.1").await, "127.0.0.1");
 
         let text = resolve("localhost", PATIENCE).await.unwrap_err().to_string();
@@ -292,6 +416,8 @@ fn a_server_without_edns_is_asked_again_and_foreign_responses_are_ignored() {
                 let (received, mut response) = socket.recv_from(Vec::with_capacity(512)).await;
                 let client = received.unwrap().1;
                 let has_edns = response[11] == 1;
+                // Consul leaves out the records beyond this size.
+                assert!(!has_edns || response[response.len() - 8..][..2] == 4096_u16.to_be_bytes());
                 // FORMERR or NXDOMAIN.
                 response[2..4].copy_from_slice(&[0x81, if has_edns { 0x81 } else { 0x83 }]);
 
@@ -306,7 +432,7 @@ fn a_server_without_edns_is_asked_again_and_foreign_responses_are_ignored() {
             }
         };
 
-        let ask = exchange::ask(socket.local_addr(), "db.test", RecordType::A, false);
+        let ask = exchange::ask(socket.local_addr(), "db.test", RecordType::A, WITH_EDNS);
         let crate::Either::Left(response) = race(ask, serve).await;
         assert_eq!(response, Ok(exchange::Response::NoSuchName));
     });
@@ -318,7 +444,7 @@ fn a_closed_port_fails_without_a_timeout() {
         // A connected socket takes no datagram from others, and keeps its port from other tests.
         let other = UdpSocket::bind("127.0.0.1:0".parse().unwrap(), Options::default()).unwrap();
         let taken = UdpSocket::connect(other.local_addr()).unwrap();
-        let response = exchange::ask(taken.local_addr(), "db.test", RecordType::A, false).await;
+        let response = exchange::ask(taken.local_addr(), "db.test", RecordType::A, WITH_EDNS).await;
         assert!(matches!(response, Err(LookupError::Unreachable { .. })), "{response:?}");
     });
 }
