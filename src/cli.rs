@@ -32,6 +32,7 @@ use m3_config::{Config, ConfigError};
 use m3_state::settings::SettingsError;
 use serde::Serialize;
 use std::error::Error;
+use std::fmt::Display;
 use std::io;
 use std::path::Path;
 use std::process::ExitCode;
@@ -69,9 +70,7 @@ pub fn main() -> ExitCode {
     }
 
     IS_JSON.store(parsed.as_ref().is_ok_and(|invocation| invocation.is_json), Ordering::Relaxed);
-    for warning in parsed.iter().flat_map(|invocation| &invocation.warnings) {
-        eprintln!("m3ring: warning: {warning}");
-    }
+    parsed.iter().flat_map(|invocation| &invocation.warnings).for_each(warn);
 
     match parsed.map_err(Into::into).and_then(|invocation| (invocation.run)(&invocation)) {
         Ok(is_ok) => ExitCode::from(u8::from(!is_ok)),
@@ -99,6 +98,11 @@ pub fn load_config(
 
 fn env(name: &str) -> Option<String> {
     std::env::var(name).ok()
+}
+
+/// Writes a warning to standard error. If that fails, the command goes on.
+fn warn(text: impl Display) {
+    m3_io::log::write(format!("m3ring: warning: {text}\n"));
 }
 
 /// Prints the output of a command that has succeeded.

@@ -75,6 +75,15 @@ pub fn check_destination(dir: &Path, to: &str) -> Result<(), BackupError> {
     Ok(())
 }
 
+/// The directory that the destination `to` names, unless it is in a bucket.
+#[must_use]
+pub fn directory_of(to: &str) -> Option<&Path> {
+    match Destination::parse(to) {
+        Ok(Destination::Dir(path)) => Some(path),
+        _ => None,
+    }
+}
+
 /// Checks that a restore into `dir` does not write among the backups at `from`.
 pub fn check_apart(dir: &Path, from: &str) -> Result<(), BackupError> {
     match Destination::parse(from)? {

@@ -31,7 +31,7 @@ mod throttle;
 mod verify;
 
 pub use catalog::{Backup, Catalog, OTHER_DIRECTORIES};
-pub use destination::{check_apart, check_destination};
+pub use destination::{check_apart, check_destination, directory_of};
 pub use error::{BackupError, DestinationError};
 pub use manifest::{Entry, FileId, Kind, Manifest, Origin, is_name};
 pub use objects::BucketAccess;

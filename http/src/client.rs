@@ -104,6 +104,12 @@ impl Client {
         &self.url
     }
 
+    /// The server that connections go to: the proxy, if there is one.
+    #[must_use]
+    pub fn first_hop(&self) -> &Url {
+        self.proxy.as_ref().map_or(&self.url, |proxy| &proxy.url)
+    }
+
     /// Sends a request and reads the head of its response. A new connection must be established
     /// within `connect_timeout`, and uses `tls` if the URL or the proxy's is `https`.
     pub async fn send(
@@ -135,7 +141,7 @@ impl Client {
         let deadline = time::now().plus(within);
         let to = self.url.address();
         let mut rotation = self.rotation.take();
-        let first = self.proxy.as_ref().map_or(&self.url, |proxy| &proxy.url);
+        let first = self.first_hop();
         let connected =
             rotation.connect(first.address(), tls.filter(|_| first.is_tls), within).await;
         self.rotation.replace(rotation);

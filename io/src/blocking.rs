@@ -43,6 +43,22 @@ pub const LIST_DIR_MAX: usize = 1 << 20;
 /// The file that [`lock_dir`] locks inside its directory.
 pub const LOCK_FILE: &str = "LOCK";
 
+/// The device of the file system that holds `path`. A simulated host has only one.
+pub(crate) fn device(path: &Path) -> io::Result<u64> {
+    #[cfg(debug_assertions)]
+    if crate::sim::current().is_some() {
+        return Ok(0);
+    }
+    Ok(fs::metadata(path)?.dev())
+}
+
+/// A pipe whose reader fails with `WouldBlock` instead of waiting.
+pub fn polled_pipe() -> io::Result<(io::PipeReader, io::PipeWriter)> {
+    let (reader, writer) = io::pipe()?;
+    rustix::io::ioctl_fionbio(&reader, true)?;
+    Ok((reader, writer))
+}
+
 /// Reads a whole file of at most `max_bytes`.
 ///
 /// # Errors

@@ -10,6 +10,8 @@
 //!
 //! Always holds: a call counts for its subject until it returns, whatever its caller does.
 
+mod contents;
+mod mounts;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +19,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -25,6 +27,9 @@ use crate::pool::{AnyValue, BoxedWork};
 use crate::process_wide::{ProcessWide, lock};
 use crate::time::{self, Monotonic};
 use crate::{Backoff, blocking, boxed, descriptors, oneshot};
+
+pub use contents::{last_contents, read_and_keep};
+pub use mounts::{check_mounted, responds};
 
 /// How long a caller waits for files.
 pub const FILE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -172,6 +177,24 @@ pub async fn run<T: Send + 'static>(
 ) -> Result<T, CallError> {
     let value = run_boxed(subject, timeout, Box::new(|| Box::new(work()))).await?;
     Ok(*value.downcast().expect("it is what `work` returned"))
+}
+
+/// Like [`run`], for a thread that is not a core. `None` if `work` has not returned in time.
+pub fn run_and_wait<T: Send + 'static>(
+    timeout: Duration,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    #[cfg(debug_assertions)]
+    if crate::sim::current().is_some() {
+        return Some(work());
+    }
+
+    let (sender, receiver) = mpsc::sync_channel(1);
+    let send = move || drop(sender.send(catch_unwind(AssertUnwindSafe(work))));
+    thread::Builder::new().name("external".to_owned()).spawn(send).ok()?;
+
+    let result = receiver.recv_timeout(timeout).ok()?;
+    Some(result.unwrap_or_else(|payload| resume_unwind(payload)))
 }
 
 #[boxed]

@@ -5,18 +5,18 @@
 //! runs before a start, and only warns of them.
 //!
 //! Invariant: `--check-start` fails only if the start would, and a file that the start does not
-//! wait for delays it by at most [`FILES_WAIT_MAX`].
+//! wait for delays it by at most [`FILES_WAIT_MAX`]. Like a node, it writes only to the log.
 
 use super::args::Invocation;
-use super::node::check_cpus;
-use super::{Outcome, show};
+use super::node::{StartError, check_cpus};
+use super::{Outcome, show, warn};
 use crate::node::{OverridesError, check_overrides};
 use crate::{data_dir, start_warnings};
 use m3_config::Config;
 use m3_config::scrape::Discovery;
+use m3_io::{external, log};
 use m3_state::settings::Settings;
 use std::error::Error;
-use std::sync::mpsc;
 use std::time::Duration;
 
 /// How long `--check-start` waits for the reloaded files, which may be on a mount that hangs.
@@ -58,26 +58,30 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
 
 /// `--check-start`: fails for the mistakes that prevent a start, and warns of the others.
 pub(super) fn run_before_start(invocation: &Invocation) -> Outcome {
+    log::start(m3_telemetry::log::drop_notice).map_err(StartError::Log)?;
     let config = invocation.config()?;
     let mut lines = check_settings(&config)?;
 
-    let Findings { errors, notes } = check_files_in_time(&config).unwrap_or_else(|| {
-        eprintln!(
-            "m3ring: warning: the files of jobs and tenants are not checked, since they could not \
-             be read within {FILES_WAIT_MAX:?}"
-        );
+    let copy = config.clone();
+    let findings = external::run_and_wait(FILES_WAIT_MAX, move || check_files(&copy));
+    let Findings { errors, notes } = findings.unwrap_or_else(|| {
+        warn(format_args!(
+            "the files of jobs and tenants are not checked, since they could not be read within \
+             {FILES_WAIT_MAX:?}"
+        ));
         Findings::default()
     });
     for error in errors {
         if matches!(&error, FileError::Overrides(why) if why.prevents_start(&config.data_dir)) {
             return Err(error.into());
         }
-        eprintln!("m3ring: warning: {error}");
+        warn(error);
     }
 
     lines.extend(notes);
     lines.push(format!("the configuration allows a start ({})\n", sources(&config)));
-    show(&lines.join("\n"))
+    log::write(lines.join("\n"));
+    Ok(true)
 }
 
 /// Validates what a start validates before it opens the data directory. Returns its warnings.
@@ -92,16 +96,6 @@ fn check_settings(config: &Config) -> Result<Vec<String>, Box<dyn Error>> {
         start_warnings::about_access(&settings),
     ];
     Ok(lines.into_iter().flatten().chain(config.misread_names.iter().cloned()).collect())
-}
-
-/// Like [`check_files`], but gives up after [`FILES_WAIT_MAX`]. The thread ends with the process.
-fn check_files_in_time(config: &Config) -> Option<Findings> {
-    let (sender, receiver) = mpsc::channel();
-    let config = config.clone();
-    let work = move || sender.send(check_files(&config)).is_ok();
-
-    let _running = m3_io::helper::run("check", work).ok()?;
-    receiver.recv_timeout(FILES_WAIT_MAX).ok()
 }
 
 fn check_files(config: &Config) -> Findings {

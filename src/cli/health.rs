@@ -10,16 +10,21 @@
 use super::args::Invocation;
 use super::{Outcome, client, show};
 use m3_access::WebFile;
+use m3_io::external;
 use m3_io::net::tls::Options;
 use m3_io::net::tls::client::{Client, is_client_rejected};
 use m3_io::time::{self, Monotonic};
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Time limit for connecting and responding, together.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long the check waits for the web configuration, which may be on a mount that hangs.
+const FILES_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The status line must end within this many bytes of the response.
 const HEAD_BYTES_MAX: usize = 4096;
@@ -66,7 +71,8 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
     }
 
     // A running node does not depend on this file being valid, so neither does its probe.
-    let file = config.web_config_file.as_deref().and_then(|path| WebFile::open(path).ok());
+    let open = |path: PathBuf| external::run_and_wait(FILES_WAIT_MAX, move || WebFile::open(&path));
+    let file = config.web_config_file.clone().and_then(open).and_then(Result::ok);
     let tls = file.as_ref().and_then(|file| file.rules().tls_options());
     let path = if invocation.has("ready") { "/ready" } else { "/health" };
     show(&format!("{}\n", check(config.http_listen, path, tls)?))

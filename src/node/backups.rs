@@ -8,7 +8,7 @@ use super::snapshot::Snapshots;
 use crate::backup;
 use m3_backup::BackupReport;
 use m3_config::Config;
-use m3_io::{Either, helper, race, time};
+use m3_io::{Either, external, helper, race, time};
 use m3_state::message::SnapshotFailure;
 use m3_telemetry::BackupStats;
 use std::cell::Cell;
@@ -18,11 +18,17 @@ use std::time::Duration;
 
 /// The delay before a failed backup is retried, unless the next one is due sooner.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
+/// How often a destination on a mount is checked during a backup.
+const PROBE_EVERY: Duration = Duration::from_secs(10);
+/// A backup is abandoned after so many failed checks in a row. A server's failover takes fewer.
+const FAILED_PROBES_MAX: u32 = 12;
 
 #[derive(Debug, thiserror::Error)]
 enum ScheduledBackupError {
     #[error("its thread has panicked")]
     Panicked,
+    #[error("the file system of the destination does not respond")]
+    Hangs,
     #[error(transparent)]
     Thread(#[from] std::io::Error),
     #[error(transparent)]
@@ -37,6 +43,33 @@ async fn on_helper_thread<T: Send + 'static>(
 ) -> Result<T, ScheduledBackupError> {
     let reply = helper::run("backup", work)?;
     reply.await.map_err(|_| ScheduledBackupError::Panicked)
+}
+
+/// Runs `work` on the destination `to`. If its mount hangs, the thread is left behind, so that the
+/// backup's snapshot does not fill the disk.
+async fn on_destination<T: Send + 'static>(
+    to: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ScheduledBackupError> {
+    let Some(directory) = m3_backup::directory_of(to) else { return on_helper_thread(work).await };
+    if !external::responds(directory).await {
+        return Err(ScheduledBackupError::Hangs);
+    }
+
+    let hangs = until_failing(async || external::responds(directory).await);
+    match race(on_helper_thread(work), hangs).await {
+        Either::Left(done) => done,
+        Either::Right(()) => Err(ScheduledBackupError::Hangs),
+    }
+}
+
+/// Returns once `probe` has failed [`FAILED_PROBES_MAX`] times in a row.
+async fn until_failing(probe: impl AsyncFn() -> bool) {
+    let mut failures = 0;
+    while failures < FAILED_PROBES_MAX {
+        time::sleep(PROBE_EVERY).await;
+        failures = if probe().await { 0 } else { failures + 1 };
+    }
 }
 
 fn env(name: &str) -> Option<String> {
@@ -60,14 +93,15 @@ impl Backups {
         }
 
         let every = config.backup.every;
-        let of_last = Arc::clone(&config);
-        let found =
-            on_helper_thread(move || (backup::last(&of_last, &env), backup::abandoned(&of_last)));
-        let (last_ns, abandoned) = found.await.unwrap_or_default();
-        for name in abandoned {
+        let of_thread = Arc::clone(&config);
+        let abandoned = on_helper_thread(move || backup::abandoned(&of_thread)).await;
+        for name in abandoned.unwrap_or_default() {
             self.remove_for_backup(name).await;
         }
 
+        let of_thread = Arc::clone(&config);
+        let found = on_destination(&config.backup.to, move || backup::last(&of_thread, &env));
+        let last_ns = found.await.unwrap_or_default();
         let mut stats = BackupStats { last_ns: last_ns.unwrap_or(0), ..self.stats.get() };
         self.stats.set(stats);
 
@@ -119,8 +153,8 @@ impl Backups {
 
         let of_thread = Arc::clone(config);
         let snapshot = name.clone();
-        let stored =
-            on_helper_thread(move || backup::store_scheduled(&of_thread, &snapshot, &env)).await;
+        let store = move || backup::store_scheduled(&of_thread, &snapshot, &env);
+        let stored = on_destination(&config.backup.to, store).await;
         self.remove_for_backup(name).await;
         Ok((taken_ns, stored??))
     }
@@ -136,4 +170,25 @@ impl Backups {
 fn until_due(last_ns: i64, every: Duration) -> Duration {
     let ago_ns = u64::try_from(time::wall_ns().saturating_sub(last_ns)).unwrap_or(0);
     every.saturating_sub(Duration::from_nanos(ago_ns))
+}
+
+#[cfg(all(test, debug_assertions))]
+mod tests {
+    use super::*;
+    use m3_io::sim::World;
+    use m3_io::spawn_join;
+
+    #[test]
+    fn a_backup_outlasts_a_failover_of_its_server_but_not_an_outage() {
+        let world = World::new(1);
+        world.enter(|| {
+            let test = spawn_join(async {
+                let begun = time::now();
+                let seconds = || time::now().since(begun).as_secs();
+                until_failing(async || (95..995).contains(&seconds())).await;
+                assert_eq!(seconds(), 1110);
+            });
+            world.run(|| !test.is_finished());
+        });
+    }
 }

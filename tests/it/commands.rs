@@ -127,6 +127,28 @@ fn the_unit_fails_for_the_limits_of_tenants_only_if_the_start_does() {
 }
 
 #[test]
+fn the_unit_does_not_fail_if_its_log_is_on_a_full_disk() {
+    let dir = TempDir::new("check");
+    let job = "scrape_configs: [{job_name: a, authorization: {credentials_file: no.token}}]";
+    std::fs::write(dir.path().join("n.yml"), job).unwrap();
+
+    let full = || std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
+    let mut check = Command::new(program());
+    check.args(["--check-start", "-f", "n.yml"]).current_dir(dir.path());
+    assert_eq!(check.stdout(full()).stderr(full()).status().unwrap().code(), Some(0));
+}
+
+#[test]
+fn the_health_check_does_not_wait_for_a_web_configuration_that_hangs() {
+    let node = Node::start(&["--cores", "0"]);
+    let pipe = node.dir().path().join("web.yml");
+    assert!(Command::new("mkfifo").arg(pipe).status().unwrap().success());
+
+    let line = format!("health --web.config.file web.yml --http.listen {}", node.api);
+    assert_eq!(run(node.dir(), &line).0, Some(0));
+}
+
+#[test]
 #[ignore = "system"]
 fn the_unit_does_not_wait_forever_for_a_file_of_targets() {
     let dir = TempDir::new("check");

@@ -187,6 +187,20 @@ fn at_the_memory_limit_writes_and_queries_are_rejected_for_now() {
 const SLACK_MIB: u64 = 48;
 
 #[test]
+fn the_replay_after_a_crash_stays_within_the_memory_limit() {
+    let args = ["--io.workers", "4", "-f", "m3ring.yml"];
+    let mut node = start_with("memory: { limit: 160000000 }\n", &args[..2]);
+    let now = now_ms();
+    node.client().remote_write(&series("before", 0, 100, now)).expect(200);
+
+    node.kill();
+    node.restart(&args);
+    wait_until("the log is replayed", || node.client().get("/ready").status == 200);
+    assert_eq!(node.client().value("count(before)", now), "100");
+    assert!(node.peak_mib() < 160, "{} MiB were resident", node.peak_mib());
+}
+
+#[test]
 #[ignore = "system"]
 fn a_flood_of_series_stays_within_the_memory_limit_and_the_node_recovers() {
     let node = start_with("memory: { limit: 160000000 }\n", &["--cores", "0"]);

@@ -1,7 +1,7 @@
 //! Finds the files that a pattern of `rule_files` names.
 
 use glob::Pattern;
-use m3_io::blocking;
+use m3_io::{blocking, external};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// without them is returned as it is, so that a missing file becomes an error when it is read.
 ///
 /// # Errors
-/// The pattern is malformed, or a directory cannot be listed.
+/// The pattern is malformed, a directory cannot be listed, or the files were unmounted.
 pub fn expand_glob(pattern: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = vec![PathBuf::new()];
     let mut has_wildcard = false;
@@ -29,6 +29,8 @@ pub fn expand_glob(pattern: &Path) -> io::Result<Vec<PathBuf>> {
         let found = paths.iter().map(|directory| matches_in(directory, &names));
         paths = found.collect::<io::Result<Vec<_>>>()?.concat();
     }
+
+    external::check_mounted(pattern, &paths)?;
     Ok(paths)
 }
 

@@ -106,3 +106,30 @@ fn a_call_that_never_returns_does_not_block_its_subject_for_ever() {
         drop(release);
     });
 }
+
+#[test]
+fn a_thread_that_is_not_a_core_gives_up_on_a_call() {
+    let (_release, released) = flume::bounded::<()>(0);
+    assert_eq!(run_and_wait(Duration::from_millis(5), move || released.recv()), None);
+    assert_eq!(run_and_wait(PATIENCE, || 1), Some(1));
+}
+
+/// A link that leads to `/proc` and then to an empty directory looks like a mount point.
+#[test]
+fn files_that_were_unmounted_are_not_taken_for_deleted() {
+    let dir = m3_testing::TempDir::new("mounts");
+    let mount = dir.path().join("mount");
+    let check = |name: &str| check_mounted(&mount.join(name), &[mount.join(name)]);
+
+    std::os::unix::fs::symlink("/proc", &mount).unwrap();
+    check("version").unwrap();
+    std::fs::remove_file(&mount).unwrap();
+    std::fs::create_dir(&mount).unwrap();
+    assert!(check("version").unwrap_err().to_string().contains("no longer mounted"));
+    check("never").unwrap();
+
+    std::fs::create_dir(mount.join("version")).unwrap();
+    check("version").unwrap();
+    std::fs::remove_dir_all(&mount).unwrap();
+    check("version").unwrap();
+}

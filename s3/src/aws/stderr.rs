@@ -3,9 +3,8 @@
 //! If the program shared the node's, it would block while the log is not read, and its text would
 //! be lines of the log. So the node collects the text, and logs it as one event.
 
-use std::io::{self, Read};
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
+use m3_io::blocking;
+use std::io::{self, PipeReader, Read};
 use std::process::Command;
 
 /// The most bytes that are kept of the text.
@@ -15,16 +14,16 @@ const READ_BYTES_MAX: u64 = 1 << 20;
 
 /// Logs what it has collected when it is dropped.
 pub(super) struct LoggedStderr {
-    reader: UnixStream,
+    reader: PipeReader,
     text: Vec<u8>,
 }
 
 impl LoggedStderr {
     /// Redirects the standard error of `command`.
     pub(super) fn attach(command: &mut Command) -> io::Result<Self> {
-        let (reader, writer) = UnixStream::pair()?;
-        reader.set_nonblocking(true)?;
-        command.stderr(OwnedFd::from(writer));
+        // Scripts open /dev/stderr, which fails for a socket.
+        let (reader, writer) = blocking::polled_pipe()?;
+        command.stderr(writer);
         Ok(Self { reader, text: Vec::new() })
     }
 

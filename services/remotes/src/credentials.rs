@@ -59,7 +59,7 @@ pub(super) struct Credentials {
 
 /// The current credentials of one endpoint.
 pub(super) struct CredentialsCache {
-    connection: Connection,
+    pub(super) connection: Connection,
     is_tls: bool,
     current: RefCell<Option<Rc<Credentials>>>,
     read_at: Cell<Monotonic>,
@@ -72,8 +72,11 @@ impl CredentialsCache {
 
     pub(super) async fn current(self: &Rc<Self>) -> Result<Rc<Credentials>, CredentialsError> {
         let known = self.current.borrow().clone();
-        let Some(known) = known else { return self.reload().await };
-        if time::now().since(self.read_at.get()) < FRESH_FOR {
+        let is_fresh = known.is_some() && time::now().since(self.read_at.get()) < FRESH_FOR;
+        let Some(known) = known.or_else(|| self.adopt_last_contents()) else {
+            return self.reload().await;
+        };
+        if is_fresh || known.files.is_empty() {
             return Ok(known);
         }
 
@@ -82,10 +85,24 @@ impl CredentialsCache {
         let this = Rc::clone(self);
         let reloaded = spawn_join(async move {
             this.reload().await.inspect_err(|error| {
-                tracing::warn!(%error, "the previous credentials for another site stay in use");
+                tracing::warn!(%error, "the previous credentials stay in use");
             })
         });
         Ok(time::timeout(RELOAD_WAIT, reloaded).await.ok().and_then(Result::ok).unwrap_or(known))
+    }
+
+    /// Loads what other clients have read of the files, if they have read all.
+    fn adopt_last_contents(&self) -> Option<Rc<Credentials>> {
+        let entry = |path: &Path| Some((path.to_owned(), external::last_contents(path)?));
+        let named = paths(&self.connection).into_iter().map(|path| entry(path));
+        let mut files = named.collect::<Option<Files>>()?;
+        if self.is_tls && uses_system_ca(&self.connection.tls) {
+            files.extend(SYSTEM_CA_FILES.iter().find_map(|path| entry(Path::new(path))));
+        }
+
+        let loaded = Rc::new(load(&self.connection, self.is_tls, files).ok()?);
+        self.current.replace(Some(Rc::clone(&loaded)));
+        Some(loaded)
     }
 
     async fn reload(&self) -> Result<Rc<Credentials>, CredentialsError> {
@@ -103,13 +120,13 @@ impl CredentialsCache {
     async fn read_files(&self) -> Result<Files, CredentialsError> {
         let mut files = Files::new();
         for path in paths(&self.connection) {
-            let read = external::read_file(path, FILE_BYTES_MAX).await;
+            let read = external::read_and_keep(path, FILE_BYTES_MAX).await;
             files.insert(path.clone(), read.map_err(|reason| unreadable(path, reason))?);
         }
 
         if self.is_tls && uses_system_ca(&self.connection.tls) {
             for path in SYSTEM_CA_FILES {
-                match external::read_file(Path::new(path), FILE_BYTES_MAX).await {
+                match external::read_and_keep(Path::new(path), FILE_BYTES_MAX).await {
                     Ok(certificates) => {
                         files.insert(path.into(), certificates);
                         break;
@@ -122,6 +139,14 @@ impl CredentialsCache {
             }
         }
         Ok(files)
+    }
+}
+
+/// Reads the files of `connection` ahead of a request, which can then do without them.
+pub async fn prepare(connection: &Connection) {
+    for path in paths(connection) {
+        // The request reports an error.
+        let _ = external::read_and_keep(path, FILE_BYTES_MAX).await;
     }
 }
 

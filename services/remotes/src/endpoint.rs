@@ -3,12 +3,14 @@
 //! Requests go to one server until it fails, and then to the next. A server that was too slow for
 //! a request counts as failed, because one that hangs still accepts connections.
 
-use super::credentials::{CredentialsCache, CredentialsError, basic};
+use super::credentials::{CredentialsCache, CredentialsError, basic, prepare};
 use m3_config::Connection;
 use m3_http::client::{Client, ClientError, ClientRequest, ClientResponse, Proxy, Url};
+use m3_io::net::dns;
 use m3_io::time::{self, Monotonic};
+use m3_io::{join_all, spawn};
 use std::cell::Cell;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 const USER_AGENT: &str = concat!("m3ring/", env!("CARGO_PKG_VERSION"));
@@ -65,6 +67,15 @@ fn client(url: &Url, proxy: Option<&Url>) -> Client {
     Client::new(url.clone(), proxy.map(of_url))
 }
 
+/// Ends when the endpoint that has these `credentials` is gone.
+async fn keep_prepared(addresses: Vec<String>, credentials: Weak<CredentialsCache>) {
+    while let Some(connection) = credentials.upgrade().map(|cache| cache.connection.clone()) {
+        join_all(addresses.iter().map(|address| dns::prepare(address))).await;
+        prepare(&connection).await;
+        time::sleep(dns::PREPARE_EVERY).await;
+    }
+}
+
 /// Prefers the next server, unless the attempt is marked as successful before it is dropped.
 struct Attempt<'a> {
     endpoint: &'a Endpoint,
@@ -84,6 +95,8 @@ impl Drop for Attempt<'_> {
 }
 
 impl Endpoint {
+    /// An endpoint that lasts. Its first request may come when DNS or its files have failed, as the
+    /// alert about that does. So a task looks up its names and reads its files in advance.
     pub fn new(urls: &[Url], connection: &Connection) -> Self {
         let is_tls = urls.iter().any(|url| url.is_tls);
         let client = |url: &Url| {
@@ -91,11 +104,11 @@ impl Endpoint {
             client(url, proxy.map(|(_, proxy)| proxy))
         };
 
-        Self {
-            servers: urls.iter().map(client).collect(),
-            preferred: Cell::new(0),
-            credentials: Rc::new(CredentialsCache::new(connection.clone(), is_tls)),
-        }
+        let servers = Vec::from_iter(urls.iter().map(client));
+        let credentials = Rc::new(CredentialsCache::new(connection.clone(), is_tls));
+        let addresses = servers.iter().map(|server| server.first_hop().address().to_owned());
+        spawn(keep_prepared(addresses.collect(), Rc::downgrade(&credentials)));
+        Self { servers, preferred: Cell::new(0), credentials }
     }
 
     /// Sends `request` to the first server that is available, and returns the head of its response.

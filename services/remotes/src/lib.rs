@@ -19,7 +19,9 @@ mod site;
 mod target;
 mod throttled;
 
-pub use credentials::{CredentialsError, check as check_credentials};
+pub use credentials::{
+    CredentialsError, check as check_credentials, prepare as prepare_credentials,
+};
 pub use profile::Profile;
 pub use relay::Relay;
 pub use search::selector_text;

@@ -28,6 +28,7 @@ mod runner;
 mod samples;
 mod scheduler;
 mod series;
+mod standby;
 mod targets;
 mod write;
 

@@ -6,6 +6,7 @@ use crate::listing::{self, Snapshot};
 use crate::owners::{Division, Owners, PeerRequest};
 use crate::reload::JobFiles;
 use crate::scheduler::Scheduler;
+use crate::standby::Standby;
 use crate::targets::{Targets, compile};
 use m3_config::scrape::Jobs;
 use m3_coordinator::polls::Subject;
@@ -37,6 +38,7 @@ pub struct Manager {
     env: Rc<Environment>,
     files: Rc<JobFiles>,
     owners: Rc<Owners>,
+    standby: Rc<Standby>,
     /// By the names of their jobs.
     targets: RefCell<BTreeMap<String, Arc<Targets>>>,
     /// Notified when the jobs, their targets or the candidates have changed.
@@ -52,6 +54,7 @@ impl Manager {
         Self {
             files: Rc::new(JobFiles::new(&env, &changed)),
             owners: Rc::new(Owners::new(&env, &changed)),
+            standby: Rc::default(),
             targets: RefCell::default(),
             calls: Semaphore::new(CALLS_MAX),
             env,
@@ -83,6 +86,7 @@ impl Manager {
             self.changed.notified().await;
         }
         core.tasks.spawn("scrape-files", &self.files, async |files| files.watch().await);
+        core.tasks.spawn("scrape-standby", &self.standby, async |standby| standby.run().await);
 
         let mut running = BTreeMap::new();
         let mut targets = None;
@@ -187,7 +191,11 @@ impl Manager {
 
         self.owners.set_targets(all.keys().copied().collect());
         self.env.core.coordinator.polls.add(Subject::ScrapeCandidacy, &self.owners);
-        Arc::new(all)
+        let all = Arc::new(all);
+        if self.env.config().discovery.is_cluster() {
+            self.standby.set_targets(Arc::clone(&all));
+        }
+        all
     }
 
     async fn assign(&self, targets: Arc<BTreeMap<u64, Arc<Target>>>, division: Division) {

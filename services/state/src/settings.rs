@@ -10,7 +10,7 @@ use m3_dbnode::storage::FlushOptions;
 use m3_io::budget::Share;
 use m3_io::cgroup::cpu_quota;
 use m3_io::descriptors::DescriptorShares;
-use m3_io::{rlimits, runtime};
+use m3_io::{external, rlimits, runtime};
 use m3_metric::fetch::TagRestriction;
 use m3_metric::{MatchOp, Matcher};
 use m3_remotes::SiteError;
@@ -23,6 +23,10 @@ use std::time::Duration;
 const LOG_BYTES_MIN: u64 = 8 << 20;
 /// A flush also begins when the commit logs reach 1/N of `retentionSize`. They may take twice that.
 pub const FLUSH_DISK_PART: u64 = 16;
+/// How long a start waits for the check of `backup.to`.
+const BACKUP_CHECK_WAIT_MAX: Duration = Duration::from_secs(3);
+/// The least that `memory.limit` leaves to a segment of the commit log.
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 /// The least that `retentionSize` leaves to a core's commit log.
 const LIMITED_LOG_BYTES_MIN: u64 = 64 << 10;
 
@@ -104,7 +108,11 @@ impl Settings {
     /// Resolves a configuration for this machine, and reads the files that it names.
     pub fn from_config(config: &Config) -> Result<Self, SettingsError> {
         if !config.backup.to.is_empty() {
-            m3_backup::check_destination(&config.data_dir, &config.backup.to)?;
+            // It may be on a mount that hangs. Each backup repeats the check.
+            let data_dir = config.data_dir.clone();
+            let to = config.backup.to.clone();
+            let check = move || m3_backup::check_destination(&data_dir, &to);
+            external::run_and_wait(BACKUP_CHECK_WAIT_MAX, check).transpose()?;
         }
         m3_remotes::check_files(config)?;
         let seed = RandomState::new().hash_one(());
@@ -126,15 +134,15 @@ impl Settings {
         let shares = DescriptorShares::new(rlimits::open_files(), cpus.len());
         let relabeling = config.relabel_config_file.as_deref().map(LoadedRules::open);
         let log_bytes_max = log_bytes_max(config, cpus.len());
+        let memory_limit = match config.memory_limit {
+            0 => m3_dbnode::memory::share_of(m3_io::process::memory_available()),
+            limit => limit as u64,
+        };
         Ok(Self {
-            segment_bytes: m3_shard::commitlog::writer::segment_bytes(cpus.len())
-                .min(log_bytes_max / 2),
+            segment_bytes: segment_bytes(memory_limit, cpus.len()).min(log_bytes_max / 2),
             cpus,
             shares,
-            memory_limit: match config.memory_limit {
-                0 => m3_dbnode::memory::share_of(m3_io::process::memory_available()),
-                limit => limit as u64,
-            },
+            memory_limit,
             restriction: config.query.restrict.as_ref().map(restriction),
             web: config.web_config_file.as_deref().map(WebFile::open).transpose()?,
             bucket: bucket(config)?,
@@ -156,6 +164,12 @@ impl Settings {
             config: config.clone(),
         })
     }
+}
+
+/// The size of a segment of the commit log. After a crash, all cores read whole segments at once.
+fn segment_bytes(memory_limit: u64, cores: usize) -> u64 {
+    let of_memory = Share::UnflushedSamples.of_or_unlimited(memory_limit) / cores as u64;
+    m3_shard::commitlog::writer::segment_bytes(cores).min(of_memory.max(SEGMENT_BYTES_MIN))
 }
 
 /// The size of a core's commit log that leaves most of `retentionSize` to block files.

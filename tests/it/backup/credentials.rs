@@ -283,7 +283,7 @@ fn a_credential_process_runs_again_when_its_key_is_rejected() {
 #[test]
 fn a_node_logs_the_standard_error_of_a_credential_process_as_one_event() {
     let dir = Arc::new(TempDir::new("process"));
-    let process = r"printf 'the session\nhas expired' >&2 && false";
+    let process = r"printf 'the session\nhas expired' >/dev/stderr && false";
     let config = save(&dir, "config", &format!("[default]\ncredential_process = {process}\n"));
     let settings = save(&dir, "m3ring.yml", &format!("backup:\n  to: {PLACE}\n  every: 1h\n"));
 

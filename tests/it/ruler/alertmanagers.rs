@@ -137,6 +137,28 @@ fn a_rejected_alert_stays_a_problem_while_others_are_delivered() {
 }
 
 #[test]
+fn the_first_alert_is_sent_although_the_token_has_begun_to_hang() {
+    let requests = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&requests);
+    let url = serve(move |request| {
+        counted.fetch_add(u32::from(request.headers["authorization"] == "Bearer secret"), SeqCst);
+        Reply::ok("")
+    });
+    let entry = json!({ "static_configs": [{ "targets": [url.trim_start_matches("http://")] }],
+        "authorization": { "credentials_file": "token" } });
+    let rules = [group("g", "{alert: Later, expr: written}")];
+    let dir = prepare(&rules, &json!({ "alerting": { "alertmanagers": [entry] } }));
+    fs::write(dir.path().join("token"), "secret").unwrap();
+    let node = Node::start_in(&dir, &ARGS);
+    evaluated(&mut node.client(), "Later");
+
+    assert!(Command::new("mkfifo").arg(dir.path().join("pipe")).status().unwrap().success());
+    fs::rename(dir.path().join("pipe"), dir.path().join("token")).unwrap();
+    node.client().write("written", &[(now_ms(), 1.0)]).expect(200);
+    wait_until("the alert arrives", || requests.load(SeqCst) > 0);
+}
+
+#[test]
 fn alerts_arrive_with_tls_a_password_and_a_path_prefix() {
     let Some(secured) = Alertmanager::started("https", "/am/main") else { return };
     let password = secured.dir.path().join("password");

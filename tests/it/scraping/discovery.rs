@@ -76,6 +76,25 @@ fn files_that_hang_stop_nothing_else_and_are_read_once_they_are_replaced() {
 }
 
 #[test]
+fn a_job_that_is_edited_while_its_token_hangs_keeps_the_token() {
+    let exporter = Exporter::start(|request| match request.head.contains("Bearer secret") {
+        true => request.send_text("a 1\n"),
+        false => request.send("401 Unauthorized", ""),
+    });
+    let job =
+        |name| exporter.job(name, json!({ "authorization": { "credentials_file": "token" } }));
+    let node = start(&config(&[job("first")]));
+    write(node.dir(), "token", "secret");
+    wait_for(&mut node.client(), "a");
+
+    let pipe = node.dir().path().join("pipe");
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    std::fs::rename(pipe, node.dir().path().join("token")).unwrap();
+    write(node.dir(), "prometheus.yml", &config(&[job("second")]).to_string());
+    wait_for(&mut node.client(), "a{job='second'}");
+}
+
+#[test]
 fn a_reload_applies_good_files_and_names_what_needs_a_restart() {
     let exporter = Exporter::start(|request| request.send_text("a 1\n"));
     let node = start(&json!({}));

@@ -123,9 +123,16 @@ pub(super) async fn failing_name_server(load: &Load) {
     let mut healthy = sim.shuffled();
     let restarted = healthy.remove(0);
 
-    // The others try to connect to this node again and again.
+    let all_are_up = async || check_targets(&healthy[0], JOBS, 12).await;
+    until("targets are down", &all_are_up).await;
+
+    // The others take over targets that they have never scraped, and try to connect to this node
+    // again and again.
+    server.set_zone(|_, _| NameServerReply::Silence);
     sim.end(&restarted, Some(Crash::Process)).await;
-    until("targets are down", async || check_targets(&healthy[0], JOBS, 12).await).await;
+    time::sleep(12 * SECOND).await;
+    until("targets that have moved are down", &all_are_up).await;
+    serve_names(sim, server);
 
     let reply = sim.one_of(&[NameServerReply::Silence, NameServerReply::ServerFailure]).clone();
     sim.log_fault(Event::HalfBrokenNode, ("the name server", &reply));

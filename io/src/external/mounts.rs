@@ -1,0 +1,48 @@
+//! Notices a file system that hangs, and tells files that were deleted from unmounted ones.
+//!
+//! An operator unmounts a network mount that hangs. Until it is back, the mount point is an empty
+//! directory, which would look like the removal of all rules or targets.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use super::{CallError, FILE_TIMEOUT};
+use crate::blocking;
+use crate::process_wide::{ProcessWide, lock};
+
+/// For each pattern of the configuration, the device on which it last had files.
+static DEVICES: ProcessWide<Mutex<BTreeMap<PathBuf, u64>>> = ProcessWide::new();
+
+/// Notes the `paths` that `pattern` matches now. Blocks.
+///
+/// # Errors
+/// None of them exists, and the pattern leads to another file system than when it last had files.
+pub fn check_mounted(pattern: &Path, paths: &[PathBuf]) -> io::Result<()> {
+    let has_files = paths.iter().any(|path| blocking::device(path).is_ok());
+    let absolute = std::path::absolute(pattern)?;
+    let device = absolute.ancestors().skip(1).find_map(|dir| blocking::device(dir).ok());
+    let Some(device) = device else { return Ok(()) };
+
+    let devices = DEVICES.get();
+    let mut devices = lock(&devices);
+    if has_files {
+        devices.insert(absolute, device);
+    } else if devices.get(&absolute).is_some_and(|before| *before != device) {
+        return Err(io::Error::other(format!(
+            "the file system that had {} is no longer mounted; mount it again, or restart the node",
+            pattern.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Whether the file system at `path` responds within [`FILE_TIMEOUT`], be it with an error.
+pub async fn responds(path: &Path) -> bool {
+    let subject = path.display().to_string();
+    let path = path.to_owned();
+    // The kernel caches the attributes of files, but asks the server for the free space.
+    let probed = super::run(&subject, FILE_TIMEOUT, move || drop(blocking::disk_space(&path)));
+    !matches!(probed.await, Err(CallError::Overdue(_)))
+}
