@@ -6,9 +6,9 @@ use m3_dbnode::retention::SizeReport;
 use m3_formats::import::Rows;
 use m3_http::api::ApiError;
 use m3_io::time;
-use m3_metric::Timestamp;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::time::NS_PER_MS;
+use m3_metric::{Span, Timestamp};
 use m3_shard::estimate::{Fit, Room, SizeEstimate};
 use m3_state::message::NodeMessage;
 use std::ops::RangeInclusive;
@@ -42,13 +42,24 @@ impl Context {
             Some(first_ns.max(extent.cutoff()))
         });
         let block_ns = namespace.options.block.0;
+        let newest = catalog.extents.get(&namespace.id).and_then(|extent| extent.range_ns());
+        let compacted_from_ns = newest.map_or(i64::MIN, |(_, last_ns)| {
+            let newest_ns = last_ns.min(time::wall_ns());
+            newest_ns - newest_ns.rem_euclid(block_ns) - block_ns
+        });
+
+        let is_raw = namespace.resolution.is_none();
+        let complete = catalog.namespaces.iter().filter(|other| is_raw && other.holds_all);
+        let resolutions = complete.filter_map(|other| other.resolution);
 
         Room {
             limit_bytes: report.limit_bytes,
             free_bytes: report.free_bytes,
             deleted_first_before_ms: oldest_ns.unwrap_or(i64::MAX).saturating_add(block_ns)
                 / NS_PER_MS,
+            compacted_from_ms: compacted_from_ns / NS_PER_MS,
             block_ms: block_ns / NS_PER_MS,
+            resolutions_ms: resolutions.map(Span::to_ms).collect(),
         }
     }
 }

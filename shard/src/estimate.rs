@@ -6,9 +6,10 @@
 
 use crate::column;
 use m3_metric::Histogram;
+use m3_metric::labels::read_label;
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::time::NS_PER_MS;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 /// The samples that are kept, in all and of one series in one block.
@@ -16,7 +17,9 @@ const KEPT_MAX: usize = 1 << 17;
 const KEPT_OF_SERIES_MAX: usize = 1 << 13;
 /// A series takes the memory of about so many samples.
 const SERIES_WEIGHT: usize = 8;
-/// What a block file has for each series besides its samples: mostly its labels and their index.
+/// The hashes that [`DistinctItems`] keeps.
+const ITEMS_KEPT_MAX: usize = 1 << 12;
+/// What a block file has for each series besides its samples and the text of its label values.
 const SERIES_BYTES: usize = 24;
 /// The kept samples are encoded again when all samples have grown by 1/N.
 const GROWTH_PART: u64 = 16;
@@ -24,14 +27,18 @@ const GROWTH_PART: u64 = 16;
 const SMALL_PART: u64 = 100;
 
 /// What `retentionSize` leaves to an import into one namespace.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Room {
     pub limit_bytes: u64,
     /// What can be stored before visible samples are deleted.
     pub free_bytes: u64,
     /// Samples before this time are the first to be deleted.
     pub deleted_first_before_ms: i64,
+    /// The largest block from this time on needs its space twice, while it is compacted.
+    pub compacted_from_ms: i64,
     pub block_ms: i64,
+    /// Those of the namespaces into which all series of the import are downsampled.
+    pub resolutions_ms: Vec<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,52 +59,104 @@ struct Kept {
     histogram_bytes: usize,
 }
 
+/// Estimates the total length of distinct items, from a sample of their hashes.
+#[derive(Debug, Default)]
+struct DistinctItems {
+    lengths: BTreeMap<u32, u64>,
+    sum: u64,
+    /// Only one hash in two to this power is kept.
+    halvings: u32,
+}
+
+impl DistinctItems {
+    fn add(&mut self, hash: u32, length: usize) {
+        if hash <= u32::MAX >> self.halvings && self.lengths.insert(hash, length as u64).is_none() {
+            self.sum += length as u64;
+        }
+
+        while self.lengths.len() > ITEMS_KEPT_MAX {
+            self.halvings += 1;
+            self.lengths.retain(|hash, _| *hash <= u32::MAX >> self.halvings);
+            self.sum = self.lengths.values().sum();
+        }
+    }
+
+    const fn length(&self) -> f64 {
+        (self.sum << self.halvings) as f64
+    }
+}
+
+/// The costs that the kept samples show.
+#[derive(Clone, Copy, Debug, Default)]
+struct Costs {
+    /// Without its time and its labels' text, and with its part of the aggregates.
+    of_sample: f64,
+    of_time: f64,
+}
+
 #[derive(Debug)]
 pub struct SizeEstimate {
     room: Room,
     times_ms: RangeInclusive<i64>,
     samples: u64,
     oldest_ms: i64,
+    /// The samples of each block from [`Room::compacted_from_ms`] on, and the most of any.
+    compacted: BTreeMap<u32, u64>,
+    compacted_max: u64,
+    /// A block file has each label value once, and each list of times.
+    label_values: DistinctItems,
+    timelines: DistinctItems,
     /// By a hash of labels and block, which is at most `hash_max`.
     kept: BTreeMap<u32, Kept>,
     hash_max: u32,
     /// The size of `kept`, in samples.
     weight: usize,
-    bytes_per_sample: f64,
-    /// The number of samples when `bytes_per_sample` was computed.
+    costs: Costs,
+    /// The number of samples when `costs` were computed.
     encoded_at: u64,
 }
 
 impl SizeEstimate {
     /// Samples outside of `times_ms` will not be stored, and do not count.
     #[must_use]
-    pub const fn new(room: Room, times_ms: RangeInclusive<i64>) -> Self {
+    pub fn new(room: Room, times_ms: RangeInclusive<i64>) -> Self {
         Self {
             room,
             times_ms,
             samples: 0,
             oldest_ms: i64::MAX,
+            compacted: BTreeMap::new(),
+            compacted_max: 0,
+            label_values: DistinctItems::default(),
+            timelines: DistinctItems::default(),
             kept: BTreeMap::new(),
             hash_max: u32::MAX,
             weight: 0,
-            bytes_per_sample: 0.0,
+            costs: Costs::default(),
             encoded_at: 0,
         }
     }
 
     /// Adds times in milliseconds with their values, in any order.
     pub fn add_floats(&mut self, labels: &[u8], samples: impl Iterator<Item = (i64, f64)>) {
-        let mut last = None;
-        let times_ms = self.times_ms.clone();
-        for (ms, value) in samples.filter(|(ms, _)| times_ms.contains(ms)) {
-            let block = self.count(ms);
-            last.take_if(|(known, _)| *known != block);
-            let (_, hash) = *last.get_or_insert_with(|| (block, murmur3_32(block, labels)));
+        let samples = Vec::from_iter(samples.filter(|(ms, _)| self.times_ms.contains(ms)));
+        let block_ms = self.room.block_ms.max(1);
+        for run in samples.chunk_by(|a, b| a.0.div_euclid(block_ms) == b.0.div_euclid(block_ms)) {
+            let block = run.iter().fold(0, |_, (ms, _)| self.count(*ms));
+            self.add_labels(block, labels);
+            let times = run.iter().fold(block, |hash, (ms, _)| murmur3_32(hash, &ms.to_le_bytes()));
+            self.timelines.add(times, run.len());
 
-            if let Some(kept) = self.kept(hash).filter(|of| of.floats.len() < KEPT_OF_SERIES_MAX) {
-                kept.floats.push((ms, value.to_bits()));
-                self.weight += 1;
-            }
+            let Some(kept) = self.kept(murmur3_32(block, labels)) else { continue };
+            let run = &run[..run.len().min(KEPT_OF_SERIES_MAX - kept.floats.len())];
+            kept.floats.extend(run.iter().map(|(ms, value)| (*ms, value.to_bits())));
+            self.weight += run.len();
+        }
+    }
+
+    fn add_labels(&mut self, block: u32, mut labels: &[u8]) {
+        while let Ok((_, value)) = read_label(&mut labels) {
+            self.label_values.add(murmur3_32(block, value), value.len());
         }
     }
 
@@ -107,6 +166,7 @@ impl SizeEstimate {
         let runs = histograms.split(|(ms, _)| !times_ms.contains(ms));
         for page in runs.flat_map(|run| run.chunks(column::histograms::PAGE_HISTOGRAMS)) {
             let block = page.iter().fold(0, |_, (ms, _)| self.count(*ms));
+            self.add_labels(block, labels);
             let Some(kept) = self.kept(murmur3_32(block, labels)) else { continue };
             if kept.histograms >= KEPT_OF_SERIES_MAX {
                 continue;
@@ -124,7 +184,14 @@ impl SizeEstimate {
     fn count(&mut self, ms: i64) -> u32 {
         self.samples += 1;
         self.oldest_ms = self.oldest_ms.min(ms);
-        ms.div_euclid(self.room.block_ms.max(1)) as u32
+
+        let block = ms.div_euclid(self.room.block_ms.max(1)) as u32;
+        if ms >= self.room.compacted_from_ms {
+            let samples = self.compacted.entry(block).or_default();
+            *samples += 1;
+            self.compacted_max = self.compacted_max.max(*samples);
+        }
+        block
     }
 
     /// Where the samples with this hash are kept, if they are.
@@ -150,21 +217,26 @@ impl SizeEstimate {
         self.oldest_ms
     }
 
-    /// The space that the samples so far take. It is cheap to ask often.
+    /// The space that the samples so far take, also during a compaction. It is cheap to ask often.
     pub fn bytes(&mut self) -> u64 {
         if self.samples > self.encoded_at + self.encoded_at / GROWTH_PART {
             self.encoded_at = self.samples;
-            self.bytes_per_sample = self.encode().unwrap_or(self.bytes_per_sample);
+            self.costs = self.encode().unwrap_or(self.costs);
         }
-        (self.samples as f64 * self.bytes_per_sample) as u64
+
+        let namespaces = 1 + self.room.resolutions_ms.len();
+        let stored = self.samples as f64 * self.costs.of_sample
+            + self.timelines.length() * self.costs.of_time
+            + self.label_values.length() * namespaces as f64;
+        let compacted_part = self.compacted_max as f64 / self.samples.max(1) as f64;
+        (stored * (1.0 + compacted_part)) as u64
     }
 
-    /// The bytes for each kept sample.
-    fn encode(&mut self) -> Option<f64> {
+    fn encode(&mut self) -> Option<Costs> {
         let mut samples = 0;
         let mut bytes = 0;
-        // A block file has each list of times once.
-        let mut timelines = BTreeSet::new();
+        let mut times = 0;
+        let mut time_bytes = 0;
 
         for kept in self.kept.values_mut() {
             samples += kept.floats.len() + kept.histograms;
@@ -173,21 +245,33 @@ impl SizeEstimate {
                 continue;
             }
 
+            // The aggregate of a window is about as large as one of its samples.
             kept.floats.sort_by_key(|(ms, _)| *ms);
-            let distinct = kept.floats.chunk_by(|a, b| a.0 == b.0).map(|same| same[0]);
-            let (times_ns, bits): (Vec<_>, Vec<_>) =
-                distinct.map(|(ms, bits)| (to_ns(ms), bits)).unzip();
+            let first_of_each = |span_ms: i64| {
+                let windows = kept.floats.chunk_by(move |a, b| a.0 / span_ms == b.0 / span_ms);
+                windows.map(|window| (to_ns(window[0].0), window[0].1)).unzip()
+            };
             let mut encoded = Vec::new();
+            for resolution_ms in &self.room.resolutions_ms {
+                let (_, bits): (Vec<_>, Vec<_>) = first_of_each(*resolution_ms.max(&1));
+                column::values::encode(&bits, &mut encoded);
+                bytes += SERIES_BYTES;
+            }
+
+            let (times_ns, bits): (Vec<_>, Vec<_>) = first_of_each(1);
             column::values::encode(&bits, &mut encoded);
             bytes += encoded.len();
 
             encoded.clear();
             column::times::encode(&times_ns, &mut encoded);
-            timelines.insert(encoded);
+            times += times_ns.len();
+            time_bytes += encoded.len();
         }
 
-        bytes += timelines.iter().map(Vec::len).sum::<usize>();
-        (samples > 0).then(|| bytes as f64 / samples as f64)
+        (samples > 0).then(|| Costs {
+            of_sample: bytes as f64 / samples as f64,
+            of_time: time_bytes as f64 / times.max(1) as f64,
+        })
     }
 
     /// Whether the samples so far fit.
@@ -223,6 +307,7 @@ const fn to_ns(ms: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use m3_metric::Labels;
     use m3_testing::Random;
 
     const DAY_MS: i64 = 86_400_000;
@@ -230,7 +315,9 @@ mod tests {
         limit_bytes: 1_000_000,
         free_bytes: 1000,
         deleted_first_before_ms: DAY_MS,
+        compacted_from_ms: i64::MAX,
         block_ms: DAY_MS,
+        resolutions_ms: Vec::new(),
     };
 
     fn noise(random: &mut Random) -> f64 {
@@ -254,6 +341,56 @@ mod tests {
         assert!(noisy.weight <= KEPT_MAX + SERIES_WEIGHT + 1);
         assert!((7 * 288_000..9 * 288_000).contains(&noisy.bytes()), "{}", noisy.bytes());
         assert!((200 * 24..200 * 50).contains(&constant.bytes()), "{}", constant.bytes());
+    }
+
+    #[test]
+    fn label_values_count_once_in_each_block() {
+        let mut estimate = SizeEstimate::new(ROOM, 0..=i64::MAX);
+        let shared = "s".repeat(500);
+        for series in 0..10_000 {
+            let id = format!("{series:0200}");
+            let labels = Labels::from_pairs([("id", &*id), ("image", &*shared)]).unwrap();
+            estimate.add_floats(labels.as_bytes(), (0..3).map(|day| (day * DAY_MS, 1.0)));
+        }
+
+        let bytes_of_series = estimate.bytes() / 30_000;
+        assert!((210..260).contains(&bytes_of_series), "{bytes_of_series}");
+    }
+
+    #[test]
+    fn shared_times_count_once_and_aggregates_count_too() {
+        let mut random = Random::new("shared");
+        let times_ms = Vec::from_iter((0..1000).map(|at| at * 60_000 + random.below(30_000_i64)));
+        let bytes = |resolutions_ms: Vec<i64>, value: fn(i64) -> f64| {
+            let mut estimate = SizeEstimate::new(Room { resolutions_ms, ..ROOM }, 0..=i64::MAX);
+            for day_ms in (0..200).map(|day| day * DAY_MS) {
+                for labels in (0..20_u32).map(u32::to_le_bytes) {
+                    estimate
+                        .add_floats(&labels, times_ms.iter().map(|ms| (day_ms + ms, value(*ms))));
+                }
+            }
+            estimate.bytes() as f64 / 4e6
+        };
+
+        assert!(bytes(Vec::new(), |_| 1.0) < 0.3);
+        let noise = |ms| (ms as f64).sin();
+        let factor = bytes(vec![60_000, 120_000], noise) / bytes(Vec::new(), noise);
+        assert!((2.4..2.6).contains(&factor), "{factor}");
+    }
+
+    #[test]
+    fn the_largest_block_that_may_be_compacted_counts_twice() {
+        let mut random = Random::new("compacted");
+        let values = Vec::from_iter((0..3000).map(|_| noise(&mut random)));
+        let bytes = |compacted_from_ms| {
+            let mut estimate = SizeEstimate::new(Room { compacted_from_ms, ..ROOM }, 0..=i64::MAX);
+            let times_ms = (0..2000).chain(DAY_MS..DAY_MS + 1000);
+            estimate.add_floats(b"a", times_ms.zip(values.iter().copied()));
+            estimate.bytes() as f64
+        };
+
+        let thirds = [0, DAY_MS].map(|from_ms| (3.0 * bytes(from_ms) / bytes(i64::MAX)).round());
+        assert_eq!(thirds, [5.0, 4.0]);
     }
 
     #[test]

@@ -49,6 +49,8 @@ impl StatusHandler {
                 let mut inner = Object::begin(object.key("room"));
                 inner.plain("limitBytes", room.limit_bytes).plain("freeBytes", room.free_bytes);
                 inner.plain("deletedFirstBefore", room.deleted_first_before_ms);
+                inner.plain("compactedFrom", room.compacted_from_ms);
+                inner.plain("resolutionsMs", format_args!("{:?}", room.resolutions_ms));
                 inner.plain("blockMs", room.block_ms).end();
             }
 

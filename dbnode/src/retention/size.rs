@@ -15,8 +15,6 @@ use m3_metric::{NamespaceId, Span};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The newest blocks of a namespace, whose files are still being compacted.
-const COMPACTED_BLOCKS: usize = 2;
 /// A deletion that frees less than 1/N of its blocks is not worth their samples.
 const FREED_PART: u64 = 16;
 
@@ -183,11 +181,12 @@ impl NamespaceUsage {
         ended.map_or(self.now_ns, |(_, first_ns)| first_ns)
     }
 
-    /// The largest block whose files are still being compacted.
+    /// The largest block whose files are still being compacted: the newest, the one that ends where
+    /// that begins, and those from the future.
     fn compacted_bytes(&self) -> u64 {
-        let is_future = |((_, first_ns), _): &(&(i64, i64), &u64)| *first_ns > self.now_ns;
-        let newest = self.blocks.iter().filter(is_future).count() + COMPACTED_BLOCKS;
-        self.blocks.values().rev().take(newest).copied().max().unwrap_or(0)
+        let mut begun = self.blocks.keys().rev().filter(|(_, first_ns)| *first_ns <= self.now_ns);
+        let from_ns = begun.next().map_or(i64::MIN, |(_, first_ns)| first_ns.saturating_sub(1));
+        self.blocks.range((from_ns, i64::MIN)..).map(|(_, bytes)| *bytes).max().unwrap_or(0)
     }
 
     /// Extrapolates the complete blocks that stay to the space of all that stay, and to the
@@ -229,6 +228,17 @@ mod tests {
             blocks: (0..10).map(|at| (((at + 1) * NS_PER_S - 1, at * NS_PER_S), 10)).collect(),
             unflushed: Vec::new(),
         }
+    }
+
+    #[test]
+    fn an_old_block_is_not_deleted_to_make_room_for_its_own_compaction() {
+        let mut raw = namespace(0, 0);
+        raw.blocks.retain(|(_, first_ns), _| [0, 9 * NS_PER_S].contains(first_ns));
+        raw.blocks.insert((NS_PER_S - 1, 0), 100);
+
+        let usage = DiskUsage { namespaces: vec![raw], ..DiskUsage::default() };
+        assert_eq!(usage.plan_awaiting(120, 0).lost_bytes, 0);
+        assert_eq!(usage.plan_awaiting(119, 0).lost_bytes, 100);
     }
 
     #[test]

@@ -18,7 +18,7 @@ impl SizeCheck {
     pub(super) fn new(target: &Target, selected_ms: &RangeInclusive<i64>) -> Option<Self> {
         let first_ms = target.oldest_ms.max(*selected_ms.start());
         let last_ms = target.newest_ms().min(*selected_ms.end());
-        let estimate = SizeEstimate::new(target.room?, first_ms..=last_ms);
+        let estimate = SizeEstimate::new(target.room.clone()?, first_ms..=last_ms);
         Some(Self { estimate, has_warned: false })
     }
 

@@ -241,7 +241,9 @@ fn room_of(room: &Value) -> Option<Room> {
         limit_bytes: room["limitBytes"].as_u64()?,
         free_bytes: room["freeBytes"].as_u64()?,
         deleted_first_before_ms: room["deletedFirstBefore"].as_i64()?,
+        compacted_from_ms: room["compactedFrom"].as_i64().unwrap_or(i64::MAX),
         block_ms: room["blockMs"].as_i64()?,
+        resolutions_ms: serde_json::from_value(room["resolutionsMs"].clone()).unwrap_or_default(),
     })
 }
 
