@@ -109,9 +109,15 @@ impl Operation {
             Op::SortByLabel { names, descending } => {
                 sort_by_labels(next().into_rows(), &names, descending).await
             }
-            Op::SortWarning(pos) => {
-                cx.annotations.warn(SORT_WARNING, pos);
-                next()
+            Op::SortInRange { warning, keeps_histograms } => {
+                if let Some(pos) = warning {
+                    cx.annotations.warn(SORT_WARNING, pos);
+                }
+                if keeps_histograms {
+                    next()
+                } else {
+                    Data::Matrix(floats(next().into_rows()).await)
+                }
             }
             Op::Label(change) => LabelTask { change, rows: next().into_rows() }.run(cx).await?,
             Op::Info(call) => {
@@ -194,11 +200,16 @@ fn scalar_binary(op: BinaryOp, left: Data, right: Data) -> Data {
     Data::Scalar(pairs.map(|(a, b)| of_scalars(op, a, b)).collect())
 }
 
-/// Rows of one step in order of value; NaN comes last either way. Histograms have no order and are
-/// omitted.
-async fn sort(mut rows: Vec<Row>, descending: bool) -> Data {
+/// The rows without their histograms, which have no order.
+async fn floats(mut rows: Vec<Row>) -> Vec<Row> {
     slices::for_each(&mut rows, Row::keep_floats).await;
     slices::retain(&mut rows, |row| !row.is_empty()).await;
+    rows
+}
+
+/// The floats of one step in order of value; NaN comes last either way.
+async fn sort(rows: Vec<Row>, descending: bool) -> Data {
+    let mut rows = floats(rows).await;
     slices::sort_by(&mut rows, |a, b| {
         let a = a.at(0);
         let b = b.at(0);

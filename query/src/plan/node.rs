@@ -97,6 +97,9 @@ pub(crate) enum Op {
     Histogram(HistogramCall),
     /// A function that only sees samples which do not exist here: the vector.
     Nothing,
-    /// A sort in a range query, which only raises a warning: the vector.
-    SortWarning(Pos),
+    /// A sort in a range query, which leaves the order alone: the vector.
+    SortInRange {
+        warning: Option<Pos>,
+        keeps_histograms: bool,
+    },
 }

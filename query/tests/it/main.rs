@@ -13,6 +13,7 @@ mod renamed;
 mod rewrites;
 mod script;
 mod scripts;
+mod sort;
 mod state;
 mod store;
 

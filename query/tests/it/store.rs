@@ -75,6 +75,11 @@ impl Store {
         self.series.get_mut(labels).unwrap().insert(time_ms, value);
     }
 
+    pub(crate) fn add_histogram(&mut self, labels: &Labels, time_ms: i64, histogram: Histogram) {
+        self.series.entry(labels.clone()).or_default();
+        self.histograms.entry(labels.clone()).or_default().push((time_ms, histogram));
+    }
+
     /// A store with the samples of a script.
     pub(crate) fn of(state: &State, starts: &Starts) -> Self {
         let mut store = Self { starts: starts.clone(), ..Self::default() };

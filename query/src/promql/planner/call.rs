@@ -174,16 +174,14 @@ impl Planner {
         grid: Grid,
     ) -> Result<usize, QueryError> {
         let descending = name.ends_with("_desc");
-        if grid.count != 1 {
+        let is_by_label = name.starts_with("sort_by_label");
+
+        let op = if grid.count != 1 {
             // The order is visible only in an instant query. A range query gets a warning, unless
             // it is pinned to one time.
-            if args.iter().all(|a| is_step_invariant(a)) {
-                return self.node(args[0], grid);
-            }
-            return self.over(Box::new(Op::SortWarning(pos)), &args[..1], grid);
-        }
-
-        let op = if name.starts_with("sort_by_label") {
+            let warning = (!args.iter().all(|a| is_step_invariant(a))).then_some(pos);
+            Op::SortInRange { warning, keeps_histograms: is_by_label }
+        } else if is_by_label {
             let names = texts(&args[1..]).iter().map(|name| name.as_label().to_owned()).collect();
             Op::SortByLabel { names, descending }
         } else {
