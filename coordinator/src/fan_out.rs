@@ -67,7 +67,7 @@ impl ToOwner for ReadRaw {
 
     fn periods(&self) -> Vec<Period> {
         let each = self.sources.iter().map(|source| {
-            let (first_ns, last_ns) = self.reach.at(source.resolution_ms, i64::MIN);
+            let (first_ns, last_ns) = self.reach.of_source(source, &self.sources, i64::MIN);
             Period { namespace: source.namespace, first_ns, last_ns }
         });
         each.collect()

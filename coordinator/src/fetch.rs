@@ -9,6 +9,7 @@ use crate::read_permit::ReadPermit;
 use crate::remote::fan_out::SiteFanOut;
 use crate::remote::{RemoteLimits, Remotes};
 use crate::request::{FetchOptions, Notes};
+use crate::result_cache::Origin;
 use crate::shared::{Dialect, Shared};
 use crate::tenants::reads::RequestTenants;
 use m3_dbnode::DbNode;
@@ -49,6 +50,10 @@ pub(crate) struct ReadContext<'a> {
     pub is_serial: bool,
     /// See [`RequestLimits::metrics`].
     pub metrics: Vec<String>,
+    /// For each fragment, the namespaces to read instead of those that its range calls for.
+    pub sources: &'a [Vec<Source>],
+    /// What the fragments were read from.
+    pub origin: RefCell<Origin>,
     /// The memory of the raw series that a query has read from this site.
     pub raw: RefCell<Vec<Reservation>>,
 }
@@ -135,6 +140,8 @@ impl Fetcher {
             is_whole: RefCell::default(),
             is_serial: false,
             metrics: Vec::new(),
+            sources: &[],
+            origin: RefCell::default(),
             raw,
         }
     }

@@ -23,12 +23,14 @@ use crate::shared::Shared;
 use crate::stats::CallStats;
 use crate::usage::Uses;
 use m3_dbnode::DbNode;
+use m3_dbnode::catalog::Source;
 use m3_dbnode::query_memory::Reservation;
 use m3_io::budget::MemoryReservation;
 use m3_io::time;
 use m3_io::{boxed, failpoint};
 use m3_metric::value::Value;
 use m3_metric::{Histogram, slices};
+use m3_query::promql::Expr;
 use m3_query::{Evaluation, Fragment, Plan, QueryError, QueryParams, Step};
 use m3_query::{Pool, promql};
 use std::cell::RefCell;
@@ -116,16 +118,31 @@ impl QueryEngine {
         }
     }
 
-    /// Evaluates a query from the samples.
+    /// Plans a parsed query, as far as its caller may see the series.
+    fn plan(
+        &self,
+        expr: Expr,
+        request: &QueryRequest,
+        is_for_m3: bool,
+    ) -> Result<Plan, CoordinatorError> {
+        let mut plan = promql::plan(expr, self.params(request, is_for_m3))?;
+        if let Some(restriction) = &request.fetch.caller.restriction {
+            restrict(&mut plan, &restriction.matchers, &restriction.strip)?;
+        }
+        Ok(plan)
+    }
+
+    /// Evaluates a query from the samples. See [`ReadContext::sources`] for `sources`.
     async fn evaluate_uncached(
         &self,
         request: &QueryRequest,
+        sources: &[Vec<Source>],
         permit: ReadPermit,
     ) -> Result<QueryOutput, CoordinatorError> {
         let mut strategy = Strategy { rewrites: true, is_serial: false };
         loop {
             let mut next = strategy;
-            match self.attempt(request, permit, strategy, &mut next).await {
+            match self.attempt(request, sources, permit, strategy, &mut next).await {
                 Err(_) if next != strategy => strategy = next,
                 result => return result,
             }
@@ -136,6 +153,7 @@ impl QueryEngine {
     async fn attempt(
         &self,
         request: &QueryRequest,
+        sources: &[Vec<Source>],
         permit: ReadPermit,
         strategy: Strategy,
         next: &mut Strategy,
@@ -149,10 +167,7 @@ impl QueryEngine {
         let expr = promql::parse(text).map_err(QueryError::from)?;
         trace.note(|| "parse".to_owned());
 
-        let mut plan = promql::plan(expr, self.params(request, is_for_m3))?.with_text(text);
-        if let Some(restriction) = &fetch.caller.restriction {
-            restrict(&mut plan, &restriction.matchers, &restriction.strip)?;
-        }
+        let mut plan = self.plan(expr, request, is_for_m3)?.with_text(text);
         if request.counts_samples {
             plan.count_samples();
         }
@@ -164,6 +179,7 @@ impl QueryEngine {
         let mut context = self.fetcher.context(fetch, permit);
         context.is_traced = request.is_traced;
         context.is_serial = strategy.is_serial;
+        context.sources = sources;
         let _reserved = self.reserve_steps(&plan, &context)?;
 
         let shown_max = self.limit_series(request, &plan, is_for_m3, &mut context);
@@ -218,6 +234,7 @@ impl QueryEngine {
             fetched_until_ms,
             changes,
             metrics: std::mem::take(&mut context.metrics),
+            origin: context.origin.take(),
             has_other_sites,
         };
 

@@ -1,6 +1,6 @@
 //! The coordinator's requests and outputs. They contain no texts or codes of any protocol.
 
-use crate::result_cache::Changes;
+use crate::result_cache::{Changes, Origin};
 use m3_cluster::topology::ReadLevel;
 use m3_io::budget::MemoryReservation;
 use m3_io::time::{self, Monotonic};
@@ -119,6 +119,8 @@ pub struct QueryCost {
     pub changes: Changes,
     /// The metrics that those changes are of; empty for all.
     pub metrics: Vec<String>,
+    /// What the result was read from.
+    pub origin: Origin,
     /// Whether the result depends on other sites, whose changes are not known.
     pub has_other_sites: bool,
 }

@@ -7,11 +7,13 @@
 //! All cores share the cache, because a browser's requests reach any of them. The lock is held to
 //! look a result up, never to read or to change it.
 
+use m3_dbnode::catalog::Source;
 use m3_dbnode::changes::AGES;
 use m3_io::budget::Share;
 use m3_metric::fetch::FetchStats;
 use m3_metric::value::Series;
 use m3_metric::{Caller, Span, slices};
+use m3_query::resolution::VALID_FOR;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -64,7 +66,7 @@ pub struct CachedResult {
     pub end_ms: i64,
     /// Sorted by labels.
     pub series: Vec<Series>,
-    /// The infos of the response.
+    /// The infos of these steps, and maybe of some others.
     pub infos: Vec<String>,
     /// What the first fetch cost.
     pub fetched: Option<FetchStats>,
@@ -74,6 +76,48 @@ pub struct CachedResult {
     pub settled_ms: i64,
     /// The metrics that those changes are of; empty for all.
     pub metrics: Vec<String>,
+    pub origin: Origin,
+}
+
+/// What a result was read from.
+#[derive(Clone, Debug, Default)]
+pub struct Origin {
+    /// The namespaces that served each fragment.
+    pub sources: Vec<Vec<Source>>,
+    /// Whether a core has read raw samples from before their [`Source::from_ms`].
+    pub reads_all_raw: bool,
+    /// An upper bound for the part of a limit that its series take. At 1 a result is truncated.
+    pub limit_share: f64,
+}
+
+impl Origin {
+    /// Whether `sources` are the same namespaces, even if raw samples begin at another time.
+    #[must_use]
+    pub fn has_namespaces_of(&self, sources: &[Vec<Source>]) -> bool {
+        let role = |source: &Source| (source.namespace, source.from_ms == i64::MIN);
+        let mut pairs = self.sources.iter().zip(sources);
+        self.sources.len() == sources.len()
+            && pairs.all(|(own, other)| own.iter().map(role).eq(other.iter().map(role)))
+    }
+
+    /// Includes the origin of earlier steps. In the worst case, they have other series.
+    pub fn include(&mut self, earlier: &Self) {
+        self.reads_all_raw |= earlier.reads_all_raw;
+        self.limit_share += earlier.limit_share;
+    }
+
+    /// The last step that stays the same, if samples up to `settled_ms` do.
+    #[must_use]
+    pub fn stable_until_ms(&self, settled_ms: i64) -> i64 {
+        let sources = || self.sources.iter().flatten();
+        // Aggregated samples will replace the newest raw ones.
+        let raw_from = sources().map(|source| source.from_ms).filter(|ms| *ms > i64::MIN);
+        let until_ms = raw_from.fold(settled_ms, i64::min);
+
+        // A step can depend on the windows that follow it.
+        let resolution_ms = sources().map(|source| source.resolution_ms).max().unwrap_or(0);
+        until_ms.saturating_sub(resolution_ms.saturating_mul(VALID_FOR))
+    }
 }
 
 /// The number of the last change of settled samples that an owner of data knew.

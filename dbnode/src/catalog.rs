@@ -31,6 +31,7 @@ mod retention;
 mod tier;
 
 pub use choice::Source;
+pub(crate) use choice::aggregated_until_ms;
 pub use numbers::{DeletionRecord, NUMBERS_KEY, NamespaceKind, NamespaceNumbers};
 pub use tier::{AggregatorInputs, TierRouting, last_window_end};
 

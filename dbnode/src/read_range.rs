@@ -1,5 +1,6 @@
 //! The time range of stored samples that a read needs.
 
+use crate::catalog::Source;
 use m3_metric::{Span, Timestamp};
 use m3_query::Fragment;
 use m3_query::resolution::VALID_FOR;
@@ -50,6 +51,26 @@ impl ReadRange {
         let from_ns = from_ns.saturating_sub(span(self.resolutions_before));
         let to_ns = to_ns.saturating_add(span(self.resolutions_after));
         (from_ns.max(Span::from_ms(from_ms).0), to_ns)
+    }
+
+    /// As [`Self::at`], for one of the `sources` of a read.
+    ///
+    /// An aggregated sample is used only if its window has no finer one. So finer samples are also
+    /// read in the windows of the margin, or the choice would depend on where the range begins.
+    #[must_use]
+    pub fn of_source(&self, source: &Source, sources: &[Source], from_ms: i64) -> (i64, i64) {
+        if self.resolutions_before <= 0 {
+            return self.at(source.resolution_ms, from_ms);
+        }
+
+        let windows = self.resolutions_before.saturating_add(1);
+        let coarser = sources.iter().filter(|other| other.resolution_ms > source.resolution_ms);
+        let margin_ms = coarser
+            .map(|other| other.resolution_ms.saturating_mul(windows))
+            .fold(0, i64::saturating_add);
+
+        let from_ns = self.range_ns.0.saturating_sub(Span::from_ms(margin_ms).0);
+        Self { range_ns: (from_ns, self.range_ns.1), ..*self }.at(source.resolution_ms, from_ms)
     }
 }
 

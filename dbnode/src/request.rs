@@ -277,6 +277,9 @@ pub struct FragmentResponse {
     pub held_bytes: u64,
     /// Whether no series of the metric has a native histogram, be it matched or not.
     pub has_only_floats: bool,
+    /// Whether raw samples from before their [`Source::from_ms`] were read, because the aggregated
+    /// namespace lacks blocks.
+    pub reads_all_raw: bool,
     pub partial: Result<Partial, FetchError>,
 }
 
@@ -297,6 +300,7 @@ impl FragmentResponse {
             change,
             held_bytes: 0,
             has_only_floats: false,
+            reads_all_raw: false,
             partial,
         }
     }

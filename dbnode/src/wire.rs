@@ -163,6 +163,7 @@ impl DataRequest for EvaluateFragment {
             change,
             held_bytes,
             has_only_floats,
+            reads_all_raw,
             partial,
         } = result;
 
@@ -180,14 +181,11 @@ impl DataRequest for EvaluateFragment {
             Err(error) => error.write(out),
         }
 
-        if let Some(steps) =
-            trace.as_ref().filter(|steps| steps.bucket_requests > 0 || *has_only_floats)
-        {
+        if let Some(steps) = trace {
             (steps.bucket_requests, steps.bucket_bytes).write(out);
         }
-        if *has_only_floats {
-            has_only_floats.write(out);
-        }
+        has_only_floats.write(out);
+        reads_all_raw.write(out);
     }
 
     async fn read_result(&self, from: &mut Reader<'_>) -> Result<FragmentResponse, WireError> {
@@ -205,6 +203,7 @@ impl DataRequest for EvaluateFragment {
             warnings: Wire::read(from)?,
             trace: Wire::read(from)?,
             has_only_floats: false,
+            reads_all_raw: false,
             partial: if bool::read(from)? {
                 Ok(from
                     .inner_in_slices(async |from| Partial::read(&self.fragment, from).await)
@@ -217,7 +216,8 @@ impl DataRequest for EvaluateFragment {
         if let Some(steps) = &mut result.trace {
             (steps.bucket_requests, steps.bucket_bytes) = read_appended(from)?;
         }
-        result.has_only_floats = self.checks_floats && read_appended(from)?;
+        result.has_only_floats = read_appended(from)? && self.checks_floats;
+        result.reads_all_raw = read_appended(from)?;
         Ok(result)
     }
 

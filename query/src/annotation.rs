@@ -14,7 +14,7 @@ mod histogram;
 pub(crate) use histogram::{Note, Notes};
 
 /// Most texts of each kind that are returned, as in Prometheus' API.
-const TEXTS_MAX: usize = 10;
+pub const ANNOTATIONS_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
@@ -172,7 +172,7 @@ impl Annotations {
                 Kind::Warning => (&mut warnings, &mut warnings_left, "warning"),
                 Kind::Info => (&mut infos, &mut infos_left, "info"),
             };
-            if texts.len() == TEXTS_MAX {
+            if texts.len() == ANNOTATIONS_MAX {
                 *left += 1;
                 continue;
             }

@@ -36,6 +36,7 @@ mod text;
 mod window;
 mod work;
 
+pub use annotation::ANNOTATIONS_MAX;
 pub use error::QueryError;
 pub use eval::{Evaluation, QueryOutput, Step};
 pub use fragment::{Fragment, FragmentEval, Partial, SampleCounts, Selection};

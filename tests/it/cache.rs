@@ -154,3 +154,26 @@ pub fn check_invalidation_by_time(node: &Node) {
 fn late_samples_leave_the_cached_steps_before_them() {
     check_invalidation_by_time(&Node::start(&["--cores", "0,1"]));
 }
+
+#[test]
+fn a_refresh_has_the_infos_of_its_own_range() {
+    let node = Node::start(&["--cores", "0"]);
+    let mut client = node.client();
+    let now = now_ms() / STEP_MS * STEP_MS;
+    let mut writer = WriteRequestWriter::default();
+    for (le, count) in [("1", 5.0), ("2", 3.0), ("+Inf", 9.0)] {
+        let samples = Vec::from_iter((-300..0).map(|round| (now + round * STEP_MS, count)));
+        writer.push(&[("__name__", "panel"), ("le", le)], &samples);
+    }
+    client.remote_write(&writer.body()).expect(200);
+
+    // Only the text of the first info depends on the range.
+    for (query, hits) in [("histogram_quantile(0.5, panel)", 0.0), ("rate(panel[5m])", 2.0)] {
+        for end in [now - 8 * STEP_MS, now, now] {
+            let cached = query_range(&mut client, query, end, "");
+            assert_eq!(cached["infos"].as_array().unwrap().len(), 1, "{cached}");
+            assert_eq!(cached, query_range(&mut client, query, end, "&nocache=1"));
+        }
+        assert_eq!(found(&node), hits, "{query}");
+    }
+}

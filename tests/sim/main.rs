@@ -6,6 +6,7 @@
 
 mod bucket;
 mod bursts;
+mod cache;
 mod clock;
 mod cluster;
 mod cores;

@@ -1,15 +1,21 @@
 //! Range queries with a cached result: only their new steps are evaluated.
+//!
+//! Invariant: the response has the values, warnings and infos of an evaluation of the whole range.
+//! So the new steps are read from the namespaces that the whole range calls for, and cached steps
+//! are used only if they came from those, and retention hides none of their samples.
 
 use super::QueryEngine;
 use crate::CoordinatorError;
 use crate::cluster::layout::Side;
 use crate::read_permit::ReadPermit;
 use crate::request::{FetchOptions, Notes, QueryCost, QueryOutput, QueryRequest};
-use crate::result_cache::{CachedResult, Key, SETTLED_AFTER, joined};
+use crate::result_cache::{CachedResult, Key, Origin, SETTLED_AFTER, joined};
 use crate::usage::names_of_stats;
+use m3_dbnode::catalog::Source;
+use m3_dbnode::read_range::ReadRange;
 use m3_metric::value::Value;
 use m3_metric::{Caller, Timestamp};
-use m3_query::Plan;
+use m3_query::{ANNOTATIONS_MAX, Fragment, Plan, promql};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +33,7 @@ impl QueryEngine {
         let cache = &self.shared.results;
         let epoch = self.fetcher.cluster.get().map_or(0, |cluster| cluster.epoch_of(Side::Storage));
         let Some((key, last_ms)) = cache.is_on().then(|| key(request, epoch)).flatten() else {
-            return self.evaluate_uncached(request, permit).await;
+            return self.evaluate_uncached(request, &[], permit).await;
         };
 
         // Read before the query, since samples may arrive while it runs.
@@ -41,7 +47,7 @@ impl QueryEngine {
         }
         cache.count(false);
 
-        let output = self.evaluate_uncached(request, permit).await?;
+        let output = self.evaluate_uncached(request, &[], permit).await?;
         self.keep(refresh, &output);
         Ok(output)
     }
@@ -58,6 +64,7 @@ impl QueryEngine {
             && let Some(end_ms) =
                 settled_until(output, (start_ms, last_ms, key.step_ms), settled_ms)
             && self.shared.results.has_room(series)
+            && self.sources_like(request, &output.cost.origin).is_some()
         {
             let result = CachedResult {
                 start_ms,
@@ -68,9 +75,40 @@ impl QueryEngine {
                 changes: output.cost.changes.clone(),
                 settled_ms,
                 metrics: output.cost.metrics.clone(),
+                origin: output.cost.origin.clone(),
             };
             self.shared.results.keep(key.clone(), result);
         }
+    }
+
+    /// The namespaces from which the whole request would be read now. `None` if they are not those
+    /// of `origin`, or if retention hides samples in its range, since it hides more all the time.
+    fn sources_like(&self, request: &QueryRequest, origin: &Origin) -> Option<Vec<Vec<Source>>> {
+        let is_for_m3 = self.fetcher.is_for_m3(&request.fetch).ok()?;
+        let plan = self.plan(promql::parse(&request.text).ok()?, request, is_for_m3).ok()?;
+        let sources = self.choose_sources(plan.fragments(), &request.fetch).ok()?;
+
+        let mut reads = plan.fragments().iter().zip(&sources);
+        let expires = reads.any(|(fragment, of)| self.expires(fragment, of, origin.reads_all_raw));
+        (!expires && origin.has_namespaces_of(&sources)).then_some(sources)
+    }
+
+    /// Whether retention may hide samples in the range of a fragment.
+    fn expires(&self, fragment: &Fragment, sources: &[Source], reads_all_raw: bool) -> bool {
+        let catalog = self.node.catalog();
+        let clock_ns = self.node.cluster_time().latest_ns();
+        let selector = &fragment.selection.matchers;
+
+        sources.iter().any(|source| {
+            let from_ms = if reads_all_raw { i64::MIN } else { source.from_ms };
+            let (from_ns, _) = ReadRange::of(fragment).of_source(source, sources, from_ms);
+
+            // Other nodes may have older samples than this one.
+            let is_alone = self.fetcher.cluster.get().is_none();
+            let extent = catalog.extents.get(&source.namespace).filter(|_| is_alone);
+            let oldest_ns = extent.map_or(i64::MIN, |of| of.range_ns().map_or(i64::MAX, |ns| ns.0));
+            from_ns.max(oldest_ns) < catalog.complete_from_ns(source.namespace, selector, clock_ns)
+        })
     }
 
     /// The time up to which samples are settled. It is read again after a query, since the
@@ -85,6 +123,7 @@ impl QueryEngine {
         &self,
         Refresh { request, key, last_ms, permit, .. }: Refresh<'_>,
         kept: &CachedResult,
+        sources: &[Vec<Source>],
         known_ms: i64,
     ) -> Result<QueryOutput, CoordinatorError> {
         debug_assert_eq!(
@@ -94,14 +133,15 @@ impl QueryEngine {
         );
         if known_ms < last_ms {
             let new = QueryRequest { start_ms: known_ms + key.step_ms, ..request.clone() };
-            return self.evaluate_uncached(&new, permit).await;
+            return self.evaluate_uncached(&new, sources, permit).await;
         }
 
         let metrics = kept.fetched.iter().flat_map(|fetched| names_of_stats(&fetched.metrics));
         self.uses.borrow_mut().record(std::iter::empty(), metrics);
 
         let mut notes = Notes::default();
-        let mut cost = QueryCost { metrics: kept.metrics.clone(), ..QueryCost::default() };
+        let origin = Origin { sources: sources.to_vec(), ..Origin::default() };
+        let mut cost = QueryCost { metrics: kept.metrics.clone(), origin, ..QueryCost::default() };
         if !kept.changes.is_empty() {
             let mut limits = self.fetcher.context(&request.fetch, permit).tenant_limits();
             limits.metrics.clone_from(&kept.metrics);
@@ -124,22 +164,34 @@ impl QueryEngine {
     ) -> Result<Option<QueryOutput>, CoordinatorError> {
         let Refresh { request, key, last_ms, settled_ms, .. } = refresh;
         let cache = &self.shared.results;
+        let Some(sources) = self.sources_like(request, &kept.origin) else { return Ok(None) };
+
+        // Infos do not say which steps they are about, so new steps must confirm them.
         let mut known_ms = kept.end_ms;
+        if !kept.infos.is_empty() {
+            known_ms = known_ms.min(last_ms.saturating_sub(key.step_ms));
+        }
 
         // Only an evaluation tells the changes. Each round goes back by another one of a few ages.
         let mut output = loop {
-            let output = self.evaluate_after(refresh, &kept, known_ms).await?;
+            let output = self.evaluate_after(refresh, &kept, &sources, known_ms).await?;
             // A subquery without a step in the new range has no fragment there.
-            let is_comparable = output.cost.metrics == kept.metrics;
+            let is_comparable =
+                output.cost.metrics == kept.metrics && output.cost.origin.sources == sources;
             match kept.valid_until(&output.cost.changes).filter(|_| is_comparable) {
                 Some(valid_ms) if valid_ms >= known_ms => break output,
-                // An info may be about a step that has changed.
-                Some(valid_ms) if valid_ms >= request.start_ms && kept.infos.is_empty() => {
+                Some(valid_ms) if valid_ms >= request.start_ms => {
                     known_ms = valid_ms - (valid_ms - request.start_ms) % key.step_ms;
                 }
                 _ => return Ok(None),
             }
         };
+
+        output.cost.origin.include(&kept.origin);
+        let has_all_infos = kept.infos.iter().all(|info| output.notes.infos.contains(info));
+        if !has_all_infos || output.cost.origin.limit_share >= 1.0 {
+            return Ok(None);
+        }
 
         let settled_ms = settled_ms.min(self.settled_ms());
         let end_ms =
@@ -148,9 +200,6 @@ impl QueryEngine {
         let new = std::mem::take(series);
         *series = joined(&kept.series, (request.start_ms, known_ms.min(last_ms)), &new);
 
-        let missing = kept.infos.iter().filter(|info| !output.notes.infos.contains(info));
-        let missing: Vec<_> = missing.cloned().collect();
-        output.notes.infos.extend(missing);
         output.notes.fetched.clone_from(&kept.fetched);
         self.reserve_response(&mut output)?;
 
@@ -167,6 +216,8 @@ impl QueryEngine {
             if kept.end_ms == known_ms {
                 kept.extend(&new, request.start_ms, end_ms);
                 kept.settled_ms = settled_ms;
+                kept.infos.clone_from(&output.notes.infos);
+                kept.origin.clone_from(&output.cost.origin);
             }
             cache.keep(key.clone(), kept);
         }
@@ -203,9 +254,10 @@ fn settled_until(
     settled_ms: i64,
 ) -> Option<i64> {
     let QueryOutput { notes, cost, .. } = output;
-    let is_whole = notes.warnings.is_empty() && notes.limited.is_empty();
+    let has_all_infos = notes.infos.len() <= ANNOTATIONS_MAX;
+    let is_whole = notes.warnings.is_empty() && notes.limited.is_empty() && has_all_infos;
     let looks_ahead = cost.fetched_until_ms.is_some_and(|until_ms| until_ms > last_ms);
-    let until_ms = settled_ms.min(last_ms);
+    let until_ms = cost.origin.stable_until_ms(settled_ms.min(last_ms));
     if !is_whole || cost.has_other_sites || looks_ahead || until_ms < start_ms {
         return None;
     }

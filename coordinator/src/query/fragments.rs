@@ -7,8 +7,8 @@ use crate::fan_out::{NodeResults, RequestLimits};
 use crate::fetch::{Limits, ReadContext};
 use crate::read::owners::{Owners, Pending};
 use crate::remote::wire::{FragmentResult, FragmentsResponse};
-use crate::request::{Limited, Notes, RESOLUTION_WARNING};
-use crate::result_cache::{Change, Changes};
+use crate::request::{FetchOptions, Limited, Notes, RESOLUTION_WARNING};
+use crate::result_cache::{Change, Changes, Origin};
 use crate::usage::names_of_stats;
 use m3_dbnode::catalog::Source;
 use m3_dbnode::request::{EvaluateFragment, FragmentResponse};
@@ -25,8 +25,7 @@ const FRAGMENTS_AT_ONCE: usize = 16;
 /// The state of a fetch from this site's cores.
 struct Running<'a> {
     context: &'a ReadContext<'a>,
-    /// The namespaces that serve each fragment.
-    sources: Vec<Vec<Source>>,
+    origin: Origin,
     /// For each fragment, whether it is read as planned, because narrowing could hide a warning.
     is_whole: Vec<bool>,
     /// The changes that the owners had seen when they responded.
@@ -48,24 +47,38 @@ impl QueryEngine {
             let earlier_bytes = *earlier_bytes.get_or_insert(memory.left_bytes());
             memory.free_left(memory.left_bytes().saturating_sub(earlier_bytes));
 
-            let selections = fragments.iter().map(|fragment| &fragment.selection);
-            let sources = selections
-                .map(|of| self.fetcher.sources_of(fetch, &of.matchers, (of.start_ms, of.end_ms)));
-            let sources: Vec<Vec<_>> = sources.collect::<Result<_, _>>()?;
+            let sources = match context.sources.len() == fragments.len() {
+                true => context.sources.to_vec(),
+                false => self.choose_sources(fragments, fetch)?,
+            };
             let is_whole = fragments
                 .iter()
                 .zip(&sources)
                 .map(|(fragment, of)| may_warn_of_resolution(fragment, of))
                 .collect();
-            let mut running = Running { context, sources, is_whole, changes: Changes::default() };
+            let origin = Origin { sources, ..Origin::default() };
+            let mut running = Running { context, origin, is_whole, changes: Changes::default() };
             let response = self.fetch(fragments, &mut running, owners).await?;
             context.is_whole.replace(running.is_whole);
+            context.origin.replace(running.origin);
             Ok((response, running.changes))
         });
 
         let ((mut response, changes), unmet) = fetched.await?;
         response.notes.add_unmet(unmet);
         Ok((response, changes))
+    }
+
+    /// The namespaces that serve each fragment.
+    pub(super) fn choose_sources(
+        &self,
+        fragments: &[Fragment],
+        fetch: &FetchOptions,
+    ) -> Result<Vec<Vec<Source>>, CoordinatorError> {
+        let selections = fragments.iter().map(|fragment| &fragment.selection);
+        selections
+            .map(|of| self.fetcher.sources_of(fetch, &of.matchers, (of.start_ms, of.end_ms)))
+            .collect()
     }
 
     /// The partial results of every fragment from all cores, in the order of the cores.
@@ -90,7 +103,7 @@ impl QueryEngine {
 
         let mut fetched_series = 0;
         let mut metrics = BTreeMap::new();
-        let namespaces = self.fetcher.names(running.sources.iter().flatten().copied());
+        let namespaces = self.fetcher.names(running.origin.sources.iter().flatten().copied());
         let mut stats = FetchStats { namespaces, ..FetchStats::default() };
 
         for (done, &at) in order.iter().enumerate() {
@@ -116,6 +129,7 @@ impl QueryEngine {
             fetched_series += matched.sum::<u64>().min(context.limits.series);
             context.tenants.check_series(fetched_series)?;
 
+            running.note_origin(&nodes);
             if let Some(quotas) = over_limit(&nodes, &context.limits)? {
                 notes.add_series_limit();
                 running.discard(nodes);
@@ -182,7 +196,7 @@ impl Running<'_> {
     ) -> Pending<FragmentResponse> {
         let ReadContext { deadline, memory, is_traced, reads, metrics, .. } = self.context;
         let request = EvaluateFragment {
-            sources: self.sources[at].clone(),
+            sources: self.origin.sources[at].clone(),
             fragment: match self.is_whole[at] {
                 true => fragments[at].clone(),
                 false => reads.fragment(at, &fragments[at], awaited(reads, results, at)),
@@ -226,6 +240,19 @@ impl Running<'_> {
             self.discard(nodes);
             self.is_whole[at] = true;
             pending = self.read_fragment(fragments, &[], at, &owners, None);
+        }
+    }
+
+    fn note_origin(&mut self, nodes: &[NodeResults<FragmentResponse>]) {
+        let responses = || nodes.iter().flat_map(|node| &node.responses);
+        self.origin.reads_all_raw |= responses().any(|response| response.reads_all_raw);
+
+        let Limits { series, docs, exhaustive } = self.context.limits;
+        if !exhaustive {
+            let matched: u64 = responses().map(|response| response.matched).sum();
+            let matched_docs: u64 = responses().map(|response| response.docs).sum();
+            let share = f64::max(matched as f64 / series as f64, matched_docs as f64 / docs as f64);
+            self.origin.limit_share = self.origin.limit_share.max(share);
         }
     }
 

@@ -55,6 +55,13 @@ fn resolution(namespace: &Namespace) -> Span {
     namespace.resolution.unwrap_or_default()
 }
 
+/// The end of the last window that an aggregated namespace can be expected to have.
+pub(crate) fn aggregated_until_ms(namespace: &Namespace, now_ms: i64) -> i64 {
+    let resolution_ms = resolution(namespace).to_ms().max(1);
+    let reached_ms = now_ms.saturating_sub(AGGREGATION_TAKES_MS);
+    reached_ms.saturating_sub(reached_ms.rem_euclid(resolution_ms))
+}
+
 impl Catalog {
     /// The tenants whose series a caller reads with these matchers; empty if that may be any.
     #[must_use]
@@ -199,9 +206,7 @@ impl Catalog {
             }
         };
         if let Some(main) = covering.or(longest) {
-            let resolution_ms = resolution(main).to_ms().max(1);
-            let reached_ms = now_ms.saturating_sub(AGGREGATION_TAKES_MS);
-            let from_ms = reached_ms.saturating_sub(reached_ms.rem_euclid(resolution_ms));
+            let from_ms = aggregated_until_ms(main, now_ms);
             if from_ms <= end_ms {
                 sources.push(Source { from_ms, ..Source::whole(raw) });
             }

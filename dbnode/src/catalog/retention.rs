@@ -4,9 +4,9 @@
 //! reads hide the rest.
 
 use super::{Catalog, Namespace};
-use crate::retention::{Change, Cutoffs, Policy, RetentionSettings, Retentions};
+use crate::retention::{Change, Class, Cutoffs, Policy, RetentionSettings, Retentions};
 use m3_metric::caller::ANONYMOUS;
-use m3_metric::{Labels, NamespaceId, Span};
+use m3_metric::{Labels, Matcher, NamespaceId, Span};
 use m3_shard::StoreOptions;
 use std::sync::Arc;
 
@@ -106,5 +106,21 @@ impl Catalog {
         let retentions = Arc::clone(self.retentions_in(namespace)?);
         let cutoffs = Cutoffs::new(retentions, self.retention_now_ns(clock_ns()));
         (from_ns < cutoffs.latest()).then_some(cutoffs)
+    }
+
+    /// The instant from which no retention hides samples that match `selector`.
+    #[must_use]
+    pub fn complete_from_ns(&self, id: NamespaceId, selector: &[Matcher], clock_ns: i64) -> i64 {
+        let namespace = self.namespaces.iter().find(|namespace| namespace.id == id);
+        let Some((namespace, extent)) = namespace.zip(self.extents.get(&id)) else {
+            return i64::MAX;
+        };
+
+        let by_policy = self.cutoffs(id, i64::MIN, || clock_ns).map(|cutoffs| {
+            let of_rules = cutoffs.latest_of(selector).unwrap_or(i64::MIN);
+            of_rules.max(cutoffs.of_class(Class::Namespace))
+        });
+        let by_namespace = || extent.kept_from(clock_ns, namespace.options.retention);
+        by_policy.unwrap_or_else(by_namespace).max(extent.cutoff())
     }
 }

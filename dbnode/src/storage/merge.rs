@@ -15,8 +15,9 @@ use super::state::CoreState;
 use crate::catalog::Source;
 use crate::error::FetchError;
 use crate::read_range::ReadRange;
-use crate::retention::{Class, Cutoffs};
+use crate::retention::Cutoffs;
 use m3_metric::{Histogram, Matcher, Span};
+use m3_query::resolution::VALID_FOR;
 use m3_query::{Fragment, Samples};
 use m3_shard::select::{Selection, Union};
 use m3_shard::{CoreStore, LabelPicker, NamespaceStore, ReadBuffer};
@@ -37,6 +38,8 @@ pub(super) struct SeriesReader<'a> {
     from_ns: i64,
     /// Warnings about corrupt files.
     pub(super) warnings: Vec<String>,
+    /// See [`crate::request::FragmentResponse::reads_all_raw`].
+    pub(super) reads_all_raw: bool,
     /// The resolutions of the current series.
     resolutions: Vec<(i64, i64)>,
     /// The current series, if there are several namespaces.
@@ -96,10 +99,12 @@ impl Scanner {
     ) -> Result<SeriesReader<'a>, FetchError> {
         let mut parts = Vec::with_capacity(sources.len());
         let mut warnings = Vec::new();
+        let mut reads_all_raw = false;
         for source in sources {
             let theirs = scope.second.map_or(i64::MIN, |second| second.serves_from_ms(source));
             let from_ms = self.serves_from_ms(source, sources).max(theirs);
-            let range_ns = reach.at(source.resolution_ms, from_ms);
+            reads_all_raw |= from_ms < source.from_ms;
+            let range_ns = reach.of_source(source, sources, from_ms);
             let (reader, missing) =
                 self.reader(source.namespace, selectors, range_ns, scope, &mut budget).await?;
             warnings.extend(missing);
@@ -127,6 +132,7 @@ impl Scanner {
             len,
             from_ns: reach.range_ns.0,
             warnings,
+            reads_all_raw,
             resolutions: Vec::new(),
             merged: ReadBuffer::default(),
             starts: Vec::new(),
@@ -142,20 +148,9 @@ impl Scanner {
             return source.from_ms;
         }
 
-        let store = self.state.store.borrow();
-        // Storage keeps older blocks if another tenant has a longer retention.
-        let cutoffs = self.state.cutoffs(source.namespace, i64::MIN);
-        let own_ns = cutoffs.map_or(i64::MIN, |cutoffs| cutoffs.of_class(Class::Namespace));
-        let kept_from = self.state.kept_from(source.namespace).max(own_ns);
         let mut complete = sources.iter().filter(|o| o.resolution_ms > 0 && o.holds_all);
         let has_the_rest = complete.any(|other| {
-            store.namespace(other.namespace).is_some_and(|other| {
-                // Samples in the block that holds the first instant may all be younger, and the
-                // newest block may have none yet.
-                let block = other.options().block.0;
-                let until = Span::from_ms(source.from_ms).0.saturating_sub(block);
-                other.has_all_blocks(kept_from.saturating_sub(block), until)
-            })
+            self.state.is_downsampled(source.namespace, other.namespace, source.from_ms)
         });
         if has_the_rest { source.from_ms } else { i64::MIN }
     }
@@ -356,9 +351,12 @@ impl SeriesReader<'_> {
             self.merged.values.extend_from_slice(&buffer.values[samples.clone()]);
             let Some((last, earlier)) = times.split_last() else { continue };
 
-            // The next sample is due after its own resolution: the last finer one is valid until
-            // then.
-            let next_ms = pieces.peek().map_or(0, |piece| parts[piece.part].resolution_ms);
+            // The last finer sample is valid until the next coarser one, unless a gap comes first.
+            let next_ms = pieces.peek().map_or(0, |next| {
+                let NamespacePart { reader, resolution_ms, .. } = &parts[next.part];
+                let gap_ms = reader.buffer.times_ms[next.samples.start].saturating_sub(*last);
+                if gap_ms <= resolution_ms.saturating_mul(VALID_FOR) { *resolution_ms } else { 0 }
+            });
             if next_ms > resolution_ms {
                 self.resolutions.extend(earlier.last().map(|time| (*time, resolution_ms)));
             }

@@ -150,6 +150,7 @@ impl Reads {
         response.warnings = std::mem::take(&mut series.warnings);
         response.warnings.extend(scope.second.iter().flat_map(|second| second.warnings()).cloned());
         response.matched = series.len() as u64;
+        response.reads_all_raw = series.reads_all_raw && response.matched > 0;
         response.with_samples = 0;
         response.aggregated = 0;
         response.bytes = 0;
@@ -214,8 +215,9 @@ impl Reads {
         budget: &mut ReadBudget<'_>,
     ) -> Result<bool, FetchError> {
         let Some(metric) = request.fragment.selection.metric() else { return Ok(false) };
+        let reach = ReadRange::of(&request.fragment);
         for source in &request.sources {
-            let range_ns = ReadRange::of(&request.fragment).at(source.resolution_ms, i64::MIN);
+            let range_ns = reach.of_source(source, &request.sources, i64::MIN);
             if !self.scanner.has_only_floats(source.namespace, metric, range_ns, budget).await? {
                 return Ok(false);
             }
@@ -348,7 +350,7 @@ impl Reads {
 
         for source in &request.sources {
             let from_ms = self.scanner.serves_from_ms(source, &request.sources);
-            let range_ns = request.reach.at(source.resolution_ms, from_ms);
+            let range_ns = request.reach.of_source(source, &request.sources, from_ms);
             let (mut reader, missing) = self
                 .scanner
                 .reader(source.namespace, &selectors, range_ns, scope, &mut budget)

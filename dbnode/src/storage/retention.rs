@@ -6,6 +6,7 @@
 
 use super::files::BlockFiles;
 use super::state::CoreState;
+use crate::catalog::aggregated_until_ms;
 use crate::snapshots;
 use m3_bucket::plan::PERIOD_MAX;
 use m3_io::budget::Share;
@@ -54,8 +55,8 @@ struct HiddenState {
     kept_from: BTreeMap<NamespaceId, i64>,
     /// The wall clock at the time of the check.
     now_ns: i64,
-    /// The number of the block from which retention rules count back, if there are any.
-    rules_block: Option<i64>,
+    /// The aggregated namespaces that long reads prefer to all but the newest raw samples.
+    preferred: Vec<NamespaceId>,
 }
 
 /// Hides and frees a core's expired samples.
@@ -179,9 +180,13 @@ impl Retention {
         }
 
         let catalog = self.state.catalog();
-        let block_of =
-            |_| catalog.retention_now_ns(now_ns) / catalog.unaggregated().options.block.0;
-        now.rules_block = catalog.retentions.as_ref().map(block_of);
+        let newest_ms = Timestamp(catalog.newest_ns(now_ns)).to_ms();
+        let complete = catalog.namespaces.iter().filter(|n| n.resolution.is_some() && n.holds_all);
+        let preferred = complete.filter(|namespace| {
+            let until_ms = aggregated_until_ms(namespace, newest_ms);
+            self.state.is_downsampled(catalog.unaggregated().id, namespace.id, until_ms)
+        });
+        now.preferred = preferred.map(|namespace| namespace.id).collect();
 
         let before = self.retained.replace(now);
         let now = self.retained.borrow();
@@ -192,8 +197,8 @@ impl Retention {
             // Cached results may lack samples that are visible again, or be based on a wrong clock.
             self.state.note_change();
         }
-        if now.rules_block != before.rules_block {
-            // Cached results may have samples that a rule has come to hide.
+        if now.preferred != before.preferred {
+            // Cached results may have another resolution than a read would have now.
             self.state.note_change();
         }
 

@@ -7,13 +7,13 @@ use crate::cluster_time::PeerClocks;
 use crate::error::FetchError;
 use crate::replica::Period;
 use crate::replica::cache::DigestCache;
-use crate::retention::Cutoffs;
+use crate::retention::{Class, Cutoffs};
 use crate::shared::Shared;
 use m3_bucket::store::ObjectStore;
 use m3_io::panics::abort_on_panic_future;
 use m3_io::time::Monotonic;
 use m3_io::{CoreId, Notify, Semaphore};
-use m3_metric::{NamespaceId, Sample};
+use m3_metric::{NamespaceId, Sample, Span};
 use m3_shard::commitlog::{CommitLog, LogRejection};
 use m3_shard::tombstones::{Deletion, Tombstone};
 use m3_shard::{CoreStore, NamespaceStore};
@@ -119,6 +119,27 @@ impl CoreState {
     pub(super) fn kept_from(&self, namespace: NamespaceId) -> i64 {
         let store = self.store.borrow();
         store.namespace(namespace).map_or(i64::MIN, |store| store.kept_from(self.now_ns()))
+    }
+
+    /// Whether `aggregated` has all blocks from the start of `raw`'s retention until `until_ms`.
+    pub(super) fn is_downsampled(
+        &self,
+        raw: NamespaceId,
+        aggregated: NamespaceId,
+        until_ms: i64,
+    ) -> bool {
+        // Storage keeps older blocks if another tenant has a longer retention.
+        let cutoffs = self.cutoffs(raw, i64::MIN);
+        let own_ns = cutoffs.map_or(i64::MIN, |cutoffs| cutoffs.of_class(Class::Namespace));
+        let kept_from = self.kept_from(raw).max(own_ns);
+
+        self.store.borrow().namespace(aggregated).is_some_and(|aggregated| {
+            // Samples in the block that holds the first instant may all be younger, and the
+            // newest block may have none yet.
+            let block = aggregated.options().block.0;
+            let until = Span::from_ms(until_ms).0.saturating_sub(block);
+            aggregated.has_all_blocks(kept_from.saturating_sub(block), until)
+        })
     }
 
     /// What retention rules hide in a namespace; `None` if nothing from `from_ns` on.

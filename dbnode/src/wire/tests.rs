@@ -192,6 +192,7 @@ fn fragment_result(request: &EvaluateFragment, random: &mut Random) -> FragmentR
         }),
         warnings: some(random, text),
         has_only_floats: request.checks_floats,
+        reads_all_raw: random.below(2) == 0,
         trace: request.is_traced.then(|| steps(random)),
         change: number(random),
         held_bytes: number(random),
@@ -541,24 +542,13 @@ fn every_truncated_message_is_rejected() {
             let Ok((_, written)) = again(&request, &result[..cut], MEMORY_MAX) else { continue };
 
             // Without exactly its trailing fields it is the whole response of an earlier release.
-            if name.ends_with("EvaluateFragment") && result[cut..] == [1] {
-                assert!(result[..cut].starts_with(&written), "only the flag for floats is missing");
-                continue;
-            }
             let added = written.strip_prefix(&result[..cut]).unwrap();
             match name.rsplit("::").next().unwrap() {
                 "StoreSamples" => assert_eq!(added, [0]),
                 "ReadSeries" => assert!(added == [0] || added == [0, 0], "{added:?}"),
-                // Counts of the bucket that are zero are written only before the flag for floats.
+                // Two flags, and before them two counts of a trace.
                 "EvaluateFragment" => {
-                    let mut removed = Reader::new(&result[cut..], 0);
-                    let (bucket_requests, _bytes) = <(u64, u64)>::read(&mut removed).unwrap();
-                    let has_only_floats = !removed.is_empty() && bool::read(&mut removed).unwrap();
-                    assert!(
-                        added.is_empty()
-                            && (bucket_requests > 0 || has_only_floats)
-                            && removed.is_empty()
-                    );
+                    assert!(matches!(added, [0] | [0, 0] | [0, 0, 0, 0]), "{added:?}");
                 }
                 _ => panic!("{name} was accepted with {cut} of {} bytes", result.len()),
             }

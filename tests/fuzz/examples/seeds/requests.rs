@@ -180,6 +180,7 @@ fn evaluation(source: Source, fragment: Fragment) -> Vec<u8> {
 
     let response = FragmentResponse {
         has_only_floats: true,
+        reads_all_raw: true,
         matched,
         docs,
         with_samples,
