@@ -214,6 +214,12 @@ impl Windows {
         self.doubt_ns = self.doubt_ns.max(self.end_of(ts_ns));
     }
 
+    /// Puts every window in doubt that has had samples so far.
+    pub fn doubt_all(&mut self) {
+        let last_ns = self.windows.last().map_or(i64::MIN, |(end_ns, _)| *end_ns);
+        self.doubt_ns = self.doubt_ns.max(self.closed_ns).max(last_ns);
+    }
+
     /// Whether a window that is not retired has samples of the slot.
     #[must_use]
     pub fn has(&self, slot: Slot) -> bool {

@@ -42,7 +42,7 @@ use m3_dbnode::forward::{TargetId, target_id};
 use m3_dbnode::request::{CoreRequest, ForwardSamples, NotForwarded};
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, Gone, boxed, race};
-use m3_metric::{Span, Timestamp};
+use m3_metric::{ShardSet, Span, Timestamp};
 use probe::ProbeError;
 use send::Sender;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -262,11 +262,25 @@ impl Forwarder {
         }
     }
 
-    /// Sends this core's samples of a request, the earliest first.
+    /// Sends this core's samples of a request.
     async fn send_samples(
         &self,
         pending: &CoreRequest<ForwardSamples>,
     ) -> Result<NotForwarded, FetchError> {
+        let mut left = NotForwarded::default();
+        for part in self.fetcher.node.windows.parts_for_target(&pending.request).await {
+            self.send_part(pending, part.as_deref(), &mut left).await?;
+        }
+        Ok(left)
+    }
+
+    /// Sends the samples of some series, the earliest first.
+    async fn send_part(
+        &self,
+        pending: &CoreRequest<ForwardSamples>,
+        part: Option<&ShardSet>,
+        left: &mut NotForwarded,
+    ) -> Result<(), FetchError> {
         let request = &pending.request;
         let node = &self.fetcher.node;
         let interval_ns = self.interval().0;
@@ -275,7 +289,6 @@ impl Forwarder {
         let sender = &target.sender;
         let (mut from_ns, last_ns) = request.read.reach.range_ns;
         let mut span_ns = last_ns.saturating_sub(from_ns).saturating_add(1);
-        let mut left = NotForwarded::default();
 
         while from_ns <= last_ns && from_ns < i64::MAX {
             let range_ns = (from_ns, last_ns.min(from_ns.saturating_add(span_ns - 1)));
@@ -286,7 +299,7 @@ impl Forwarder {
             let shadow = sender.settings.shadow;
             let new = || Batch::new(sender.encoding, shadow, window_ms, deferred.clone());
             let read =
-                node.windows.read_for_target(pending, (range_ns, span_ns > interval_ns), new);
+                node.windows.read_for_target(pending, part, (range_ns, span_ns > interval_ns), new);
             let Some((batch, omissions)) = read.await? else {
                 span_ns = (span_ns / PARTS_OF_A_RANGE / interval_ns).max(1) * interval_ns;
                 continue;
@@ -309,6 +322,6 @@ impl Forwarder {
             from_ns = range_ns.1.saturating_add(1);
         }
 
-        Ok(left)
+        Ok(())
     }
 }

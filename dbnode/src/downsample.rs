@@ -82,6 +82,8 @@ pub struct Downsampler {
     is_reviewed: bool,
     /// Grows whenever samples of closed windows change.
     changes: u64,
+    /// Grows whenever series with summaries are dropped for lack of memory.
+    evictions: u64,
     /// What the last jobs contributed to rollups with rates.
     past_shares: Vec<PastShares>,
     /// Closed windows whose samples have changed.
@@ -136,6 +138,7 @@ impl Downsampler {
             version: 0,
             is_reviewed: false,
             changes: 0,
+            evictions: 0,
             past_shares: Vec::new(),
             late: DirtyWindows::default(),
             next_idle: 0,

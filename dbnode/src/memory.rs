@@ -69,9 +69,21 @@ pub struct Memory {
     writes_wait: AtomicBool,
     /// What the next flushes of all cores will take.
     flush_bytes: AtomicU64,
-    /// How often new series did not fit.
-    series_waits: AtomicU64,
+    /// How often new series or the labels of a file did not fit.
+    waits: AtomicU64,
     pub huge_pages: HugePages,
+}
+
+/// See [`Memory::keep_free`].
+pub(crate) struct KeptFree<'a> {
+    memory: &'a Memory,
+    bytes: u64,
+}
+
+impl Drop for KeptFree<'_> {
+    fn drop(&mut self) {
+        self.memory.expect_flush(self.bytes, 0);
+    }
 }
 
 impl Memory {
@@ -87,7 +99,7 @@ impl Memory {
             rejected_queries: AtomicU64::default(),
             writes_wait: AtomicBool::default(),
             flush_bytes: AtomicU64::default(),
-            series_waits: AtomicU64::default(),
+            waits: AtomicU64::default(),
             huge_pages: HugePages::default(),
         }
     }
@@ -134,6 +146,13 @@ impl Memory {
         }
     }
 
+    /// Has `bytes` kept free like those of a flush, until the result is dropped. Unlike a
+    /// reservation, that succeeds before they are free.
+    pub(crate) fn keep_free(&self, bytes: u64) -> KeptFree<'_> {
+        self.expect_flush(0, bytes);
+        KeptFree { memory: self, bytes }
+    }
+
     /// What the next flushes of all cores will take.
     #[must_use]
     pub fn flush_bytes(&self) -> u64 {
@@ -158,9 +177,31 @@ impl Memory {
         let fits = has_room() || self.collect() && has_room();
         let reservation = fits.then(|| self.budget.reserve(bytes)).flatten();
         if reservation.is_none() {
-            self.series_waits.fetch_add(1, Ordering::Relaxed);
+            self.note_shortage();
         }
         reservation
+    }
+
+    /// Reserves `bytes` that a query takes in one piece, if they leave room for flushes or for
+    /// writes, whichever need more. Otherwise it counts a shortage.
+    pub(crate) fn reserve_for_query(&self, bytes: u64) -> Option<MemoryReservation> {
+        // What other queries had reserved may have become resident since the last reading.
+        if !self.budget.has_room(self.limit() / 2) {
+            self.budget.read_again();
+        }
+
+        let room = self.flush_bytes().max(self.share(Share::WriteRoom));
+        let fits = self.has_room(bytes.saturating_add(room));
+        let reservation = fits.then(|| self.budget.reserve(bytes)).flatten();
+        if reservation.is_none() {
+            self.note_shortage();
+        }
+        reservation
+    }
+
+    /// Has the cores evict their inactive series.
+    pub(crate) fn note_shortage(&self) {
+        self.waits.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Pauses a write whose new series do not fit, or rejects it if waiting does not help.
@@ -174,9 +215,9 @@ impl Memory {
         )))
     }
 
-    /// A counter that increases whenever new series do not fit or a write is rejected.
+    /// A counter that increases whenever series or labels do not fit, or a write is rejected.
     pub(crate) fn shortages(&self) -> u64 {
-        self.series_waits.load(Ordering::Relaxed) + self.budget.rejected_writes()
+        self.waits.load(Ordering::Relaxed) + self.budget.rejected_writes()
     }
 
     /// Whether little memory is left, or too little for a write that waits.

@@ -37,6 +37,7 @@ mod late_windows;
 mod measure;
 mod merge;
 mod opener;
+mod parts;
 mod peer_series;
 mod read;
 mod reader;
@@ -62,6 +63,7 @@ pub use expire::{ExpiredRows, Expiry};
 pub use files::{BlockFiles, CorruptFile};
 pub use flush::{FlushManager, FlushOptions, FlushSetup, FlushStats};
 pub use forward_windows::SeriesSink;
+pub use parts::Part;
 pub use read::Reads;
 pub use retention::{Retention, lacking_bytes, until};
 pub use scrub::Scrubber;
@@ -267,7 +269,10 @@ impl DbNode {
         if let Some(queries) = self.state.with(namespace, |store| store.volumes_mut().queries()) {
             queries.await;
         }
-        self.windows.downsampler.borrow_mut().follow_moves(&self.state.store.borrow(), namespace);
+        let room = if self.flusher.is_reclaiming() { 0 } else { self.scanner.spare_bytes() };
+        self.windows.with_downsampler(|downsampler| {
+            downsampler.follow_moves(&self.state.store.borrow(), namespace, room);
+        });
         let old = self.state.with(namespace, NamespaceStore::end_eviction);
         self.flusher.free_evicted(old).await;
     }

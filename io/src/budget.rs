@@ -199,7 +199,7 @@ impl Budget {
         let limit = self.limit() >> 20;
         format!(
             "memory limit reached: {what}; {used} MiB are in use, memory.limit is {limit} MiB. \
-             Raise memory.limit, shorten the retention or send fewer series"
+             Raise memory.limit or send fewer series"
         )
     }
 

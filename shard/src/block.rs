@@ -30,7 +30,7 @@ pub use builder::{BlockBuilder, BlockSummary};
 pub use deleted::DeletedSamples;
 pub use digest::{Digest, LabelsHash};
 pub use error::BlockError;
-pub use file::{BlockFile, Extract, Health, LoadedRows};
+pub use file::{BlockFile, Extract, Health, LoadedRows, Outline};
 pub use layout::Content;
 pub use name::{BlockName, Volume, directory};
 pub use object::{BadId, Descriptor, Input, ObjectId, ObjectRef, RandomId, Stub};

@@ -199,6 +199,14 @@ impl Selection {
         at
     }
 
+    /// The most that one of its buffers takes more when it doubles.
+    #[must_use]
+    pub fn growth_bytes(&self) -> u64 {
+        let series = self.series.capacity() * size_of::<Origin>();
+        let rows = self.rows.capacity() * size_of::<(u32, u32, u32)>();
+        self.labels.capacity().max(series).max(rows) as u64
+    }
+
     /// The number of the series `row` of a file, found by its labels.
     fn find(
         &mut self,

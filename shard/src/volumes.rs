@@ -6,7 +6,7 @@
 
 mod file;
 
-pub use file::{ExtractKey, VolumeFile};
+pub use file::{ExtractKey, VolumeFile, opening_bytes};
 
 use crate::block::{self, Access, BlockError, BlockFile, BlockName, FinishedFile};
 use crate::block::{DeletedSamples, ObjectReader};
@@ -298,6 +298,8 @@ impl Volumes {
             namespace,
             open: RefCell::default(),
             last_extract: RefCell::default(),
+            opening: m3_io::Semaphore::new(1),
+            outline: Cell::new(None),
             used: Cell::default(),
             uses,
             health: Rc::default(),

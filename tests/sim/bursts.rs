@@ -11,7 +11,7 @@ use m3_formats::remote_write::WriteRequestWriter;
 use m3_io::net::{Options, TcpListener};
 use m3_io::sim::{Meter, Rng};
 use m3_io::{spawn, spawn_join, time};
-use m3_sim::client::{Client, Response};
+use m3_sim::client::{Client, Response, read_message};
 use m3_testing::heap::Measurement;
 use std::ops::Range;
 use std::time::Duration;
@@ -149,15 +149,16 @@ async fn metric(prefix: &str) -> u64 {
 
 /// Runs `script`, and checks the node's peak.
 fn within_limit(cores: usize, script: impl AsyncFnOnce(&HeapMeter) + 'static) {
-    within(peak_max(), Config::default(), cores, script);
+    within_limit_with(Config::default(), cores, script);
 }
 
-fn within(
-    bytes_max: u64,
-    config: Config,
-    cores: usize,
-    script: impl AsyncFnOnce(&HeapMeter) + 'static,
-) {
+fn config_of(file: &str) -> Config {
+    let args = ["-f", "node.yml"].map(str::to_owned);
+    let config = m3ring::cli::load_config(args, |_| None, |_| Ok(file.to_owned()));
+    Config { files: Vec::new(), ..config.expect("the configuration loads") }
+}
+
+fn within_limit_with(config: Config, cores: usize, script: impl AsyncFnOnce(&HeapMeter) + 'static) {
     let config = Config { memory_limit: limit() as usize, ..config };
     run_metered(cores, &config, async move |_: Client, meter: &HeapMeter| {
         let before = meter.resident_bytes();
@@ -167,25 +168,17 @@ fn within(
         let peak = before + heap.usage().peak_bytes;
         let reclaims = metric("m3ring_memory_reclaims_total").await;
         println!("{before} bytes at first, {peak} at most, {reclaims} attempts");
-        assert!(peak <= bytes_max, "a peak of {peak} bytes");
+        assert!(peak <= peak_max(), "a peak of {peak} bytes");
     });
 }
 
 fn survive(burst: Burst) {
     let burst = Burst { requests: burst.requests * scale(), ..burst };
-    // A query after the burst reads the label table of a block file without reserving memory.
-    let with_one_table = limit() + limit() / 4;
-    within(with_one_table, Config::default(), burst.cores, async move |meter: &HeapMeter| {
-        let before = meter.resident_bytes();
-        let heap = Measurement::start();
+    within_limit(burst.cores, async move |_: &HeapMeter| {
         accepted(&steady(0..300)).await;
         for sender in Vec::from_iter((0..SENDERS).map(|sender| spawn_join(burst.send(sender)))) {
             sender.await;
         }
-
-        let peak = before + heap.usage().peak_bytes;
-        println!("{burst:?}: {peak} bytes until its end");
-        assert!(peak <= peak_max(), "a peak of {peak} bytes in the burst");
 
         // Compactions run meanwhile.
         for second in (0..=RECOVERED_WITHIN.as_secs() + 10).step_by(10) {
@@ -206,6 +199,14 @@ fn survive(burst: Burst) {
             let found = query(&format!("count(burst%7B{name}=~%22{value:.16}.*%22%7D)")).await;
             assert_eq!(found.json()["data"]["result"][0]["value"][1], "1", "{found}");
         }
+
+        // A dashboard, and a rule on the metric of the burst, which need not fit.
+        let texts = ["count_over_time(steady[1h])"; 8].into_iter().chain(["sum(rate(burst[1h]))"]);
+        for response in m3_io::join_all(texts.map(query)).await {
+            assert!([200, 429].contains(&response.status), "{response}");
+        }
+        time::sleep(SECOND).await;
+        query("count_over_time(steady[1h])").await.assert_status(200);
     });
 }
 
@@ -297,6 +298,35 @@ const AGGREGATED: &str = r#"{"name":"rollups","options":{
     "aggregationOptions":{"aggregations":[{"aggregated":true,"attributes":{
     "resolutionDuration":"10s","downsampleOptions":{"all":false}}}]}}}"#;
 
+#[test]
+#[ignore = "system"]
+fn a_burst_is_downsampled_and_the_node_recovers() {
+    const FILE: &str = "coordinator: {downsample: {rules: {rollupRules: [{name: total, \
+        filter: '__name__:burst', storagePolicies: [{resolution: 10s, retention: 48h}], \
+        transforms: [{rollup: {metricName: total, groupBy: [], aggregations: [Sum]}}]}]}}}";
+    within_limit_with(config_of(FILE), 1, async |_: &HeapMeter| {
+        for namespace in [UNAGGREGATED, &AGGREGATED.replace("false", "true")] {
+            let path = "/api/v1/services/m3db/namespace";
+            exchange(post(path, "application/json", namespace.as_bytes())).await.assert_status(200);
+        }
+
+        let requests = 2 * USUAL.requests * scale();
+        let burst = Burst { value_bytes: 512, series_at_once: 100, requests, ..USUAL };
+        for number in 0..burst.requests {
+            accepted(&burst.request(number)).await;
+            time::sleep(SECOND / 10).await;
+        }
+
+        time::sleep(RECOVERED_WITHIN).await;
+        exchange(steady(0..300)).await.assert_status(200);
+        let total = "GET /api/v1/query?query=sum_over_time(total[1h]) HTTP/1.1\r\nHost: localhost\r\n\
+                     M3-Metrics-Type: aggregated\r\nM3-Storage-Policy: 10s:2d\r\n\r\n";
+        let found = exchange(total.into()).await;
+        let sent = (burst.requests * burst.series_at_once).to_string();
+        assert_eq!(found.json()["data"]["result"][0]["value"][1], sent, "{found}");
+    });
+}
+
 /// Serves a series with the number of the scrape, and in the first `count` scrapes ever new ones.
 async fn export_burst(count: u64) {
     let address = ([127, 0, 0, 1], 9100).into();
@@ -327,11 +357,7 @@ async fn export_burst(count: u64) {
 fn a_burst_by_scraping_stays_within_the_limit() {
     const FILE: &str = "scrape_configs: [{job_name: j, scrape_interval: 1s, \
                         static_configs: [{targets: ['127.0.0.1:9100']}]}]";
-    let args = ["-f", "node.yml"].map(str::to_owned);
-    let config = m3ring::cli::load_config(args, |_| None, |_| Ok(FILE.to_owned()));
-    let config = Config { files: Vec::new(), ..config.expect("the configuration loads") };
-
-    within(peak_max(), config, 2, async |_: &HeapMeter| {
+    within_limit_with(config_of(FILE), 2, async |_: &HeapMeter| {
         spawn(export_burst(30 * scale()));
         time::sleep(30 * scale() as u32 * SECOND + RECOVERED_WITHIN).await;
 
@@ -339,6 +365,45 @@ fn a_burst_by_scraping_stays_within_the_limit() {
         let recent = query("count_over_time(scrapes[10s])%3E=9").await;
         let targets = crate::client(7201).get("/api/v1/targets").await.expect("a response");
         assert!(recent.json()["data"]["result"][0].is_object(), "{recent}\n{targets}");
+    });
+}
+
+/// Accepts every remote write.
+async fn receive_writes() {
+    let address = ([127, 0, 0, 1], 9090).into();
+    let listener = TcpListener::bind(address, Options::default()).expect("the port is free");
+    loop {
+        let Ok((stream, _)) = listener.accept().await else { continue };
+        spawn(async move {
+            while read_message(&stream).await.is_some() {
+                let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n".to_vec()).await;
+            }
+        });
+    }
+}
+
+/// The labels of the burst do not fit into memory together, and one window has them all.
+#[test]
+#[ignore = "system"]
+fn a_burst_is_forwarded_and_compared_within_the_limit() {
+    const FILE: &str = "coordinator: {writeForwarding: {promRemoteWrite: \
+                        {targets: [{url: 'http://127.0.0.1:9090/write'}]}}}";
+    within_limit_with(config_of(FILE), 1, async |_: &HeapMeter| {
+        spawn(receive_writes());
+        time::sleep(RECOVERED_WITHIN).await;
+        let requests = 2 * USUAL.requests * scale();
+        let burst = Burst { value_bytes: 1024, series_at_once: 100, requests, ..USUAL };
+        for number in 0..burst.requests {
+            accepted(&burst.request(number)).await;
+        }
+
+        time::sleep(2 * RECOVERED_WITHIN).await;
+        let sent = burst.requests * burst.series_at_once;
+        assert!(metric("m3ring_forwarding_samples_total").await >= sent);
+
+        // Replicas compare these in a catch-up.
+        let digests = b"GET /debug/digests HTTP/1.1\r\nHost: localhost\r\n\r\n";
+        exchange(digests.to_vec()).await.assert_status(200);
     });
 }
 

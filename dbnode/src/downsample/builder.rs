@@ -25,9 +25,10 @@ pub struct WindowBuilder<'a> {
     /// Whether samples may have been freed since their windows were stored. This node's cutoffs do
     /// not tell: they may be behind those of another replica, or of an earlier rule.
     may_lack_samples: bool,
-    /// [`Downsampler::version`] and [`Downsampler::changes`] at the start.
+    /// [`Downsampler::version`] and its counters at the start.
     pub(super) version: u32,
     pub(super) changes: u64,
+    pub(super) evictions: u64,
     /// The changed series that were not seen yet.
     changed: BTreeMap<&'a [u8], &'a ChangedSeries>,
     changed_rollups: HashSet<Rollup>,
@@ -79,6 +80,7 @@ impl Downsampler {
                 && self.config.retentions.as_ref().is_some_and(|all| all.downsamples()),
             version: self.version,
             changes: self.changes,
+            evictions: self.evictions,
             changed: job.changed.iter().map(|one| (one.labels.as_bytes(), one)).collect(),
             changed_rollups: job.changed_rollups(&self.config),
             doubtful: None,

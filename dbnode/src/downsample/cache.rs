@@ -8,7 +8,7 @@ use super::builder::Current;
 use super::job::remembered_ns;
 use super::{Downsampler, RollupShare, WindowBuilder, WindowValues};
 use m3_aggregator::windows::CHUNK_SLOTS;
-use m3_aggregator::{InDoubt, Slot};
+use m3_aggregator::{InDoubt, Slot, Windows};
 use m3_metric::labels::iter_canonical;
 use m3_metric::{ShardSet, Span};
 use m3_shard::CoreStore;
@@ -216,6 +216,31 @@ impl Downsampler {
 
         self.stats.cached_series += count;
         Ok(builder.next_slot < slots)
+    }
+
+    /// Stops tracking the series that are not in storage's memory. Their summaries go with them,
+    /// so the windows that exist now are read from storage.
+    pub(super) fn forget_evicted(&mut self) {
+        let free_before = self.free.len();
+        for slot in 0..self.aggregated.len() as u32 {
+            let is_evicted =
+                self.aggregated(slot).is_some_and(|one| one.ordinal.or(one.input).is_none());
+            if is_evicted && !self.late.has_losses(slot) {
+                self.drop_aggregated(slot);
+            }
+        }
+
+        if self.free.len() > free_before {
+            self.evictions += 1;
+            self.changes += 1;
+            self.levels.iter_mut().for_each(Windows::doubt_all);
+        }
+    }
+
+    /// Whether a job that has used the summaries may miss series whose slots were freed since.
+    #[must_use]
+    pub const fn has_evicted_since(&self, builder: &WindowBuilder<'_>) -> bool {
+        builder.evictions != self.evictions
     }
 
     /// Checks the next series of a sweep over all, and stops tracking those that have been idle for

@@ -301,8 +301,8 @@ impl Downsampler {
     }
 
     /// Adopts the new ordinals of a namespace after an eviction. The old ordinals must still be
-    /// valid.
-    pub fn follow_moves(&mut self, store: &CoreStore, namespace: NamespaceId) {
+    /// valid. The series that leave memory are still tracked if their labels fit into `room` bytes.
+    pub fn follow_moves(&mut self, store: &CoreStore, namespace: NamespaceId, room: u64) {
         let Some(moved) = store.namespace(namespace) else { return };
         let is_source = self.config.source == Some(namespace);
         if !is_source && self.config.inputs != Some(namespace) {
@@ -310,20 +310,28 @@ impl Downsampler {
         }
 
         let current = |ordinal: u32| moved.current_ordinal(SeriesOrdinal(ordinal)).map(|now| now.0);
+        let mut copied_bytes = 0;
         for slot in 0..self.aggregated.len() as u32 {
+            let is_kept = copied_bytes < room || self.late.has_losses(slot);
             let Some(aggregated) = self.aggregated_mut(slot) else { continue };
             let place = if is_source { &mut aggregated.ordinal } else { &mut aggregated.input };
             let Some(old) = *place else { continue };
             *place = current(old);
             match *place {
                 Some(now) if is_source => self.name(slot, now),
-                Some(_) => {}
-                None => aggregated.labels = Some(moved.labels(SeriesOrdinal(old)).into()),
+                None if is_kept => {
+                    let labels = aggregated.labels.insert(moved.labels(SeriesOrdinal(old)).into());
+                    copied_bytes += labels.len() as u64;
+                }
+                _ => {}
             }
         }
 
         if is_source {
             self.by_ordinal.remove_before(moved.ordinals().start);
+        }
+        if copied_bytes >= room {
+            self.forget_evicted();
         }
     }
 

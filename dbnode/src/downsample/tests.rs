@@ -610,7 +610,7 @@ fn series_that_move_in_memory_are_followed() {
     while source.collect(10) {}
 
     node.write("up", 20, 2.0);
-    node.downsampler.follow_moves(&node.store, SOURCE);
+    node.downsampler.follow_moves(&node.store, SOURCE, u64::MAX);
     drop(node.store.namespace_mut(SOURCE).unwrap().end_eviction());
     node.write("up", 30, 3.0);
     assert_eq!(node.close(1), [("up".to_owned(), 1, 3.0)]);
@@ -636,7 +636,7 @@ fn dropped_series_lose_nothing_while_series_leave_memory() {
     while source.collect(10) {}
 
     node.write("noisy", 20, 2.0);
-    node.downsampler.follow_moves(&node.store, SOURCE);
+    node.downsampler.follow_moves(&node.store, SOURCE, u64::MAX);
     drop(node.store.namespace_mut(SOURCE).unwrap().end_eviction());
     node.write("noisy", 30, 4.0);
     assert_eq!(node.close(1), [("calm".to_owned(), 1, 7.0)]);

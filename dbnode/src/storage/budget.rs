@@ -6,11 +6,13 @@ use crate::query_memory::{QueryMemory, Reservation};
 use crate::request::{CoreRequest, Request};
 use crate::tenant::QueryOwner;
 use crate::turn::QueryTurn;
+use m3_io::budget::{MemoryReservation, Share};
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, failpoint, race};
 use m3_metric::slices;
 use m3_query::QueryError;
 use m3_shard::block::BucketUsage;
+use m3_shard::volumes::{VolumeFile, opening_bytes};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -25,6 +27,9 @@ const SAMPLES_PER_LOOK: usize = 4_000;
 /// How long a running query waits for memory that is about to be freed. Bounded, because the flush
 /// that frees it may be waiting for this query.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
+/// A read that takes no more is served even if the node is nearly full.
+pub(super) const UNRESERVED_BYTES_MAX: u64 = 64 << 10;
+const RESERVATION_RETRY_EVERY: Duration = Duration::from_millis(50);
 /// How often a read that waits for the bucket checks whether its caller is gone.
 const CANCEL_CHECKED_EVERY: Duration = Duration::from_millis(100);
 /// Retries of a throttled bucket end this long before the deadline, so that the client gets the
@@ -236,11 +241,55 @@ impl<'a> ReadBudget<'a> {
         if is_full { Err(self.scanner.no_memory()) } else { Ok(()) }
     }
 
+    /// Reserves the memory for opening `files`. That of a burst of series is nearly all labels.
+    pub(super) async fn reserve_to_open(
+        &mut self,
+        files: &[&VolumeFile],
+    ) -> Result<Option<MemoryReservation>, FetchError> {
+        let is_small = |file: &&&VolumeFile| file.opened().is_none() && !file.is_costly_to_open();
+        let small_bytes = || files.iter().filter(is_small).map(|file| file.bytes).sum::<u64>();
+        let bytes = async || small_bytes() + opening_bytes(files.iter().copied()).await;
+        if files.iter().any(|file| file.is_costly_to_open()) {
+            // The first call reads the footers.
+            self.wait(bytes()).await?;
+        }
+        self.reserve(bytes).await
+    }
+
+    /// Reserves memory that is taken faster than [`Self::look`] notices. It may wait for others to
+    /// free some, or to do the work themselves, so `bytes` is asked again.
+    pub(super) async fn reserve(
+        &mut self,
+        bytes: impl AsyncFn() -> u64,
+    ) -> Result<Option<MemoryReservation>, FetchError> {
+        let scanner = self.scanner;
+        if !self.checks_memory || self.files.0 + bytes().await <= UNRESERVED_BYTES_MAX {
+            return Ok(None);
+        }
+
+        let memory = &scanner.state.shared.memory;
+        // A read that is large already gives its memory back instead of waiting with it.
+        let is_large = self.files.0 > memory.share(Share::QueryResults);
+        let wait = if is_large { Duration::ZERO } else { MEMORY_WAIT_MAX };
+        let until = time::now().plus(wait);
+
+        loop {
+            let bytes = bytes().await;
+            if let Some(reservation) = memory.reserve_for_query(bytes) {
+                return Ok(Some(reservation));
+            }
+            if time::now() >= until {
+                return Err(FetchError::Memory(memory.reject_large_query(bytes)));
+            }
+            self.wait(time::sleep(RESERVATION_RETRY_EVERY)).await?;
+        }
+    }
+
     /// Charges the query for a file that stays in memory until the read ends.
     pub(super) fn hold_file(&mut self, bytes: u64) -> Result<(), FetchError> {
-        let Some(query) = &self.query else { return Ok(()) };
         let (held_bytes, reservation) = &mut self.files;
         *held_bytes += bytes;
+        let Some(query) = &self.query else { return Ok(()) };
         reservation.get_or_insert_with(|| query.hold()).grow_to(*held_bytes)
     }
 }

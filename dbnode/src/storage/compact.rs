@@ -11,9 +11,9 @@ use m3_io::idle::Helper;
 use m3_io::time::Monotonic;
 use m3_io::{Semaphore, boxed, file, time};
 use m3_metric::{NamespaceId, SeriesOrdinal};
-use m3_shard::block::{BlockError, BlockFile, FinishedFile, Stub, stub};
+use m3_shard::block::{BlockError, FinishedFile, Stub, stub};
 use m3_shard::compact::{self, MemoryCheck};
-use m3_shard::volumes::{VolumeFile, VolumeList};
+use m3_shard::volumes::{VolumeFile, VolumeList, opening_bytes};
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::{Rc, Weak};
@@ -21,10 +21,6 @@ use std::time::Duration;
 
 /// A core looks for files to compact once per this many flush checks.
 const LOOKS_OF_FLUSHES: u32 = 5;
-/// The memory of a series in an open file, besides its labels.
-const ROW_BYTES: u64 = 16;
-/// The labels of smaller files are not worth a look.
-const LARGE_FILE_BYTES: u64 = 256 << 10;
 const DEFERRED_FOR: Duration = Duration::from_secs(300);
 
 type RangeNs = (i64, i64);
@@ -108,7 +104,7 @@ impl Compactor {
         // A strong reference would make the merge wait, as for a query that still lists the file.
         let inputs = Vec::from_iter(files.iter().map(Rc::downgrade));
         let has_room = self.memory_check();
-        let merged = match has_room(open_bytes(namespace, &dir, &files).await) {
+        let merged = match has_room(opening_bytes(files.iter().map(|file| &**file)).await) {
             true => {
                 self.merging_bytes.set(files.iter().map(|file| file.bytes).sum());
                 self.merge_within(namespace, files, None, Some(has_room)).await
@@ -333,17 +329,4 @@ impl Compactor {
         };
         self.write_merged(namespace, &dir, list, files, expired, None).await
     }
-}
-
-/// About the memory that opening the closed ones of `files` takes.
-async fn open_bytes(namespace: NamespaceId, dir: &Path, files: &[Rc<VolumeFile>]) -> u64 {
-    let mut bytes = 0;
-    for file in files.iter().filter(|file| file.bytes >= LARGE_FILE_BYTES) {
-        if file.opened().is_none() {
-            let size = BlockFile::read_label_size(dir, namespace, &file.name).await;
-            let (series, table_bytes) = size.unwrap_or_default();
-            bytes += table_bytes.min(file.bytes) + series * ROW_BYTES;
-        }
-    }
-    bytes
 }

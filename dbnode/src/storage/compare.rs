@@ -16,6 +16,7 @@ use m3_shard::PackedSeries;
 use m3_shard::packed::PackedEntry;
 use m3_shard::runs::Runs;
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for scanning one range.
@@ -58,19 +59,27 @@ impl Digests {
         objects: ObjectUse<'_>,
         add: impl Fn(&mut T, ScannedSeries<'_>) -> Result<(), FetchError>,
     ) -> Result<T, FetchError> {
-        self.scanner
-            .retrying([range.period.namespace], async || self.scan_once(range, objects, &add).await)
-            .await
+        let Period { namespace, first_ns, last_ns } = range.period;
+        let scan = async || {
+            let shards = Some(Arc::clone(&range.shards));
+            let mut made = T::default();
+            for part in self.scanner.parts(namespace, (first_ns, last_ns), shards, 1).await {
+                let scope = Scope { shards: part.as_deref(), ..Scope::default() };
+                self.scan_part(range, scope, objects, |series| add(&mut made, series)).await?;
+            }
+            Ok(made)
+        };
+        self.scanner.retrying([namespace], scan).await
     }
 
-    async fn scan_once<T: Default>(
+    async fn scan_part(
         &self,
         range: &DigestRange,
+        scope: Scope<'_>,
         objects: ObjectUse<'_>,
-        add: impl Fn(&mut T, ScannedSeries<'_>) -> Result<(), FetchError>,
-    ) -> Result<T, FetchError> {
+        mut add: impl FnMut(ScannedSeries<'_>) -> Result<(), FetchError>,
+    ) -> Result<(), FetchError> {
         let Period { namespace, first_ns, last_ns } = range.period;
-        let scope = Scope { shards: Some(&range.shards), ..Scope::default() };
         let mut hidden = None;
         if let Some(cutoffs) = self.cutoffs(range) {
             let downsampled =
@@ -88,8 +97,6 @@ impl Digests {
         reader.want_details(true);
 
         let local = self.state.shared.shards;
-        let mut made = T::default();
-
         for at in 0..reader.selection.len() {
             if !reader.gather(at, &mut budget).await? {
                 break;
@@ -108,11 +115,11 @@ impl Digests {
             let runs = &reader.buffer.runs;
             if !runs.times().is_empty() && local.is_in(range.part, local.shard_of_hash(hash)) {
                 let labels = &reader.selection.labels(store, at);
-                add(&mut made, ScannedSeries { hash, labels, runs })?;
+                add(ScannedSeries { hash, labels, runs })?;
             }
         }
 
-        Ok(made)
+        Ok(())
     }
 
     /// The digest of each series in a range, sorted.

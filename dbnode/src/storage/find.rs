@@ -1,6 +1,6 @@
 //! Finds the series of a query in memory and in block files.
 
-use super::budget::{ObjectUse, ReadBudget};
+use super::budget::{ObjectUse, ReadBudget, UNRESERVED_BYTES_MAX};
 use super::files::BlockFiles;
 use super::flush::FlushManager;
 use super::opener::Opener;
@@ -26,7 +26,9 @@ use std::sync::Arc;
 const LABELS_PER_LOOK: usize = 64;
 /// Beyond the limit of open files, a query keeps only its own series of a file if they are at most
 /// 1/N of it.
-const EXTRACTED_PART: u64 = 4;
+pub(super) const EXTRACTED_PART: u64 = 4;
+/// How often their labels are in memory while their table is built.
+const EXTRACT_COPIES: u64 = 3;
 
 /// The series that match a search, in memory and in each block file.
 #[derive(Default)]
@@ -66,11 +68,14 @@ pub(super) struct FileRows {
 
 impl FileRows {
     /// Keeps only the matching series of the file in memory, if that saves much.
-    async fn shrink(self) -> Result<Self, FetchError> {
-        if self.rows.len() > u64::from(self.file.summary().series) / EXTRACTED_PART {
+    async fn shrink(self, budget: &mut ReadBudget<'_>) -> Result<Self, FetchError> {
+        let series = u64::from(self.file.summary().series);
+        if self.rows.len() > series / EXTRACTED_PART {
             return Ok(self);
         }
 
+        let bytes = self.file.memory_bytes() * self.rows.len() / series.max(1);
+        let _reserved = budget.reserve(async || EXTRACT_COPIES * bytes).await?;
         let rows: Vec<u32> = self.rows.iter().map(|SeriesOrdinal(row)| row).collect();
         let file = self.file.extract(&rows).await.map_err(|_| FetchError::Undecodable)?;
         Ok(Self {
@@ -205,8 +210,17 @@ impl Scanner {
         let skips_stubs = matches!(budget.objects, ObjectUse::Skipped);
         let is_wanted =
             |name: &BlockName| name.overlaps(from_ns, to_ns) && !(skips_stubs && name.is_stub());
-        let wanted = volumes.iter().filter(|volume| is_wanted(&volume.name));
-        let wanted = Vec::from_iter(wanted.map(|volume| (&**volume, volume.opened().is_some())));
+        let mut wanted = Vec::new();
+        for volume in volumes.iter().filter(|volume| is_wanted(&volume.name)) {
+            // A read of the last minutes does not load the labels of a burst of hours ago.
+            let is_at_edge = volume.name.start_ns < from_ns || to_ns < volume.name.last_ns;
+            let may_skip = is_at_edge && purpose != Purpose::Labels && volume.is_costly_to_open();
+            let outline = if may_skip { budget.wait(volume.outline()).await? } else { None };
+            if outline.is_none_or(|outline| outline.overlaps(from_ns, to_ns)) {
+                wanted.push(&**volume);
+            }
+        }
+        let wanted = Vec::from_iter(wanted.into_iter().map(|one| (one, one.opened().is_some())));
 
         let closed = VecDeque::from_iter(
             wanted.iter().filter(|(_, is_open)| !is_open).map(|(volume, _)| *volume),
@@ -251,7 +265,7 @@ impl Scanner {
             }
 
             if !stays_open {
-                matches = Box::pin(matches.shrink()).await?;
+                matches = Box::pin(matches.shrink(budget)).await?;
                 budget.hold_file(matches.file.memory_bytes())?;
             }
             found.files.push(matches);
@@ -300,7 +314,7 @@ impl Scanner {
     }
 
     /// This core's part of what can be taken before memory is scarce.
-    fn spare_bytes(&self) -> u64 {
+    pub(super) fn spare_bytes(&self) -> u64 {
         let shared = &self.state.shared;
         shared.memory.spare_bytes() / u64::from(shared.shards.core_count)
     }
@@ -413,6 +427,7 @@ impl Scanner {
             return Ok(Some(open));
         }
 
+        let _reserved = Box::pin(budget.reserve_to_open(&[volume])).await?;
         let opened = budget.wait(volume.open()).await?;
         match opened {
             Ok(open) => Ok(Some(open)),
@@ -530,6 +545,8 @@ impl Scanner {
             budget.look().await?;
         }
 
+        let mut growth_bytes = UNRESERVED_BYTES_MAX;
+        let mut reserved = None;
         for FileRows { file, rows, deleted } in &found.files {
             selection.add_file(Rc::clone(file), Arc::clone(deleted));
             let rows: Vec<u32> = rows.iter().map(|SeriesOrdinal(row)| row).collect();
@@ -544,6 +561,12 @@ impl Scanner {
                         .map_err(|_| FetchError::Undecodable)?;
                 }
                 budget.look().await?;
+
+                if selection.growth_bytes() > growth_bytes {
+                    growth_bytes = selection.growth_bytes();
+                    drop(reserved.take());
+                    reserved = Box::pin(budget.reserve(async || growth_bytes)).await?;
+                }
             }
         }
 

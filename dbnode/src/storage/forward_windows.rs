@@ -1,5 +1,6 @@
 //! Storage's part of write forwarding: it notes late samples, and reads the samples of a job.
 
+use super::parts::Part;
 use super::peer_series::Scope;
 use super::windows::WindowManager;
 use crate::error::FetchError;
@@ -7,7 +8,9 @@ use crate::forward::{
     BacklogRequest, Instants, LateSamples, SampleSet, TargetId, TenantSpan, hull,
 };
 use crate::read_range::whole_milliseconds;
-use crate::request::{CoreRequest, Destination, ForwardSamples, LateSamplesRequest, Origin};
+use crate::request::{
+    CoreRequest, Destination, ForwardSamples, LateSamplesRequest, Origin, ReadRaw,
+};
 use hashbrown::HashMap;
 use m3_io::{CoreId, boxed};
 use m3_metric::{Histogram, Sample, SeriesOrdinal, ShardSet, Span, Timestamp};
@@ -18,6 +21,8 @@ use std::cell::RefMut;
 /// What the output of one read may take, and how much more for each series.
 const OUTPUT_BYTES: usize = 16 << 20;
 const OUTPUT_BYTES_PER_SERIES: usize = 64;
+/// The labels of a series are in its file and in the output.
+const LABEL_COPIES: u64 = 2;
 /// Late series are searched by about so many classes of hashes.
 const HASH_CLASSES: u32 = 1 << 20;
 
@@ -180,7 +185,20 @@ impl WindowManager {
         (is_known && !is_lost).then(|| self.backlogs(target))
     }
 
-    /// Reads the samples of a request that are in `range_ns` into a new sink, and counts the series
+    /// Divides the series of a request so that [`Self::read_for_target`] has memory for each part.
+    pub async fn parts_for_target(&self, request: &ForwardSamples) -> Vec<Part> {
+        let ReadRaw { sources, reach, shards, .. } = &request.read;
+        match sources.first() {
+            Some(source) => {
+                self.scanner
+                    .parts(source.namespace, reach.range_ns, shards.clone(), LABEL_COPIES)
+                    .await
+            }
+            None => Vec::new(),
+        }
+    }
+
+    /// Reads the samples of a `part` that are in `range_ns` into a new sink, and counts the series
     /// of which some are left out. If `is_bounded`, returns `None` once the sink is too large.
     ///
     /// Nothing is sent meanwhile: a read keeps evicted series in memory and delays the next flush.
@@ -190,12 +208,13 @@ impl WindowManager {
     pub async fn read_for_target<S: SeriesSink>(
         &self,
         pending: &CoreRequest<ForwardSamples>,
+        part: Option<&ShardSet>,
         (range_ns, is_bounded): (Instants, bool),
         new_sink: impl Fn() -> S,
     ) -> Result<Option<(S, u64)>, FetchError> {
         let read = async || {
             let mut sink = new_sink();
-            let omissions = self.fill(pending, (range_ns, is_bounded), &mut sink).await?;
+            let omissions = self.fill(pending, part, (range_ns, is_bounded), &mut sink).await?;
             Ok(omissions.map(|count| (sink, count)))
         };
         let namespaces = pending.request.read.sources.iter().map(|source| source.namespace);
@@ -205,6 +224,7 @@ impl WindowManager {
     async fn fill(
         &self,
         pending: &CoreRequest<ForwardSamples>,
+        part: Option<&ShardSet>,
         (range_ns, is_bounded): (Instants, bool),
         sink: &mut impl SeriesSink,
     ) -> Result<Option<u64>, FetchError> {
@@ -213,10 +233,11 @@ impl WindowManager {
             return Ok(Some(0));
         };
 
+        let room = self.scanner.make_room_to_read(namespace, range_ns).await;
         let is_canceled = || pending.reply.is_abandoned();
         let mut budget = self.budget_for(pending, &is_canceled).await?;
-        let (listed, classes) = self.own_series(set, read.shards.as_deref());
-        let shards = classes.as_ref().or(read.shards.as_deref());
+        let (listed, classes) = self.own_series(set, part);
+        let shards = classes.as_ref().or(part);
         if shards.is_some_and(ShardSet::is_empty) {
             return Ok(Some(0));
         }
@@ -226,6 +247,7 @@ impl WindowManager {
         let range_ns = whole_milliseconds(range_ns);
         let reader = self.scanner.reader(namespace, &selectors, range_ns, scope, &mut budget);
         let (mut reader, _) = reader.await?;
+        drop(room);
         reader.read_for_query(false);
         reader.want_details(true);
 

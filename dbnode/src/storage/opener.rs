@@ -96,6 +96,8 @@ impl<'a> Opener<'a> {
         let count = self.waiting.iter().take(count as usize).take_while(fits).count().max(1);
 
         let files = Vec::from_iter(self.waiting.drain(..count));
+        let whole = files.iter().copied().filter(|file| self.extract_key(file, has_room).is_none());
+        let _reserved = budget.reserve_to_open(&Vec::from_iter(whole)).await?;
         let results =
             budget.wait(join_all(files.into_iter().map(|file| self.read(file, has_room)))).await?;
 
@@ -111,13 +113,18 @@ impl<'a> Opener<'a> {
     }
 
     async fn read(&self, file: &VolumeFile, has_room: bool) -> (Option<Extract>, u64) {
-        let is_popular = has_room && file.extract_count() >= EXTRACTS_MAX;
-        match self.key_for(file).filter(|_| !is_popular) {
+        match self.extract_key(file, has_room) {
             Some(key) => {
                 file.extract(key).await.map_or((None, 0), |(extract, bytes)| (Some(extract), bytes))
             }
             None => (None, file.open().await.map_or(0, |open| open.memory_bytes())),
         }
+    }
+
+    /// What to extract from a file; `None` if it is opened whole.
+    fn extract_key(&self, file: &VolumeFile, has_room: bool) -> Option<&Rc<ExtractKey>> {
+        let is_popular = has_room && file.extract_count() >= EXTRACTS_MAX;
+        self.key_for(file).filter(|_| !is_popular)
     }
 
     fn key_for(&self, file: &VolumeFile) -> Option<&Rc<ExtractKey>> {

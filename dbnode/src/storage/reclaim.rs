@@ -19,9 +19,12 @@ use m3_shard::commitlog::LogFailed;
 use m3_shard::{NamespaceStore, NewSeries, SeriesSize};
 use schedule::{Pressure, Schedule};
 use std::cell::{Cell, RefCell};
+use std::time::Duration;
 
 /// Near the limit, a write adds series with so many label bytes between two checks.
 const NEW_LABEL_BYTES_AT_ONCE: u64 = 256 << 10;
+/// A node that its active series fill would otherwise spend its time waiting for room.
+const ROOM_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// A core's state of keeping and making room.
 #[derive(Default)]
@@ -32,6 +35,8 @@ pub(super) struct Reclaimer {
     attempt: Cell<Option<Attempt>>,
     holds_writes: Cell<bool>,
     may_await_writes: Cell<bool>,
+    /// When [`FlushManager::make_room`] has last waited in vain.
+    lacked_room_at: Cell<Option<Monotonic>>,
     /// This core's part of [`crate::memory::Memory::flush_bytes`].
     published_bytes: Cell<u64>,
 }
@@ -98,6 +103,25 @@ impl FlushManager {
             time::sleep(LOOK_EVERY).await;
         }
         while memory.is_short() && !self.awaits_writes() && memory.budget().wait(until).await {}
+    }
+
+    /// Has inactive series evicted while memory is short, for work that goes on even at
+    /// the limit. It waits for at most [`WAIT_MAX`], and after a wait in vain not for a while.
+    pub(super) async fn make_room(&self) {
+        let memory = &self.state.shared.memory;
+        let until = time::now().plus(WAIT_MAX);
+        let failed_at = &self.reclaimer.lacked_room_at;
+        if failed_at.get().is_some_and(|at| time::now().since(at) < ROOM_RETRY_AFTER) {
+            return;
+        }
+
+        while memory.is_short() && (self.is_writing() || !self.has_few_series()) {
+            if time::now() >= until {
+                return failed_at.set(Some(time::now()));
+            }
+            memory.note_shortage();
+            time::sleep(LOOK_EVERY).await;
+        }
     }
 
     /// Lets a write continue once the limit is not reached, or rejects its remainder.

@@ -14,6 +14,15 @@ use m3_metric::Matcher;
 use std::fmt::Display;
 
 const VALUES_AT_ONCE: usize = 8192;
+const LABEL_BYTES_AT_ONCE: usize = 1 << 20;
+/// The labels of a series are in its file, and in the table and the index of its aggregate.
+const LABEL_COPIES: u64 = 3;
+
+/// Whether `values` are enough for one write.
+fn is_full(values: &WindowValues) -> bool {
+    let label_bytes: usize = values.stored.iter().map(|(_, batch)| batch.buffer.len()).sum();
+    values.count >= VALUES_AT_ONCE || label_bytes >= LABEL_BYTES_AT_ONCE
+}
 
 fn other_rules() -> FetchError {
     FetchError::Limit("the node has other rules or namespaces".to_owned())
@@ -103,6 +112,9 @@ impl WindowManager {
         }
 
         let mut downsampler = self.downsampler.borrow_mut();
+        if past.is_some() && downsampler.has_evicted_since(&builder) {
+            return Ok(None);
+        }
         let shares = downsampler.shares(&mut builder).ok_or_else(other_rules)?;
         let shares = RollupShare::join(past.unwrap_or_default(), shares);
         if is_alone {
@@ -149,7 +161,8 @@ impl WindowManager {
                 downsampler.add_cached(builder, (&self.state.store.borrow(), shards), &mut values)
             });
             let Ok(has_more) = added else { return Ok(false) };
-            if !has_more || values.count >= VALUES_AT_ONCE {
+            if !has_more || is_full(&values) {
+                budget.wait(self.scanner.flusher.make_room()).await?;
                 budget.wait(deliver(std::mem::take(&mut values))).await?.map_err(not_stored)?;
             }
             if !has_more {
@@ -169,15 +182,46 @@ impl WindowManager {
         deliver: &mut impl AsyncFnMut(WindowValues) -> Result<(), E>,
     ) -> Result<(), FetchError> {
         let read = &pending.request.read;
+        let raw = self.state.catalog().unaggregated().id;
+        for part in self.scanner.parts(raw, range_ns, read.shards.clone(), LABEL_COPIES).await {
+            let scope = Scope { shards: part.as_deref(), second };
+            self.add_part(pending, (matchers, range_ns, scope), builder, deliver).await?;
+        }
+
+        if builder.look != Lookback::Near {
+            return Ok(());
+        }
+        let map = self.state.shared.shards;
+        let serves = |labels: &[u8]| {
+            let hash = map.hash_of(labels);
+            map.core_of(map.shard_of_hash(hash)) == self.state.core
+                && read.shards.as_ref().is_none_or(|shards| shards.contains_hash(hash))
+        };
+        let mut values = WindowValues::default();
+        self.downsampler.borrow_mut().add_emptied(builder, serves, &mut values);
+        deliver(values).await.map_err(not_stored)
+    }
+
+    async fn add_part<E: Display>(
+        &self,
+        pending: &CoreRequest<SumWindows>,
+        (matchers, range_ns, scope): (&[Matcher], (i64, i64), Scope<'_>),
+        builder: &mut WindowBuilder<'_>,
+        deliver: &mut impl AsyncFnMut(WindowValues) -> Result<(), E>,
+    ) -> Result<(), FetchError> {
+        let read = &pending.request.read;
+        let raw = self.state.catalog().unaggregated().id;
+        let room = self.scanner.make_room_to_read(raw, range_ns).await;
         let is_canceled = || pending.reply.is_abandoned();
         let budget = self.budget_for(pending, &is_canceled).await?;
-        let scope = Scope { shards: read.shards.as_deref(), second };
         let selectors = [matchers];
         let mut series =
             self.scanner.series(&read.sources, &selectors, range_ns.into(), scope, budget).await?;
+        drop(room);
+
         let mut samples = Vec::new();
         let job = &pending.request.window_job;
-        let cutoffs = self.state.cutoffs(self.state.catalog().unaggregated().id, range_ns.0);
+        let cutoffs = self.state.cutoffs(raw, range_ns.0);
         builder.cutoffs = cutoffs.filter(|_| job.is_recompute);
         let cutoffs = builder.cutoffs.clone().map(Cutoffs::without_windows);
         let mut values = WindowValues::default();
@@ -212,22 +256,12 @@ impl WindowManager {
                 self.downsampler.borrow_mut().add_stored(builder, &labels, &samples, &mut values);
             }
 
-            if values.count >= VALUES_AT_ONCE {
+            if is_full(&values) {
                 series.wait(deliver(std::mem::take(&mut values))).await?.map_err(not_stored)?;
             }
         }
 
         drop(series);
-        let map = self.state.shared.shards;
-        let serves = |labels: &[u8]| {
-            let hash = map.hash_of(labels);
-            map.core_of(map.shard_of_hash(hash)) == self.state.core
-                && scope.shards.is_none_or(|shards| shards.contains_hash(hash))
-        };
-
-        if builder.look == Lookback::Near {
-            self.downsampler.borrow_mut().add_emptied(builder, serves, &mut values);
-        }
         deliver(values).await.map_err(not_stored)
     }
 }

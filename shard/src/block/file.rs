@@ -10,6 +10,7 @@ mod open;
 mod partial;
 
 pub use load::LoadedRows;
+pub use open::Outline;
 pub(super) use open::{Tail, read_footer, read_header};
 pub use partial::Extract;
 

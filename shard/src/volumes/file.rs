@@ -2,16 +2,21 @@
 
 use crate::block::{
     BlockError, BlockFile, BlockName, Content, DeletedSamples, Extract, FinishedFile, Health,
-    ObjectReader,
+    ObjectReader, Outline,
 };
 use crate::tombstones::Tombstones;
 use m3_index::{Matchers, Postings};
-use m3_io::file;
+use m3_io::{Semaphore, file};
 use m3_metric::{Matcher, NamespaceId, SeriesOrdinal};
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+
+/// The memory of a series in an open file, besides its labels.
+const ROW_BYTES: u64 = 16;
+/// The labels of smaller files are not worth a look.
+const LARGE_FILE_BYTES: u64 = 256 << 10;
 
 /// The selectors by which a search extracts its series from closed files.
 #[derive(Debug)]
@@ -40,6 +45,9 @@ pub struct VolumeFile {
     pub(super) namespace: NamespaceId,
     pub(super) open: RefCell<Option<Rc<BlockFile>>>,
     pub(super) last_extract: RefCell<Option<LastExtract>>,
+    /// Held while the file is being opened.
+    pub(super) opening: Semaphore,
+    pub(super) outline: Cell<Option<Outline>>,
     /// The last use, by a counter that all files of the namespace share.
     pub(super) used: Cell<u64>,
     pub(super) uses: Rc<Cell<u64>>,
@@ -66,6 +74,12 @@ impl VolumeFile {
 
     /// Opens the file, unless it is open.
     pub async fn open(&self) -> Result<Rc<BlockFile>, BlockError> {
+        if let Some(open) = self.opened() {
+            return Ok(open);
+        }
+
+        // Concurrent queries share one copy of the labels.
+        let _turn = self.opening.acquire(1).await;
         if let Some(open) = self.opened() {
             return Ok(open);
         }
@@ -99,6 +113,20 @@ impl VolumeFile {
         };
         self.last_extract.replace(Some(last));
         Ok((extract, bytes))
+    }
+
+    /// Whether the file is closed, and large enough to have many labels.
+    #[must_use]
+    pub fn is_costly_to_open(&self) -> bool {
+        self.bytes >= LARGE_FILE_BYTES && self.open.borrow().is_none()
+    }
+
+    /// Reads the footer, once. `None` after an error, and for a file that is cheap to open.
+    pub async fn outline(&self) -> Option<Outline> {
+        if self.bytes >= LARGE_FILE_BYTES && self.outline.get().is_none() {
+            self.outline.set(BlockFile::read_outline(&self.dir, self.namespace, &self.name).await);
+        }
+        self.outline.get()
     }
 
     /// Reads the header. `None` after an error, and for a stub.
@@ -201,4 +229,15 @@ impl VolumeFile {
         };
         of_extract + self.open.borrow().as_ref().map_or(0, |open| open.memory_bytes())
     }
+}
+
+/// About the memory that opening the closed ones of `files` takes.
+pub async fn opening_bytes(files: impl Iterator<Item = &VolumeFile>) -> u64 {
+    let mut bytes = 0;
+    for file in files.filter(|file| file.is_costly_to_open()) {
+        if let Some(Outline { series, label_bytes, .. }) = file.outline().await {
+            bytes += label_bytes.min(file.bytes) + series * ROW_BYTES;
+        }
+    }
+    bytes
 }

@@ -119,7 +119,7 @@ impl Client {
 }
 
 /// The head and the body of the next request or response; `None` if the connection ends first.
-pub(crate) async fn read_message(stream: &TcpStream) -> Option<(String, Vec<u8>)> {
+pub async fn read_message(stream: &TcpStream) -> Option<(String, Vec<u8>)> {
     let mut buf = Vec::with_capacity(4096);
     let head_end = loop {
         if let Some(end) = buf.windows(4).position(|four| four == b"\r\n\r\n") {

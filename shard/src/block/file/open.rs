@@ -24,6 +24,24 @@ use zerocopy::FromBytes;
 
 const NOT_ASCENDING: BlockError = BlockError::Unknown("a footer with positions that do not ascend");
 
+/// What is known of a file without opening it.
+#[derive(Clone, Copy, Debug)]
+pub struct Outline {
+    pub series: u64,
+    /// The size of the label table.
+    pub label_bytes: u64,
+    first_ns: i64,
+    last_ns: i64,
+}
+
+impl Outline {
+    /// Whether the file may have samples in a range.
+    #[must_use]
+    pub const fn overlaps(&self, from_ns: i64, to_ns: i64) -> bool {
+        from_ns <= self.last_ns && self.first_ns <= to_ns
+    }
+}
+
 /// The footer of a file, and its bytes from the labels to the highest stamp.
 #[derive(Debug)]
 pub(in crate::block) struct Tail {
@@ -125,16 +143,20 @@ impl BlockFile {
         (footer.series.get() > 0).then(|| footer.first_ns.get())
     }
 
-    /// Like [`Self::read_first_ns`], for the number of series and the bytes of their label table.
+    /// Like [`Self::read_first_ns`], for all that the footer tells about the contents.
     #[boxed]
-    pub async fn read_label_size(
+    pub(crate) async fn read_outline(
         dir: &Path,
         namespace: NamespaceId,
         name: &BlockName,
-    ) -> Option<(u64, u64)> {
+    ) -> Option<Outline> {
         let footer = footer_of(dir, namespace, name).await?;
-        let bytes = footer.timelines_at.get().checked_sub(footer.labels_at.get())?;
-        Some((footer.series.get().into(), bytes))
+        Some(Outline {
+            series: footer.series.get().into(),
+            label_bytes: footer.timelines_at.get().checked_sub(footer.labels_at.get())?,
+            first_ns: footer.first_ns.get(),
+            last_ns: footer.last_ns.get(),
+        })
     }
 
     /// Like [`Self::read_first_ns`], for the version in the header.
