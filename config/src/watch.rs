@@ -11,6 +11,8 @@ use std::time::Duration;
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// A change must last this long, so that a file which is being written has no effect.
 const SETTLED_AFTER: Duration = Duration::from_millis(200);
+/// A pattern with many files may never stop changing.
+const SETTLING_MAX: Duration = Duration::from_secs(5);
 
 /// Why the changed contents of a file are not in force.
 pub enum Rejection {
@@ -41,10 +43,11 @@ impl<C: PartialEq> WatchedFile<C> {
         apply: impl AsyncFnOnce(&C) -> Result<(), Rejection>,
     ) -> Result<(), String> {
         let mut contents = read().await?;
+        let begun = time::now();
         while self.seen.borrow().as_ref() != Some(&contents) {
             time::sleep(SETTLED_AFTER).await;
             let earlier = std::mem::replace(&mut contents, read().await?);
-            if earlier != contents {
+            if earlier != contents && time::now().since(begun) < SETTLING_MAX {
                 continue;
             }
 

@@ -8,6 +8,8 @@
 //! request or a response before that closes the connection, which cancels the server's work. There
 //! is no timer, and a task only for a tunnel through a proxy with TLS.
 
+#[cfg(test)]
+mod tests;
 mod url;
 
 pub use url::{Url, UrlError, escape};
@@ -129,7 +131,12 @@ impl Client {
         }
 
         let stream = self.connect(tls, connect_timeout).await?;
-        self.exchange(stream, self.encode(request)).await
+        let response = self.exchange(stream, self.encode(request)).await?;
+        // Otherwise the series of a target with two addresses would alternate between two hosts.
+        if response.head.status < 500 {
+            self.rotation.borrow_mut().keep_last();
+        }
+        Ok(response)
     }
 
     /// Opens a connection. Through a proxy, one with TLS is a tunnel.

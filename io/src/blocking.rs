@@ -52,6 +52,15 @@ pub(crate) fn device(path: &Path) -> io::Result<u64> {
     Ok(fs::metadata(path)?.dev())
 }
 
+/// Where `path` leads, if it is a symbolic link. A simulated host has none.
+pub(crate) fn link_target(path: &Path) -> Option<PathBuf> {
+    #[cfg(debug_assertions)]
+    if crate::sim::current().is_some() {
+        return None;
+    }
+    Some(path.parent()?.join(fs::read_link(path).ok()?))
+}
+
 /// A pipe whose reader fails with `WouldBlock` instead of waiting.
 pub fn polled_pipe() -> io::Result<(io::PipeReader, io::PipeWriter)> {
     let (reader, writer) = io::pipe()?;

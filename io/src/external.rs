@@ -29,7 +29,7 @@ use crate::time::{self, Monotonic};
 use crate::{Backoff, blocking, boxed, descriptors, oneshot};
 
 pub use contents::{last_contents, read_and_keep};
-pub use mounts::{check_mounted, responds};
+pub use mounts::{check_directory_mounted, check_mounted, responds};
 
 /// How long a caller waits for files.
 pub const FILE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -56,9 +56,17 @@ async fn on_destination<T: Send + 'static>(
         return Err(ScheduledBackupError::Hangs);
     }
 
+    // Otherwise a backup would go to the disk below the mount point.
+    let own = directory.to_owned();
+    let while_mounted = move || {
+        external::check_directory_mounted(&own)?;
+        let done = work();
+        external::check_directory_mounted(&own).map(|()| done)
+    };
+
     let hangs = until_failing(async || external::responds(directory).await);
-    match race(on_helper_thread(work), hangs).await {
-        Either::Left(done) => done,
+    match race(on_helper_thread(while_mounted), hangs).await {
+        Either::Left(done) => Ok(done??),
         Either::Right(()) => Err(ScheduledBackupError::Hangs),
     }
 }

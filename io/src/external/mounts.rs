@@ -19,8 +19,22 @@ static DEVICES: ProcessWide<Mutex<BTreeMap<PathBuf, u64>>> = ProcessWide::new();
 ///
 /// # Errors
 /// None of them exists, and the pattern leads to another file system than when it last had files.
+/// The same applies to the target of each symbolic link among them.
 pub fn check_mounted(pattern: &Path, paths: &[PathBuf]) -> io::Result<()> {
-    let has_files = paths.iter().any(|path| blocking::device(path).is_ok());
+    let exists = |path: &PathBuf| blocking::device(path).is_ok();
+    for target in paths.iter().filter_map(|path| blocking::link_target(path)) {
+        check_device(&target, exists(&target))?;
+    }
+    check_device(pattern, paths.iter().any(exists))
+}
+
+/// Like [`check_mounted`], for all files in `directory`.
+pub fn check_directory_mounted(directory: &Path) -> io::Result<()> {
+    let has_files = blocking::list_dir(directory).is_ok_and(|entries| !entries.is_empty());
+    check_device(&directory.join("*"), has_files)
+}
+
+fn check_device(pattern: &Path, has_files: bool) -> io::Result<()> {
     let absolute = std::path::absolute(pattern)?;
     let device = absolute.ancestors().skip(1).find_map(|dir| blocking::device(dir).ok());
     let Some(device) = device else { return Ok(()) };

@@ -120,12 +120,19 @@ fn files_that_were_unmounted_are_not_taken_for_deleted() {
     let dir = m3_testing::TempDir::new("mounts");
     let mount = dir.path().join("mount");
     let check = |name: &str| check_mounted(&mount.join(name), &[mount.join(name)]);
+    let link = dir.path().join("link");
+    let check_link = || check_mounted(&dir.path().join("*"), &[link.clone(), mount.clone()]);
 
     std::os::unix::fs::symlink("/proc", &mount).unwrap();
+    std::os::unix::fs::symlink("mount/uptime", &link).unwrap();
     check("version").unwrap();
+    check_link().unwrap();
+    check_directory_mounted(&mount.join("sys")).unwrap();
     std::fs::remove_file(&mount).unwrap();
     std::fs::create_dir(&mount).unwrap();
     assert!(check("version").unwrap_err().to_string().contains("no longer mounted"));
+    assert!(check_link().unwrap_err().to_string().contains("no longer mounted"));
+    assert!(check_directory_mounted(&mount.join("sys")).is_err());
     check("never").unwrap();
 
     std::fs::create_dir(mount.join("version")).unwrap();

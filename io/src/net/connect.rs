@@ -24,11 +24,13 @@ pub async fn connect(to: &str, tls: Option<&Connector>, most: Duration) -> io::R
 }
 
 /// Takes the addresses of one name in turn. A server that hangs still accepts connections, so a
-/// client that reconnects must not start with the same address again.
+/// client that reconnects starts with another address, unless it has said to keep the last one.
 #[derive(Debug, Default)]
 pub struct Rotation {
     /// The addresses of the last lookup, the least recently tried one first.
     addresses: Vec<SocketAddr>,
+    /// The address that the next connection starts with.
+    kept: Option<SocketAddr>,
 }
 
 impl Rotation {
@@ -65,6 +67,11 @@ impl Rotation {
         Err(last)
     }
 
+    /// Starts the next connection with the address of the last one, whose server has responded.
+    pub fn keep_last(&mut self) {
+        self.kept = self.addresses.last().copied();
+    }
+
     /// Whether the name stands for several servers. One IPv4 and one IPv6 address are one server.
     pub fn has_several(&self) -> bool {
         let v4 = self.addresses.iter().filter(|addr| addr.is_ipv4()).count();
@@ -73,7 +80,9 @@ impl Rotation {
 
     /// Adopts a lookup. Its order only counts among new addresses, since DNS servers shuffle it.
     fn update(&mut self, mut resolved: Vec<SocketAddr>) {
-        resolved.sort_by_key(|addr| self.addresses.iter().position(|known| known == addr));
+        let kept = self.kept.take();
+        let position = |addr: &SocketAddr| self.addresses.iter().position(|known| known == addr);
+        resolved.sort_by_key(|addr| (Some(*addr) != kept, position(addr)));
         self.addresses = resolved;
     }
 
@@ -142,5 +151,20 @@ mod tests {
 
         rotation.update(vec!["[::1]:1".parse().unwrap(), "127.0.0.1:1".parse().unwrap()]);
         assert!(!rotation.has_several());
+    }
+
+    #[test]
+    fn a_kept_address_comes_first_once_even_before_a_new_one() {
+        let all = [1, 2, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let mut rotation = Rotation::default();
+        rotation.update(all[..2].to_vec());
+        rotation.take_turn();
+        rotation.keep_last();
+
+        let mut next = || {
+            rotation.update(all.to_vec());
+            rotation.take_turn().port()
+        };
+        assert_eq!([next(), next(), next()], [1, 3, 2]);
     }
 }

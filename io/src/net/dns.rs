@@ -103,8 +103,10 @@ pub async fn prepare(host_port: &str) {
 pub(super) async fn has_lost(name: &str, ip: IpAddr, is_needed: impl Fn() -> bool) -> bool {
     while is_needed() {
         let outcome = Lookup::join(name, Query::Addresses).outcome().await;
-        if outcome.failure.is_none() {
-            return !outcome.records.contains(&Record::Address(ip));
+        // A failure removes no address, so the lookup for the other family may have failed.
+        let is_lost = !outcome.records.contains(&Record::Address(ip));
+        if is_lost || outcome.failure.is_none() {
+            return is_lost;
         }
         time::sleep(lookups::RETRY_AFTER).await;
     }

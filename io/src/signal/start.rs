@@ -5,7 +5,8 @@
 const TEXT: &[u8] = b"m3ring: received a stop signal during startup\n";
 
 /// Makes SIGTERM and SIGINT exit the process with status 0 as soon as the log is written, until
-/// [`terminate`](super::terminate) is awaited. SIGHUP is ignored.
+/// [`terminate`](super::terminate) is awaited. SIGHUP is ignored, and so are SIGUSR1 and SIGUSR2,
+/// which scripts for log rotation send.
 ///
 /// Otherwise the first process of a container would miss a stop signal while it replays a long
 /// commit log: the kernel ignores signals for process 1 that have no handler. Exiting during
@@ -15,8 +16,10 @@ pub fn exit_on_signal() {
         // SAFETY: `end` only calls functions that a signal handler may call.
         unsafe { libc::signal(signal, end as extern "C" fn(libc::c_int) as libc::sighandler_t) };
     }
-    // SAFETY: this installs no handler.
-    unsafe { libc::signal(libc::SIGHUP, libc::SIG_IGN) };
+    for signal in [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2] {
+        // SAFETY: this installs no handler.
+        unsafe { libc::signal(signal, libc::SIG_IGN) };
+    }
 }
 
 extern "C" fn end(_signal: libc::c_int) {

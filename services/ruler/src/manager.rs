@@ -17,7 +17,7 @@ use m3_io::budget::Share;
 use m3_io::time::Monotonic;
 use m3_io::{Notify, Semaphore, boxed, run_blocking, time};
 use m3_metric::Tenant;
-use m3_remotes::dns::look_up;
+use m3_remotes::dns::{DnsError, look_up};
 use m3_ruler::file::RuleKind;
 use m3_ruler::id::GroupId;
 use m3_ruler::index::RuleIndex;
@@ -349,7 +349,8 @@ impl Manager {
             let problem = |why| format!("cannot look up the Alertmanagers of {}: {why}", dns.name);
             self.set_problem(&dns.name, found.as_ref().err().map(problem));
 
-            if let Ok(addresses) = found {
+            if let Ok(_) | Err(DnsError::NoRecords) = found {
+                let addresses = found.unwrap_or_default();
                 let urls = addresses.iter().filter_map(|address| config.url_of(address).ok());
                 self.discovered.borrow_mut().insert((entry, name), urls.collect());
                 self.changed.notify_waiters();

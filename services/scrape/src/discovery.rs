@@ -83,9 +83,17 @@ impl Source {
         spawn(async move {
             let stopped = race(this.stop.closed(), env.core.stop.closed());
             race(stopped, this.run(&env, &name, interval, &changed)).await;
-            env.set_problem(&name, None);
+            env.set_problem(&this.problem_key(&name), None);
         });
         source
+    }
+
+    /// The lookups of one name can fail for one type of records only.
+    fn problem_key(&self, name: &str) -> String {
+        match &self.config {
+            Discovery::Dns(dns) => format!("{name} {:?}", dns.kind),
+            _ => name.to_owned(),
+        }
     }
 
     async fn run(&self, env: &Environment, name: &str, interval: Duration, changed: &Notify) {
@@ -110,7 +118,7 @@ impl Source {
             let problem = |why: &DiscoveryError| {
                 format!("node {node} keeps the last targets of {name}: {:.500}", why.to_string())
             };
-            env.set_problem(name, refreshed.as_ref().err().map(problem));
+            env.set_problem(&self.problem_key(name), refreshed.as_ref().err().map(problem));
             time::sleep(if refreshed.is_ok() { interval } else { interval.min(RETRY_AFTER) }).await;
         }
     }

@@ -10,9 +10,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use http::HeaderValue;
-use m3_io::net::Rotation;
+use m3_io::net::{Rotation, dns};
 use m3_io::time::{self, Monotonic, sleep, timeout};
-use m3_io::{Backoff, Either, Gate, Notify, race};
+use m3_io::{Backoff, Either, Gate, Notify, join_all, race};
 use m3_metric::Timestamp;
 use prost::Message;
 
@@ -89,8 +89,17 @@ impl Link {
     /// Maintains a connection until shutdown.
     pub(super) async fn keep(self: Rc<Self>) {
         let link = Rc::clone(&self);
-        race(self.stop.closed(), link.connect_forever()).await;
+        race(self.stop.closed(), race(link.connect_forever(), self.prepare_forever())).await;
         self.channel.take();
+    }
+
+    /// Looks up the names of all members, so that a failover works during an outage of DNS.
+    async fn prepare_forever(&self) {
+        loop {
+            let endpoints = self.options.endpoints.iter();
+            join_all(endpoints.map(|endpoint| dns::prepare(&endpoint.address))).await;
+            sleep(dns::PREPARE_EVERY).await;
+        }
     }
 
     async fn connect_forever(self: Rc<Self>) {

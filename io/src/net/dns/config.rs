@@ -64,6 +64,7 @@ pub(super) struct ResolvConf {
     /// At least one.
     pub attempts: usize,
     pub requires_tcp: bool,
+    pub has_edns: bool,
     pub skips_aaaa: bool,
     /// With the option `rotate`, the number of lookups so far.
     rotation: Option<AtomicUsize>,
@@ -109,7 +110,7 @@ impl Config {
         let own_name = read_text("/proc/sys/kernel/hostname")?;
         let own_domain = own_name.trim().split_once('.').map_or("", |(_, domain)| domain);
         let mut resolv = format!("search {own_domain}\n{}\n", read_text("/etc/resolv.conf")?);
-        for (variable, key) in [("LOCALDOMAIN", "search"), ("RES_OPTIONS", "options")] {
+        for (variable, key) in [("LOCALDOMAIN", "search ."), ("RES_OPTIONS", "options")] {
             resolv.extend(std::env::var(variable).map(|value| format!("{key} {value}\n")));
         }
 
@@ -211,6 +212,7 @@ impl ResolvConf {
             timeout: Duration::from_secs(5),
             attempts: 2,
             requires_tcp: false,
+            has_edns: false,
             skips_aaaa: false,
             rotation: None,
         };
@@ -222,7 +224,11 @@ impl ResolvConf {
                 }
                 Some("search" | "domain") => {
                     let domains = words.map(|domain| domain.trim_matches('.').to_ascii_lowercase());
-                    conf.domains = domains.filter(|domain| !domain.is_empty()).collect();
+                    let domains = Vec::from_iter(domains);
+                    if !domains.is_empty() {
+                        conf.domains = domains;
+                        conf.domains.retain(|domain| !domain.is_empty());
+                    }
                 }
                 Some("options") => words.for_each(|option| conf.set_option(option)),
                 _ => {}
@@ -244,6 +250,7 @@ impl ResolvConf {
             }
             ("attempts", Ok(attempts)) => self.attempts = attempts.clamp(1, ATTEMPTS_MAX),
             ("use-vc", _) => self.requires_tcp = true,
+            ("edns0", _) => self.has_edns = true,
             ("no-aaaa", _) => self.skips_aaaa = true,
             ("rotate", _) => self.rotation = Some(AtomicUsize::new(0)),
             _ => {}

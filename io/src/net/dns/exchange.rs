@@ -159,7 +159,8 @@ impl Request<'_> {
         let server = self.server;
         let packet = Packet::parse(response)
             .map_err(|why| LookupError::InvalidResponse { server, why: why.to_string() })?;
-        match packet.rcode() {
+        // The parser takes the extended code from other bits than RFC 6891 does.
+        match header_buffer::rcode(response).unwrap_or(packet.rcode()) {
             RCODE::NoError => {}
             RCODE::NameError => return Ok(Response::NoSuchName),
             other => return Err(LookupError::Rejected { server, code: code_name(other) }),

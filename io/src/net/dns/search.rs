@@ -94,8 +94,6 @@ struct Servers {
     order: RefCell<Vec<SocketAddr>>,
     /// The last one that has responded with records.
     with_records: Cell<Option<SocketAddr>>,
-    /// Why the server of the [`Search::origin`] has not responded.
-    origin_outage: RefCell<Option<LookupError>>,
 }
 
 impl Search<'_> {
@@ -118,8 +116,12 @@ impl Search<'_> {
             return self.in_system().await;
         }
 
+        // The hosts file usually has the host's own name, which would hide that name's records.
+        let mut sources = self.config.sources.clone();
+        sources.sort_by_key(|source| self.is_for_discovery() && *source != Source::Dns);
+
         let mut result = Found::default();
-        for source in &self.config.sources {
+        for source in sources {
             let found = match source {
                 Source::Files => match self.config.hosts.get(name) {
                     Some(addresses) => return self.with_addresses(addresses),
@@ -128,7 +130,10 @@ impl Search<'_> {
                 Source::Dns => self.in_dns().await,
                 Source::System => self.in_system().await,
             };
-            if !found.records.is_empty() {
+
+            // The C library would go on to other domains, whose records are those of other hosts.
+            let is_outage = self.origin.is_some() && !found.failures.is_empty();
+            if !found.records.is_empty() || is_outage {
                 return found;
             }
             if result.failures.is_empty() {
@@ -136,6 +141,10 @@ impl Search<'_> {
             }
         }
         result
+    }
+
+    const fn is_for_discovery(&self) -> bool {
+        self.types.len() == 1
     }
 
     fn with_addresses(&self, addresses: &[IpAddr]) -> Found {
@@ -167,13 +176,11 @@ impl Search<'_> {
     ///
     /// The domain that had the records last time decides between a failure and a missing name. If
     /// it fails, a later domain is not asked, since its records would be those of another host.
-    /// And while the server that had them is down, another may just not know the internal names.
     async fn in_dns(&self) -> Found {
         let _slot = self.dns.acquire().await;
         let servers = Servers {
             order: RefCell::new(self.config.resolv.servers_in_order()),
             with_records: Cell::new(None),
-            origin_outage: RefCell::new(None),
         };
 
         let mut failures = Vec::new();
@@ -185,7 +192,8 @@ impl Search<'_> {
             for (record_type, response) in self.ask_all_types(&servers, &name).await {
                 match response {
                     Ok(Response::Records(records)) => found.records.extend(records),
-                    Ok(Response::NoSuchName) => is_missing = true,
+                    // Some servers say so for any request for AAAA (RFC 4074, section 4.2).
+                    Ok(Response::NoSuchName) => is_missing |= record_type == self.types[0],
                     Err(why) => found.failures.push((record_type, why)),
                 }
             }
@@ -196,10 +204,6 @@ impl Search<'_> {
             }
 
             if self.origin.is_some_and(|origin| origin.name == name) {
-                let outage = servers.origin_outage.take();
-                if let Some(why) = outage.filter(|_| found.failures.is_empty()) {
-                    return Found::failed(self.types, &why);
-                }
                 if !is_missing && !found.failures.is_empty() {
                     return found;
                 }
@@ -225,7 +229,7 @@ impl Search<'_> {
         name: &str,
     ) -> Vec<(RecordType, Result<Response, LookupError>)> {
         let ask = |record_type| Box::pin(self.ask(servers, name, record_type));
-        if self.types.len() == 1 || self.config.resolv.skips_aaaa {
+        if self.is_for_discovery() || self.config.resolv.skips_aaaa {
             return vec![(self.types[0], ask(self.types[0]).await)];
         }
 
@@ -242,6 +246,8 @@ impl Search<'_> {
         vec![(RecordType::A, a), (RecordType::Aaaa, aaaa)]
     }
 
+    /// The first response wins. But only the server that had the records can say that they are
+    /// gone, since another may just not know the internal names.
     async fn ask(
         &self,
         servers: &Servers,
@@ -250,29 +256,22 @@ impl Search<'_> {
     ) -> Result<Response, LookupError> {
         let resolv = &self.config.resolv;
         let order = servers.order.borrow().repeat(resolv.attempts);
-        // Only discovery needs many records. Some servers fail for EDNS, which glibc does not send.
-        let has_edns = self.types.len() == 1;
+        let origin = self.origin.filter(|of| of.name == name && order.contains(&of.server));
+        // Discovery needs many records. Some servers fail for EDNS, so it is an option in glibc.
+        let has_edns = self.is_for_discovery() || resolv.has_edns;
         let transport = Transport { has_edns, requires_tcp: resolv.requires_tcp };
 
         let mut failure = None;
         for server in order {
             let response = exchange::ask(server, name, record_type, transport);
             let response = time::timeout(resolv.timeout, response).await;
-            let response = response.unwrap_or(Err(LookupError::Timeout(server)));
-            if self.origin.is_some_and(|origin| origin.server == server) {
-                let is_outage = |why: &LookupError| {
-                    matches!(why, LookupError::Timeout(_) | LookupError::Unreachable { .. })
-                };
-                servers.origin_outage.replace(response.as_ref().err().cloned().filter(is_outage));
-            }
-
-            match response {
-                Ok(response) => {
-                    if matches!(&response, Response::Records(all) if !all.is_empty()) {
-                        servers.with_records.set(Some(server));
-                    }
-                    return Ok(response);
+            match response.unwrap_or(Err(LookupError::Timeout(server))) {
+                Ok(Response::Records(all)) if !all.is_empty() => {
+                    servers.with_records.set(Some(server));
+                    return Ok(Response::Records(all));
                 }
+                Ok(_) if origin.is_some_and(|origin| origin.server != server) => {}
+                Ok(response) => return Ok(response),
                 Err(why @ LookupError::Timeout(_)) => {
                     // The remaining domains of this lookup do not wait for that server again.
                     servers.order.borrow_mut().sort_by_key(|other| *other == server);
@@ -281,7 +280,7 @@ impl Search<'_> {
                 Err(why) => failure = Some(why),
             }
         }
-        Err(failure.expect("there is a server, and at least one attempt"))
+        Err(failure.expect("a server whose response would count has failed"))
     }
 }
 

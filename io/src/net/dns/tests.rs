@@ -167,18 +167,50 @@ fn the_domain_that_had_a_name_decides_between_a_failure_and_a_missing_name() {
 
 #[test]
 fn a_second_server_that_never_had_a_name_does_not_remove_it() {
-    simulate(TWO_SERVERS, async |internal, public| {
-        internal.set_zone(|_, _| addresses(&["10.1.0.1"]));
-        public.set_zone(|_, _| NoSuchName);
-        assert_eq!(resolved("db.test").await, "10.1.0.1");
-        assert_eq!(look_up("db.test", RecordType::A).await.unwrap().len(), 1);
-
-        internal.set_zone(|_, _| Silence);
-        for _ in 0..3 {
+    for failure in [Silence, ServerFailure] {
+        simulate(TWO_SERVERS, async move |internal, public| {
+            internal.set_zone(|_, _| addresses(&["10.1.0.1"]));
+            public.set_zone(|_, _| NoSuchName);
             assert_eq!(resolved("db.test").await, "10.1.0.1");
-            assert!(look_up("db.test", RecordType::A).await.is_err());
-        }
-        assert_eq!(failing_names().len(), 1);
+            assert_eq!(look_up("db.test", RecordType::A).await.unwrap().len(), 1);
+
+            put("/etc/resolv.conf", &format!("{TWO_SERVERS}options rotate")).await;
+            for _ in 0..5 {
+                time::sleep(SECOND).await;
+                assert_eq!(resolved("db.test").await, "10.1.0.1");
+            }
+
+            internal.set_zone(move |_, _| failure.clone());
+            for _ in 0..3 {
+                assert_eq!(resolved("db.test").await, "10.1.0.1");
+                assert!(look_up("db.test", RecordType::A).await.is_err());
+            }
+            assert_eq!(failing_names().len(), 1);
+
+            internal.set_zone(|_, _| NoSuchName);
+            assert_eq!(look_up("db.test", RecordType::A).await, Ok(Vec::new()));
+        });
+    }
+}
+
+#[test]
+fn discovery_uses_the_hosts_file_only_for_names_without_records() {
+    simulate(ONE_SERVER, async |server, _| {
+        put("/etc/hosts", "127.0.1.1 app.test listed.test").await;
+        let only = |address: &str| Ok(vec![Record::Address(address.parse().unwrap())]);
+        server.set_zone(|name, _| match name {
+            "app.test" => addresses(&["10.1.0.1", "::2"]),
+            _ => NoSuchName,
+        });
+
+        assert_eq!(resolved("app.test").await, "127.0.1.1");
+        assert_eq!(look_up("app.test", RecordType::A).await, only("10.1.0.1"));
+        assert_eq!(look_up("app.test", RecordType::Aaaa).await, only("::2"));
+        assert_eq!(look_up("listed.test", RecordType::A).await, only("127.0.1.1"));
+
+        server.set_zone(|_, _| ServerFailure);
+        assert!(look_up("app.test", RecordType::A).await.is_err());
+        assert_eq!(look_up("listed.test", RecordType::A).await, only("127.0.1.1"));
     });
 }
 
@@ -242,6 +274,21 @@ fn a_connection_to_a_last_address_ends_if_the_name_has_moved() {
 }
 
 #[test]
+fn an_address_is_lost_even_if_the_other_family_fails() {
+    simulate(ONE_SERVER, async |server, _| {
+        server.set_zone(|_, _| addresses(&["10.1.0.1", "::2"]));
+        resolved("db.test").await;
+
+        server.set_zone(|_, of| match of {
+            RecordType::A => addresses(&["10.1.0.2"]),
+            _ => ServerFailure,
+        });
+        let lost = has_lost("db.test", "10.1.0.1".parse().unwrap(), || true);
+        assert!(time::timeout(PATIENCE, lost).await.unwrap());
+    });
+}
+
+#[test]
 fn each_family_fails_by_itself() {
     simulate(ONE_SERVER, async |server, _| {
         let fail = |failing, how: NameServerReply| {
@@ -258,6 +305,10 @@ fn each_family_fails_by_itself() {
         assert_eq!(failing_names().len(), 1);
         assert!(look_up("db.test", RecordType::A).await.is_err());
         assert_eq!(look_up("db.test", RecordType::Aaaa).await.unwrap().len(), 1);
+
+        server.set_zone(|_, of| if of == RecordType::A { ServerFailure } else { NoSuchName });
+        time::sleep(PATIENCE).await;
+        assert_eq!(resolved("db.test").await, "10.1.0.1");
     });
 }
 
@@ -373,6 +424,7 @@ fn names_are_searched_in_the_order_that_ndots_gives() {
         ("search a.test\noptions ndots:5", "db.prod", "db.prod.a.test db.prod"),
         ("search a.test\noptions ndots:5", "db.prod.", "db.prod"),
         ("search a.test\ndomain b.test ; the last one counts", "db", "db.b.test db"),
+        ("search a.test\nsearch\ndomain", "db", "db.a.test db"),
         ("search .\n# search a.test", "db", "db"),
     ] {
         let names = Vec::from_iter(ResolvConf::parse(conf).names_to_try(name));
