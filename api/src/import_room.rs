@@ -59,6 +59,7 @@ impl Context {
                 / NS_PER_MS,
             compacted_from_ms: compacted_from_ns / NS_PER_MS,
             block_ms: block_ns / NS_PER_MS,
+            workers: self.port.peers().len() as u32,
             resolutions_ms: resolutions.map(Span::to_ms).collect(),
         }
     }

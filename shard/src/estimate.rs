@@ -21,6 +21,8 @@ const SERIES_WEIGHT: usize = 8;
 const ITEMS_KEPT_MAX: usize = 1 << 12;
 /// What a block file has for each series besides its samples and the text of its label values.
 const SERIES_BYTES: usize = 24;
+/// A block file's length is a multiple of this.
+const FILE_PADDING_BYTES: usize = 4096;
 /// The kept samples are encoded again when all samples have grown by 1/N.
 const GROWTH_PART: u64 = 16;
 /// An import of up to 1/N of the limit may replace older samples, as any other write does.
@@ -37,6 +39,8 @@ pub struct Room {
     /// The largest block from this time on needs its space twice, while it is compacted.
     pub compacted_from_ms: i64,
     pub block_ms: i64,
+    /// Each writes its own files. Zero if the node does not tell.
+    pub workers: u32,
     /// Those of the namespaces into which all series of the import are downsampled.
     pub resolutions_ms: Vec<i64>,
 }
@@ -106,6 +110,7 @@ pub struct SizeEstimate {
     /// A block file has each label value once, and each list of times.
     label_values: DistinctItems,
     timelines: DistinctItems,
+    files: DistinctItems,
     /// By a hash of labels and block, which is at most `hash_max`.
     kept: BTreeMap<u32, Kept>,
     hash_max: u32,
@@ -129,6 +134,7 @@ impl SizeEstimate {
             compacted_max: 0,
             label_values: DistinctItems::default(),
             timelines: DistinctItems::default(),
+            files: DistinctItems::default(),
             kept: BTreeMap::new(),
             hash_max: u32::MAX,
             weight: 0,
@@ -155,6 +161,9 @@ impl SizeEstimate {
     }
 
     fn add_labels(&mut self, block: u32, mut labels: &[u8]) {
+        if let Some(worker) = murmur3_32(0, labels).checked_rem(self.room.workers) {
+            self.files.add(murmur3_32(block, &worker.to_le_bytes()), FILE_PADDING_BYTES);
+        }
         while let Ok((_, value)) = read_label(&mut labels) {
             self.label_values.add(murmur3_32(block, value), value.len());
         }
@@ -227,7 +236,7 @@ impl SizeEstimate {
         let namespaces = 1 + self.room.resolutions_ms.len();
         let stored = self.samples as f64 * self.costs.of_sample
             + self.timelines.length() * self.costs.of_time
-            + self.label_values.length() * namespaces as f64;
+            + (self.label_values.length() + self.files.length()) * namespaces as f64;
         let compacted_part = self.compacted_max as f64 / self.samples.max(1) as f64;
         (stored * (1.0 + compacted_part)) as u64
     }
@@ -317,6 +326,7 @@ mod tests {
         deleted_first_before_ms: DAY_MS,
         compacted_from_ms: i64::MAX,
         block_ms: DAY_MS,
+        workers: 0,
         resolutions_ms: Vec::new(),
     };
 
@@ -355,6 +365,17 @@ mod tests {
 
         let bytes_of_series = estimate.bytes() / 30_000;
         assert!((210..260).contains(&bytes_of_series), "{bytes_of_series}");
+    }
+
+    #[test]
+    fn each_file_of_a_sparse_import_counts_with_its_padding() {
+        let mut estimate = SizeEstimate::new(Room { workers: 2, ..ROOM }, 0..=i64::MAX);
+        for labels in (0..60_u32).map(u32::to_le_bytes) {
+            estimate.add_floats(&labels, (0..500).map(|day| (day * DAY_MS, 1.0)));
+        }
+
+        let bytes_of_file = estimate.bytes() / 1000;
+        assert!((4096..6000).contains(&bytes_of_file), "{bytes_of_file}");
     }
 
     #[test]

@@ -235,6 +235,10 @@ impl SizeRetention {
         let is_in_force = self.core.shared.settings.config.retention_size == Some(limit);
         let known = self.control_plane.size_cutoffs().file_system.filter(|_| is_in_force);
         let measured = self.measure((limit, keep), |total| known.unwrap_or_default().bytes(total));
-        Ok(measured.await?.plan(0).report)
+        let measured = measured.await?;
+
+        let mut report = measured.plan(0).report;
+        report.free_bytes = report.free_bytes.min(measured.space.available);
+        Ok(report)
     }
 }

@@ -51,6 +51,7 @@ impl StatusHandler {
                 inner.plain("deletedFirstBefore", room.deleted_first_before_ms);
                 inner.plain("compactedFrom", room.compacted_from_ms);
                 inner.plain("resolutionsMs", format_args!("{:?}", room.resolutions_ms));
+                inner.plain("workers", room.workers);
                 inner.plain("blockMs", room.block_ms).end();
             }
 

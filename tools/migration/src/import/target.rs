@@ -243,6 +243,7 @@ fn room_of(room: &Value) -> Option<Room> {
         deleted_first_before_ms: room["deletedFirstBefore"].as_i64()?,
         compacted_from_ms: room["compactedFrom"].as_i64().unwrap_or(i64::MAX),
         block_ms: room["blockMs"].as_i64()?,
+        workers: serde_json::from_value(room["workers"].clone()).unwrap_or_default(),
         resolutions_ms: serde_json::from_value(room["resolutionsMs"].clone()).unwrap_or_default(),
     })
 }
