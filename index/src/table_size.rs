@@ -10,7 +10,10 @@ const FINISHED_VALUE_BYTES: u64 = 16;
 const LABEL_BYTES: u64 = 6;
 /// The copies of one column that are made to choose its form.
 const ROW_BYTES: u64 = 8;
-const NAME_BYTES: u64 = 320;
+/// A name with its buffers, its column and its places in tables that grow by doubling.
+const COLLECTED_NAME_BYTES: u64 = 480;
+/// Its sorted values, their ranks, and its sections.
+const FINISHED_NAME_BYTES: u64 = 256;
 
 /// The contents of a table.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,12 +33,15 @@ impl TableSize {
         self.text_bytes
             + self.values * COLLECTED_VALUE_BYTES
             + self.labels * LABEL_BYTES
-            + self.names * NAME_BYTES
+            + self.names * COLLECTED_NAME_BYTES
             + self.finishing_bytes()
     }
 
     /// What a builder takes on top of what it has, after its last row.
     pub(crate) const fn finishing_bytes(self) -> u64 {
-        self.text_bytes + self.values * FINISHED_VALUE_BYTES + self.rows * ROW_BYTES
+        self.text_bytes
+            + self.values * FINISHED_VALUE_BYTES
+            + self.names * FINISHED_NAME_BYTES
+            + self.rows * ROW_BYTES
     }
 }

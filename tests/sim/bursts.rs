@@ -30,6 +30,8 @@ struct Burst {
     series_at_once: u64,
     requests: u64,
     is_otlp: bool,
+    /// Whether the last label of each series has a name of its own.
+    has_unique_names: bool,
 }
 
 const USUAL: Burst = Burst {
@@ -39,6 +41,7 @@ const USUAL: Burst = Burst {
     series_at_once: 1000,
     requests: 160,
     is_otlp: false,
+    has_unique_names: false,
 };
 
 fn scale() -> u64 {
@@ -70,7 +73,9 @@ impl Burst {
     fn labels(&self, rng: &mut Rng) -> Vec<(String, String)> {
         let label = |at| {
             let words = (0..self.value_bytes / 16).map(|_| format!("{:016x}", rng.next_u64()));
-            (format!("l{at:02}"), words.collect())
+            let value: String = words.collect();
+            let is_unique = self.has_unique_names && at + 1 == self.labels;
+            (format!("l{at:02}{}", if is_unique { &value[..16] } else { "" }), value)
         };
         (0..self.labels).map(label).collect()
     }
@@ -212,6 +217,12 @@ fn survive(burst: Burst) {
 
 #[test]
 #[ignore = "system"]
+fn a_burst_with_ids_in_label_names_stays_within_the_limit() {
+    survive(Burst { value_bytes: 16, has_unique_names: true, requests: 80, ..USUAL });
+}
+
+#[test]
+#[ignore = "system"]
 fn a_burst_of_usual_series_stays_within_the_limit() {
     survive(USUAL);
 }
@@ -324,6 +335,30 @@ fn a_burst_is_downsampled_and_the_node_recovers() {
         let found = exchange(total.into()).await;
         let sent = (burst.requests * burst.series_at_once).to_string();
         assert_eq!(found.json()["data"]["result"][0]["value"][1], sent, "{found}");
+    });
+}
+
+#[test]
+#[ignore = "system"]
+fn a_burst_that_was_downsampled_can_be_deleted() {
+    within_limit(1, async |_: &HeapMeter| {
+        for namespace in [UNAGGREGATED, &AGGREGATED.replace("false", "true")] {
+            let path = "/api/v1/services/m3db/namespace";
+            exchange(post(path, "application/json", namespace.as_bytes())).await.assert_status(200);
+        }
+        let burst = Burst { labels: 1, requests: 60 * scale(), ..USUAL };
+        for number in 0..burst.requests {
+            accepted(&burst.request(number)).await;
+        }
+
+        time::sleep(RECOVERED_WITHIN).await;
+        let path = "/api/v1/admin/tsdb/delete_series?match[]=burst";
+        exchange(post(path, "text/plain", b"")).await.assert_status(204);
+
+        time::sleep(RECOVERED_WITHIN).await;
+        exchange(steady(0..300)).await.assert_status(200);
+        let found = query("count(last_over_time(burst[1h]))").await;
+        assert_eq!(found.json()["data"]["result"], serde_json::json!([]), "{found}");
     });
 }
 

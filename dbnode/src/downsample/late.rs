@@ -16,6 +16,10 @@ pub const WINDOWS_AT_ONCE: i64 = 64;
 const SERIES_MAX: usize = 1 << 19;
 /// Series that lost samples are listed up to this many entries.
 const LOSSES_MAX: usize = 2 * SERIES_MAX;
+/// The memory of such a series, besides its labels.
+const LOSS_BYTES: u64 = 512;
+/// Its labels are also in the record, and in hex in the growing text of that.
+const LOSS_LABEL_COPIES: u64 = 6;
 /// The most ranges. Further changes are kept as one long time span.
 const RANGES_MAX: usize = 1 << 16;
 /// The most long time spans per resolution.
@@ -99,6 +103,8 @@ pub(super) struct DirtyWindows {
     series: usize,
     /// Whether a series that lost samples had no room since the last deletion began.
     has_unlisted_losses: bool,
+    /// The memory that further series which lose samples may take. `None` is no limit.
+    loss_room: Option<u64>,
     /// A bitmap of the slots of those series, and possibly of others.
     slots: Vec<u64>,
     /// Long time spans that are dirty for all series, and are taken one range at a time.
@@ -157,13 +163,34 @@ impl DirtyWindows {
 
     /// Warns once per deletion if a change that is kept without its series is a loss.
     fn note_unlisted(&mut self, extent: &WindowRun) {
-        if extent.has_losses && !std::mem::replace(&mut self.has_unlisted_losses, true) {
+        if extent.has_losses {
+            self.warn_of_unlisted_losses();
+        }
+    }
+
+    fn warn_of_unlisted_losses(&mut self) {
+        if !std::mem::replace(&mut self.has_unlisted_losses, true) {
             tracing::warn!(
                 limit = LOSSES_MAX,
-                "too many series of a worker thread wait for recomputation: windows that have lost \
-                 all their samples may keep their aggregated values"
+                "too many series of a worker thread wait for recomputation, or memory is short: \
+                 windows that have lost all their samples may keep their aggregated values"
             );
         }
+    }
+
+    pub(super) const fn set_loss_room(&mut self, bytes: u64) {
+        self.loss_room = Some(bytes);
+    }
+
+    /// Takes the memory to list one more series that loses samples, or warns that there is none.
+    pub(super) fn admit_loss(&mut self, labels: &[u8]) -> bool {
+        let Some(room) = self.loss_room else { return true };
+        let left = room.checked_sub(LOSS_BYTES + LOSS_LABEL_COPIES * labels.len() as u64);
+        match left {
+            Some(_) => self.loss_room = left,
+            None => self.warn_of_unlisted_losses(),
+        }
+        left.is_some()
     }
 
     /// Records that samples of any series may have changed.

@@ -159,6 +159,12 @@ impl Downsampler {
 
     /// Records that a series loses samples between two instants, both included.
     pub fn note_loss(&mut self, labels: &[u8], (from_ns, to_ns): (i64, i64), now_ns: i64) {
+        if !self.has_room_for_loss(labels) {
+            self.samples_are_deleted(labels);
+            self.changes += 1;
+            return self.mark_all_dirty(from_ns.saturating_sub(1), to_ns.saturating_add(1));
+        }
+
         let Some(slot) = self.slot_for(labels) else { return };
         self.samples_are_deleted(labels);
         self.changes += 1;
@@ -177,6 +183,19 @@ impl Downsampler {
                 self.late.note((level, resolution_ns), slot, extent, now_ns);
             }
         }
+    }
+
+    /// Limits the memory of the series that lose samples from now on. Beyond that, only their time
+    /// spans are kept, as for late samples.
+    pub const fn set_loss_room(&mut self, bytes: u64) {
+        self.late.set_loss_room(bytes);
+    }
+
+    fn has_room_for_loss(&mut self, labels: &[u8]) -> bool {
+        let slot = self.by_labels.get(&self.identity(labels));
+        slot.is_some_and(|slot| self.late.has_losses(*slot))
+            || self.config.plan(&Labels::from_canonical(labels)).outputs.is_empty()
+            || self.late.admit_loss(labels)
     }
 
     /// Marks the windows of samples from another replica dirty. Their labels are in `buffer`.

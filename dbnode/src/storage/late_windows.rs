@@ -5,6 +5,7 @@ use super::windows::WindowManager;
 use crate::downsample::DirtyRecord;
 use crate::error::FetchError;
 use crate::request::{Destination, LateRequest, LateResponse, Origin};
+use m3_io::budget::Share;
 use m3_io::{Pass, boxed, file, time};
 use m3_metric::{Matcher, NamespaceId, Samples, SeriesOrdinal, Span};
 use m3_shard::ReadBuffer;
@@ -115,6 +116,7 @@ impl WindowManager {
         };
         let (found, mut budget) = scanner.retrying([namespace], find).await?;
 
+        self.limit_losses();
         let note = |labels: &[u8], (first_ns, last_ns): (i64, i64)| {
             let span = (first_ns.max(from_ns), last_ns.max(from_ns).min(to_ns));
             if span.0 <= span.1 {
@@ -148,6 +150,13 @@ impl WindowManager {
         }
 
         Ok(found.warnings)
+    }
+
+    /// The series of a deleted burst would fill the memory, and then could not be recomputed.
+    fn limit_losses(&self) {
+        let bytes_min = self.state.shared.memory.share(Share::FewSeries);
+        let bytes = (self.scanner.spare_bytes() / 2).max(bytes_min);
+        self.downsampler.borrow_mut().set_loss_room(bytes);
     }
 
     fn late_file(&self, core: u16) -> PathBuf {
@@ -208,6 +217,7 @@ impl WindowManager {
     fn add_record(&self, record: &DirtyRecord) {
         let now_ns = self.state.now_ns();
         let source = self.state.catalog().unaggregated().id;
+        self.limit_losses();
         self.downsampler.borrow_mut().restore_late(record, now_ns);
         let within = (self.state.kept_from(source), now_ns.saturating_add(CLOCK_BEHIND_MAX.0));
         self.late_samples.borrow_mut().restore(&record.unsent, within);

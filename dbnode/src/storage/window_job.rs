@@ -20,7 +20,7 @@ const LABEL_COPIES: u64 = 3;
 
 /// Whether `values` are enough for one write.
 fn is_full(values: &WindowValues) -> bool {
-    let label_bytes: usize = values.stored.iter().map(|(_, batch)| batch.buffer.len()).sum();
+    let label_bytes: usize = values.stored.values().map(|batch| batch.buffer.len()).sum();
     values.count >= VALUES_AT_ONCE || label_bytes >= LABEL_BYTES_AT_ONCE
 }
 

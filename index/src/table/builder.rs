@@ -161,6 +161,7 @@ impl TableBuilder {
     pub fn finishing_bytes(&self) -> u64 {
         let size = TableSize {
             rows: self.rows.into(),
+            names: self.names.len() as u64,
             values: self.value_count,
             text_bytes: self.text_bytes,
             ..TableSize::default()
