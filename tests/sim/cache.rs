@@ -1,5 +1,5 @@
-//! A cached response equals that of `nocache=1`, while the clock moves through hours of samples that
-//! are downsampled, arrive late, are deleted and expire.
+//! A cached response equals that of `nocache=1`, while the clock moves through hours of samples
+//! that are downsampled, arrive late, are deleted and expire.
 
 use m3_coordinator::shared::Dialect;
 use m3_formats::remote_write::WriteRequestWriter;
