@@ -22,7 +22,9 @@ use m3_formats::time::parse_rfc3339;
 use m3_io::spawn;
 use m3_metric::value::Series;
 use m3_metric::{MatchOp, Matcher, is_stale};
-use model::{GROUPS, History, INPUT, INTERVAL_MS, Output, QUERY_OFFSET_MS, STEADY, age_s};
+use model::{
+    GROUPS, History, INPUT, INTERVAL_MS, Output, PERIODIC, QUERY_OFFSET_MS, STEADY, age_s,
+};
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +49,8 @@ pub(super) struct Ruler {
     is_continuous: Cell<bool>,
     /// When writes of clients have failed for lack of a quorum.
     pub(super) failed_writes_ms: RefCell<BTreeSet<i64>>,
+    /// By group, the turns in which the API has shown that [`PERIODIC`] could not be written.
+    unwritten_turns_ms: RefCell<BTreeMap<String, BTreeSet<i64>>>,
 }
 
 fn has_second_alertmanager(plan: &Plan) -> bool {
@@ -126,10 +130,34 @@ pub(super) fn expect_no_failure(sim: &Simulation) -> Result<(), String> {
     expect_firing(sim, model::FAILING, false)
 }
 
+fn note_unwritten_turn(sim: &Simulation, group: &Value) {
+    let is_unwritten = |rule: &&Value| {
+        let error = rule["lastError"].as_str().unwrap_or_default();
+        rule["name"] == PERIODIC && error.contains("failed to meet consistency level")
+    };
+    let Some(rule) = list(&group["rules"]).find(is_unwritten) else { return };
+
+    let name = group["name"].as_str().expect("a group has a name").to_owned();
+    let mut unwritten = sim.ruler.unwritten_turns_ms.borrow_mut();
+    unwritten.entry(name).or_default().insert(parse_time_ms(&rule["lastEvaluation"]));
+}
+
+/// The turn that could not be written right before `turn_ms`, whose alert was last stored for
+/// `stored_ms`. The group may have waited for senders in between.
+fn unwritten_turn(sim: &Simulation, group: &str, stored_ms: i64, turn_ms: i64) -> Option<i64> {
+    let previous_ms = turn_ms - INTERVAL_MS;
+    if sim.ruler.failed_writes_ms.borrow().range(previous_ms..turn_ms).next().is_some() {
+        return Some(previous_ms);
+    }
+    sim.ruler.unwritten_turns_ms.borrow().get(group)?.range(stored_ms..turn_ms).next_back().copied()
+}
+
 /// The groups as a node lists them. Their alerts are validated.
 async fn groups(sim: &Simulation, node: &Machine) -> Result<Vec<Value>, String> {
     let response = node.get("/api/v1/rules").await?;
     let groups = Vec::from_iter(list(&response["data"]["groups"]).cloned());
+
+    groups.iter().for_each(|group| note_unwritten_turn(sim, group));
 
     let rules = groups.iter().flat_map(|group| list(&group["rules"]));
     for rule in rules.filter(|_| sim.ruler.is_continuous.get()) {
@@ -203,16 +231,16 @@ async fn check_stored(sim: &Simulation, node: impl Fn() -> Result<Rc<Machine>, S
     for series in stored.await.iter().filter(|_| sim.ruler.is_continuous.get()) {
         let Some(state) = series.labels.get("alertstate") else { continue };
         let alert = Output::from_labels(|name| series.labels.get(name));
+        let mut stored_ms = i64::MIN;
         for (ms, _) in series.points.iter().filter(|(_, value)| !is_stale(*value)) {
             // After a turn that could not be written, a firing alert stays (decision 0069). Its
             // condition must then have held at that turn.
             let turn_ms = ms + QUERY_OFFSET_MS;
-            let previous_ms = turn_ms - INTERVAL_MS;
-            let is_kept = state == "firing"
-                && alert.value(turn_ms).is_none()
-                && sim.ruler.failed_writes_ms.borrow().range(previous_ms..turn_ms).next().is_some();
+            let is_kept = state == "firing" && alert.value(turn_ms).is_none();
+            let unwritten_ms = unwritten_turn(sim, &alert.group, stored_ms, turn_ms);
+            let cause_ms = unwritten_ms.filter(|_| is_kept).unwrap_or(turn_ms);
+            stored_ms = turn_ms;
 
-            let cause_ms = if is_kept { previous_ms } else { turn_ms };
             sim.ruler.history.borrow_mut().note(&alert, cause_ms, state == "firing", "ALERTS");
             sim.count(Event::AlertStateValidated, 1);
         }
