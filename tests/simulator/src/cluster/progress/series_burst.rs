@@ -112,9 +112,15 @@ async fn burst_and_recover(load: &Load) {
     })
     .await;
 
-    let count = "/api/v1/query?query=count(count_over_time(burst[1h]))";
-    let counted = until("the burst is not read", async || sim.any_node().get(count).await).await;
-    assert_eq!(counted["data"]["result"][0]["value"][1], (requests * SERIES_AT_ONCE).to_string());
+    // The labels of the whole burst exceed the free memory.
+    for digit in 0..10 {
+        let selector = format!("burst%7Bid=~%22.*{digit}%22%7D");
+        let count = format!("/api/v1/query?query=count(count_over_time({selector}[1h]))");
+        let counted =
+            until("the burst is not read", async || sim.any_node().get(&count).await).await;
+        let expected = requests * SERIES_AT_ONCE / 10;
+        assert_eq!(counted["data"]["result"][0]["value"][1], expected.to_string());
+    }
 }
 
 fn new_series(request: u64) -> Vec<u8> {
