@@ -21,6 +21,10 @@ use std::time::Duration;
 
 /// Timeout for scanning one range.
 pub const SCAN_WITHIN: Duration = Duration::from_secs(1800);
+/// Labels that have much in common take far more memory in a read than in their file. A scan that
+/// lacks memory is repeated in smaller parts, as if they took so many times more.
+const EXPANSION_STEP: u64 = 64;
+const EXPANSION_MAX: u64 = EXPANSION_STEP * EXPANSION_STEP;
 /// New series that are unpacked between two yields.
 const SERIES_AT_ONCE: usize = 64;
 
@@ -60,16 +64,23 @@ impl Digests {
         add: impl Fn(&mut T, ScannedSeries<'_>) -> Result<(), FetchError>,
     ) -> Result<T, FetchError> {
         let Period { namespace, first_ns, last_ns } = range.period;
-        let scan = async || {
+        let scan = async |copies| {
             let shards = Some(Arc::clone(&range.shards));
             let mut made = T::default();
-            for part in self.scanner.parts(namespace, (first_ns, last_ns), shards, 1).await {
+            for part in self.scanner.parts(namespace, (first_ns, last_ns), shards, copies).await {
                 let scope = Scope { shards: part.as_deref(), ..Scope::default() };
                 self.scan_part(range, scope, objects, |series| add(&mut made, series)).await?;
             }
             Ok(made)
         };
-        self.scanner.retrying([namespace], scan).await
+
+        let mut copies = 1;
+        loop {
+            match self.scanner.retrying([namespace], async || scan(copies).await).await {
+                Err(FetchError::Memory(_)) if copies < EXPANSION_MAX => copies *= EXPANSION_STEP,
+                scanned => return scanned,
+            }
+        }
     }
 
     async fn scan_part(

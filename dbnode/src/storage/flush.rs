@@ -327,7 +327,7 @@ impl FlushManager {
                 self.has_written.set(false);
             }
 
-            if self.has_written.get() && self.is_memory_wanted() {
+            if self.has_written.get() && (self.is_memory_wanted() || self.has_new_shortages()) {
                 self.free_flushed().await;
                 self.note_release();
             }

@@ -175,6 +175,12 @@ impl FlushManager {
         Ok(AdmittedSamples { count, reservation: None })
     }
 
+    /// Whether a request has lacked memory since the last look. A large one does so before memory
+    /// is scarce.
+    pub(super) fn has_new_shortages(&self) -> bool {
+        self.reclaimer.shortages.get() != self.state.shared.memory.shortages()
+    }
+
     fn observe_pressure(&self) {
         let memory = &self.state.shared.memory;
         let shortages = memory.shortages();
