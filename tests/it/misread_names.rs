@@ -38,6 +38,8 @@ fn a_node_keeps_the_misread_names_that_have_data() {
     let now = now_ms();
     let mut node = start(&dir, &standalone(["'10'", "'true'", "'1.1'", "'false'"]));
     node.client().write("kept", &[(now, 42.0)]).expect(200);
+    // Only that records the node's name in the data directory.
+    node.wait_for_log("a backup is made");
     node.terminate();
     run(&dir, &["backup", "1.1"]);
 
