@@ -11,6 +11,7 @@
 pub mod batch;
 pub mod calendar;
 pub mod caller;
+pub mod deltas;
 pub mod error_code;
 pub mod exemplar;
 pub mod family;

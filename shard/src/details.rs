@@ -1,8 +1,8 @@
 //! The start times of counters ([`Details`]) in memory.
 //!
 //! Most samples have none. All samples of a counter share a start time until the counting process
-//! restarts, so memory holds runs of samples with equal details. A sender with delta temporality
-//! has a new start time for every sample.
+//! restarts, so memory holds runs of samples with equal details. Deltas have the length of
+//! their interval in place of a start, which is as steady.
 //!
 //! Details are stored apart from their samples. A reader first assembles the samples of a series
 //! ([`crate::runs`]); each then gets the details of the last run that covers it.
@@ -12,6 +12,7 @@
 
 use hashbrown::HashMap;
 use m3_metric::Details;
+use m3_metric::deltas::is_interval;
 
 #[cfg(test)]
 mod tests;
@@ -50,6 +51,7 @@ pub struct DetailRuns {
     /// Earlier runs, in write order.
     earlier: HashMap<u32, Vec<DetailRun>>,
     earlier_runs: usize,
+    has_intervals: bool,
 }
 
 impl DetailRuns {
@@ -66,6 +68,12 @@ impl DetailRuns {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.last.is_empty()
+    }
+
+    /// Whether any sample was a delta.
+    #[must_use]
+    pub const fn has_intervals(&self) -> bool {
+        self.has_intervals
     }
 
     #[inline]
@@ -111,6 +119,7 @@ impl DetailRuns {
 
     #[cold]
     fn push(&mut self, series: u32, run: DetailRun) {
+        self.has_intervals |= is_interval(run.details.start_ms);
         let before = std::mem::replace(self.last_of(series), run);
         if !before.details.is_none() {
             self.earlier.entry(series).or_default().push(before);

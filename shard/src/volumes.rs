@@ -300,6 +300,7 @@ impl Volumes {
             last_extract: RefCell::default(),
             opening: m3_io::Semaphore::new(1),
             outline: Cell::new(None),
+            has_deltas: Cell::new(None),
             used: Cell::default(),
             uses,
             health: Rc::default(),

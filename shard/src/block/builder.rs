@@ -147,7 +147,7 @@ impl BlockBuilder {
         details: &[Details],
     ) {
         assert!(!times_ns.is_empty(), "a series in a block has samples");
-        let timeline = self.timelines.number_of(times_ns);
+        let timeline = self.timelines.number_of(times_ns, self.content >= Content::SplitTimes);
 
         self.bits.clear();
         self.bits.extend(values.iter().map(|value| value.to_bits()));
@@ -212,7 +212,7 @@ impl BlockBuilder {
         let rows_at = self.pages.position();
         self.pages.write(&self.rows);
         let rows_end = self.pages.position();
-        if self.content == Content::Stamps || !self.descriptor.is_empty() {
+        if self.content >= Content::Stamps || !self.descriptor.is_empty() {
             self.pages.write(&self.stamp_ms_max.to_le_bytes());
         }
         self.pages.write(&self.descriptor);
@@ -239,7 +239,7 @@ impl BlockBuilder {
 }
 
 impl Timelines {
-    fn number_of(&mut self, times_ns: &[i64]) -> u32 {
+    fn number_of(&mut self, times_ns: &[i64], may_split: bool) -> u32 {
         let hash = self.hasher.hash_one(times_ns);
         let Self { bytes, each, by_hash, decoded_ns, .. } = self;
 
@@ -271,7 +271,11 @@ impl Timelines {
 
         let number = u32::try_from(each.len()).expect("no more timelines than series");
         let begin = bytes.len();
-        column::times::encode(times_ns, bytes);
+        if may_split {
+            column::times::encode_smallest(times_ns, bytes);
+        } else {
+            column::times::encode(times_ns, bytes);
+        }
 
         each.push(Timeline {
             bytes: begin..bytes.len(),

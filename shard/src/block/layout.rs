@@ -25,6 +25,8 @@ pub enum Content {
     Details = 3,
     /// Also stamps ([`crate::stamps`]).
     Stamps = 4,
+    /// Also times that are split into milliseconds and the rest, as those of deltas.
+    SplitTimes = 6,
 }
 
 impl Content {
@@ -35,6 +37,7 @@ impl Content {
             2 => Some(Self::Histograms),
             3 => Some(Self::Details),
             4 => Some(Self::Stamps),
+            6 => Some(Self::SplitTimes),
             _ => None,
         }
     }

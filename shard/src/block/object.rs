@@ -135,7 +135,7 @@ record!(Descriptor {
     deletion_stamps
 });
 
-numbers!(Content { Floats = 1, Histograms = 2, Details = 3, Stamps = 4 });
+numbers!(Content { Floats = 1, Histograms = 2, Details = 3, Stamps = 4, SplitTimes = 6 });
 
 /// The part of an older object that another one has all samples of.
 #[derive(Clone, Debug, PartialEq, Eq)]

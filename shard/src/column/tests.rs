@@ -151,6 +151,43 @@ fn time_columns_round_trip() {
 }
 
 #[test]
+fn split_times_round_trip_and_can_be_searched() {
+    let mut random = Random::new("split_times_round_trip");
+    for count in [1, 2, 511, 512, 513, 8640] {
+        let begin_ms = random.of(&[1_800_000_000_000, 0, -6_000_000]);
+        let time_of = |at| (begin_ms + at * 60_000) * 1_000_000 + random.below(1_000_000_i64);
+        let times: Vec<i64> = (0..count as i64).map(time_of).collect();
+
+        let [mut plain, mut bytes] = [Vec::new(), Vec::new()];
+        times::encode(&times, &mut plain);
+        times::encode_smallest(&times, &mut bytes);
+        assert!(bytes.len() <= plain.len() && bytes.len() <= 400 + count * 21 / 8, "{count}");
+
+        let mut found = Vec::new();
+        times::decode(&bytes, count, &mut found).unwrap();
+        assert_eq!(found, times);
+
+        let at = random.below(count);
+        found.clear();
+        let skipped = times::decode_within(&bytes, count, (times[at], times[at]), &mut found);
+        assert_eq!(found[at - skipped.unwrap()], times[at]);
+    }
+}
+
+/// The example of COLUMNS.md.
+#[test]
+fn split_times_keep_their_bytes() {
+    let times =
+        [0, 1, 2, 3].map(|at| (1000 + at * 60_000) * 1_000_000 + [7, 900_000][at as usize % 2]);
+    let mut bytes = Vec::new();
+    times::encode_smallest(&times, &mut bytes);
+    assert_eq!(
+        bytes,
+        *b"\x04\xd0\x0f\x03\xc0\xa9\x07\0\0\x05\x0e\x15\x32\x77\x3b\xe6\x6e\xcb\xdc\x6d"
+    );
+}
+
+#[test]
 fn arbitrary_bytes_do_not_panic() {
     let mut random = Random::new("arbitrary_bytes_do_not_panic");
     for _ in 0..8000 {
@@ -166,6 +203,7 @@ fn arbitrary_bytes_do_not_panic() {
         } else {
             let times: Vec<i64> = (0..count as i64).map(|i| i * 15_000 + i % 7).collect();
             times::encode(&times, &mut bytes);
+            bytes[0] = random.of(&[bytes[0], 4]);
         }
 
         for _ in 0..random.below(5) {

@@ -90,7 +90,10 @@ impl NamespaceStore {
     #[must_use]
     pub fn frozen_content(&self) -> Content {
         let frozen = State::Frozen as usize;
-        if !self.stamps[frozen].is_empty() {
+        // A replica's files are copied to nodes of the previous release, which has no split times.
+        if !self.volumes.is_replica() && self.details[frozen].has_intervals() {
+            Content::SplitTimes
+        } else if !self.stamps[frozen].is_empty() {
             Content::Stamps
         } else if !self.details[frozen].is_empty() {
             Content::Details

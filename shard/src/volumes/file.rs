@@ -48,6 +48,7 @@ pub struct VolumeFile {
     /// Held while the file is being opened.
     pub(super) opening: Semaphore,
     pub(super) outline: Cell<Option<Outline>>,
+    pub(super) has_deltas: Cell<Option<bool>>,
     /// The last use, by a counter that all files of the namespace share.
     pub(super) used: Cell<u64>,
     pub(super) uses: Rc<Cell<u64>>,
@@ -127,6 +128,32 @@ impl VolumeFile {
             self.outline.set(BlockFile::read_outline(&self.dir, self.namespace, &self.name).await);
         }
         self.outline.get()
+    }
+
+    /// The result of an earlier [`Self::may_have_deltas`], if that was certain.
+    #[must_use]
+    pub fn known_to_have_deltas(&self) -> Option<bool> {
+        self.has_deltas.get()
+    }
+
+    /// Searches the file with the matcher of `deltas`. Of a closed one only a few pages are read.
+    /// A file that cannot be read has none, since a query must not fail for a file outside of its
+    /// range.
+    pub async fn may_have_deltas(&self, deltas: &Matchers) -> bool {
+        let has_deltas = match self.opened() {
+            Some(file) => Some(!file.labels().search(deltas).is_empty()),
+            None if self.name.is_stub() => return true,
+            None => {
+                let file = FinishedFile { name: self.name, bytes: self.bytes };
+                let health = Rc::clone(&self.health);
+                let selectors = std::slice::from_ref(deltas);
+                let read =
+                    BlockFile::open_partially(self.path(), self.namespace, file, selectors, health);
+                read.await.ok().map(|(extract, _)| !matches!(extract, Extract::Empty))
+            }
+        };
+        self.has_deltas.set(has_deltas);
+        has_deltas == Some(true)
     }
 
     /// Reads the header. `None` after an error, and for a stub.

@@ -195,7 +195,7 @@ impl BlockFile {
         // First the header, since a later version may have another footer.
         let header = read_header(&file, identity, name.is_stub()).await?;
         if let Some(content) = Content::of_version(header.version.get()) {
-            let has_stamp = content == Content::Stamps;
+            let has_stamp = content >= Content::Stamps;
             let tail = Tail::read(&file, identity, page_count, None, has_stamp).await?;
             let parsed = Self::parse(tail, &header, name.start_ns, Rc::new(file))?;
             return Ok(Self { identity, page_count, content, health, ..parsed });

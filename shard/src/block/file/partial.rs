@@ -102,7 +102,7 @@ impl BlockFile {
 
         let header = read_header(&file, identity, false).await?;
         let content = Content::of_version(header.version.get()).expect("the version was checked");
-        let end = place.start + Tail::len_of(&footer, content == Content::Stamps)?;
+        let end = place.start + Tail::len_of(&footer, content >= Content::Stamps)?;
         bytes.extend(pages::read(&file, identity, place.end..end).await?);
 
         let parsed =

@@ -153,7 +153,7 @@ fn a_later_version_is_reported() {
     on_each(|| async {
         let dir = TempDir::in_memory("block");
         let mut pages = PageWriter::new(name(0).identity(NAMESPACE));
-        pages.write(b"M3RBLK\r\n\x05\0\0\0");
+        pages.write(b"M3RBLK\r\n\x07\0\0\0");
         pages.pad_before(0);
         std::fs::write(dir.path().join(name(0).file_name()), pages.take()).unwrap();
         let error = read_all(dir.path(), NAMESPACE, &name(0)).await.unwrap_err();

@@ -24,7 +24,7 @@ fn blocks_md_says_what_is_written() {
     assert!(text.contains(&dump), "{advice}\n\n{dump}");
 
     for constant in [
-        "version 1 to 5".to_owned(),
+        "version 1 to 6".to_owned(),
         format!("{HEADER_BYTES} bytes of header"),
         format!("{FOOTER_BYTES} bytes of footer"),
         format!("{PAGE_BYTES} bytes"),
