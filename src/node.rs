@@ -306,6 +306,7 @@ fn shared(
         owns_address: Arc::default(),
         transfers: Transfers::default(),
         has_failed_alerts: Arc::default(),
+        otlp_writers: Default::default(),
         has_joined: false.into(),
         settings: settings.clone(),
         hostname: String::from_utf8_lossy(&hostname).trim().to_owned(),

@@ -9,6 +9,7 @@
 use crate::kinds::Aggregation;
 use crate::summary::Summary;
 use crate::transform::Transform;
+use m3_metric::labels::{DELTA_STATISTIC, TEMPORALITY, is_delta};
 use m3_metric::time::NS_PER_S;
 use m3_metric::{Labels, Span, StoragePolicy};
 
@@ -148,8 +149,12 @@ impl Rollup {
     #[must_use]
     pub fn series(&self) -> Vec<(Aggregation, Labels)> {
         let is_one = self.aggregations.len() == 1;
-        let labels = |aggregation| {
-            if is_one { self.labels.clone() } else { with_aggregation(&self.labels, aggregation) }
+        let labels = |aggregation| match aggregation {
+            _ if is_one => self.labels.clone(),
+            other if other != Aggregation::Sum && is_delta(self.labels.as_bytes()) => {
+                with_temporality(&with_aggregation(&self.labels, other), DELTA_STATISTIC)
+            }
+            _ => with_aggregation(&self.labels, aggregation),
         };
         self.aggregations.iter().map(|aggregation| (*aggregation, labels(*aggregation))).collect()
     }
@@ -183,5 +188,11 @@ impl Rollup {
 pub(crate) fn with_aggregation(labels: &Labels, aggregation: Aggregation) -> Labels {
     let mut builder = labels.to_builder();
     builder.set(AGGREGATION_LABEL, &aggregation.name().to_ascii_lowercase());
+    builder.finish()
+}
+
+pub(crate) fn with_temporality(labels: &Labels, value: &str) -> Labels {
+    let mut builder = labels.to_builder();
+    builder.set(TEMPORALITY, value);
     builder.finish()
 }

@@ -12,7 +12,9 @@ pub use explain::{Explanation, OutputExplanation, RuleExplanation};
 use crate::cover::Cover;
 use crate::filter::Filter;
 use crate::kinds::{Aggregation, MetricKind};
-use crate::plan::{Output, Plan, ROLLUP_LABEL, Reach, Rollup, Source, Target, with_aggregation};
+use crate::plan::{
+    Output, Plan, ROLLUP_LABEL, Reach, Rollup, Source, Target, with_aggregation, with_temporality,
+};
 use crate::rules::{Drop, MappingRule, Problem, RULES_MAX, RollupRule, RuleError, RuleKind, Step};
 use crate::transform::Transform;
 use index::FilterIndex;
@@ -142,7 +144,8 @@ impl RuleSet {
     pub fn common_labels<'a>(&self, labels: &'a Labels) -> Vec<(&'a str, &'a str)> {
         let is_added = |name: &str| {
             let mut added = self.rollup.iter().flat_map(|rule| &rule.labels);
-            name == METRIC_NAME || name == ROLLUP_LABEL || added.any(|(added, _)| added == name)
+            [METRIC_NAME, ROLLUP_LABEL, TEMPORALITY].contains(&name)
+                || added.any(|(added, _)| added == name)
         };
         labels.iter().filter(|(name, _)| !is_added(name)).collect()
     }
@@ -285,12 +288,6 @@ fn distinct(rows: &[Row]) -> Vec<(Origin, Output)> {
     rows.iter().map(output).collect()
 }
 
-fn with_temporality(labels: &Labels, value: &str) -> Labels {
-    let mut builder = labels.to_builder();
-    builder.set(TEMPORALITY, value);
-    builder.finish()
-}
-
 /// The default aggregation of the metric's kind. Prometheus' samples are gauges.
 fn default_aggregation(labels: &Labels) -> Aggregation {
     let is_counter = labels.get(labels::TYPE_LABEL) == Some(MetricKind::Counter.name())
@@ -327,17 +324,29 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
     let mut source = Source::Value(default);
     let mut transforms = Vec::new();
     let mut rollups: Vec<Rollup> = Vec::new();
-    // Whether the values are still deltas at the current step.
+    // Whether the values at the current step are sums of deltas, or include those.
     let mut has_deltas = is_delta(series.as_bytes());
+    // Whether they are other aggregates of deltas, which a cumulative counter would not have.
+    let mut is_statistic = false;
 
     for (index, step) in rule.steps.iter().enumerate() {
         match step {
             Step::Aggregate(aggregation) => {
-                source = Source::Value(adapted(&[*aggregation], has_deltas)[0]);
-                has_deltas &= source == Source::Value(Aggregation::Sum);
+                let aggregation = match (aggregation, rule.steps.get(index + 1)) {
+                    // Only the growth of the counter is used, whichever of its samples is taken.
+                    (Aggregation::Max | Aggregation::Min, Some(Step::Transform(next)))
+                        if has_deltas && next.is_rate() =>
+                    {
+                        Aggregation::Sum
+                    }
+                    _ => adapted(&[*aggregation], has_deltas)[0],
+                };
+                source = Source::Value(aggregation);
+                is_statistic |= has_deltas && aggregation != Aggregation::Sum;
+                has_deltas &= aggregation == Aggregation::Sum;
             }
             Step::Transform(Transform::Increase) if has_deltas => has_deltas = false,
-            // All steps so far were sums, so the division may come first.
+            // The division commutes with the aggregations so far, so it may come first.
             Step::Transform(Transform::PerSecond) if has_deltas => {
                 source = Source::SumPerSecond;
                 has_deltas = false;
@@ -356,15 +365,22 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
                 let none = step.aggregations.is_empty();
                 let aggregations =
                     if none { vec![default] } else { adapted(&step.aggregations, has_deltas) };
-                has_deltas &= aggregations == [Aggregation::Sum];
+
+                // A rollup gets all results of the one before it.
+                let is_mixed = rollups.last().is_some_and(|last| last.aggregations.len() > 1);
+                let has_sums = aggregations.contains(&Aggregation::Sum) && !is_mixed;
+                is_statistic |= has_deltas && !has_sums;
+                has_deltas &= has_sums;
+
                 let labels = labels::rolled_up(series, step, &rule.labels);
                 rollups.push(Rollup { labels, aggregations, transforms: Vec::new(), next: None });
             }
         }
     }
 
-    if let Some(last) = rollups.last_mut().filter(|_| has_deltas) {
-        last.labels = with_temporality(&last.labels, DELTA);
+    if let Some(last) = rollups.last_mut().filter(|_| has_deltas || is_statistic) {
+        let temporality = if has_deltas { DELTA } else { DELTA_STATISTIC };
+        last.labels = with_temporality(&last.labels, temporality);
     }
 
     if transforms.contains(&Transform::Add) {

@@ -13,6 +13,7 @@ use m3_http::reply::export::{CHUNK_BYTES, ExportEncoder};
 use m3_metric::StoragePolicy;
 use m3_metric::fetch::StorageRestriction;
 use m3_metric::quote::quote;
+use m3_status::problems::{Problems, Topic};
 use std::rc::Rc;
 
 struct ExportBody {
@@ -20,6 +21,8 @@ struct ExportBody {
     encoder: ExportEncoder,
     /// Keeps the export listed until its last chunk.
     listed: Rc<QueryGuard>,
+    /// Gets the warning about deltas if the headers were sent without it.
+    problems: Option<Rc<Problems>>,
 }
 
 impl ExportBody {
@@ -46,6 +49,11 @@ impl BodyStream for ExportBody {
         Box::pin(async {
             let listed = Rc::clone(&self.listed);
             let filled = listed.run(self.fill(out)).await;
+            if let Some(warning) = self.problems.as_ref().and_then(|_| self.export.delta_warning())
+                && let Some(problems) = self.problems.take()
+            {
+                problems.note(Topic::Otlp, "deltas in an export", warning);
+            }
             filled.unwrap_or_else(|Canceled| Err(canceled())).map_err(|error| {
                 tracing::warn!(%error, "an export has failed midway");
                 error.message
@@ -87,12 +95,18 @@ impl ReadHandler {
         let request =
             ExportRequest { selectors, filters, start_ms, end_ms, keeps_days_apart, fetch };
         let export = self.core.coordinator.export(request).map_err(reject)?;
-        let warnings = Vec::from_iter(export.warning());
+        let mut warnings = Vec::from_iter(export.warning());
         let encoder = ExportEncoder::new(format, call.line_samples_max, call.skips_histograms);
         let content_type = encoder.content_type();
         let mut first = Vec::new();
-        let mut body = Box::new(ExportBody { export, encoder, listed: Rc::clone(listed) });
+        let listed = Rc::clone(listed);
+        let mut body = Box::new(ExportBody { export, encoder, listed, problems: None });
         let has_more = body.fill(&mut first).await?;
+
+        match body.export.delta_warning() {
+            Some(warning) => warnings.push(warning),
+            None => body.problems = Some(Rc::clone(&self.core.problems)),
+        }
         Ok(Reply::Stream { content_type, warnings, first, rest: has_more.then_some(body) })
     }
 }

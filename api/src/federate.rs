@@ -23,12 +23,13 @@ impl ReadHandler {
         let request = |text| ReadRequest { selection: Selection::Text(text), start_ms, end_ms };
         let requests: Vec<_> = call.selectors.into_iter().map(request).collect();
         let read = self.core.coordinator.engine.read(&requests, &fetch_of(call.options)).await;
-        let (outputs, notes) = read.map_err(|error| match error {
+        let (outputs, mut notes) = read.map_err(|error| match error {
             CoordinatorError::Query(QueryError::Parse(error)) => {
                 ApiError::bad_parameter("match[]", &error.to_string())
             }
             other => reject(other),
         })?;
+        self.warn_of_deltas("federation", &outputs, &mut notes);
 
         let newest = |Series { labels, points, mut histograms }: Series| {
             let point = points.last().copied();

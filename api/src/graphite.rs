@@ -232,6 +232,7 @@ impl ReadHandler {
             step_ms,
             all_data: config.has_all_data,
             lists_quiet_series: call.is_at_root,
+            expects_totals: Params(call).render().is_ok_and(|render| render.expects_totals()),
         };
         let (body, notes) = self.core.coordinator.graphite.run(&request, work).await?;
         Ok(Reply::Graphite { content_type, body, notes: notes_of(notes) })

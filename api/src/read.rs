@@ -4,17 +4,21 @@ use super::Context;
 use super::error::reject;
 use m3_config::HaConfig;
 use m3_coordinator::queries::QueryGuard;
+use m3_coordinator::remote::is_site_marker;
 use m3_coordinator::request::{
-    FetchOptions, Limited, Notes, QueryCost, QueryRequest, ReadRequest, SearchRequest, Selection,
-    Selectors,
+    FetchOptions, Limited, Notes, QueryCost, QueryRequest, ReadOutput, ReadRequest, SearchRequest,
+    Selection, Selectors,
 };
 use m3_http::api::{
     self, ApiError, HeldMemory, MetadataCall, QueryCall, QueryOptions, QueryRangeCall, QueryStats,
     ReadResult, RemoteReadCall, Reply, SERIES_LIMIT_APPLIED, SearchCall, StatsLevel, StepSamples,
 };
 use m3_metric::go_regex::any_of;
+use m3_metric::labels::{METRIC_NAME, TEMPORALITY, is_delta};
+use m3_metric::quote::quote;
 use m3_metric::{MatchOp, Matcher};
 use m3_query::SampleCounts;
+use m3_status::problems::Topic;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -161,7 +165,8 @@ impl ReadHandler {
             .collect();
 
         let read = self.core.coordinator.engine.read(&requests, &fetch_of(call.options)).await;
-        let (outputs, notes) = read.map_err(reject)?;
+        let (outputs, mut notes) = read.map_err(reject)?;
+        self.warn_of_deltas("remote read", &outputs, &mut notes);
 
         let results = requests.iter().zip(outputs).map(|(request, output)| ReadResult {
             matchers: output.matchers,
@@ -170,6 +175,24 @@ impl ReadHandler {
             series: output.series,
         });
         Ok(Reply::RemoteRead { results: results.collect(), notes: notes_of(notes) })
+    }
+
+    /// Warns if deltas leave by a protocol whose clients do not show warnings, so the status says
+    /// it too. Another site knows them, and so does a client whose selector names their label.
+    pub(super) fn warn_of_deltas(&self, protocol: &str, outputs: &[ReadOutput], notes: &mut Notes) {
+        let is_aware = |one: &Matcher| one.name == TEMPORALITY || is_site_marker(one);
+        let unaware = outputs.iter().filter(|output| !output.matchers.iter().any(is_aware));
+        let mut labels = unaware.flat_map(|output| &output.series).map(|series| &series.labels);
+        let Some(labels) = labels.find(|labels| is_delta(labels.as_bytes())) else { return };
+
+        let text = format!(
+            "{protocol} returns series of deltas, such as {}, which its client may take for \
+             cumulative counters. Record their rates here and select those, or name \
+             __temporality__ in the selector",
+            quote(labels.get(METRIC_NAME).unwrap_or_default()),
+        );
+        self.core.problems.note(Topic::Otlp, &format!("deltas in {protocol}"), text.clone());
+        notes.warnings.push(text);
     }
 
     /// Lets a Prometheus read its own history. It adds its external labels to the matchers, and the

@@ -339,6 +339,16 @@ struct HttpWrite<'a> {
 }
 
 impl HttpWrite<'_> {
+    fn audit_points(&self, body: &Body) {
+        let WriteHandler { audit, core, .. } = self.handler;
+        audit.note_deltas(body.deltas);
+        if !body.counters.is_empty() {
+            let added = self.call.map.as_ref().and_then(|map| map.labels().ok());
+            let added = added.unwrap_or_default();
+            audit.compare_counters(&core.shared.otlp_writers, &body.counters, &added);
+        }
+    }
+
     /// Stores a body without decoding its labels, if all its series are known.
     async fn store_known(&self, body: &[u8]) -> Result<Option<Stored>, ApiError> {
         let Self { handler, ingest, call, .. } = *self;
@@ -347,7 +357,7 @@ impl HttpWrite<'_> {
             batch.map(|batch| (batch.exemplars.as_slice().len() as u64, Families::default(), batch))
         } else {
             let read = handler.reader.read_names(call, body);
-            let read = read.inspect(|read| handler.audit.note_deltas(read.deltas));
+            let read = read.inspect(|read| self.audit_points(read));
             read.map(|read| (read.outcome.exemplars_rejected, read.families, read.batch))
         };
         let Some((exemplars_sent, families, batch)) = read else { return Ok(None) };
@@ -360,8 +370,8 @@ impl HttpWrite<'_> {
 
     /// Stores a decoded body. The counts include what its decoder has rejected.
     async fn store(&mut self, body: Body) -> Result<Stored, ApiError> {
-        let Body { batch, outcome: mut counts, points, families, deltas, .. } = body;
-        self.handler.audit.note_deltas(deltas);
+        self.audit_points(&body);
+        let Body { batch, outcome: mut counts, points, families, .. } = body;
         self.points = points;
 
         let mut stored = self.ingest.store(batch, &*self).await?;

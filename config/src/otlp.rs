@@ -87,6 +87,7 @@ impl OtlpConfig {
             promotes_scopes: self.promotes_scopes,
             converts_histograms: self.converts_histograms,
             keeps_starts: false,
+            is_never_retried: false,
             deltas: match self.deltas.as_str() {
                 "store" => DeltaPolicy::Store,
                 "reject" => DeltaPolicy::Reject,

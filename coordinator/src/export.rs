@@ -19,18 +19,21 @@ use crate::search::{check_patterns, retain_by_match};
 use m3_dbnode::catalog::Source;
 use m3_dbnode::error::FetchError;
 use m3_dbnode::query_memory::Reservation;
-use m3_dbnode::request::{MetadataQuery, MetadataResponse, QueryRead, ReadSeries, SearchLabels};
+use m3_dbnode::request::{
+    MetadataQuery, MetadataResponse, QueryRead, ReadSeries, SearchLabels, SeriesRead,
+};
 use m3_dbnode::storage::range_ns;
 use m3_dbnode::turn::QueryTurn;
 use m3_index::Matchers;
 use m3_io::{boxed, time};
 use m3_metric::fetch::StorageRestriction;
-use m3_metric::labels::METRIC_NAME;
+use m3_metric::labels::{METRIC_NAME, TEMPORALITY, is_delta};
 use m3_metric::quote::quote;
 use m3_metric::value::Series;
 use m3_metric::{Matcher, Timestamp, slices};
 use m3_query::{QueryError, promql};
 use pieces::{Excess, Piece, PieceLimits, Pieces};
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -65,6 +68,8 @@ struct PieceReader {
     fetch: FetchOptions,
     /// With the caller's restriction.
     selectors: Vec<Vec<Matcher>>,
+    /// The first metric that was read with deltas, and whether they have their label.
+    deltas: OnceCell<(String, bool)>,
 }
 
 impl Export {
@@ -83,7 +88,7 @@ impl Export {
         }
 
         let held = fetcher.memory(&fetch).hold();
-        let reader = PieceReader { fetcher, fetch, selectors };
+        let reader = PieceReader { fetcher, fetch, selectors, deltas: OnceCell::new() };
         let left_ms = reader.narrow((start_ms, end_ms))?;
         Ok(Self {
             reader,
@@ -99,7 +104,7 @@ impl Export {
     /// Warns if only aggregated namespaces have a part of the range. Call it before [`Self::next`].
     #[must_use]
     pub fn warning(&self) -> Option<String> {
-        let PieceReader { fetcher, fetch, selectors } = &self.reader;
+        let PieceReader { fetcher, fetch, selectors, .. } = &self.reader;
         if !fetch.storage.contains(&StorageRestriction::Unaggregated) {
             return None;
         }
@@ -133,6 +138,23 @@ impl Export {
                 "this export has only raw samples, and those of a part of its range may have \
                  expired. Export these aggregated namespaces too: {names}"
             )
+        })
+    }
+
+    /// Warns if the series so far have deltas, which mean something else where they are imported.
+    #[must_use]
+    pub fn delta_warning(&self) -> Option<String> {
+        let (metric, has_label) = self.reader.deltas.get()?;
+        let metric = quote(metric);
+        Some(match has_label {
+            true => format!(
+                "the export has series of deltas, such as {metric}. Only m3ring adds them up in \
+                 increase() and rate(); other systems need sum_over_time()"
+            ),
+            false => format!(
+                "the export lacks start timestamps, and without them the rates of {metric} are \
+                 wrong: copy it with a backup, and set otlp.delta to store"
+            ),
         })
     }
 
@@ -337,6 +359,23 @@ impl PieceReader {
         .await
     }
 
+    /// Remembers a metric with deltas, unless they have their label and the `selector` names it.
+    fn note_deltas(&self, read: &SeriesRead, selector: &[Matcher]) {
+        let names_label = selector.iter().any(|matcher| matcher.name == TEMPORALITY);
+        let details = read.details.as_ref().map_or(&[][..], |details| &details.series);
+
+        for (at, series) in read.series.iter().enumerate() {
+            let has_label = is_delta(series.labels.as_bytes());
+            let lacks_starts =
+                || details.get(at).is_some_and(|of| needs_starts(series, &of.starts));
+            if if has_label { !names_label } else { lacks_starts() } {
+                let metric = series.labels.get(METRIC_NAME).unwrap_or_default();
+                self.deltas.get_or_init(|| (metric.to_owned(), has_label));
+                return;
+            }
+        }
+    }
+
     /// The series of a piece and how many matched, with samples or not; or of what it has too many.
     async fn read(
         &self,
@@ -347,6 +386,7 @@ impl PieceReader {
         let reach = range_ns(start_ms, end_ms).into();
         let mut matchers = self.selectors[piece.selector].clone();
         matchers.push(piece.names_matcher());
+        let uses_starts = self.fetcher.shared.query.uses_starts;
 
         self.with_owners(async |owners, limits| {
             let request = ReadSeries {
@@ -362,7 +402,7 @@ impl PieceReader {
                 is_counted: false,
                 shards: piece.shards(),
                 // The response then says which limit is exceeded.
-                for_query: Some(QueryRead { reach, uses_starts: false }),
+                for_query: Some(QueryRead { reach, uses_starts }),
             };
 
             let mut series = Vec::new();
@@ -379,6 +419,7 @@ impl PieceReader {
                     other => other?,
                 };
 
+                self.note_deltas(&read, &self.selectors[piece.selector]);
                 let matched = read.details.map_or(read.series.len() as u64, |all| all.matched);
                 all_matched += matched;
                 if matched > series_max {
@@ -415,6 +456,15 @@ fn selectors_of(request: &ExportRequest) -> Result<Vec<Vec<Matcher>>, Coordinato
     }
 
     Ok(all)
+}
+
+/// Whether a counter has a reset that only its start timestamps show, as unlabeled deltas have.
+fn needs_starts(series: &Series, starts: &[(i64, i64)]) -> bool {
+    !starts.is_empty()
+        && series.points.array_windows().any(|[(before_ms, before), (ms, value)]| {
+            let start = starts.binary_search_by_key(ms, |(ms, _)| *ms);
+            *before > 0.0 && value >= before && start.is_ok_and(|at| starts[at].1 >= *before_ms)
+        })
 }
 
 /// Fails if a read has warnings, which are about corrupt block files or lost samples.

@@ -21,7 +21,7 @@ mod target;
 pub use backlog::BACKLOGS_AT_ONCE;
 pub(crate) use backlog::change_backlogs;
 pub use batch::Encoding;
-pub use send::NAMELESS;
+pub use send::{DELTAS, NAMELESS};
 pub use target::{
     ForwardSettings, ForwardTarget, Receiver, SendError, Sending, Shadow, ShadowHash,
     TargetSettings, TargetStats,

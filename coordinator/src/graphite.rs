@@ -18,8 +18,12 @@ use crate::search::Searcher;
 use list::Lister;
 use m3_graphite::{Error, Fetch, Fetched, LocalFuture, Range, Result, Selection, Storage};
 use m3_metric::Labels;
+use m3_metric::labels::is_delta;
 use session::Session;
 use std::rc::Rc;
+
+const NO_TOTALS: &str = "series of deltas have the count of each step and no running total: leave \
+    out derivative() and nonNegativeDerivative(), and use scaleToSeconds(1) for perSecond()";
 
 /// Runs the Graphite requests of one core's clients.
 pub struct GraphiteEngine {
@@ -67,6 +71,12 @@ impl Storage for NodeStorage<'_> {
         Box::pin(async move {
             let listing = self.lister.list(fetch.selection, fetch.range).await?;
             let session = self.session;
+            if session.request.expects_totals
+                && listing.series().any(|labels| is_delta(labels.as_bytes()))
+            {
+                session.note(Notes { warnings: vec![NO_TOTALS.to_owned()], ..Notes::default() });
+            }
+
             let engine = self.engine;
             read::Read { session, engine, listing: &listing, fetch }.run().await
         })

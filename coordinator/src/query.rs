@@ -244,7 +244,12 @@ impl QueryEngine {
         if self.in_turns(&context, cut(&mut output.value, shown_max.unwrap_or(u64::MAX))).await {
             notes.warnings.push(WARNING_TRUNCATED.to_owned());
         }
-        if !is_for_m3 && !fetch.is_for_rule {
+        if fetch.is_for_rule {
+            notes.delta_warning = output.delta_warnings.into_iter().next();
+        } else if is_for_m3 {
+            notes.warnings.extend(output.delta_warnings);
+            notes.infos.extend(output.delta_infos);
+        } else {
             notes.warnings.extend(output.warnings);
             notes.infos.extend(output.infos);
         }

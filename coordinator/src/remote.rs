@@ -12,6 +12,7 @@ mod site;
 pub mod wire;
 
 pub use crate::error::RemoteError;
+pub use details::is_marker as is_site_marker;
 pub use external::ExternalLabels;
 pub use site::{
     RemoteCall, RemoteFuture, RemoteLimits, RemoteReply, RemoteSearch, RemoteSite, SearchTarget,

@@ -132,6 +132,8 @@ pub struct Notes {
     pub warnings: Vec<String>,
     /// Prometheus' `infos`.
     pub infos: Vec<String>,
+    /// For a rule, which gets no annotations: that its query takes deltas for totals.
+    pub delta_warning: Option<String>,
     /// The limits that left something out.
     pub limited: Vec<Limited>,
     /// What the fetch cost; `None` when nothing was fetched.
@@ -232,6 +234,8 @@ pub struct GraphiteRequest {
     pub all_data: bool,
     /// Whether series without samples in the range are nulls, as in graphite-web and unlike in M3.
     pub lists_quiet_series: bool,
+    /// Whether a target takes the differences of a counter's totals, which deltas do not have.
+    pub expects_totals: bool,
 }
 
 /// A search of labels or series.

@@ -9,6 +9,7 @@
 //! [`ingest`] and pass through [`rewrite`] and [`limit`].
 
 mod admit;
+mod deltas;
 mod dispatch;
 mod exemplars;
 mod imported;
@@ -44,7 +45,7 @@ use m3_io::{Drained, boxed, budget};
 use m3_metric::{NamespaceId, Sample, Span, Timestamp, WriteBatch, WriteOutcome};
 use m3_shard::SampleValidator;
 use rewrite::Rewriter;
-use router::{Router, Share, Split};
+use router::{Router, Split};
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -85,8 +86,8 @@ pub struct Routed {
 impl Routed {
     /// Whether samples of known series may overwrite each other.
     #[must_use]
-    pub fn has_conflicts(&self) -> bool {
-        self.splits().flat_map(|split| &split.shares).any(Share::has_conflicts)
+    pub fn has_conflicts(&self, has_deltas: bool) -> bool {
+        self.splits().flat_map(|split| &split.shares).any(|share| share.has_conflicts(has_deltas))
     }
 
     fn splits(&self) -> impl Iterator<Item = &Split> {

@@ -33,7 +33,8 @@ mod values;
 
 pub use builder::WindowBuilder;
 pub use intake::{NOT_AGGREGATED, RawTarget};
-pub use job::{ChangedSeries, Lookback, RollupShare, WindowJob, WindowShares};
+pub use job::{ChangedSeries, Lookback, RollupShare, WindowJob, WindowShares, with_last_deltas};
+pub(crate) use job::{earliest_counted_ns, may_end_window};
 pub use late::{WINDOWS_AT_ONCE, WindowRun};
 pub use m3_aggregator::Cover;
 pub use recompute::{DirtyChanges, RecomputeBacklog};

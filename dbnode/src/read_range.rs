@@ -1,6 +1,7 @@
 //! The time range of stored samples that a read needs.
 
 use crate::catalog::Source;
+use m3_metric::deltas::IDLE_MAX;
 use m3_metric::{Span, Timestamp};
 use m3_query::Fragment;
 use m3_query::resolution::VALID_FOR;
@@ -41,6 +42,15 @@ impl ReadRange {
         let resolutions_after = if fragment.looks_ahead() { VALID_FOR } else { 0 };
         let resolutions_before = RESOLUTIONS_BEFORE;
         Self { range_ns: (from_ns, to_ns), resolutions_before, resolutions_after }
+    }
+
+    /// The range for a selector with deltas. That of a query begins earlier.
+    #[must_use]
+    pub const fn for_deltas(mut self) -> Self {
+        if self.resolutions_before > 0 {
+            self.range_ns.0 = self.range_ns.0.saturating_sub(IDLE_MAX.0);
+        }
+        self
     }
 
     /// The first and last instant to read at a resolution, starting no earlier than `from_ms`.

@@ -512,6 +512,8 @@ pub struct ReadDetails {
 pub struct SeriesDetails {
     pub starts: Vec<(i64, i64)>,
     pub resolutions: Vec<(i64, i64)>,
+    /// The stored times of raw deltas, ascending. They tell a copy from another writer's sum.
+    pub points_ns: Vec<i64>,
 }
 
 /// Read series as stored, for a replica that merges them with its own.

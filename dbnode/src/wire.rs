@@ -139,7 +139,7 @@ impl Wire for NotForwarded {
 record!(ReadRange { range_ns, resolutions_before, resolutions_after });
 record!(QueryRead { reach, uses_starts });
 record!(SearchLimit { count, strip });
-record!(SeriesDetails { starts, resolutions });
+record!(SeriesDetails { starts, resolutions } not sent: points_ns);
 record!(RawSeries { sources, warnings, deletions });
 record!(RawSource { namespace, from_ms, series });
 record!(Source { namespace, resolution_ms, holds_all, from_ms });
@@ -246,6 +246,10 @@ impl DataRequest for ReadSeries {
         if let Some(ReadDetails { matched, docs, series }) = details {
             (*matched, *docs).write(out);
             write_list(series, out, SeriesDetails::write).await;
+
+            let has_points = series.iter().any(|one| !one.points_ns.is_empty());
+            let with_points = if has_points { &series[..] } else { &[] };
+            write_list(with_points, out, |one, out| one.points_ns.write(out)).await;
         }
     }
 
@@ -259,7 +263,12 @@ impl DataRequest for ReadSeries {
         let mut details = None;
         if read_appended::<bool>(from)? {
             let (matched, docs) = Wire::read(from)?;
-            details = Some(ReadDetails { matched, docs, series: from.list(Wire::read).await? });
+            let mut series: Vec<SeriesDetails> = from.list(Wire::read).await?;
+            if !from.is_empty() {
+                let points = from.list(Wire::read).await?;
+                series.iter_mut().zip(points).for_each(|(one, points)| one.points_ns = points);
+            }
+            details = Some(ReadDetails { matched, docs, series });
         }
         Ok(Ok(SeriesRead { series, warnings, details }))
     }

@@ -23,6 +23,16 @@ pub struct Request {
     pub seed: u64,
 }
 
+impl Request {
+    /// Whether a target names a function that is meant for the totals of a counter.
+    #[must_use]
+    pub fn expects_totals(&self) -> bool {
+        let functions = ["derivative", "nonNegativeDerivative", "perSecond"];
+        let mut words = self.targets.iter().flat_map(|of| of.split(|c: char| !c.is_alphanumeric()));
+        words.any(|word| functions.contains(&word))
+    }
+}
+
 /// A boundary is a multiple of the step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {

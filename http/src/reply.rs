@@ -247,6 +247,7 @@ impl ReplyFormat {
                 slices::drop_all(samples).await;
                 let mut response = Response::with_body(200, self.exposition.content_type(), page);
                 self.push_cost(&mut response, &notes);
+                push_warnings(&mut response, &notes);
                 response
             }
             Reply::Graphite { content_type, body, notes } => {

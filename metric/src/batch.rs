@@ -25,6 +25,8 @@ pub struct WriteBatch {
     pub histogram_markers: u64,
     /// The exemplars, each with its own copy of its series' labels.
     pub exemplars: ExemplarBatch,
+    /// Whether it has deltas of OTLP, which add up if they have the same series and time.
+    pub has_deltas: bool,
 }
 
 impl WriteBatch {
@@ -110,6 +112,7 @@ impl WriteBatch {
         self.samples.clear();
         self.fingerprints.clear();
         self.histogram_markers = 0;
+        self.has_deltas = false;
         self.exemplars.clear();
     }
 }

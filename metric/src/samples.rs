@@ -80,7 +80,8 @@ const _: () = assert!(size_of::<Sample>() == 24, "a core runs through all sample
 /// Optional attributes of a sample besides time and value. Most samples have none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Details {
-    /// The start time of the counter, in milliseconds since the epoch; zero if unknown.
+    /// The start time of the counter, in milliseconds since the epoch; zero if unknown. For a delta
+    /// it is the length of the interval ([`crate::deltas`]).
     pub start_ms: i64,
     /// For an out-of-order sample in a cluster: when a coordinator accepted it, in milliseconds
     /// since the epoch; otherwise zero. Of two samples with the same time, replicas keep the higher
@@ -237,6 +238,15 @@ impl Samples {
                 self.extras.push(PositionedExtra { position, extra });
             }
         }
+    }
+
+    /// Replaces the content of the native histogram at a position.
+    ///
+    /// # Panics
+    /// If the sample has no extras.
+    pub fn set_histogram(&mut self, position: usize, histogram: HistogramRef) {
+        let found = self.extras.binary_search_by_key(&position, |placed| placed.position as usize);
+        self.extras[found.expect("the sample is a histogram")].extra.histogram = Some(histogram);
     }
 
     /// Gives the samples up to the time `last` this stamp, unless they have one.

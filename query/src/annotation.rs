@@ -9,8 +9,10 @@ use m3_metric::quote::quote;
 use m3_metric::wire::{Reader, Wire, WireError, numbers, record};
 use std::collections::BTreeMap;
 
+mod deltas;
 mod histogram;
 
+pub(crate) use deltas::DeltaNote;
 pub(crate) use histogram::{Note, Notes};
 
 /// Most texts of each kind that are returned, as in Prometheus' API.
@@ -89,16 +91,6 @@ impl Annotations {
             quote(metric)
         );
         self.info(&text, pos);
-    }
-
-    /// A counter function gets the deltas that were the newest at the steps of a subquery.
-    pub(crate) fn deltas_in_subquery(&mut self, metric: &str, pos: Pos) {
-        let text = format!(
-            "a subquery repeats or skips the samples of the delta metric {}: use a range selector, \
-             as in rate(x[5m])",
-            quote(metric)
-        );
-        self.warn(&text, pos);
     }
 
     /// A counter's start timestamp is before the previous sample, so one series mixes several

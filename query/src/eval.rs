@@ -50,6 +50,8 @@ struct Evaluator {
     live: Rc<Cell<u64>>,
     live_max: u64,
     context: Context,
+    /// The annotations about deltas.
+    deltas: Annotations,
     pool: Rc<Pool>,
     /// Among how many cores large operations are divided.
     parts: usize,
@@ -78,6 +80,10 @@ pub struct QueryOutput {
     pub warnings: Vec<String>,
     /// Infos, at most ten.
     pub infos: Vec<String>,
+    /// Those of the warnings that are about deltas.
+    pub delta_warnings: Vec<String>,
+    /// Those of the infos that are about deltas.
+    pub delta_infos: Vec<String>,
     /// The samples that each step used; empty unless counting was requested.
     pub counts: Vec<SampleCounts>,
     /// The peak number of samples held at the root.
@@ -115,6 +121,7 @@ impl Evaluation {
             live: Rc::clone(&live),
             live_max: 0,
             context,
+            deltas: Annotations::default(),
             pool,
             parts: 1,
             demands: Vec::new(),
@@ -327,13 +334,23 @@ impl Evaluator {
 
     fn output(&mut self, value: Value) -> QueryOutput {
         let last = self.plan.nodes.last().expect("a plan has a result");
-        let annotations: Annotations = std::mem::take(&mut self.context.annotations);
+        let (delta_warnings, delta_infos) = self.deltas.texts(self.plan.text.as_deref());
+        let mut annotations: Annotations = std::mem::take(&mut self.context.annotations);
+        annotations.merge(std::mem::take(&mut self.deltas));
         let (warnings, infos) = annotations.texts(self.plan.text.as_deref());
         let counts = match last.counting {
             Counting::No => Vec::new(),
             _ => self.context.counts.take(last.grid.count),
         };
         let samples_held_max = self.live_max;
-        QueryOutput { value, warnings, infos, counts, samples_held_max }
+        QueryOutput {
+            value,
+            warnings,
+            infos,
+            delta_warnings,
+            delta_infos,
+            counts,
+            samples_held_max,
+        }
     }
 }

@@ -42,6 +42,8 @@ pub struct Fragment {
     pub selection: Selection,
     pub(crate) work: Work,
     pub(crate) options: Options,
+    /// Whether a step of an instant selector has the sum of its deltas, and not the last one.
+    pub(crate) sums_deltas: bool,
 }
 
 /// What is read from storage.
@@ -172,7 +174,7 @@ impl Fragment {
         let mut names = fold.grouping.only_labels()?.to_vec();
         // Annotations name the metric.
         names.push(METRIC_NAME.to_owned());
-        names.extend(self.reads_counters().then(|| TEMPORALITY.to_owned()));
+        names.push(TEMPORALITY.to_owned());
         Some(names)
     }
 

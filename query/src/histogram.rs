@@ -55,7 +55,7 @@ pub(crate) fn divided(histogram: &Histogram, divisor: f64) -> Histogram {
     divided
 }
 
-fn changed(histogram: &Histogram, change: impl Fn(f64) -> f64) -> Histogram {
+pub(crate) fn changed(histogram: &Histogram, change: impl Fn(f64) -> f64) -> Histogram {
     let side = |side: &[(i32, f64)]| {
         let changed = side.iter().map(|(index, count)| (*index, change(*count)));
         changed.filter(|(_, count)| *count != 0.0).collect()

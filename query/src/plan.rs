@@ -15,6 +15,7 @@ use node::{Node, Op};
 
 mod builder;
 mod counting;
+mod deltas;
 mod describe;
 pub(crate) mod division;
 mod narrow;

@@ -2,6 +2,7 @@
 //!
 //! That is an instant selector whose lookback is one step, evaluated at the last millisecond of
 //! each. So cores and nodes of every release compute and aggregate it as a PromQL fragment.
+//! A step of deltas has their sum.
 
 use crate::annotation::Pos;
 use crate::fold::Grouping;
@@ -76,7 +77,9 @@ impl StepQuery {
 
         let mut builder = PlanBuilder::new(QueryParams { samples_max, ..params });
         builder.add_leaf(leaf, aggregation, lookup);
-        builder.finish(ValueType::InstantVector)
+        let mut plan = builder.finish(ValueType::InstantVector);
+        plan.fragments[0].sums_deltas = true;
+        plan
     }
 }
 

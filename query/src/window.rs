@@ -25,7 +25,7 @@ mod starts;
 mod sums;
 
 pub(crate) use bounds::first_after;
-pub(crate) use deltas::DeltaCall;
+pub(crate) use deltas::{DeltaCall, Walked, is_ever_idle};
 pub(crate) use mixed::{MixedSeries, walk_mixed};
 use regression::{deriv, double_exponential_smoothing, predict_linear};
 pub(crate) use starts::starts_along;
@@ -126,6 +126,12 @@ impl RangeFunction {
     /// Whether the result may depend on start timestamps.
     pub(crate) const fn may_use_starts(self) -> bool {
         matches!(self, Self::Rate | Self::Increase | Self::Irate | Self::Resets)
+    }
+
+    /// Whether a counter's result depends only on how much it grows, and not on its total.
+    pub(crate) const fn needs_only_growth(self) -> bool {
+        self.may_use_starts()
+            || matches!(self, Self::Delta | Self::Idelta | Self::Deriv | Self::Changes)
     }
 
     /// Whether the function is meant for counters only.

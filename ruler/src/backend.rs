@@ -81,6 +81,8 @@ pub struct QueryResult {
     pub value: Value,
     /// What could not be read. The value is partial unless this is empty.
     pub missing: Vec<String>,
+    /// Says so if the query takes deltas for the totals of a counter.
+    pub delta_warning: Option<String>,
 }
 
 /// A sample that a rule writes.

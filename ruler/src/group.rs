@@ -104,6 +104,8 @@ pub enum RuleError {
     Partial(Vec<String>),
     #[error("{0} is out of date, because a rule that it depends on failed or has not run yet")]
     OutdatedInput(String),
+    #[error("{0}")]
+    Deltas(String),
     #[error("waits until the missed evaluations of {0} are recorded")]
     AwaitedInput(String),
     #[error("the group waits for the samples that senders could not write during an outage")]

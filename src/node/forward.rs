@@ -8,7 +8,8 @@ use super::core::Core;
 use super::windows::{CHECK_EVERY, CLOSED_WITHIN, last_end};
 use m3_coordinator::forward::{BACKLOGS_AT_ONCE, Encoding, Target};
 use m3_formats::remote_write::forward::{
-    append_begun, append_floats, append_histograms, compress, split, without_histograms,
+    append_begun, append_deltas, append_floats, append_histograms, compress, split,
+    without_histograms,
 };
 use m3_io::background::FailureLog;
 use m3_io::{Either, Notify, race, spawn, time};
@@ -22,6 +23,7 @@ const REMOTE_WRITE: Encoding = Encoding {
     append_floats,
     append_histograms,
     append_begun,
+    append_deltas,
     without_histograms,
     compress,
     split,

@@ -500,7 +500,7 @@ impl Worker {
         let targets = self.core.coordinator.forwarder.stats();
         stats.sites = Sites::new(&self.core.coordinator.remote_stats(), &targets);
         stats.problems = self.calls.relabeling.problems();
-        stats.problems.extend(stats.sites.nameless_problems(time::wall_ns()));
+        stats.problems.extend(stats.sites.series_problems(time::wall_ns()));
         let id = &self.core.shared.settings.config.host.id;
         stats.problems.extend(Sites::node_problems(id, &targets, time::wall_ns()));
         stats.shared_settings = self.calls.shared_settings();

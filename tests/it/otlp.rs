@@ -1,5 +1,6 @@
 //! OpenTelemetry: deltas, the settings of the translation, and the paths that clients assume.
 
+mod deltas;
 mod grpc;
 
 use crate::harness::{Node, assert_contains, now_ms, wait_until};
@@ -43,7 +44,7 @@ fn deltas_of_writers_with_equal_times_add_up_and_copies_do_not() {
         assert_eq!(client.number("orders_total", ms), 30.0);
         assert_eq!(client.number("sum(increase(orders_total[1m]))", ms), 30.0);
         assert_eq!(client.number("rate(orders_total[1m] offset 1m)", ms + MINUTE_MS), 0.5);
-        assert_eq!(client.number("absent(increase(orders_total[1m]))", ms + MINUTE_MS), 1.0);
+        assert_eq!(client.number("increase(orders_total[1m])", ms + MINUTE_MS), 0.0);
     };
 
     for dialect in ["prometheus", "m3"] {

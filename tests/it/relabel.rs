@@ -33,7 +33,7 @@ fn write_rules(dir: &TempDir, rules: &str) {
     std::fs::rename(dir.path().join("rules.new"), dir.path().join("rules.yml")).unwrap();
 }
 
-fn start(rules: &str, config: &str, cores: &str) -> Node {
+pub fn start(rules: &str, config: &str, cores: &str) -> Node {
     let dir = Arc::new(TempDir::new("relabel"));
     write_rules(&dir, rules);
     std::fs::write(dir.path().join("n.yml"), config).unwrap();

@@ -3,21 +3,24 @@
 //! Replicas of a service without `service.instance.id` write to the same series, but each has its
 //! own `target_info`. A new series always arrives with its labels, so a resource is watched from
 //! then on, until it would have overlapped with another one for long enough. Writes of known series
-//! cost nothing.
+//! cost nothing. Replicas with equal resources are found by their start times instead.
 
 use super::{Audit, ROUND};
 use m3_coordinator::shared::Dialect;
-use m3_formats::otlp::TARGET_INFO;
+use m3_formats::otlp::{CounterPoint, TARGET_INFO, Writers};
 use m3_formats::points::DeltaNotes;
 use m3_ha::selector;
 use m3_io::spawn;
 use m3_io::time::{self, Monotonic};
 use m3_metric::labels::{METRIC_NAME, fields, is_delta};
+use m3_metric::murmur3::murmur3_32;
+use m3_metric::quote::quote;
 use m3_metric::value::Series;
 use m3_metric::{Labels, Sample, WriteBatch};
 use m3_status::problems::Topic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// Resources that overlap for less are taken for a rolling restart.
@@ -71,6 +74,29 @@ impl Audit {
              set otlp.delta to store"
         );
         self.problems.note(Topic::Otlp, "deltas by starts", text);
+    }
+
+    /// Reports the counters whose start times show several writers. The request adds `labels`.
+    pub(crate) fn compare_counters(
+        &self,
+        writers: &Mutex<Writers>,
+        points: &[CounterPoint],
+        labels: &Labels,
+    ) {
+        // Another export will do if another core has the lock.
+        let Ok(mut writers) = writers.try_lock() else { return };
+        let labels = murmur3_32(0, labels.as_bytes());
+
+        for point in points.iter().filter(|point| writers.has_several(point, labels)) {
+            let service = selector([("job", point.job.as_str())].into_iter());
+            let text = format!(
+                "several processes with equal OTLP resources write the series of {service}, so the \
+                 rates of their cumulative counters are wrong, such as that of {}. Give each its \
+                 own service.instance.id, or let them export deltas",
+                quote(&point.metric),
+            );
+            self.problems.note(Topic::Otlp, &format!("equal {service}"), text);
+        }
     }
 
     /// Watches the resources of an OTLP batch with labels. Each one's `target_info` follows its

@@ -11,7 +11,9 @@ use crate::message::Message;
 use crate::message::windows::{WindowsError, WindowsMessage};
 use crate::read::Sharded;
 use m3_dbnode::catalog::{Catalog, Source};
-use m3_dbnode::downsample::{Cover, Lookback, RollupShare, WINDOWS_AT_ONCE, WindowJob};
+use m3_dbnode::downsample::{
+    Cover, Lookback, RollupShare, WINDOWS_AT_ONCE, WindowJob, with_last_deltas,
+};
 use m3_dbnode::replica::Period;
 use m3_dbnode::request::{CoreRequest, ReadRaw, SumWindows};
 use m3_io::{boxed, oneshot};
@@ -229,7 +231,7 @@ impl<'a> Leader<'a> {
 
         for look in looks.iter().copied() {
             let Some((matchers, shards)) = next else { break };
-            let range_ns = window_job.range_ns(&what, look);
+            let range_ns = with_last_deltas(window_job.range_ns(&what, look));
             let read = self.read(matchers, range_ns);
             let request =
                 SumWindows { window_job: Arc::clone(window_job), look, read, rules, stamp_ms };

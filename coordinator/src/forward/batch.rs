@@ -6,6 +6,7 @@ use super::deferred::Deferred;
 use super::target::Shadow;
 use m3_dbnode::storage::SeriesSink;
 use m3_metric::Histogram;
+use m3_metric::deltas::DeltaPoint;
 use m3_metric::labels::{METRIC_NAME, fields};
 use m3_query::Samples;
 use std::rc::Rc;
@@ -26,6 +27,8 @@ pub struct Encoding {
     pub append_histograms: fn(&mut Vec<u8>, &[u8], &[(i64, Histogram)]),
     /// Appends a series of one sample with its time and start, and its float or histogram.
     pub append_begun: fn(&mut Vec<u8>, &[u8], (i64, i64), (f64, Option<&Histogram>)),
+    /// Appends a series of one sum of deltas with its time, and the points that it is the sum of.
+    pub append_deltas: fn(&mut Vec<u8>, &[u8], (i64, f64, Option<&Histogram>), &[DeltaPoint]),
     /// A body without its histograms, and its number of floats.
     pub without_histograms: fn(&[u8]) -> (Vec<u8>, u64),
     /// Makes a body of a message.
@@ -39,6 +42,7 @@ pub(super) struct Request {
     pub samples: u64,
     /// How many of them are of series without a metric name.
     pub nameless: u64,
+    pub has_deltas: bool,
     /// The start of the windows that they are from; `None` for late samples.
     pub window_ms: Option<i64>,
 }
@@ -55,6 +59,7 @@ pub(super) struct Batch {
     message: Vec<u8>,
     samples: u64,
     nameless: u64,
+    has_deltas: bool,
     window_ms: Option<i64>,
     /// The requests that the open one has to follow.
     chain: Chain,
@@ -77,6 +82,7 @@ impl Batch {
             message: Vec::new(),
             samples: 0,
             nameless: 0,
+            has_deltas: false,
             window_ms,
             chain: Vec::new(),
             chains: Vec::new(),
@@ -104,6 +110,7 @@ impl Batch {
             body,
             samples: std::mem::take(&mut self.samples),
             nameless: std::mem::take(&mut self.nameless),
+            has_deltas: std::mem::take(&mut self.has_deltas),
             window_ms: self.window_ms,
         });
     }
@@ -119,7 +126,7 @@ impl Batch {
 impl SeriesSink for Batch {
     /// Floats and histograms go into separate entries, since Prometheus appends all floats of an
     /// entry before its histograms.
-    fn push(&mut self, labels: &[u8], samples: &Samples<'_>) {
+    fn push(&mut self, labels: &[u8], samples: &Samples<'_>, points: &[DeltaPoint]) {
         debug_assert!(self.chain.is_empty(), "a chain ends with the series that needed it");
         if self.shadow.is_some_and(|shadow| !shadow.includes(labels, &mut self.id)) {
             return;
@@ -139,13 +146,25 @@ impl SeriesSink for Batch {
             let is_next = |ms: &i64| histograms.first().is_none_or(|(other, _)| ms <= other);
             let mut count = times_ms.partition_point(is_next).min(FLOATS_AT_ONCE);
 
-            if !starts.is_empty() {
+            if !starts.is_empty() || !points.is_empty() {
                 let histogram = histograms.first().filter(|_| count == 0);
                 let ms = histogram.map_or_else(|| times_ms[0], |(ms, _)| *ms);
-                let start = starts.binary_search_by_key(&ms, |(ms, _)| *ms);
-                let times = (ms, start.map_or(0, |at| starts[at].1));
-                let value = (values.first().copied().unwrap_or(0.0), histogram.map(|one| &one.1));
-                (self.encoding.append_begun)(&mut self.message, labels, times, value);
+                let value = values.first().copied().unwrap_or(0.0);
+                let content = histogram.map(|one| &one.1);
+
+                if points.is_empty() {
+                    let start = starts.binary_search_by_key(&ms, |(ms, _)| *ms);
+                    let times = (ms, start.map_or(0, |at| starts[at].1));
+                    let append = self.encoding.append_begun;
+                    append(&mut self.message, labels, times, (value, content));
+                } else {
+                    let until = |ms: i64| points.partition_point(|one| one.time.to_ms() <= ms);
+                    let own = &points[until(ms.saturating_sub(1))..until(ms)];
+                    let append = self.encoding.append_deltas;
+                    append(&mut self.message, labels, (ms, value, content), own);
+                    self.has_deltas = true;
+                }
+
                 match histogram {
                     Some(_) => histograms = &histograms[1..],
                     None => (times_ms, values) = (&times_ms[1..], &values[1..]),

@@ -37,6 +37,11 @@ pub const NAMELESS: &str = "is sent series without a metric name, such as Graphi
     drops them and reports success, so they count as unconfirmed. To leave them out, give it the \
     selector '{__name__!=\"\"}'";
 
+/// What it means that a target other than m3ring is sent deltas.
+pub const DELTAS: &str = "is sent series of deltas, which it may take for cumulative counters. \
+    Query them there with sum_over_time() in place of increase(), or leave them out with the \
+    selector '{__temporality__=\"\"}'";
+
 impl SendError {
     /// Whether the target objects to samples. Any other status is its own trouble or a mistake in
     /// the configuration.
@@ -261,6 +266,12 @@ impl Sender {
                 tracing::warn!("the forwarding target {} {NAMELESS}", self.settings.name);
             }
             stats.last_nameless_ns = stats.last_success_ns;
+        }
+        if request.has_deltas && receiver == Receiver::Other {
+            if stats.last_deltas_ns.is_none() {
+                tracing::warn!("the forwarding target {} {DELTAS}", self.settings.name);
+            }
+            stats.last_deltas_ns = stats.last_success_ns;
         }
     }
 

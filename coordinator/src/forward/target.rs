@@ -118,6 +118,8 @@ pub struct TargetStats {
     pub unconfirmed_samples: u64,
     /// When it was last sent series without a metric name, which it may drop.
     pub last_nameless_ns: Option<i64>,
+    /// When it was last sent deltas, if it is no m3ring.
+    pub last_deltas_ns: Option<i64>,
     pub last_rejection: Option<(i64, String)>,
     pub requests: u64,
     /// Requests that failed and were sent again.

@@ -52,14 +52,13 @@ impl RawRead {
         }
         read
     }
+}
 
-    /// Drops the samples that only the [extended](Self::extended) read has. Returns whether any
-    /// are left.
-    fn trim(&self, DetailedSeries { series, details }: &mut DetailedSeries) -> bool {
-        let (from_ms, _) = details::times_of(&self.query, details);
-        retain(series, |ms| ms >= from_ms);
-        !(series.points.is_empty() && series.histograms.is_empty())
-    }
+/// Drops the samples that a `query` does not ask for. Returns whether any are left.
+fn trim(query: &SeriesQuery, DetailedSeries { series, details }: &mut DetailedSeries) -> bool {
+    let (from_ms, _) = details::times_of(query, &series.labels, details);
+    retain(series, |ms| ms >= from_ms);
+    !(series.points.is_empty() && series.histograms.is_empty())
 }
 
 /// The warning of a node that has nothing for another site, since it does not ask its own remotes.
@@ -191,8 +190,9 @@ impl QueryEngine {
             }
 
             if extended.query.start_ms < read.query.start_ms {
+                let query = read.for_site();
                 for mut one in std::mem::take(all) {
-                    if read.trim(&mut one) {
+                    if trim(&query, &mut one) {
                         all.push(one);
                     }
                     turn.next_if_over().await;

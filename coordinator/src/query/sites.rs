@@ -18,8 +18,8 @@ use crate::restriction::restrict;
 use m3_dbnode::read_range::ReadRange;
 use m3_dbnode::request::QueryRead;
 use m3_io::{boxed, time};
-use m3_metric::Matcher;
 use m3_metric::wire::{Reader, WireError};
+use m3_metric::{Matcher, Timestamp};
 use m3_query::{Fragment, FragmentEval, Partial, Samples};
 
 /// The memory that is first reserved for a site's decoded partial results, at least.
@@ -150,7 +150,8 @@ impl QueryEngine {
                 warn_of_resolution(&mut notes, range_ms, resolutions.map(|(_, ms)| *ms));
             }
 
-            let mut evaluation = FragmentEval::new(fragment);
+            let now_ms = Timestamp(self.node.now_ns()).to_ms();
+            let mut evaluation = FragmentEval::new(fragment).at_present(now_ms);
             let mut held = context.memory.hold();
             let mut turn = self.node.turns().begin_for(context.memory.owner()).await;
 

@@ -9,6 +9,8 @@ use super::SeriesQuery;
 use super::merge::DetailedSeries;
 use m3_dbnode::read_range::{RESOLUTIONS_BEFORE, ReadRange, range_ns};
 use m3_dbnode::request::{QueryRead, SeriesDetails};
+use m3_metric::deltas::IDLE_MAX;
+use m3_metric::labels::is_delta;
 use m3_metric::value::Series;
 use m3_metric::{Labels, MatchOp, Matcher};
 use m3_query::resolution::VALID_FOR;
@@ -19,8 +21,10 @@ const REQUEST_LABEL: &str = "__m3ring_fanout__";
 const SAMPLES: &str = "samples";
 const RESOLUTIONS: &str = "resolutions";
 const STARTS: &str = "starts";
+/// The stored times of deltas, in nanoseconds where a series has milliseconds.
+const POINTS: &str = "points";
 const AHEAD: &str = "ahead";
-/// The label of a series that lists [`RESOLUTIONS`] or [`STARTS`].
+/// The label of a series that lists [`RESOLUTIONS`], [`STARTS`] or [`POINTS`].
 const DETAIL_LABEL: &str = "__m3ring_details__";
 
 /// The matcher that marks a read of a site.
@@ -35,7 +39,8 @@ pub(crate) fn marker(for_query: Option<QueryRead>) -> Matcher {
 }
 
 /// Whether a read comes from a site, directly or through a Prometheus.
-pub(crate) fn is_marker(matcher: &Matcher) -> bool {
+#[must_use]
+pub fn is_marker(matcher: &Matcher) -> bool {
     matcher.name == REQUEST_LABEL
 }
 
@@ -55,12 +60,21 @@ pub(crate) fn wanted_by(query: &SeriesQuery) -> Option<QueryRead> {
     wants(query, RESOLUTIONS).then(|| QueryRead { reach, uses_starts: wants(query, STARTS) })
 }
 
-/// The times that a response may have of a series. A downsampled sample counts beyond its time.
-pub(crate) fn times_of(query: &SeriesQuery, details: &SeriesDetails) -> (i64, i64) {
+/// The times that a response may have of a series. A downsampled sample counts beyond its time,
+/// and so does a delta.
+pub(crate) fn times_of(
+    query: &SeriesQuery,
+    labels: &Labels,
+    details: &SeriesDetails,
+) -> (i64, i64) {
+    let is_for_query = wants(query, RESOLUTIONS);
+    let idle_ms = if is_for_query && is_delta(labels.as_bytes()) { IDLE_MAX.to_ms() } else { 0 };
+    let start_ms = query.start_ms.saturating_sub(idle_ms);
+
     let resolution_ms = details.resolutions.iter().map(|(_, ms)| *ms).max().unwrap_or(0);
     let after = if wants(query, AHEAD) { VALID_FOR } else { 0 };
     (
-        query.start_ms.saturating_sub(resolution_ms.saturating_mul(RESOLUTIONS_BEFORE)),
+        start_ms.saturating_sub(resolution_ms.saturating_mul(RESOLUTIONS_BEFORE)),
         query.end_ms.saturating_add(resolution_ms.saturating_mul(after)),
     )
 }
@@ -72,7 +86,8 @@ pub(crate) fn encode(DetailedSeries { series, details }: &DetailedSeries) -> Vec
     resolutions.iter_mut().for_each(|(until_ms, _)| *until_ms = last_ms.min(*until_ms));
     resolutions.dedup_by_key(|(until_ms, _)| *until_ms);
 
-    let lists = [(RESOLUTIONS, &resolutions), (STARTS, &details.starts)];
+    let points = Vec::from_iter(details.points_ns.iter().map(|time_ns| (*time_ns, 1)));
+    let lists = [(RESOLUTIONS, &resolutions), (STARTS, &details.starts), (POINTS, &points)];
     let lists = lists.into_iter().filter(|(_, list)| list.iter().any(|(_, ms)| *ms != 0));
     let encode = |(kind, list): (&str, &Vec<(i64, i64)>)| {
         let mut labels = series.labels.to_builder();
@@ -91,6 +106,7 @@ pub(crate) fn decode(pieces: &mut Vec<Series>) -> BTreeMap<Labels, SeriesDetails
         let entries = list.points.iter().map(|(time_ms, ms)| (*time_ms, *ms as i64));
         match list.labels.get(DETAIL_LABEL) {
             Some(STARTS) => details.starts.extend(entries),
+            Some(POINTS) => details.points_ns.extend(entries.map(|(time_ns, _)| time_ns)),
             Some(RESOLUTIONS) => details.resolutions.extend(entries.filter(|(_, ms)| *ms >= 0)),
             _ => {}
         }
@@ -99,6 +115,10 @@ pub(crate) fn decode(pieces: &mut Vec<Series>) -> BTreeMap<Labels, SeriesDetails
     for list in all.values_mut().flat_map(|of| [&mut of.starts, &mut of.resolutions]) {
         list.sort_unstable();
         list.dedup_by_key(|(time_ms, _)| *time_ms);
+    }
+    for SeriesDetails { points_ns, .. } in all.values_mut() {
+        points_ns.sort_unstable();
+        points_ns.dedup();
     }
     all
 }

@@ -352,8 +352,9 @@ async fn checked(
         if budget.end_slice() || (number + 1).is_multiple_of(SERIES_PER_YIELD) {
             yield_now().await;
         }
-        let widened = details.get(&piece.labels).map(|of| details::times_of(query, of));
-        let (first_ms, last_ms) = widened.unwrap_or((query.start_ms, query.end_ms));
+        let none = Default::default();
+        let of_piece = details.get(&piece.labels).unwrap_or(&none);
+        let (first_ms, last_ms) = details::times_of(query, &piece.labels, of_piece);
         retain(&mut piece, |ms| (first_ms..=last_ms).contains(&ms));
         if piece.weight() == 0 || !matchers.matches_within(piece.labels.as_bytes(), &budget)? {
             continue;

@@ -5,6 +5,8 @@
 //! counts wherever it has samples, and a later one only before, after and in its gaps. Deltas are
 //! not scraped, so all of them count, and copies once.
 
+mod deltas;
+
 use m3_dbnode::request::SeriesDetails;
 use m3_metric::ResetHint;
 use m3_metric::labels::is_delta;
@@ -39,8 +41,7 @@ type Live = (i64, f64);
 /// source is no reset. Returns whether the sources have different counters under these labels.
 pub(crate) fn merge(first: &mut DetailedSeries, later: DetailedSeries, is_counter: bool) -> bool {
     if is_delta(first.series.labels.as_bytes()) {
-        merge_deltas(first, later);
-        return false;
+        return deltas::merge(first, later);
     }
 
     let DetailedSeries { series: mut later, details: later_details } = later;
@@ -83,30 +84,6 @@ pub(crate) fn merge(first: &mut DetailedSeries, later: DetailedSeries, is_counte
         }
     }
     are_different
-}
-
-/// Unites deltas. A downsampled one stands for the other source's finer samples in its window.
-fn merge_deltas(first: &mut DetailedSeries, mut later: DetailedSeries) {
-    let remove_covered = |finer: &mut DetailedSeries, coarser: &DetailedSeries| {
-        let windows = live_samples(&coarser.series);
-        retain(&mut finer.series, |ms| {
-            let start_ms = ms.saturating_sub(resolution_at(&finer.details.resolutions, ms));
-            next_ms(&windows, start_ms).is_none_or(|end_ms| {
-                let resolution_ms = resolution_at(&coarser.details.resolutions, end_ms);
-                end_ms < ms || start_ms < end_ms.saturating_sub(resolution_ms)
-            })
-        });
-    };
-    remove_covered(&mut later, first);
-    remove_covered(first, &later);
-
-    let mut own: Vec<i64> = times(&first.series).collect();
-    own.sort_unstable();
-    retain(&mut later.series, |ms| own.binary_search(&ms).is_err());
-
-    let added = live_samples(&later.series);
-    add_samples(&mut first.series, later.series);
-    add_details(first, &later.details, &added);
 }
 
 /// Whether each sample of one source that can be compared is far from the other source's samples

@@ -119,8 +119,9 @@ impl Share {
         Some(())
     }
 
-    /// Whether two samples have the same ordinal and time, and may differ.
-    pub(super) fn has_conflicts(&self) -> bool {
+    /// Whether two samples have the same ordinal and time, and may differ. Equal deltas count too,
+    /// since they add up.
+    pub(super) fn has_conflicts(&self, has_deltas: bool) -> bool {
         let samples = self.samples.as_slice();
         // Most requests have their series in the order of the ordinals, one time after the other.
         let place =
@@ -129,7 +130,7 @@ impl Share {
             return false;
         }
 
-        let has_histograms = self.samples.histogram_count() > 0;
+        let ignores_values = has_deltas || self.samples.histogram_count() > 0;
         let key = |sample: &Sample| (sample.series.to_ordinal(), sample.timestamp);
         let has_conflicts = |samples: &[Sample]| {
             // Ordinals were assigned in the order in which the series are sent.
@@ -139,7 +140,7 @@ impl Share {
             let mut sorted = samples.to_vec();
             sorted.sort_by_key(key);
             let mut pairs = sorted.array_windows();
-            pairs.any(|[a, b]| key(a) == key(b) && (has_histograms || a.value_bits != b.value_bits))
+            pairs.any(|[a, b]| key(a) == key(b) && (ignores_values || a.value_bits != b.value_bits))
         };
 
         // A load often has all series at one time, then all at the next.

@@ -241,7 +241,8 @@ impl WindowBuilder<'_> {
     /// Stores the samples of a dropped series that its next rates need, if they come from a tier.
     fn take_over(&self, series: Current<'_>, samples: &[(i64, f64)], out: &mut WindowValues) {
         let Some(inputs) = self.taken_over_to.filter(|_| series.is_dropped) else { return };
-        if series.outputs.iter().all(|output| output.reach == Reach::Window) {
+        let has_rates = series.outputs.iter().any(|output| output.reach > Reach::Window);
+        if !has_rates || is_delta(series.labels) {
             return;
         }
 

@@ -5,8 +5,10 @@
 //! unaggregated namespace. Each series is matched once.
 
 use super::Downsampler;
+use super::job::earliest_counted_ns;
 use super::kept::{KeptWindows, TOO_LATE};
 use m3_aggregator::{Observed, Slot};
+use m3_metric::deltas::is_interval;
 use m3_metric::{Details, Labels, NamespaceId, Sample, Samples, SeriesOrdinal, SeriesRef};
 use m3_shard::commitlog::Payload;
 use m3_shard::series::SampleRoute;
@@ -101,8 +103,9 @@ impl Downsampler {
                 Input::Series(input) => {
                     inputs.push(Sample { series: SeriesRef::ordinal(input), ..sample });
                     written.watched.push(SeriesSample { series, ts_ns, bits });
-                    let stamp_ms = extra.map_or(0, |extra| extra.details.stamp_ms);
-                    inputs.note_details(Details::stamped(stamp_ms));
+                    let details = extra.map_or(Details::NONE, |extra| extra.details);
+                    let start_ms = if is_interval(details.start_ms) { details.start_ms } else { 0 };
+                    inputs.note_details(Details { start_ms, ..details });
                 }
             }
         }
@@ -191,6 +194,7 @@ impl Downsampler {
 
             let mut levels = entry.levels;
             let mut is_late = false;
+            let earliest_ns = earliest_counted_ns(sample.ts_ns);
 
             while levels != 0 {
                 let number = levels.trailing_zeros();
@@ -198,19 +202,26 @@ impl Downsampler {
 
                 let windows = &mut self.levels[number as usize];
                 let slot = Slot(entry.slot);
-                let observed = match are_stored {
+                let mut late_ns = (sample.ts_ns, sample.ts_ns);
+
+                // Only storage knows in which of two windows a delta at their boundary counts.
+                let is_at_boundary = earliest_ns < sample.ts_ns
+                    && windows.end_of(earliest_ns) < windows.end_of(sample.ts_ns);
+                let mut observed = match are_stored && !is_at_boundary {
                     true => windows.observe(slot, sample.ts_ns, f64::from_bits(sample.bits)),
                     false => windows.mark_dirty(slot, sample.ts_ns),
                 };
+                if is_at_boundary && windows.mark_dirty(slot, earliest_ns) == Observed::Later {
+                    let is_next_closed = observed == Observed::Later;
+                    late_ns =
+                        (earliest_ns, if is_next_closed { sample.ts_ns } else { earliest_ns });
+                    observed = Observed::Later;
+                }
 
                 if observed == Observed::Later {
                     self.stats.late += 1;
                     is_late = true;
-                    self.note_late(
-                        (number as u8, entry.slot),
-                        (sample.ts_ns, sample.ts_ns),
-                        now_ns,
-                    );
+                    self.note_late((number as u8, entry.slot), late_ns, now_ns);
                 }
                 self.stats.samples += 1;
             }
@@ -218,7 +229,7 @@ impl Downsampler {
             // No aggregate includes a NaN, and so none lacks it.
             if is_late && !f64::from_bits(sample.bits).is_nan() {
                 let accepted = accepted.get_or_insert_with(|| self.accepted_windows(now_ns));
-                self.check_late((entry.slot, sample.ts_ns), to, (accepted, now_ns), written);
+                self.check_late((entry.slot, earliest_ns), to, (accepted, now_ns), written);
             }
         }
     }

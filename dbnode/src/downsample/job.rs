@@ -8,6 +8,7 @@
 
 use super::Downsampling;
 use m3_aggregator::{Cover, Output, Reach, Rollup, Summary, Target};
+use m3_metric::time::{NS_PER_MS, NS_PER_S};
 use m3_metric::wire::{numbers, record};
 use m3_metric::{Labels, Matcher, Span, StoragePolicy};
 use std::collections::{HashMap, HashSet};
@@ -24,6 +25,26 @@ const ROLLUPS_REMEMBER_NS: i64 = 5 * 60 * 1_000_000_000;
 /// How long a series' rate remembers the last window with a value.
 pub(super) fn remembered_ns(resolution_ns: i64) -> i64 {
     REMEMBERED_NS.max(resolution_ns.saturating_mul(2))
+}
+
+/// Whether a sample is in the first millisecond of a second. A delta there may belong to the window
+/// that ends with it ([`m3_metric::deltas::counted_ms`]).
+#[inline]
+pub(crate) const fn may_end_window(ts_ns: i64) -> bool {
+    ts_ns.rem_euclid(NS_PER_S) < NS_PER_MS
+}
+
+/// The earliest instant for which a written sample may count. Only deltas have nanoseconds.
+#[inline]
+pub(crate) const fn earliest_counted_ns(ts_ns: i64) -> i64 {
+    let is_at_end = may_end_window(ts_ns) && ts_ns % NS_PER_S != 0;
+    if is_at_end { ts_ns.saturating_sub(NS_PER_MS) } else { ts_ns }
+}
+
+/// The range to read for the samples of some windows, with the deltas at the end of the last one.
+#[must_use]
+pub const fn with_last_deltas((from_ns, to_ns): (i64, i64)) -> (i64, i64) {
+    (from_ns, to_ns.saturating_add(NS_PER_MS))
 }
 
 /// The windows that are computed together, identified by their end times.

@@ -1,13 +1,102 @@
-//! Adds up the deltas that several writers have stored in one millisecond, since queries, exports
-//! and other sites know no finer times (decision 0073).
+//! Reads of deltas (decision 0073). Queries look further back for them, and the points that several
+//! writers have stored in one millisecond are added up, since queries know no finer times.
 //!
 //! OTLP never stores a delta at a whole millisecond. A sample there is such a sum, which an import
 //! or another site has delivered. It may be a copy of the others, so only the larger one counts.
 
-use m3_metric::time::NS_PER_MS;
-use m3_metric::{Histogram, Timestamp, is_stale};
+use super::budget::ReadBudget;
+use super::find::{Matches, Purpose, Scanner};
+use crate::catalog::Source;
+use crate::error::FetchError;
+use crate::read_range::ReadRange;
+use m3_metric::deltas::{self, DeltaPoint, export_of};
+use m3_metric::{Histogram, Matcher, NamespaceId, ShardSet, Timestamp, is_stale};
 use m3_query::sum_of_deltas;
 use m3_shard::ReadBuffer;
+
+impl Scanner {
+    /// The range of a read, with the time before it if a query needs that for its deltas: a series
+    /// that is silent in its range counts as zero. Without deltas that costs a lookup in memory,
+    /// and one in each file of that time, which is cached.
+    pub(super) async fn reach_for_deltas(
+        &self,
+        sources: &[Source],
+        selectors: &[&[Matcher]],
+        (reach, shards): (ReadRange, Option<&ShardSet>),
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<ReadRange, FetchError> {
+        let extended = reach.for_deltas();
+        if extended == reach {
+            return Ok(reach);
+        }
+
+        for source in sources {
+            let (from_ns, _) = extended.at(source.resolution_ms, i64::MIN);
+            let range_ns = (from_ns, reach.range_ns.0);
+            if !self.may_have_deltas(source.namespace, range_ns, budget).await? {
+                continue;
+            }
+
+            let with_label = |one: &&[Matcher]| [one, &[deltas::matcher()][..]].concat();
+            let owned = Vec::from_iter(selectors.iter().map(with_label));
+            let of_deltas = Vec::from_iter(owned.iter().map(Vec::as_slice));
+            let purpose = Purpose::Samples;
+            let find = self.find(source.namespace, &of_deltas, range_ns, shards, purpose, budget);
+            let found = Box::pin(find).await?;
+            if !found.memory.is_empty() || !found.files.is_empty() {
+                return Ok(extended);
+            }
+        }
+        Ok(reach)
+    }
+
+    /// False if a namespace has no deltas in memory, and none in the files of a range.
+    async fn may_have_deltas(
+        &self,
+        namespace: NamespaceId,
+        (from_ns, to_ns): (i64, i64),
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<bool, FetchError> {
+        let known = self.state.with(namespace, |store| {
+            (!store.search_all_time(&self.deltas).is_empty(), store.volumes().list())
+        });
+        let Some((false, volumes)) = known else { return Ok(known.is_some()) };
+
+        for volume in volumes.iter().filter(|volume| volume.name.overlaps(from_ns, to_ns)) {
+            let may_have = match volume.known_to_have_deltas() {
+                Some(has_deltas) => has_deltas,
+                None => budget.wait(Box::pin(volume.may_have_deltas(&self.deltas))).await?,
+            };
+            if may_have {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether any series of a search has deltas.
+    pub(super) fn has_found_deltas(&self, namespace: NamespaceId, found: &Matches) -> bool {
+        let in_memory = self.state.with(namespace, |store| store.search_all_time(&self.deltas));
+        in_memory.is_some_and(|all| !all.and(&found.memory).is_empty())
+            || found.files.iter().any(|of| {
+                let all = of.file.labels().search(&self.deltas);
+                !all.is_empty() && !all.and(&of.rows).is_empty()
+            })
+    }
+}
+
+/// Copies the points of a series of deltas before [`finish`] adds them up.
+pub(super) fn copy_points(buffer: &mut ReadBuffer, points: &mut Vec<DeltaPoint>) {
+    buffer.runs.settle();
+    let runs = &buffer.runs;
+    let mut histograms = runs.histograms().iter().peekable();
+
+    for (at, (time_ns, value)) in runs.times().iter().zip(runs.values()).enumerate() {
+        let histogram = histograms.next_if(|one| one.0 == *time_ns).map(|one| one.1.clone());
+        let start_ms = runs.details().get(at).map_or(0, |details| details.start_ms);
+        points.push(DeltaPoint { time: Timestamp(*time_ns), start_ms, value: *value, histogram });
+    }
+}
 
 /// Like [`ReadBuffer::finish`], but a series of deltas gets the sum of each millisecond. Returns
 /// whether floats were added up.
@@ -32,7 +121,7 @@ fn is_same_ms(a_ns: i64, b_ns: i64) -> bool {
 
 /// Splits the samples of one millisecond into the copy, if there is one, and the others.
 fn split_copy<T>(first_ns: i64, samples: &[T]) -> (&[T], &[T]) {
-    samples.split_at(usize::from(first_ns % NS_PER_MS == 0))
+    samples.split_at(usize::from(export_of(Timestamp(first_ns)) == 0))
 }
 
 #[cold]

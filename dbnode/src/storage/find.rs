@@ -11,7 +11,7 @@ use crate::retention::Cutoffs;
 use crate::turn::QueryTurns;
 use m3_index::{Matchers, PatternCache, Postings, search_work_max};
 use m3_metric::go_regex::Budget;
-use m3_metric::{Matcher, NamespaceId, SeriesOrdinal, ShardSet, Timestamp};
+use m3_metric::{Matcher, NamespaceId, SeriesOrdinal, ShardSet, Timestamp, deltas};
 use m3_shard::block::{Access, BlockError, BlockFile, BlockName, BlockSummary};
 use m3_shard::block::{Content, DeletedSamples, Extract};
 use m3_shard::select::Selection;
@@ -104,6 +104,8 @@ pub(super) struct Scanner {
     pub(super) flusher: Rc<FlushManager>,
     pub(super) turns: QueryTurns,
     patterns: RefCell<PatternCache>,
+    /// Matches the series of deltas.
+    pub(super) deltas: Matchers,
 }
 
 impl Scanner {
@@ -112,7 +114,9 @@ impl Scanner {
         files: Rc<BlockFiles>,
         flusher: Rc<FlushManager>,
     ) -> Self {
-        Self { state, files, flusher, turns: QueryTurns::default(), patterns: RefCell::default() }
+        let deltas = Matchers::compile(&[deltas::matcher()]).expect("an equality compiles");
+        let turns = QueryTurns::default();
+        Self { state, files, flusher, turns, patterns: RefCell::default(), deltas }
     }
 
     pub(super) fn no_memory(&self) -> FetchError {

@@ -13,6 +13,7 @@ use crate::request::{
 };
 use hashbrown::HashMap;
 use m3_io::{CoreId, boxed};
+use m3_metric::deltas::DeltaPoint;
 use m3_metric::{Histogram, Sample, SeriesOrdinal, ShardSet, Span, Timestamp};
 use m3_query::Samples;
 use m3_shard::{LabelPicker, LearnedSeries, NamespaceStore, ReadBuffer};
@@ -28,8 +29,8 @@ const HASH_CLASSES: u32 = 1 << 20;
 
 /// Collects the series that are read for a target.
 pub trait SeriesSink {
-    /// Adds a series that has samples.
-    fn push(&mut self, labels: &[u8], samples: &Samples<'_>);
+    /// Adds a series that has samples. For deltas, `points` include those that they are sums of.
+    fn push(&mut self, labels: &[u8], samples: &Samples<'_>, points: &[DeltaPoint]);
     fn memory_bytes(&self) -> usize;
 }
 
@@ -250,6 +251,7 @@ impl WindowManager {
         drop(room);
         reader.read_for_query(false);
         reader.want_details(true);
+        reader.points = Some(Vec::new());
 
         let bytes_max = OUTPUT_BYTES + OUTPUT_BYTES_PER_SERIES * reader.selection.len();
         let mut picker = LabelPicker::new(None);
@@ -285,7 +287,8 @@ impl WindowManager {
 
             let samples = chosen.of(&reader.buffer, wanted, &omitted);
             if !samples.values.is_empty() || !samples.histograms.is_empty() {
-                sink.push(reader.selection.pick(store, at, &mut picker).0, &samples);
+                let points = reader.points.as_deref().unwrap_or_default();
+                sink.push(reader.selection.pick(store, at, &mut picker).0, &samples, points);
             }
             if is_bounded && sink.memory_bytes() > bytes_max {
                 return Ok(None);

@@ -3,10 +3,12 @@
 use super::find::{FileRows, Purpose};
 use super::windows::WindowManager;
 use crate::downsample::DirtyRecord;
+use crate::downsample::earliest_counted_ns;
 use crate::error::FetchError;
 use crate::request::{Destination, LateRequest, LateResponse, Origin};
 use m3_io::budget::Share;
 use m3_io::{Pass, boxed, file, time};
+use m3_metric::time::NS_PER_MS;
 use m3_metric::{Matcher, NamespaceId, Samples, SeriesOrdinal, Span};
 use m3_shard::ReadBuffer;
 use std::io::ErrorKind;
@@ -178,12 +180,16 @@ impl WindowManager {
         // A branch-free pass first, since almost always no sample is late.
         let first_ns = times_ns().fold(i64::MAX, i64::min);
         let closed_ns = self.downsampler.borrow().closed_until();
-        if first_ns >= closed_ns {
+        if first_ns.saturating_sub(NS_PER_MS) >= closed_ns {
             return None;
         }
 
+        let counted_ns = times_ns().flat_map(|ts_ns| [earliest_counted_ns(ts_ns), ts_ns]);
+        let mut late_ns = counted_ns.filter(|ts_ns| *ts_ns < closed_ns).peekable();
+        late_ns.peek()?;
+
         let pass = self.late_writes.enter();
-        self.downsampler.borrow_mut().expect_late(times_ns().filter(|ts_ns| *ts_ns < closed_ns));
+        self.downsampler.borrow_mut().expect_late(late_ns);
         self.save_late().await;
         pass
     }

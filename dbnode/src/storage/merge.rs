@@ -13,10 +13,11 @@ use super::peer_series::Scope;
 use super::reader::NamespaceReader;
 use super::state::CoreState;
 use crate::catalog::Source;
+use crate::downsample::may_end_window;
 use crate::error::FetchError;
 use crate::read_range::ReadRange;
 use crate::retention::Cutoffs;
-use m3_metric::{Histogram, Matcher, Span};
+use m3_metric::{Histogram, Matcher, Span, Timestamp};
 use m3_query::resolution::VALID_FOR;
 use m3_query::{Fragment, Samples};
 use m3_shard::select::{Selection, Union};
@@ -97,6 +98,9 @@ impl Scanner {
         scope: Scope<'a>,
         mut budget: ReadBudget<'a>,
     ) -> Result<SeriesReader<'a>, FetchError> {
+        let wanted = (reach, scope.shards);
+        let reach = self.reach_for_deltas(sources, selectors, wanted, &mut budget).await?;
+
         let mut parts = Vec::with_capacity(sources.len());
         let mut warnings = Vec::new();
         let mut reads_all_raw = false;
@@ -204,6 +208,19 @@ impl SeriesReader<'_> {
         self.parts.iter_mut().for_each(|part| part.reader.want_details(is_wanted));
     }
 
+    /// Has later reads keep [`Self::points_ns`].
+    pub(super) fn want_points(&mut self) {
+        let raw = self.parts.iter_mut().filter(|part| part.resolution_ms == 0);
+        raw.for_each(|part| part.reader.points = Some(Vec::new()));
+    }
+
+    /// The stored times of the current series' raw deltas.
+    pub(super) fn points_ns(&self) -> Vec<i64> {
+        let present = self.parts.iter().filter(|part| part.is_present);
+        let points = present.filter_map(|part| part.reader.points.as_ref()).flatten();
+        points.map(|point| point.time.0).collect()
+    }
+
     /// Charges the evaluation of a series, which may cost far more than reading its samples.
     pub(super) const fn note_work(&mut self, samples: usize) {
         self.budget.spend(samples);
@@ -284,7 +301,8 @@ impl SeriesReader<'_> {
     }
 
     /// Appends the stored samples of the current series to `out`, in order. For equal timestamps
-    /// the later source wins. A native histogram is a NaN, since it may have replaced a float.
+    /// the later source wins. A native histogram is a NaN, since it may have replaced a float. A
+    /// delta at a whole second is moved before it, into the window that it has counted.
     pub(super) fn copy_samples(&self, out: &mut Vec<(i64, f64)>) {
         let present = || self.parts.iter().filter(|part| part.is_present);
         let mut has_histograms = false;
@@ -310,6 +328,13 @@ impl SeriesReader<'_> {
                 }
                 is_same
             });
+        }
+
+        for (ts_ns, _) in out.iter_mut().filter(|one| may_end_window(one.0)) {
+            let ms = Timestamp(*ts_ns).to_ms();
+            if present().any(|part| part.reader.counted_ms(ms) < ms) {
+                *ts_ns = Span::from_ms(ms).0.saturating_sub(1);
+            }
         }
     }
 

@@ -21,7 +21,7 @@ use m3_metric::fetch::MetricStats;
 use m3_metric::labels::{METRIC_NAME, fields};
 use m3_metric::sample::histogram_weight;
 use m3_metric::value::Series;
-use m3_metric::{Labels, Matcher};
+use m3_metric::{Labels, Matcher, Timestamp};
 use m3_query::{FragmentEval, Partial, QueryError, Samples};
 use m3_shard::filter::{FILTERED_FROM_CORES, RequiredKeys};
 use m3_shard::{LabelPicker, PackedSeries};
@@ -94,7 +94,7 @@ impl Reads {
 
         let store = self.state.store.borrow();
         let may_match = |core: CoreId, source: &Source| {
-            let (from_ns, _) = reach.at(source.resolution_ms, i64::MIN);
+            let (from_ns, _) = reach.for_deltas().at(source.resolution_ms, i64::MIN);
             let filter = store.namespace(source.namespace).and_then(|of| of.extent().filter(core));
             filter.is_none_or(|filter| filter.may_match(&required, from_ns))
                 || second.is_some_and(|second| !second.of(core, source.namespace).is_empty())
@@ -160,7 +160,8 @@ impl Reads {
         }
 
         self.count_series(response.docs, response.matched.min(request.series_max))?;
-        let mut evaluation = FragmentEval::new(fragment);
+        let now_ms = Timestamp(self.state.now_ns()).to_ms();
+        let mut evaluation = FragmentEval::new(fragment).at_present(now_ms);
         let mut metrics = MetricCounts::default();
         let mut picker = LabelPicker::new(fragment.labels_used());
 
@@ -250,6 +251,9 @@ impl Reads {
         let mut series = series.await?;
         series.apply_retention_rules();
         series.want_starts(job.for_query.is_some_and(|query| query.uses_starts));
+        if job.for_query.is_some() && job.is_counted {
+            series.want_points();
+        }
 
         let mut warnings = std::mem::take(&mut series.warnings);
         warnings.extend(scope.second.iter().flat_map(|second| second.warnings()).cloned());
@@ -316,7 +320,8 @@ impl Reads {
             if let Some(details) = &mut details {
                 let starts = starts.to_vec();
                 let resolutions = resolutions.to_vec();
-                details.series.push(SeriesDetails { starts, resolutions });
+                let points_ns = series.points_ns();
+                details.series.push(SeriesDetails { starts, resolutions, points_ns });
             }
 
             let points = times_ms.iter().copied().zip(values.iter().copied());
@@ -347,10 +352,14 @@ impl Reads {
         let scope = Scope { shards: request.shards.as_deref(), second: None };
         let mut response = RawSeries::default();
         let mut bytes = 0;
+        let wanted = (request.reach, scope.shards);
+        let reach =
+            self.scanner.reach_for_deltas(&request.sources, &selectors, wanted, &mut budget);
+        let reach = reach.await?;
 
         for source in &request.sources {
             let from_ms = self.scanner.serves_from_ms(source, &request.sources);
-            let range_ns = request.reach.of_source(source, &request.sources, from_ms);
+            let range_ns = reach.of_source(source, &request.sources, from_ms);
             let (mut reader, missing) = self
                 .scanner
                 .reader(source.namespace, &selectors, range_ns, scope, &mut budget)

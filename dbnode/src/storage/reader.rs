@@ -9,6 +9,7 @@ use super::state::CoreState;
 use crate::error::FetchError;
 use crate::retention::Cutoffs;
 use m3_io::panics;
+use m3_metric::deltas::{DeltaPoint, counted_ms};
 use m3_metric::labels::is_delta;
 use m3_metric::time::NS_PER_MS;
 use m3_metric::{Matcher, NamespaceId};
@@ -38,6 +39,12 @@ pub(super) struct NamespaceReader<'a> {
     pub(super) buffer: ReadBuffer,
     /// Whether its values are sums of deltas, and so not those of its runs.
     pub(super) has_sums: bool,
+    /// Whether some series may have deltas, whose intervals are always read.
+    may_have_deltas: bool,
+    /// Whether the series that was read last has deltas.
+    is_delta: bool,
+    /// Its points before they were added up, if they are wanted.
+    pub(super) points: Option<Vec<DeltaPoint>>,
     /// The samples of other replicas.
     theirs: PeerSeries<'a>,
     /// The deletions of this replica and the others.
@@ -54,8 +61,18 @@ impl NamespaceReader<'_> {
 
     /// Sets whether later reads include the details of samples.
     pub(super) const fn want_details(&mut self, wants_details: bool) {
-        self.buffer.runs.want_details(wants_details);
-        self.theirs.runs.want_details(wants_details);
+        self.buffer.runs.want_details(wants_details || self.may_have_deltas);
+        self.theirs.runs.want_details(wants_details || self.may_have_deltas);
+    }
+
+    /// The millisecond by which a sample of the current series belongs to a window.
+    pub(super) fn counted_ms(&self, time_ms: i64) -> i64 {
+        if !self.is_delta {
+            return time_ms;
+        }
+        let details = &self.buffer.details;
+        let at = details.binary_search_by_key(&time_ms, |(ms, _)| *ms);
+        counted_ms(at.map_or(0, |at| details[at].1.start_ms), time_ms)
     }
 
     /// Lets later reads skip what query evaluation does not need.
@@ -102,6 +119,15 @@ impl NamespaceReader<'_> {
             && let Some(store) = self.state.store.borrow().namespace(self.namespace)
         {
             cutoffs.hide(&self.selection.labels(store, at), &mut self.buffer.runs);
+        }
+
+        self.is_delta =
+            self.may_have_deltas && has_deltas(self.state, self.namespace, &self.selection, at);
+        if let Some(points) = &mut self.points {
+            points.clear();
+            if self.is_delta {
+                deltas::copy_points(&mut self.buffer, points);
+            }
         }
 
         let is_delta = || has_deltas(self.state, self.namespace, &self.selection, at);
@@ -197,12 +223,13 @@ impl Scanner {
             self.find(namespace, selectors, range_ns, scope.shards, purpose, budget).await?;
         let warnings = std::mem::take(&mut found.warnings);
         let theirs = PeerSeries::new(scope, self.state.store.borrow().core(), namespace);
+        let may_have_deltas = !theirs.is_empty() || self.has_found_deltas(namespace, &found);
         let selection = self.select(namespace, found, &theirs, budget).await?;
         let range_ns = (from_ns.max(self.visible_from(namespace, purpose)), to_ns);
         let loaded = (0..0, LoadedSamples::default());
         let buffer = ReadBuffer::default();
 
-        let reader = NamespaceReader {
+        let mut reader = NamespaceReader {
             state: &self.state,
             namespace,
             selection,
@@ -213,10 +240,14 @@ impl Scanner {
             prefetched: 0,
             buffer,
             has_sums: false,
+            may_have_deltas,
+            is_delta: false,
+            points: None,
             theirs,
             tombstones: self.tombstones_of_both(namespace, scope)?,
             disk_bytes: 0,
         };
+        reader.want_details(false);
         Ok((reader, warnings))
     }
 

@@ -5,7 +5,9 @@
 use super::budget::ReadBudget;
 use super::peer_series::Scope;
 use super::windows::WindowManager;
-use crate::downsample::{Lookback, RollupShare, WindowBuilder, WindowShares, WindowValues};
+use crate::downsample::{
+    Lookback, RollupShare, WindowBuilder, WindowShares, WindowValues, with_last_deltas,
+};
 use crate::error::FetchError;
 use crate::replica_merge::SecondReplica;
 use crate::request::{CoreRequest, ReadRaw, Request, SumWindows};
@@ -95,7 +97,7 @@ impl WindowManager {
             let mut other_side = None;
             if is_alone && *pass == Lookback::Far {
                 let matchers = matchers.clone();
-                let reach = range_ns.into();
+                let reach = with_last_deltas(range_ns).into();
                 let far = ReadRaw { matchers, reach, ..read.clone() };
                 other_side = read_other_side(far).await.map_err(not_stored)?;
             }
@@ -215,8 +217,9 @@ impl WindowManager {
         let is_canceled = || pending.reply.is_abandoned();
         let budget = self.budget_for(pending, &is_canceled).await?;
         let selectors = [matchers];
+        let reach = with_last_deltas(range_ns).into();
         let mut series =
-            self.scanner.series(&read.sources, &selectors, range_ns.into(), scope, budget).await?;
+            self.scanner.series(&read.sources, &selectors, reach, scope, budget).await?;
         drop(room);
 
         let mut samples = Vec::new();
@@ -243,6 +246,7 @@ impl WindowManager {
 
             samples.clear();
             series.copy_samples(&mut samples);
+            samples.retain(|(ts_ns, _)| (range_ns.0..=range_ns.1).contains(ts_ns));
             if let Some(cutoffs) = &cutoffs
                 && let Some(labels) = series.labels(&self.state.store.borrow())
             {

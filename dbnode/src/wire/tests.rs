@@ -223,7 +223,7 @@ fn read_series(random: &mut Random) -> ReadSeries {
 
 fn series_details(random: &mut Random) -> SeriesDetails {
     let mut pairs = || some(random, |random| (time_ms(random), time_ms(random)));
-    SeriesDetails { starts: pairs(), resolutions: pairs() }
+    SeriesDetails { starts: pairs(), resolutions: pairs(), points_ns: some(random, time_ms) }
 }
 
 fn series_read(random: &mut Random) -> SeriesRead {

@@ -361,6 +361,8 @@ pub struct WriteOptions {
     pub needs_valid_lines: bool,
     /// Whether OTLP came by gRPC or to its own path, and not to that of another database.
     pub is_native_otlp: bool,
+    /// Whether the client is known to send no request twice.
+    pub is_never_retried: bool,
     /// How long the connection was idle before the request.
     pub idle: Duration,
 }

@@ -185,6 +185,7 @@ pub fn write_options(request: &Request) -> Result<WriteOptions, ApiError> {
     Ok(WriteOptions {
         needs_valid_lines: false,
         is_native_otlp: false,
+        is_never_retried: false,
         storage: write_storage(request)?,
         aggregate_only,
         is_forwarded,

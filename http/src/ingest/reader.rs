@@ -75,6 +75,8 @@ pub struct Body {
     /// The data points, for formats in which one point becomes several samples.
     pub points: PointTimes,
     pub deltas: DeltaNotes,
+    /// Some cumulative points of OTLP, which may show that a counter has several writers.
+    pub counters: Vec<otlp::CounterPoint>,
     /// Whether the labels are still unvalidated. If some turn out to be invalid, the body must be
     /// decoded again with [`BodyReader::read_strictly`].
     pub labels_unchecked: bool,
@@ -115,9 +117,9 @@ impl ValidatedBody {
 
 impl From<ValidatedBody> for Body {
     fn from(ValidatedBody { batch, decoded: (outcome, families, points) }: ValidatedBody) -> Self {
-        let deltas = points.deltas;
-        let points = points.times(&batch);
-        Self { batch, outcome, families, points, deltas, labels_unchecked: false }
+        let times = points.times(&batch);
+        let Points { deltas, counters, .. } = points;
+        Self { batch, outcome, families, points: times, deltas, counters, labels_unchecked: false }
     }
 }
 
@@ -295,6 +297,10 @@ impl BodyReader {
         };
         let options =
             if call.options.is_native_otlp { &self.native_otlp } else { &self.compatible_otlp };
+        let mut options = Cow::Borrowed(options);
+        if call.options.is_never_retried {
+            options.to_mut().is_never_retried = true;
+        }
 
         self.plain(call, body, limit.min(self.limits.decoded_bytes), |body, limits, batch| {
             let now = call.now;
@@ -316,8 +322,8 @@ impl BodyReader {
                     let (contents, families) = prometheus_text::decode(&body, now, limits, to)?;
                     return Ok((contents.outcome(), families, Points::default()));
                 }
-                Format::OtlpJson => otlp::decode_json(&body, options, now, limits, to)?,
-                _ => otlp::decode_cow(body, options, now, limits, to)?,
+                Format::OtlpJson => otlp::decode_json(&body, &options, now, limits, to)?,
+                _ => otlp::decode_cow(body, &options, now, limits, to)?,
             };
             Ok((read.contents.outcome(), read.families, read.points))
         })
@@ -506,6 +512,7 @@ impl BodyReader {
             families,
             points: PointTimes::default(),
             deltas: DeltaNotes::default(),
+            counters: Vec::new(),
             labels_unchecked,
         }
     }

@@ -12,7 +12,8 @@
 //!
 //! Points of delta temporality, which count what has happened since the previous point, are stored
 //! as they are, in series with the label `__temporality__="delta"`. Queries add them up, in any
-//! order of arrival and from any writer, and no state is needed (decision 0073).
+//! order of arrival and from any writer, and no state is needed (decision 0073). The metrics of
+//! one resource and scope are an *export*, and only an equal export is taken for a retry.
 //!
 //! Always holds: every point is in the batch with all its samples, or counted with its reason.
 //!
@@ -29,6 +30,7 @@ use crate::proto::{Reader, Value};
 use crate::sink::{CommonLabels, Rejection, Sink, check_len};
 use crate::{Contents, DecodeLimits, FormatError};
 use attributes::ResourceLabels;
+use m3_metric::deltas::stored_interval_ms;
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::time::NS_PER_MS;
@@ -52,10 +54,12 @@ mod options;
 mod scopes;
 mod series;
 mod values;
+mod writers;
 
 pub use json::JSON_BYTES_MAX;
 pub use names::Translation;
 pub use options::{DeltaPolicy, Options};
+pub use writers::{CounterPoint, Writers};
 
 /// Bytes of one point, or of a resource, in a request: its labels, its buckets and its exemplars.
 pub const POINT_BYTES_MAX: usize = 1 << 20;
@@ -72,7 +76,7 @@ const TEMPORALITY_DELTA: u64 = 1;
 const TEMPORALITY_CUMULATIVE: u64 = 2;
 
 /// What a request held besides its samples.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Exported {
     /// Sample counts; rejections are counted in points.
     pub contents: Contents,
@@ -127,7 +131,9 @@ fn read(
         shared: SharedPoints::default(),
         labels: CommonLabels::default(),
         has_delta_label: false,
-        writer: 0,
+        export: Bytes::new(),
+        export_offset: None,
+        counter: None,
         times: None,
         text: String::new(),
     };
@@ -225,8 +231,12 @@ struct Export<'a> {
     attributes: Attributes,
     /// Whether the current point gets the label of deltas.
     has_delta_label: bool,
-    /// For such a point: a hash of its resource, scope, metric and attributes.
-    writer: u32,
+    /// The current scope with its metrics.
+    export: Bytes,
+    /// Where its deltas are stored within their milliseconds, once it has any.
+    export_offset: Option<Span>,
+    /// Its cumulative point that is compared with those of other exports.
+    counter: Option<CounterPoint>,
     /// The labels of the current point.
     labels: CommonLabels,
     /// The first and last time of the resource's points.
@@ -259,6 +269,8 @@ impl Export<'_> {
             let (2, scope) = field? else { continue };
             self.scope = Scope::read(scope, self.options.translation)?;
             self.context.clear();
+            self.export = self.body.slice_ref(scope);
+            self.export_offset = None;
             for field in messages(scope) {
                 if let (2, metric) = field? {
                     self.metric(metric)?;
@@ -266,6 +278,7 @@ impl Export<'_> {
             }
         }
 
+        self.keep_counter();
         self.target_info()
     }
 
@@ -354,6 +367,10 @@ impl Export<'_> {
                 entry.unit = names::unit(unit);
             }
 
+            let is_counter = data.temporality == TEMPORALITY_CUMULATIVE
+                && (kind == Kind::Counter || metric_type == MetricType::Histogram);
+            let counter = is_counter.then(|| murmur3_32(self.scope.hash, name.as_bytes()));
+
             let mut plain = Default::default();
             let mut histogram = Default::default();
             let mut exponential = Default::default();
@@ -364,7 +381,9 @@ impl Export<'_> {
                 let before = self.sink.mark();
                 self.read.points.begin(before.samples());
 
-                self.identify_writer(&metric, number, point);
+                if let Some(name) = counter {
+                    self.sample_counter(&metric, (name, number), point);
+                }
                 let parts = self.name_point(number, point);
                 let added = match number {
                     9 => self.histogram(&metric, self.unpack(&parts, &mut histogram)?),
@@ -522,9 +541,6 @@ impl Export<'_> {
         attributes: &[Bytes],
     ) -> Result<PointTime, Rejection> {
         let start_ms = i64::try_from(start_ns).map_or(0, |ns| Timestamp(ns).to_ms());
-        let start_ms =
-            if self.options.keeps_starts && !self.has_delta_label { start_ms } else { 0 };
-        self.sink.set_details(Details::begun(start_ms));
         self.label_point(metric, attributes)?;
 
         let exact = match i64::try_from(time_ns) {
@@ -548,17 +564,31 @@ impl Export<'_> {
         let (first, last) = self.times.unwrap_or((time, time));
         self.times = Some((first.min(time), last.max(time)));
 
-        let offset =
-            if self.has_delta_label { self.offset_of_writer(start_ns, exact) } else { Span(0) };
+        let (stored_start_ms, offset) = match self.has_delta_label {
+            true => {
+                let offset = self.offset_of_export((start_ns, time_ns));
+                (stored_interval_ms(start_ms, time.to_ms()), offset)
+            }
+            false if self.options.keeps_starts => (start_ms, Span(0)),
+            false => (0, Span(0)),
+        };
+        self.sink.set_details(Details::begun(stored_start_ms));
         Ok(PointTime { time: time + offset, is_stale: flags & 1 == 1 })
     }
 
-    /// Where a delta is stored within its millisecond. Many clocks have no finer unit, so this
-    /// depends on the writer: a retry overwrites itself, and another writer's point does not. It is
-    /// never zero, which marks the sum of a millisecond.
-    fn offset_of_writer(&self, start_ns: u64, time: Timestamp) -> Span {
-        let hash = i64::from(murmur3_32(self.writer, &start_ns.to_le_bytes()));
-        Span(time.0.wrapping_add(hash).rem_euclid(NS_PER_MS - 1).saturating_add(1))
+    /// Where a delta is stored within its millisecond. Replicas may have equal resources and times,
+    /// so this depends on the whole export: a retry overwrites itself, and another export does not.
+    /// It is never zero, which marks the sum of a millisecond, and it must stay the same in later
+    /// releases. The series of an export have the same times, which block files store once.
+    fn offset_of_export(&mut self, first_point_ns: (u64, u64)) -> Span {
+        *self.export_offset.get_or_insert_with(|| {
+            self.sink.note_deltas();
+            let is_new = self.options.is_never_retried || self.scope.may_repeat(first_point_ns);
+            let arrival = is_new.then(|| self.now.0.to_le_bytes());
+            let seed = arrival.map_or(self.target.hash, |ns| murmur3_32(self.target.hash, &ns));
+            let hash = i64::from(murmur3_32(seed, &self.export));
+            Span(hash.rem_euclid(NS_PER_MS - 1).saturating_add(1))
+        })
     }
 
     /// Adds a sample of the current point, whose series has the additional labels `own`.

@@ -9,6 +9,7 @@ use super::points::Points;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
+use m3_metric::labels::is_delta;
 use m3_metric::{Labels, RejectedSamples, Sample, WriteBatch};
 use std::hash::{BuildHasher, Hash};
 
@@ -19,6 +20,9 @@ pub fn find(batch: &WriteBatch, points: &Points) -> RejectedSamples {
     let histogram = |at| batch.samples.extra(at)?.histogram;
     let content = |at| histogram(at).map(|histogram| histogram.bytes_in(&batch.buffer));
     let bits = |at: usize| samples.get(at).map(|sample| sample.value_bits);
+    let is_added = |at: usize| {
+        batch.has_deltas && samples.get(at).is_some_and(|sample| is_delta(batch.labels_of(sample)))
+    };
 
     let lost = repeated(
         samples.len(),
@@ -26,7 +30,7 @@ pub fn find(batch: &WriteBatch, points: &Points) -> RejectedSamples {
             let sample = samples.get(at)?;
             Some((batch.labels_of(sample), sample.timestamp, histogram(at).is_some()))
         },
-        |a, b| bits(a) == bits(b) && content(a) == content(b),
+        |a, b| bits(a) == bits(b) && content(a) == content(b) || is_added(a),
     );
     let (histograms, floats): (Vec<_>, Vec<_>) =
         lost.iter().partition(|(before, _)| histogram(*before).is_some());

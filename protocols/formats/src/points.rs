@@ -2,13 +2,16 @@
 //! told how many points were not stored.
 #![warn(clippy::arithmetic_side_effects)]
 
+use crate::otlp::CounterPoint;
 use m3_metric::{Timestamp, WriteBatch};
 
 /// Which samples of a batch belong to which point. If empty, each sample is a point.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Points {
     starts: Vec<PointStart>,
     pub deltas: DeltaNotes,
+    /// A cumulative point of each resource, for [`crate::otlp::Writers`].
+    pub counters: Vec<CounterPoint>,
 }
 
 /// What an operator may have to know about the delta points of a request.

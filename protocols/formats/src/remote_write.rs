@@ -24,7 +24,7 @@
 //! Format: `prometheus.WriteRequest` (field 1 timeseries, 3 metadata), `TimeSeries` (1 labels,
 //! 2 samples, 3 exemplars, 4 histograms; M3's own 101, 102 and 1001 are skipped), `Sample`
 //! (1 value, 2 timestamp in milliseconds). Samples and histograms may have the start timestamp of
-//! version 2, as another site forwards them.
+//! version 2, as another site forwards them, and the points of a sum of deltas (`forward.rs`).
 
 use crate::snappy::{self, declared_len};
 use crate::zstd::ZstdDecoder;

@@ -158,6 +158,11 @@ impl<'a> Sink<'a> {
         Some(())
     }
 
+    /// See [`WriteBatch::has_deltas`].
+    pub(crate) const fn note_deltas(&mut self) {
+        self.batch.has_deltas = true;
+    }
+
     /// Sets the details of the following samples.
     pub(crate) const fn set_details(&mut self, details: Details) {
         self.details = details;

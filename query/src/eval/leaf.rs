@@ -82,7 +82,9 @@ impl Evaluator {
     pub(super) fn take_bodies(&mut self, fragment: usize, repeat: Option<usize>) -> Vec<Body> {
         let counting = self.plan.fragments[fragment].options.counting;
         let partials = std::mem::take(&mut self.partials[fragment]).into_iter();
-        let bodies = partials.map(|partial| {
+        let bodies = partials.map(|mut partial| {
+            let of_read = || self.plan.note_for_deltas(fragment);
+            self.deltas.take_deltas(&mut partial.annotations, of_read);
             self.context.annotations.merge(partial.annotations);
             self.context.counts.merge(counting, &partial.counts, repeat);
             partial.body

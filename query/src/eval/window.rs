@@ -7,7 +7,7 @@ use crate::matrix::{Data, Grid, Histograms, RawRow, Row, merge_equal};
 use crate::samples::Floats;
 use crate::window::{MixedSeries, RangeCall, ScalarArg, Scratch, walk, walk_mixed};
 use crate::work::{Context, Pieces};
-use m3_metric::labels::{METRIC_NAME, is_delta};
+use m3_metric::labels::METRIC_NAME;
 use m3_metric::{Histogram, ResetHint};
 use std::sync::Arc;
 
@@ -179,9 +179,6 @@ impl Pieces for WindowTask {
             let function = self.call.function;
             if function.wants_counter() && row.has_floats() && !looks_like_counter(name) {
                 cx.annotations.maybe_not_counter(name, self.call.pos);
-            }
-            if function.may_use_starts() && is_delta(labels.as_bytes()) {
-                cx.annotations.deltas_in_subquery(name, self.call.pos);
             }
             row.labels = labels;
             if !(function.keeps_name() || cx.keeps_metric_names && function.keeps_meaning()) {

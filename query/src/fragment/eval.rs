@@ -16,7 +16,7 @@ use crate::rank::Ranking;
 use crate::samples::{Floats, Samples};
 use crate::window::{ScalarArg, Scratch, walk};
 use m3_metric::Labels;
-use m3_metric::labels::{DELTA, DELTA_STATISTIC, METRIC_NAME, fields, temporality};
+use m3_metric::labels::{METRIC_NAME, fields, temporality};
 use m3_metric::slices::{self, Pace};
 
 /// Bytes of a series in a result besides its samples, with labels of the usual length.
@@ -54,6 +54,8 @@ pub struct FragmentEval {
     pub(super) annotations: Annotations,
     /// The metric whose name was checked last.
     checked_name: String,
+    /// See [`Self::at_present`].
+    pub(super) now_ms: i64,
 }
 
 impl FragmentEval {
@@ -78,7 +80,15 @@ impl FragmentEval {
             groups_counted: 0,
             annotations: Annotations::default(),
             checked_name: String::new(),
+            now_ms: i64::MAX,
         }
+    }
+
+    /// Sets the present time. Deltas of the last moments are then awaited, and not taken for zero.
+    #[must_use]
+    pub const fn at_present(mut self, now_ms: i64) -> Self {
+        self.now_ms = now_ms;
+        self
     }
 
     /// Adds one series: its labels as a canonical block, and its samples of the fragment's time
@@ -118,6 +128,20 @@ impl FragmentEval {
             self.series_fetched += 1;
             self.samples_fetched += (samples.values.len() + samples.histograms.len()) as u64;
         }
+
+        match temporality(labels) {
+            None => self.push_samples(labels, samples),
+            Some(temporality) => self.push_with_temporality(temporality, labels, samples),
+        }
+    }
+
+    /// Evaluates the samples as they are.
+    #[inline]
+    pub(super) fn push_samples(
+        &mut self,
+        labels: &[u8],
+        samples: &Samples<'_>,
+    ) -> Result<(), QueryError> {
         if let SeriesWork::Raw { start_ms, end_ms, .. } = self.fragment.work.series {
             return self.take_raw(labels, mixed::raw_row(samples, start_ms, end_ms));
         }
@@ -126,12 +150,6 @@ impl FragmentEval {
             let resolutions = samples.resolutions;
             return self
                 .push_floats(labels, Floats { times: &times, values: &starts, resolutions });
-        }
-
-        match self.fragment.reads_counters().then(|| temporality(labels)).flatten() {
-            Some(kind) if kind == DELTA.as_bytes() => return self.push_deltas(labels, samples),
-            Some(kind) if kind == DELTA_STATISTIC.as_bytes() => return Ok(()),
-            _ => {}
         }
 
         let selection = &self.fragment.selection;

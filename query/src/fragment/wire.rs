@@ -49,10 +49,11 @@ impl Fragment {
 
 impl Wire for Fragment {
     fn write(&self, out: &mut Vec<u8>) {
-        let Self { selection, work, options } = self;
+        let Self { selection, work, options, sums_deltas } = self;
         selection.write(out);
         work.write(out);
         options.write(out);
+        sums_deltas.write(out);
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, WireError> {
@@ -67,7 +68,9 @@ impl Wire for Fragment {
             return Err(WireError::Malformed("aggregation"));
         }
 
-        Ok(Self { selection, work, options: Wire::read(from)? })
+        let options = Wire::read(from)?;
+        let sums_deltas = !from.is_empty() && bool::read(from)?;
+        Ok(Self { selection, work, options, sums_deltas })
     }
 }
 

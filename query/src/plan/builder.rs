@@ -84,6 +84,7 @@ impl PlanBuilder {
             selection: Selection { matchers, start_ms, end_ms, open_end },
             work: Work { series: work, aggregation, strip: Vec::new() },
             options,
+            sums_deltas: false,
         });
         self.add(op, Vec::new(), grid)
     }

@@ -1,59 +1,77 @@
-//! `increase`, `rate`, `irate` and `resets` of deltas. The increase of a window is the sum of its
-//! samples, and nothing is extrapolated.
+//! The functions that depend only on how much a counter grows, for a series of deltas.
 //!
-//! Always holds: windows are open on the left in both dialects, so adjacent ones count each sample
-//! once, unless they cut a downsampled sample.
+//! `increase` is the sum of the window, so that adjacent windows count each point once. The others
+//! use the [`Cover`] of a step: the intervals that a cumulative counter's samples would enclose.
+//!
+//! Always holds: the result of a step depends on no later point, and on none that is more than
+//! [`IDLE_MAX`] before its window. So it is the same in every range, and may be cached.
+
+mod cover;
 
 use super::sums::sum;
 use super::{RangeFunction, Scratch};
 use crate::annotation::{Note, Notes};
-use crate::histogram::{divided, is_end, sum_of_deltas};
+use crate::histogram::{is_end, scaled, sum_of_deltas};
 use crate::matrix::{Grid, Row, Sample};
-use crate::number::seconds;
-use crate::resolution::{Resolutions, resolution_ms};
+use crate::number::{float, seconds};
 use crate::samples::Samples;
+use cover::{Cover, Timeline};
+use m3_metric::deltas::IDLE_MAX;
 use m3_metric::{Histogram, ResetHint, is_stale};
+use std::borrow::Cow;
 
-/// A counter function and its windows.
+/// A series that is silent for less still has a value for a selector, as a cumulative one has.
+const SILENCE_NOTED_FROM_MS: i64 = 300_000;
+
+/// A function and its windows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeltaCall {
     pub(crate) function: RangeFunction,
     pub(crate) range_ms: i64,
+    /// One if a cumulative counter's window would include its left edge, otherwise zero.
+    pub(crate) edge_ms: i64,
     /// Where the windows end.
     pub(crate) lookup: Grid,
+    /// The present, shortly before which points may be missing because they are on their way.
+    pub(crate) now_ms: i64,
 }
 
-/// The floats of one window, by their positions in the series.
-struct FloatWindow {
-    low: usize,
-    high: usize,
-    /// The part of the first sample that lies before the window. Only a downsampled one has any.
-    share_before: f64,
+/// In what the results of some step may differ from those of a cumulative counter.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Doubts {
+    /// The series has fallen silent, and was taken to count zero.
+    pub(crate) is_idle: bool,
+    /// The window has more or fewer points than is in proportion to its length.
+    pub(crate) cuts_intervals: bool,
+}
+
+/// What a walk has found besides its results.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Walked {
+    /// The most samples in a window.
+    pub(crate) most: usize,
+    pub(crate) notes: Notes,
+    pub(crate) doubts: Doubts,
 }
 
 impl DeltaCall {
-    /// Evaluates the next portion of a series' steps. Returns the most samples in a window.
+    /// Evaluates the next portion of a series' steps.
     pub(crate) fn walk(
         &self,
         samples: &Samples<'_>,
         scratch: &mut Scratch,
         row: &mut Row,
-    ) -> (usize, Notes) {
-        let floats = samples.times_ms.iter().copied().zip(samples.values.iter().copied());
-        scratch.times.clear();
+    ) -> Walked {
+        let live = || samples.times_ms.iter().zip(samples.values).filter(|one| !is_stale(*one.1));
+        let floats = Timeline::new(live().map(|one| *one.0), samples.starts, samples.resolutions);
         scratch.values.clear();
-        for (time, value) in floats.filter(|(_, value)| !is_stale(*value)) {
-            scratch.times.push(time);
-            scratch.values.push(value);
-        }
-        scratch.sums.clear();
+        scratch.values.extend(live().map(|one| *one.1));
         scratch.sums.prepare(&scratch.values);
 
-        let histograms: Vec<_> = samples.histograms.iter().filter(|one| !is_end(&one.1)).collect();
-        let histograms_until = |ms| histograms.partition_point(|one| one.0 <= ms);
-        scratch.portion.begin(scratch.times.len() + histograms.len(), self.lookup.count);
-        let mut notes = Notes::default();
-        let mut most = 0;
+        let contents: Vec<_> = samples.histograms.iter().filter(|one| !is_end(&one.1)).collect();
+        let histograms = Timeline::new(contents.iter().map(|one| one.0), samples.starts, &[]);
+        scratch.portion.begin(scratch.values.len() + contents.len(), self.lookup.count);
+        let mut walked = Walked::default();
 
         for step in 0..self.lookup.count {
             if scratch.portion.ends_at(step) {
@@ -65,102 +83,162 @@ impl DeltaCall {
 
             let end_ms = self.lookup.time(step);
             let start_ms = end_ms.saturating_sub(self.range_ms);
-            let floats = self.float_window(&scratch.times, samples.resolutions, end_ms);
-            let histograms = &histograms[histograms_until(start_ms)..histograms_until(end_ms)];
-            let weight: usize = histograms.iter().map(|one| one.1.weight()).sum();
-            scratch.portion.spend(weight);
-            most = most.max(floats.high - floats.low + weight);
+            let [last_float, last_histogram] = [&floats, &histograms].map(|of| of.last_ms(end_ms));
+            if last_float.min(last_histogram) > Some(start_ms)
+                && self.function != RangeFunction::Resets
+            {
+                walked.notes.add(Note::MixedWindow);
+                continue;
+            }
 
-            let result = match (floats.low < floats.high, !histograms.is_empty()) {
-                (false, false) => None,
-                _ if self.function == RangeFunction::Resets => Some(Sample::Float(0.0)),
-                (true, false) => {
-                    self.of_floats(&floats, samples.resolutions, scratch).map(Sample::Float)
-                }
-                (false, true) => self.of_histograms(histograms, &mut notes).map(Sample::from),
-                (true, true) => {
-                    notes.add(Note::MixedWindow);
-                    None
-                }
+            let has_floats = last_float > last_histogram;
+            let timeline = if has_floats { &floats } else { &histograms };
+            let Some(cover) = self.cover(timeline, end_ms, &mut walked.doubts) else { continue };
+            let result = if self.function == RangeFunction::Resets {
+                Some(Sample::Float(0.0))
+            } else if has_floats {
+                walked.most = walked.most.max(cover.all().len());
+                Some(Sample::Float(self.of_floats(&cover, timeline, scratch)))
+            } else {
+                let weight = contents[cover.all()].iter().map(|one| one.1.weight()).sum();
+                scratch.portion.spend(weight);
+                walked.most = walked.most.max(weight);
+                self.of_histograms(&cover, timeline, &contents, &mut walked.notes)
             };
             if let Some(result) = result {
                 row.push_sample(step, result);
             }
         }
-        (most, notes)
+        walked
     }
 
-    /// A downsampled sample is the sum of the time before it. So a window ends with the last whole
-    /// one and gets a part of its first, and a range of any length has the right rate.
-    fn float_window(
-        &self,
-        times: &[i64],
-        resolutions: Resolutions<'_>,
-        end_ms: i64,
-    ) -> FloatWindow {
-        let resolution = |at: usize| match resolutions {
-            [] => 0,
-            _ => resolution_ms(resolutions, times[at]),
+    /// The points that count at a step; `None` if it has no result.
+    fn cover(&self, timeline: &Timeline, end_ms: i64, doubts: &mut Doubts) -> Option<Cover> {
+        let silence_ms = end_ms.saturating_sub(timeline.last_ms(end_ms)?);
+        if silence_ms >= self.range_ms.saturating_add(IDLE_MAX.to_ms()) {
+            return None;
+        }
+
+        let window = timeline.window(end_ms, self.range_ms);
+        let intervals = |range_ms: i64| timeline.intervals(end_ms, range_ms, self.now_ms);
+        let exact = match self.function {
+            RangeFunction::Increase | RangeFunction::Resets => None,
+            RangeFunction::Irate | RangeFunction::Idelta => intervals(1),
+            _ => intervals(self.range_ms.saturating_add(self.edge_ms)),
         };
-        let high = times.partition_point(|ms| *ms <= end_ms);
-        let last_resolution = high.checked_sub(1).map_or(0, resolution);
-        let unfinished_ms = end_ms.checked_rem_euclid(last_resolution).unwrap_or(0);
 
-        let start_ms = end_ms.saturating_sub(unfinished_ms).saturating_sub(self.range_ms);
-        let low = times[..high].partition_point(|ms| *ms <= start_ms);
-        let mut share_before = 0.0;
-        if low < high && resolution(low) > 0 {
-            let inside = seconds(times[low].saturating_sub(start_ms)) / seconds(resolution(low));
-            share_before = 1.0 - inside.min(1.0);
-        }
-        FloatWindow { low, high, share_before }
-    }
-
-    fn of_floats(
-        &self,
-        &FloatWindow { low, high, share_before }: &FloatWindow,
-        resolutions: Resolutions<'_>,
-        scratch: &mut Scratch,
-    ) -> Option<f64> {
-        let Scratch { times, values, sums, portion, .. } = scratch;
-        if self.function == RangeFunction::Irate {
-            let last = high - 1;
-            let interval_ms = match resolution_ms(resolutions, times[last]) {
-                0 => times[last] - times[low..last].last()?,
-                resolution => resolution,
-            };
-            return Some(values[last] / seconds(interval_ms));
-        }
-
-        let mut increase = match sums.between(low, high) {
-            Some((sum, rest)) => sum + rest,
+        let cover = match exact {
+            Some(cover) => cover,
+            None if window.all().is_empty() && timeline.awaits_point(end_ms, self.now_ms) => {
+                return None;
+            }
+            None if matches!(self.function, RangeFunction::Irate | RangeFunction::Idelta) => {
+                timeline.last_of(&window)?
+            }
             None => {
-                portion.spend(high - low);
-                sum(&values[low..high])
+                doubts.cuts_intervals |= self.function != RangeFunction::Resets
+                    && timeline.is_cut_by(&window, self.range_ms);
+                window
             }
         };
-        if share_before > 0.0 {
-            increase -= values[low] * share_before;
+        doubts.is_idle |= cover.all().is_empty() && silence_ms >= SILENCE_NOTED_FROM_MS;
+        Some(cover)
+    }
+
+    fn of_floats(&self, cover: &Cover, timeline: &Timeline, scratch: &mut Scratch) -> f64 {
+        let Scratch { values, sums, portion, .. } = scratch;
+        let weighted = |at: usize| values[at] * cover.weight(timeline, at);
+
+        if self.function == RangeFunction::Changes {
+            portion.spend(cover.all().len());
+            return float(cover.counted(timeline).filter(|at| values[*at] != 0.0).count());
         }
-        Some(increase / self.divisor())
-    }
+        if self.function == RangeFunction::Deriv && cover.interval_ms > 0 {
+            portion.spend(cover.all().len());
+            return cover.all().map(|at| values[at] * cover.slope_weight(timeline, at)).sum();
+        }
 
-    fn of_histograms(&self, window: &[&(i64, Histogram)], notes: &mut Notes) -> Option<Histogram> {
-        let result = if self.function == RangeFunction::Irate {
-            let [(before_ms, _), (last_ms, last)] = window.last_chunk()?;
-            divided(last, seconds(last_ms - before_ms))
-        } else {
-            let sum = sum_of_deltas(window.iter().map(|one| &one.1));
-            notes.add_if(sum.is_none(), Note::MixedSchemas);
-            let sum = sum?;
-            let lacks_bounds = window.iter().any(|one| one.1.bounds.len() > sum.bounds.len());
-            notes.add_if(lacks_bounds, Note::ReconciledInSum);
-            divided(&sum, self.divisor())
+        let whole = match sums.between(cover.whole.start, cover.whole.end) {
+            Some((sum, rest)) => sum + rest,
+            None => {
+                portion.spend(cover.whole.len());
+                sum(&values[cover.whole.clone()])
+            }
         };
-        Some(Histogram { reset_hint: ResetHint::Gauge, ..result })
+        portion.spend(cover.edges().count());
+        let total = cover.edges().map(weighted).fold(whole, |sum, part| sum + part);
+        self.result_of(total, cover)
     }
 
-    fn divisor(&self) -> f64 {
-        if self.function == RangeFunction::Rate { seconds(self.range_ms) } else { 1.0 }
+    fn of_histograms(
+        &self,
+        cover: &Cover,
+        timeline: &Timeline,
+        contents: &[&(i64, Histogram)],
+        notes: &mut Notes,
+    ) -> Option<Sample> {
+        if self.function == RangeFunction::Deriv {
+            return None;
+        }
+        if self.function == RangeFunction::Changes {
+            let changed = cover.counted(timeline).filter(|at| contents[*at].1.count != 0.0);
+            return Some(Sample::Float(float(changed.count())));
+        }
+
+        let weighted = |at: usize| match cover.whole.contains(&at) {
+            true => Cow::Borrowed(&contents[at].1),
+            false => Cow::Owned(scaled(&contents[at].1, cover.weight(timeline, at))),
+        };
+        let mut parts: Vec<_> = cover.all().map(weighted).collect();
+        if parts.is_empty() {
+            let last = &contents[cover.all().end.saturating_sub(1)].1;
+            let Histogram { schema, zero_threshold, ref bounds, .. } = *last;
+            let bounds = bounds.clone();
+            parts.push(Cow::Owned(Histogram {
+                schema,
+                zero_threshold,
+                bounds,
+                ..Histogram::default()
+            }));
+        }
+
+        let sum = sum_of_deltas(parts.iter().map(Cow::as_ref));
+        notes.add_if(sum.is_none(), Note::MixedSchemas);
+        let sum = sum?;
+        let lacks_bounds = parts.iter().any(|one| one.bounds.len() > sum.bounds.len());
+        notes.add_if(lacks_bounds, Note::ReconciledInSum);
+
+        let result = crate::histogram::changed(&sum, |count| self.result_of(count, cover));
+        Some(Histogram { reset_hint: ResetHint::Gauge, ..result }.into())
     }
+
+    /// The function's value if the counter has grown by `total` in the time of a cover.
+    fn result_of(&self, total: f64, cover: &Cover) -> f64 {
+        match self.function {
+            RangeFunction::Rate | RangeFunction::Irate | RangeFunction::Deriv => {
+                total / seconds(cover.length_ms)
+            }
+            RangeFunction::Delta if cover.length_ms != self.range_ms => {
+                total * seconds(self.range_ms) / seconds(cover.length_ms)
+            }
+            _ => total,
+        }
+    }
+}
+
+/// Whether a series of deltas has no sample in the window of some step, which is `reach_ms` long,
+/// although it had one within [`IDLE_MAX`] before. A cumulative counter might have one there.
+pub(crate) fn is_ever_idle(samples: &Samples<'_>, lookup: &Grid, reach_ms: i64) -> bool {
+    let floats = samples.times_ms.iter().copied();
+    let mut times: Vec<i64> = floats.chain(samples.histograms.iter().map(|one| one.0)).collect();
+    times.sort_unstable();
+
+    let idle_ms = reach_ms.max(SILENCE_NOTED_FROM_MS)..reach_ms.saturating_add(IDLE_MAX.to_ms());
+    (0..lookup.count).map(|step| lookup.time(step)).any(|end_ms| {
+        times[..times.partition_point(|ms| *ms <= end_ms)].last().is_some_and(|last_ms| {
+            let silence_ms = end_ms.saturating_sub(*last_ms);
+            idle_ms.contains(&silence_ms)
+                && silence_ms >= crate::resolution::reach_ms(samples.resolutions, *last_ms, 1)
+        })
+    })
 }

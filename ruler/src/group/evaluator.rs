@@ -3,14 +3,11 @@
 //! Always holds: what an evaluation keeps over an `await`, and what it adds to the rule's state,
 //! is charged to the tenant first. Work that cannot pause runs on the core only if it is short.
 
-use m3_metric::labels::TEMPORALITY;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// No result of a rule has this label. A delta that is stored at each evaluation is none any more.
-const REMOVED: [(&str, &str); 1] = [(TEMPORALITY, "")];
-
 use m3_metric::Labels;
+use m3_metric::labels::{TEMPORALITY, is_delta};
 use m3_metric::value::{Element, Series, Value};
 
 use super::alert::{ALERT_BYTES, Instance};
@@ -22,6 +19,10 @@ use crate::limits::{ALERT_BYTES_PER_RULE_MAX, ALERTS_PER_RULE_MAX};
 use crate::memory::{Charge, ENTRY_BYTES, MAP_BYTES};
 use crate::template::{self, Context, Expansion, QueryResults, Template, TemplateError};
 
+/// No result of a rule has this label. A delta that is stored at each evaluation is none any more.
+const REMOVED: [(&str, &str); 1] = [(TEMPORALITY, "")];
+const RECORDS_DELTAS: &str = "the result has deltas, of which each evaluation records the last \
+    one, so some are repeated or skipped: record rate() or increase() of them";
 /// The results of template queries are shared among a rule's alerts up to this many series, and
 /// 1/N of the tenant's memory.
 const CACHED_SERIES_MAX: usize = 100_000;
@@ -46,6 +47,8 @@ pub(super) struct Evaluator<'a, B> {
     reads_state: bool,
     /// What the queries so far could not read.
     pub(super) missing: Vec<String>,
+    /// Says so if the rule's result is wrong because its inputs are deltas.
+    pub(super) delta_warning: Option<String>,
     pub(super) memory: Charge,
     queries: QueryResults,
     queries_memory: Charge,
@@ -64,6 +67,7 @@ impl<'a, B: Backend> Evaluator<'a, B> {
             allows_partial_data: group.allows_partial_data,
             reads_state: false,
             missing: Vec::new(),
+            delta_warning: None,
             memory: group.account().charge(),
             queries: QueryResults::new(),
             queries_memory: group.account().charge(),
@@ -92,6 +96,7 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         if self.missing.is_empty() {
             self.missing = result.missing;
         }
+        self.delta_warning = self.delta_warning.take().or(result.delta_warning);
         Ok(result.value)
     }
 
@@ -140,6 +145,10 @@ impl<'a, B: Backend> Evaluator<'a, B> {
     /// The output of a recording rule.
     pub(super) async fn record(&mut self, rule: &ActiveRule) -> Result<Vec<Sample>, RuleError> {
         let elements = self.result(rule).await?;
+        if elements.iter().any(|one| is_delta(one.labels.as_bytes())) {
+            self.delta_warning.get_or_insert_with(|| RECORDS_DELTAS.to_owned());
+        }
+
         // Each sample replaces its element. Its labels are copied to the live series and the write.
         let added_bytes = 3 * rule.fixed_labels_bytes() + 2 * ENTRY_BYTES;
         let bytes = elements.iter().map(|one| 2 * one.labels.as_bytes().len() + added_bytes).sum();

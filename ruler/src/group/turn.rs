@@ -248,7 +248,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         memory.set(memory.bytes() + series_bytes(&samples[results..]));
 
         let warning = if evaluator.missing.is_empty() {
-            outdated.map(str::to_owned).map(RuleError::OutdatedInput)
+            let outdated = outdated.map(str::to_owned).map(RuleError::OutdatedInput);
+            outdated.or(evaluator.delta_warning.map(RuleError::Deltas))
         } else {
             Some(RuleError::Partial(evaluator.missing))
         };
@@ -431,7 +432,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.counts.evaluations += 1;
         self.counts.failures += u64::from(has_failed);
         self.counts.recording_failures += u64::from(has_failed && rule.is_recording());
-        self.counts.partial += u64::from(matches!(outcome, Ok(Some(_))));
+        let is_partial = matches!(&outcome, Ok(Some(why)) if !matches!(why, RuleError::Deltas(_)));
+        self.counts.partial += u64::from(is_partial);
 
         if rule.is_recording() && outcome.as_ref().is_err_and(RuleError::is_transient) {
             self.note_unrecorded(rule);

@@ -144,7 +144,7 @@ impl MemoryBackend {
 impl Backend for MemoryBackend {
     async fn query(&self, expr: &str, time_ms: i64) -> Result<QueryResult, BackendError> {
         match self.evaluate(expr, time_ms) {
-            Ok(value) => Ok(QueryResult { value, missing: Vec::new() }),
+            Ok(value) => Ok(QueryResult { value, missing: Vec::new(), delta_warning: None }),
             Err(error) => Err(BackendError::Rejected(error.to_string())),
         }
     }

@@ -348,7 +348,7 @@ impl<'a> GroupBackend<'a> {
             self.has_failed_site.update(|has_failed| has_failed || lacks_site);
             self.note(Failure::Transient);
         }
-        Ok(QueryResult { value: output.value, missing })
+        Ok(QueryResult { value: output.value, missing, delta_warning: output.notes.delta_warning })
     }
 
     async fn write_batch(&self, samples: &[Sample]) -> Result<(), BackendError> {

@@ -3,12 +3,13 @@
 use crate::quarantine::Quarantine;
 use crate::settings::Settings;
 use crate::transfers::Transfers;
+use m3_formats::otlp::Writers;
 use m3_io::driver::DriverReport;
 use m3_io::liveness::Liveness;
 use m3_io::time::Monotonic;
 use m3_remotes::SiteId;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 
 /// The state that all cores share. Most of it is fixed at startup.
 #[derive(Debug)]
@@ -34,6 +35,8 @@ pub struct Shared {
     /// Request bodies that have crashed the node and are rejected.
     pub quarantine: Quarantine,
     pub transfers: Transfers,
+    /// Recent points of cumulative OTLP counters. Their writers may reach any core.
+    pub otlp_writers: Mutex<Writers>,
     /// Set by a core that fails to send alerts, and cleared by core 0 when it checks why.
     pub has_failed_alerts: Arc<AtomicBool>,
     /// Set once a readiness probe has found a write quorum.

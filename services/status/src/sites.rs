@@ -4,7 +4,7 @@
 //! its parts by name. Times are Unix seconds.
 
 use crate::problems::{Problem, Topic};
-use m3_coordinator::forward::{NAMELESS, TargetStats};
+use m3_coordinator::forward::{DELTAS, NAMELESS, TargetStats};
 use m3_coordinator::remote::{ErrorBehavior, RemoteStats};
 use m3_metric::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -66,6 +66,9 @@ pub struct TargetStatus {
     pub unconfirmed_samples: u64,
     /// When it was last sent series without a metric name, which it may drop.
     pub last_nameless_at: Option<f64>,
+    /// When it was last sent deltas, if it is no m3ring.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_deltas_at: Option<f64>,
     pub requests: u64,
     pub retries: u64,
     pub sent_bytes: u64,
@@ -170,6 +173,7 @@ impl From<&TargetStats> for TargetStatus {
             last_rejection_at: stats.last_rejection.as_ref().map(|(ns, _)| seconds(*ns)),
             unconfirmed_samples: stats.unconfirmed_samples,
             last_nameless_at: stats.last_nameless_ns.map(seconds),
+            last_deltas_at: stats.last_deltas_ns.map(seconds),
             requests: stats.requests,
             retries: stats.retries,
             sent_bytes: stats.sent_bytes,
@@ -199,15 +203,21 @@ impl Sites {
         }
     }
 
-    /// The targets that have lately been sent series which they may drop without saying so.
-    pub fn nameless_problems(&self, now_ns: i64) -> impl Iterator<Item = Problem> {
+    /// The targets that have lately been sent series which they may drop or misread.
+    pub fn series_problems(&self, now_ns: i64) -> impl Iterator<Item = Problem> {
         let is_recent = move |at: f64| seconds(now_ns) - at <= FAILURE_AGE_S_MAX;
-        let targets =
-            self.targets.iter().filter(move |of| of.last_nameless_at.is_some_and(is_recent));
-        targets.map(|TargetStatus { name, .. }| Problem {
-            topic: Topic::Sites,
-            subject: format!("nameless {name}"),
-            text: format!("the target {name} {NAMELESS}"),
+        self.targets.iter().flat_map(move |target| {
+            let name = &target.name;
+            let kinds = [
+                (target.last_nameless_at, "nameless", NAMELESS),
+                (target.last_deltas_at, "deltas", DELTAS),
+            ];
+            let recent = kinds.into_iter().filter(move |(at, ..)| at.is_some_and(is_recent));
+            recent.map(move |(_, kind, text)| Problem {
+                topic: Topic::Sites,
+                subject: format!("{kind} {name}"),
+                text: format!("the target {name} {text}"),
+            })
         })
     }
 
@@ -272,6 +282,7 @@ impl Sites {
         }
         target.unconfirmed_samples += other.unconfirmed_samples;
         target.last_nameless_at = later(target.last_nameless_at, other.last_nameless_at);
+        target.last_deltas_at = later(target.last_deltas_at, other.last_deltas_at);
         target.requests += other.requests;
         target.retries += other.retries;
         target.sent_bytes += other.sent_bytes;

@@ -118,7 +118,7 @@ fn a_change_of_source_is_no_reset_of_a_histogram() {
 
 #[test]
 fn samples_of_other_sites_are_not_taken_for_downsampled_ones() {
-    let details = SeriesDetails { resolutions: vec![(i64::MAX, 10)], starts: Vec::new() };
+    let details = SeriesDetails { resolutions: vec![(i64::MAX, 10)], ..SeriesDetails::default() };
     let mut first = DetailedSeries { series: floats(&[(20, 2.0), (30, 3.0)]), details };
     merge(&mut first, floats(&[(1, 1.0), (2, 1.0), (41, 4.0)]).into(), false);
     assert_eq!(first.details.resolutions, [(2, 0), (30, 10)]);
@@ -189,7 +189,7 @@ fn deltas_of_two_sources_count_once_in_either_order() {
             labels: Labels::from_pairs([(TEMPORALITY, DELTA)]).unwrap(),
             ..floats(points)
         },
-        details: SeriesDetails { resolutions: resolutions.to_vec(), starts: Vec::new() },
+        details: SeriesDetails { resolutions: resolutions.to_vec(), ..SeriesDetails::default() },
     };
     let raw = || source(&[(3, 1.0), (7, 2.0), (12, 4.0), (13, 8.0)], &[]);
     let downsampled = || source(&[(10, 3.0), (12, 4.0), (14, 16.0)], &[(10, 10)]);

@@ -5,8 +5,8 @@
 //! needs the labels, and then nothing is stored.
 
 use super::{Examination, Ingest, Traffic};
-use crate::write::Routed;
 use crate::write::rewrite::{Removed, Rewrite, Rewritten, Sender};
+use crate::write::{Routed, deltas};
 use m3_dbnode::request::{Origin, WriteResponse};
 use m3_io::{boxed, spawn_join, time};
 use m3_metric::{RejectedSamples, WriteBatch, WriteOutcome};
@@ -161,6 +161,10 @@ impl Ingest<'_> {
             removed = Box::pin(protocol.deduplicate(&rewrite, rewritten, batch, form)).await?;
         }
 
+        if has_labels && batch.has_deltas {
+            deltas::add_up(batch);
+        }
+
         // Samples with labels are validated when they are written.
         if has_labels {
             removed.rejected.bad += protocol.remove_deleted(batch);
@@ -211,8 +215,9 @@ impl Ingest<'_> {
 
     /// Influx, text and OTLP report samples that overwrite each other, which takes their labels.
     fn route_known(&self, batch: &mut WriteBatch) -> Result<Routed, NeedsLabels> {
+        let has_deltas = batch.has_deltas;
         let routed = self.writer.route_known(self.to, batch).ok_or(NeedsLabels::UnknownSeries)?;
-        if !self.request.has_fingerprints && routed.has_conflicts() {
+        if !self.request.has_fingerprints && routed.has_conflicts(has_deltas) {
             return Err(NeedsLabels::InvalidSamples);
         }
         Ok(routed)

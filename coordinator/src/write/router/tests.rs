@@ -428,6 +428,6 @@ fn conflicts_are_found_in_any_order_of_series_and_times() {
 
         let has_other =
             |&(ts_ns, series, bits): &(i64, u32, u64)| sent.contains(&(ts_ns, series, 1 - bits));
-        assert_eq!(share.has_conflicts(), sent.iter().any(has_other), "{sent:?}");
+        assert_eq!(share.has_conflicts(false), sent.iter().any(has_other), "{sent:?}");
     }
 }

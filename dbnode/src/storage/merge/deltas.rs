@@ -16,13 +16,8 @@ struct Delta {
     value: f64,
     /// Zero for a raw sample.
     resolution_ms: i64,
-}
-
-impl Delta {
-    /// The time of the first raw sample that it may stand for.
-    const fn start_ms(&self) -> i64 {
-        self.time_ms.saturating_sub(self.resolution_ms)
-    }
+    /// The first millisecond for which it counts.
+    start_ms: i64,
 }
 
 impl SeriesReader<'_> {
@@ -41,7 +36,7 @@ impl SeriesReader<'_> {
         let mut first_start_ms = i64::MIN;
         for part in &self.parts {
             if part.is_present {
-                let windows = deltas_of(part).filter(|one| one.start_ms() >= first_start_ms);
+                let windows = deltas_of(part).filter(|one| one.start_ms >= first_start_ms);
                 chosen = add_windows(&chosen, windows);
             }
             if self.has_start(part, labels) {
@@ -49,7 +44,7 @@ impl SeriesReader<'_> {
             }
         }
 
-        // A raw sample at the end of a window belongs to the next one.
+        // A raw sample without an interval at the end of a window belongs to the next one.
         chosen.sort_by_key(|one| one.time_ms);
         for same in chosen.chunk_by(|a, b| a.time_ms == b.time_ms) {
             let Delta { time_ms, resolution_ms, .. } = same[0];
@@ -69,9 +64,9 @@ impl SeriesReader<'_> {
 
         let (raw, aggregated) = self.parts.split_first().expect("an aggregated part is present");
         let raw: Vec<_> = deltas_of(raw).collect();
-        let before = |ms| raw.partition_point(|one| one.time_ms < ms);
+        let before = |ms| raw.partition_point(|one| one.start_ms < ms);
         aggregated.iter().filter(|part| part.is_present).flat_map(deltas_of).any(|window| {
-            let inside = &raw[before(window.start_ms())..before(window.time_ms)];
+            let inside = &raw[before(window.start_ms)..before(window.time_ms)];
             inside.iter().map(|one| one.value).sum::<f64>().abs() > window.value.abs() * ROUNDING
         })
     }
@@ -95,21 +90,27 @@ fn deltas_of(part: &NamespacePart<'_>) -> impl Iterator<Item = Delta> {
     let resolution_ms = part.resolution_ms;
     let samples = part.reader.buffer.times_ms.iter().zip(&part.reader.buffer.values);
     let live = samples.filter(|(_, value)| !is_stale(**value));
-    live.map(move |(&time_ms, &value)| Delta { time_ms, value, resolution_ms })
+    live.map(move |(&time_ms, &value)| {
+        let start_ms = match resolution_ms {
+            0 => part.reader.counted_ms(time_ms),
+            _ => time_ms.saturating_sub(resolution_ms),
+        };
+        Delta { time_ms, value, resolution_ms, start_ms }
+    })
 }
 
 /// The `finer` samples, with those of `windows` in their place that have more.
 fn add_windows(mut finer: &[Delta], windows: impl Iterator<Item = Delta>) -> Vec<Delta> {
     let mut chosen = Vec::with_capacity(finer.len());
     let mut take_before = |end_ms: i64| {
-        let (taken, rest) = finer.split_at(finer.partition_point(|one| one.start_ms() < end_ms));
+        let (taken, rest) = finer.split_at(finer.partition_point(|one| one.start_ms < end_ms));
         finer = rest;
         taken
     };
 
     for window in windows {
-        chosen.extend_from_slice(take_before(window.start_ms()));
-        let inside = take_before(window.start_ms().saturating_add(window.resolution_ms.max(1)));
+        chosen.extend_from_slice(take_before(window.start_ms));
+        let inside = take_before(window.start_ms.saturating_add(window.resolution_ms.max(1)));
         let sum: f64 = inside.iter().map(|one| one.value).sum();
         if inside.is_empty() || window.value.abs() > sum.abs() * ROUNDING {
             chosen.push(window);
@@ -138,13 +139,15 @@ mod tests {
                     time_ms: (group[0] / resolution_ms + 1) * resolution_ms,
                     value: group.len() as f64,
                     resolution_ms,
+                    start_ms: group[0] / resolution_ms * resolution_ms,
                 })
             };
             let raw_from = random.below(90_i64);
             let middle_from = random.below(90_i64);
 
             let raw = events.iter().filter(|ms| **ms >= raw_from);
-            let raw = raw.map(|&time_ms| Delta { time_ms, value: 1.0, resolution_ms: 0 });
+            let raw =
+                raw.map(|&ms| Delta { time_ms: ms, value: 1.0, resolution_ms: 0, start_ms: ms });
             let middle = windows(5).filter(|one| (middle_from..110).contains(&one.time_ms));
             let coarse = windows(30).filter(|one| one.time_ms <= 90);
             let chosen = add_windows(&add_windows(&add_windows(&[], raw), middle), coarse);

@@ -77,12 +77,18 @@ impl SeriesReader<'_> {
         let (raw, aggregated) = self.parts.split_at_mut(raw_count);
         let has_windows = !aggregated.is_empty();
         for windows in targets.iter().map(|target| Windows::of(target, aggregated)) {
-            let is_kept = |ms: &i64| *ms >= cutoff_ms || has_windows && !windows.cover(*ms);
-            for part in raw.iter_mut().filter(|part| part.is_present) {
-                let buffer = &mut part.reader.buffer;
-                let mut times = buffer.times_ms.iter();
-                buffer.values.retain(|_| times.next().is_some_and(is_kept));
-                buffer.times_ms.retain(is_kept);
+            for reader in raw.iter_mut().filter(|part| part.is_present).map(|of| &mut of.reader) {
+                let mut times_ms = std::mem::take(&mut reader.buffer.times_ms);
+                let mut values = std::mem::take(&mut reader.buffer.values);
+                let is_kept = |ms: &i64| {
+                    *ms >= cutoff_ms || has_windows && !windows.cover(reader.counted_ms(*ms))
+                };
+
+                let mut times = times_ms.iter();
+                values.retain(|_| times.next().is_some_and(is_kept));
+                times_ms.retain(is_kept);
+                reader.buffer.times_ms = times_ms;
+                reader.buffer.values = values;
             }
         }
     }
@@ -97,7 +103,9 @@ impl SeriesReader<'_> {
             let windows = Windows::of(target, &self.parts);
             let from_ms = Timestamp(cutoffs.of_span(Span(target.policy.retention_ns))).to_ms();
             let mut samples = buffer.times_ms.iter().zip(&buffer.values);
-            samples.all(|(ms, value)| *ms < from_ms || value.is_nan() || windows.cover(*ms))
+            samples.all(|(ms, value)| {
+                *ms < from_ms || value.is_nan() || windows.cover(raw.reader.counted_ms(*ms))
+            })
         };
         buffer.histograms.is_empty() && targets.iter().all(has_all) && !self.has_unsummed_deltas()
     }

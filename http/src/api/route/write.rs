@@ -182,6 +182,9 @@ impl Api {
 
         let mut call = write_call(format, encoding_of(&request.headers)?, request, now)?;
         call.options.is_native_otlp = is_native;
+        // Its replicas have equal resources and times, and at times equal counts too.
+        call.options.is_never_retried =
+            request.headers.get("user-agent").is_some_and(|agent| agent.starts_with("Micrometer"));
         Ok(Call::Write(Box::new(call)))
     }
 }

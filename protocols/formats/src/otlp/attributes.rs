@@ -89,6 +89,12 @@ impl ResourceLabels {
         target
     }
 
+    /// The label `job`; empty if there is none.
+    pub(super) fn job(&self) -> &str {
+        let job = self.identity.iter().find(|(name, _)| *name == "job");
+        job.map_or("", |(_, value)| value)
+    }
+
     /// A hash of what this resource adds to the labels of its points.
     pub(super) fn identify(&self, state: &impl BuildHasher) -> u64 {
         state.hash_one((&self.identity, &self.promoted))

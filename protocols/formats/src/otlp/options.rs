@@ -25,6 +25,8 @@ pub struct Options {
     /// Whether samples keep their start timestamps.
     pub keeps_starts: bool,
     pub deltas: DeltaPolicy,
+    /// Whether the sender never repeats a request, so that an equal one is from another replica.
+    pub is_never_retried: bool,
 }
 
 /// What happens to points of delta temporality.

@@ -29,6 +29,8 @@ const POINTS_MAX: usize = 1 << 20;
 pub(super) struct Scope {
     labels: Vec<(String, String)>,
     has_name: bool,
+    /// Whether it is the Collector's count connector.
+    is_count_connector: bool,
     /// A hash of the labels, which is the same on all nodes.
     pub(super) hash: u32,
 }
@@ -49,6 +51,7 @@ impl Scope {
                         match field? {
                             (1, name) => {
                                 scope.has_name = !name.is_empty();
+                                scope.is_count_connector = name.ends_with(b"/countconnector");
                                 scope.set("otel_scope_name", text(name)?);
                             }
                             (2, version) => scope.set("otel_scope_version", text(version)?),
@@ -76,6 +79,14 @@ impl Scope {
         let hashes = scope.labels.iter().map(|(name, value)| hash_of_pair(name, value));
         scope.hash = hashes.fold(0, u32::wrapping_add);
         Ok(scope)
+    }
+
+    /// Whether an equal export is more likely to have new events than to be a retry, by the start
+    /// and time of a point. The count connector takes those from the first and last log of a batch,
+    /// so batches of equal size are equal if the clock of the logs is coarse.
+    pub(super) const fn may_repeat(&self, (start_ns, time_ns): (u64, u64)) -> bool {
+        let unit_ns = if start_ns == time_ns { 1_000_000 } else { 1_000_000_000 };
+        self.is_count_connector && time_ns.is_multiple_of(unit_ns)
     }
 
     fn set(&mut self, name: &str, value: &str) {

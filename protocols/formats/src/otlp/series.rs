@@ -1,11 +1,10 @@
 //! The series of a point: its name ([`crate::naming`]), and its labels if they are needed.
 
-use super::{Export, Metric, POINT_BYTES_MAX, messages};
+use super::{Export, Metric, POINT_BYTES_MAX};
 use crate::naming::Spelling;
 use crate::proto::Reader;
 use crate::sink::Rejection;
 use m3_metric::labels::{DELTA, TEMPORALITY};
-use m3_metric::murmur3::murmur3_32;
 use prost::bytes::Bytes;
 use std::ops::Range;
 
@@ -76,18 +75,6 @@ impl Export<'_> {
 
         self.attributes = Attributes::Skipped;
         [&point[..span.start], &point[span.end..]]
-    }
-
-    /// Hashes all that identifies the stream of a delta point, since relabeling may merge streams.
-    pub(super) fn identify_writer(&mut self, metric: &Metric<'_>, data: u64, point: &[u8]) {
-        if !self.has_delta_label {
-            return;
-        }
-
-        let source = self.target.hash.wrapping_add(self.scope.hash);
-        let attributes = messages(point).flatten().filter(|field| field.0 == fields_of(data).0);
-        let hashes = attributes.map(|(_, attribute)| murmur3_32(0, attribute));
-        self.writer = murmur3_32(hashes.fold(source, u32::wrapping_add), metric.sent.as_bytes());
     }
 
     /// Makes the labels of the point that was named last.

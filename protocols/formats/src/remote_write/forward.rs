@@ -3,16 +3,22 @@
 use crate::histogram;
 use crate::proto::{Reader, Value, put_bytes, put_fixed64, put_varint};
 use m3_metric::Histogram;
+use m3_metric::deltas::{DeltaPoint, export_of};
 use m3_metric::labels::write_varint;
 
 /// The fields of a `WriteRequest` and of a `TimeSeries`.
 const SERIES: u64 = 1;
 const LABEL: u64 = 1;
-const SAMPLE: u64 = 2;
-const HISTOGRAM: u64 = 4;
+pub(super) const SAMPLE: u64 = 2;
+pub(super) const HISTOGRAM: u64 = 4;
 /// The fields of start timestamps, as in version 2. Other receivers skip them.
 const SAMPLE_START: u64 = 3;
 const HISTOGRAM_START: u64 = 17;
+/// A field of a sample or histogram that is a sum of deltas, once for each of its points. It has a
+/// [`SAMPLE`] or a [`HISTOGRAM`], and then the nanoseconds in [`POINT_EXPORT`]. A node stores these
+/// in place of the sum, so the points of several sites add up, and a copy counts once.
+pub(super) const POINT: u64 = 1000;
+pub(super) const POINT_EXPORT: u64 = 5;
 /// The bytes of a sample's field besides its timestamp.
 const SAMPLE_BYTES: usize = 12;
 
@@ -68,18 +74,59 @@ pub fn append_begun(
     (value, histogram): (f64, Option<&Histogram>),
 ) {
     let mut series = labels.to_vec();
+    let (field, sample) = encode_one((ms, start_ms), value, histogram);
+    put_bytes(&mut series, field, &sample);
+    put_bytes(message, SERIES, &series);
+}
+
+/// Appends a series of one sum of deltas, with the `points` that were added up.
+pub fn append_deltas(
+    message: &mut Vec<u8>,
+    labels: &[u8],
+    (ms, value, histogram): (i64, f64, Option<&Histogram>),
+    points: &[DeltaPoint],
+) {
+    let (field, mut sum) = encode_one((ms, 0), value, histogram);
+    for DeltaPoint { time, start_ms, value, histogram } in points {
+        let (field, sample) = encode_one((ms, *start_ms), *value, histogram.as_ref());
+        let mut point = Vec::new();
+        put_bytes(&mut point, field, &sample);
+        put_varint(&mut point, POINT_EXPORT, export_of(*time).cast_unsigned());
+        put_bytes(&mut sum, POINT, &point);
+    }
+
+    let mut series = labels.to_vec();
+    put_bytes(&mut series, field, &sum);
+    put_bytes(message, SERIES, &series);
+}
+
+/// The field of a series that has a sample, and its content.
+fn encode_one(
+    (ms, start_ms): (i64, i64),
+    value: f64,
+    histogram: Option<&Histogram>,
+) -> (u64, Vec<u8>) {
     let mut sample = Vec::new();
     if let Some(histogram) = histogram {
         histogram::encode(ms, histogram, &mut sample);
         put_varint(&mut sample, HISTOGRAM_START, start_ms.cast_unsigned());
-        put_bytes(&mut series, HISTOGRAM, &sample);
-    } else {
-        put_fixed64(&mut sample, 1, value.to_bits());
-        put_varint(&mut sample, 2, ms.cast_unsigned());
-        put_varint(&mut sample, SAMPLE_START, start_ms.cast_unsigned());
-        put_bytes(&mut series, SAMPLE, &sample);
+        return (HISTOGRAM, sample);
     }
-    put_bytes(message, SERIES, &series);
+
+    put_fixed64(&mut sample, 1, value.to_bits());
+    put_varint(&mut sample, 2, ms.cast_unsigned());
+    put_varint(&mut sample, SAMPLE_START, start_ms.cast_unsigned());
+    (SAMPLE, sample)
+}
+
+/// The encoded points of a sample or histogram. There are none unless it is a sum of deltas.
+pub(super) fn points_of(sample: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut reader = Reader::new(sample);
+    let all = std::iter::from_fn(move || reader.next().ok()?);
+    all.filter_map(|field| match field.value {
+        Value::Bytes(point) if field.number == POINT => Some(point),
+        _ => None,
+    })
 }
 
 /// A body that was made here without its native histograms, and the number of its floats.

@@ -11,6 +11,7 @@
 //!
 //! Always holds: the result is the same as that of [`super::Mode::Fast`] for the same body.
 
+use super::forward::points_of;
 use super::window::{HISTORY, Window};
 use super::{
     CONTENT_GROWTH, KNOWN_CONTENT_BYTES_MAX, Tail, is_label_fields, series_at, split_tail,
@@ -139,7 +140,9 @@ fn others(frame: &[u8], key: &FingerprintKey, batch: &mut WriteBatch) -> Option<
                 has_exemplar = true;
                 exemplar::push(labels_bytes, message, &mut batch.exemplars);
             }
-            Field { number: 4, value: Value::Bytes(message) } => {
+            Field { number: 4, value: Value::Bytes(message) }
+                if points_of(message).next().is_none() =>
+            {
                 let labels_bytes = &frame[..labels];
                 if fingerprint.is_none() {
                     if !is_good(labels_bytes) {

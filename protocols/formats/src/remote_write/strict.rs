@@ -1,5 +1,6 @@
 //! Walks a body field by field.
 
+use super::forward::{HISTOGRAM, POINT_EXPORT, SAMPLE, points_of};
 use super::{
     Mode, Tail, is_label_fields, malformed, narrow, series_at, split_tail, take_usual_sample,
 };
@@ -8,6 +9,7 @@ use crate::histogram::{self, HistogramSample};
 use crate::limits::too_many_samples;
 use crate::proto::{Field, Reader, Value};
 use crate::{Contents, FormatError};
+use m3_metric::deltas::export_of;
 use m3_metric::labels::read_label;
 use m3_metric::limits::LABEL_BLOCK_BYTES_MAX;
 use m3_metric::{
@@ -164,24 +166,10 @@ impl Walk<'_> {
 
         while let Some(field) = reader.next().map_err(|what| self.malformed(what))? {
             match (field.number, field.value) {
-                (2, Value::Bytes(sample)) => {
-                    let (ms, value_bits, start_ms) = self.sample(sample)?;
-                    self.claim_one()?;
-
-                    match Timestamp::from_ms(ms) {
-                        Some(timestamp) if labels <= LABEL_BLOCK_BYTES_MAX => {
-                            let series = series_at(offset, labels);
-                            self.samples.push(Sample { series, timestamp, value_bits });
-                            self.samples.note_details(Details::begun(start_ms));
-                        }
-                        _ => {
-                            self.contents.rejected.count += 1;
-                            let histogram = None;
-                            let rejected = RejectedSample { offset, labels, ms, histogram };
-                            self.last_rejected = Some(rejected);
-                        }
-                    }
+                (SAMPLE | HISTOGRAM, Value::Bytes(sum)) if points_of(sum).next().is_some() => {
+                    points_of(sum).try_for_each(|point| self.point(point, offset, labels))?;
                 }
+                (2, Value::Bytes(sample)) => self.float(sample, offset, labels)?,
                 (3, Value::Bytes(message)) => {
                     self.contents.exemplars += 1;
                     let series = span_in(self.body, self.gathered, offset, labels);
@@ -195,6 +183,49 @@ impl Walk<'_> {
             }
         }
 
+        Ok(())
+    }
+
+    /// Takes a sample of the series whose labels are at `offset`.
+    fn float(&mut self, sample: &[u8], offset: usize, labels: usize) -> Result<(), FormatError> {
+        let (ms, value_bits, start_ms) = self.sample(sample)?;
+        self.claim_one()?;
+
+        match Timestamp::from_ms(ms) {
+            Some(timestamp) if labels <= LABEL_BLOCK_BYTES_MAX => {
+                let series = series_at(offset, labels);
+                self.samples.push(Sample { series, timestamp, value_bits });
+                self.samples.note_details(Details::begun(start_ms));
+            }
+            _ => {
+                self.contents.rejected.count += 1;
+                self.last_rejected = Some(RejectedSample { offset, labels, ms, histogram: None });
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a delta that another site has forwarded, at the time at which that has stored it.
+    #[cold]
+    fn point(&mut self, point: &[u8], offset: usize, labels: usize) -> Result<(), FormatError> {
+        let before = self.samples.len();
+        let mut export_ns = 0;
+
+        let mut reader = Reader::new(point);
+        while let Some(field) = reader.next().map_err(|what| self.malformed(what))? {
+            match (field.number, field.value) {
+                (SAMPLE, Value::Bytes(sample)) => self.float(sample, offset, labels)?,
+                (HISTOGRAM, Value::Bytes(message)) => self.histogram(message, offset, labels)?,
+                (POINT_EXPORT, Value::Varint(ns)) => {
+                    export_ns = export_of(Timestamp(ns.cast_signed()))
+                }
+                _ => {}
+            }
+        }
+
+        for sample in &mut self.samples.as_mut_slice()[before..] {
+            sample.timestamp.0 = sample.timestamp.0.saturating_add(export_ns);
+        }
         Ok(())
     }
 

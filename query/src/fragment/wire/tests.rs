@@ -236,7 +236,7 @@ fn messages_never_change() {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     assert_eq!(
         hex(&bytes_of(|out| fragment.encode(out))),
-        "0200085f5f6e616d655f5f076d5f746f74616c0101690133c2cf24c0ee6d000300c0cf2400809f49c0a90706809f49c0a90706182b000108020104686f737400002d00a08d0601000001"
+        "0200085f5f6e616d655f5f076d5f746f74616c0101690133c2cf24c0ee6d000300c0cf2400809f49c0a90706809f49c0a90706182b000108020104686f737400002d00a08d060100000100"
     );
 
     let plan = planned("avg by (host) (m_total)", false);

@@ -53,7 +53,7 @@ impl Backend for Source {
             Element { labels, time_ms, value: 1.0, histogram: None }
         };
         let elements = self.between_slices(|| (0..self.series.get()).map(element).collect());
-        Ok(QueryResult { value: Value::Vector(elements), missing: Vec::new() })
+        Ok(QueryResult { value: Value::Vector(elements), missing: Vec::new(), delta_warning: None })
     }
 
     async fn write(&self, _: &[Sample]) -> Result<(), BackendError> {

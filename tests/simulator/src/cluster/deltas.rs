@@ -21,6 +21,7 @@ const STEPS: usize = 10;
 const SERIES: u64 = 6;
 /// The rule's cutoff is in the middle of a window, which has points on both sides.
 const KEEP_MINUTES: i64 = 570;
+/// A point of 60 minutes is at the end of a window.
 const AGES_MINUTES: &[i64] = &[60, 125, 545, 595];
 /// Points of these ages are freed as soon as their windows exist.
 const EXPIRED_MINUTES: &[i64] = &[900, 1800];
@@ -56,7 +57,8 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
 
     // Points from before the rule is in force would need a backfill.
     sim.pause(5000, 6000).await;
-    for _ in 0..8 {
+    let first = run.write(EXPIRED_MINUTES).await;
+    for _ in 1..8 {
         run.write(EXPIRED_MINUTES).await;
     }
     time::sleep(FIRST_WINDOW_AFTER).await;
@@ -72,7 +74,7 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     }
 
     // A very late retry must not replace the sum of a window whose other points are freed.
-    run.send(0, &run.sent[..1]).await;
+    run.send(&first).await;
     sim.pause(20_000, 21_000).await;
 
     sim.is_calm.set(true);
@@ -111,17 +113,19 @@ pub(super) async fn disturb(sim: Rc<Simulation>) {
     }
 }
 
-/// The request of a writer. Its sum is not monotonic, so that its name is one that is forwarded.
-fn request_of(writer: usize, points: &[Point]) -> String {
+/// An export. All have the same resource, and only a gauge that is not compared has their number.
+/// The sum is not monotonic, so that its name is one that is forwarded.
+fn request_of(number: usize, points: &[Point]) -> String {
     let attribute = |key, value: u64| json!([{ "key": key, "value": { "intValue": value } }]);
     let points = points.iter().map(|point| {
         json!({ "attributes": attribute("n", point.series), "asInt": point.count,
+            "startTimeUnixNano": format!("{}000000", point.time_ms - 60_000),
             "timeUnixNano": format!("{}000000", point.time_ms) })
     });
     let sum = json!({ "aggregationTemporality": 1, "dataPoints": Vec::from_iter(points) });
-    let scope = json!({ "metrics": [{ "name": "simulated", "sum": sum }] });
-    let resource = json!({ "attributes": attribute("process.pid", writer as u64) });
-    json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [scope] }] }).to_string()
+    let gauge = json!({ "name": "exports", "gauge": { "dataPoints": [{ "asInt": number }] } });
+    let scope = json!({ "metrics": [{ "name": "simulated", "sum": sum }, gauge] });
+    json!({ "resourceMetrics": [{ "scopeMetrics": [scope] }] }).to_string()
 }
 
 /// The increases from `hours` before the run on.
@@ -131,26 +135,29 @@ async fn increases(node: &Machine, hours: i64) -> Result<Totals, String> {
     let response = node.send("GET", &path, &[Level::Majority.header()], b"").await?.json();
     let number = |text: &Value| text.as_str().and_then(|text| text.parse().ok()).expect("a count");
     let all = list(&response["data"]["result"]);
-    Ok(all.map(|one| (number(&one["metric"]["n"]), number(&one["value"][1]))).collect())
+    let totals = all.map(|one| (number(&one["metric"]["n"]), number(&one["value"][1])));
+    // A series that is silent in the range counts as zero.
+    Ok(totals.filter(|(_, count)| *count > 0).collect())
 }
 
 impl Run<'_> {
-    /// Sends the points of a new writer.
-    async fn write(&mut self, ages_minutes: &[i64]) {
+    /// Sends the points of a new writer, and returns its request.
+    async fn write(&mut self, ages_minutes: &[i64]) -> String {
         let sim = self.sim;
         let points = Vec::from_iter((0..SERIES).filter(|_| sim.chance(600)).map(|series| {
             let old_ms = EPOCH_MS - sim.one_of(ages_minutes) * 60_000;
             let time_ms = if sim.chance(400) { now_ms() / 2000 * 2000 } else { old_ms };
             Point { series, time_ms, count: 1 + sim.below(1000) }
         }));
-        self.send(self.sent.len(), &points).await;
+        let body = request_of(self.sent.len(), &points);
+        self.send(&body).await;
         self.sent.extend(points);
+        body
     }
 
     /// Sends a request until it is acknowledged, and at times again.
-    async fn send(&self, writer: usize, points: &[Point]) {
+    async fn send(&self, body: &str) {
         let sim = self.sim;
-        let body = request_of(writer, points);
         let headers = [("Content-Type", "application/json")];
         for _ in 0..=sim.below(2) {
             let send = async || {
@@ -199,10 +206,10 @@ impl Run<'_> {
             .await;
         }
 
-        // Only a window has a sample at this hour.
+        // The points of this hour have expired, so its sample is their window.
         let path =
             format!("/api/v1/query?query=simulated[20h]&time={}", seconds(EPOCH_MS - 12 * HOUR_MS));
-        let window = json!((EPOCH_MS - 14 * HOUR_MS) / 1000);
+        let window = json!((EPOCH_MS - 15 * HOUR_MS) / 1000);
         within(2 * FIRST_WINDOW_AFTER, "old points are not downsampled", async || {
             let response = any_member(sim).get(&path).await?;
             let mut samples =

@@ -1,0 +1,130 @@
+//! Merges the deltas that several sites have of one series.
+//!
+//! Each site has added up the points of a millisecond, and lists the exports that they came with.
+//! So a sum of other exports is added, and a copy counts once.
+
+use super::{
+    DetailedSeries, add_details, add_samples, live_samples, next_ms, resolution_at, retain,
+};
+use m3_metric::deltas::{counted_ms, export_of};
+use m3_metric::value::Series;
+use m3_metric::{Span, Timestamp};
+use m3_query::sum_of_deltas;
+
+/// How the sums that two sources have of one millisecond relate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Relation {
+    /// The later source has nothing that the first one lacks.
+    Included,
+    /// The first source has nothing that the later one lacks.
+    Includes,
+    Distinct,
+    /// Their exports are not known, or they have only some in common.
+    Unknown,
+}
+
+/// Adds the deltas of a `later` source to `first`. Returns whether some may be lost, because sums
+/// differ of which one may include the other.
+pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bool {
+    let own = live_samples(&first.series);
+    let mut is_doubtful = false;
+    let mut copies = Vec::new();
+
+    for (ms, value) in live_samples(&later.series) {
+        let Ok(at) = own.binary_search_by_key(&ms, |(ms, _)| *ms) else { continue };
+        let resolutions = [&*first, &later].map(|of| resolution_at(&of.details.resolutions, ms));
+        if resolutions[0] != resolutions[1] {
+            continue;
+        }
+
+        let relation = relate(exports_at(first, ms), exports_at(&later, ms));
+        is_doubtful |= relation == Relation::Unknown && !is_close(own[at].1, value);
+        match relation {
+            Relation::Includes => put(&mut first.series, &later.series, ms, false),
+            Relation::Distinct => put(&mut first.series, &later.series, ms, true),
+            Relation::Unknown if value.abs() > own[at].1.abs() => {
+                put(&mut first.series, &later.series, ms, false);
+            }
+            Relation::Included | Relation::Unknown => {}
+        }
+        copies.push(ms);
+    }
+    retain(&mut later.series, |ms| copies.binary_search(&ms).is_err());
+
+    remove_covered(&mut later, first);
+    remove_covered(first, &later);
+
+    // A raw point without an interval may be at the end of the other source's window.
+    let own = live_samples(&first.series);
+    retain(&mut later.series, |ms| own.binary_search_by_key(&ms, |(ms, _)| *ms).is_err());
+
+    let added = live_samples(&later.series);
+    add_samples(&mut first.series, later.series);
+    add_details(first, &later.details, &added);
+
+    let points_ns = &mut first.details.points_ns;
+    points_ns.append(&mut later.details.points_ns);
+    points_ns.sort_unstable();
+    points_ns.dedup();
+    is_doubtful
+}
+
+/// Whether two sums may be of the same numbers in another order.
+fn is_close(a: f64, b: f64) -> bool {
+    a.to_bits() == b.to_bits() || (a - b).abs() <= a.abs() * 1e-9
+}
+
+/// The times of the points that a source has added up at a millisecond.
+fn exports_at(source: &DetailedSeries, ms: i64) -> &[i64] {
+    let all = &source.details.points_ns;
+    let before = |ms: i64| all.partition_point(|ns| *ns < Span::from_ms(ms).0);
+    &all[before(ms)..before(ms.saturating_add(1))]
+}
+
+fn relate(own: &[i64], later: &[i64]) -> Relation {
+    let is_known = |all: &[i64]| all.first().is_some_and(|ns| export_of(Timestamp(*ns)) != 0);
+    match later.iter().filter(|ns| own.binary_search(ns).is_ok()).count() {
+        _ if !is_known(own) || !is_known(later) => Relation::Unknown,
+        common if common == later.len() => Relation::Included,
+        common if common == own.len() => Relation::Includes,
+        0 => Relation::Distinct,
+        _ => Relation::Unknown,
+    }
+}
+
+/// Replaces the sample of `series` at a millisecond by that of `other`, or adds that to it.
+fn put(series: &mut Series, other: &Series, ms: i64, adds: bool) {
+    fn find<T>(samples: &[(i64, T)], ms: i64) -> Option<usize> {
+        samples.binary_search_by_key(&ms, |one| one.0).ok()
+    }
+
+    if let Some((to, from)) = find(&series.points, ms).zip(find(&other.points, ms)) {
+        let own = if adds { series.points[to].1 } else { 0.0 };
+        series.points[to].1 = own + other.points[from].1;
+    }
+    if let Some((to, from)) = find(&series.histograms, ms).zip(find(&other.histograms, ms)) {
+        let own = adds.then_some(&series.histograms[to].1);
+        if let Some(sum) = sum_of_deltas(own.into_iter().chain([&other.histograms[from].1])) {
+            series.histograms[to].1 = sum;
+        }
+    }
+}
+
+/// Removes the samples of `finer` for which a downsampled one of `coarser` stands.
+fn remove_covered(finer: &mut DetailedSeries, coarser: &DetailedSeries) {
+    let windows = live_samples(&coarser.series);
+    let DetailedSeries { series, details } = finer;
+    retain(series, |ms| {
+        let start_ms = match resolution_at(&details.resolutions, ms) {
+            0 => {
+                let start = details.starts.binary_search_by_key(&ms, |(ms, _)| *ms);
+                counted_ms(start.map_or(0, |at| details.starts[at].1), ms)
+            }
+            resolution_ms => ms.saturating_sub(resolution_ms),
+        };
+        next_ms(&windows, start_ms).is_none_or(|end_ms| {
+            let resolution_ms = resolution_at(&coarser.details.resolutions, end_ms);
+            end_ms < ms || start_ms < end_ms.saturating_sub(resolution_ms)
+        })
+    });
+}

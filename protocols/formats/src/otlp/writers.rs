@@ -1,0 +1,168 @@
+//! Finds cumulative counters that several processes write under one resource.
+//!
+//! A point says that its counter has existed from its start to its time. So two points of one
+//! series whose starts differ, and whose lifetimes overlap, have different writers. One counter of
+//! each resource is compared: that with the least hash, which replicas mostly agree on.
+#![warn(clippy::arithmetic_side_effects)]
+
+use super::series::fields_of;
+use super::{Export, Metric, messages};
+use crate::proto::{Reader, Value};
+use m3_metric::Timestamp;
+use m3_metric::murmur3::murmur3_32;
+
+/// The counters that a node remembers. A new one replaces the one in its place.
+const WATCHED_MAX: usize = 4096;
+/// The counters of one request that are compared.
+const SAMPLED_MAX: usize = 256;
+/// Writers that overlap for less are taken for a rolling restart, unless the counter keeps falling.
+const OVERLAP_MIN_MS: i64 = 180_000;
+const FALLS_MIN: u32 = 6;
+/// Starts that are closer may be one writer's estimates of the same time.
+const START_ERROR_MS: u64 = 5000;
+
+/// A point of a cumulative counter or histogram.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CounterPoint {
+    pub metric: String,
+    pub job: String,
+    /// The hashes of the metric with its scope, of the attributes, and of the resource.
+    key: [u32; 3],
+    start_ms: i64,
+    time_ms: i64,
+    value: f64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    key: [u32; 4],
+    start_ms: i64,
+    time_ms: i64,
+    value: f64,
+    falls: u32,
+}
+
+/// The last points of some counters.
+#[derive(Debug, Default)]
+pub struct Writers {
+    seen: Vec<Option<Seen>>,
+}
+
+impl Writers {
+    /// Remembers a point, and returns whether its counter has several writers. `labels` is a hash
+    /// of those that its request adds.
+    pub fn has_several(&mut self, point: &CounterPoint, labels: u32) -> bool {
+        let CounterPoint { key: [metric, attributes, resource], start_ms, time_ms, value, .. } =
+            *point;
+        let key = [metric, attributes, resource, labels];
+        let mut new = Seen { key, start_ms, time_ms, value, falls: 0 };
+
+        self.seen.resize(WATCHED_MAX, None);
+        let hash = key.iter().fold(0, |hash, part| murmur3_32(hash, &part.to_le_bytes()));
+        let place = &mut self.seen[hash as usize % WATCHED_MAX];
+        let Some(old) = place.replace(new).filter(|old| old.key == key) else { return false };
+
+        let overlap_ms = old.time_ms.min(time_ms).saturating_sub(old.start_ms.max(start_ms));
+        if overlap_ms <= 0 {
+            return false;
+        }
+
+        let is_other = old.start_ms != start_ms;
+        let has_fallen = is_other && old.time_ms <= time_ms && value < old.value;
+        new.falls = old.falls.saturating_add(has_fallen.into());
+        *place = Some(new);
+
+        let is_certain = has_fallen || old.start_ms.abs_diff(start_ms) > START_ERROR_MS;
+        is_certain && (overlap_ms >= OVERLAP_MIN_MS || new.falls >= FALLS_MIN)
+    }
+}
+
+impl Export<'_> {
+    /// Considers a point of the kind of data `data` as the one of its resource that is compared.
+    /// `name` is a hash of its metric and scope.
+    pub(super) fn sample_counter(
+        &mut self,
+        metric: &Metric<'_>,
+        (name, data): (u32, u64),
+        point: &[u8],
+    ) {
+        if self.counter.as_ref().is_some_and(|least| least.key[0] < name) {
+            return;
+        }
+
+        let attributes = messages(point).flatten().filter(|field| field.0 == fields_of(data).0);
+        let hashes = attributes.map(|(_, attribute)| murmur3_32(0, attribute));
+        let key = [name, hashes.fold(0, u32::wrapping_add), self.target.hash];
+        if self.counter.as_ref().is_some_and(|least| least.key < key) {
+            return;
+        }
+
+        let (start_ms, time_ms, value) = read_point(data, point);
+        if start_ms > 0 {
+            let metric = metric.name.clone();
+            let job = self.target.job().to_owned();
+            self.counter = Some(CounterPoint { metric, job, key, start_ms, time_ms, value });
+        }
+    }
+
+    /// Ends a resource.
+    pub(super) fn keep_counter(&mut self) {
+        let counters = &mut self.read.points.counters;
+        let has_room = counters.len() < SAMPLED_MAX;
+        counters.extend(self.counter.take().filter(|_| has_room));
+    }
+}
+
+/// The start, the time, and the value or count of an encoded point.
+#[allow(clippy::cast_precision_loss, reason = "a sample is a double")]
+fn read_point(data: u64, point: &[u8]) -> (i64, i64, f64) {
+    let to_ms = |ns: u64| Timestamp(ns.cast_signed()).to_ms();
+    let mut start_ms = 0;
+    let mut time_ms = 0;
+    let mut value = 0.0;
+
+    let mut reader = Reader::new(point);
+    while let Ok(Some(field)) = reader.next() {
+        let Value::Fixed64(bits) = field.value else { continue };
+        match (data, field.number) {
+            (_, 2) => start_ms = to_ms(bits),
+            (_, 3) => time_ms = to_ms(bits),
+            (7, 4) => value = f64::from_bits(bits),
+            (7, 6) | (9 | 10, 4) => value = bits.cast_signed() as f64,
+            _ => {}
+        }
+    }
+    (start_ms, time_ms, value)
+}
+
+#[cfg(test)]
+#[allow(clippy::arithmetic_side_effects, reason = "the numbers are small")]
+mod tests {
+    use super::*;
+
+    /// Whether points of one counter, each with start, time and value, show several writers.
+    fn has_several(points: impl IntoIterator<Item = (i64, i64, i64)>) -> bool {
+        let mut writers = Writers::default();
+        points.into_iter().any(|(start_s, time_s, value)| {
+            let point = CounterPoint {
+                metric: String::new(),
+                job: String::new(),
+                key: [1, 2, 3],
+                start_ms: start_s * 1000,
+                time_ms: time_s * 1000,
+                value: value as f64,
+            };
+            writers.has_several(&point, 0)
+        })
+    }
+
+    #[test]
+    fn replicas_are_told_from_restarts_and_from_a_start_that_is_estimated() {
+        assert!(has_several([(10, 600, 5), (40, 630, 90)]));
+        assert!(has_several((1..20).flat_map(|n| [(10, 11 + n, 9 * n), (11, 11 + n, n)])));
+
+        assert!(!has_several((1..20).map(|n| (600 * n, 600 * n + 590, 5))));
+        assert!(!has_several([(10, 600, 90), (570, 630, 1), (10, 660, 95), (570, 690, 2)]));
+        assert!(!has_several((1..99).map(|n| (10 + n % 2, 60 * n, n))));
+    }
+}

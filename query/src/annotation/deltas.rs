@@ -1,0 +1,80 @@
+//! The annotations about deltas. They explain why a result differs from that of a cumulative
+//! counter, so they are also shown in M3's dialect and in the health of rules.
+//!
+//! A partial result carries them as infos, which nodes of every release can decode. The root tells
+//! them from the others by the beginning of their text.
+
+use super::{Annotations, Pos};
+use m3_metric::quote::quote;
+
+const PREFIX: &str = "the delta metric ";
+
+/// What there is to say about a metric of deltas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DeltaNote {
+    /// A fragment has used its stored samples. The root replaces or removes this note.
+    Read,
+    /// The result is meaningful for deltas, but is not that of a cumulative counter.
+    Samples,
+    /// The result needs the total of a counter.
+    NoTotal,
+    Idle,
+    Cut,
+    Statistic,
+}
+
+impl DeltaNote {
+    const fn text(self) -> &'static str {
+        match self {
+            Self::Read => " was read",
+            Self::Samples => {
+                " has one sample for each interval with events, and no running total, so this \
+                 differs from the result for a cumulative counter"
+            }
+            Self::NoTotal => {
+                " has the count of each interval and no running total: apply rate() or increase() \
+                 to its selector first, as in sum(rate(x[5m])), or select __temporality__=\"delta\" \
+                 to use these counts"
+            }
+            Self::Idle => {
+                " has series without recent samples, because nothing happened or their sender has \
+                 stopped: their rate is zero for three hours, but selectors do not find them"
+            }
+            Self::Cut => {
+                " is exported at an interval that does not divide this range, so windows count too \
+                 many or too few samples: use a multiple of the interval, or rate()"
+            }
+            Self::Statistic => {
+                " has downsampled series with other aggregations than Sum, which are left out"
+            }
+        }
+    }
+}
+
+impl Annotations {
+    pub(crate) fn note_deltas(&mut self, note: DeltaNote, metric: &str, pos: Pos) {
+        self.info(&format!("{PREFIX}{}{}", quote(metric), note.text()), pos);
+    }
+
+    /// Moves the annotations about deltas out of those of a `partial` result. `of_read` is called
+    /// for what [`DeltaNote::Read`] becomes.
+    pub(crate) fn take_deltas(
+        &mut self,
+        partial: &mut Self,
+        of_read: impl Fn() -> Option<DeltaNote>,
+    ) {
+        for ((_, text), found) in partial.0.extract_if(.., |key, _| key.1.starts_with(PREFIX)) {
+            let Some(subject) = text.strip_suffix(DeltaNote::Read.text()) else {
+                self.info(&text, found.pos);
+                continue;
+            };
+
+            let Some(note) = of_read() else { continue };
+            let text = format!("{subject}{}", note.text());
+            match note {
+                DeltaNote::NoTotal => self.warn(&text, found.pos),
+                _ => self.info(&text, found.pos),
+            }
+        }
+    }
+}

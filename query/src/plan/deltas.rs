@@ -1,0 +1,94 @@
+//! What a query makes of the stored samples of deltas, where a cumulative counter has totals.
+
+use super::Plan;
+use super::node::Op;
+use crate::annotation::DeltaNote;
+use crate::extended::{ExtendedCall, WindowOutput};
+use crate::fragment::SeriesWork;
+use crate::operator::{AggregateOp, BinaryOp};
+use crate::window::RangeFunction;
+use m3_metric::MatchOp;
+use m3_metric::labels::TEMPORALITY;
+
+const fn counts_series(op: AggregateOp) -> bool {
+    matches!(op, AggregateOp::Count | AggregateOp::Group)
+}
+
+impl Plan {
+    /// The annotation for a fragment that has used such samples. There is none if only their
+    /// presence matters, if the result shows their label, or if the selector asks for them.
+    pub(crate) fn note_for_deltas(&self, fragment: usize) -> Option<DeltaNote> {
+        let is_own = |op: &Op| {
+            matches!(op, Op::Leaf { fragment: own, .. } | Op::RawLeaf { fragment: own }
+                if *own == fragment)
+        };
+        let leaf = self.nodes.iter().position(|node| is_own(&node.op))?;
+        let of_leaf = &self.fragments[fragment];
+
+        let function = match &of_leaf.work.series {
+            SeriesWork::Range { call, .. } => Some(call.function),
+            SeriesWork::Extended(ExtendedCall { wanted: WindowOutput::Result(of), .. }) => {
+                Some(*of)
+            }
+            SeriesWork::Timestamp { .. } | SeriesWork::Start { .. } => {
+                Some(RangeFunction::TimeOfLast)
+            }
+            _ => None,
+        };
+        let aggregation = of_leaf.work.aggregation.as_ref().map(|aggregation| aggregation.op);
+        let consumer = self.consumer_of_values(leaf);
+
+        // A subquery repeats or skips samples, whoever asks for them.
+        if let Some(Op::Window(call)) = consumer
+            && function.is_none()
+            && call.function.needs_only_growth()
+        {
+            return Some(DeltaNote::NoTotal);
+        }
+
+        let mut matchers = of_leaf.selection.matchers.iter();
+        if matchers.any(|one| one.name == TEMPORALITY && one.op == MatchOp::Equal) {
+            return None;
+        }
+
+        match (function, aggregation) {
+            (Some(RangeFunction::Present), _) => None,
+            (_, Some(op)) if counts_series(op) => None,
+            (
+                Some(
+                    RangeFunction::Sum
+                    | RangeFunction::Count
+                    | RangeFunction::TimeOfFirst
+                    | RangeFunction::TimeOfLast,
+                ),
+                _,
+            ) => Some(DeltaNote::Samples),
+            (None, None) if consumer.is_none() => None,
+            _ => Some(DeltaNote::NoTotal),
+        }
+    }
+
+    /// The first operation that computes with the values of a node, if any does.
+    fn consumer_of_values(&self, mut node: usize) -> Option<&Op> {
+        loop {
+            let consumer = self.nodes.iter().position(|other| other.args.contains(&node))?;
+            let is_first = self.nodes[consumer].args[0] == node;
+            match &self.nodes[consumer].op {
+                Op::Absent(_) => return None,
+                Op::Aggregate(call) if counts_series(call.op) => return None,
+                Op::Binary(call) if call.op.is_set() && call.op != BinaryOp::Or && !is_first => {
+                    return None;
+                }
+                Op::Binary(call) if call.op.is_set() => node = consumer,
+                Op::DropNames
+                | Op::Points
+                | Op::Label(_)
+                | Op::Info(_)
+                | Op::SortByLabel { .. } => {
+                    node = consumer;
+                }
+                other => return Some(other),
+            }
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! Which points of a series of deltas count at a step, and for how much time.
+//!
+//! A writer exports at regular times, and omits the intervals without events. A cumulative counter
+//! would have a sample at each of those times, and its rate would be the growth between the first
+//! and the last one in the window. So a window of 75 s over exports every 60 s counts one interval,
+//! whether it has one point or two.
+
+use crate::number::seconds;
+use crate::resolution::{Resolutions, VALID_FOR, resolution_ms};
+use crate::window::starts_along;
+use m3_metric::deltas::{INSTANT_MS, interval_ms};
+use std::ops::Range;
+
+/// An export may be early or late by 1/N of its interval.
+const JITTER_PART: i64 = 20;
+/// A point may be on its way for its interval, and at most so long. It must be less than the time
+/// after which results are cached.
+const ARRIVES_WITHIN_MS: i64 = 60_000;
+/// Points without an interval that are regularly spaced have that one, if it is no longer than
+/// this. Longer gaps may well be omitted intervals.
+const INFERRED_MAX_MS: i64 = 120_000;
+/// So many of the last points are searched for a second writer.
+const WRITERS_SEARCHED: usize = 8;
+/// The weight of several writers' points rises and falls over 1/N of their interval.
+const RAMP_PART: i64 = 4;
+/// In a window of so many intervals, one point more or less matters little.
+const MANY_INTERVALS: i64 = 10;
+/// The interval of most senders, or a multiple of it.
+const USUAL_INTERVAL_MS: i64 = 60_000;
+
+#[derive(Clone, Copy, Debug)]
+struct Point {
+    time_ms: i64,
+    /// Zero if it is unknown, and [`INSTANT_MS`] if there is none.
+    interval_ms: i64,
+    /// Whether it is the sum of a window, whose length is the interval.
+    is_downsampled: bool,
+}
+
+impl Point {
+    const fn has_interval(&self) -> bool {
+        self.interval_ms > INSTANT_MS && !self.is_downsampled
+    }
+
+    const fn jitter_ms(&self) -> i64 {
+        self.interval_ms / JITTER_PART
+    }
+
+    /// Whether its interval begins at the time of `earlier`.
+    const fn follows(&self, earlier: &Self) -> bool {
+        let gap_ms = self.time_ms.saturating_sub(earlier.time_ms);
+        self.has_interval() && gap_ms.abs_diff(self.interval_ms) <= self.jitter_ms().unsigned_abs()
+    }
+
+    /// Whether its interval includes the time of `earlier`, which is another writer's then.
+    const fn overlaps(&self, earlier: &Self) -> bool {
+        let gap_ms = self.time_ms.saturating_sub(earlier.time_ms);
+        self.has_interval() && gap_ms < self.interval_ms - self.jitter_ms()
+    }
+}
+
+/// The times of a series' floats, or of its histograms.
+pub(super) struct Timeline(Vec<Point>);
+
+/// The points that count at a step, by their positions in a [`Timeline`].
+#[derive(Clone, Debug)]
+pub(super) struct Cover {
+    /// The points that count in full.
+    pub(super) whole: Range<usize>,
+    /// The time in which the events were counted.
+    pub(super) length_ms: i64,
+    /// The interval of the only writer; otherwise zero.
+    pub(super) interval_ms: i64,
+    /// The ends of the points before and after [`Self::whole`] that count in part.
+    edges: Range<usize>,
+    /// The weights are zero at both ends of this time, and one from `ramp_ms` within it on.
+    times_ms: Range<i64>,
+    ramp_ms: i64,
+}
+
+impl Cover {
+    /// Points that all count in full, for the time that ends at `end_ms`.
+    fn of(whole: Range<usize>, end_ms: i64, length_ms: i64) -> Self {
+        let edges = whole.clone();
+        let times_ms = end_ms.saturating_sub(length_ms)..end_ms;
+        Self { whole, length_ms, interval_ms: 0, edges, times_ms, ramp_ms: 0 }
+    }
+
+    pub(super) fn all(&self) -> Range<usize> {
+        self.edges.clone()
+    }
+
+    /// The points that count in part.
+    pub(super) fn edges(&self) -> impl Iterator<Item = usize> + use<> {
+        (self.edges.start..self.whole.start).chain(self.whole.end..self.edges.end)
+    }
+
+    /// The points that count for the most part.
+    pub(super) fn counted(&self, timeline: &Timeline) -> impl Iterator<Item = usize> {
+        self.all().filter(|at| self.weight(timeline, *at) >= 0.5)
+    }
+
+    pub(super) fn weight(&self, timeline: &Timeline, at: usize) -> f64 {
+        let time_ms = timeline.0[at].time_ms;
+        let inside_ms = match at {
+            _ if at < self.whole.start => time_ms.saturating_sub(self.times_ms.start),
+            _ if at >= self.whole.end => self.times_ms.end.saturating_sub(time_ms),
+            _ => return 1.0,
+        };
+        seconds(inside_ms) / seconds(self.ramp_ms)
+    }
+
+    /// What an event adds to the slope of a least squares fit through the running totals, which
+    /// has one total for each interval and one before those. Only with [`Self::interval_ms`].
+    pub(super) fn slope_weight(&self, timeline: &Timeline, at: usize) -> f64 {
+        let length = seconds(self.length_ms);
+        let count = (length / seconds(self.interval_ms)).round().max(1.0);
+        let inside = seconds(timeline.0[at].time_ms.saturating_sub(self.times_ms.start));
+        let number = (inside / length * count).round().clamp(1.0, count);
+        6.0 * number * (count + 1.0 - number) / ((count + 1.0) * (count + 2.0) * length)
+    }
+}
+
+impl Timeline {
+    /// `starts` are the stored starts of those points that have one.
+    pub(super) fn new(
+        times_ms: impl Iterator<Item = i64> + Clone,
+        starts: &[(i64, i64)],
+        resolutions: Resolutions<'_>,
+    ) -> Self {
+        let mut points: Vec<Point> = Vec::new();
+        for (time_ms, start_ms) in times_ms.clone().zip(starts_along(starts, times_ms)) {
+            let resolution =
+                if resolutions.is_empty() { 0 } else { resolution_ms(resolutions, time_ms) };
+            let is_downsampled = resolution > 0;
+            let interval_ms =
+                if is_downsampled { resolution } else { interval_ms(start_ms, time_ms) };
+            let mut point = Point { time_ms, interval_ms, is_downsampled };
+
+            if interval_ms <= INSTANT_MS
+                && let Some([first, second]) = points.last_chunk()
+            {
+                let gap_ms = second.time_ms.saturating_sub(first.time_ms);
+                let regular = Point { interval_ms: gap_ms, ..point };
+                if gap_ms <= INFERRED_MAX_MS && regular.follows(second) {
+                    point.interval_ms = time_ms - second.time_ms;
+                }
+            }
+            points.push(point);
+        }
+        Self(points)
+    }
+
+    /// The number of points up to a time.
+    fn until(&self, time_ms: i64) -> usize {
+        self.0.partition_point(|point| point.time_ms <= time_ms)
+    }
+
+    /// The time of the last point up to `end_ms`.
+    pub(super) fn last_ms(&self, end_ms: i64) -> Option<i64> {
+        self.0[..self.until(end_ms)].last().map(|point| point.time_ms)
+    }
+
+    /// The points of a window, which is open on the left in both dialects.
+    ///
+    /// A downsampled point is the sum of the time before it. So a window ends with the last whole
+    /// one and gets a part of its first, and a range of any length has the right rate.
+    pub(super) fn window(&self, end_ms: i64, range_ms: i64) -> Cover {
+        let high = self.until(end_ms);
+        let last = self.0[..high].last().filter(|last| last.is_downsampled);
+        let end_ms = end_ms.saturating_sub(last.map_or(0, |of| end_ms.rem_euclid(of.interval_ms)));
+        let start_ms = end_ms.saturating_sub(range_ms);
+        let low = self.until(start_ms).min(high);
+
+        let mut cover = Cover::of(low..high, end_ms, range_ms);
+        if let Some(first) = self.0[low..high].first().filter(|first| first.is_downsampled)
+            && first.time_ms.saturating_sub(start_ms) < first.interval_ms
+        {
+            cover.whole.start += 1;
+            cover.ramp_ms = first.interval_ms;
+        }
+        cover
+    }
+
+    /// The last point of a `window`, for the time since the one before; `None` if that is unknown.
+    pub(super) fn last_of(&self, window: &Cover) -> Option<Cover> {
+        let high = window.all().end;
+        let (last, length_ms) = match &self.0[window.all()] {
+            [] => return Some(window.clone()),
+            [.., last] if last.is_downsampled => (last, last.interval_ms),
+            [.., before, last] => (last, last.time_ms.saturating_sub(before.time_ms)),
+            [_] => return None,
+        };
+        Some(Cover::of(high - 1..high, last.time_ms, length_ms))
+    }
+
+    /// Whether the sum of a `window` may be far from what a cumulative counter extrapolates.
+    pub(super) fn is_cut_by(&self, window: &Cover, range_ms: i64) -> bool {
+        let Some([before, last]) = self.0[..window.all().end].last_chunk() else { return false };
+        let silence_ms = window.times_ms.end.saturating_sub(last.time_ms);
+        let interval_ms = match last.interval_ms {
+            _ if silence_ms >= range_ms.saturating_add(last.interval_ms) => return false,
+            _ if before.time_ms <= last.time_ms.saturating_sub(INFERRED_MAX_MS.max(range_ms)) => {
+                return false;
+            }
+            0 => USUAL_INTERVAL_MS,
+            _ if last.follows(before) || last.overlaps(before) => last.interval_ms,
+            _ => return false,
+        };
+
+        let rest_ms = range_ms % interval_ms;
+        let is_multiple = rest_ms.min(interval_ms - rest_ms) * JITTER_PART <= range_ms / 2;
+        range_ms / MANY_INTERVALS < interval_ms && !is_multiple
+    }
+
+    /// Whether a point that is due by `end_ms` may be missing only because it has yet to arrive.
+    pub(super) fn awaits_point(&self, end_ms: i64, now_ms: i64) -> bool {
+        let points = &self.0[..self.until(end_ms)];
+        let Some(last) = points.last() else { return false };
+        let silence_ms = end_ms.saturating_sub(last.time_ms);
+        if last.is_downsampled {
+            return silence_ms < last.interval_ms.saturating_mul(VALID_FOR);
+        }
+
+        // Only a series that had events in its last two intervals is likely to have more.
+        let Some([before, _]) = points.last_chunk() else { return false };
+        if !last.follows(before) || silence_ms / last.interval_ms != 1 {
+            return false;
+        }
+
+        let due_ms = last.time_ms.saturating_add(last.interval_ms);
+        let has_jitter = last.time_ms % 1000 != 0 || before.time_ms % 1000 != 0;
+        has_jitter && end_ms - due_ms < last.jitter_ms() || is_recent(due_ms, last, now_ms)
+    }
+
+    /// The whole intervals in a window, and at least one. `None` if the points have no intervals,
+    /// or if some are downsampled.
+    pub(super) fn intervals(&self, end_ms: i64, range_ms: i64, now_ms: i64) -> Option<Cover> {
+        let start_ms = end_ms.saturating_sub(range_ms);
+        let high = self.until(end_ms);
+        let last = self.0[..high].last().filter(|last| last.has_interval())?;
+        if self.0[self.until(start_ms).min(high - 1)].is_downsampled {
+            return None;
+        }
+
+        let low = self.until(start_ms.saturating_sub(last.interval_ms));
+        let recent = &self.0[low.max(high.saturating_sub(WRITERS_SEARCHED)).min(high - 1)..high];
+        if recent.array_windows().any(|[earlier, later]| later.overlaps(earlier)) {
+            let raw = recent.iter().filter(|point| point.has_interval());
+            let interval_ms = raw.map(|point| point.interval_ms).fold(last.interval_ms, i64::max);
+            return Some(self.of_several_writers(end_ms, range_ms, interval_ms));
+        }
+        Some(self.of_one_writer(start_ms..end_ms, now_ms))
+    }
+
+    /// Any time that is a multiple of the interval has equally many points of each writer. Its
+    /// edges are soft, so that jitter does not move a whole point in or out.
+    fn of_several_writers(&self, end_ms: i64, range_ms: i64, interval_ms: i64) -> Cover {
+        let length_ms = (range_ms / interval_ms).max(1) * interval_ms;
+        let ramp_ms = (interval_ms / RAMP_PART).max(1);
+        let start_ms = end_ms.saturating_sub(length_ms);
+        let times_ms = start_ms.saturating_sub(ramp_ms)..end_ms;
+
+        let whole = self.until(start_ms)..self.until(end_ms.saturating_sub(ramp_ms));
+        let edges = self.until(times_ms.start)..self.until(end_ms);
+        Cover { whole, length_ms, interval_ms: 0, edges, times_ms, ramp_ms }
+    }
+
+    /// The time from the writer's first export in the `window` to its last.
+    fn of_one_writer(&self, window: Range<i64>, now_ms: i64) -> Cover {
+        let mut high = self.until(window.end);
+        let last = self.0[high - 1];
+        let before = high.checked_sub(2).map(|at| self.0[at]);
+
+        // The export at a shutdown has a shorter interval than the others.
+        let regular = before.filter(|of| of.time_ms > window.start && of.has_interval());
+        let interval_ms = regular.map_or(0, |of| of.interval_ms).max(last.interval_ms);
+        let silence_ms = window.end.saturating_sub(last.time_ms);
+        let mut to_ms = window.end - silence_ms % interval_ms;
+
+        // Replicas that stamp whole intervals share a point, to which each adds when it sends.
+        let is_incomplete = to_ms == last.time_ms
+            && last.time_ms % last.interval_ms.max(1000) == 0
+            && is_recent(last.time_ms, &last, now_ms);
+        if let Some(before) = before.filter(|before| is_incomplete && last.follows(before)) {
+            high -= 1;
+            to_ms = before.time_ms;
+        } else if self.awaits_point(window.end, now_ms) {
+            to_ms = last.time_ms;
+        }
+
+        let low = self.until(window.start).min(high);
+        let export_ms = self.0[low..high].first().map_or(to_ms, |first| first.time_ms);
+        let first_ms = export_ms.saturating_sub(window.start).saturating_sub(1).max(0);
+        let mut from_ms = export_ms.saturating_sub(first_ms / interval_ms * interval_ms);
+        let mut low = self.until(from_ms).min(high);
+
+        if to_ms.saturating_sub(from_ms) < interval_ms - interval_ms / JITTER_PART {
+            let last = self.0[high - 1];
+            let has_point = last.time_ms == to_ms;
+            from_ms = to_ms.saturating_sub(if has_point { last.interval_ms } else { interval_ms });
+            low = high - usize::from(has_point);
+        }
+
+        let length_ms = to_ms.saturating_sub(from_ms).max(1);
+        Cover { interval_ms, ..Cover::of(low..high, to_ms, length_ms) }
+    }
+}
+
+/// Whether a point of the same writer as `like` may still be on its way if its time is `time_ms`.
+fn is_recent(time_ms: i64, like: &Point, now_ms: i64) -> bool {
+    now_ms.abs_diff(time_ms) < like.interval_ms.min(ARRIVES_WITHIN_MS).unsigned_abs()
+}

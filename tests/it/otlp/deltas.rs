@@ -1,0 +1,252 @@
+//! Deltas give the results of cumulative counters, or the response says why they do not.
+
+mod features;
+mod senders;
+
+use super::attributes;
+use crate::harness::{Client, HOUR_MS, MINUTE_MS, Node, assert_contains, now_ms, parse_exposition};
+use crate::sites::Site;
+use serde_json::{Value, json};
+
+/// A whole hour, after which tests have five hours for their points.
+fn past_hour_ms() -> i64 {
+    now_ms() / HOUR_MS * HOUR_MS - 6 * HOUR_MS
+}
+
+fn point((start_ms, time_ms): (i64, i64), count: i64) -> Value {
+    json!({
+        "startTimeUnixNano": format!("{start_ms}000000"),
+        "timeUnixNano": format!("{time_ms}000000"),
+        "asInt": count,
+    })
+}
+
+fn counter(name: &str, is_delta: bool, points: &[Value]) -> Value {
+    let temporality = if is_delta { 1 } else { 2 };
+    let sum =
+        json!({"aggregationTemporality": temporality, "isMonotonic": true, "dataPoints": points});
+    json!({"name": name, "sum": sum})
+}
+
+/// The deltas of consecutive intervals. One without events has no point.
+fn deltas(name: &str, (begin_ms, interval_ms): (i64, i64), counts: &[i64]) -> Value {
+    let starts_ms = (0..).map(|number| begin_ms + number * interval_ms);
+    let each = starts_ms.zip(counts).filter(|(_, count)| **count > 0);
+    let points = each.map(|(start_ms, count)| point((start_ms, start_ms + interval_ms), *count));
+    counter(name, true, &Vec::from_iter(points))
+}
+
+/// The `ResourceMetrics` of a process of the job `shop`.
+fn resource(more: &[(&str, &str)], metrics: &[Value]) -> Value {
+    let all = attributes(&[&[("service.name", "shop")], more].concat());
+    json!({"resource": {"attributes": all}, "scopeMetrics": [{"metrics": metrics}]})
+}
+
+fn send_with(client: &mut Client, headers: &[(&str, &str)], resources: &[Value]) {
+    let body = json!({"resourceMetrics": resources}).to_string();
+    let headers = [&[("Content-Type", "application/json")], headers].concat();
+    let response = client.send("POST", "/v1/metrics", &headers, body.as_bytes());
+    assert_eq!(response.expect(200).json(), json!({}));
+}
+
+fn send(client: &mut Client, metrics: &[Value]) {
+    send_with(client, &[], &[resource(&[], metrics)]);
+}
+
+/// The warnings and infos of a response.
+fn annotations(response: &Value) -> String {
+    let all = ["warnings", "infos"].iter().filter_map(|kind| response[kind].as_array()).flatten();
+    Vec::from_iter(all.filter_map(Value::as_str)).join("\n")
+}
+
+#[test]
+fn only_an_equal_export_is_a_retry() {
+    let node = Node::start(&["--cores", "0,1"]);
+    let mut client = node.client();
+    let minute = (past_hour_ms(), MINUTE_MS);
+    let gauge = |value| json!({"name": "heap", "gauge": {"dataPoints": [{"asInt": value}]}});
+
+    // Each request is sent twice, the second time for series that are known.
+    for _ in 0..2 {
+        for count in [30, 20, 10] {
+            send(&mut client, &[deltas("counts", minute, &[count])]);
+            send(&mut client, &[deltas("gauges", minute, &[20]), gauge(count)]);
+        }
+
+        let replica = resource(&[], &[deltas("batched", minute, &[20])]);
+        send_with(&mut client, &[], &[replica.clone(), replica.clone(), replica]);
+
+        let micrometer = [("User-Agent", "Micrometer-OTLP-Exporter-Java/1.15.0")];
+        send_with(&mut client, &micrometer, &[resource(&[], &[deltas("equal", minute, &[30])])]);
+
+        // The count connector has the times of its logs, which are whole seconds or finer.
+        let second_ms = minute.0 + 1000;
+        for (name, count, time_ms) in [("coarse", 30, second_ms), ("fine", 60, second_ms + 7)] {
+            let logs = counter(name, true, &[point((second_ms, time_ms), count)]);
+            let mut batch = resource(&[], &[logs]);
+            batch["scopeMetrics"][0]["scope"] = json!({"name": "connector/countconnector"});
+            send_with(&mut client, &[], &[batch]);
+        }
+    }
+
+    for name in ["counts", "gauges", "batched", "equal", "coarse", "fine"] {
+        let query = format!("increase({name}_total[1m])");
+        assert_eq!(client.number(&query, minute.0 + MINUTE_MS), 60.0, "{name}");
+    }
+}
+
+#[test]
+fn thousands_of_streams_that_relabeling_merges_lose_no_event() {
+    const STREAMS: usize = 5000;
+    let node = crate::relabel::start("[{action: labeldrop, regex: user}]", "", "0,1");
+    let mut client = node.client();
+    let interval_ms = (past_hour_ms(), past_hour_ms() + MINUTE_MS);
+
+    let of_user = |user: usize, mut point: Value| {
+        point["attributes"] = attributes(&[("user", &user.to_string())]);
+        point
+    };
+    let mut size = point(interval_ms, 0);
+    size.as_object_mut().unwrap().remove("asInt");
+    size["count"] = json!(1);
+    size["zeroCount"] = json!(1);
+    let sizes = Vec::from_iter((0..STREAMS).map(|user| of_user(user, size.clone())));
+    let sizes = json!({"aggregationTemporality": 1, "dataPoints": sizes});
+    let orders = Vec::from_iter((0..STREAMS).map(|user| of_user(user, point(interval_ms, 1))));
+    let metrics =
+        [counter("orders", true, &orders), json!({"name": "sizes", "exponentialHistogram": sizes})];
+
+    for host in ["a", "b", "a", "b"] {
+        send_with(&mut client, &[], &[resource(&[("host.name", host)], &metrics)]);
+    }
+    for query in ["increase(orders_total[1m])", "histogram_count(increase(sizes[1m]))"] {
+        assert_eq!(client.number(query, interval_ms.1), 2.0 * STREAMS as f64, "{query}");
+    }
+}
+
+#[test]
+fn a_silent_series_has_a_rate_of_zero_for_three_hours_also_after_a_restart() {
+    let begin_ms = past_hour_ms();
+    let last_ms = begin_ms + 10 * MINUTE_MS;
+    let cores = ["--cores", "0,1", "--io.workers", "4"];
+    let mut node = Node::start(&cores);
+    send(&mut node.client(), &[deltas("orders", (begin_ms, MINUTE_MS), &[10; 10])]);
+
+    for _ in 0..2 {
+        let mut client = node.client();
+        let stopped = "sum(rate(orders_total[5m])) == 0";
+        assert_eq!(client.value(stopped, last_ms), Value::Null);
+
+        for minutes in [6, 60, 180] {
+            let response = client.instant(stopped, last_ms + minutes * MINUTE_MS);
+            assert_eq!(response["data"]["result"][0]["value"][1], "0", "{minutes} minutes");
+            assert_contains(&response["infos"].to_string(), &["without recent samples"]);
+        }
+        assert_eq!(client.value(stopped, last_ms + 185 * MINUTE_MS), Value::Null);
+
+        node.terminate();
+        node.restart(&cores);
+    }
+}
+
+#[test]
+fn a_point_that_is_on_its_way_does_not_lower_the_rate() {
+    let node = Node::start(&[]);
+    let mut client = node.client();
+    let now = now_ms();
+
+    // The export that was due five seconds ago has not arrived.
+    let begin_ms = now - 5000 - 11 * MINUTE_MS;
+    send(&mut client, &[deltas("late", (begin_ms, MINUTE_MS), &[60; 10])]);
+    assert_eq!(client.number("rate(late_total[5m])", now), 1.0);
+    assert_eq!(client.value("increase(late_total[1m]) == 0", now), Value::Null);
+
+    // One of two replicas that stamp whole minutes has sent the last one.
+    let end_ms = (now + 20_000) / MINUTE_MS * MINUTE_MS;
+    let minutes = (end_ms - 10 * MINUTE_MS, MINUTE_MS);
+    send(&mut client, &[deltas("aligned", minutes, &[60; 10])]);
+    send(&mut client, &[deltas("aligned", minutes, &[60; 9])]);
+    assert_eq!(client.number("rate(aligned_total[5m])", end_ms), 2.0);
+}
+
+#[test]
+fn deltas_take_little_more_space_than_cumulative_samples() {
+    const MINUTES: i64 = 300;
+    let mut random = m3_testing::Random::new("deltas_take_little_more_space");
+    let begin_ms = past_hour_ms() - 3 * 24 * HOUR_MS;
+    let jitter = (0..=MINUTES).map(|minute| minute * MINUTE_MS + random.below(4_i64));
+    let times_ms = Vec::from_iter(jitter.map(|ms| begin_ms + ms));
+    let counts = Vec::from_iter((0..200 * MINUTES).map(|_| random.below(21_i64)));
+
+    // A process exports all its series each minute. A history is sent series by series.
+    for is_history in [false, true] {
+        let [delta_bytes, cumulative_bytes] = [true, false].map(|is_delta| {
+            let mut node = Node::start(&["--cores", "0"]);
+            let mut exports = vec![Vec::new(); MINUTES as usize];
+            for (series, counts) in counts.chunks(MINUTES as usize).enumerate() {
+                let mut total = 0;
+                for (minute, count) in counts.iter().enumerate() {
+                    total += count;
+                    let start_ms = times_ms[if is_delta { minute } else { 0 }];
+                    let times_ms = (start_ms, times_ms[minute + 1]);
+                    let mut one = point(times_ms, if is_delta { *count } else { total });
+                    one["attributes"] = attributes(&[("series", &series.to_string())]);
+                    exports[if is_history { series } else { minute }].push(one);
+                }
+            }
+
+            let mut client = node.client();
+            exports.iter().for_each(|all| send(&mut client, &[counter("orders", is_delta, all)]));
+            node.terminate();
+            node.restart(&["--cores", "0"]);
+
+            let function = if is_delta { "increase" } else { "last_over_time" };
+            let total =
+                node.client().number(&format!("sum({function}(orders_total[7d]))"), now_ms());
+            assert_eq!(total, counts.iter().sum::<i64>() as f64);
+
+            let metrics = parse_exposition(&node.metrics_text());
+            let sizes = metrics.iter().filter(|(name, _)| name.starts_with("m3ring_block_bytes"));
+            sizes.map(|(_, bytes)| bytes).sum::<f64>()
+        });
+
+        let ratio = delta_bytes / cumulative_bytes;
+        let ratio_max = if is_history { 2.0 } else { 1.5 };
+        println!("{delta_bytes} against {cumulative_bytes} bytes");
+        assert!(ratio <= ratio_max, "{ratio}");
+    }
+}
+
+#[test]
+fn cumulative_replicas_with_equal_resources_are_reported_and_restarts_are_not() {
+    let site = Site::started(&json!({}));
+    let mut client = site.client();
+    let begin_ms = past_hour_ms();
+    let mut export = |job: &str, start_ms: i64, minute: i64| {
+        let orders = [point((start_ms, begin_ms + minute * MINUTE_MS), minute)];
+        let mut sent = resource(&[], &[counter("orders", false, &orders)]);
+        sent["resource"]["attributes"] = attributes(&[("service.name", job)]);
+        send_with(&mut client, &[], &[sent]);
+    };
+
+    for minute in 1..30 {
+        export("restarted", begin_ms + minute / 10 * 10 * MINUTE_MS - 1000, minute);
+        export("replicated", begin_ms, minute);
+        export("replicated", begin_ms + 20_000, minute);
+    }
+
+    let problems = problems_of(&site, "equal OTLP resources");
+    assert_contains(&problems, &["replicated", "orders_total", "service.instance.id"]);
+    assert!(!problems.contains("restarted"), "{problems}");
+}
+
+/// The problems of a node, as soon as one has these words.
+fn problems_of(site: &Site, words: &str) -> String {
+    let mut problems = String::new();
+    crate::harness::wait_until(words, || {
+        let status = site.client().get("/api/v1/status/node").expect(200).json();
+        problems = status["data"]["problems"].to_string();
+        problems.contains(words)
+    });
+    problems
+}
