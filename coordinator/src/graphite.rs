@@ -23,7 +23,8 @@ use session::Session;
 use std::rc::Rc;
 
 const NO_TOTALS: &str = "series of deltas have the count of each step and no running total: leave \
-    out derivative() and nonNegativeDerivative(), and use scaleToSeconds(1) for perSecond()";
+    out derivative() and nonNegativeDerivative(), and replace perSecond(x) by \
+    scaleToSeconds(transformNull(x, 0), 1)";
 
 /// Runs the Graphite requests of one core's clients.
 pub struct GraphiteEngine {

@@ -11,8 +11,9 @@
 //! between two with equal details inherits theirs, which changes no result.
 
 use hashbrown::HashMap;
-use m3_metric::Details;
-use m3_metric::deltas::is_interval;
+use m3_metric::deltas::{export_of, is_interval};
+use m3_metric::{Details, Timestamp};
+use std::borrow::Cow;
 
 #[cfg(test)]
 mod tests;
@@ -175,9 +176,20 @@ impl DetailRuns {
 
 /// Replaces `all` by the details of each of the samples at `times_ns`, which ascend: those of the
 /// last of the `runs` which covers it, or none.
+///
+/// The runs of several writers of deltas may cover each other's samples. There the longest interval
+/// wins, which is the one that rates need, in any order of arrival.
 pub fn assign(runs: &[DetailRun], times_ns: &[i64], all: &mut Vec<Details>) {
     all.clear();
     all.resize(times_ns.len(), Details::NONE);
+
+    let mut runs = Cow::Borrowed(runs);
+    let has_deltas = |run: &DetailRun| {
+        is_interval(run.details.start_ms) && export_of(Timestamp(run.first_ns)) != 0
+    };
+    if runs.len() > 1 && runs.iter().all(has_deltas) {
+        runs.to_mut().sort_by_key(|run| run.details.start_ms);
+    }
 
     // Goes through the runs backwards, so that each sample is assigned once. `next` points past
     // assigned samples, so that no run visits them again.

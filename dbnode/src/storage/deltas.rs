@@ -111,6 +111,7 @@ pub(super) fn finish(buffer: &mut ReadBuffer, is_delta: impl Fn() -> bool) -> bo
     let has_sums = buffer.values.len() < buffer.runs.values().len() && is_delta();
     if has_sums {
         sum_floats(buffer);
+        keep_longest_intervals(buffer);
     }
     has_sums
 }
@@ -135,6 +136,21 @@ fn sum_floats(buffer: &mut ReadBuffer) {
         let (copy, own) = split_copy(times[0], group);
         let sums = sum(copy).into_iter().chain(sum(own));
         *value = sums.max_by(|a, b| a.abs().total_cmp(&b.abs())).unwrap_or(*value);
+    }
+}
+
+/// Gives each sum the longest interval of its points, which shows that it has several writers.
+#[cold]
+fn keep_longest_intervals(buffer: &mut ReadBuffer) {
+    let ReadBuffer { runs, details, .. } = buffer;
+    let mut sums = details.iter_mut().peekable();
+
+    for (time_ns, point) in runs.times().iter().zip(runs.details()) {
+        let ms = Timestamp(*time_ns).to_ms();
+        while sums.next_if(|sum| sum.0 < ms).is_some() {}
+        if let Some((_, sum)) = sums.peek_mut().filter(|sum| sum.0 == ms) {
+            sum.start_ms = sum.start_ms.max(point.start_ms);
+        }
     }
 }
 

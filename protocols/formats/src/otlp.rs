@@ -133,7 +133,7 @@ fn read(
         has_delta_label: false,
         export: Bytes::new(),
         export_offset: None,
-        counter: None,
+        counters: Vec::new(),
         times: None,
         text: String::new(),
     };
@@ -235,8 +235,8 @@ struct Export<'a> {
     export: Bytes,
     /// Where its deltas are stored within their milliseconds, once it has any.
     export_offset: Option<Span>,
-    /// Its cumulative point that is compared with those of other exports.
-    counter: Option<CounterPoint>,
+    /// The cumulative points of the resource that are compared with earlier ones, by their keys.
+    counters: Vec<CounterPoint>,
     /// The labels of the current point.
     labels: CommonLabels,
     /// The first and last time of the resource's points.
@@ -278,7 +278,7 @@ impl Export<'_> {
             }
         }
 
-        self.keep_counter();
+        self.keep_counters();
         self.target_info()
     }
 

@@ -94,9 +94,7 @@ impl DeltaCall {
             let has_floats = last_float > last_histogram;
             let timeline = if has_floats { &floats } else { &histograms };
             let Some(cover) = self.cover(timeline, end_ms, &mut walked.doubts) else { continue };
-            let result = if self.function == RangeFunction::Resets {
-                Some(Sample::Float(0.0))
-            } else if has_floats {
+            let result = if has_floats {
                 walked.most = walked.most.max(cover.all().len());
                 Some(Sample::Float(self.of_floats(&cover, timeline, scratch)))
             } else {
@@ -149,9 +147,9 @@ impl DeltaCall {
         let Scratch { values, sums, portion, .. } = scratch;
         let weighted = |at: usize| values[at] * cover.weight(timeline, at);
 
-        if self.function == RangeFunction::Changes {
+        if matches!(self.function, RangeFunction::Changes | RangeFunction::Resets) {
             portion.spend(cover.all().len());
-            return float(cover.counted(timeline).filter(|at| values[*at] != 0.0).count());
+            return float(cover.counted(timeline).filter(|at| self.counts(values[*at])).count());
         }
         if self.function == RangeFunction::Deriv && cover.interval_ms > 0 {
             portion.spend(cover.all().len());
@@ -180,8 +178,8 @@ impl DeltaCall {
         if self.function == RangeFunction::Deriv {
             return None;
         }
-        if self.function == RangeFunction::Changes {
-            let changed = cover.counted(timeline).filter(|at| contents[*at].1.count != 0.0);
+        if matches!(self.function, RangeFunction::Changes | RangeFunction::Resets) {
+            let changed = cover.counted(timeline).filter(|at| self.counts(contents[*at].1.count));
             return Some(Sample::Float(float(changed.count())));
         }
 
@@ -210,6 +208,11 @@ impl DeltaCall {
 
         let result = crate::histogram::changed(&sum, |count| self.result_of(count, cover));
         Some(Histogram { reset_hint: ResetHint::Gauge, ..result }.into())
+    }
+
+    /// Whether `changes` or `resets` counts a point.
+    fn counts(&self, delta: f64) -> bool {
+        if self.function == RangeFunction::Resets { delta < 0.0 } else { delta != 0.0 }
     }
 
     /// The function's value if the counter has grown by `total` in the time of a cover.

@@ -12,7 +12,8 @@ fn each_sample_has_the_details_that_were_written_last() {
         let run = |random: &mut Random| {
             let first_ns = random.below(60) as i64;
             let last_ns = first_ns + random.below(20) as i64;
-            DetailRun { first_ns, last_ns, details: Details::begun(1 + random.below(4) as i64) }
+            let start_ms = 1_800_000_000_000 + random.below(4) as i64;
+            DetailRun { first_ns, last_ns, details: Details::begun(start_ms) }
         };
         let runs: Vec<DetailRun> = (0..random.below(6)).map(|_| run(&mut random)).collect();
         let mut all = vec![Details::begun(7)];

@@ -169,6 +169,61 @@ fn a_point_that_is_on_its_way_does_not_lower_the_rate() {
     assert_eq!(client.number("rate(aligned_total[5m])", end_ms), 2.0);
 }
 
+/// Points with their starts and ends in seconds after `begin_ms`.
+fn points(name: &str, begin_ms: i64, all: impl IntoIterator<Item = (i64, i64, i64)>) -> Value {
+    let ms = |seconds: i64| begin_ms + seconds * 1000;
+    let each = all.into_iter().map(|(start, end, count)| point((ms(start), ms(end)), count));
+    counter(name, true, &Vec::from_iter(each))
+}
+
+#[test]
+fn an_irregular_interval_is_not_taken_for_the_period_of_exports() {
+    let node = Node::start(&[]);
+    let mut client = node.client();
+    let begin_ms = past_hour_ms() + 7000;
+    let metrics = [
+        // The spanmetrics connector begins a point at the one before.
+        points("spans", begin_ms, [(0, 60, 1), (60, 1260, 600), (1260, 9060, 600)]),
+        // Node.js begins one at its first event.
+        points("node", begin_ms, (1..9).map(|n| (120 * n - 7, 120 * n, 60))),
+        points("flushed", begin_ms, [(0, 60, 60), (60, 80, 20), (80, 120, 40), (120, 180, 60)]),
+        points("slow", begin_ms, (0..5).map(|n| (600 * n, 600 * n + 600, 600))),
+    ];
+    send(&mut client, &metrics);
+
+    let mut at = |query: &str, seconds: i64| client.number(query, begin_ms + seconds * 1000);
+    for end in [1260, 9060] {
+        assert_eq!([30, 330].map(|later| at("rate(spans_total[5m])", end + later)), [2.5, 0.0]);
+    }
+    assert_eq!([1, 59, 61].map(|later| at("irate(node_total[5m])", 480 + later)), [1.0, 1.0, 0.0]);
+    for seconds in 60..230 {
+        assert_eq!(at("rate(flushed_total[75s])", seconds), 1.0, "at {seconds} s");
+        assert_eq!(at("rate(slow_total[15m])", 10 * seconds + 600), 1.0, "at {seconds}0 s");
+    }
+}
+
+#[test]
+fn writers_with_different_intervals_add_up_in_any_order() {
+    let node = Node::start(&[]);
+    let mut client = node.client();
+    let begin_ms = past_hour_ms();
+
+    for (name, writers) in
+        [("a", [(60, 0), (5, 2)]), ("b", [(5, 2), (60, 0)]), ("c", [(60, 0), (10, 0)])]
+    {
+        for (every, phase) in writers {
+            let starts = (0..1200 / every).map(|n| n * every + phase);
+            let all = starts.map(|start| (start, start + every, every));
+            send(&mut client, &[points(name, begin_ms, all)]);
+        }
+
+        for seconds in 600..660 {
+            let rate = client.number(&format!("rate({name}_total[2m])"), begin_ms + seconds * 1000);
+            assert!((rate - 2.0).abs() < 0.04, "{name} is {rate} at {seconds} s");
+        }
+    }
+}
+
 #[test]
 fn deltas_take_little_more_space_than_cumulative_samples() {
     const MINUTES: i64 = 300;

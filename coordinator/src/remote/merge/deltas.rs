@@ -19,7 +19,9 @@ enum Relation {
     /// The first source has nothing that the later one lacks.
     Includes,
     Distinct,
-    /// Their exports are not known, or they have only some in common.
+    /// Each has exports of its own, and some are in both.
+    Overlaps,
+    /// Their exports are not known.
     Unknown,
 }
 
@@ -38,14 +40,15 @@ pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bo
         }
 
         let relation = relate(exports_at(first, ms), exports_at(&later, ms));
-        is_doubtful |= relation == Relation::Unknown && !is_close(own[at].1, value);
+        is_doubtful |= relation == Relation::Overlaps
+            || relation == Relation::Unknown && !is_close(own[at].1, value);
         match relation {
             Relation::Includes => put(&mut first.series, &later.series, ms, false),
             Relation::Distinct => put(&mut first.series, &later.series, ms, true),
-            Relation::Unknown if value.abs() > own[at].1.abs() => {
+            Relation::Overlaps | Relation::Unknown if value.abs() > own[at].1.abs() => {
                 put(&mut first.series, &later.series, ms, false);
             }
-            Relation::Included | Relation::Unknown => {}
+            Relation::Included | Relation::Overlaps | Relation::Unknown => {}
         }
         copies.push(ms);
     }
@@ -88,7 +91,7 @@ fn relate(own: &[i64], later: &[i64]) -> Relation {
         common if common == later.len() => Relation::Included,
         common if common == own.len() => Relation::Includes,
         0 => Relation::Distinct,
-        _ => Relation::Unknown,
+        _ => Relation::Overlaps,
     }
 }
 

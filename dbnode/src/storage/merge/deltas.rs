@@ -5,7 +5,7 @@
 
 use super::{NamespacePart, SeriesReader};
 use m3_metric::labels::is_delta;
-use m3_metric::{Labels, Timestamp, is_stale};
+use m3_metric::{Labels, Span, Timestamp, is_stale};
 
 /// Sums of the same samples in another order differ by less than this factor.
 const ROUNDING: f64 = 1.0 + 1e-9;
@@ -34,13 +34,24 @@ impl SeriesReader<'_> {
         let mut chosen = Vec::new();
         // A window that begins before the range also sums up finer samples that were not read.
         let mut first_start_ms = i64::MIN;
+        let step_ms = self.parts.iter().filter_map(|part| self.graphite_window_ms(part)).max();
         for part in &self.parts {
             if part.is_present {
-                let windows = deltas_of(part).filter(|one| one.start_ms >= first_start_ms);
-                chosen = add_windows(&chosen, windows);
+                let resolution_ms = self.graphite_window_ms(part).unwrap_or(part.resolution_ms);
+                let windows = deltas_in(part, resolution_ms);
+                chosen = add_windows(&chosen, windows.filter(|one| one.start_ms >= first_start_ms));
             }
-            if self.has_start(part, labels) {
+            if step_ms.is_none() && self.has_start(part, labels) {
                 first_start_ms = Timestamp(self.from_ns).to_ms();
+            }
+        }
+
+        // Graphite shows a window in the step that begins at its end. Finer samples go there too.
+        if let Some(step_ms) = step_ms {
+            for one in &mut chosen {
+                let rest_ms = step_ms - one.start_ms.rem_euclid(step_ms);
+                one.time_ms = one.start_ms.saturating_add(rest_ms);
+                one.resolution_ms = 1;
             }
         }
 
@@ -53,6 +64,18 @@ impl SeriesReader<'_> {
             self.resolutions.pop_if(|(_, last)| *last == resolution_ms);
             self.resolutions.push((time_ms, resolution_ms));
         }
+    }
+
+    /// The length of a namespace's windows if the read is for Graphite, which gives them a
+    /// resolution of one millisecond so that they fill no gaps.
+    fn graphite_window_ms(&self, part: &NamespacePart<'_>) -> Option<i64> {
+        if part.resolution_ms != 1 {
+            return None;
+        }
+
+        let catalog = self.state.catalog();
+        let namespace = catalog.namespaces.iter().find(|one| one.id == part.reader.namespace)?;
+        namespace.resolution.map(Span::to_ms).filter(|ms| *ms > 1)
     }
 
     /// Whether the raw deltas of the current series exceed one of their windows, which then has yet
@@ -87,7 +110,10 @@ impl SeriesReader<'_> {
 }
 
 fn deltas_of(part: &NamespacePart<'_>) -> impl Iterator<Item = Delta> {
-    let resolution_ms = part.resolution_ms;
+    deltas_in(part, part.resolution_ms)
+}
+
+fn deltas_in(part: &NamespacePart<'_>, resolution_ms: i64) -> impl Iterator<Item = Delta> {
     let samples = part.reader.buffer.times_ms.iter().zip(&part.reader.buffer.values);
     let live = samples.filter(|(_, value)| !is_stale(**value));
     live.map(move |(&time_ms, &value)| {

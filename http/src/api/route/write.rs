@@ -182,9 +182,12 @@ impl Api {
 
         let mut call = write_call(format, encoding_of(&request.headers)?, request, now)?;
         call.options.is_native_otlp = is_native;
-        // Its replicas have equal resources and times, and at times equal counts too.
+
+        // Micrometer's replicas have equal resources and times, and at times equal counts too. Its
+        // older versions leave the header to the JDK, which no SDK that retries does.
+        let agent = request.headers.get("user-agent").unwrap_or_default();
         call.options.is_never_retried =
-            request.headers.get("user-agent").is_some_and(|agent| agent.starts_with("Micrometer"));
+            agent.starts_with("Micrometer") || agent.starts_with("Java/");
         Ok(Call::Write(Box::new(call)))
     }
 }

@@ -1,8 +1,9 @@
 //! Finds cumulative counters that several processes write under one resource.
 //!
 //! A point says that its counter has existed from its start to its time. So two points of one
-//! series whose starts differ, and whose lifetimes overlap, have different writers. One counter of
-//! each resource is compared: that with the least hash, which replicas mostly agree on.
+//! series whose starts differ, and whose lifetimes overlap, have different writers. So has a
+//! counter that keeps falling without a new start. A few counters of each resource are compared:
+//! those with the least hashes, which replicas mostly agree on.
 #![warn(clippy::arithmetic_side_effects)]
 
 use super::series::fields_of;
@@ -12,14 +13,17 @@ use m3_metric::Timestamp;
 use m3_metric::murmur3::murmur3_32;
 
 /// The counters that a node remembers. A new one replaces the one in its place.
-const WATCHED_MAX: usize = 4096;
-/// The counters of one request that are compared.
-const SAMPLED_MAX: usize = 256;
+const WATCHED_MAX: usize = 16_384;
+/// The counters of one resource that are compared, and those of one request.
+const SAMPLED_PER_RESOURCE: usize = 4;
+const SAMPLED_MAX: usize = 1024;
 /// Writers that overlap for less are taken for a rolling restart, unless the counter keeps falling.
 const OVERLAP_MIN_MS: i64 = 180_000;
 const FALLS_MIN: u32 = 6;
+/// Falls that are further apart are not counted together.
+const FALLS_WITHIN_MS: i64 = 600_000;
 /// Starts that are closer may be one writer's estimates of the same time.
-const START_ERROR_MS: u64 = 5000;
+const START_ERROR_MS: u64 = 1500;
 
 /// A point of a cumulative counter or histogram.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,6 +44,7 @@ struct Seen {
     time_ms: i64,
     value: f64,
     falls: u32,
+    last_fall_ms: i64,
 }
 
 /// The last points of some counters.
@@ -55,7 +60,7 @@ impl Writers {
         let CounterPoint { key: [metric, attributes, resource], start_ms, time_ms, value, .. } =
             *point;
         let key = [metric, attributes, resource, labels];
-        let mut new = Seen { key, start_ms, time_ms, value, falls: 0 };
+        let mut new = Seen { key, start_ms, time_ms, value, falls: 0, last_fall_ms: time_ms };
 
         self.seen.resize(WATCHED_MAX, None);
         let hash = key.iter().fold(0, |hash, part| murmur3_32(hash, &part.to_le_bytes()));
@@ -67,18 +72,24 @@ impl Writers {
             return false;
         }
 
-        let is_other = old.start_ms != start_ms;
-        let has_fallen = is_other && old.time_ms <= time_ms && value < old.value;
-        new.falls = old.falls.saturating_add(has_fallen.into());
+        let has_fallen = old.time_ms <= time_ms && value < old.value;
+        if time_ms.saturating_sub(old.last_fall_ms) <= FALLS_WITHIN_MS {
+            new.falls = old.falls;
+        }
+        match has_fallen {
+            true => new.falls = new.falls.saturating_add(1),
+            false => new.last_fall_ms = old.last_fall_ms,
+        }
         *place = Some(new);
 
-        let is_certain = has_fallen || old.start_ms.abs_diff(start_ms) > START_ERROR_MS;
-        is_certain && (overlap_ms >= OVERLAP_MIN_MS || new.falls >= FALLS_MIN)
+        let starts_apart_ms = old.start_ms.abs_diff(start_ms);
+        let is_other = starts_apart_ms > START_ERROR_MS || has_fallen && starts_apart_ms > 0;
+        is_other && overlap_ms >= OVERLAP_MIN_MS || has_fallen && new.falls >= FALLS_MIN
     }
 }
 
 impl Export<'_> {
-    /// Considers a point of the kind of data `data` as the one of its resource that is compared.
+    /// Considers a point of the kind of data `data` as one of its resource that is compared.
     /// `name` is a hash of its metric and scope.
     pub(super) fn sample_counter(
         &mut self,
@@ -86,14 +97,15 @@ impl Export<'_> {
         (name, data): (u32, u64),
         point: &[u8],
     ) {
-        if self.counter.as_ref().is_some_and(|least| least.key[0] < name) {
+        let last = self.counters.get(SAMPLED_PER_RESOURCE - 1);
+        if last.is_some_and(|last| last.key[0] < name) {
             return;
         }
 
         let attributes = messages(point).flatten().filter(|field| field.0 == fields_of(data).0);
         let hashes = attributes.map(|(_, attribute)| murmur3_32(0, attribute));
         let key = [name, hashes.fold(0, u32::wrapping_add), self.target.hash];
-        if self.counter.as_ref().is_some_and(|least| least.key < key) {
+        if last.is_some_and(|last| last.key < key) {
             return;
         }
 
@@ -101,15 +113,20 @@ impl Export<'_> {
         if start_ms > 0 {
             let metric = metric.name.clone();
             let job = self.target.job().to_owned();
-            self.counter = Some(CounterPoint { metric, job, key, start_ms, time_ms, value });
+            let point = CounterPoint { metric, job, key, start_ms, time_ms, value };
+            match self.counters.binary_search_by_key(&key, |one| one.key) {
+                Ok(at) => self.counters[at] = point,
+                Err(at) => self.counters.insert(at, point),
+            }
+            self.counters.truncate(SAMPLED_PER_RESOURCE);
         }
     }
 
     /// Ends a resource.
-    pub(super) fn keep_counter(&mut self) {
-        let counters = &mut self.read.points.counters;
-        let has_room = counters.len() < SAMPLED_MAX;
-        counters.extend(self.counter.take().filter(|_| has_room));
+    pub(super) fn keep_counters(&mut self) {
+        let kept = &mut self.read.points.counters;
+        let room = SAMPLED_MAX.saturating_sub(kept.len());
+        kept.extend(self.counters.drain(..).take(room));
     }
 }
 
@@ -161,6 +178,10 @@ mod tests {
         assert!(has_several([(10, 600, 5), (40, 630, 90)]));
         assert!(has_several((1..20).flat_map(|n| [(10, 11 + n, 9 * n), (11, 11 + n, n)])));
 
+        assert!(has_several((1..20).flat_map(|n| [(10, 60 * n, 9 * n), (10, 60 * n, n)])));
+        assert!(has_several((1..20).flat_map(|n| [(10, 60 * n, n), (13, 60 * n + 3, n)])));
+
+        assert!(!has_several((1..999).map(|n| (10, 60 * n, n % 60))));
         assert!(!has_several((1..20).map(|n| (600 * n, 600 * n + 590, 5))));
         assert!(!has_several([(10, 600, 90), (570, 630, 1), (10, 660, 95), (570, 690, 2)]));
         assert!(!has_several((1..99).map(|n| (10 + n % 2, 60 * n, n))));

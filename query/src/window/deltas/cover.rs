@@ -9,18 +9,25 @@ use crate::number::seconds;
 use crate::resolution::{Resolutions, VALID_FOR, resolution_ms};
 use crate::window::starts_along;
 use m3_metric::deltas::{INSTANT_MS, interval_ms};
+use std::collections::VecDeque;
 use std::ops::Range;
 
 /// An export may be early or late by 1/N of its interval.
 const JITTER_PART: i64 = 20;
+/// A writer has no jitter if so many of its last points are at whole seconds.
+const JITTER_SEARCHED: usize = 8;
 /// A point may be on its way for its interval, and at most so long. It must be less than the time
 /// after which results are cached.
 const ARRIVES_WITHIN_MS: i64 = 60_000;
 /// Points without an interval that are regularly spaced have that one, if it is no longer than
 /// this. Longer gaps may well be omitted intervals.
 const INFERRED_MAX_MS: i64 = 120_000;
-/// So many of the last points are searched for a second writer.
-const WRITERS_SEARCHED: usize = 8;
+/// No writer is taken to export less often, so that a step needs no point from before
+/// [`IDLE_MAX`](m3_metric::deltas::IDLE_MAX).
+const PERIOD_MAX_MS: i64 = 1_800_000;
+/// A writer that has overlapped another is taken to be there for so many of its intervals, and for
+/// at most two of [`PERIOD_MAX_MS`].
+const WRITER_STAYS_FOR: i64 = 4;
 /// The weight of several writers' points rises and falls over 1/N of their interval.
 const RAMP_PART: i64 = 4;
 /// In a window of so many intervals, one point more or less matters little.
@@ -33,6 +40,10 @@ struct Point {
     time_ms: i64,
     /// Zero if it is unknown, and [`INSTANT_MS`] if there is none.
     interval_ms: i64,
+    /// The time between its writer's exports, which is its interval unless that is irregular.
+    period_ms: i64,
+    /// The longest interval of the writers up to here, if there are several; otherwise zero.
+    writers_ms: i64,
     /// Whether it is the sum of a window, whose length is the interval.
     is_downsampled: bool,
 }
@@ -56,6 +67,38 @@ impl Point {
     const fn overlaps(&self, earlier: &Self) -> bool {
         let gap_ms = self.time_ms.saturating_sub(earlier.time_ms);
         self.has_interval() && gap_ms < self.interval_ms - self.jitter_ms()
+    }
+
+    const fn has_interval_of(&self, other: &Self) -> bool {
+        self.interval_ms.abs_diff(other.interval_ms) <= self.jitter_ms().unsigned_abs()
+    }
+
+    /// Whether its interval reaches back over exports without events, to one of the `earlier`
+    /// points. The Collector's spanmetrics connector stamps them so.
+    fn is_stretched(&self, earlier: &[Self]) -> bool {
+        if self.interval_ms - self.jitter_ms() <= USUAL_INTERVAL_MS {
+            return false;
+        }
+
+        let from_ms = self.time_ms.saturating_sub(self.interval_ms + self.jitter_ms());
+        let since = &earlier[earlier.partition_point(|point| point.time_ms < from_ms)..];
+        let mut followed = since.iter().take_while(|point| self.follows(point)).peekable();
+        self.interval_ms > PERIOD_MAX_MS
+            || followed.peek().is_some() && !followed.any(|point| self.has_interval_of(point))
+    }
+
+    /// Whether its interval may be only a part of its writer's period: it ends with a flush, or
+    /// begins with its first event, as in the SDK of Node.js.
+    fn is_irregular(&self, before: &Self) -> bool {
+        let gap_ms = self.time_ms.saturating_sub(before.time_ms);
+        if self.interval_ms >= USUAL_INTERVAL_MS || gap_ms > PERIOD_MAX_MS {
+            return false;
+        }
+
+        let rest_ms = gap_ms % self.interval_ms;
+        let is_on_schedule = rest_ms.min(self.interval_ms - rest_ms) <= self.jitter_ms();
+        let omits_exports = is_on_schedule && self.interval_ms % 1000 == 0;
+        !self.has_interval_of(before) || !(self.follows(before) || omits_exports)
     }
 }
 
@@ -135,7 +178,8 @@ impl Timeline {
             let is_downsampled = resolution > 0;
             let interval_ms =
                 if is_downsampled { resolution } else { interval_ms(start_ms, time_ms) };
-            let mut point = Point { time_ms, interval_ms, is_downsampled };
+            let mut point =
+                Point { time_ms, interval_ms, period_ms: 0, writers_ms: 0, is_downsampled };
 
             if interval_ms <= INSTANT_MS
                 && let Some([first, second]) = points.last_chunk()
@@ -148,6 +192,9 @@ impl Timeline {
             }
             points.push(point);
         }
+
+        find_periods(&mut points);
+        find_writers(&mut points);
         Self(points)
     }
 
@@ -200,11 +247,12 @@ impl Timeline {
         let silence_ms = window.times_ms.end.saturating_sub(last.time_ms);
         let interval_ms = match last.interval_ms {
             _ if silence_ms >= range_ms.saturating_add(last.interval_ms) => return false,
+            _ if last.follows(before) => last.interval_ms,
             _ if before.time_ms <= last.time_ms.saturating_sub(INFERRED_MAX_MS.max(range_ms)) => {
                 return false;
             }
             0 => USUAL_INTERVAL_MS,
-            _ if last.follows(before) || last.overlaps(before) => last.interval_ms,
+            _ if last.overlaps(before) => last.interval_ms,
             _ => return false,
         };
 
@@ -229,7 +277,9 @@ impl Timeline {
         }
 
         let due_ms = last.time_ms.saturating_add(last.interval_ms);
-        let has_jitter = last.time_ms % 1000 != 0 || before.time_ms % 1000 != 0;
+        let since_ms = last.time_ms.saturating_sub(PERIOD_MAX_MS);
+        let recent = points.iter().rev().take_while(|of| of.time_ms >= since_ms);
+        let has_jitter = recent.take(JITTER_SEARCHED).any(|point| point.time_ms % 1000 != 0);
         has_jitter && end_ms - due_ms < last.jitter_ms() || is_recent(due_ms, last, now_ms)
     }
 
@@ -243,14 +293,10 @@ impl Timeline {
             return None;
         }
 
-        let low = self.until(start_ms.saturating_sub(last.interval_ms));
-        let recent = &self.0[low.max(high.saturating_sub(WRITERS_SEARCHED)).min(high - 1)..high];
-        if recent.array_windows().any(|[earlier, later]| later.overlaps(earlier)) {
-            let raw = recent.iter().filter(|point| point.has_interval());
-            let interval_ms = raw.map(|point| point.interval_ms).fold(last.interval_ms, i64::max);
-            return Some(self.of_several_writers(end_ms, range_ms, interval_ms));
-        }
-        Some(self.of_one_writer(start_ms..end_ms, now_ms))
+        Some(match last.writers_ms {
+            0 => self.of_one_writer(start_ms..end_ms, now_ms),
+            interval_ms => self.of_several_writers(end_ms, range_ms, interval_ms),
+        })
     }
 
     /// Any time that is a multiple of the interval has equally many points of each writer. Its
@@ -272,9 +318,7 @@ impl Timeline {
         let last = self.0[high - 1];
         let before = high.checked_sub(2).map(|at| self.0[at]);
 
-        // The export at a shutdown has a shorter interval than the others.
-        let regular = before.filter(|of| of.time_ms > window.start && of.has_interval());
-        let interval_ms = regular.map_or(0, |of| of.interval_ms).max(last.interval_ms);
+        let interval_ms = last.period_ms;
         let silence_ms = window.end.saturating_sub(last.time_ms);
         let mut to_ms = window.end - silence_ms % interval_ms;
 
@@ -304,6 +348,46 @@ impl Timeline {
 
         let length_ms = to_ms.saturating_sub(from_ms).max(1);
         Cover { interval_ms, ..Cover::of(low..high, to_ms, length_ms) }
+    }
+}
+
+/// Sets the period of each point. An irregular interval says nothing about it, so that is the usual
+/// one, and the events are taken to be in its last one.
+fn find_periods(points: &mut [Point]) {
+    // Backwards, so that each point is compared with intervals as they were sent.
+    for at in (0..points.len()).rev() {
+        let (point, earlier) = points[..=at].split_last_mut().expect("the range has a point");
+        point.period_ms = point.interval_ms;
+        if !point.has_interval() {
+            continue;
+        }
+
+        if point.is_stretched(earlier) {
+            point.period_ms = USUAL_INTERVAL_MS;
+            point.interval_ms = USUAL_INTERVAL_MS;
+        } else if let Some(before) = earlier.last().filter(|before| point.is_irregular(before)) {
+            let gap_ms = point.time_ms.saturating_sub(before.time_ms);
+            point.period_ms = USUAL_INTERVAL_MS;
+            point.interval_ms = gap_ms.clamp(point.interval_ms, USUAL_INTERVAL_MS);
+        }
+    }
+}
+
+/// Marks the points at which several writers share the series.
+fn find_writers(points: &mut [Point]) {
+    // The intervals of the writers, longest first, each with the time until which it is there.
+    let mut writers: VecDeque<(i64, i64)> = VecDeque::new();
+
+    for at in 1..points.len() {
+        let point = points[at];
+        while writers.pop_front_if(|(_, until_ms)| *until_ms < point.time_ms).is_some() {}
+
+        if point.overlaps(&points[at - 1]) {
+            let stays_ms = (WRITER_STAYS_FOR * point.interval_ms).min(2 * PERIOD_MAX_MS);
+            while writers.pop_back_if(|(ms, _)| *ms <= point.interval_ms).is_some() {}
+            writers.push_back((point.interval_ms, point.time_ms.saturating_add(stays_ms)));
+        }
+        points[at].writers_ms = writers.front().map_or(0, |(ms, _)| point.interval_ms.max(*ms));
     }
 }
 

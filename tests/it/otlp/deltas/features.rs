@@ -108,6 +108,25 @@ fn a_step_of_graphite_has_the_sum_of_its_deltas() {
 }
 
 #[test]
+fn graphite_counts_deltas_once_where_raw_samples_follow_downsampled_ones() {
+    let rules = "retentionRules: [{selector: orders_total, keep: 2h, then: ['5m:720h']}]";
+    let node = start_with(rules, &[]);
+    let mut client = node.client();
+    add_namespace_of(&mut client, "windows", (720, "24h"), Some(("5m", true)));
+
+    let begin_ms = now_ms() / (5 * MINUTE_MS) * 5 * MINUTE_MS - 150 * MINUTE_MS;
+    send(&mut client, &[deltas("orders", (begin_ms, MINUTE_MS), &[10; 60])]);
+
+    let [from, until] = [begin_ms / 1000, begin_ms / 1000 + 4200].map(|s| s.to_string());
+    let form = [("target", "seriesByTag('name=orders_total')"), ("from", &from), ("until", &until)];
+    wait_until("each step has one window", || {
+        let response = client.get(&format!("/render?{}", encode_form(&form))).expect(200).json();
+        let points = response[0]["datapoints"].as_array().into_iter().flatten();
+        points.filter_map(|point| point[0].as_f64()).eq([50.0; 12])
+    });
+}
+
+#[test]
 fn writers_at_several_sites_add_up_and_copies_count_once() {
     let central = Site::started(&json!({}));
     let forwarding = with_targets(&[target("central", central.addr, &json!({}))]);
@@ -143,6 +162,14 @@ fn writers_at_several_sites_add_up_and_copies_count_once() {
     wait_until("the copy has all writers", || totals(&central) == [600.0, 1.0, 3.0, 1.0]);
     assert_eq!(totals(&us), [600.0, 1.0, 3.0, 1.0]);
     assert_eq!(annotations(&us.client().instant("increase(orders_total[10m])", end_ms)), "");
+
+    // An export was retried at another site, and the sums of the two do not say what is in both.
+    let alone = Site::started(&with_remotes(&[remote("eu", eu.addr, &json!({}))]));
+    for host in ["a", "d"] {
+        send_with(&mut alone.client(), &[], &[resource(&[("host.name", host)], &metrics)]);
+    }
+    let response = alone.client().instant("increase(orders_total[10m])", end_ms);
+    assert_contains(&response["warnings"].to_string(), &["delta"]);
 }
 
 #[test]
