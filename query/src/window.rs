@@ -81,7 +81,7 @@ impl RangeFunction {
     }
 
     /// The fewest samples for which a window has a meaningful result.
-    const fn samples_min(self) -> usize {
+    pub(crate) const fn samples_min(self) -> usize {
         match self {
             Self::Rate
             | Self::Increase

@@ -7,7 +7,8 @@
 
 use super::{Audit, ROUND};
 use m3_coordinator::shared::Dialect;
-use m3_formats::otlp::{CounterPoint, TARGET_INFO, Writers};
+use m3_formats::otlp::{TARGET_INFO, Writers};
+use m3_formats::points::CounterPoint;
 use m3_formats::points::DeltaNotes;
 use m3_ha::selector;
 use m3_io::spawn;

@@ -25,7 +25,7 @@ use backoff::Backoff;
 use m3_formats::limits::SAMPLES_PER_REQUEST_MAX;
 use m3_formats::metadata::Families;
 use m3_formats::naming::{Naming, Output};
-use m3_formats::points::{DeltaNotes, PointTimes, Points};
+use m3_formats::points::{CounterPoint, DeltaNotes, PointTimes, Points};
 use m3_formats::remote_write::{Decoder, Mode};
 use m3_formats::snappy::declared_len;
 use m3_formats::{
@@ -76,7 +76,7 @@ pub struct Body {
     pub points: PointTimes,
     pub deltas: DeltaNotes,
     /// Some cumulative points of OTLP, which may show that a counter has several writers.
-    pub counters: Vec<otlp::CounterPoint>,
+    pub counters: Vec<CounterPoint>,
     /// Whether the labels are still unvalidated. If some turn out to be invalid, the body must be
     /// decoded again with [`BodyReader::read_strictly`].
     pub labels_unchecked: bool,

@@ -25,7 +25,7 @@
 
 use crate::metadata::{Families, MetricType, shorten};
 use crate::naming::{Output, Spelling};
-use crate::points::Points;
+use crate::points::{CounterPoint, Points};
 use crate::proto::{Reader, Value};
 use crate::sink::{CommonLabels, Rejection, Sink, check_len};
 use crate::{Contents, DecodeLimits, FormatError};
@@ -59,7 +59,7 @@ mod writers;
 pub use json::JSON_BYTES_MAX;
 pub use names::Translation;
 pub use options::{DeltaPolicy, Options};
-pub use writers::{CounterPoint, Writers};
+pub use writers::Writers;
 
 /// Bytes of one point, or of a resource, in a request: its labels, its buckets and its exemplars.
 pub const POINT_BYTES_MAX: usize = 1 << 20;

@@ -2,15 +2,26 @@
 //! told how many points were not stored.
 #![warn(clippy::arithmetic_side_effects)]
 
-use crate::otlp::CounterPoint;
 use m3_metric::{Timestamp, WriteBatch};
+
+/// A point of a cumulative counter or histogram.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CounterPoint {
+    pub metric: String,
+    pub job: String,
+    /// The hashes of the metric with its scope, of the attributes, and of the resource.
+    pub(crate) key: [u32; 3],
+    pub(crate) start_ms: i64,
+    pub(crate) time_ms: i64,
+    pub(crate) value: f64,
+}
 
 /// Which samples of a batch belong to which point. If empty, each sample is a point.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Points {
     starts: Vec<PointStart>,
     pub deltas: DeltaNotes,
-    /// A cumulative point of each resource, for [`crate::otlp::Writers`].
+    /// A cumulative point of each resource, to find counters with several writers.
     pub counters: Vec<CounterPoint>,
 }
 

@@ -20,6 +20,7 @@ pub(crate) enum DeltaNote {
     NoTotal,
     Idle,
     Cut,
+    SlowerWriter,
     Statistic,
 }
 
@@ -43,6 +44,10 @@ impl DeltaNote {
             Self::Cut => {
                 " is exported at an interval that does not divide this range, so windows count too \
                  many or too few samples: use a multiple of the interval, or rate()"
+            }
+            Self::SlowerWriter => {
+                " has several writers in one series, and one exports less often than this range, \
+                 so this is an average over its interval: give each its own service.instance.id"
             }
             Self::Statistic => {
                 " has downsampled series with other aggregations than Sum, which are left out"

@@ -108,6 +108,9 @@ impl FragmentEval {
         if doubts.cuts_intervals {
             self.annotations.note_deltas(DeltaNote::Cut, metric, pos);
         }
+        if doubts.has_slower_writer {
+            self.annotations.note_deltas(DeltaNote::SlowerWriter, metric, pos);
+        }
         self.end_portion(canonical, samples, row, most)
     }
 

@@ -7,8 +7,17 @@ use crate::extended::{ExtendedCall, WindowOutput};
 use crate::fragment::SeriesWork;
 use crate::operator::{AggregateOp, BinaryOp};
 use crate::window::RangeFunction;
-use m3_metric::MatchOp;
 use m3_metric::labels::TEMPORALITY;
+
+/// What a query does with the result of a node.
+enum Use<'a> {
+    /// It becomes the query's result, perhaps with other labels.
+    Shown,
+    /// Only which series it has matters.
+    Presence,
+    /// This is the first operation that computes with its values.
+    Computed(&'a Op),
+}
 
 const fn counts_series(op: AggregateOp) -> bool {
     matches!(op, AggregateOp::Count | AggregateOp::Group)
@@ -36,10 +45,10 @@ impl Plan {
             _ => None,
         };
         let aggregation = of_leaf.work.aggregation.as_ref().map(|aggregation| aggregation.op);
-        let consumer = self.consumer_of_values(leaf);
+        let used = self.use_of(leaf);
 
         // A subquery repeats or skips samples, whoever asks for them.
-        if let Some(Op::Window(call)) = consumer
+        if let Use::Computed(Op::Window(call)) = used
             && function.is_none()
             && call.function.needs_only_growth()
         {
@@ -47,13 +56,18 @@ impl Plan {
         }
 
         let mut matchers = of_leaf.selection.matchers.iter();
-        if matchers.any(|one| one.name == TEMPORALITY && one.op == MatchOp::Equal) {
+        if matchers.any(|one| one.name == TEMPORALITY) {
             return None;
         }
 
         match (function, aggregation) {
             (Some(RangeFunction::Present), _) => None,
             (_, Some(op)) if counts_series(op) => None,
+            (Some(function), None)
+                if matches!(used, Use::Presence) && function.samples_min() == 1 =>
+            {
+                None
+            }
             (
                 Some(
                     RangeFunction::Sum
@@ -63,21 +77,21 @@ impl Plan {
                 ),
                 _,
             ) => Some(DeltaNote::Samples),
-            (None, None) if consumer.is_none() => None,
+            (None, None) if !matches!(used, Use::Computed(_)) => None,
             _ => Some(DeltaNote::NoTotal),
         }
     }
 
-    /// The first operation that computes with the values of a node, if any does.
-    fn consumer_of_values(&self, mut node: usize) -> Option<&Op> {
+    fn use_of(&self, mut node: usize) -> Use<'_> {
         loop {
-            let consumer = self.nodes.iter().position(|other| other.args.contains(&node))?;
+            let consumer = self.nodes.iter().position(|other| other.args.contains(&node));
+            let Some(consumer) = consumer else { return Use::Shown };
             let is_first = self.nodes[consumer].args[0] == node;
             match &self.nodes[consumer].op {
-                Op::Absent(_) => return None,
-                Op::Aggregate(call) if counts_series(call.op) => return None,
+                Op::Absent(_) => return Use::Presence,
+                Op::Aggregate(call) if counts_series(call.op) => return Use::Presence,
                 Op::Binary(call) if call.op.is_set() && call.op != BinaryOp::Or && !is_first => {
-                    return None;
+                    return Use::Presence;
                 }
                 Op::Binary(call) if call.op.is_set() => node = consumer,
                 Op::DropNames
@@ -87,7 +101,7 @@ impl Plan {
                 | Op::SortByLabel { .. } => {
                     node = consumer;
                 }
-                other => return Some(other),
+                other => return Use::Computed(other),
             }
         }
     }

@@ -43,6 +43,8 @@ pub(crate) struct Doubts {
     pub(crate) is_idle: bool,
     /// The window has more or fewer points than is in proportion to its length.
     pub(crate) cuts_intervals: bool,
+    /// The result is an average over the interval of the slowest of several writers.
+    pub(crate) has_slower_writer: bool,
 }
 
 /// What a walk has found besides its results.
@@ -120,9 +122,12 @@ impl DeltaCall {
         let window = timeline.window(end_ms, self.range_ms);
         let intervals = |range_ms: i64| timeline.intervals(end_ms, range_ms, self.now_ms);
         let exact = match self.function {
-            RangeFunction::Increase | RangeFunction::Resets => None,
+            RangeFunction::Increase => None,
             RangeFunction::Irate | RangeFunction::Idelta => intervals(1),
-            _ => intervals(self.range_ms.saturating_add(self.edge_ms)),
+            _ => {
+                doubts.has_slower_writer |= timeline.has_slower_writer(end_ms, self.range_ms);
+                intervals(self.range_ms.saturating_add(self.edge_ms))
+            }
         };
 
         let cover = match exact {

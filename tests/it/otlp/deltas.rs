@@ -203,6 +203,55 @@ fn an_irregular_interval_is_not_taken_for_the_period_of_exports() {
 }
 
 #[test]
+fn a_flush_or_a_late_export_causes_no_spike_and_hides_no_events() {
+    let node = Node::start(&[]);
+    let mut client = node.client();
+    let begin_ms = past_hour_ms() + 7000;
+    let between = |name: &str, times: &[i64], burst_at: i64| {
+        let count = |pair: &[i64]| pair[1] - pair[0] + if pair[1] == burst_at { 600 } else { 0 };
+        points(name, begin_ms, times.windows(2).map(|pair| (pair[0], pair[1], count(pair))))
+    };
+
+    let last_ms = begin_ms + 5 * MINUTE_MS;
+    let metrics = [
+        deltas("stopped", (begin_ms, MINUTE_MS), &[60; 5]),
+        counter("stopped", true, &[point((last_ms, last_ms + 80), 60)]),
+        between("burst", &[0, 10, 20, 30, 40, 54, 60, 70, 80], 54),
+        between("late", &[0, 60, 125, 180, 240, 307, 360, 420, 488, 540], 0),
+    ];
+    send(&mut client, &metrics);
+
+    let mut at = |query: &str, seconds: i64| client.number(query, begin_ms + seconds * 1000);
+    for seconds in 301..360 {
+        let rate = at("rate(stopped_total[75s])", seconds);
+        assert!((rate - 2.0).abs() < 0.01, "{rate} at {seconds} s");
+    }
+    assert_eq!(at("rate(burst_total[30s])", 62), 31.0);
+    for seconds in 125..540 {
+        assert_eq!(at("rate(late_total[75s])", seconds), 1.0, "at {seconds} s");
+    }
+}
+
+#[test]
+fn a_query_that_needs_no_total_or_names_the_label_gets_no_warning() {
+    let node = Node::start(&[]);
+    let mut client = node.client();
+    let begin_ms = past_hour_ms();
+    send(&mut client, &[deltas("orders", (begin_ms, MINUTE_MS), &[10; 10])]);
+
+    for (query, is_warned) in [
+        ("rate(orders_total[5m]) and last_over_time(orders_total[1h])", false),
+        ("vector(1) unless on () max_over_time(orders_total[1h])", false),
+        ("sum(orders_total{__temporality__=~\"delta\"})", false),
+        ("rate(orders_total[5m]) and last_over_time(orders_total[1h]) > 5", true),
+        ("last_over_time(orders_total[1h]) and rate(orders_total[5m])", true),
+    ] {
+        let response = client.instant(query, begin_ms + 10 * MINUTE_MS);
+        assert_eq!(response.get("warnings").is_some(), is_warned, "{query}: {response}");
+    }
+}
+
+#[test]
 fn writers_with_different_intervals_add_up_in_any_order() {
     let node = Node::start(&[]);
     let mut client = node.client();
@@ -220,6 +269,13 @@ fn writers_with_different_intervals_add_up_in_any_order() {
         for seconds in 600..660 {
             let rate = client.number(&format!("rate({name}_total[2m])"), begin_ms + seconds * 1000);
             assert!((rate - 2.0).abs() < 0.04, "{name} is {rate} at {seconds} s");
+        }
+
+        for (range, is_noted) in [("30s", true), ("2m", false)] {
+            let response =
+                client.instant(&format!("rate({name}_total[{range}])"), begin_ms + 630_000);
+            let infos = annotations(&response);
+            assert_eq!(infos.contains("several writers"), is_noted, "{range}: {infos}");
         }
     }
 }

@@ -6,7 +6,7 @@
 use super::{
     DetailedSeries, add_details, add_samples, live_samples, next_ms, resolution_at, retain,
 };
-use m3_metric::deltas::{counted_ms, export_of};
+use m3_metric::deltas::{counted_ms, export_of, interval_ms};
 use m3_metric::value::Series;
 use m3_metric::{Span, Timestamp};
 use m3_query::sum_of_deltas;
@@ -50,6 +50,7 @@ pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bo
             }
             Relation::Included | Relation::Overlaps | Relation::Unknown => {}
         }
+        keep_longer_interval(first, &later, ms);
         copies.push(ms);
     }
     retain(&mut later.series, |ms| copies.binary_search(&ms).is_err());
@@ -70,6 +71,19 @@ pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bo
     points_ns.sort_unstable();
     points_ns.dedup();
     is_doubtful
+}
+
+/// Gives the sum of a millisecond the longer interval of the two sources, as a single source does
+/// for its writers. A query needs that to see that the series has several.
+fn keep_longer_interval(first: &mut DetailedSeries, later: &DetailedSeries, ms: i64) {
+    let find = |of: &DetailedSeries| of.details.starts.binary_search_by_key(&ms, |one| one.0).ok();
+    if let Some((to, from)) = find(first).zip(find(later)) {
+        let own_ms = &mut first.details.starts[to].1;
+        let other_ms = later.details.starts[from].1;
+        if interval_ms(other_ms, ms) > interval_ms(*own_ms, ms) {
+            *own_ms = other_ms;
+        }
+    }
 }
 
 /// Whether two sums may be of the same numbers in another order.

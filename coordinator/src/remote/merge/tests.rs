@@ -199,3 +199,25 @@ fn deltas_of_two_sources_count_once_in_either_order() {
         assert_eq!(first.series.points, [(10, 3.0), (12, 4.0), (13, 8.0), (14, 16.0)]);
     }
 }
+
+#[test]
+fn a_sum_of_two_sites_deltas_has_the_longer_interval() {
+    let source = |interval_ms: i64, export: i64| DetailedSeries {
+        series: Series {
+            labels: Labels::from_pairs([(TEMPORALITY, DELTA)]).unwrap(),
+            ..floats(&[(60_000, 1.0)])
+        },
+        details: SeriesDetails {
+            starts: vec![(60_000, interval_ms)],
+            points_ns: vec![60_000_000_000 + export],
+            ..SeriesDetails::default()
+        },
+    };
+
+    for (own_ms, other_ms) in [(10_000, 60_000), (60_000, 10_000)] {
+        let mut first = source(own_ms, 1);
+        merge(&mut first, source(other_ms, 2), true);
+        assert_eq!(first.series.points, [(60_000, 2.0)]);
+        assert_eq!(first.details.starts, [(60_000, 60_000)]);
+    }
+}

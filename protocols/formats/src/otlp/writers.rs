@@ -8,6 +8,7 @@
 
 use super::series::fields_of;
 use super::{Export, Metric, messages};
+use crate::points::CounterPoint;
 use crate::proto::{Reader, Value};
 use m3_metric::Timestamp;
 use m3_metric::murmur3::murmur3_32;
@@ -24,18 +25,6 @@ const FALLS_MIN: u32 = 6;
 const FALLS_WITHIN_MS: i64 = 600_000;
 /// Starts that are closer may be one writer's estimates of the same time.
 const START_ERROR_MS: u64 = 1500;
-
-/// A point of a cumulative counter or histogram.
-#[derive(Clone, Debug, PartialEq)]
-pub struct CounterPoint {
-    pub metric: String,
-    pub job: String,
-    /// The hashes of the metric with its scope, of the attributes, and of the resource.
-    key: [u32; 3],
-    start_ms: i64,
-    time_ms: i64,
-    value: f64,
-}
 
 #[derive(Clone, Copy, Debug)]
 struct Seen {

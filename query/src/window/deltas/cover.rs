@@ -14,8 +14,8 @@ use std::ops::Range;
 
 /// An export may be early or late by 1/N of its interval.
 const JITTER_PART: i64 = 20;
-/// A writer has no jitter if so many of its last points are at whole seconds.
-const JITTER_SEARCHED: usize = 8;
+/// So many of a writer's last points show how regular its exports are.
+const RECENT_POINTS: usize = 8;
 /// A point may be on its way for its interval, and at most so long. It must be less than the time
 /// after which results are cached.
 const ARRIVES_WITHIN_MS: i64 = 60_000;
@@ -76,7 +76,8 @@ impl Point {
     /// Whether its interval reaches back over exports without events, to one of the `earlier`
     /// points. The Collector's spanmetrics connector stamps them so.
     fn is_stretched(&self, earlier: &[Self]) -> bool {
-        if self.interval_ms - self.jitter_ms() <= USUAL_INTERVAL_MS {
+        // An export that is only late has less.
+        if !self.has_interval() || self.interval_ms + self.jitter_ms() < 2 * USUAL_INTERVAL_MS {
             return false;
         }
 
@@ -91,7 +92,7 @@ impl Point {
     /// begins with its first event, as in the SDK of Node.js.
     fn is_irregular(&self, before: &Self) -> bool {
         let gap_ms = self.time_ms.saturating_sub(before.time_ms);
-        if self.interval_ms >= USUAL_INTERVAL_MS || gap_ms > PERIOD_MAX_MS {
+        if !self.has_interval() || self.interval_ms >= USUAL_INTERVAL_MS || gap_ms > PERIOD_MAX_MS {
             return false;
         }
 
@@ -234,7 +235,13 @@ impl Timeline {
         let high = window.all().end;
         let (last, length_ms) = match &self.0[window.all()] {
             [] => return Some(window.clone()),
-            [.., last] if last.is_downsampled => (last, last.interval_ms),
+            [.., last] if last.is_downsampled => {
+                let silence_ms = window.times_ms.end.saturating_sub(last.time_ms);
+                if silence_ms >= last.interval_ms.saturating_mul(VALID_FOR) {
+                    return Some(Cover::of(high..high, window.times_ms.end, last.interval_ms));
+                }
+                (last, last.interval_ms)
+            }
             [.., before, last] => (last, last.time_ms.saturating_sub(before.time_ms)),
             [_] => return None,
         };
@@ -272,15 +279,19 @@ impl Timeline {
 
         // Only a series that had events in its last two intervals is likely to have more.
         let Some([before, _]) = points.last_chunk() else { return false };
-        if !last.follows(before) || silence_ms / last.interval_ms != 1 {
+        if !last.follows(before) || silence_ms / last.period_ms != 1 {
             return false;
         }
 
-        let due_ms = last.time_ms.saturating_add(last.interval_ms);
-        let since_ms = last.time_ms.saturating_sub(PERIOD_MAX_MS);
-        let recent = points.iter().rev().take_while(|of| of.time_ms >= since_ms);
-        let has_jitter = recent.take(JITTER_SEARCHED).any(|point| point.time_ms % 1000 != 0);
-        has_jitter && end_ms - due_ms < last.jitter_ms() || is_recent(due_ms, last, now_ms)
+        let due_ms = last.time_ms.saturating_add(last.period_ms);
+        end_ms - due_ms < lateness_max_ms(points) || is_recent(due_ms, last, now_ms)
+    }
+
+    /// Whether one of several writers exports less often than the range. The events of the others
+    /// are then spread over more time than counters of their own would show.
+    pub(super) fn has_slower_writer(&self, end_ms: i64, range_ms: i64) -> bool {
+        let last = self.0[..self.until(end_ms)].last();
+        last.is_some_and(|last| last.writers_ms > range_ms)
     }
 
     /// The whole intervals in a window, and at least one. `None` if the points have no intervals,
@@ -339,37 +350,89 @@ impl Timeline {
         let mut from_ms = export_ms.saturating_sub(first_ms / interval_ms * interval_ms);
         let mut low = self.until(from_ms).min(high);
 
-        if to_ms.saturating_sub(from_ms) < interval_ms - interval_ms / JITTER_PART {
-            let last = self.0[high - 1];
-            let has_point = last.time_ms == to_ms;
-            from_ms = to_ms.saturating_sub(if has_point { last.interval_ms } else { interval_ms });
-            low = high - usize::from(has_point);
+        let period_min_ms = interval_ms - interval_ms / JITTER_PART;
+        if to_ms.saturating_sub(from_ms) < period_min_ms {
+            // The interval of a flush may be a few milliseconds, which is no time for an average.
+            let length_min_ms = period_min_ms.min(window.end.saturating_sub(window.start));
+            (low, from_ms) = self.reach_back(high, to_ms, length_min_ms, interval_ms);
         }
 
         let length_ms = to_ms.saturating_sub(from_ms).max(1);
         Cover { interval_ms, ..Cover::of(low..high, to_ms, length_ms) }
     }
+
+    /// The first point and the start of the fewest intervals before `to_ms` that together are
+    /// `length_min_ms` long. They have only points before `high`.
+    fn reach_back(
+        &self,
+        high: usize,
+        to_ms: i64,
+        length_min_ms: i64,
+        period_ms: i64,
+    ) -> (usize, i64) {
+        let mut low = high;
+        let mut from_ms = to_ms;
+
+        while to_ms.saturating_sub(from_ms) < length_min_ms {
+            let ends_there = |point: &&Point| {
+                point.has_interval() && point.time_ms >= from_ms.saturating_sub(point.jitter_ms())
+            };
+            let Some(point) = self.0[..low].last().filter(ends_there) else {
+                return (low, to_ms.saturating_sub(period_ms));
+            };
+            from_ms = from_ms.saturating_sub(point.interval_ms);
+            low -= 1;
+        }
+        (low, from_ms)
+    }
 }
 
-/// Sets the period of each point. An irregular interval says nothing about it, so that is the usual
-/// one, and the events are taken to be in its last one.
+/// The last of some `points` that show how their writer exports, newest first.
+fn recent(points: &[Point]) -> impl Iterator<Item = &Point> {
+    let since_ms = points.last().map_or(0, |last| last.time_ms.saturating_sub(PERIOD_MAX_MS));
+    points.iter().rev().take_while(move |point| point.time_ms >= since_ms).take(RECENT_POINTS)
+}
+
+/// How long after it is due the export that follows `points` may be made. A writer that stamps
+/// whole seconds at equal intervals is never late.
+fn lateness_max_ms(points: &[Point]) -> i64 {
+    let Some(last) = points.last() else { return 0 };
+    let has_jitter = recent(points).any(|point| point.time_ms % 1000 != 0);
+    let jitter_ms = if has_jitter { last.jitter_ms() } else { 0 };
+
+    let limit_ms = last.period_ms / 2;
+    let deviations = recent(points).map(|point| (point.interval_ms - last.period_ms).abs());
+    let deviation_ms = deviations.filter(|ms| *ms < limit_ms).max().unwrap_or(0);
+    jitter_ms.max((2 * deviation_ms).min(limit_ms))
+}
+
+/// The longest of the recent intervals that lead to the last of `points` without a gap, since a
+/// flush only shortens them. `None` if there is a gap before that one.
+fn longest_interval_ms(points: &[Point]) -> Option<i64> {
+    let pairs = recent(points).zip(recent(points).skip(1));
+    let adjacent = pairs.take_while(|(later, earlier)| later.follows(earlier));
+    adjacent.map(|(later, earlier)| later.interval_ms.max(earlier.interval_ms)).max()
+}
+
+/// Sets the period of each point. An irregular interval says nothing about it, so the intervals
+/// before it decide. Without those it is the usual one, and the events are taken to be in its last.
 fn find_periods(points: &mut [Point]) {
     // Backwards, so that each point is compared with intervals as they were sent.
     for at in (0..points.len()).rev() {
-        let (point, earlier) = points[..=at].split_last_mut().expect("the range has a point");
+        let mut point = points[at];
+        let earlier = &points[..at];
         point.period_ms = point.interval_ms;
-        if !point.has_interval() {
-            continue;
-        }
 
         if point.is_stretched(earlier) {
             point.period_ms = USUAL_INTERVAL_MS;
             point.interval_ms = USUAL_INTERVAL_MS;
         } else if let Some(before) = earlier.last().filter(|before| point.is_irregular(before)) {
             let gap_ms = point.time_ms.saturating_sub(before.time_ms);
-            point.period_ms = USUAL_INTERVAL_MS;
+            let longest_ms = longest_interval_ms(&points[..=at]).unwrap_or(USUAL_INTERVAL_MS);
+            point.period_ms = longest_ms.min(USUAL_INTERVAL_MS);
             point.interval_ms = gap_ms.clamp(point.interval_ms, USUAL_INTERVAL_MS);
         }
+        points[at] = point;
     }
 }
 

@@ -47,6 +47,8 @@ fn a_point_is_downsampled_into_the_window_that_it_has_counted() {
         });
     }
     assert_eq!(hourly(&mut client, "increase(usage_total[5h])", begin_ms + 5 * HOUR_MS), 600.0);
+    assert_eq!(hourly(&mut client, "idelta(usage_total[5h])", begin_ms + 3 * HOUR_MS), 300.0);
+    assert_eq!(hourly(&mut client, "idelta(usage_total[5h])", begin_ms + 5 * HOUR_MS), 0.0);
     assert_eq!(hourly(&mut client, "both_total{agg=\"max\"}", begin_ms + 2 * HOUR_MS), 150.0);
     assert_eq!(client.number("increase(usage_total[700h])", now_ms()), 600.0);
 }
