@@ -30,7 +30,7 @@ use alert::{Alerts, Instance, Status};
 pub use lags::{Progress, late_inputs};
 use namesakes::may_be_moving;
 use rule::{ActiveRule, RuleState};
-use turn::Turn;
+use turn::{Mode, Turn};
 
 mod alert;
 mod backlog;
@@ -226,6 +226,22 @@ impl Definition {
     }
 }
 
+/// Held while a group is evaluated, filled, restored or removed.
+struct Exclusive<'a>(&'a Cell<bool>);
+
+impl<'a> Exclusive<'a> {
+    fn new(is_busy: &'a Cell<bool>) -> Self {
+        assert!(!is_busy.replace(true), "two operations change the state of a group at once");
+        Self(is_busy)
+    }
+}
+
+impl Drop for Exclusive<'_> {
+    fn drop(&mut self) {
+        self.0.set(false);
+    }
+}
+
 pub struct GroupState {
     definition: RefCell<Rc<Definition>>,
     /// Rules that an update removed, until their series are stale and their alerts resolved.
@@ -234,7 +250,10 @@ pub struct GroupState {
     failing: RefCell<Alerts>,
     restore_failures: Cell<u32>,
     first_restore_ms: Cell<Option<i64>>,
+    /// Whether a turn has begun and not ended. It stays set if the turn is dropped.
     is_in_turn: Cell<bool>,
+    /// See [`Exclusive`].
+    is_busy: Cell<bool>,
     last_turn_ms: Cell<Option<i64>>,
     duration_ms: Cell<i64>,
 }
@@ -249,6 +268,7 @@ impl GroupState {
             restore_failures: Cell::new(0),
             first_restore_ms: Cell::new(None),
             is_in_turn: Cell::new(false),
+            is_busy: Cell::new(false),
             last_turn_ms: Cell::new(None),
             duration_ms: Cell::new(0),
         }
@@ -267,13 +287,14 @@ impl GroupState {
 
     /// Runs all rules once, in order.
     pub async fn evaluate(&self, time_ms: i64, backend: &impl Backend) -> Counts {
+        let _exclusive = Exclusive::new(&self.is_busy);
         // The previous turn was dropped, and this one might be too.
         if self.is_in_turn.replace(true) {
             self.resend(time_ms, backend).await;
         }
 
         let group = self.definition();
-        let counts = Turn::new(&group, time_ms, backend).evaluate().await;
+        let counts = Turn::new(&group, time_ms, Mode::Live, backend).evaluate().await;
 
         // An edit during the turn may have removed rules that `group` still has.
         let current = self.definition();
@@ -304,6 +325,7 @@ impl GroupState {
         time_ms: i64,
         backend: &impl Backend,
     ) -> Result<Restored, RuleError> {
+        let _exclusive = Exclusive::new(&self.is_busy);
         let group = self.definition();
         if let Some(failure) = group.compiled.failure {
             group.rules[0].state.borrow_mut().set_restore_error(Some(&failure.into()));
@@ -375,13 +397,15 @@ impl GroupState {
     /// Runs the recording rules for a turn that was missed or failed, and tells whether all
     /// succeeded. Later turns may have run. Fill the oldest first, so that stale markers are exact.
     pub async fn fill(&self, time_ms: i64, backend: &impl Backend) -> bool {
-        Turn::new(&self.definition(), time_ms, backend).fill(false).await.failures == 0
+        let _exclusive = Exclusive::new(&self.is_busy);
+        Turn::new(&self.definition(), time_ms, Mode::Fill, backend).evaluate().await.failures == 0
     }
 
     /// Like [`Self::fill`] for the rules that do not fail at present, so that their readers need
     /// not wait for the others.
     pub async fn fill_in_part(&self, time_ms: i64, backend: &impl Backend) {
-        Turn::new(&self.definition(), time_ms, backend).fill(true).await;
+        let _exclusive = Exclusive::new(&self.is_busy);
+        Turn::new(&self.definition(), time_ms, Mode::PartialFill, backend).evaluate().await;
     }
 
     /// Sends the firing alerts that are due, for times when turns are late or wait.
@@ -456,6 +480,7 @@ impl GroupState {
     /// Ends a deleted group: resolves its alerts and marks its series stale. It can be repeated
     /// after an error. A group that only moves to another leader is dropped instead.
     pub async fn remove(&self, time_ms: i64, backend: &impl Backend) -> Result<(), BackendError> {
+        let _exclusive = Exclusive::new(&self.is_busy);
         let group = self.definition();
         let mut rules = self.removed.borrow().clone();
         rules.extend(group.rules.iter().cloned().map(Rc::new));

@@ -12,9 +12,11 @@ pub mod index;
 pub mod inputs;
 pub mod limits;
 pub mod memory;
+pub mod outage;
 pub mod schedule;
 pub mod status;
 pub mod template;
+pub mod turns;
 pub mod unit_test;
 
 #[cfg(test)]

@@ -31,6 +31,16 @@ const BUFFER_PART: usize = 8;
 /// The samples whose series are noted between two pauses.
 const SLICE_SAMPLES: usize = 256;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// All rules run, and their status changes.
+    Live,
+    /// Only the recording rules run, for a turn that was missed.
+    Fill,
+    /// Like a fill, without the rules that fail at present.
+    PartialFill,
+}
+
 /// The result of a rule.
 struct Output<'a> {
     rule: &'a ActiveRule,
@@ -48,9 +58,7 @@ pub(super) struct Turn<'a, B> {
     time_ms: i64,
     /// When it began, by the clock of the backend.
     started_ms: i64,
-    is_fill: bool,
-    /// Whether a fill leaves out the rules that fail at present.
-    skips_failing: bool,
+    mode: Mode,
     buffer: Vec<Output<'a>>,
     buffered_names: BTreeSet<&'a str>,
     buffered_samples: usize,
@@ -70,14 +78,13 @@ pub(super) struct Turn<'a, B> {
 }
 
 impl<'a, B: Backend> Turn<'a, B> {
-    pub(super) fn new(group: &'a Definition, time_ms: i64, backend: &'a B) -> Self {
+    pub(super) fn new(group: &'a Definition, time_ms: i64, mode: Mode, backend: &'a B) -> Self {
         Self {
             group,
             backend,
             time_ms,
             started_ms: backend.now_ms(),
-            is_fill: false,
-            skips_failing: false,
+            mode,
             buffer: Vec::new(),
             buffered_names: BTreeSet::new(),
             buffered_samples: 0,
@@ -92,28 +99,24 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
     }
 
-    /// Like [`Self::evaluate`] for the recording rules only, and without changing their status.
-    pub(super) async fn fill(self, skips_failing: bool) -> Counts {
-        Self { is_fill: true, skips_failing, ..self }.evaluate().await
-    }
-
     pub(super) async fn evaluate(mut self) -> Counts {
         let last = self.group.rules.iter().rposition(|rule| rule.is_recording());
         for (index, rule) in self.group.rules.iter().enumerate() {
-            if self.skips_failing && rule.state.borrow().failures > 0 {
+            if self.mode == Mode::PartialFill && rule.state.borrow().failures > 0 {
                 self.unavailable.insert(&rule.source.name);
                 continue;
             }
 
-            // The next leader finds missed turns by the gaps of the last rule, so those close last.
-            if self.is_fill && !self.skips_failing && last == Some(index) {
+            // The next leader looks for gaps only in the series of the last rule. If that were
+            // filled at 120 s while an earlier rule fails, nobody would fill 120 s again.
+            if self.mode == Mode::Fill && last == Some(index) {
                 self.flush().await;
                 if !self.unavailable.is_empty() {
                     break;
                 }
             }
 
-            if rule.is_recording() || !self.is_fill {
+            if rule.is_recording() || self.is_live() {
                 self.backend.pause().await;
                 self.run(rule).await;
             }
@@ -121,11 +124,15 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.flush().await;
 
         // An alert may have passed from one of these rules to a later one.
-        for rule in self.group.rules.iter().filter(|rule| rule.shares_name && !self.is_fill) {
+        for rule in self.group.rules.iter().filter(|rule| rule.shares_name && self.is_live()) {
             send_resolved(self.group, rule, self.now_ms(), self.backend).await;
             rule.state.borrow_mut().settle();
         }
         Counts { duration_ms: self.elapsed_ms(), ..self.counts }
+    }
+
+    fn is_live(&self) -> bool {
+        self.mode == Mode::Live
     }
 
     fn elapsed_ms(&self) -> i64 {
@@ -162,7 +169,7 @@ impl<'a, B: Backend> Turn<'a, B> {
             self.note_unrecorded(rule);
             self.counts.postponed += 1;
         }
-        if !self.is_fill {
+        if self.is_live() {
             rule.state.borrow_mut().error = Some(RuleError::AwaitedInput(input.to_owned()));
             rule.send_due(Status::Firing, self.group, self.now_ms(), self.backend, |_| true).await;
         }
@@ -190,7 +197,7 @@ impl<'a, B: Backend> Turn<'a, B> {
 
         let started_ms = self.backend.now_ms();
         let output = self.output(rule).await;
-        if !self.is_fill {
+        if self.is_live() {
             rule.state.borrow_mut().duration_ms = (self.backend.now_ms() - started_ms).max(0);
         }
 
@@ -206,7 +213,7 @@ impl<'a, B: Backend> Turn<'a, B> {
             Some((name, Lag::Outdated(hops))) => (Some(name), Some(hops)),
             _ => (None, None),
         };
-        if rule.is_recording() && !self.is_fill {
+        if rule.is_recording() && self.is_live() {
             self.outdated.extend(hops.map(|hops| (rule.source.name.as_str(), hops)));
             rule.state.borrow_mut().outdated_hops = hops;
         }
@@ -226,7 +233,7 @@ impl<'a, B: Backend> Turn<'a, B> {
             self.advance_alerts(rule, outdated.is_some(), &mut evaluator).await?
         };
 
-        let is_late = self.is_fill && rule.state.borrow().newest_ms > Some(self.time_ms);
+        let is_late = !self.is_live() && rule.state.borrow().newest_ms > Some(self.time_ms);
         self.note_series(rule, &samples, is_late).await;
 
         let results = samples.len();
@@ -438,7 +445,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         if rule.is_recording() && outcome.as_ref().is_err_and(RuleError::is_transient) {
             self.note_unrecorded(rule);
         }
-        if !self.is_fill {
+        if self.is_live() {
             self.update_health(rule, outcome);
             rule.send_due(Status::Firing, self.group, self.now_ms(), self.backend, |_| true).await;
             if !rule.shares_name {

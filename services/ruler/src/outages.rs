@@ -6,6 +6,7 @@
 use m3_coordinator::Coordinator;
 use m3_io::time;
 use m3_metric::time::NS_PER_MS;
+use m3_ruler::outage::Outage;
 use m3_state::ruler::{Assignment, PeersBacklog};
 use m3_state::shared::Shared;
 use std::cell::Cell;
@@ -21,32 +22,8 @@ const PAUSE_MS_MAX: i64 = 2_000;
 const DETECTION_MS: i64 = 5_000;
 /// Checking a quorum visits every shard, so one that was found counts for this long.
 const QUORUM_KEPT_MS: i64 = 100;
-/// vmagent doubles its pause after each failure up to a minute, and adds up to a tenth. Prometheus
-/// pauses for at most five seconds.
-const RETRY_MS_MAX: i64 = 66_000;
-/// The time for the retry itself.
-const DELIVERY_MS: i64 = 2_000;
 /// How much longer rules wait while late samples keep arriving.
 const DRAIN_MS_MAX: i64 = 240_000;
-
-/// How long after an outage all senders have retried. Rules that ran sooner would take the missing
-/// samples for absent series, unless their query offset keeps them from reading that far.
-fn retry_wait_ms(outage_ms: i64, offset_ms: i64) -> i64 {
-    let wait_ms = (outage_ms + outage_ms / 10).clamp(0, RETRY_MS_MAX) + DELIVERY_MS;
-    if outage_ms + wait_ms <= offset_ms { 0 } else { wait_ms }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Outage {
-    pub(crate) length_ms: i64,
-    pub(crate) end_ms: i64,
-}
-
-impl Outage {
-    pub(crate) fn retried_ms(self, offset_ms: i64) -> i64 {
-        self.end_ms + retry_wait_ms(self.length_ms, offset_ms)
-    }
-}
 
 pub(crate) struct Outages {
     shared: Arc<Shared>,
@@ -165,13 +142,17 @@ impl Outages {
     /// none, so that the group runs and fails visibly.
     pub(crate) fn awaited(&self, offset_ms: i64) -> Option<Outage> {
         self.observe();
-        let awaited = self.awaited.get().filter(|one| retry_wait_ms(one.length_ms, offset_ms) > 0);
+        let awaited = self.awaited.get().filter(|one| one.retry_wait_ms(offset_ms) > 0);
         awaited.filter(|_| !self.lacks_quorum.get() && self.peers.get() != PeersBacklog::Absent)
     }
 
     /// Requests may fail before the links show that the quorum is lost.
     pub(crate) fn note_interruption(&self) {
         self.interrupted_ms.set(self.now_ms());
+    }
+
+    pub(crate) fn interrupted_ms(&self) -> i64 {
+        self.interrupted_ms.get()
     }
 
     pub(crate) fn was_interrupted(&self, since_ms: i64) -> bool {

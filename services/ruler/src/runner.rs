@@ -22,7 +22,6 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use turns::Turns;
 
 /// A slower evaluation stops counting against `ruler.concurrency`, so that heavy groups cannot keep
 /// others waiting. Its queries share the core like those of clients.
@@ -144,13 +143,10 @@ impl LedGroup {
 
     /// Evaluates the group until it ends or the node stops.
     pub(crate) async fn run(&self) {
-        let mut is_cut_off = true;
-        if let Some(mut turns) = self.restore().await {
-            while !self.has_ended() {
-                turns.step().await;
-            }
-            is_cut_off = turns.had_outage;
-        }
+        let is_cut_off = match self.restore().await {
+            Some((next_ms, restored)) => turns::run(self, next_ms, restored).await,
+            None => true,
+        };
 
         match self.end.get() {
             Some(End::Deleted) => self.remove().await,
@@ -162,8 +158,8 @@ impl LedGroup {
         }
     }
 
-    /// Returns `None` if the group has ended before its state could be read.
-    async fn restore(&self) -> Option<Turns<'_>> {
+    /// Returns the first turn too, or `None` if the group has ended before its state could be read.
+    async fn restore(&self) -> Option<(i64, Restored)> {
         let mut has_failed = false;
         let mut alerts_read = time::now();
         while !self.has_ended() {
@@ -173,7 +169,7 @@ impl LedGroup {
             self.has_status.set(true);
 
             let error = match restored {
-                Ok(restored) => return Some(Turns::new(self, grid.after(now_ms - 1), restored)),
+                Ok(restored) => return Some((grid.after(now_ms - 1), restored)),
                 Err(error) => error,
             };
             // The first attempt often fails because the node has just started.
