@@ -16,7 +16,9 @@ pub(crate) use sum::{Accumulator, Incompatible, Sum};
 pub(crate) use text::describe;
 pub(crate) use trim::trim;
 
+use m3_metric::histogram::SCHEMA_CUSTOM;
 use m3_metric::{Histogram, ResetHint, is_stale};
+use std::borrow::Cow;
 
 /// Whether the histogram is a stale marker.
 pub(crate) const fn is_end(histogram: &Histogram) -> bool {
@@ -26,10 +28,22 @@ pub(crate) const fn is_end(histogram: &Histogram) -> bool {
 /// Adds up histograms, without stale markers. `None` if there are none, or if some have exponential
 /// buckets and others custom ones.
 pub fn sum_of_deltas<'a>(all: impl Iterator<Item = &'a Histogram>) -> Option<Histogram> {
-    let mut live = all.filter(|histogram| !is_end(histogram));
-    let mut sum = Sum::new(live.next()?);
-    for histogram in live {
-        sum.add(histogram, 1.0).ok()?;
+    let live = all.filter(|histogram| !is_end(histogram));
+    let (bare, others): (Vec<_>, Vec<_>) = live.partition(|one| {
+        one.schema != SCHEMA_CUSTOM && one.positive.is_empty() && one.negative.is_empty()
+    });
+
+    // SDKs give an interval with only zeros the scale 0, which must not make the others as coarse.
+    let schemas = others.iter().map(|one| one.schema).filter(|schema| *schema != SCHEMA_CUSTOM);
+    let schema = schemas.max();
+    let bare = bare
+        .into_iter()
+        .map(|one| Cow::Owned(Histogram { schema: schema.unwrap_or(one.schema), ..one.clone() }));
+
+    let mut parts = others.iter().map(|one| Cow::Borrowed(*one)).chain(bare);
+    let mut sum = Sum::new(parts.next()?.as_ref());
+    for histogram in parts {
+        sum.add(&histogram, 1.0).ok()?;
     }
     Some(sum.finish())
 }

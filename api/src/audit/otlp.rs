@@ -7,7 +7,7 @@
 
 use super::{Audit, ROUND};
 use m3_coordinator::shared::Dialect;
-use m3_formats::otlp::{TARGET_INFO, Writers};
+use m3_formats::otlp::{Finding, TARGET_INFO, Writers};
 use m3_formats::points::CounterPoint;
 use m3_formats::points::DeltaNotes;
 use m3_ha::selector;
@@ -77,7 +77,7 @@ impl Audit {
         self.problems.note(Topic::Otlp, "deltas by starts", text);
     }
 
-    /// Reports the counters whose start times show several writers. The request adds `labels`.
+    /// Reports the counters whose start times show that they are wrong. The request adds `labels`.
     pub(crate) fn compare_counters(
         &self,
         writers: &Mutex<Writers>,
@@ -88,15 +88,29 @@ impl Audit {
         let Ok(mut writers) = writers.try_lock() else { return };
         let labels = murmur3_32(0, labels.as_bytes());
 
-        for point in points.iter().filter(|point| writers.has_several(point, labels)) {
+        for point in points {
+            let Some(finding) = writers.compare(point, labels) else { continue };
             let service = selector([("job", point.job.as_str())].into_iter());
-            let text = format!(
-                "several processes with equal OTLP resources write the series of {service}, so the \
-                 rates of their cumulative counters are wrong, such as that of {}. Give each its \
-                 own service.instance.id, or let them export deltas",
-                quote(&point.metric),
-            );
-            self.problems.note(Topic::Otlp, &format!("equal {service}"), text);
+            let metric = quote(&point.metric);
+            let (subject, text) = match finding {
+                Finding::SeveralWriters => (
+                    format!("equal {service}"),
+                    format!(
+                        "several processes with equal OTLP resources write the series of \
+                         {service}, so their cumulative sums and the rates of those are wrong, such \
+                         as {metric}. Give each its own service.instance.id"
+                    ),
+                ),
+                Finding::DeltaSummary => (
+                    format!("summaries {service}"),
+                    format!(
+                        "the OTLP summaries of {service} count each interval from zero, so rate() \
+                         and increase() of their _count and _sum are wrong, such as those of \
+                         {metric}. Export histograms instead, or use sum_over_time()"
+                    ),
+                ),
+            };
+            self.problems.note(Topic::Otlp, &subject, text);
         }
     }
 

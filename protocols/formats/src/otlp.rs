@@ -59,7 +59,7 @@ mod writers;
 pub use json::JSON_BYTES_MAX;
 pub use names::Translation;
 pub use options::{DeltaPolicy, Options};
-pub use writers::Writers;
+pub use writers::{Finding, Writers};
 
 /// Bytes of one point, or of a resource, in a request: its labels, its buckets and its exemplars.
 pub const POINT_BYTES_MAX: usize = 1 << 20;
@@ -367,8 +367,8 @@ impl Export<'_> {
                 entry.unit = names::unit(unit);
             }
 
-            let is_counter = data.temporality == TEMPORALITY_CUMULATIVE
-                && (kind == Kind::Counter || metric_type == MetricType::Histogram);
+            let is_counter =
+                data.temporality == TEMPORALITY_CUMULATIVE || metric_type == MetricType::Summary;
             let counter = is_counter.then(|| murmur3_32(self.scope.hash, name.as_bytes()));
 
             let mut plain = Default::default();
@@ -382,7 +382,7 @@ impl Export<'_> {
                 self.read.points.begin(before.samples());
 
                 if let Some(name) = counter {
-                    self.sample_counter(&metric, (name, number), point);
+                    self.sample_counter(&metric, (name, number), metric_type, point);
                 }
                 let parts = self.name_point(number, point);
                 let added = match number {

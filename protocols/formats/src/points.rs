@@ -4,7 +4,7 @@
 
 use m3_metric::{Timestamp, WriteBatch};
 
-/// A point of a cumulative counter or histogram.
+/// A point of a cumulative sum or histogram, or of a summary.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CounterPoint {
     pub metric: String,
@@ -13,7 +13,9 @@ pub struct CounterPoint {
     pub(crate) key: [u32; 3],
     pub(crate) start_ms: i64,
     pub(crate) time_ms: i64,
+    /// Zero for a sum that may fall.
     pub(crate) value: f64,
+    pub(crate) is_summary: bool,
 }
 
 /// Which samples of a batch belong to which point. If empty, each sample is a point.

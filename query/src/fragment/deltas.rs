@@ -8,6 +8,7 @@ use super::eval::metric_of;
 use super::{FragmentEval, SeriesWork};
 use crate::annotation::{DeltaNote, Pos};
 use crate::error::QueryError;
+use crate::extended::Edges;
 use crate::extended::{ExtendedCall, WindowOutput};
 use crate::matrix::Grid;
 use crate::samples::Samples;
@@ -64,8 +65,11 @@ impl FragmentEval {
         self.push_samples(canonical, &Samples { starts: &starts, ..*samples })
     }
 
-    /// The fragment's function, if it depends only on how much a counter grows. That needs no
-    /// values at a window's edges, so `anchored` and `smoothed` change nothing.
+    fn has_edges(&self, wanted: Edges) -> bool {
+        matches!(self.fragment.work.series, SeriesWork::Extended(call) if call.edges == wanted)
+    }
+
+    /// The fragment's function, if it depends only on how much a counter grows.
     fn delta_call(&self) -> Option<DeltaCall> {
         let (function, range_ms, edge_ms, lookup) = match self.fragment.work.series {
             SeriesWork::Range {
@@ -85,6 +89,7 @@ impl FragmentEval {
             function,
             range_ms,
             edge_ms,
+            is_anchored: self.has_edges(Edges::Anchored),
             lookup,
             now_ms,
         })
@@ -107,6 +112,10 @@ impl FragmentEval {
         }
         if doubts.cuts_intervals {
             self.annotations.note_deltas(DeltaNote::Cut, metric, pos);
+        }
+        // Interpolating would need the next point, which the window may not depend on.
+        if self.has_edges(Edges::Smoothed) && most > 0 {
+            self.annotations.note_deltas(DeltaNote::Samples, metric, pos);
         }
         if doubts.has_slower_writer {
             self.annotations.note_deltas(DeltaNote::SlowerWriter, metric, pos);

@@ -8,10 +8,7 @@ fn exponential(schema: i8, positive: &[(i32, f64)]) -> Histogram {
 }
 
 fn custom(bounds: &[f64], positive: &[(i32, f64)]) -> Histogram {
-    Histogram {
-        bounds: bounds.to_vec(),
-        ..exponential(m3_metric::histogram::SCHEMA_CUSTOM, positive)
-    }
+    Histogram { bounds: bounds.to_vec(), ..exponential(SCHEMA_CUSTOM, positive) }
 }
 
 fn sum(a: &Histogram, b: &Histogram) -> Histogram {

@@ -30,6 +30,8 @@ pub(crate) struct DeltaCall {
     pub(crate) range_ms: i64,
     /// One if a cumulative counter's window would include its left edge, otherwise zero.
     pub(crate) edge_ms: i64,
+    /// Whether the window is `anchored`, so that a cumulative counter's rate is that of its sum.
+    pub(crate) is_anchored: bool,
     /// Where the windows end.
     pub(crate) lookup: Grid,
     /// The present, shortly before which points may be missing because they are on their way.
@@ -120,6 +122,10 @@ impl DeltaCall {
         }
 
         let window = timeline.window(end_ms, self.range_ms);
+        if self.is_anchored && !window.all().is_empty() {
+            return Some(window);
+        }
+
         let intervals = |range_ms: i64| timeline.intervals(end_ms, range_ms, self.now_ms);
         let exact = match self.function {
             RangeFunction::Increase => None,
@@ -136,7 +142,10 @@ impl DeltaCall {
                 return None;
             }
             None if matches!(self.function, RangeFunction::Irate | RangeFunction::Idelta) => {
-                timeline.last_of(&window)?
+                let last = timeline.last_of(&window)?;
+                doubts.cuts_intervals |= timeline.is_downsampled_at(end_ms)
+                    && timeline.is_cut_by(&window, last.length_ms);
+                last
             }
             None => {
                 doubts.cuts_intervals |= self.function != RangeFunction::Resets

@@ -87,9 +87,13 @@ fn only_an_equal_export_is_a_retry() {
             batch["scopeMetrics"][0]["scope"] = json!({"name": "connector/countconnector"});
             send_with(&mut client, &[], &[batch]);
         }
+
+        let mut statsd = resource(&[], &[deltas("statsd", minute, &[30])]);
+        statsd["scopeMetrics"][0]["scope"] = json!({"name": "receiver/statsdreceiver"});
+        send_with(&mut client, &[], &[statsd]);
     }
 
-    for name in ["counts", "gauges", "batched", "equal", "coarse", "fine"] {
+    for name in ["counts", "gauges", "batched", "equal", "coarse", "fine", "statsd"] {
         let query = format!("increase({name}_total[1m])");
         assert_eq!(client.number(&query, minute.0 + MINUTE_MS), 60.0, "{name}");
     }
@@ -188,6 +192,7 @@ fn an_irregular_interval_is_not_taken_for_the_period_of_exports() {
         points("node", begin_ms, (1..9).map(|n| (120 * n - 7, 120 * n, 60))),
         points("flushed", begin_ms, [(0, 60, 60), (60, 80, 20), (80, 120, 40), (120, 180, 60)]),
         points("slow", begin_ms, (0..5).map(|n| (600 * n, 600 * n + 600, 600))),
+        points("hourly", begin_ms, (0..4).map(|n| (3600 * n, 3600 * n + 3600, 3600))),
     ];
     send(&mut client, &metrics);
 
@@ -196,6 +201,7 @@ fn an_irregular_interval_is_not_taken_for_the_period_of_exports() {
         assert_eq!([30, 330].map(|later| at("rate(spans_total[5m])", end + later)), [2.5, 0.0]);
     }
     assert_eq!([1, 59, 61].map(|later| at("irate(node_total[5m])", 480 + later)), [1.0, 1.0, 0.0]);
+    assert_eq!([7300, 9000, 10_700].map(|end| at("rate(hourly_total[90m])", end)), [1.0; 3]);
     for seconds in 60..230 {
         assert_eq!(at("rate(flushed_total[75s])", seconds), 1.0, "at {seconds} s");
         assert_eq!(at("rate(slow_total[15m])", 10 * seconds + 600), 1.0, "at {seconds}0 s");
@@ -349,6 +355,42 @@ fn cumulative_replicas_with_equal_resources_are_reported_and_restarts_are_not() 
     let problems = problems_of(&site, "equal OTLP resources");
     assert_contains(&problems, &["replicated", "orders_total", "service.instance.id"]);
     assert!(!problems.contains("restarted"), "{problems}");
+}
+
+#[test]
+fn replicas_of_an_up_down_counter_and_summaries_that_count_intervals_are_reported() {
+    let site = Site::started(&json!({}));
+    let mut client = site.client();
+    let begin_ms = past_hour_ms();
+    let mut export = |job: &str, metric: Value| {
+        let mut sent = resource(&[], &[metric]);
+        sent["resource"]["attributes"] = attributes(&[("service.name", job)]);
+        send_with(&mut client, &[], &[sent]);
+    };
+    let active = |times_ms, count| {
+        let mut sum = counter("active", false, &[point(times_ms, count)]);
+        sum["sum"]["isMonotonic"] = json!(false);
+        sum
+    };
+    let timer = |times_ms| {
+        let mut summary = point(times_ms, 0);
+        summary.as_object_mut().unwrap().remove("asInt");
+        summary["count"] = json!(5);
+        json!({"name": "timer", "summary": {"dataPoints": [summary]}})
+    };
+
+    for minute in 1..30 {
+        let time_ms = begin_ms + minute * MINUTE_MS;
+        export("alone", active((begin_ms, time_ms), 100 - minute));
+        export("alone", timer((begin_ms, time_ms)));
+        export("replicated", active((begin_ms, time_ms), 30));
+        export("replicated", active((begin_ms + 20_000, time_ms + 20_000), 10));
+        export("stepped", timer((time_ms - MINUTE_MS, time_ms)));
+    }
+
+    let problems = problems_of(&site, "OTLP summaries");
+    assert_contains(&problems, &["replicated", "active", "stepped", "timer"]);
+    assert!(!problems.contains("alone"), "{problems}");
 }
 
 /// The problems of a node, as soon as one has these words.

@@ -30,6 +30,7 @@ enum Relation {
 pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bool {
     let own = live_samples(&first.series);
     let mut is_doubtful = false;
+    let mut has_equal_sums = false;
     let mut copies = Vec::new();
 
     for (ms, value) in live_samples(&later.series) {
@@ -42,6 +43,7 @@ pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bo
         let relation = relate(exports_at(first, ms), exports_at(&later, ms));
         is_doubtful |= relation == Relation::Overlaps
             || relation == Relation::Unknown && !is_close(own[at].1, value);
+        has_equal_sums |= relation == Relation::Unknown && value != 0.0;
         match relation {
             Relation::Includes => put(&mut first.series, &later.series, ms, false),
             Relation::Distinct => put(&mut first.series, &later.series, ms, true),
@@ -54,6 +56,10 @@ pub(super) fn merge(first: &mut DetailedSeries, mut later: DetailedSeries) -> bo
         copies.push(ms);
     }
     retain(&mut later.series, |ms| copies.binary_search(&ms).is_err());
+
+    // Sites that have no export in common have no copies, so equal sums are those of equal loads.
+    let [own_ns, later_ns] = [&*first, &later].map(|of| of.details.points_ns.as_slice());
+    is_doubtful |= has_equal_sums && relate(own_ns, later_ns) == Relation::Distinct;
 
     remove_covered(&mut later, first);
     remove_covered(first, &later);

@@ -221,3 +221,21 @@ fn a_sum_of_two_sites_deltas_has_the_longer_interval() {
         assert_eq!(first.details.starts, [(60_000, 60_000)]);
     }
 }
+
+#[test]
+fn equal_downsampled_sums_are_doubtful_if_the_sites_have_different_exports() {
+    let source = |export: i64| DetailedSeries {
+        series: Series {
+            labels: Labels::from_pairs([(TEMPORALITY, DELTA)]).unwrap(),
+            ..floats(&[(10, 3.0), (12, 1.0)])
+        },
+        details: SeriesDetails {
+            resolutions: vec![(10, 10)],
+            points_ns: vec![12_000_000 + export],
+            ..SeriesDetails::default()
+        },
+    };
+
+    assert!(!super::deltas::merge(&mut source(1), source(1)));
+    assert!(super::deltas::merge(&mut source(1), source(2)));
+}

@@ -31,6 +31,8 @@ pub(super) struct Scope {
     has_name: bool,
     /// Whether it is the Collector's count connector.
     is_count_connector: bool,
+    /// Whether it is the Collector's StatsD receiver.
+    is_statsd_receiver: bool,
     /// A hash of the labels, which is the same on all nodes.
     pub(super) hash: u32,
 }
@@ -52,6 +54,7 @@ impl Scope {
                             (1, name) => {
                                 scope.has_name = !name.is_empty();
                                 scope.is_count_connector = name.ends_with(b"/countconnector");
+                                scope.is_statsd_receiver = name.ends_with(b"/statsdreceiver");
                                 scope.set("otel_scope_name", text(name)?);
                             }
                             (2, version) => scope.set("otel_scope_version", text(version)?),
@@ -83,10 +86,11 @@ impl Scope {
 
     /// Whether an equal export is more likely to have new events than to be a retry, by the start
     /// and time of a point. The count connector takes those from the first and last log of a batch,
-    /// so batches of equal size are equal if the clock of the logs is coarse.
+    /// so batches of equal size are equal if the clock of the logs is coarse. The StatsD receiver
+    /// exports each counter of each client by itself, all with the same times.
     pub(super) const fn may_repeat(&self, (start_ns, time_ns): (u64, u64)) -> bool {
         let unit_ns = if start_ns == time_ns { 1_000_000 } else { 1_000_000_000 };
-        self.is_count_connector && time_ns.is_multiple_of(unit_ns)
+        self.is_statsd_receiver || self.is_count_connector && time_ns.is_multiple_of(unit_ns)
     }
 
     fn set(&mut self, name: &str, value: &str) {

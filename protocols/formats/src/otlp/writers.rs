@@ -1,4 +1,5 @@
-//! Finds cumulative counters that several processes write under one resource.
+//! Finds cumulative counters that several processes write under one resource, and summaries that
+//! are not cumulative.
 //!
 //! A point says that its counter has existed from its start to its time. So two points of one
 //! series whose starts differ, and whose lifetimes overlap, have different writers. So has a
@@ -11,6 +12,7 @@ use super::{Export, Metric, messages};
 use crate::points::CounterPoint;
 use crate::proto::{Reader, Value};
 use m3_metric::Timestamp;
+use m3_metric::family::MetricType;
 use m3_metric::murmur3::murmur3_32;
 
 /// The counters that a node remembers. A new one replaces the one in its place.
@@ -26,6 +28,17 @@ const FALLS_WITHIN_MS: i64 = 600_000;
 /// Starts that are closer may be one writer's estimates of the same time.
 const START_ERROR_MS: u64 = 1500;
 
+/// A summary that begins at its previous point so many times in a row has not merely restarted.
+const RESTARTS_MIN: u32 = 3;
+
+/// Why the rates of a series are wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    SeveralWriters,
+    /// A summary has the count of each interval, and OTLP has no field that would say so.
+    DeltaSummary,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     key: [u32; 4],
@@ -34,6 +47,8 @@ struct Seen {
     value: f64,
     falls: u32,
     last_fall_ms: i64,
+    /// The points in a row that begin at the previous one.
+    restarts: u32,
 }
 
 /// The last points of some counters.
@@ -43,22 +58,30 @@ pub struct Writers {
 }
 
 impl Writers {
-    /// Remembers a point, and returns whether its counter has several writers. `labels` is a hash
-    /// of those that its request adds.
-    pub fn has_several(&mut self, point: &CounterPoint, labels: u32) -> bool {
+    /// Remembers a point, and compares it with the last one of its series. `labels` is a hash of
+    /// those that its request adds.
+    pub fn compare(&mut self, point: &CounterPoint, labels: u32) -> Option<Finding> {
         let CounterPoint { key: [metric, attributes, resource], start_ms, time_ms, value, .. } =
             *point;
         let key = [metric, attributes, resource, labels];
-        let mut new = Seen { key, start_ms, time_ms, value, falls: 0, last_fall_ms: time_ms };
+        let mut new =
+            Seen { key, start_ms, time_ms, value, falls: 0, last_fall_ms: time_ms, restarts: 0 };
 
         self.seen.resize(WATCHED_MAX, None);
         let hash = key.iter().fold(0, |hash, part| murmur3_32(hash, &part.to_le_bytes()));
         let place = &mut self.seen[hash as usize % WATCHED_MAX];
-        let Some(old) = place.replace(new).filter(|old| old.key == key) else { return false };
+        let old = place.replace(new).filter(|old| old.key == key)?;
+
+        if point.is_summary && start_ms >= old.time_ms {
+            new.restarts = old.restarts.saturating_add(1);
+            *place = Some(new);
+            return (new.restarts >= RESTARTS_MIN).then_some(Finding::DeltaSummary);
+        }
 
         let overlap_ms = old.time_ms.min(time_ms).saturating_sub(old.start_ms.max(start_ms));
-        if overlap_ms <= 0 {
-            return false;
+        // Replicas that count each interval overlap too, and giving them instances would not help.
+        if overlap_ms <= 0 || old.restarts > 0 {
+            return None;
         }
 
         let has_fallen = old.time_ms <= time_ms && value < old.value;
@@ -73,7 +96,9 @@ impl Writers {
 
         let starts_apart_ms = old.start_ms.abs_diff(start_ms);
         let is_other = starts_apart_ms > START_ERROR_MS || has_fallen && starts_apart_ms > 0;
-        is_other && overlap_ms >= OVERLAP_MIN_MS || has_fallen && new.falls >= FALLS_MIN
+        let has_several =
+            is_other && overlap_ms >= OVERLAP_MIN_MS || has_fallen && new.falls >= FALLS_MIN;
+        has_several.then_some(Finding::SeveralWriters)
     }
 }
 
@@ -84,6 +109,7 @@ impl Export<'_> {
         &mut self,
         metric: &Metric<'_>,
         (name, data): (u32, u64),
+        metric_type: MetricType,
         point: &[u8],
     ) {
         let last = self.counters.get(SAMPLED_PER_RESOURCE - 1);
@@ -102,7 +128,9 @@ impl Export<'_> {
         if start_ms > 0 {
             let metric = metric.name.clone();
             let job = self.target.job().to_owned();
-            let point = CounterPoint { metric, job, key, start_ms, time_ms, value };
+            let value = if metric_type == MetricType::Gauge { 0.0 } else { value };
+            let is_summary = metric_type == MetricType::Summary;
+            let point = CounterPoint { metric, job, key, start_ms, time_ms, value, is_summary };
             match self.counters.binary_search_by_key(&key, |one| one.key) {
                 Ok(at) => self.counters[at] = point,
                 Err(at) => self.counters.insert(at, point),
@@ -134,7 +162,7 @@ fn read_point(data: u64, point: &[u8]) -> (i64, i64, f64) {
             (_, 2) => start_ms = to_ms(bits),
             (_, 3) => time_ms = to_ms(bits),
             (7, 4) => value = f64::from_bits(bits),
-            (7, 6) | (9 | 10, 4) => value = bits.cast_signed() as f64,
+            (7, 6) | (9..=11, 4) => value = bits.cast_signed() as f64,
             _ => {}
         }
     }
@@ -157,8 +185,9 @@ mod tests {
                 start_ms: start_s * 1000,
                 time_ms: time_s * 1000,
                 value: value as f64,
+                is_summary: false,
             };
-            writers.has_several(&point, 0)
+            writers.compare(&point, 0) == Some(Finding::SeveralWriters)
         })
     }
 

@@ -24,9 +24,9 @@ const ARRIVES_WITHIN_MS: i64 = 60_000;
 const INFERRED_MAX_MS: i64 = 120_000;
 /// No writer is taken to export less often, so that a step needs no point from before
 /// [`IDLE_MAX`](m3_metric::deltas::IDLE_MAX).
-const PERIOD_MAX_MS: i64 = 1_800_000;
+const PERIOD_MAX_MS: i64 = 3_600_000;
 /// A writer that has overlapped another is taken to be there for so many of its intervals, and for
-/// at most two of [`PERIOD_MAX_MS`].
+/// at most [`PERIOD_MAX_MS`].
 const WRITER_STAYS_FOR: i64 = 4;
 /// The weight of several writers' points rises and falls over 1/N of their interval.
 const RAMP_PART: i64 = 4;
@@ -182,13 +182,14 @@ impl Timeline {
             let mut point =
                 Point { time_ms, interval_ms, period_ms: 0, writers_ms: 0, is_downsampled };
 
-            if interval_ms <= INSTANT_MS
+            // A sender that exports less often than the resolution has one point in some windows.
+            if !point.has_interval()
                 && let Some([first, second]) = points.last_chunk()
             {
                 let gap_ms = second.time_ms.saturating_sub(first.time_ms);
-                let regular = Point { interval_ms: gap_ms, ..point };
-                if gap_ms <= INFERRED_MAX_MS && regular.follows(second) {
-                    point.interval_ms = time_ms - second.time_ms;
+                let regular = Point { interval_ms: gap_ms, is_downsampled: false, ..point };
+                if (resolution + 1..=INFERRED_MAX_MS).contains(&gap_ms) && regular.follows(second) {
+                    point = Point { interval_ms: time_ms - second.time_ms, ..regular };
                 }
             }
             points.push(point);
@@ -207,6 +208,10 @@ impl Timeline {
     /// The time of the last point up to `end_ms`.
     pub(super) fn last_ms(&self, end_ms: i64) -> Option<i64> {
         self.0[..self.until(end_ms)].last().map(|point| point.time_ms)
+    }
+
+    pub(super) fn is_downsampled_at(&self, end_ms: i64) -> bool {
+        self.0[..self.until(end_ms)].last().is_some_and(|point| point.is_downsampled)
     }
 
     /// The points of a window, which is open on the left in both dialects.
@@ -252,13 +257,18 @@ impl Timeline {
     pub(super) fn is_cut_by(&self, window: &Cover, range_ms: i64) -> bool {
         let Some([before, last]) = self.0[..window.all().end].last_chunk() else { return false };
         let silence_ms = window.times_ms.end.saturating_sub(last.time_ms);
+        let gap_ms = last.time_ms.saturating_sub(before.time_ms);
+        let has_regular_gaps = matches!(&self.0[..window.all().end], [.., first, _, _]
+            if gap_ms > last.interval_ms && before.time_ms.saturating_sub(first.time_ms) == gap_ms);
+
         let interval_ms = match last.interval_ms {
+            _ if last.is_downsampled && has_regular_gaps && silence_ms < gap_ms => gap_ms,
             _ if silence_ms >= range_ms.saturating_add(last.interval_ms) => return false,
             _ if last.follows(before) => last.interval_ms,
             _ if before.time_ms <= last.time_ms.saturating_sub(INFERRED_MAX_MS.max(range_ms)) => {
                 return false;
             }
-            0 => USUAL_INTERVAL_MS,
+            ..=INSTANT_MS => USUAL_INTERVAL_MS,
             _ if last.overlaps(before) => last.interval_ms,
             _ => return false,
         };
@@ -446,7 +456,7 @@ fn find_writers(points: &mut [Point]) {
         while writers.pop_front_if(|(_, until_ms)| *until_ms < point.time_ms).is_some() {}
 
         if point.overlaps(&points[at - 1]) {
-            let stays_ms = (WRITER_STAYS_FOR * point.interval_ms).min(2 * PERIOD_MAX_MS);
+            let stays_ms = (WRITER_STAYS_FOR * point.interval_ms).min(PERIOD_MAX_MS);
             while writers.pop_back_if(|(ms, _)| *ms <= point.interval_ms).is_some() {}
             writers.push_back((point.interval_ms, point.time_ms.saturating_add(stays_ms)));
         }

@@ -54,6 +54,36 @@ fn a_point_is_downsampled_into_the_window_that_it_has_counted() {
 }
 
 #[test]
+fn a_sender_that_exports_less_often_than_the_resolution_has_a_steady_rate_or_an_info() {
+    let node = start_with("", &[]);
+    let mut client = node.client();
+    add_namespace_of(&mut client, "fine", (720, "24h"), Some(("10s", true)));
+    let begin_ms = past_hour_ms();
+    let often = deltas("often", (begin_ms, MINUTE_MS), &[60; 30]);
+    send(&mut client, &[often, deltas("seldom", (begin_ms, 5 * MINUTE_MS), &[300; 6])]);
+
+    let mut downsampled = |query: &str, seconds: i64| {
+        let form =
+            encode_form(&[("query", query), ("time", &(begin_ms / 1000 + seconds).to_string())]);
+        let headers = [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "10s:720h")];
+        client.send("GET", &format!("/api/v1/query?{form}"), &headers, b"").expect(200).json()
+    };
+    let value = |response: Value| response["data"]["result"][0]["value"][1].clone();
+    wait_until("both are downsampled", || {
+        value(downsampled("increase(often_total[1h]) + increase(seldom_total[1h])", 3600)) == "3600"
+    });
+
+    for seconds in (1200..1320).step_by(7) {
+        for query in ["rate(often_total[75s])", "irate(often_total[20m])"] {
+            assert_eq!(value(downsampled(query, seconds)), "1", "{query} at {seconds} s");
+        }
+        for query in ["rate(seldom_total[7m])", "irate(seldom_total[20m])"] {
+            assert_contains(&annotations(&downsampled(query, seconds)), &["does not divide"]);
+        }
+    }
+}
+
+#[test]
 fn the_health_of_a_rule_shows_that_it_takes_deltas_for_totals() {
     let rules = [
         json!({"record": "copied", "expr": "orders_total"}),
