@@ -27,6 +27,7 @@ mod grace_period;
 mod ha;
 mod heartbeats;
 mod host;
+mod import;
 mod member;
 mod metadata;
 mod moves;
@@ -50,6 +51,7 @@ pub use control_plane::offline::{restore_kv, was_standalone};
 pub(crate) use control_plane::tenants::{OverridesError, check_overrides};
 pub use error::{CoreFailure, NodeError};
 pub(crate) use found::{FoundStep, found_cluster};
+pub use import::check_import;
 
 use crate::data_dir;
 use m3_config::Config;
@@ -77,6 +79,7 @@ use m3_shard::commitlog::Ack;
 use m3_shard::commitlog::segment::Listing;
 use m3_shard::owner::LOCAL_SHARDS;
 use m3_shard::volumes::BLOCKS_DIR;
+use m3_state::import::ImportProgress;
 use m3_state::message::NodeMessage;
 use m3_state::quarantine::Quarantine;
 use m3_state::settings::Settings;
@@ -295,6 +298,7 @@ fn shared(
     });
 
     Shared {
+        import: ImportProgress::new(settings.config.import_prometheus.is_some()),
         started: m3_io::time::now(),
         incarnation,
         // Two sites may have the same names and paths, but do not start in the same nanosecond.

@@ -64,6 +64,11 @@ pub enum ConfigError {
     )]
     RetentionSizeInCluster,
     #[error(
+        "import.prometheus is for a standalone node, since the rules of other nodes would not wait \
+         for it: remove it, and use m3ring import prometheus before you add the rules"
+    )]
+    ImportInCluster,
+    #[error(
         "ha.clusterLabels and ha.replicaLabels must each name at least one label, and no label may \
          be in both"
     )]

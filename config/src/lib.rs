@@ -163,6 +163,8 @@ pub struct Config {
     pub log_level: LogLevel,
     pub web_config_file: Option<PathBuf>,
     pub relabel_config_file: Option<PathBuf>,
+    /// The data directory of the Prometheus that the node replaces.
+    pub import_prometheus: Option<PathBuf>,
     /// Limits of the HTTP servers, per core.
     pub http: ServerLimits,
     /// The other origins whose pages may write and administer.
@@ -325,6 +327,7 @@ impl Default for Config {
             log_level: LogLevel::Info,
             web_config_file: None,
             relabel_config_file: None,
+            import_prometheus: None,
             http: ServerLimits {
                 drain_timeout: Duration::from_millis(1200),
                 ..ServerLimits::default()
@@ -577,6 +580,9 @@ impl Config {
         }
         if self.retention_size.is_some() {
             return Err(ConfigError::RetentionSizeInCluster);
+        }
+        if self.import_prometheus.is_some() {
+            return Err(ConfigError::ImportInCluster);
         }
         Ok(())
     }

@@ -172,6 +172,9 @@ pub static SETTINGS: &[Setting] = settings! {
     "retentionSize", flag "retention.size" => Space(retention_size);
     /// The newest samples, which are never deleted because of retentionSize.
     "retentionSizeKeep" => Duration(retention_size_keep, MINUTE, CENTURY);
+    /// The data directory of a stopped Prometheus that this node replaces. The node imports it
+    /// once, without changing it, and each rule waits for the history in its range.
+    "import.prometheus", flag "import.prometheus" => File(import_prometheus);
     /// Listen address of the HTTP API and the web UI.
     "coordinator.listenAddress", flag "http.listen" => Address(http_listen);
     /// Listen address of the node's own /metrics.

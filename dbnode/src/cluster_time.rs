@@ -2,6 +2,8 @@
 //!
 //! The clock of another node is read by a heartbeat and advanced by this node's monotonic clock. So
 //! a jump of this node's wall clock is outvoted at once, and a node that is down still has a vote.
+//! After a suspension of the machine it is the readings that are wrong, so that time is in doubt
+//! until new ones arrive.
 //!
 //! Invariant: a clock that agrees with the others within [`TOLERANCE`] is used as it is.
 
@@ -25,6 +27,8 @@ pub struct ClockReading {
     pub wall_ns: i64,
     pub sent: Monotonic,
     pub received: Monotonic,
+    /// This node's wall clock at `sent`.
+    pub sent_wall_ns: i64,
 }
 
 impl ClockReading {
@@ -35,6 +39,12 @@ impl ClockReading {
         let after =
             |read: Monotonic| self.wall_ns.saturating_add(now.since(read).as_nanos() as i64);
         own_ns.max(after(self.received)).min(after(self.sent))
+    }
+
+    /// Whether this node's wall clock, which shows `own_ns`, has jumped since the request.
+    fn is_before_jump(self, own_ns: i64, now: Monotonic) -> bool {
+        let expected_ns = self.sent_wall_ns.saturating_add(now.since(self.sent).as_nanos() as i64);
+        expected_ns.abs_diff(own_ns) > TOLERANCE.0.unsigned_abs()
     }
 }
 
@@ -61,16 +71,20 @@ impl PeerClocks {
         let now = now();
         let mut votes = [own_ns; VOTERS_MAX + 1];
         let mut count = 1;
+        let mut since_jump = 0;
         for (_, reading) in self.0.iter().filter(|(_, one)| now.since(one.received) < VOTES_FOR) {
             let vote = reading.nearest_ns(own_ns, now);
             if vote.abs_diff(own_ns) > TOLERANCE.0.unsigned_abs() {
                 votes[count] = vote;
             }
             count += 1;
+            since_jump += usize::from(!reading.is_before_jump(own_ns, now));
         }
 
         votes[..count].sort_unstable();
-        ClusterTime { own_ns, medians_ns: [votes[(count - 1) / 2], votes[count / 2]] }
+        let medians_ns = [votes[(count - 1) / 2], votes[count / 2]];
+        let is_outvoted = !(medians_ns[0]..=medians_ns[1]).contains(&own_ns);
+        ClusterTime { own_ns, medians_ns, is_in_doubt: is_outvoted && since_jump < count / 2 }
     }
 }
 
@@ -80,19 +94,27 @@ pub struct ClusterTime {
     own_ns: i64,
     /// The lower and the upper median; equal for an odd number of clocks.
     medians_ns: [i64; 2],
+    is_in_doubt: bool,
 }
 
 impl ClusterTime {
     /// The time of a node that knows no other clock.
     #[must_use]
     pub const fn of_one_clock(own_ns: i64) -> Self {
-        Self { own_ns, medians_ns: [own_ns; 2] }
+        Self { own_ns, medians_ns: [own_ns; 2], is_in_doubt: false }
     }
 
     /// The best estimate of the time.
     #[must_use]
     pub fn now_ns(self) -> i64 {
         self.own_ns.clamp(self.medians_ns[0], self.medians_ns[1])
+    }
+
+    /// Whether this node's clock has jumped, and is outvoted only by readings from before that. If
+    /// the machine was suspended, the estimate is behind by that long.
+    #[must_use]
+    pub const fn is_in_doubt(self) -> bool {
+        self.is_in_doubt
     }
 
     /// The earlier of the two candidates, for decisions that must not be made too soon.
@@ -134,8 +156,10 @@ mod tests {
         for (node, wall_s) in others_s.iter().enumerate() {
             let sent = Monotonic(0);
             let received = Monotonic(0);
-            clocks
-                .set(node.to_string().into(), ClockReading { wall_ns: wall_s * S, sent, received });
+            clocks.set(
+                node.to_string().into(),
+                ClockReading { wall_ns: wall_s * S, sent, received, sent_wall_ns: 0 },
+            );
         }
         clocks.time(own_s * S, || Monotonic(10 * S as u64))
     }
@@ -159,6 +183,33 @@ mod tests {
     }
 
     #[test]
+    fn a_jump_is_in_doubt_until_a_majority_has_been_read_again() {
+        assert!(time(600, &[0, 0]).is_in_doubt());
+        assert!(!time(10, &[0, 0]).is_in_doubt() && !time(10, &[600, 600]).is_in_doubt());
+
+        // The others show that the machine was suspended, or that its clock is wrong.
+        for others_s in [600, 10] {
+            let at = Monotonic(10 * S as u64);
+            let old = Monotonic(0);
+            let mut clocks = PeerClocks::default();
+            clocks.set(
+                "a".into(),
+                ClockReading { wall_ns: 0, sent: old, received: old, sent_wall_ns: 0 },
+            );
+            let new = ClockReading {
+                wall_ns: others_s * S,
+                sent: at,
+                received: at,
+                sent_wall_ns: 600 * S,
+            };
+            clocks.set("b".into(), new);
+
+            let time = clocks.time(600 * S, || at);
+            assert_eq!((time.now_ns(), time.is_in_doubt()), (others_s * S, false));
+        }
+    }
+
+    #[test]
     fn two_clocks_that_differ_are_a_tie() {
         let tied = time(7200, &[0]);
         assert_eq!((tied.tie_ns(), tied.own_error()), (Some([10 * S, 7200 * S]), None));
@@ -169,7 +220,9 @@ mod tests {
         let sent = Monotonic(10 * S as u64);
         let received = Monotonic(12 * S as u64);
         let offset_s = |wall_s: i64| {
-            ClockReading { wall_ns: wall_s * S, sent, received }.nearest_ns(12 * S, received) / S
+            ClockReading { wall_ns: wall_s * S, sent, received, sent_wall_ns: 0 }
+                .nearest_ns(12 * S, received)
+                / S
                 - 12
         };
         assert_eq!([7, 10, 11, 12, 14].map(offset_s), [-3, 0, 0, 0, 2]);

@@ -3,7 +3,7 @@
 rule_files: [m3ring.yml]
 evaluation_interval: 5m
 tests:
-  - name: a node that is healthy for two days fires no alert
+  - name: a node that is healthy for two days fires only the heartbeat
     interval: 1m
     input_series:
       - {series: 'up{job="m3ring",instance="well"}', values: '1x2880'}
@@ -41,7 +41,10 @@ tests:
       - {series: 'm3ring_backup_last_success_timestamp_seconds{instance="without"}', values: '0x2880'}
       - {series: 'm3ring_backup_failures_total{instance="well"}', values: '1x2880'}
     promql_expr_test:
-      - {expr: 'count(count_over_time(ALERTS{alertstate="firing"}[2d]))', eval_time: 48h, exp_samples: []}
+      - {expr: 'count(count_over_time(ALERTS{alertstate="firing",severity!="none"}[2d]))', eval_time: 48h, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertstate="firing",severity="none"})
+        eval_time: 48h
+        exp_samples: [{labels: '{alertname="M3ringHeartbeat"}', value: 1}]
 
   - name: a node that has every fault for 40 hours fires every alert, each after its `for`
     interval: 1m
@@ -78,7 +81,7 @@ tests:
       - {series: 'm3ring_backup_last_success_timestamp_seconds{instance="ill"}', values: '60x2400'}
       - {series: 'm3ring_backup_failures_total{instance="ill"}', values: '0+1x2400'}
     promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname) (ALERTS{alertstate="firing",severity!="none"})
         eval_time: 5m
         exp_samples:
           - {labels: '{alertname="M3ringBackupFails"}', value: 1}
@@ -89,7 +92,7 @@ tests:
           - {labels: '{alertname="M3ringFilesMissing"}', value: 1}
           - {labels: '{alertname="M3ringRequestPanics"}', value: 1}
           - {labels: '{alertname="M3ringRestarting"}', value: 1}
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname) (ALERTS{alertstate="firing",severity!="none"})
         eval_time: 40h
         exp_samples:
           - {labels: '{alertname="M3ringDown"}', value: 1}
@@ -164,7 +167,7 @@ tests:
       - {series: 'm3ring_peer_incoming_shards{instance="ill",peer="b"}', values: '16x60'}
       - {series: 'm3ring_move_stalled_seconds{instance="ill"}', values: '0+60x60'}
     promql_expr_test:
-      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[1h]))
         eval_time: 1h
         exp_samples:
           - {labels: '{alertname="M3ringPeerUnreachable",instance="left"}', value: 1}
@@ -196,7 +199,7 @@ tests:
       - {series: 'm3ring_etcd_stale_seconds{instance="ill"}', values: '0x60'}
       - {series: 'm3ring_election_terms_total{instance="ill"}', values: '0+1x60'}
     promql_expr_test:
-      - expr: group by (alertname, instance, shard_set) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+      - expr: group by (alertname, instance, shard_set) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[1h]))
         eval_time: 1h
         exp_samples:
           - {labels: '{alertname="M3ringNoElectedLeader",shard_set="3"}', value: 1}
@@ -227,7 +230,7 @@ tests:
       - {series: 'm3ring_forwarding_lag_seconds{instance="ill",target="us"}', values: '25+60x60'}
       - {series: 'm3ring_forwarding_lag_seconds{instance="other",target="us"}', values: '25+60x60'}
     promql_expr_test:
-      - expr: group by (alertname, instance, remote, target, setting) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+      - expr: group by (alertname, instance, remote, target, setting) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[1h]))
         eval_time: 1h
         exp_samples:
           - {labels: '{alertname="M3ringRemoteFails",instance="ill",remote="us"}', value: 1}
@@ -251,7 +254,7 @@ tests:
       - {series: 'm3ring_setting_digest{job="m3ring",instance="d",cluster_id="two",setting="ha.enabled"}', values: '7x10 stale'}
       - {series: 'up{job="m3ring",instance="standalone"}', values: '1x10 0x20'}
     promql_expr_test:
-      - expr: group by (alertname, instance, severity) (count_over_time(ALERTS{alertstate="firing"}[30m]))
+      - expr: group by (alertname, instance, severity) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[30m]))
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="M3ringDown",instance="a",severity="warning"}', value: 1}
@@ -290,7 +293,7 @@ tests:
       - {series: 'coordinator_fetch_errors{instance="ill"}', values: '0+4x420'}
       - {series: 'coordinator_fetch_success{instance="ill"}', values: '0+20x420'}
     promql_expr_test:
-      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[7h]))
+      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[7h]))
         eval_time: 7h
         exp_samples:
           - {labels: '{alertname="M3ringOpenFilesHigh",instance="ill"}', value: 1}
@@ -315,7 +318,7 @@ tests:
       - {series: 'm3ring_write_requests_total{instance="ill",result="error"}', values: '0+50x60'}
       - {series: 'coordinator_write_errors{instance="ill",type="retryable"}', values: '0+5000x60'}
     promql_expr_test:
-      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[1h]))
         eval_time: 1h
         exp_samples:
           - {labels: '{alertname="M3ringWritesFail",instance="ill"}', value: 1}
@@ -337,7 +340,7 @@ tests:
       - {series: 'm3ring_cluster_shards{job="m3ring",instance="replica",state="available"}', values: '64x180'}
       - {series: 'm3ring_cluster_shards{job="m3ring",instance="replica",state="leaving"}', values: '0x180'}
     promql_expr_test:
-      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[3h]))
         eval_time: 3h
         exp_samples:
           - {labels: '{alertname="M3ringNoSamples",instance="ill"}', value: 1}
@@ -362,7 +365,7 @@ tests:
       - {series: 'm3ring_series_left_total{instance="level"}', values: '0+40000x180'}
       - {series: 'm3ring_samples_stored_total{instance="level",namespace="default"}', values: '0+440000x180'}
     promql_expr_test:
-      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[3h]))
+      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[3h]))
         eval_time: 3h
         exp_samples:
           - {labels: '{alertname="M3ringSeriesChurn",instance="growing"}', value: 1}
@@ -390,7 +393,7 @@ tests:
       - {series: 'm3ring_relabel_dropped_samples_total{job="ill",instance="ill"}', values: '0+1000x90'}
       - {series: 'm3ring_problems{job="ill",instance="ill",topic="relabeling"}', values: '1x90'}
     promql_expr_test:
-      - expr: group by (alertname, job, instance) (count_over_time(ALERTS{alertstate="firing"}[90m]))
+      - expr: group by (alertname, job, instance) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[90m]))
         eval_time: 90m
         exp_samples:
           - {labels: '{alertname="M3ringHaStoreUnavailable",job="ill",instance="ill"}', value: 1}
@@ -420,7 +423,7 @@ tests:
       - {series: 'm3ring_lines_lost_total{instance="overloaded"}', values: '0x60'}
       - {series: 'm3ring_lines_packets_shed_total{instance="overloaded"}', values: '0+10x60'}
     promql_expr_test:
-      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[1h]))
         eval_time: 1h
         exp_samples:
           - {labels: '{alertname="M3ringLinesLost",instance="ill"}', value: 1}
@@ -446,7 +449,7 @@ tests:
       # node_exporter's textfile collector has the time of the last `m3ring backup`.
       - {series: 'm3ring_backup_last_success_timestamp_seconds{job="node",instance="cron"}', values: '60x480'}
     promql_expr_test:
-      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[40h]))
+      - expr: group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[40h]))
         eval_time: 40h
         exp_samples:
           - {labels: '{alertname="M3ringRepairStalled",instance="ill"}', value: 1}
@@ -461,7 +464,7 @@ tests:
       - {series: 'm3ring_tls_certificate_expiry_timestamp_seconds{instance="expired"}', values: '600x60'}
       - {series: 'm3ring_tls_certificate_expiry_timestamp_seconds{instance="renewed"}', values: '518400x30 7776000x29'}
     promql_expr_test:
-      - expr: group by (alertname, instance) (ALERTS{alertstate="firing"})
+      - expr: group by (alertname, instance) (ALERTS{alertstate="firing",severity!="none"})
         eval_time: 1h
         exp_samples:
           - {labels: '{alertname="M3ringCertificateExpires",instance="ill"}', value: 1}
@@ -502,7 +505,7 @@ tests:
       - {series: 'm3ring_problems{instance="no-alertmanager",topic="rules"}', values: '1x60'}
       - {series: 'm3ring_rule_files_are_good{instance="no-alertmanager"}', values: '1x60'}
     promql_expr_test:
-      - expr: group by (alertname, instance, topic) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+      - expr: group by (alertname, instance, topic) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[1h]))
         eval_time: 1h
         exp_samples:
           - {labels: '{alertname="M3ringRuleEvaluationsFail",instance="ill"}', value: 1}
@@ -538,7 +541,7 @@ tests:
       - {series: 'm3ring_tenants_config_is_good{instance="ignored-header"}', values: '1x60'}
       - {series: 'm3ring_problems{instance="ignored-header",topic="tenants"}', values: '1x60'}
     promql_expr_test:
-      - expr: group without (alertstate, severity) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+      - expr: group without (alertstate, severity) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[1h]))
         eval_time: 1h
         exp_samples:
           - {labels: '{alertname="M3ringTenantNearLimit",tenant="ill",name="max_global_series_per_user"}', value: 1}
@@ -560,7 +563,7 @@ tests:
       - {series: 'm3ring_retention_change_pending{instance="no-namespace"}', values: '0x420'}
       - {series: 'm3ring_problems{instance="no-namespace",topic="retention"}', values: '1x420'}
     promql_expr_test:
-      - expr: group without (alertstate, severity) (count_over_time(ALERTS{alertstate="firing"}[7h]))
+      - expr: group without (alertstate, severity) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[7h]))
         eval_time: 7h
         exp_samples:
           - {labels: '{alertname="M3ringRetentionChangePending",cluster="ill"}', value: 1}
@@ -591,7 +594,7 @@ tests:
       - {series: 'm3ring_bucket_stale_claims{instance="a",cluster="ill"}', values: '1x120'}
       - {series: 'm3ring_bucket_stale_claims{instance="b",cluster="ill"}', values: '1x120'}
     promql_expr_test:
-      - expr: group without (alertstate) (count_over_time(ALERTS{alertstate="firing"}[2h]))
+      - expr: group without (alertstate) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[2h]))
         eval_time: 2h
         exp_samples:
           - {labels: '{alertname="M3ringBucketRequestsFail",instance="full",severity="warning"}', value: 1}
@@ -612,7 +615,7 @@ tests:
       - {series: 'm3ring_scrapes_through_peers_total{instance="well"}', values: '0x60 20x59'}
       - {series: 'm3ring_scrapes_through_peers_total{instance="ill"}', values: '0+4x120'}
     promql_expr_test:
-      - expr: group without (alertstate) (count_over_time(ALERTS{alertstate="firing"}[2h]))
+      - expr: group without (alertstate) (count_over_time(ALERTS{alertstate="firing",severity!="none"}[2h]))
         eval_time: 2h
         exp_samples:
           - {labels: '{alertname="M3ringScrapeConfigBad",instance="ill",severity="warning"}', value: 1}

@@ -1,12 +1,20 @@
 # Alerts for nodes that Prometheus scrapes on port 7203 with the job name m3ring:
 #   rule_files: [m3ring.yml]
 # critical: writes fail or soon will, data is lost or at risk, or no alert is delivered. warning: investigate during working hours.
-# info: no action is required.
+# info: no action is required. none: the heartbeat, which always fires and needs a route of its own.
 # `runbook` is the section of the manual with details, and `runbook_url` opens it in the web UI of a node.
 # m3ring.test.yml shows each alert firing and not firing.
 groups:
   - name: m3ring-node
     rules:
+      - alert: M3ringHeartbeat
+        expr: vector(1)
+        labels: {severity: none}
+        annotations:
+          summary: "Rules are evaluated, and alerts are delivered."
+          description: "This alert always fires. Route it to a service on another machine that notifies you when it stops arriving."
+          runbook: docs/monitoring.md#heartbeat
+          runbook_url: http://localhost:7201/?view=docs&page=monitoring&section=heartbeat
       - alert: M3ringDown
         # Only the nodes of a cluster have m3ring_setting_digest, which names their cluster. Any one setting will do.
         expr: up{job="m3ring"} == 0 unless on (job, instance) (last_over_time(m3ring_setting_digest{setting="ha.enabled"}[1d]) and on (cluster_id) m3ring_setting_digest{setting="ha.enabled"})

@@ -375,8 +375,11 @@ impl World {
 
     /// Waits until the monotonic clock here shows `when`.
     pub(crate) async fn sleep_until_shown(self: Rc<Self>, when: u64) {
-        let when = self.here().world_time(when);
-        self.sleep_until(when).await;
+        // A suspension of the host moves the time.
+        while self.now() < self.here().world_time(when) {
+            let until = self.here().world_time(when);
+            Rc::clone(&self).sleep_until(until).await;
+        }
     }
 
     async fn sleep_until(self: Rc<Self>, when: u64) {

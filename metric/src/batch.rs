@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The samples of one request.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct WriteBatch {
     /// The bytes that hold the label fields of every series, and the native histograms.
     pub buffer: Vec<u8>,

@@ -83,7 +83,7 @@ pub struct SeriesExemplars {
 }
 
 /// The exemplars of one request.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ExemplarBatch {
     all: Vec<SeriesExemplar>,
     bytes: usize,

@@ -9,6 +9,7 @@ use serde::{Serialize, Serializer};
 
 use crate::index::RuleIndex;
 use crate::inputs::LateInputs;
+use crate::scraped::Scraping;
 use crate::status::{label_map, rfc3339};
 
 #[expect(async_fn_in_trait, reason = "a group stays on one core, so its futures need not be Send")]
@@ -49,6 +50,15 @@ pub trait Backend {
         None
     }
 
+    fn scraping(&self) -> Option<&Scraping> {
+        None
+    }
+
+    /// While a history is being imported, the time from which on it is complete.
+    fn imported_since_ms(&self) -> Option<i64> {
+        None
+    }
+
     /// Whether another node may have run a turn at `turn_ms` or later in place of this one.
     fn may_be_replaced(&self, _turn_ms: i64) -> bool {
         false
@@ -62,8 +72,13 @@ pub trait Backend {
         work()
     }
 
-    /// A clock that is only used to measure durations.
+    /// The uptime.
     fn now_ms(&self) -> i64;
+
+    /// The time of queries and samples at which the uptime was zero.
+    fn start_ms(&self) -> i64 {
+        0
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

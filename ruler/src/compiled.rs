@@ -213,7 +213,11 @@ impl CompiledRule {
             templates_may_query: texts.any(|text| text.contains("{{") && text.contains("query")),
             identity: hash(&(source.kind, &source.name, &source.labels)),
             query_hash: hash(&query),
-            bytes: status_bytes + expr_bytes + inputs_bytes + map_bytes(&fixed_labels),
+            bytes: status_bytes
+                + expr_bytes
+                + inputs_bytes
+                + map_bytes(&fixed_labels)
+                + size_of_val(&inputs.windows[..]),
             status_bytes,
             source,
             query,
@@ -246,10 +250,35 @@ impl CompiledRule {
     }
 }
 
+/// The functions that need two samples in their window.
+const GROWTH_FUNCTIONS: [&str; 10] = [
+    "rate",
+    "irate",
+    "increase",
+    "delta",
+    "idelta",
+    "deriv",
+    "changes",
+    "resets",
+    "predict_linear",
+    "double_exponential_smoothing",
+];
+
+/// The time that a selector reads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Window {
+    /// How far before the time of the query it begins, apart from the lookback.
+    pub(crate) reach_ms: i64,
+    /// Its length if it is that of one of the [`GROWTH_FUNCTIONS`]; otherwise zero.
+    pub(crate) growth_range_ms: i64,
+}
+
 /// The metrics that a rule reads.
 #[derive(Debug, Default)]
 pub(crate) struct Inputs {
     pub(crate) selectors: Vec<Vec<Matcher>>,
+    /// One for each selector.
+    pub(crate) windows: Vec<Window>,
     /// Whether it may read others than [`Self::names`] too.
     pub(crate) is_open: bool,
     /// Whether it may read more than the newest sample of a series.
@@ -258,11 +287,21 @@ pub(crate) struct Inputs {
 
 impl Inputs {
     fn new(expr: &Expr, printed: &str) -> Self {
-        let selectors =
-            Vec::from_iter(expr.selectors().iter().map(|one| one.to_matchers().to_vec()));
+        let uses = expr.selector_uses();
+        let selectors = Vec::from_iter(uses.iter().map(|one| one.selector.to_matchers()));
+        let windows = uses.iter().map(|one| Window {
+            reach_ms: one.reach_ms,
+            growth_range_ms: if GROWTH_FUNCTIONS.contains(&one.function) {
+                one.range_ms
+            } else {
+                0
+            },
+        });
+
         let lacks_name = selectors.iter().any(|one| value_of(one, METRIC_NAME).is_none());
         Self {
             selectors,
+            windows: windows.collect(),
             // `info` reads series that no selector names.
             is_open: lacks_name || printed.contains("info("),
             has_history: printed.contains('[') || printed.contains(" offset "),

@@ -4,7 +4,7 @@
 //! each time of the grid, and [`GroupState::fill`] for missed turns. `evaluator` runs one rule,
 //! `rule`, `alert` and `series` keep its state, `turn` runs all rules and batches their writes, and
 //! `restore` reads that state back from storage. `lags`, `namesakes` and `removal` concern the
-//! rules of other groups.
+//! rules of other groups. `backlog` and `gaps` find out what the `sources` of a rule lack.
 //!
 //! Always holds: no borrow lasts over an `await`, and the state is valid at each. So a future may
 //! be dropped. Evaluating, filling, restoring and removing must not overlap; the other methods may
@@ -26,7 +26,7 @@ use crate::limits::OUTAGE_TOLERANCE_MS;
 use crate::memory::{Account, Charge, NoMemory};
 use crate::schedule::{Grid, group_hash};
 use crate::status::{GroupStatus, NEVER, rfc3339, seconds};
-use alert::{Alerts, Instance, Status};
+use alert::{Alerts, Doubt, Instance, Status};
 pub use lags::{Progress, late_inputs};
 use namesakes::may_be_moving;
 use rule::{ActiveRule, RuleState};
@@ -35,12 +35,14 @@ use turn::{Mode, Turn};
 mod alert;
 mod backlog;
 mod evaluator;
+mod gaps;
 mod lags;
 mod namesakes;
 mod removal;
 mod restore;
 mod rule;
 mod series;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod turn;
@@ -110,6 +112,12 @@ pub enum RuleError {
     AwaitedInput(String),
     #[error("the group waits for the samples that senders could not write during an outage")]
     AwaitedBacklog,
+    #[error("waits for the next scrape of targets that nobody has scraped for a time")]
+    AwaitedScrape,
+    #[error("its alerts keep firing while its range includes a time in which nobody has scraped")]
+    IncompleteRange,
+    #[error("waits until the history in its range is imported")]
+    AwaitedImport,
     #[error("rule result is not a vector or scalar")]
     NotVector,
     #[error("vector contains metrics with the same labelset after applying {0} labels")]
@@ -556,7 +564,7 @@ impl GroupState {
         });
 
         let mut failing = self.failing.borrow_mut();
-        failing.advance(instance.into_iter().collect(), 0, 0, time_ms);
+        failing.advance(instance.into_iter().collect(), 0, 0, time_ms, |_| Doubt::None);
         for status in [Status::Firing, Status::Resolved] {
             notify(backend, failing.take_due(status, &group, "", time_ms));
         }

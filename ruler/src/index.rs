@@ -35,6 +35,11 @@ impl IndexedRule {
         &self.group.rules[self.position]
     }
 
+    /// Whether `other` is a later rule of its group.
+    pub(crate) fn precedes(&self, other: &Arc<CompiledRule>) -> bool {
+        self.group.rules[self.position + 1..].iter().any(|rule| Arc::ptr_eq(rule, other))
+    }
+
     /// Whether it is `producer`, or reads that by name later in a turn, which tracks such inputs.
     pub(crate) fn follows(&self, producer: &Self) -> bool {
         let is_named =
@@ -171,6 +176,17 @@ impl RuleIndex {
         tenants.is_some_and(|all| all.contains(tenant) || all.contains(&Labels::default()))
     }
 
+    /// The rules of a tenant and of the operator that record a metric.
+    pub(crate) fn recorders(
+        &self,
+        tenant: &Labels,
+        metric: &str,
+    ) -> impl Iterator<Item = &IndexedRule> {
+        let named = [self.named(tenant, metric), self.named(&Labels::default(), metric)];
+        let positions = named.into_iter().flatten().flat_map(|named| &named.positions);
+        positions.map(|at| &self.rules[*at as usize]).filter(|one| one.rule().is_recording())
+    }
+
     /// Whether any rule could give an alert with these labels.
     #[must_use]
     pub fn may_fire(&self, labels: &Labels) -> bool {
@@ -187,7 +203,7 @@ impl RuleIndex {
         found: &mut BTreeSet<u32>,
     ) -> Result<(), TooExpensive> {
         let inputs = &reader.rule().inputs;
-        let mut patterns = Patterns { budget, compiled: BTreeMap::new() };
+        let mut patterns = Patterns::new(budget);
         let operator = Labels::default();
         let tenants = BTreeSet::from([&reader.group.tenant, &operator]);
 
@@ -242,13 +258,22 @@ impl RuleIndex {
 }
 
 /// The regular expressions of one rule, compiled when they are first needed.
-struct Patterns<'a> {
+pub(crate) struct Patterns<'a> {
     budget: &'a Budget,
     /// `None` for an invalid one, which the rule's query reports.
     compiled: BTreeMap<&'a str, Option<Regex>>,
 }
 
 impl<'a> Patterns<'a> {
+    pub(crate) const fn new(budget: &'a Budget) -> Self {
+        Self { budget, compiled: BTreeMap::new() }
+    }
+
+    /// False only if the value is known, and the matcher is known to reject it.
+    pub(crate) fn may_accept(&mut self, matcher: &'a Matcher, value: Option<&str>) -> bool {
+        value.is_none_or(|value| self.accepts(matcher, value).unwrap_or(true))
+    }
+
     fn accepts(&mut self, matcher: &'a Matcher, value: &str) -> Result<bool, TooExpensive> {
         let text = matcher.value.as_str();
         self.budget.spend(MATCH_WORK)?;

@@ -14,6 +14,7 @@ pub mod limits;
 pub mod memory;
 pub mod outage;
 pub mod schedule;
+pub mod scraped;
 pub mod status;
 pub mod template;
 pub mod turns;

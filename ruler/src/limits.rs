@@ -38,6 +38,11 @@ pub(crate) const OUTDATED_HOPS_MAX: u8 = 8;
 /// The rules of the same name that are run to see whether they continue an alert or a series.
 pub(crate) const NAMESAKES_MAX: usize = 32;
 
+/// The recording rules through which one rule's inputs are followed to scraped series.
+pub(crate) const SOURCE_RULES_MAX: usize = 128;
+/// How long alerts keep firing after a gap in scraping because their windows still include it.
+pub(crate) const INCOMPLETE_MS_MAX: i64 = 300_000;
+
 /// The default of `ruler.outageTolerance`.
 pub(crate) const OUTAGE_TOLERANCE_MS: i64 = 3_600_000;
 

@@ -11,6 +11,8 @@ const DELIVERY_MS: i64 = 2_000;
 pub struct Outage {
     pub length_ms: i64,
     pub end_ms: i64,
+    /// Whether the node may have kept scraping meanwhile, and so has a backlog of its own.
+    pub has_scraped: bool,
 }
 
 impl Outage {

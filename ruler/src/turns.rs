@@ -38,6 +38,9 @@ const INPUT_POLL_MS_MIN: i64 = 20;
 const INPUT_POLL_MS_MAX: i64 = 2_000;
 /// How long a whole turn waits for such gaps. Then the rules run that do not read them.
 const TURN_DELAY_MS_MAX: i64 = 10_000;
+/// Up to which uptime groups wait for the first targets of all jobs, and how often they check.
+const DISCOVERY_WAIT_MS_MAX: i64 = 30_000;
+const DISCOVERY_POLL_MS: i64 = 250;
 
 /// What the group is doing. `turn_ms` is the turn that is due, or the one that is filled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -255,6 +258,8 @@ impl Turns {
 
         if around.is_edited {
             (Phase::Idle, Action::ContinueAlerts)
+        } else if around.is_discovering && around.uptime_ms < DISCOVERY_WAIT_MS_MAX {
+            (Phase::Idle, sleep(DISCOVERY_POLL_MS))
         } else if let Some(outage) = self.awaited(around) {
             self.await_backlog(outage, 0, around)
         } else if now_ms >= self.next_ms {
@@ -373,7 +378,7 @@ impl Turns {
     /// The outage may have begun up to an interval before a turn has seen it.
     fn end_own_outage(&mut self, seen_ms: i64, around: &Surroundings) {
         let length_ms = seen_ms + around.grid.interval_ms();
-        self.own_outage = Some(Outage { length_ms, end_ms: around.uptime_ms });
+        self.own_outage = Some(Outage { length_ms, end_ms: around.uptime_ms, has_scraped: true });
     }
 
     fn check_inputs(&mut self, turn_ms: i64, around: &Surroundings) -> (Phase, Action) {

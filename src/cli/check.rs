@@ -10,7 +10,7 @@
 use super::args::Invocation;
 use super::node::{StartError, check_cpus};
 use super::{Outcome, show, warn};
-use crate::node::{OverridesError, check_overrides};
+use crate::node::{OverridesError, check_import, check_overrides};
 use crate::{data_dir, start_warnings};
 use m3_config::Config;
 use m3_config::scrape::Discovery;
@@ -89,6 +89,7 @@ fn check_settings(config: &Config) -> Result<Vec<String>, Box<dyn Error>> {
     let settings = Settings::from_config(config)?;
     check_cpus(&settings)?;
     data_dir::check(&config.data_dir)?;
+    check_import(config)?;
 
     let lines = [
         config.ignored_keys_line(),

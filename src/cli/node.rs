@@ -45,6 +45,7 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
 
     let settings = Settings::from_config(&config)?;
     check_cpus(&settings)?;
+    node::check_import(&config)?;
     match m3_io::privilege::take_empty_dir(&config.data_dir) {
         Ok(true) => {
             tracing::info!(dir = %config.data_dir.display(), "took over the empty directory")

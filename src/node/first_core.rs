@@ -15,7 +15,7 @@ use super::retention::Retention;
 use super::retention_size::SizeRetention;
 use super::snapshot::Snapshots;
 use super::windows::Downsampling;
-use super::{admin, bootstrap, bucket, grace_period, host, tier, usage};
+use super::{admin, bootstrap, bucket, grace_period, host, import, tier, usage};
 use m3_access::{Access, Rules};
 use m3_config::relabel_file::RelabelingChange;
 use m3_io::{Notify, Semaphore};
@@ -104,6 +104,9 @@ impl FirstCore {
             this.control_plane.watch_overrides(port, problems, stop).await;
         });
 
+        tasks.spawn_until_stop("import", self, async |this| {
+            import::run(&this.core, &this.control_plane).await
+        });
         self.snapshots.start();
         tasks.spawn("ha-pairs", &self.ha, async |ha| ha.run_arbiter().await);
         tasks.spawn("tombstones", coordinator, async |of| of.deleter.clean_always().await);

@@ -2,6 +2,7 @@
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
+use super::scraper::Scraper;
 use m3_api::Membership;
 use m3_cluster::Kv;
 use m3_cluster::kv::cache::CachedKv;
@@ -41,7 +42,13 @@ impl Node for RulerNode {
 }
 
 impl Ruler {
-    pub(super) fn new(core: &Core, control_plane: Option<Rc<ControlPlane>>, api_port: u16) -> Self {
+    pub(super) fn new(
+        core: &Core,
+        control_plane: Option<Rc<ControlPlane>>,
+        scraper: &Scraper,
+        api_port: u16,
+    ) -> Self {
+        let scrapes = Rc::clone(&scraper.scheduler);
         let context = Context {
             port: Rc::clone(&core.port),
             shared: Arc::clone(&core.shared),
@@ -51,6 +58,7 @@ impl Ruler {
             stop: core.stop.clone(),
             served: core.served.clone(),
             tasks: core.tasks.clone(),
+            scraping: Box::new(move || scrapes.scraping()),
             api_port,
         };
         let scheduler = Rc::new(Scheduler::new(core.port.core(), context));

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// A core's part in scraping.
 pub(super) struct Scraper {
-    scheduler: Rc<Scheduler>,
+    pub(super) scheduler: Rc<Scheduler>,
     /// On core 0.
     manager: Option<Rc<Manager>>,
 }

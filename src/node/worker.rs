@@ -86,9 +86,10 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         stop,
         served: Gate::new(),
     });
+    let scraper = Scraper::new(&core);
     let worker = Rc::new(Worker {
-        ruler: Ruler::new(&core, control_plane.clone(), plan.api_addr.port()),
-        scraper: Scraper::new(&core),
+        ruler: Ruler::new(&core, control_plane.clone(), &scraper, plan.api_addr.port()),
+        scraper,
         first: control_plane.map(|plane| Rc::new(FirstCore::new(&core, &plane, begun.missing))),
         core: Rc::clone(&core),
         calls,

@@ -5,6 +5,7 @@
 mod beside_prometheus;
 mod cluster;
 mod discovery;
+mod downtime;
 mod failures;
 
 use crate::harness::{Client, Node, PATIENCE, TempDir, escape, gzip, now_ms, until, wait_until};

@@ -257,7 +257,7 @@ impl Nodes {
                     let sent = time::now();
                     let wall_ns = time::wall_ns();
                     let received = time::now();
-                    let clock = ClockReading { wall_ns, sent, received };
+                    let clock = ClockReading { wall_ns, sent, received, sent_wall_ns: wall_ns };
                     let heartbeat = Heartbeat {
                         incarnation: peer.incarnation,
                         clock,

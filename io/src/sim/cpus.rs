@@ -39,6 +39,14 @@ impl World {
         self.cpus.busy_until.borrow_mut().insert((host, None), until);
     }
 
+    /// Stops a host for `span`, as the suspension of a virtual machine does: its monotonic clock
+    /// stands still, and its wall clock is right again afterwards.
+    pub fn suspend(&self, host: HostId, span: Duration) {
+        self.pause(host, span);
+        let times = self.now()..self.now() + span.as_nanos() as u64;
+        self.host(host).suspensions.borrow_mut().push(times);
+    }
+
     /// Stops one core for at least `span`, as a blocking system call does.
     pub fn block_core(&self, host: HostId, core: CoreId, span: Duration) {
         let until = self.now() + span.as_nanos() as u64;

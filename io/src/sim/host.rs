@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::task::Waker;
@@ -46,6 +47,8 @@ pub struct Host {
     ahead_ns: Cell<i64>,
     /// How much faster both of its clocks run, in millionths.
     drift: Cell<i32>,
+    /// The times of the world in which its monotonic clock stands still.
+    pub(super) suspensions: RefCell<Vec<Range<u64>>>,
     faults: Cell<Faults>,
     direct: Cell<Direct>,
     /// How much longer the sync of a file may take, in nanoseconds.
@@ -79,6 +82,7 @@ impl Host {
             log: HostLog::new(),
             ahead_ns: Cell::default(),
             drift: Cell::default(),
+            suspensions: RefCell::default(),
             faults: Cell::default(),
             direct: Cell::default(),
             slowness_ns: Cell::new(0),
@@ -243,6 +247,12 @@ impl Host {
 
     /// What the monotonic clock shows at `now` of the world.
     pub(super) fn monotonic(&self, now: u64) -> u64 {
+        let all = self.suspensions.borrow();
+        let suspended: u64 = all.iter().map(|one| now.clamp(one.start, one.end) - one.start).sum();
+        self.with_drift(now - suspended)
+    }
+
+    fn with_drift(&self, now: u64) -> u64 {
         let drift = i128::from(self.drift.get());
         let more = i128::from(now) * drift / 1_000_000;
         u64::try_from(i128::from(now) + more).unwrap_or(u64::MAX)
@@ -250,6 +260,14 @@ impl Host {
 
     /// The first time of the world at which the monotonic clock shows `shown`.
     pub(super) fn world_time(&self, shown: u64) -> u64 {
+        let delay = |when: u64, one: &Range<u64>| match when > one.start {
+            true => when.saturating_add(one.end - one.start),
+            false => when,
+        };
+        self.suspensions.borrow().iter().fold(self.without_drift(shown), delay)
+    }
+
+    fn without_drift(&self, shown: u64) -> u64 {
         let drift = i128::from(self.drift.get());
         if drift == 0 {
             return shown;
@@ -257,7 +275,7 @@ impl Host {
 
         let about = i128::from(shown) * 1_000_000 / (1_000_000 + drift);
         let mut when = u64::try_from(about).unwrap_or(u64::MAX);
-        while when < u64::MAX && self.monotonic(when) < shown {
+        while when < u64::MAX && self.with_drift(when) < shown {
             when += 1;
         }
 
@@ -266,7 +284,7 @@ impl Host {
 
     /// What the wall clock shows at `now` of the world.
     pub(super) fn wall_ns(&self, now: u64) -> i64 {
-        let shown = super::EPOCH_NS.saturating_add_unsigned(self.monotonic(now));
+        let shown = super::EPOCH_NS.saturating_add_unsigned(self.with_drift(now));
         shown.saturating_add(self.ahead_ns.get())
     }
 }

@@ -196,7 +196,7 @@ impl Side {
 
 /// Sets the schema that the buckets were sent with. If it is finer than any stored schema, buckets
 /// are merged.
-pub(crate) fn set_schema(histogram: &mut Histogram, schema: i64) {
+pub fn set_schema(histogram: &mut Histogram, schema: i64) {
     let max = i64::from(SCHEMA_MAX);
     if schema > max && schema <= SCHEMA_SENT_MAX {
         let shift = schema.saturating_sub(max);

@@ -1,32 +1,68 @@
 //! The selectors of an expression.
 
-use super::{Expr, ExprKind, VectorSelector};
+use super::{DurationExpr, Expr, ExprKind, VectorSelector};
+
+/// A selector with what is around it.
+#[derive(Clone, Copy, Debug)]
+pub struct SelectorUse<'a> {
+    pub selector: &'a VectorSelector,
+    /// Zero for an instant selector.
+    pub range_ms: i64,
+    /// The sum of its range and offset, and of those of the subqueries around it.
+    pub reach_ms: i64,
+    /// The innermost function that it is an argument of, or empty.
+    pub function: &'static str,
+}
+
+/// A duration as in an instant query; zero if it is negative or invalid.
+fn length_ms(duration: Option<&DurationExpr>) -> i64 {
+    duration.and_then(|duration| duration.eval(0, 0).ok()).unwrap_or(0).max(0)
+}
 
 impl Expr {
     /// All selectors in it, in the order of the text.
     #[must_use]
     pub fn selectors(&self) -> Vec<&VectorSelector> {
+        self.selector_uses().into_iter().map(|one| one.selector).collect()
+    }
+
+    #[must_use]
+    pub fn selector_uses<'a>(&'a self) -> Vec<SelectorUse<'a>> {
         let mut found = Vec::new();
         // The last one is next, so that the stack does not depend on how deep the tree is.
-        let mut open = vec![self];
+        let mut open = vec![(self, 0_i64, "")];
 
-        while let Some(expr) = open.pop() {
+        while let Some((expr, outer_ms, function)) = open.pop() {
+            let inner = |expr: &'a Self| (expr, outer_ms, function);
+            let reach_ms = |range_ms: i64, offset: &Option<DurationExpr>| {
+                outer_ms.saturating_add(range_ms).saturating_add(length_ms(offset.as_ref()))
+            };
+
             match &expr.kind {
                 ExprKind::Number(_) | ExprKind::String(_) => {}
-                ExprKind::Vector(selector) | ExprKind::Matrix { selector, .. } => {
-                    found.push(selector);
+                ExprKind::Vector(selector) => {
+                    let reach_ms = reach_ms(0, &selector.offset);
+                    found.push(SelectorUse { selector, range_ms: 0, reach_ms, function });
                 }
-                ExprKind::Subquery { expr, .. }
-                | ExprKind::Unary { expr, .. }
-                | ExprKind::Paren(expr) => open.push(expr),
-                ExprKind::Call { args, .. } => open.extend(args.iter().rev()),
+                ExprKind::Matrix { selector, range } => {
+                    let range_ms = length_ms(Some(range));
+                    let reach_ms = reach_ms(range_ms, &selector.offset);
+                    found.push(SelectorUse { selector, range_ms, reach_ms, function });
+                }
+                ExprKind::Subquery { expr, range, offset, .. } => {
+                    open.push((expr, reach_ms(length_ms(Some(range)), offset), function));
+                }
+                ExprKind::Unary { expr, .. } | ExprKind::Paren(expr) => open.push(inner(expr)),
+                ExprKind::Call { name, args, .. } => {
+                    open.extend(args.iter().rev().map(|arg| (arg, outer_ms, *name)));
+                }
                 ExprKind::Aggregate { expr, param, .. } => {
-                    open.push(expr);
-                    open.extend(param.as_deref());
+                    open.push(inner(expr));
+                    open.extend(param.as_deref().map(inner));
                 }
                 ExprKind::Binary { first, rest } => {
-                    open.extend(rest.iter().rev().map(|operation| &operation.operand));
-                    open.push(first);
+                    open.extend(rest.iter().rev().map(|operation| inner(&operation.operand)));
+                    open.push(inner(first));
                 }
             }
         }
@@ -46,6 +82,10 @@ mod tests {
         let expr = parse(text).unwrap();
         let found: Vec<String> = expr.selectors().iter().map(ToString::to_string).collect();
         assert_eq!(found, ["a", "b{x=\"1\"}", "c offset 5m", "d @ 5.000", "e"]);
+
+        let uses = expr.selector_uses();
+        let windows = Vec::from_iter(uses.iter().map(|one| (one.function, one.reach_ms / 60_000)));
+        assert_eq!(windows[1..4], [("rate", 5), ("", 5), ("quantile_over_time", 60)]);
         assert!(parse("1 + 2").unwrap().selectors().is_empty());
     }
 }

@@ -38,6 +38,17 @@ impl Instance {
     }
 }
 
+/// How far a result says nothing about an alert, because scrapes are missing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Doubt {
+    #[default]
+    None,
+    /// Its windows lack samples, so rates are too low. It may fire, and does not resolve.
+    Incomplete,
+    /// Its targets have not been scraped. It stays as it is.
+    Unscraped,
+}
+
 pub(super) struct Alert {
     instance: Instance,
     active_ms: i64,
@@ -148,6 +159,10 @@ impl Alerts {
         self.active.is_empty() && self.resolved.is_empty()
     }
 
+    pub(super) fn has_firing(&self) -> bool {
+        self.active.values().any(Alert::is_firing)
+    }
+
     /// Fires the pending alerts that have begun to fire in `other` while they were active here.
     pub(super) fn adopt_firing(&mut self, other: &Self) {
         for (labels, alert) in self.active.iter_mut().filter(|(_, alert)| !alert.is_firing()) {
@@ -201,11 +216,13 @@ impl Alerts {
     /// Applies the result of a turn. `keep_ms` is the rule's `keep_firing_for`.
     pub(super) fn advance(
         &mut self,
-        result: BTreeMap<Labels, Instance>,
+        mut result: BTreeMap<Labels, Instance>,
         for_ms: i64,
         keep_ms: i64,
         time_ms: i64,
+        doubt_of: impl Fn(&Labels) -> Doubt,
     ) {
+        result.retain(|labels, _| doubt_of(labels) != Doubt::Unscraped);
         self.confirmed_ms = time_ms;
         self.is_restored = false;
 
@@ -217,6 +234,11 @@ impl Alerts {
             if let Some((_, instance)) = result.next_if(|(next, _)| next == labels) {
                 alert.instance = instance;
                 alert.absent_since_ms = None;
+                return false;
+            }
+
+            let doubt = doubt_of(labels);
+            if doubt == Doubt::Unscraped || doubt == Doubt::Incomplete && alert.is_firing() {
                 return false;
             }
             alert.absent_since_ms.get_or_insert(time_ms);
@@ -232,8 +254,9 @@ impl Alerts {
             (labels, Alert::new(instance, time_ms, None))
         });
         self.active.append(&mut begun.collect());
-        for alert in self.active.values_mut().filter(|alert| time_ms - alert.active_ms >= for_ms) {
-            alert.fired_ms.get_or_insert(time_ms);
+        for (labels, alert) in self.active.iter_mut().filter(|(_, alert)| !alert.is_firing()) {
+            let is_due = time_ms - alert.active_ms >= for_ms;
+            alert.fired_ms = (is_due && doubt_of(labels) != Doubt::Unscraped).then_some(time_ms);
         }
     }
 

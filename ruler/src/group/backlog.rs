@@ -4,13 +4,13 @@ use super::rule::ActiveRule;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use m3_metric::Matcher;
 use m3_metric::labels::METRIC_NAME;
-use m3_metric::quote::quote;
 
 use super::evaluator::Evaluator;
+use super::series::selector_text;
 use super::{Backend, GroupState, RuleError};
 use crate::compiled::{hash, value_of};
+use crate::scraped::key_of;
 
 /// How much older than the time of a rule's query the last sample of a current series may be.
 const SAMPLE_AGE_MS_MAX: i64 = 2_000;
@@ -30,9 +30,12 @@ impl GroupState {
 
     /// Whether every series that the rules read before the `outage` has current samples again.
     /// `complete` collects the hashes of the selectors that need no further check.
+    ///
+    /// The series of the node's own targets have no backlog, unless it `has_scraped` meanwhile.
     pub async fn has_caught_up(
         &self,
         outage: Range<i64>,
+        has_scraped: bool,
         now_ms: i64,
         complete: &mut BTreeSet<u64>,
         backend: &impl Backend,
@@ -42,10 +45,24 @@ impl GroupState {
         let range_ms = (now_ms - outage.end).clamp(1, group.offset_ms.max(0) + SAMPLE_AGE_MS_MAX);
         let is_result = |name| backend.rules().writes(&group.tenant, name);
 
+        // The scrapes of a target are stored in order, so a new one shows the end of its backlog.
+        let targets = backend.scraping().map(|all| &all.targets.by_key);
+        let mut current = BTreeSet::new();
+        if has_scraped && targets.is_some_and(|all| !all.is_empty()) {
+            let since_ms = (now_ms - outage.end).max(1);
+            let expr = format!("count by (job, instance) (last_over_time(up[{since_ms}ms]))");
+            let found = Evaluator::of_state(&group, now_ms, backend).vector(&expr, now_ms).await;
+            current.extend(found.iter().flatten().map(|one| key_of(&one.labels)));
+        }
+        let has_no_backlog = |key: u64| {
+            let is_own = targets.is_some_and(|all| all.contains_key(&key));
+            is_own && (!has_scraped || current.contains(&key))
+        };
+
         for rule in &group.rules {
             for selector in &rule.inputs.selectors {
                 backend.pause().await;
-                let text = text_of(selector);
+                let text = selector_text(selector);
                 if value_of(selector, METRIC_NAME).is_some_and(is_result)
                     || complete.contains(&hash(&text))
                 {
@@ -53,7 +70,8 @@ impl GroupState {
                 }
 
                 let expr = format!(
-                    "count({text} offset {before_ms}ms unless last_over_time({text}[{range_ms}ms]))"
+                    "count by (job, instance) \
+                     ({text} offset {before_ms}ms unless last_over_time({text}[{range_ms}ms]))"
                 );
                 let mut behind =
                     Evaluator::new(&group, now_ms, backend).vector(&expr, now_ms).await;
@@ -62,7 +80,9 @@ impl GroupState {
                     behind =
                         Evaluator::of_state(&group, now_ms, backend).vector(&expr, now_ms).await;
                 }
-                if !behind.is_ok_and(|count| count.is_empty()) {
+                if !behind
+                    .is_ok_and(|all| all.iter().all(|one| has_no_backlog(key_of(&one.labels))))
+                {
                     rule.state.borrow_mut().error.get_or_insert(RuleError::AwaitedBacklog);
                     return false;
                 }
@@ -71,11 +91,4 @@ impl GroupState {
         }
         true
     }
-}
-
-fn text_of(selector: &[Matcher]) -> String {
-    let texts = selector
-        .iter()
-        .map(|one| format!("{}{}{}", quote(&one.name), one.op.symbol(), quote(&one.value)));
-    format!("{{{}}}", Vec::from_iter(texts).join(","))
 }

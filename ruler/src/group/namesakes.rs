@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 
-use super::alert::Status;
+use super::alert::{Doubt, Status};
 use super::evaluator::Evaluator;
+use super::gaps::{Doubts, Gaps};
 use super::rule::ActiveRule;
 use super::series::{matchers, times};
 use super::{Backend, Definition, RuleError, Sample};
@@ -160,6 +161,11 @@ async fn check_other_groups(
 
         runs += 1;
         let results = results_of(group, &other, sample_ms, backend).await.ok();
+        let doubts = match Gaps::new(group, sample_ms + group.offset_ms, backend) {
+            Some(mut gaps) => gaps.doubts(other.rule(), true).await?,
+            None => Doubts::default(),
+        };
+
         // Its last turn may be under way. Only the rule that keeps firing longer can rely on the
         // one before, or each would leave the resolution to the other.
         let keep_ms = other.rule().source.keep_firing_for_ms;
@@ -170,8 +176,10 @@ async fn check_other_groups(
             let Some(last_ms) = fired_ms.get(labels) else {
                 return may_fire_unseen && results.as_ref().is_some_and(gives);
             };
-            // The alerts of a failing rule keep firing too.
-            results.as_ref().is_none_or(gives) || keep_ms > 0 && *last_ms >= current_ms
+            // The alerts of a failing rule keep firing too, and so do those that lack scrapes.
+            results.as_ref().is_none_or(gives)
+                || doubts.of(labels) != Doubt::None
+                || keep_ms > 0 && *last_ms >= current_ms
         });
 
         // The markers would keep the other rule from restoring the alert. With `keep_firing_for`,

@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use m3_metric::Labels;
 
+use super::alert::Doubt;
 use super::namesakes::{by_identity, results_of, send_resolved};
 use super::rule::ActiveRule;
 use super::{Backend, BackendError, Definition};
@@ -29,7 +30,7 @@ pub(super) async fn end_rules(
 
         let mut state = rule.state.borrow_mut();
         let mut own: Vec<_> = state.series.final_markers(sample_ms).collect();
-        state.alerts.advance(BTreeMap::new(), 0, 0, time_ms);
+        state.alerts.advance(BTreeMap::new(), 0, 0, time_ms, |_| Doubt::None);
         for successor in remaining.iter().filter(|other| other.source.name == rule.source.name) {
             own.retain(|marker| !successor.state.borrow().series.contains(&marker.labels));
         }

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use m3_metric::Labels;
 use m3_metric::labels::write_label;
 use m3_metric::quote::quote;
 use m3_metric::value::Series;
+use m3_metric::{Labels, Matcher};
 
 use super::Sample;
 use crate::memory::{ENTRY_BYTES, MAP_BYTES};
@@ -138,4 +138,11 @@ pub(super) fn matchers<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> 
 pub(super) fn times(series: &Series) -> impl Iterator<Item = i64> {
     let histograms = series.histograms.iter().map(|(time_ms, _)| *time_ms);
     series.points.iter().map(|(time_ms, _)| *time_ms).chain(histograms)
+}
+
+pub(super) fn selector_text(selector: &[Matcher]) -> String {
+    let texts = selector
+        .iter()
+        .map(|one| format!("{}{}{}", quote(&one.name), one.op.symbol(), quote(&one.value)));
+    format!("{{{}}}", Vec::from_iter(texts).join(","))
 }

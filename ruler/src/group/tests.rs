@@ -9,11 +9,13 @@ use super::*;
 use crate::file::Group;
 use crate::index::RuleIndex;
 use crate::inputs::LateInputs;
+use crate::scraped::Scraping;
 use crate::status::{AlertState, Health};
 use crate::unit_test::{MemoryBackend, block_on};
 
 mod evaluation;
 mod failover;
+mod gaps;
 mod memory;
 mod several_groups;
 
@@ -31,6 +33,8 @@ struct World {
     index: Arc<RuleIndex>,
     late_inputs: LateInputs,
     dropped_label: Option<&'static str>,
+    scraping: Option<Scraping>,
+    imported_since_ms: Cell<Option<i64>>,
     /// `q`, `w` and `n` for each query, write and notification.
     calls: RefCell<String>,
 }
@@ -95,6 +99,14 @@ impl Backend for World {
 
     fn late_inputs(&self) -> Option<&LateInputs> {
         Some(&self.late_inputs)
+    }
+
+    fn scraping(&self) -> Option<&Scraping> {
+        self.scraping.as_ref()
+    }
+
+    fn imported_since_ms(&self) -> Option<i64> {
+        self.imported_since_ms.get()
     }
 
     fn now_ms(&self) -> i64 {

@@ -10,12 +10,14 @@ use std::ops::Range;
 
 use m3_metric::{Labels, is_stale};
 
-use super::alert::Status;
+use super::alert::{Doubt, Status};
 use super::evaluator::Evaluator;
+use super::gaps::{Doubts, Gaps};
 use super::namesakes::send_resolved;
 use super::restore::restore_added;
 use super::rule::ActiveRule;
 use super::series::{matchers, times};
+use super::sources::sources;
 use super::{Backend, BackendError, Counts, Definition, RuleError, Sample};
 use crate::compiled::{ALERTS, ALERTS_FOR_STATE};
 use crate::inputs::Lag;
@@ -59,6 +61,7 @@ pub(super) struct Turn<'a, B> {
     /// When it began, by the clock of the backend.
     started_ms: i64,
     mode: Mode,
+    gaps: Option<Gaps<'a, B>>,
     buffer: Vec<Output<'a>>,
     buffered_names: BTreeSet<&'a str>,
     buffered_samples: usize,
@@ -85,6 +88,7 @@ impl<'a, B: Backend> Turn<'a, B> {
             time_ms,
             started_ms: backend.now_ms(),
             mode,
+            gaps: Gaps::new(group, time_ms, backend),
             buffer: Vec::new(),
             buffered_names: BTreeSet::new(),
             buffered_samples: 0,
@@ -169,10 +173,30 @@ impl<'a, B: Backend> Turn<'a, B> {
             self.note_unrecorded(rule);
             self.counts.postponed += 1;
         }
+        self.skip(rule, RuleError::AwaitedInput(input.to_owned())).await;
+    }
+
+    /// Leaves a rule without a result, and shows `why`.
+    async fn skip(&self, rule: &ActiveRule, why: RuleError) {
         if self.is_live() {
-            rule.state.borrow_mut().error = Some(RuleError::AwaitedInput(input.to_owned()));
+            rule.state.borrow_mut().error = Some(why);
             rule.send_due(Status::Firing, self.group, self.now_ms(), self.backend, |_| true).await;
         }
+    }
+
+    /// Whether an import has yet to deliver samples that the result of a rule depends on.
+    fn awaits_import(&self, rule: &ActiveRule) -> bool {
+        self.backend.imported_since_ms().is_some_and(|since_ms| {
+            let all = sources(self.group, &rule.compiled, self.sample_ms(), &self.backend.rules());
+            let lookback_ms = self.group.settings.lookback_ms;
+            all.iter().any(|one| one.time_ms.saturating_sub(one.reach_ms) - lookback_ms < since_ms)
+        })
+    }
+
+    async fn doubts(&mut self, rule: &ActiveRule) -> Result<Doubts, RuleError> {
+        let Some(gaps) = &mut self.gaps else { return Ok(Doubts::default()) };
+        let may_resolve = rule.state.borrow().alerts.has_firing();
+        gaps.doubts(&rule.compiled, may_resolve).await
     }
 
     fn note_unrecorded(&mut self, rule: &'a ActiveRule) {
@@ -185,6 +209,20 @@ impl<'a, B: Backend> Turn<'a, B> {
         if let Some((input, Lag::Gap(_))) = self.late_input(rule) {
             return self.postpone(rule, input).await;
         }
+        if self.awaits_import(rule) {
+            // Without its result, a rule may not have recognized its stored alerts.
+            let has_alerts = !rule.state.borrow().alerts.is_empty();
+            rule.state.borrow_mut().needs_restore = !rule.is_recording() && !has_alerts;
+            return self.skip(rule, RuleError::AwaitedImport).await;
+        }
+
+        let doubts = match self.doubts(rule).await {
+            Ok(doubts) if rule.is_recording() && doubts.worst() == Doubt::Unscraped => {
+                return self.skip(rule, RuleError::AwaitedScrape).await;
+            }
+            Ok(doubts) => doubts,
+            Err(error) => return self.finish(rule, Err(error)).await,
+        };
 
         if rule.inputs.is_open
             || rule.inputs.names().any(|name| self.buffered_names.contains(name))
@@ -196,7 +234,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
 
         let started_ms = self.backend.now_ms();
-        let output = self.output(rule).await;
+        let output = self.output(rule, &doubts).await;
         if self.is_live() {
             rule.state.borrow_mut().duration_ms = (self.backend.now_ms() - started_ms).max(0);
         }
@@ -208,7 +246,11 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
     }
 
-    async fn output(&mut self, rule: &'a ActiveRule) -> Result<Output<'a>, RuleError> {
+    async fn output(
+        &mut self,
+        rule: &'a ActiveRule,
+        doubts: &Doubts,
+    ) -> Result<Output<'a>, RuleError> {
         let (outdated, hops) = match self.late_input(rule) {
             Some((name, Lag::Outdated(hops))) => (Some(name), Some(hops)),
             _ => (None, None),
@@ -230,7 +272,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         let mut samples = if rule.is_recording() {
             evaluator.record(rule).await?
         } else {
-            self.advance_alerts(rule, outdated.is_some(), &mut evaluator).await?
+            self.advance_alerts(rule, outdated.is_some(), doubts, &mut evaluator).await?
         };
 
         let is_late = !self.is_live() && rule.state.borrow().newest_ms > Some(self.time_ms);
@@ -256,7 +298,12 @@ impl<'a, B: Backend> Turn<'a, B> {
 
         let warning = if evaluator.missing.is_empty() {
             let outdated = outdated.map(str::to_owned).map(RuleError::OutdatedInput);
-            outdated.or(evaluator.delta_warning.map(RuleError::Deltas))
+            let doubt = match doubts.worst() {
+                Doubt::None => None,
+                Doubt::Incomplete => Some(RuleError::IncompleteRange),
+                Doubt::Unscraped => Some(RuleError::AwaitedScrape),
+            };
+            outdated.or(doubt).or(evaluator.delta_warning.map(RuleError::Deltas))
         } else {
             Some(RuleError::Partial(evaluator.missing))
         };
@@ -288,6 +335,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         &mut self,
         rule: &ActiveRule,
         has_outdated_input: bool,
+        doubts: &Doubts,
         evaluator: &mut Evaluator<'_, B>,
     ) -> Result<Vec<Sample>, RuleError> {
         if rule.state.borrow().needs_restore {
@@ -316,7 +364,13 @@ impl<'a, B: Backend> Turn<'a, B> {
         if self.backend.may_be_replaced(rule.state.borrow().alerts.next_turn_ms(self.group)) {
             rule.state.borrow_mut().alerts.mark_unsent();
         }
-        rule.state.borrow_mut().alerts.advance(result, rule.source.for_ms, keep_ms, self.time_ms);
+        let doubt_of = |labels: &Labels| doubts.of(labels);
+        let for_ms = rule.source.for_ms;
+        rule.state.borrow_mut().alerts.advance(result, for_ms, keep_ms, self.time_ms, doubt_of);
+
+        // A new node may get the alerts of its predecessor by an import before its first scrape.
+        let has_alerts = !rule.state.borrow().alerts.is_empty();
+        rule.state.borrow_mut().needs_restore = doubts.lacks_first_scrape && !has_alerts;
         rule.state.borrow_mut().writing_since_ms.get_or_insert(self.time_ms);
 
         let mut samples = Vec::with_capacity(2 * count);
@@ -439,7 +493,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.counts.evaluations += 1;
         self.counts.failures += u64::from(has_failed);
         self.counts.recording_failures += u64::from(has_failed && rule.is_recording());
-        let is_partial = matches!(&outcome, Ok(Some(why)) if !matches!(why, RuleError::Deltas(_)));
+        let is_partial =
+            matches!(&outcome, Ok(Some(RuleError::Partial(_) | RuleError::OutdatedInput(_))));
         self.counts.partial += u64::from(is_partial);
 
         if rule.is_recording() && outcome.as_ref().is_err_and(RuleError::is_transient) {

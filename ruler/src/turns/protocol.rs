@@ -16,6 +16,8 @@ pub struct Surroundings {
     pub is_cluster: bool,
     /// Whether the definition has changed since the last [`Action::ContinueAlerts`].
     pub is_edited: bool,
+    /// Whether a job has yet to get its first targets, so that nothing shows their gaps.
+    pub is_discovering: bool,
     /// The node's outage whose backlog a group with this query offset may lack.
     pub outage: Option<Outage>,
     /// Whether the node waits for a backlog, whatever the offset is and its peers say.

@@ -37,6 +37,7 @@ impl Group {
             has_recording_rules: true,
             is_cluster,
             is_edited: false,
+            is_discovering: false,
             outage: None,
             is_recovering: false,
             interrupted_ms: i64::MIN,
@@ -74,6 +75,10 @@ impl Group {
     }
 }
 
+const fn outage(length_s: i64, end_s: i64) -> Outage {
+    Outage { length_ms: length_s * S, end_ms: end_s * S, has_scraped: true }
+}
+
 const fn evaluate(seconds: i64) -> Action {
     Action::Evaluate { turn_ms: seconds * S, stops_waiting: false }
 }
@@ -92,9 +97,16 @@ fn a_group_follows_its_grid_through_edits_and_a_clock_that_is_set_back() {
 }
 
 #[test]
+fn after_a_start_a_group_waits_a_while_for_the_discovery_of_targets() {
+    let mut group = Group::with_missed(&[0]);
+    group.around.is_discovering = true;
+    group.expect(&[(1, Done, sleep(250)), (29, Done, sleep(250)), (30, Done, CheckInputs(0))]);
+}
+
+#[test]
 fn after_a_pause_a_group_waits_for_the_backlog_and_then_fills_its_gap() {
     let mut group = Group::standalone();
-    let outage = Outage { length_ms: 90 * S, end_ms: 130 * S };
+    let outage = outage(90, 130);
     group.around.outage = Some(outage);
     group.expect(&[
         (130, Done, CheckBacklog(outage)),
@@ -124,7 +136,7 @@ fn an_outage_that_is_noticed_late_ends_the_turn_before_its_rules_run() {
     let mut group = Group::standalone();
     group.expect(&[(60, Done, BEGIN), (60, Done, CheckInputs(60 * S))]);
 
-    let outage = Outage { length_ms: 40 * S, end_ms: 100 * S };
+    let outage = outage(40, 100);
     group.around.outage = Some(outage);
     group.expect(&[(100, Checked(true), CheckBacklog(outage))]);
 }
@@ -177,7 +189,7 @@ fn failed_writes_and_a_failed_site_are_outages_of_the_group() {
     let unwritten = Outcome { has_failed_write: true, ..UNRECORDED };
     group.expect_turn(60, unwritten, sleep(60 * S));
     group.expect_turn(120, unwritten, sleep(60 * S));
-    group.expect_turn(180, FINE, CheckBacklog(Outage { length_ms: 120 * S, end_ms: 180 * S }));
+    group.expect_turn(180, FINE, CheckBacklog(outage(120, 180)));
 
     let mut group = Group::standalone();
     let lacks_site = Outcome { has_failed_site: true, ..FINE };
@@ -190,7 +202,7 @@ fn failed_writes_and_a_failed_site_are_outages_of_the_group() {
         (120, Evaluated(lacks_site), sleep(60 * S)),
         (180, Done, BEGIN),
         (180, Done, CheckSite(180 * S)),
-        (180, Checked(true), CheckBacklog(Outage { length_ms: 180 * S, end_ms: 180 * S })),
+        (180, Checked(true), CheckBacklog(outage(180, 180))),
     ]);
 }
 

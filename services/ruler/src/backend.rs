@@ -25,10 +25,11 @@ use m3_ruler::id::GroupId;
 use m3_ruler::index::RuleIndex;
 use m3_ruler::inputs::LateInputs;
 use m3_ruler::limits::{ERROR_CHARS_MAX, REMOVAL_DELAY_MS_MAX};
+use m3_ruler::scraped::Scraping;
 use m3_state::message::NodeMessage;
 use m3_state::shared::Shared;
 use m3_status::problems::{Problems, Topic};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -41,7 +42,7 @@ const BATCH_BYTES: usize = 4 << 20;
 /// How long a group runs before other tasks do, as for queries.
 const TIME_SLICE: Duration = Duration::from_micros(200);
 /// A larger jump of the time during a turn fails the rest of it.
-const CLOCK_JUMP_MS_MAX: u64 = 60_000;
+const CLOCK_JUMP_MS_MAX: u64 = 2_000;
 
 /// The parts of a core that rules use.
 pub struct Context {
@@ -55,6 +56,8 @@ pub struct Context {
     /// The node closes its commit logs only after everybody has left this gate.
     pub served: Gate,
     pub tasks: Tasks,
+    /// What the core's scraper knows.
+    pub scraping: Box<dyn Fn() -> Scraping>,
     /// The port of the HTTP API.
     pub api_port: u16,
 }
@@ -98,7 +101,11 @@ impl Environment {
             removal_delay_ms: in_ms(config.ruler.resend_delay).min(REMOVAL_DELAY_MS_MAX),
         };
 
-        let outages = Rc::new(Outages::new(Arc::clone(&core.shared), Rc::clone(&core.coordinator)));
+        let outages = Rc::new(Outages::new(
+            Arc::clone(&core.shared),
+            Rc::clone(&core.node),
+            Rc::clone(&core.coordinator),
+        ));
         let notifier = Notifier::new(&core.shared, Rc::clone(&core.problems), Rc::clone(&outages));
         let evaluations = Semaphore::new(config.ruler.concurrency);
         Self {
@@ -161,6 +168,7 @@ pub(crate) struct GroupBackend<'a> {
     pub(crate) has_failed_write: Cell<bool>,
     pub(crate) has_failed_site: Cell<bool>,
     pub(crate) late_inputs: LateInputs,
+    scraping: OnceCell<Scraping>,
     /// The last query for firing alerts and its result, until the next write.
     firing: Cell<Option<(String, FiringAlerts)>>,
 }
@@ -178,6 +186,7 @@ impl<'a> GroupBackend<'a> {
             has_failed_write: Cell::new(false),
             has_failed_site: Cell::new(false),
             late_inputs: LateInputs::default(),
+            scraping: OnceCell::new(),
             firing: Cell::new(None),
         }
     }
@@ -213,12 +222,13 @@ impl<'a> GroupBackend<'a> {
     fn check_time(&self) -> Result<(), BackendError> {
         let env = self.env;
         let start_ms = env.start_ms();
-        let is_split = env.core.node.cluster_time().tie_ns().is_some();
+        let time = env.core.node.cluster_time();
+        let is_split = time.tie_ns().is_some();
         if !is_split && !self.accepts_minority {
             env.agreed_start_ms.set(Some(start_ms));
         }
 
-        let is_unknown = is_split && env.agreed_start_ms.get().is_none();
+        let is_unknown = time.is_in_doubt() || is_split && env.agreed_start_ms.get().is_none();
         if is_unknown || start_ms.abs_diff(self.start_ms) > CLOCK_JUMP_MS_MAX {
             self.note(Failure::Outage);
             let why = "the time has jumped, or the clocks of the nodes differ: synchronize them";
@@ -468,6 +478,18 @@ impl Backend for GroupBackend<'_> {
         Some(&self.late_inputs)
     }
 
+    fn scraping(&self) -> Option<&Scraping> {
+        Some(self.scraping.get_or_init(|| {
+            let of_scraper = (self.env.core.scraping)();
+            let resumed_ms = of_scraper.resumed_ms.max(self.env.outages.resumed_ms());
+            Scraping { resumed_ms, ..of_scraper }
+        }))
+    }
+
+    fn imported_since_ms(&self) -> Option<i64> {
+        self.env.core.shared.import.complete_since_ms()
+    }
+
     fn may_be_replaced(&self, turn_ms: i64) -> bool {
         self.env.outages.may_be_replaced(turn_ms - self.start_ms)
     }
@@ -486,5 +508,9 @@ impl Backend for GroupBackend<'_> {
 
     fn now_ms(&self) -> i64 {
         self.env.outages.now_ms()
+    }
+
+    fn start_ms(&self) -> i64 {
+        self.start_ms
     }
 }

@@ -1,9 +1,11 @@
-//! The times in which a core could not serve: the node was down, paused, or without a quorum.
+//! The times in which a core could not serve: the node was down, paused, suspended, or without a
+//! quorum. A suspension shows only as a jump of the wall clock, so every jump counts as one.
 //!
 //! Senders then have a backlog that rules must wait for, and another node may have led the groups.
 //! Times are milliseconds since the start of the process.
 
 use m3_coordinator::Coordinator;
+use m3_dbnode::DbNode;
 use m3_io::time;
 use m3_metric::time::NS_PER_MS;
 use m3_ruler::outage::Outage;
@@ -27,6 +29,7 @@ const DRAIN_MS_MAX: i64 = 240_000;
 
 pub(crate) struct Outages {
     shared: Arc<Shared>,
+    node: Rc<DbNode>,
     coordinator: Rc<Coordinator>,
     /// Without groups, nothing calls [`Self::observe`] regularly.
     is_watching: Cell<bool>,
@@ -35,6 +38,8 @@ pub(crate) struct Outages {
     lacks_quorum: Cell<bool>,
     /// The cluster's time at the start of the process. It moves if the machine was suspended.
     epoch_ms: Cell<i64>,
+    /// The end of the last outage whose length is known.
+    resumed_ms: Cell<i64>,
     /// The last moment of any outage.
     interrupted_ms: Cell<i64>,
     /// The outage whose backlog may be incomplete.
@@ -44,14 +49,16 @@ pub(crate) struct Outages {
 }
 
 impl Outages {
-    pub(crate) fn new(shared: Arc<Shared>, coordinator: Rc<Coordinator>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, node: Rc<DbNode>, coordinator: Rc<Coordinator>) -> Self {
         Self {
             shared,
+            node,
             coordinator,
             is_watching: Cell::new(false),
             served_ms: Cell::new(None),
             lacks_quorum: Cell::new(false),
             epoch_ms: Cell::new(0),
+            resumed_ms: Cell::new(0),
             interrupted_ms: Cell::new(0),
             awaited: Cell::new(None),
             awaited_since_ms: Cell::new(0),
@@ -72,6 +79,7 @@ impl Outages {
         if !self.is_watching.replace(has_groups) {
             self.served_ms.set(assignment.downtime_ms.map(|ms| -ms));
             self.lacks_quorum.set(true);
+            self.epoch_ms.set(self.read_epoch_ms());
         }
         self.peers.set(assignment.peers);
         self.observe();
@@ -90,17 +98,30 @@ impl Outages {
 
     /// Notices that an outage has begun or ended. It must be called every second.
     pub(crate) fn observe(&self) {
-        let now_ms = self.now_ms();
-        let unseen_ms = self.served_ms.get().map(|ms| now_ms - ms);
-        if !self.is_watching() || unseen_ms.is_some_and(|ms| ms < QUORUM_KEPT_MS) {
+        if !self.is_watching() {
             return;
         }
 
-        let epoch_ms = self.coordinator.now_ns() / NS_PER_MS - now_ms;
-        let has_jumped = epoch_ms - self.epoch_ms.replace(epoch_ms) > PAUSE_MS_MAX;
+        let now_ms = self.now_ms();
+        if self.node.cluster_time().is_in_doubt() {
+            self.note_interruption();
+        }
+
+        // The outage begins earlier by the length of a jump, as if the monotonic clock had run on.
+        let epoch_ms = self.read_epoch_ms();
+        let jump_ms = (epoch_ms - self.epoch_ms.replace(epoch_ms)).abs();
+        if jump_ms > PAUSE_MS_MAX {
+            self.served_ms.update(|served_ms| served_ms.map(|ms| ms - jump_ms));
+        }
+
+        let unseen_ms = self.served_ms.get().map(|ms| now_ms - ms);
+        if unseen_ms.is_some_and(|ms| ms < QUORUM_KEPT_MS) {
+            return;
+        }
+
         let was_out =
             self.lacks_quorum.replace(!self.has_quorum()) || unseen_ms > Some(PAUSE_MS_MAX);
-        if was_out || has_jumped || self.lacks_quorum.get() {
+        if was_out || self.lacks_quorum.get() {
             self.note_interruption();
         }
         if self.lacks_quorum.get() {
@@ -116,10 +137,21 @@ impl Outages {
                 self.awaited_since_ms.set(now_ms);
             }
             let own_ms = unseen_ms + if self.is_cluster() { DETECTION_MS } else { 0 };
-            let length_ms = earlier.map_or(own_ms, |one| now_ms - one.end_ms + one.length_ms);
-            awaited = Some(Outage { length_ms, end_ms: now_ms });
+            let both_ms = earlier.map_or(0, |one| now_ms - one.end_ms + one.length_ms);
+            let length_ms = own_ms.max(both_ms);
+            awaited = Some(Outage { length_ms, end_ms: now_ms, has_scraped: self.is_cluster() });
+            self.resumed_ms.set(now_ms);
         }
         self.awaited.set(awaited.filter(|outage| self.may_have_backlog(*outage, now_ms)));
+    }
+
+    fn read_epoch_ms(&self) -> i64 {
+        self.coordinator.now_ns() / NS_PER_MS - self.now_ms()
+    }
+
+    pub(crate) fn resumed_ms(&self) -> i64 {
+        self.observe();
+        self.resumed_ms.get()
     }
 
     fn may_have_backlog(&self, outage: Outage, now_ms: i64) -> bool {

@@ -28,6 +28,8 @@ use std::time::Duration;
 const COUNTED_FOR: Duration = Duration::from_millis(100);
 /// The longest pause after a failed attempt to restore or remove a group.
 const RETRY_MS_MAX: i64 = 5_000;
+/// How often a group checks whether an import has delivered the state of its alerts.
+const IMPORT_POLL_MS: i64 = 200;
 const REMOVE_ATTEMPTS_MAX: usize = 12;
 /// The longest sleep, after which a step of the clock is noticed.
 const SLEEP_MS_MAX: i64 = 10_000;
@@ -160,6 +162,10 @@ impl LedGroup {
 
     /// Returns the first turn too, or `None` if the group has ended before its state could be read.
     async fn restore(&self) -> Option<(i64, Restored)> {
+        while !self.env.core.shared.import.has_alerts() && !self.has_ended() {
+            self.sleep(IMPORT_POLL_MS).await;
+        }
+
         let mut has_failed = false;
         let mut alerts_read = time::now();
         while !self.has_ended() {

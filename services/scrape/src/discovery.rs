@@ -49,7 +49,7 @@ type Contents = Arc<BTreeMap<PathBuf, Result<Vec<u8>, String>>>;
 pub(crate) struct Source {
     pub config: Discovery,
     pub found: RefCell<Found>,
-    /// Grows whenever `found` changes.
+    /// Grows whenever `found` changes. It is zero until the discovery has succeeded once.
     pub version: Cell<u64>,
     /// Closed when no job has the discovery any more.
     pub stop: Gate,
@@ -128,7 +128,7 @@ impl Source {
     }
 
     fn set(&self, found: Found) {
-        if found != *self.found.borrow() {
+        if self.version.get() == 0 || found != *self.found.borrow() {
             self.found.replace(found);
             self.version.update(|version| version + 1);
         }

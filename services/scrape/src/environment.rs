@@ -16,6 +16,7 @@ use m3_io::time::{self, Monotonic};
 use m3_io::{CoreId, Gate, Semaphore};
 use m3_metric::Timestamp;
 use m3_metric::family::FamilyMetadata;
+use m3_ruler::scraped::Scraping;
 use m3_state::message::NodeMessage;
 use m3_state::scrape::{Assignment, Pool, Target};
 use m3_state::shared::Shared;
@@ -98,6 +99,10 @@ impl Environment {
             by_core: core.port.peers().map(|_| Default::default()).collect(),
             of_peers: BTreeMap::new(),
             growth: growth_budget(core.shared.storage.memory.budget()),
+            scraping: Scraping {
+                is_discovering: !core.shared.settings.config.scrape.jobs.all.is_empty(),
+                ..Scraping::default()
+            },
         };
         Self {
             assignment: RefCell::new(Arc::new(assignment)),
@@ -152,12 +157,18 @@ impl Environment {
     pub(crate) fn now(&self) -> Timestamp {
         let time = self.core.node.cluster_time();
         let uptime_ns = time::now().0.cast_signed();
-        if time.tie_ns().is_none() && self.has_quorum() {
+        if time.is_in_doubt() {
+            self.agreed_offset_ns.set(None);
+        } else if time.tie_ns().is_none() && self.has_quorum() {
             self.agreed_offset_ns.set(Some(time.now_ns() - uptime_ns));
         }
         Timestamp(
             self.agreed_offset_ns.get().map_or(time.now_ns(), |offset_ns| offset_ns + uptime_ns),
         )
+    }
+
+    pub(crate) fn uptime_ms(&self) -> i64 {
+        time::now().since(self.core.shared.started).as_millis() as i64
     }
 
     /// The target with this id, if this core scrapes it.

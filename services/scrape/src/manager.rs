@@ -10,10 +10,12 @@ use crate::standby::Standby;
 use crate::targets::{Targets, compile};
 use m3_config::scrape::Jobs;
 use m3_coordinator::polls::Subject;
+use m3_coordinator::relabel::RuleConfig;
 use m3_coordinator::rpc::{CallScraper, Document, RpcError};
 use m3_http::api::ApiError;
 use m3_http::api::scrape::ScrapeCall;
 use m3_io::{Notify, Semaphore, boxed, race, time};
+use m3_ruler::scraped::{self, Scraping};
 use m3_state::scrape::{Assignment, Pool, ScrapeMessage, Target};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +34,18 @@ struct RunningJob {
     sources: Vec<Rc<Source>>,
     /// The sum of the versions of `sources` when the targets were made.
     version: Option<u64>,
+    /// The uptime at which its last source has first succeeded, or so far the last one.
+    since_ms: i64,
+    /// The number of those sources.
+    succeeded: usize,
+}
+
+/// All targets of the node.
+#[derive(Clone)]
+struct AllTargets {
+    by_id: Arc<BTreeMap<u64, Arc<Target>>>,
+    for_rules: Arc<scraped::Targets>,
+    is_discovering: bool,
 }
 
 pub struct Manager {
@@ -91,6 +105,8 @@ impl Manager {
         let mut running = BTreeMap::new();
         let mut targets = None;
         let mut division = None;
+        let mut candidates = Vec::new();
+        let mut moved_ms = 0;
         loop {
             let changed = self.changed.notified();
             let has_other_jobs = self.follow_jobs(&mut running).await;
@@ -99,13 +115,17 @@ impl Manager {
                 Some(all) => all,
                 None => {
                     division = None;
-                    self.publish_targets().await
+                    self.publish_targets(&running).await
                 }
             };
 
             let next = self.owners.division().await;
+            if candidates != next.candidates {
+                candidates.clone_from(&next.candidates);
+                moved_ms = self.env.uptime_ms();
+            }
             if division.as_ref() != Some(&next) {
-                self.assign(Arc::clone(&all), division.insert(next).clone()).await;
+                self.assign(all.clone(), division.insert(next).clone(), moved_ms).await;
             }
             targets = Some(all);
 
@@ -139,7 +159,10 @@ impl Manager {
             }
             sources.extend_from_slice(&own);
             let pool = self.env.offload(move || compile(&job)).await;
-            running.insert(name, RunningJob { pool, sources: own, version: None });
+            running.insert(
+                name,
+                RunningJob { pool, sources: own, version: None, since_ms: 0, succeeded: 0 },
+            );
         }
 
         let used =
@@ -164,6 +187,11 @@ impl Manager {
                 continue;
             }
 
+            let succeeded = job.sources.iter().filter(|source| source.version.get() > 0).count();
+            if std::mem::replace(&mut job.succeeded, succeeded) != succeeded {
+                job.since_ms = self.env.uptime_ms();
+            }
+
             let lists = Vec::from_iter(
                 job.sources.iter().flat_map(|source| source.found.borrow().clone().into_values()),
             );
@@ -180,25 +208,41 @@ impl Manager {
         has_changed
     }
 
-    /// Tells the peers which targets this node has, and returns them by their ids.
-    async fn publish_targets(&self) -> Arc<BTreeMap<u64, Arc<Target>>> {
+    /// Collects the targets of all jobs, and tells the peers which ones this node has.
+    async fn publish_targets(&self, running: &BTreeMap<String, RunningJob>) -> AllTargets {
         let by_job = self.targets.borrow().clone();
+        let by_job =
+            Vec::from_iter(by_job.into_iter().map(|(name, of)| (of, running[&name].since_ms)));
+        let relabels_writes = self.env.config().relabel_config_file.is_some();
+        let is_discovering = running.values().any(|job| job.succeeded < job.sources.len());
+
         let collect = move || {
-            let all = by_job.values().flat_map(|targets| &targets.active);
-            BTreeMap::from_iter(all.map(|target| (target.id, Arc::clone(target))))
+            let all = by_job.iter().flat_map(|(targets, since_ms)| {
+                targets.active.iter().map(move |target| (target, *since_ms))
+            });
+            let by_id = all.clone().map(|(target, _)| (target.id, Arc::clone(target)));
+            let for_rules =
+                all.map(|(target, since_ms)| describe(target, since_ms, relabels_writes));
+            AllTargets {
+                by_id: Arc::new(by_id.collect()),
+                for_rules: Arc::new(for_rules.collect()),
+                is_discovering,
+            }
         };
         let all = self.env.offload(collect).await;
 
-        self.owners.set_targets(all.keys().copied().collect());
+        self.owners.set_targets(all.by_id.keys().copied().collect());
         self.env.core.coordinator.polls.add(Subject::ScrapeCandidacy, &self.owners);
-        let all = Arc::new(all);
         if self.env.config().discovery.is_cluster() {
-            self.standby.set_targets(Arc::clone(&all));
+            self.standby.set_targets(Arc::clone(&all.by_id));
         }
         all
     }
 
-    async fn assign(&self, targets: Arc<BTreeMap<u64, Arc<Target>>>, division: Division) {
+    /// `moved_ms` is the uptime at which the nodes that scrape have last changed.
+    async fn assign(&self, all: AllTargets, division: Division, moved_ms: i64) {
+        let AllTargets { by_id: targets, for_rules, is_discovering } = all;
+        let scraping = Scraping { targets: for_rules, resumed_ms: moved_ms, is_discovering };
         let port = &self.env.core.port;
         let growth = Arc::clone(&self.env.assignment.borrow().growth);
         let jobs = self.targets.borrow().keys().cloned().collect();
@@ -213,7 +257,7 @@ impl Manager {
             }
             let problem = division.problem_with(targets.values());
             let of_peers = division.of_peers;
-            (Arc::new(Assignment { jobs, targets, by_core, of_peers, growth }), problem)
+            (Arc::new(Assignment { jobs, targets, by_core, of_peers, growth, scraping }), problem)
         };
 
         let (assignment, problem) = self.env.offload(divide).await;
@@ -266,5 +310,26 @@ impl Manager {
             }
         };
         Ok(Document { bytes })
+    }
+}
+
+/// What rules need to know of a target.
+fn describe(target: &Target, since_ms: i64, relabels_writes: bool) -> scraped::Target {
+    let job = &target.pool.job;
+    let may_rename = |rule: &RuleConfig| {
+        let target = rule.target_label.as_str();
+        rule.action.starts_with("label")
+            || matches!(target, "job" | "instance")
+            || target.contains('$')
+    };
+
+    scraped::Target {
+        labels: target.labels.clone(),
+        interval_ms: target.interval.as_millis() as i64,
+        timeout_ms: target.timeout.as_millis() as i64,
+        since_ms,
+        may_rename: job.honors_labels
+            || relabels_writes
+            || job.metric_relabeling.iter().any(may_rename),
     }
 }

@@ -68,7 +68,7 @@ pub(crate) struct Division {
     pub me: Arc<str>,
     /// The targets of the other nodes, whether they are candidates or not.
     pub of_peers: BTreeMap<Arc<str>, Arc<BTreeSet<u64>>>,
-    candidates: Vec<Arc<str>>,
+    pub candidates: Vec<Arc<str>>,
     has_storage_role: bool,
     /// Whether the nodes run on several machines.
     is_distributed: bool,

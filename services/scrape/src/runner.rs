@@ -29,6 +29,8 @@ const COUNTED_FOR: Duration = Duration::from_millis(100);
 const LATE_PART: i64 = 10;
 /// How long another node may take to learn that it owns a target.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(6);
+/// How often a target that is overdue checks whether the time is known again.
+const DOUBT_POLL: Duration = Duration::from_millis(250);
 /// Characters of an error that a target keeps.
 const ERROR_CHARS_MAX: usize = 512;
 
@@ -87,8 +89,13 @@ impl Runner {
             self.target = target;
             let now = self.env.now();
             let due = Timestamp::from_ms_saturating(self.next_due_ms(now.to_ms()));
-            let wait = Duration::from_nanos((due - now).0.max(0).unsigned_abs());
+            let mut wait = Duration::from_nanos((due - now).0.max(0).unsigned_abs());
+            if self.env.core.node.cluster_time().is_in_doubt() {
+                wait = wait.max(DOUBT_POLL);
+            }
             if matches!(race(changed, time::sleep(wait)).await, Either::Right(()))
+                // After a suspension, the samples would get times that have long passed.
+                && !self.env.core.node.cluster_time().is_in_doubt()
                 && let Some(target) = self.env.owned(self.target.id)
             {
                 self.target = target;

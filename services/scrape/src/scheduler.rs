@@ -8,6 +8,7 @@ use crate::runner::{Handle, Runner};
 use m3_coordinator::rpc::{FetchTarget, FetchedTarget, RpcError};
 use m3_io::{Notify, boxed, in_slices, race, spawn};
 use m3_metric::slices;
+use m3_ruler::scraped::Scraping;
 use m3_state::scrape::{Assignment, Target, TargetStatus};
 use m3_telemetry::ScrapingStats;
 use std::cell::RefCell;
@@ -73,6 +74,11 @@ impl Scheduler {
             race(this.env.core.stop.closed(), runner.run()).await;
             this.runners.borrow_mut().remove(&id);
         });
+    }
+
+    #[must_use]
+    pub fn scraping(&self) -> Scraping {
+        self.env.assignment.borrow().scraping.clone()
     }
 
     #[must_use]

@@ -3,6 +3,7 @@
 //!
 //! The API, the listeners, the ruler and the node's own tasks meet only through this crate.
 
+pub mod import;
 pub mod message;
 pub mod quarantine;
 pub mod ruler;

@@ -10,6 +10,7 @@ use m3_io::ReplyTo;
 use m3_io::budget::Budget;
 use m3_metric::family::FamilyMetadata;
 use m3_metric::{Labels, Timestamp};
+use m3_ruler::scraped::Scraping;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +66,8 @@ pub struct Assignment {
     pub of_peers: BTreeMap<Arc<str>, Arc<BTreeSet<u64>>>,
     /// The node's memory for responses that are larger than their targets' previous ones.
     pub growth: Arc<Budget>,
+    /// What rules need to know.
+    pub scraping: Scraping,
 }
 
 /// The outcome of a target's last scrape.

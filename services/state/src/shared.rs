@@ -1,5 +1,6 @@
 //! The state that all cores of the node share.
 
+use crate::import::ImportProgress;
 use crate::quarantine::Quarantine;
 use crate::settings::Settings;
 use crate::transfers::Transfers;
@@ -35,6 +36,7 @@ pub struct Shared {
     /// Request bodies that have crashed the node and are rejected.
     pub quarantine: Quarantine,
     pub transfers: Transfers,
+    pub import: ImportProgress,
     /// Recent points of cumulative OTLP counters. Their writers may reach any core.
     pub otlp_writers: Mutex<Writers>,
     /// Set by a core that fails to send alerts, and cleared by core 0 when it checks why.

@@ -33,13 +33,15 @@ pub struct NodeResponse<T> {
 pub struct RoundTrip {
     sent: Monotonic,
     received: Monotonic,
+    sent_wall_ns: i64,
 }
 
 impl RoundTrip {
     /// The reading of a clock that showed `wall_ns` during the round trip.
     #[must_use]
     pub const fn reading(self, wall_ns: i64) -> ClockReading {
-        ClockReading { wall_ns, sent: self.sent, received: self.received }
+        let Self { sent, received, sent_wall_ns } = self;
+        ClockReading { wall_ns, sent, received, sent_wall_ns }
     }
 
     /// By how many seconds a clock that showed `wall_ns` is ahead at least; negative if behind.
@@ -61,8 +63,13 @@ impl OtherNodes {
         let node = Arc::clone(node);
         async move {
             let sent = time::now();
+            let sent_wall_ns = time::wall_ns();
             let result = rpc::call(&links, To::node(&node), request, TIMEOUT).await;
-            NodeResponse { node, result, trip: RoundTrip { sent, received: time::now() } }
+            NodeResponse {
+                node,
+                result,
+                trip: RoundTrip { sent, received: time::now(), sent_wall_ns },
+            }
         }
     }
 

@@ -164,7 +164,12 @@ struct Backfill {
 
 impl Backfill {
     /// The samples of the rule with this index at `steps`.
-    fn evaluate(&mut self, rule: usize, steps: Steps) -> Result<Vec<Series>, BackfillError> {
+    fn evaluate(
+        &mut self,
+        rule: usize,
+        steps: Steps,
+        sink: &mut dyn Sink,
+    ) -> Result<Vec<Series>, BackfillError> {
         let text = &self.rules[rule].expr;
         let params = QueryParams {
             start_ms: steps.first_ms,
@@ -180,7 +185,11 @@ impl Backfill {
         let mut evaluation = Evaluation::new(plan, partials);
         let result = loop {
             if let Step::Done(output) = evaluation.step() {
-                break output?.value;
+                let output = output?;
+                for warning in output.delta_warnings {
+                    sink.warn(&format!("rule {}: {warning}", self.rules[rule].name));
+                }
+                break output.value;
             }
         };
         if params.instant && matches!(result, Value::Matrix(_)) {
@@ -275,7 +284,7 @@ impl Source for Backfill {
             let first_ms = all.first_ms + done * all.interval_ms;
             let steps =
                 Steps { first_ms, last_ms: first_ms + (count - 1) * all.interval_ms, ..all };
-            let recorded = match self.evaluate(part, steps) {
+            let recorded = match self.evaluate(part, steps, sink) {
                 Ok(recorded) => recorded,
                 Err(error) if count > 1 && error.may_depend_on_range() => {
                     steps_max = count / 2;

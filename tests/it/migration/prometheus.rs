@@ -34,9 +34,10 @@ fn blocks_of_a_real_prometheus_are_imported_without_what_was_deleted() {
     let mut first = Prometheus::run_with(&program, free_addr(), "", &OPTIONS);
     first.client.send("POST", "/api/v1/write", &REMOTE_WRITE, &body(NOW)).expect(204);
     let data = first.dir.path().join("tsdb");
-    let (code, text) = run(&node, &["import", "prometheus", data.to_str().unwrap()]);
-    assert_eq!(code, Some(1), "{text}");
-    assert_contains(&text, &["all data is in the WAL", "/api/v1/admin/tsdb/snapshot"]);
+    let of_wal = Node::start(&["--cores", "0"]);
+    let (code, text) = run(&of_wal, &["import", "prometheus", data.to_str().unwrap()]);
+    assert_eq!(code, Some(0), "{text}");
+    assert_same(&samples(&mut of_wal.client()), &samples(&mut first.client), "samples of the WAL");
 
     // Only a deletion from a block leaves tombstones there, so a second server gets the snapshot.
     let snapshot = first.client.post_form("/api/v1/admin/tsdb/snapshot", &[]).expect(200).json();

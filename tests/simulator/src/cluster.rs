@@ -244,8 +244,8 @@ impl Simulation {
         if self.plan.moves == Moves::Scripted(plan::Scenario::Scraping) {
             return Box::pin(scraping::play(&self)).await;
         }
-        if self.plan.moves == Moves::Scripted(plan::Scenario::Pages) {
-            return Box::pin(ruler::pages::play(&self)).await;
+        if let Moves::Scripted(plan::Scenario::Pages { are_inputs_scraped }) = self.plan.moves {
+            return Box::pin(ruler::pages::play(&self, are_inputs_scraped)).await;
         }
         if self.plan.is_standalone() {
             Box::pin(ruler::prepare(&self)).await;

@@ -2,8 +2,8 @@
 //!
 //! Each kind of input is a [`Source`], whose samples go to a [`Sink`].
 //!
-//! Always holds: it runs in a command's process, with blocking I/O, and reaches the node only by
-//! its HTTP API. Memory does not grow with the number of samples. A reader never panics on bytes.
+//! Always holds: it runs with blocking I/O, in a command's process or on a node's helper thread.
+//! Memory does not grow with the number of samples. A reader never panics on bytes.
 
 mod error;
 pub mod export;

@@ -1,4 +1,5 @@
-//! Prometheus' TSDB blocks: [`PrometheusSource`] reads them, and [`BlockWriter`] writes one.
+//! Prometheus' TSDB: [`PrometheusSource`] reads its blocks and its `wal`, and [`BlockWriter`]
+//! writes a block.
 //!
 //! A block is a directory with `meta.json`, `index`, `tombstones` and the segment files in
 //! `chunks`. Each block is one part of an import. Its series are read in the order of the index,
@@ -17,6 +18,7 @@ mod meta;
 #[cfg(test)]
 mod tests;
 mod tombstones;
+mod wal;
 mod writer;
 
 pub use writer::{BlockWriter, WrittenBlock};
@@ -26,28 +28,41 @@ use block::Block;
 use file::{io_error, unsuitable};
 use hashbrown::HashMap;
 use m3_io::blocking::{self, DirEntry};
+use m3_io::helper::ReadLock;
 use std::path::{Path, PathBuf};
+use wal::Wal;
 
 /// Thanos and Mimir put this file into a block some hours before they delete it.
 const DELETION_MARK: &str = "deletion-mark.json";
-const TAKE_A_SNAPSHOT: &str = "start Prometheus with --web.enable-admin-api, run `curl -X POST \
-    http://localhost:9090/api/v1/admin/tsdb/snapshot`, and import the new directory in";
 
 /// A data directory of Prometheus, a snapshot, a directory of Thanos' blocks, or one block.
 #[derive(Debug)]
 pub struct PrometheusSource {
     dir: PathBuf,
     blocks: Vec<Block>,
+    /// The last part.
+    wal: Option<Wal>,
 }
 
 impl PrometheusSource {
     #[must_use]
     pub fn new(dir: impl Into<PathBuf>) -> Self {
-        Self { dir: dir.into(), blocks: Vec::new() }
+        Self { dir: dir.into(), blocks: Vec::new(), wal: None }
+    }
+
+    /// Fails unless the directory has blocks or a log that can be listed.
+    pub fn check(&self) -> Result<(), MigrationError> {
+        self.block_dirs(Wal::open(&self.dir)?.is_some()).map(drop)
+    }
+
+    /// Whether a Prometheus runs with this data directory.
+    #[must_use]
+    pub fn is_in_use(&self) -> bool {
+        matches!(ReadLock::take(&self.dir.join("lock")), Ok(None))
     }
 
     /// The directories of all blocks. Temporary ones have a suffix after their ULID.
-    fn block_dirs(&self) -> Result<Vec<PathBuf>, MigrationError> {
+    fn block_dirs(&self, has_wal: bool) -> Result<Vec<PathBuf>, MigrationError> {
         let entries = list(&self.dir)?;
         if has(&entries, meta::FILE) {
             return Ok(vec![self.dir.clone()]);
@@ -55,16 +70,16 @@ impl PrometheusSource {
 
         let blocks = entries.iter().filter(|entry| meta::is_ulid(&entry.name));
         let blocks: Vec<_> = blocks.map(|entry| self.dir.join(&entry.name)).collect();
-        if !blocks.is_empty() {
+        if has_wal || !blocks.is_empty() {
             return Ok(blocks);
         }
 
         let has_blocks = |dir: &PathBuf| {
-            list(dir).is_ok_and(|entries| entries.iter().any(|entry| meta::is_ulid(&entry.name)))
+            let is_data = |entry: &DirEntry| meta::is_ulid(&entry.name) || entry.name == "wal";
+            list(dir).is_ok_and(|entries| entries.iter().any(is_data))
         };
-        let why = if self.has_log("wal") {
-            format!("it has no blocks yet, all data is in the WAL. To import it, {}", self.advice())
-        } else if let Some(below) = entries.iter().map(|e| self.dir.join(&e.name)).find(has_blocks)
+        let why = if let Some(below) =
+            entries.iter().map(|e| self.dir.join(&e.name)).find(has_blocks)
         {
             format!("it has no TSDB blocks, but {} has; import that directory", below.display())
         } else {
@@ -74,18 +89,6 @@ impl PrometheusSource {
         };
         Err(unsuitable(&self.dir, why))
     }
-
-    fn has_log(&self, name: &str) -> bool {
-        // A log that cannot be listed may have samples too.
-        match blocking::list_dir(self.dir.join(name)) {
-            Ok(entries) => entries.iter().any(|entry| entry.len > 0),
-            Err(error) => error.kind() == std::io::ErrorKind::PermissionDenied,
-        }
-    }
-
-    fn advice(&self) -> String {
-        format!("{TAKE_A_SNAPSHOT} {}", self.dir.join("snapshots").display())
-    }
 }
 
 impl Source for PrometheusSource {
@@ -94,27 +97,16 @@ impl Source for PrometheusSource {
         selection: &Selection<'_>,
         sink: &mut dyn Sink,
     ) -> Result<Vec<Part>, MigrationError> {
-        // Also without blocks, because the error then advises a snapshot.
-        if self.has_log("wbl") {
-            sink.warn(
-                "recent out-of-order samples are only in the log wbl. They are not imported, and a \
-                 snapshot lacks them too. To include them, use m3ring import remote-read, or wait \
-                 until Prometheus has written its next block",
-            );
-        }
+        let wal = Wal::open(&self.dir)?;
+        let mut blocks = without_replaced(open_blocks(self.block_dirs(wal.is_some())?, sink)?);
 
-        let mut blocks = without_replaced(open_blocks(self.block_dirs()?, sink)?);
         // The WAL begins where the blocks with all series end.
         let complete = blocks.iter().filter(|block| !block.meta.is_partial);
         let end_ms = complete.map(|block| block.meta.times_ms.end).max();
-        let wants_wal = end_ms.is_none_or(|end| *selection.times_ms.end() >= end);
-        if wants_wal && self.has_log("wal") {
-            sink.warn(&format!(
-                "the most recent samples, usually up to 3 hours, are only in the WAL and are not \
-                 imported. To include them, {}",
-                self.advice()
-            ));
-        }
+        self.wal = wal.map(|wal| wal.beginning_at(end_ms.unwrap_or(i64::MIN))).filter(|wal| {
+            wal.part().times_ms.is_none_or(|times| times.start() <= selection.times_ms.end())
+        });
+
         blocks.retain(|block| {
             let times = &block.meta.times_ms;
             times.start <= *selection.times_ms.end() && times.end > *selection.times_ms.start()
@@ -122,7 +114,11 @@ impl Source for PrometheusSource {
         // A ULID begins with the time at which the block was written.
         blocks.sort_by_cached_key(|block| (block.meta.times_ms.start, block.meta.ulid.clone()));
         self.blocks = blocks;
-        self.blocks.iter().map(Block::part).collect()
+        self.blocks
+            .iter()
+            .map(Block::part)
+            .chain(self.wal.iter().map(|wal| Ok(wal.part())))
+            .collect()
     }
 
     fn read(
@@ -131,7 +127,10 @@ impl Source for PrometheusSource {
         selection: &Selection<'_>,
         sink: &mut dyn Sink,
     ) -> Result<(), MigrationError> {
-        self.blocks[part].read(selection, sink)
+        match self.blocks.get(part) {
+            Some(block) => block.read(selection, sink),
+            None => self.wal.as_ref().expect("the last part is the WAL").read(selection, sink),
+        }
     }
 }
 

@@ -236,6 +236,6 @@ fn equal_downsampled_sums_are_doubtful_if_the_sites_have_different_exports() {
         },
     };
 
-    assert!(!super::deltas::merge(&mut source(1), source(1)));
-    assert!(super::deltas::merge(&mut source(1), source(2)));
+    assert!(!deltas::merge(&mut source(1), source(1)));
+    assert!(deltas::merge(&mut source(1), source(2)));
 }

@@ -10,8 +10,8 @@ const ALWAYS_FIRING: [&str; 2] = ["AlwaysFiring", "TenantAlwaysFiring"];
 /// It must fire and resolve once in each period.
 const PERIODIC: &str = "Periodic";
 const PERIOD_S: f64 = 360.0;
-/// Bundled alerts that the short-lived pods and the machine may cause.
-const HARMLESS: [&str; 2] = ["M3ringSeriesChurn", "M3ringWithoutIoUring"];
+/// The bundled heartbeat, and the alerts that the short-lived pods and the machine may cause.
+const HARMLESS: [&str; 3] = ["M3ringHeartbeat", "M3ringSeriesChurn", "M3ringWithoutIoUring"];
 
 #[derive(Default)]
 pub(super) struct Notifications(Mutex<Vec<Value>>);

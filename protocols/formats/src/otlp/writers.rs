@@ -27,7 +27,7 @@ const FALLS_MIN: u32 = 6;
 const FALLS_WITHIN_MS: i64 = 600_000;
 /// Starts that are closer may be one writer's estimates of the same time.
 const START_ERROR_MS: u64 = 1500;
-
+const START_JITTER_MS: u64 = 10;
 /// A summary that begins at its previous point so many times in a row has not merely restarted.
 const RESTARTS_MIN: u32 = 3;
 
@@ -43,6 +43,8 @@ pub enum Finding {
 struct Seen {
     key: [u32; 4],
     start_ms: i64,
+    /// The last start that was another one.
+    other_start_ms: i64,
     time_ms: i64,
     value: f64,
     falls: u32,
@@ -64,8 +66,16 @@ impl Writers {
         let CounterPoint { key: [metric, attributes, resource], start_ms, time_ms, value, .. } =
             *point;
         let key = [metric, attributes, resource, labels];
-        let mut new =
-            Seen { key, start_ms, time_ms, value, falls: 0, last_fall_ms: time_ms, restarts: 0 };
+        let mut new = Seen {
+            key,
+            start_ms,
+            other_start_ms: 0,
+            time_ms,
+            value,
+            falls: 0,
+            last_fall_ms: time_ms,
+            restarts: 0,
+        };
 
         self.seen.resize(WATCHED_MAX, None);
         let hash = key.iter().fold(0, |hash, part| murmur3_32(hash, &part.to_le_bytes()));
@@ -92,10 +102,16 @@ impl Writers {
             true => new.falls = new.falls.saturating_add(1),
             false => new.last_fall_ms = old.last_fall_ms,
         }
+        let starts_apart_ms = old.start_ms.abs_diff(start_ms);
+        new.other_start_ms = if starts_apart_ms > 0 { old.start_ms } else { old.other_start_ms };
         *place = Some(new);
 
-        let starts_apart_ms = old.start_ms.abs_diff(start_ms);
-        let is_other = starts_apart_ms > START_ERROR_MS || has_fallen && starts_apart_ms > 0;
+        // Estimates alternate too, but by a rounded second or by a few milliseconds.
+        let alternates = start_ms == old.other_start_ms
+            && starts_apart_ms > START_JITTER_MS
+            && !starts_apart_ms.is_multiple_of(1000);
+        let is_other =
+            starts_apart_ms > START_ERROR_MS || alternates || has_fallen && starts_apart_ms > 0;
         let has_several =
             is_other && overlap_ms >= OVERLAP_MIN_MS || has_fallen && new.falls >= FALLS_MIN;
         has_several.then_some(Finding::SeveralWriters)
@@ -176,14 +192,18 @@ mod tests {
 
     /// Whether points of one counter, each with start, time and value, show several writers.
     fn has_several(points: impl IntoIterator<Item = (i64, i64, i64)>) -> bool {
+        has_several_in_ms(points.into_iter().map(|(start, time, n)| (start * 1000, time * 1000, n)))
+    }
+
+    fn has_several_in_ms(points: impl IntoIterator<Item = (i64, i64, i64)>) -> bool {
         let mut writers = Writers::default();
-        points.into_iter().any(|(start_s, time_s, value)| {
+        points.into_iter().any(|(start_ms, time_ms, value)| {
             let point = CounterPoint {
                 metric: String::new(),
                 job: String::new(),
                 key: [1, 2, 3],
-                start_ms: start_s * 1000,
-                time_ms: time_s * 1000,
+                start_ms,
+                time_ms,
                 value: value as f64,
                 is_summary: false,
             };
@@ -198,6 +218,10 @@ mod tests {
 
         assert!(has_several((1..20).flat_map(|n| [(10, 60 * n, 9 * n), (10, 60 * n, n)])));
         assert!(has_several((1..20).flat_map(|n| [(10, 60 * n, n), (13, 60 * n + 3, n)])));
+
+        let together =
+            |ms: i64| (1..20).flat_map(move |n| [(10, 60_000 * n, n), (10 + ms, 60_000 * n, n)]);
+        assert!(has_several_in_ms(together(20)) && !has_several_in_ms(together(2)));
 
         assert!(!has_several((1..999).map(|n| (10, 60 * n, n % 60))));
         assert!(!has_several((1..20).map(|n| (600 * n, 600 * n + 590, 5))));

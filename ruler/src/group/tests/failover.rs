@@ -373,7 +373,7 @@ fn a_backlog_has_ended_when_every_input_series_is_current() {
     let group = group("rules: [{alert: A, expr: sum(x)}]");
     let has_caught_up = || {
         let outage = START_MS + 2 * MINUTE..START_MS + 10 * MINUTE;
-        block_on(group.has_caught_up(outage, START_MS + 11 * MINUTE, &mut [].into(), &world))
+        block_on(group.has_caught_up(outage, false, START_MS + 11 * MINUTE, &mut [].into(), &world))
     };
 
     assert!(!has_caught_up());

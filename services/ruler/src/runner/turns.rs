@@ -65,6 +65,7 @@ fn surroundings(group: &LedGroup) -> Surroundings {
         has_recording_rules: group.definition.borrow().has_rules_of(RuleKind::Recording),
         is_cluster: env.outages.is_cluster(),
         is_edited: group.is_edited.get(),
+        is_discovering: (env.core.scraping)().is_discovering,
     }
 }
 
@@ -123,7 +124,9 @@ impl Performer<'_> {
 
         let state = group.state();
         let backend = group.backend();
-        let check = state.has_caught_up(start_ms..end_ms, group.env.now_ms(), complete, &backend);
+        let now_ms = group.env.now_ms();
+        let check =
+            state.has_caught_up(start_ms..end_ms, outage.has_scraped, now_ms, complete, &backend);
         group.limited(check).await
     }
 

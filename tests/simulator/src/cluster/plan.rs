@@ -64,7 +64,9 @@ pub(super) enum Scenario {
     LateSamplesAndLostDisks,
     Tier(windows::Schedule),
     Ruler(RulerScenario),
-    Pages,
+    Pages {
+        are_inputs_scraped: bool,
+    },
     Progress(ProgressScenario),
     RetentionRules,
     Deltas,
@@ -203,10 +205,11 @@ impl Plan {
         }
     }
 
-    /// Every fourth seed has a cluster, which takes much longer to run.
+    /// Every fourth seed has a cluster, which takes much longer to run. Every third one scrapes.
     pub(super) fn for_pages(seed: u64, rng: &mut Rng) -> Self {
         let nodes = if seed.is_multiple_of(4) { 3 } else { 1 };
-        Self { nodes, has_ruler: true, ..Self::scripted((Scenario::Pages, &[nodes]), rng) }
+        let scenario = Scenario::Pages { are_inputs_scraped: seed.is_multiple_of(3) };
+        Self { nodes, has_ruler: true, ..Self::scripted((scenario, &[nodes]), rng) }
     }
 
     /// Three replicas on three or five nodes. Beside a half-broken node, some also downsample.
@@ -652,8 +655,8 @@ impl Plan {
         if self.has_ruler {
             file["ruler"] = ruler::settings(self);
         }
-        if self.moves == Moves::Scripted(Scenario::Pages) {
-            ruler::pages::configure(&mut file);
+        if let Moves::Scripted(Scenario::Pages { are_inputs_scraped }) = self.moves {
+            ruler::pages::configure(&mut file, are_inputs_scraped);
         }
         if self.has_windows {
             file["coordinator"]["downsample"] =

@@ -5,6 +5,7 @@
 //! Once the faults are over, each recorded series has the right value or no value at every turn.
 
 mod alertmanager;
+mod exporters;
 mod model;
 pub(super) mod pages;
 pub(super) mod scenarios;

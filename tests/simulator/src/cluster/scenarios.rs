@@ -66,7 +66,7 @@ pub(super) async fn play(sim: &Rc<Simulation>, scenario: Scenario) {
         Scenario::StatsdTakeovers => statsd::takeovers(stage).await,
         Scenario::Ruler(scenario) => Box::pin(scenario.play(sim)).await,
         Scenario::Progress(scenario) => Box::pin(scenario.play(sim)).await,
-        Scenario::Pages
+        Scenario::Pages { .. }
         | Scenario::RetentionRules
         | Scenario::Deltas
         | Scenario::Scraping

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests put files into any state")]
 
 mod directories;
+mod logs;
 
 use super::file::{write_checksum, write_signed};
 use super::*;

@@ -1,14 +1,15 @@
 //! Counts what a pager gets while rules are edited and nodes fail.
 //!
 //! A run has a few steps. In each, one fault happens, and meanwhile the condition of one target may
-//! change. The next step begins when all rules have seen that.
+//! change. The next step begins when all rules have seen that. The inputs come from a sender that
+//! retries, or the nodes scrape them, so that every outage leaves a gap.
 //!
 //! Always holds: an alert has one page or resolution for each change of its condition, as it would
 //! on one undisturbed node.
 
 use super::model::{FAILING, Output};
 use super::sender::{Sender, TARGETS};
-use super::{CONFIG, RECOVERY_TIMEOUT, alertmanager, groups, parse_time_ms};
+use super::{CONFIG, RECOVERY_TIMEOUT, alertmanager, exporters, groups, parse_time_ms};
 use crate::cluster::network::Cuts;
 use crate::cluster::readers::list;
 use crate::cluster::{Event, Simulation, admin, now_ms, until, within};
@@ -23,13 +24,20 @@ const STEPS: usize = 2;
 const GROUPS: u64 = 5;
 const LOOKBACK_MS: u64 = 15_000;
 const RESEND_DELAY_MS: u64 = 10_000;
-const QUERY_OFFSET_MS: i64 = 2_000;
 /// Alerts expire in a longer one, whatever the nodes do afterwards.
 const DOWNTIME_MS_MAX: u64 = 22_000;
 /// The alerts that fire while the level of either replica is up.
 const ALERTS: [&str; 5] = ["Relabeled", "Duplicate", "Rate", "Chained", "History"];
 
-fn rules() -> Vec<Value> {
+/// Scrapes need more, since nodes take three seconds to notice that the owner of a target is dead.
+const fn query_offset_ms(are_inputs_scraped: bool) -> i64 {
+    if are_inputs_scraped { 4_000 } else { 2_000 }
+}
+
+fn rules(are_inputs_scraped: bool) -> Vec<Value> {
+    // A single scrape that is missing leaves the shorter range without a rate.
+    let range = if are_inputs_scraped { "4500ms" } else { "14s" };
+    let rate = format!("max by (shift) (level and rate(level[{range}])) > 0");
     let of_replica = |name| format!("max by (shift) (level{{replica='{name}'}}) > 0");
     vec![
         json!({ "record": "first", "expr": "max by (shift) (level)" }),
@@ -37,20 +45,26 @@ fn rules() -> Vec<Value> {
         json!({ "alert": "Relabeled", "expr": "level > 0" }),
         json!({ "alert": "Duplicate", "expr": of_replica("a") }),
         json!({ "alert": "Duplicate", "expr": of_replica("b") }),
-        json!({ "alert": "Rate", "expr": "max by (shift) (level and rate(level[14s])) > 0" }),
+        json!({ "alert": "Rate", "expr": rate }),
         json!({ "alert": "Chained", "expr": "second > 0", "for": "3s" }),
         json!({ "alert": "History", "expr": "first > 0 and rate(first[16s])" }),
         json!({ "alert": "Absent", "expr": "absent(level)" }),
+        json!({ "record": "lacking", "expr": "absent_over_time(level[10s])" }),
+        json!({ "alert": "Recorded", "expr": "max_over_time(lacking[1m])" }),
     ]
 }
 
 /// Adds the settings of these runs to a node's file.
-pub(in crate::cluster) fn configure(file: &mut Value) {
+pub(in crate::cluster) fn configure(file: &mut Value, are_inputs_scraped: bool) {
+    let offset_ms = query_offset_ms(are_inputs_scraped);
     file["coordinator"]["lookbackDuration"] = json!(format!("{LOOKBACK_MS}ms"));
     file["ruler"]["resendDelay"] = json!(format!("{RESEND_DELAY_MS}ms"));
-    file["global"]["rule_query_offset"] = json!(format!("{QUERY_OFFSET_MS}ms"));
+    file["global"]["rule_query_offset"] = json!(format!("{offset_ms}ms"));
     file["alerting"]["alert_relabel_configs"] =
-        json!([{ "action": "labeldrop", "regex": "replica" }]);
+        json!([{ "action": "labeldrop", "regex": "replica|job|instance" }]);
+    if are_inputs_scraped {
+        file["scrape_configs"] = json!([exporters::job()]);
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +72,8 @@ enum Fault {
     Edit,
     Downtime,
     Pause,
+    /// The monotonic clock stands still, and the wall clock jumps.
+    Suspend,
     Kill,
     Partition,
     /// The node reaches no Alertmanager either.
@@ -67,25 +83,35 @@ enum Fault {
 
 struct Run<'a> {
     sim: &'a Simulation,
-    sender: Sender,
+    are_inputs_scraped: bool,
+    sender: Rc<Sender>,
     /// The group of each rule.
     places: RefCell<Vec<u64>>,
     /// How often the condition of each target has changed.
     changes: [Cell<usize>; TARGETS],
 }
 
-pub(in crate::cluster) async fn play(sim: &Rc<Simulation>) {
+pub(in crate::cluster) async fn play(sim: &Rc<Simulation>, are_inputs_scraped: bool) {
+    let sender = Rc::new(Sender::default());
+    spawn(exporters::listen(Rc::clone(&sender)));
     spawn(alertmanager::listen(Rc::clone(sim)));
     if !sim.plan.is_standalone() {
         admin::create(sim).await;
     }
     until("the node is not ready", async || sim.machines[0].ready().await).await;
 
-    let places = RefCell::new(rules().iter().map(|_| sim.below(GROUPS)).collect());
-    let run = Run { sim, sender: Sender::default(), places, changes: Default::default() };
+    let places =
+        RefCell::new(rules(are_inputs_scraped).iter().map(|_| sim.below(GROUPS)).collect());
+    let run = Run { sim, are_inputs_scraped, sender, places, changes: Default::default() };
     (0..TARGETS).for_each(|target| run.toggle(target, 0));
     run.toggle(0, 1);
-    race(race(Box::pin(run.sender.run(sim)), run.watch()), Box::pin(run.steps())).await;
+    let send = async {
+        if !are_inputs_scraped {
+            Box::pin(run.sender.run(sim)).await;
+        }
+        std::future::pending::<()>().await;
+    };
+    race(race(send, run.watch()), Box::pin(run.steps())).await;
 
     for node in &sim.machines {
         sim.end(node, None).await;
@@ -94,11 +120,13 @@ pub(in crate::cluster) async fn play(sim: &Rc<Simulation>) {
 
 impl Run<'_> {
     async fn steps(&self) {
-        use Fault::{Downtime, Edit, Isolation, Kill, NoQuorum, Partition, Pause};
+        use Fault::{Downtime, Edit, Isolation, Kill, NoQuorum, Partition, Pause, Suspend};
         let sim = self.sim;
         let faults: &[_] = match sim.plan.is_standalone() {
-            true => &[Edit, Edit, Downtime, Downtime, Pause],
-            false => &[Edit, Downtime, Pause, Kill, Partition, Partition, Isolation, NoQuorum],
+            true => &[Edit, Edit, Downtime, Downtime, Pause, Suspend],
+            false => {
+                &[Edit, Downtime, Pause, Suspend, Kill, Partition, Partition, Isolation, NoQuorum]
+            }
         };
 
         sim.pause(5_000, 6_000).await;
@@ -155,6 +183,10 @@ impl Run<'_> {
                 sim.world.pause(node.id, Duration::from_millis(downtime_ms));
                 sim.pause(downtime_ms, downtime_ms).await;
             }
+            Fault::Suspend => {
+                sim.world.suspend(node.id, Duration::from_millis(downtime_ms));
+                sim.pause(downtime_ms, downtime_ms).await;
+            }
             Fault::Kill => {
                 sim.end_somehow(node).await;
                 sim.pause(0, downtime_ms).await;
@@ -180,7 +212,7 @@ impl Run<'_> {
     /// Takes two requests in either order, as it does for users.
     async fn move_rule(&self) {
         let sim = self.sim;
-        let rule = sim.below(rules().len() as u64) as usize;
+        let rule = sim.below(self.places.borrow().len() as u64) as usize;
         let to = sim.below(GROUPS);
         let from = std::mem::replace(&mut self.places.borrow_mut()[rule], to);
         tracing::info!("rule {rule} moves from group {from} to {to}");
@@ -193,7 +225,7 @@ impl Run<'_> {
 
     /// Replaces a group, perhaps with another interval, or deletes it if it has no rules.
     async fn store(&self, group: u64) {
-        let placed = rules().into_iter().zip(self.places.borrow().clone());
+        let placed = rules(self.are_inputs_scraped).into_iter().zip(self.places.borrow().clone());
         let rules = Vec::from_iter(placed.filter_map(|(rule, of)| (of == group).then_some(rule)));
         let interval = *self.sim.one_of(&["2s", "3s"]);
         let body = json!({ "name": format!("g{group}"), "interval": interval, "rules": rules });
@@ -207,7 +239,7 @@ impl Run<'_> {
 
     /// Waits until all rules have seen the present levels, and the pager has been told.
     async fn settle(&self) {
-        let after_ms = now_ms() + QUERY_OFFSET_MS + 1_000;
+        let after_ms = now_ms() + query_offset_ms(self.are_inputs_scraped) + 2_000;
         let is_current = |rule: &&Value| {
             rule["lastError"].is_null() && parse_time_ms(&rule["lastEvaluation"]) > after_ms
         };

@@ -3,7 +3,7 @@
 use super::*;
 use serde_json::{Value, json};
 
-fn edit_meta(block: &Path, edit: impl FnOnce(&mut Value)) {
+pub(super) fn edit_meta(block: &Path, edit: impl FnOnce(&mut Value)) {
     let path = block.join("meta.json");
     let mut json = serde_json::from_slice(&fs::read(&path).expect("a block")).expect("JSON");
     edit(&mut json);
@@ -93,30 +93,10 @@ fn a_deletion_changes_the_version_of_a_part() {
 }
 
 #[test]
-fn samples_in_the_wal_are_pointed_out() {
+fn a_wrong_directory_is_pointed_out() {
     let dir = TempDir::in_memory("tsdb");
     let error = || read(dir.path()).unwrap_err().to_string();
     assert!(error().contains("it has no TSDB blocks; name a data directory"), "{}", error());
     write_one(&dir.path().join("data"), &[("a", "b")], &[1], 1.0);
     assert!(error().contains("/data has; import that directory"), "{}", error());
-    fs::create_dir(dir.path().join("wal")).unwrap();
-    fs::write(dir.path().join("wal/00000000"), "a record").unwrap();
-    assert!(error().contains("all data is in the WAL") && error().contains("tsdb/snapshot"));
-    named(&dir, "a");
-    let warnings = |times_ms| read_selected(dir.path(), &|_| true, times_ms).unwrap().warnings;
-    let [warning] = &warnings(ALL_TIMES)[..] else { panic!("one warning") };
-    assert!(warning.contains("only in the WAL") && warning.contains("tsdb/snapshot"), "{warning}");
-    assert!(warnings(0..=1).is_empty(), "the block has all that is wanted");
-
-    let later = write_one(dir.path(), &[("n", "ended")], &[9], 1.0);
-    assert!(warnings(0..=5).is_empty());
-    for hint in ["from-stale-series", "from-out-of-order"] {
-        edit_meta(&later, |meta| meta["compaction"]["hints"] = json!([hint]));
-        assert_eq!(warnings(0..=5).len(), 1, "the WAL has other samples of a block {hint}");
-    }
-
-    fs::create_dir(dir.path().join("wbl")).unwrap();
-    fs::write(dir.path().join("wbl/00000000"), "a record").unwrap();
-    let [warning] = &warnings(0..=1)[..] else { panic!("one warning") };
-    assert!(warning.contains("out-of-order") && warning.contains("a snapshot lacks"), "{warning}");
 }

@@ -1,0 +1,350 @@
+//! Finds out whether a rule would read a time in which nobody has scraped its targets.
+//!
+//! No sender delivers such a time later, and the node's own absence is no evidence about a target.
+//! Say a target is scraped every 10 s, the node is down from 100 to 200 s, and scrapes again at 205
+//! and 215 s. Queries with `rate(x[1m])` then have these doubts:
+//!
+//! | time of the query | doubt | recording rule | alerts of that target |
+//! |---|---|---|---|
+//! | 110 to 215 s | [`Doubt::Unscraped`] | writes nothing | stay as they are |
+//! | 215 to 255 s | [`Doubt::Incomplete`] | runs | may fire, and do not resolve |
+//!
+//! Gaps are read from the series `up`, so every leader of a group finds the same ones.
+//!
+//! Always holds: doubts end a bounded time after scraping should have resumed, also if it has not.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use m3_metric::go_regex::Budget;
+use m3_metric::value::Element;
+use m3_metric::{Labels, MatchOp, Matcher};
+
+use super::alert::Doubt;
+use super::evaluator::Evaluator;
+use super::series::selector_text;
+use super::sources::{Source, sources};
+use super::{Backend, Definition, RuleError};
+use crate::compiled::CompiledRule;
+use crate::index::Patterns;
+use crate::limits::{INCOMPLETE_MS_MAX, PRODUCERS_WORK_MAX};
+use crate::scraped::{Scraping, Target, job_and_instance, key, key_of};
+
+/// The time for a target's new owner to learn of it, and for a scrape to be stored.
+const HANDOVER_MS: i64 = 7_000;
+/// A scrape may be late by 1/N of its interval.
+const LATE_PART: i64 = 10;
+/// A window is incomplete if it lacks more than 1/N of its scrapes.
+const INCOMPLETE_PART: i64 = 20;
+/// The targets that are visited between two pauses.
+const SLICE_TARGETS: usize = 512;
+
+/// A number for each target, by its key.
+type ByTarget = Rc<BTreeMap<u64, f64>>;
+
+/// The doubts about the series of one selector.
+#[derive(Default)]
+struct SeriesDoubts {
+    /// By the keys of the targets, and by those of only a job or only an instance.
+    by_key: BTreeMap<u64, Doubt>,
+    worst: Doubt,
+}
+
+impl SeriesDoubts {
+    fn raise(&mut self, key: u64, doubt: Doubt) {
+        let known = self.by_key.entry(key).or_default();
+        *known = doubt.max(*known);
+        self.worst = doubt.max(self.worst);
+    }
+}
+
+/// The doubts about the result of a rule.
+#[derive(Default)]
+pub(super) struct Doubts {
+    of_selectors: Vec<SeriesDoubts>,
+    /// Whether a target that may matter has never been scraped.
+    pub(super) lacks_first_scrape: bool,
+}
+
+impl Doubts {
+    pub(super) fn worst(&self) -> Doubt {
+        self.of_selectors.iter().map(|one| one.worst).max().unwrap_or_default()
+    }
+
+    /// An alert that names its target or job depends on no other one that the same selector has.
+    pub(super) fn of(&self, alert: &Labels) -> Doubt {
+        let of_selector =
+            |one: &SeriesDoubts| one.by_key.get(&key_of(alert)).copied().unwrap_or(one.worst);
+        self.of_selectors.iter().map(of_selector).max().unwrap_or_default()
+    }
+}
+
+/// The targets whose scrapes a selector would lack, if it had their series.
+#[derive(Default)]
+struct Lacking<'a> {
+    by_key: BTreeMap<u64, Doubt>,
+    /// Those that have no scrape within the outage tolerance, so that their series are unknown.
+    unknown: Vec<&'a Target>,
+    /// The worst doubt about one whose series have other labels.
+    of_renaming: Doubt,
+    /// How long ago the last scrape of an unscraped one was, at most, and at least if it renames.
+    age_ms_max: i64,
+    renaming_age_ms_min: Option<i64>,
+}
+
+/// What one turn has found out about the scrapes.
+pub(super) struct Gaps<'a, B> {
+    group: &'a Definition,
+    backend: &'a B,
+    turn_ms: i64,
+    scraping: &'a Scraping,
+    /// The results of queries for `up`, by their text and time.
+    known: BTreeMap<(String, i64), ByTarget>,
+}
+
+impl<'a, B: Backend> Gaps<'a, B> {
+    /// `None` if nothing is scraped, or if that has been going on for long.
+    pub(super) fn new(group: &'a Definition, turn_ms: i64, backend: &'a B) -> Option<Self> {
+        let scraping = backend.scraping().filter(|all| !all.targets.by_key.is_empty())?;
+        let gaps = Self { group, backend, turn_ms, scraping, known: BTreeMap::new() };
+        (turn_ms - group.offset_ms < gaps.all_scraped_ms() + INCOMPLETE_MS_MAX).then_some(gaps)
+    }
+
+    /// When scraping should have resumed for the targets of a job that runs since this uptime.
+    fn resumed_ms(&self, since_ms: i64) -> i64 {
+        self.backend.start_ms() + self.scraping.resumed_ms.max(since_ms)
+    }
+
+    /// When every target should have two scrapes again.
+    fn all_scraped_ms(&self) -> i64 {
+        let all = &self.scraping.targets;
+        self.resumed_ms(all.since_ms) + 2 * all.interval_ms + all.timeout_ms + HANDOVER_MS
+    }
+
+    /// It looks for [`Doubt::Incomplete`] only if an alert `may_resolve`.
+    pub(super) async fn doubts(
+        &mut self,
+        rule: &Arc<CompiledRule>,
+        may_resolve: bool,
+    ) -> Result<Doubts, RuleError> {
+        match Box::pin(self.find_doubts(rule, may_resolve)).await {
+            // The rule's own query may be within a limit that these exceed.
+            Err(error) if !error.is_transient() => Ok(Doubts::default()),
+            outcome => outcome,
+        }
+    }
+
+    async fn find_doubts(
+        &mut self,
+        rule: &Arc<CompiledRule>,
+        may_resolve: bool,
+    ) -> Result<Doubts, RuleError> {
+        let time_ms = self.turn_ms - self.group.offset_ms;
+        let mut doubts = Doubts::default();
+
+        for source in sources(self.group, rule, time_ms, &self.backend.rules()) {
+            let reach_ms = if may_resolve { source.reach_ms } else { 0 };
+            if source.time_ms >= self.all_scraped_ms() + reach_ms.min(INCOMPLETE_MS_MAX) {
+                continue;
+            }
+
+            let lacking = self.lacking(&source, reach_ms).await?;
+            let lacks_first_scrape = self.may_lack_series(&source, &lacking.unknown).await?;
+            if lacks_first_scrape || !lacking.by_key.is_empty() {
+                let of_series = self.of_series(&source, &lacking, lacks_first_scrape).await?;
+                doubts.of_selectors.push(of_series);
+                doubts.lacks_first_scrape |= lacks_first_scrape;
+            }
+        }
+        Ok(doubts)
+    }
+
+    /// Windows are checked for completeness only if `reach_ms` is not zero.
+    async fn lacking(&mut self, source: &Source, reach_ms: i64) -> Result<Lacking<'a>, RuleError> {
+        let time_ms = source.time_ms;
+        let window = source.window();
+        let reach_ms = reach_ms.min(self.group.tolerance_ms());
+        let scraping = self.scraping;
+
+        let last_ms = self.last_scrapes(time_ms).await?;
+        let in_range = self.count_scrapes(window.growth_range_ms, time_ms).await?;
+        let in_reach = self.count_scrapes(reach_ms, time_ms).await?;
+        let before = match reach_ms {
+            0 => ByTarget::default(),
+            _ => self.last_scrapes(time_ms.min(self.resumed_ms(scraping.targets.since_ms))).await?,
+        };
+
+        let mut lacking = Lacking::default();
+        for (number, (key, target)) in scraping.targets.by_key.iter().enumerate() {
+            if number % SLICE_TARGETS == 0 {
+                self.backend.pause().await;
+            }
+
+            let Target { interval_ms, timeout_ms, since_ms, .. } = *target;
+            let resumed_ms = self.resumed_ms(since_ms);
+            let first_by_ms = resumed_ms + interval_ms + timeout_ms + HANDOVER_MS;
+            let Some(last_ms) = last_ms.get(key).map(|seconds| (seconds * 1000.0).round() as i64)
+            else {
+                lacking.unknown.extend((time_ms < first_by_ms).then_some(target));
+                continue;
+            };
+
+            let count = |counts: &ByTarget| counts.get(key).map_or(0, |count| *count as i64);
+            let age_ms = time_ms - last_ms;
+            let lacks_last = age_ms > interval_ms + interval_ms / LATE_PART
+                && last_ms < resumed_ms
+                && time_ms < first_by_ms;
+            let lacks_second = count(&in_range) < 2
+                && window.growth_range_ms >= 2 * interval_ms
+                && (resumed_ms - HANDOVER_MS..first_by_ms + interval_ms).contains(&time_ms);
+            let expected = reach_ms / interval_ms.max(1);
+            let lacks_many = (expected - count(&in_reach)) * INCOMPLETE_PART > expected
+                && before.contains_key(key)
+                && time_ms < first_by_ms + reach_ms.min(INCOMPLETE_MS_MAX);
+
+            if lacks_last || lacks_second {
+                lacking.add(*key, target, Doubt::Unscraped, age_ms);
+            } else if lacks_many {
+                lacking.add(*key, target, Doubt::Incomplete, age_ms);
+            }
+        }
+        Ok(lacking)
+    }
+
+    /// Whether one of the `unknown` targets may be the first to deliver a series for the selector.
+    async fn may_lack_series(
+        &self,
+        source: &Source,
+        unknown: &[&Target],
+    ) -> Result<bool, RuleError> {
+        let of_tenant = |(name, value)| Matcher::new(MatchOp::Equal, name, value);
+        let mut matchers = source.selector().to_vec();
+        matchers.extend(self.group.tenant.iter().map(of_tenant));
+        let budget = Budget::default();
+        budget.set(PRODUCERS_WORK_MAX);
+        let mut patterns = Patterns::new(&budget);
+
+        for some in unknown.chunks(SLICE_TARGETS) {
+            self.backend.pause().await;
+            let found = some.iter().find(|target| {
+                let value = |matcher: &Matcher| target.labels.get(&matcher.name);
+                target.may_rename || matchers.iter().all(|one| patterns.may_accept(one, value(one)))
+            });
+
+            if let Some(target) = found {
+                let time_ms = source.time_ms.min(self.resumed_ms(target.since_ms));
+                let range_ms = self.group.settings.lookback_ms;
+                return Ok(self.series(source, range_ms, time_ms).await?.is_empty());
+            }
+        }
+        Ok(false)
+    }
+
+    /// Finds out which of the `lacking` targets have series for the selector.
+    async fn of_series(
+        &self,
+        source: &Source,
+        lacking: &Lacking<'_>,
+        lacks_first_scrape: bool,
+    ) -> Result<SeriesDoubts, RuleError> {
+        let targets = &self.scraping.targets;
+        let range_ms = lacking.age_ms_max + self.group.settings.lookback_ms;
+        let all = self.series(source, range_ms, source.time_ms).await?;
+
+        // A series that has a later sample than the unscraped targets is some sender's.
+        let current = match lacking.renaming_age_ms_min {
+            Some(age_ms) => self.series(source, age_ms.max(1), source.time_ms).await?,
+            None => Vec::new(),
+        };
+        let current = BTreeSet::from_iter(current.iter().map(|one| key_of(&one.labels)));
+
+        let of_unknown = if lacks_first_scrape { Doubt::Unscraped } else { Doubt::None };
+        let mut doubts = SeriesDoubts { worst: of_unknown, ..SeriesDoubts::default() };
+        for some in all.chunks(SLICE_TARGETS) {
+            self.backend.pause().await;
+            for Element { labels, .. } in some {
+                let own = key_of(labels);
+                let doubt = match lacking.by_key.get(&own) {
+                    Some(doubt) => *doubt,
+                    None if targets.by_key.contains_key(&own) => Doubt::None,
+                    None if current.contains(&own) => lacking.of_renaming.min(Doubt::Incomplete),
+                    None => lacking.of_renaming,
+                };
+
+                let [job, instance] = job_and_instance(labels);
+                doubts.raise(own, doubt);
+                doubts.raise(key("", instance), doubt);
+                doubts.raise(key(job, ""), doubt.max(of_unknown));
+            }
+        }
+
+        doubts.by_key.remove(&key("", ""));
+        Ok(doubts)
+    }
+
+    /// The jobs and instances that have a sample for the selector in a window.
+    async fn series(
+        &self,
+        source: &Source,
+        range_ms: i64,
+        time_ms: i64,
+    ) -> Result<Vec<Element>, RuleError> {
+        let selector = selector_text(source.selector());
+        let expr = format!("count by (job, instance) (last_over_time({selector}[{range_ms}ms]))");
+        self.read(&expr, time_ms).await
+    }
+
+    /// The time of each target's last scrape, in seconds.
+    async fn last_scrapes(&mut self, time_ms: i64) -> Result<ByTarget, RuleError> {
+        const FUNCTION: &str = "ts_of_last_over_time";
+        let recent = self.of_up(FUNCTION, self.group.settings.lookback_ms, time_ms).await?;
+        if self.scraping.targets.by_key.keys().all(|key| recent.contains_key(key)) {
+            return Ok(recent);
+        }
+        self.of_up(FUNCTION, self.group.tolerance_ms(), time_ms).await
+    }
+
+    async fn count_scrapes(&mut self, range_ms: i64, time_ms: i64) -> Result<ByTarget, RuleError> {
+        match range_ms.min(self.group.tolerance_ms()) {
+            ..=0 => Ok(ByTarget::default()),
+            range_ms => self.of_up("count_over_time", range_ms, time_ms).await,
+        }
+    }
+
+    async fn of_up(
+        &mut self,
+        function: &str,
+        range_ms: i64,
+        time_ms: i64,
+    ) -> Result<ByTarget, RuleError> {
+        let query = (format!("min by (job, instance) ({function}(up[{range_ms}ms]))"), time_ms);
+        if let Some(known) = self.known.get(&query) {
+            return Ok(Rc::clone(known));
+        }
+
+        let elements = self.read(&query.0, time_ms).await?;
+        let values = Rc::new(elements.iter().map(|one| (key_of(&one.labels), one.value)).collect());
+        Ok(Rc::clone(self.known.entry(query).or_insert(values)))
+    }
+
+    async fn read(&self, expr: &str, time_ms: i64) -> Result<Vec<Element>, RuleError> {
+        Evaluator::of_state(self.group, self.turn_ms, self.backend).vector(expr, time_ms).await
+    }
+}
+
+impl Lacking<'_> {
+    fn add(&mut self, key: u64, target: &Target, doubt: Doubt, age_ms: i64) {
+        self.by_key.insert(key, doubt);
+        if target.may_rename {
+            self.of_renaming = self.of_renaming.max(doubt);
+        }
+
+        if doubt == Doubt::Unscraped {
+            self.age_ms_max = self.age_ms_max.max(age_ms);
+            if target.may_rename && self.renaming_age_ms_min.is_none_or(|ms| age_ms < ms) {
+                self.renaming_age_ms_min = Some(age_ms);
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! What rules need to know of the targets that the node, or its cluster, scrapes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use m3_metric::Labels;
+
+use crate::compiled::hash;
+
+#[derive(Debug)]
+pub struct Target {
+    pub labels: Labels,
+    pub interval_ms: i64,
+    pub timeout_ms: i64,
+    /// The uptime since which its job has had its present definition and its first targets.
+    pub since_ms: i64,
+    /// Whether its series may have another `job` or `instance` than its `up`.
+    pub may_rename: bool,
+}
+
+/// Identifies a target by its `job` and `instance`. A missing label counts as empty.
+pub(crate) fn key_of(labels: &Labels) -> u64 {
+    let [job, instance] = job_and_instance(labels);
+    key(job, instance)
+}
+
+pub(crate) fn job_and_instance(labels: &Labels) -> [&str; 2] {
+    ["job", "instance"].map(|name| labels.get(name).unwrap_or_default())
+}
+
+pub(crate) fn key(job: &str, instance: &str) -> u64 {
+    hash(&(job, instance))
+}
+
+#[derive(Debug, Default)]
+pub struct Targets {
+    /// Of several with one key, that with the longest interval.
+    pub(crate) by_key: BTreeMap<u64, Target>,
+    /// The greatest values of any target.
+    pub(crate) interval_ms: i64,
+    pub(crate) timeout_ms: i64,
+    pub(crate) since_ms: i64,
+}
+
+impl FromIterator<Target> for Targets {
+    fn from_iter<I: IntoIterator<Item = Target>>(targets: I) -> Self {
+        let mut all = Self::default();
+        for target in targets {
+            all.interval_ms = all.interval_ms.max(target.interval_ms);
+            all.timeout_ms = all.timeout_ms.max(target.timeout_ms);
+            all.since_ms = all.since_ms.max(target.since_ms);
+
+            let key = key_of(&target.labels);
+            if all.by_key.get(&key).is_none_or(|other| other.interval_ms < target.interval_ms) {
+                all.by_key.insert(key, target);
+            }
+        }
+        all
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Scraping {
+    pub targets: Arc<Targets>,
+    /// The last uptime at which scrapes may have been missing: the end of an outage of this node,
+    /// or when targets have moved between nodes.
+    pub resumed_ms: i64,
+    /// Whether some discovery has yet to succeed for the first time.
+    pub is_discovering: bool,
+}

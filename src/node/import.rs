@@ -1,0 +1,224 @@
+//! Imports the data directory of the Prometheus that this node replaces (`import.prometheus`).
+//!
+//! Scraping begins at once. The import makes several passes, newest first, and each rule runs as
+//! soon as its range is there. So the alerts of Prometheus continue within seconds, and a rule on
+//! five minutes does not wait for years of history.
+//!
+//! Invariant: the directory is only read. A pass that has ended is not repeated after a restart.
+
+mod reader;
+
+use super::control_plane::ControlPlane;
+use super::core::Core;
+use m3_config::Config;
+use m3_coordinator::{IngestRequest, Traffic};
+use m3_io::{blocking, helper, time};
+use m3_metric::time::NS_PER_MS;
+use m3_metric::{RejectedSamples, WriteBatch};
+use m3_migration::{MigrationError, PrometheusSource};
+use m3_state::import::Imported;
+use m3_status::problems::Topic;
+use reader::{Message, Pass};
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// In the node's own store.
+const RECORD_KEY: &str = "import/prometheus";
+const HOUR_MS: i64 = 3_600_000;
+/// How far the passes after that for alerts reach back: a little beyond the usual ranges of rules,
+/// which are minutes, a day, a week and a month. The last pass has all that is older.
+const AGES_MS: [i64; 4] = [HOUR_MS / 2, 25 * HOUR_MS, 8 * 24 * HOUR_MS, 32 * 24 * HOUR_MS];
+const PASSES: usize = AGES_MS.len() + 2;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// After so long without progress, rules no longer wait: a false page is better than none at all.
+const STALLED_MAX: Duration = Duration::from_secs(180);
+
+#[derive(Debug, thiserror::Error)]
+#[error("--import.prometheus (import.prometheus) cannot be imported: {0}")]
+pub struct ImportError(MigrationError);
+
+/// Rejects a wrong directory at the first start. Later, it may have been imported and removed.
+pub fn check_import(config: &Config) -> Result<(), ImportError> {
+    let Some(dir) = &config.import_prometheus else { return Ok(()) };
+    let entries = blocking::list_dir(&config.data_dir).unwrap_or_default();
+    if entries.iter().any(|entry| entry.name != "lost+found") {
+        return Ok(());
+    }
+    PrometheusSource::new(dir).check().map_err(ImportError)
+}
+
+/// What is stored after each pass.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Record {
+    dir: PathBuf,
+    /// The time from which [`AGES_MS`] count.
+    begun_ms: i64,
+    passes: usize,
+    stored: u64,
+    /// What is left out, of which the last case is shown.
+    loss: Option<String>,
+}
+
+impl Record {
+    /// The time from which on all samples are imported after so many passes.
+    fn since_ms(&self, passes: usize) -> Option<i64> {
+        AGES_MS.get(passes.checked_sub(2)?).map(|age_ms| self.begun_ms - age_ms)
+    }
+
+    fn imported(&self) -> Imported {
+        match self.passes {
+            0 => Imported::Nothing,
+            1 => Imported::Alerts,
+            passes => self.since_ms(passes).map_or(Imported::All, Imported::Since),
+        }
+    }
+
+    fn next_pass(&self, config: &Config) -> Pass {
+        if self.passes == 0 {
+            let tolerance_ms = config.ruler.outage_tolerance.as_millis() as i64;
+            return Pass {
+                has_only_alerts: true,
+                times_ms: self.begun_ms - tolerance_ms..=i64::MAX,
+            };
+        }
+
+        let first_ms = self.since_ms(self.passes + 1).unwrap_or(i64::MIN);
+        let last_ms = self.since_ms(self.passes).map_or(i64::MAX, |ms| ms - 1);
+        Pass { has_only_alerts: false, times_ms: first_ms..=last_ms }
+    }
+}
+
+struct Import<'a> {
+    core: &'a Core,
+    record: Record,
+    /// Since when it has made no progress.
+    stalled: Option<time::Monotonic>,
+    are_rules_released: bool,
+}
+
+pub(super) async fn run(core: &Core, control_plane: &ControlPlane) {
+    let config = &core.shared.settings.config;
+    let Some(dir) = config.import_prometheus.clone() else { return };
+    let store = control_plane.own_store();
+
+    let stored = store.get(RECORD_KEY).await.ok().flatten();
+    let stored = stored.and_then(|stored| serde_json::from_slice::<Record>(&stored.value).ok());
+    let begun_ms = core.coordinator.now_ns() / NS_PER_MS;
+    let new = Record { dir: dir.clone(), begun_ms, passes: 0, stored: 0, loss: None };
+    let record = stored.filter(|record| record.dir == dir).unwrap_or(new);
+    let mut import = Import { core, record, stalled: None, are_rules_released: false };
+
+    import.publish();
+    while import.record.passes < PASSES {
+        if let Err(why) = import.read_pass(&dir).await {
+            import.wait_after(&why).await;
+            continue;
+        }
+
+        import.record.passes += 1;
+        import.publish();
+        // Without the record, a restart only repeats the pass.
+        let json = serde_json::to_vec(&import.record).unwrap_or_default();
+        let _ = store.set(RECORD_KEY, json).await;
+    }
+}
+
+impl Import<'_> {
+    /// Tells the rules and the operator how far it is.
+    fn publish(&mut self) {
+        let Record { dir, passes, stored, loss, .. } = &self.record;
+        let dir = dir.display();
+        let imported = self.record.imported();
+        let for_rules = if self.are_rules_released { Imported::All } else { imported };
+        self.core.shared.import.set(for_rules);
+
+        match imported {
+            Imported::All => tracing::info!(stored, "the history in {dir} is imported"),
+            _ => tracing::info!(stored, "importing {dir}: pass {} of {PASSES}", passes + 1),
+        }
+        let problem = |why| {
+            format!(
+                "the import of {dir} has left out samples: {why}. To import them, use m3ring \
+                 import prometheus; to end this report, remove import.prometheus"
+            )
+        };
+        self.core.problems.set(Topic::Rules, "imported", loss.as_ref().map(problem));
+        self.note_progress();
+    }
+
+    fn note_progress(&mut self) {
+        if self.stalled.take().is_some() {
+            self.core.problems.set(Topic::Rules, "import", None);
+        }
+    }
+
+    async fn wait_after(&mut self, why: &str) {
+        let stalled = *self.stalled.get_or_insert_with(time::now);
+        if time::now().since(stalled) >= STALLED_MAX {
+            self.are_rules_released = true;
+            self.core.shared.import.set(Imported::All);
+        }
+
+        let rules = if self.are_rules_released { "run without it" } else { "wait for it" };
+        let dir = self.record.dir.display();
+        let text = format!("the import of {dir} cannot go on, and rules {rules}: {why}");
+        self.core.problems.set(Topic::Rules, "import", Some(text));
+        time::sleep(RETRY_AFTER).await;
+    }
+
+    /// Fails if the pass has to be repeated.
+    async fn read_pass(&mut self, dir: &Path) -> Result<(), String> {
+        let pass = self.record.next_pass(&self.core.shared.settings.config);
+        let is_counted = !pass.has_only_alerts;
+        let dir = dir.to_owned();
+        let (sender, messages) = flume::bounded(1);
+        let read = helper::run("import", move || reader::read(&dir, &pass, sender));
+        let read = read.map_err(|error| error.to_string())?;
+
+        loop {
+            match time::timeout(STALLED_MAX, messages.recv_async()).await {
+                Ok(Ok(Message::Samples(batch))) => {
+                    let stored = self.write(&batch).await;
+                    self.record.stored += if is_counted { stored } else { 0 };
+                }
+                Ok(Ok(Message::Loss(why))) => self.record.loss = Some(why),
+                Ok(Ok(Message::Progress)) => self.note_progress(),
+                Ok(Err(flume::RecvError::Disconnected)) => break,
+                Err(_) => self.wait_after("reading it does not return").await,
+            }
+        }
+        read.await.map_err(|_| "its thread has panicked".to_owned())?
+    }
+
+    /// Retries until the node has stored or rejected all samples. Returns how many it has stored.
+    async fn write(&mut self, batch: &WriteBatch) -> u64 {
+        let core = self.core;
+        let request = IngestRequest { traffic: Traffic::Import, ..IngestRequest::default() };
+        loop {
+            let Some(pass) = core.served.enter() else { return std::future::pending().await };
+            // Relabeling changes a batch, which a retry must not repeat.
+            let written = core.coordinator.writer.ingest(request, &mut batch.clone()).await;
+            drop(pass);
+
+            let outcome = match written {
+                Ok(stored) => stored.unwrap_or_else(|panicked| panic!("{panicked}")),
+                Err(error) => {
+                    self.wait_after(&error.to_string()).await;
+                    continue;
+                }
+            };
+            if let Some(why) = outcome.retryable.last.or(outcome.unavailable.last) {
+                self.wait_after(&why).await;
+                continue;
+            }
+
+            for RejectedSamples { last, .. } in [outcome.bad, outcome.exhausted] {
+                self.record.loss = last.or(self.record.loss.take());
+            }
+            self.note_progress();
+            return outcome.accepted;
+        }
+    }
+}

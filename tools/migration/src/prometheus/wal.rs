@@ -1,0 +1,226 @@
+//! Reads the samples that are not in a block yet: those of the write-ahead log in `wal`, and those
+//! that have arrived out of order in `wbl`.
+//!
+//! It gives what Prometheus has after a restart. So it skips the samples in `wal` that are older
+//! than the end of the blocks, or than the last one of their series.
+//!
+//! Always holds: the selected series and at most [`BUFFERED_BYTES_MAX`] of samples are in memory.
+
+mod record;
+mod segments;
+
+use crate::{MigrationError, Part, Selection, Sink};
+use hashbrown::HashMap;
+use m3_metric::{LabelError, Labels};
+use record::{Entry, Label, Value};
+use segments::{Records, Segment};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+/// A log has one sample of each series at a time. Collecting several saves repeating the labels.
+const BUFFERED_BYTES_MAX: usize = 32 << 20;
+
+/// The deleted times, by the ids of their series.
+type Deleted = HashMap<u64, Vec<RangeInclusive<i64>>>;
+
+#[derive(Debug)]
+pub(super) struct Wal {
+    dir: PathBuf,
+    in_order: Vec<Segment>,
+    out_of_order: Vec<Segment>,
+    /// The end of the blocks that have all series.
+    start_ms: i64,
+}
+
+impl Wal {
+    /// `None` if the data directory has no log.
+    pub(super) fn open(data_dir: &Path) -> Result<Option<Self>, MigrationError> {
+        let dir = data_dir.join("wal");
+        let in_order = segments::list(&dir)?;
+        let out_of_order = segments::list(&data_dir.join("wbl"))?;
+        let wal = Self { dir, in_order, out_of_order, start_ms: i64::MIN };
+        Ok((!wal.in_order.is_empty()).then_some(wal))
+    }
+
+    pub(super) fn beginning_at(self, start_ms: i64) -> Self {
+        Self { start_ms, ..self }
+    }
+
+    fn segments(&self) -> impl Iterator<Item = &Segment> {
+        self.in_order.iter().chain(&self.out_of_order)
+    }
+
+    pub(super) fn part(&self) -> Part {
+        let describe = |one: &Segment| format!("{} {}\n", one.path.display(), one.bytes);
+        let listing = String::from_iter(self.segments().map(describe));
+        let has_start = self.out_of_order.is_empty() && self.start_ms > i64::MIN;
+        Part {
+            name: self.dir.display().to_string(),
+            version: Some(format!("{:08x}-{}", crc32c::crc32c(listing.as_bytes()), self.start_ms)),
+            size: self.segments().map(|one| one.bytes).sum(),
+            times_ms: has_start.then_some(self.start_ms..=i64::MAX),
+        }
+    }
+
+    pub(super) fn read(
+        &self,
+        selection: &Selection<'_>,
+        sink: &mut dyn Sink,
+    ) -> Result<(), MigrationError> {
+        let mut replay = Replay {
+            selection,
+            sink,
+            deleted: self.read_tombstones(),
+            series: HashMap::new(),
+            buffer: Vec::new(),
+            buffered_bytes: 0,
+            read_bytes: 0,
+        };
+
+        let read = self.in_order.iter().try_for_each(|one| replay.read(one, Some(self.start_ms)));
+        let read =
+            read.and_then(|()| self.out_of_order.iter().try_for_each(|one| replay.read(one, None)));
+        // What was read before a corrupt place is passed on too.
+        replay.flush().and(read)
+    }
+
+    /// A tombstone follows the samples that it deletes. Errors are left to the pass for those.
+    fn read_tombstones(&self) -> Deleted {
+        let mut deleted = Deleted::new();
+        for mut records in self.in_order.iter().flat_map(Records::open) {
+            while let Ok(Some(record)) = records.next() {
+                if !record::has_tombstones(record) {
+                    continue;
+                }
+                let _ = record::decode(record, |entry| {
+                    if let Entry::Tombstone { id, times_ms } = entry {
+                        deleted.entry(id).or_default().push(times_ms);
+                    }
+                });
+            }
+        }
+        deleted
+    }
+}
+
+struct Series {
+    labels: Result<Labels, LabelError>,
+    /// The time of its last sample that was in order.
+    last_ms: Option<i64>,
+}
+
+struct Replay<'a> {
+    selection: &'a Selection<'a>,
+    sink: &'a mut dyn Sink,
+    deleted: Deleted,
+    /// The selected ones, and those with invalid labels.
+    series: HashMap<u64, Series>,
+    /// Samples with the ids of their series.
+    buffer: Vec<(u64, i64, Value)>,
+    buffered_bytes: usize,
+    read_bytes: u64,
+}
+
+impl Replay<'_> {
+    /// `start_ms` is `None` for the log of samples that are out of order.
+    fn read(&mut self, segment: &Segment, start_ms: Option<i64>) -> Result<(), MigrationError> {
+        let mut records = Records::open(segment)?;
+        while let Some(record) = records.next()? {
+            if let Err(error) = record::decode(record, |entry| self.apply(entry, start_ms)) {
+                return Err(records.file.corrupt(records.record_at, error.to_string()));
+            }
+            if self.buffered_bytes >= BUFFERED_BYTES_MAX {
+                self.flush()?;
+            }
+        }
+
+        self.read_bytes += segment.bytes;
+        self.sink.progress(self.read_bytes);
+        Ok(())
+    }
+
+    fn apply(&mut self, entry: Entry<'_>, start_ms: Option<i64>) {
+        match entry {
+            Entry::Series { id, labels } => {
+                let labels = labels_of(&labels);
+                if labels.as_ref().ok().is_none_or(|of| (self.selection.has_series)(of.as_bytes()))
+                {
+                    self.series.entry(id).or_insert(Series { labels, last_ms: None });
+                }
+            }
+            Entry::Sample { id, time_ms, value } => self.add(id, time_ms, value, start_ms),
+            Entry::Tombstone { .. } => {}
+            Entry::Unknown(kind) => self.sink.warn(&format!(
+                "the WAL has records of the unknown type {kind}, which are not imported. If they \
+                 have samples, use m3ring import remote-read with the server that wrote them"
+            )),
+        }
+    }
+
+    fn add(&mut self, id: u64, time_ms: i64, value: Value, start_ms: Option<i64>) {
+        let Some(series) = self.series.get_mut(&id) else { return };
+        if let Some(start_ms) = start_ms {
+            if time_ms < start_ms || Some(time_ms) <= series.last_ms {
+                return;
+            }
+            series.last_ms = Some(time_ms);
+        }
+
+        let mut deleted = self.deleted.get(&id).into_iter().flatten();
+        if !self.selection.times_ms.contains(&time_ms) || deleted.any(|of| of.contains(&time_ms)) {
+            return;
+        }
+        if let Err(error) = &series.labels {
+            return self.sink.reject(1, &error.to_string());
+        }
+        if let Value::Histogram(histogram) = &value {
+            if let Err(error) = histogram.check() {
+                return self.sink.reject(1, &error.to_string());
+            }
+            self.buffered_bytes += size_of_val(&**histogram) + 16 * histogram.weight();
+        }
+
+        self.buffered_bytes += size_of::<(u64, i64, Value)>();
+        self.buffer.push((id, time_ms, value));
+    }
+
+    fn flush(&mut self) -> Result<(), MigrationError> {
+        self.buffer.sort_by_key(|(id, ..)| *id);
+        self.buffered_bytes = 0;
+        let mut samples = self.buffer.drain(..).peekable();
+        let mut times_ms = Vec::new();
+        let mut values = Vec::new();
+        let mut histograms = Vec::new();
+
+        while let Some(&(id, ..)) = samples.peek() {
+            while let Some((_, time_ms, value)) = samples.next_if(|sample| sample.0 == id) {
+                match value {
+                    Value::Float(value) => {
+                        times_ms.push(time_ms);
+                        values.push(value);
+                    }
+                    Value::Histogram(histogram) => histograms.push((time_ms, *histogram)),
+                }
+            }
+
+            let labels = self.series[&id].labels.as_ref().expect("only valid series are buffered");
+            if !values.is_empty() {
+                self.sink.floats(labels.as_bytes(), &times_ms, &values)?;
+            }
+            if !histograms.is_empty() {
+                self.sink.histograms(labels.as_bytes(), &histograms)?;
+            }
+            times_ms.clear();
+            values.clear();
+            histograms.clear();
+        }
+        Ok(())
+    }
+}
+
+fn labels_of(pairs: &[Label<'_>]) -> Result<Labels, LabelError> {
+    let text = |bytes| str::from_utf8(bytes).map_err(|_| LabelError::NotUtf8);
+    let pairs = pairs.iter().map(|[name, value]| Ok((text(name)?, text(value)?)));
+    let pairs = pairs.collect::<Result<Vec<_>, LabelError>>()?;
+    Labels::from_pairs(pairs.into_iter().filter(|(_, value)| !value.is_empty()))
+}
