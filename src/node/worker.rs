@@ -68,9 +68,8 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     connect_sites(&coordinator, &shared.settings.config);
 
     let (access, tls) = access_of(&plan.shared.settings, id);
-    let of_calls = Arc::clone(&shared);
-    let calls =
-        Rc::new(CallHandler::new(Rc::clone(&coordinator), Rc::clone(&port), of_calls, reader));
+    let calls = CallHandler::new(coordinator.clone(), port.clone(), Arc::clone(&shared), reader);
+    let calls = Rc::new(calls);
     let lines = Rc::new(Lines::new(&coordinator, Rc::clone(&port), &plan.shared.settings.config));
 
     let stop = Gate::new();

@@ -9,6 +9,7 @@ use std::path::Path;
 /// A batch is handed over with so many samples, or bytes of labels and histograms.
 const BATCH_SAMPLES: usize = 20_000;
 const BATCH_BYTES: usize = 1 << 20;
+const RUNNING: &str = "Prometheus is still running: stop it";
 
 pub(super) struct Pass {
     pub(super) has_only_alerts: bool,
@@ -27,7 +28,7 @@ pub(super) enum Message {
 pub(super) fn read(dir: &Path, pass: &Pass, sender: flume::Sender<Message>) -> Result<(), String> {
     let mut source = PrometheusSource::new(dir);
     if source.is_in_use() {
-        return Err("Prometheus is still running: stop it".to_owned());
+        return Err(RUNNING.to_owned());
     }
 
     let has_series = |labels: &[u8]| {
@@ -48,7 +49,11 @@ pub(super) fn read(dir: &Path, pass: &Pass, sender: flume::Sender<Message>) -> R
             Err(error) => return Err(error.to_string()),
         }
     }
-    sink.flush().map_err(|error| error.to_string())
+    sink.flush().map_err(|error| error.to_string())?;
+
+    // A Prometheus without a lock file shows only by what it writes.
+    let later = source.parts(&selection, &mut sink).map_err(|error| error.to_string())?;
+    if later == parts { Ok(()) } else { Err(RUNNING.to_owned()) }
 }
 
 struct Batches<'a> {

@@ -205,13 +205,20 @@ fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     let wrong = Node::try_start_in(&dir, &["--import.prometheus", "nowhere"]).err().unwrap();
     assert_contains(&format!("{wrong:?}"), &["--import.prometheus", "nowhere"]);
 
+    // Debian's Prometheus has no lock file, so the test takes its place.
+    signal(old.pid(), "TERM");
+    wait_until("Prometheus has stopped", || {
+        let status = fs::read_to_string(format!("/proc/{}/status", old.pid()));
+        status.is_ok_and(|status| status.contains("zombie"))
+    });
+    let lock = fs::File::create(tsdb.join("lock")).unwrap();
+    lock.lock().unwrap();
+    let files = contents(&tsdb);
+
     let args = [&ARGS[..], &["--import.prometheus", tsdb.to_str().unwrap()]].concat();
     let mut node = Node::start_in(&dir, &args);
     node.wait_for_log("Prometheus is still running");
-    signal(old.pid(), "TERM");
-    wait_until("Prometheus has stopped", || !tsdb.join("lock").exists());
-    let files = contents(&tsdb);
-
+    drop(lock);
     node.wait_for_log("is imported");
     wait_for_current_rules(&node);
     around.assert_has_only_fired(&["Down"]);
