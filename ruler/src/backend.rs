@@ -59,6 +59,11 @@ pub trait Backend {
         None
     }
 
+    /// The time up to which the Prometheus that the node replaces has evaluated the rules.
+    fn replaced_until_ms(&self) -> Option<i64> {
+        None
+    }
+
     /// Whether another node may have run a turn at `turn_ms` or later in place of this one.
     fn may_be_replaced(&self, _turn_ms: i64) -> bool {
         false
@@ -134,7 +139,8 @@ pub struct Notification {
     pub ends_at_ms: i64,
     #[serde(rename = "generatorURL", skip_serializing_if = "String::is_empty")]
     pub generator_url: String,
-    /// The first turn that could contradict it; zero if it was restored and not evaluated since.
+    /// The first turn that could contradict it; zero if it was restored, or has been through a
+    /// gap, and no result has had it since.
     #[serde(skip)]
     pub next_turn_ms: i64,
     /// See [`crate::expiry`].

@@ -267,8 +267,12 @@ const GROWTH_FUNCTIONS: [&str; 10] = [
 /// The time that a selector reads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
-    /// How far before the time of the query it begins, apart from the lookback.
+    /// How far before the time of the query it ends.
+    pub(crate) offset_ms: i64,
+    /// How far before that it begins, apart from the lookback.
     pub(crate) reach_ms: i64,
+    /// The part of that in which missing samples change the result.
+    pub(crate) averaged_ms: i64,
     /// Its length if it is that of one of the [`GROWTH_FUNCTIONS`]; otherwise zero.
     pub(crate) growth_range_ms: i64,
 }
@@ -290,7 +294,12 @@ impl Inputs {
         let uses = expr.selector_uses();
         let selectors = Vec::from_iter(uses.iter().map(|one| one.selector.to_matchers()));
         let windows = uses.iter().map(|one| Window {
+            offset_ms: one.offset_ms,
             reach_ms: one.reach_ms,
+            averaged_ms: match one.function {
+                "irate" | "idelta" | "last_over_time" => one.reach_ms - one.range_ms,
+                _ => one.reach_ms,
+            },
             growth_range_ms: if GROWTH_FUNCTIONS.contains(&one.function) {
                 one.range_ms
             } else {

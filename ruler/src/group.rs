@@ -118,6 +118,8 @@ pub enum RuleError {
     IncompleteRange,
     #[error("waits until the history in its range is imported")]
     AwaitedImport,
+    #[error("waits for its query offset to pass, since Prometheus has evaluated that time")]
+    Replaced,
     #[error("rule result is not a vector or scalar")]
     NotVector,
     #[error("vector contains metrics with the same labelset after applying {0} labels")]

@@ -14,6 +14,8 @@ pub struct Target {
     pub timeout_ms: i64,
     /// The uptime since which its job has had its present definition and its first targets.
     pub since_ms: i64,
+    /// The interval of its job before that, or zero.
+    pub previous_interval_ms: i64,
     /// Whether its series may have another `job` or `instance` than its `up`.
     pub may_rename: bool,
 }
@@ -40,6 +42,15 @@ pub struct Targets {
     pub(crate) interval_ms: i64,
     pub(crate) timeout_ms: i64,
     pub(crate) since_ms: i64,
+}
+
+impl Targets {
+    /// The key of the target that a series belongs to. A target without an `instance` stands for
+    /// those of its job that have yet to be discovered.
+    pub(crate) fn find(&self, labels: &Labels) -> Option<u64> {
+        let [job, instance] = job_and_instance(labels);
+        [instance, ""].into_iter().map(|of| key(job, of)).find(|key| self.by_key.contains_key(key))
+    }
 }
 
 impl FromIterator<Target> for Targets {

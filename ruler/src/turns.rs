@@ -39,6 +39,7 @@ const INPUT_POLL_MS_MAX: i64 = 2_000;
 /// How long a whole turn waits for such gaps. Then the rules run that do not read them.
 const TURN_DELAY_MS_MAX: i64 = 10_000;
 /// Up to which uptime groups wait for the first targets of all jobs, and how often they check.
+const DISCOVERY_WAIT_MS_MIN: i64 = 3_000;
 const DISCOVERY_WAIT_MS_MAX: i64 = 30_000;
 const DISCOVERY_POLL_MS: i64 = 250;
 
@@ -256,9 +257,12 @@ impl Turns {
             self.missed.turns_ms.retain(|ms| *ms <= now_ms);
         }
 
+        // A turn within the query offset after a start reads no new scrape, so waiting is free.
+        let discovery_wait_ms =
+            around.query_offset_ms.clamp(DISCOVERY_WAIT_MS_MIN, DISCOVERY_WAIT_MS_MAX);
         if around.is_edited {
             (Phase::Idle, Action::ContinueAlerts)
-        } else if around.is_discovering && around.uptime_ms < DISCOVERY_WAIT_MS_MAX {
+        } else if around.is_discovering && around.uptime_ms < discovery_wait_ms {
             (Phase::Idle, sleep(DISCOVERY_POLL_MS))
         } else if let Some(outage) = self.awaited(around) {
             self.await_backlog(outage, 0, around)

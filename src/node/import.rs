@@ -14,7 +14,7 @@ use m3_config::Config;
 use m3_coordinator::{IngestRequest, Traffic};
 use m3_io::{blocking, helper, time};
 use m3_metric::time::NS_PER_MS;
-use m3_metric::{RejectedSamples, WriteBatch};
+use m3_metric::{BadTimestamp, WriteBatch};
 use m3_migration::{MigrationError, PrometheusSource};
 use m3_state::import::Imported;
 use m3_status::problems::Topic;
@@ -108,6 +108,7 @@ pub(super) async fn run(core: &Core, control_plane: &ControlPlane) {
     let begun_ms = core.coordinator.now_ns() / NS_PER_MS;
     let new = Record { dir: dir.clone(), begun_ms, passes: 0, stored: 0, loss: None };
     let record = stored.filter(|record| record.dir == dir).unwrap_or(new);
+    core.shared.import.begun_ms.get_or_init(|| record.begun_ms);
     let mut import = Import { core, record, stalled: None, are_rules_released: false };
 
     import.publish();
@@ -140,8 +141,8 @@ impl Import<'_> {
         }
         let problem = |why| {
             format!(
-                "the import of {dir} has left out samples: {why}. To import them, use m3ring \
-                 import prometheus; to end this report, remove import.prometheus"
+                "the import of {dir} is not exact: {why}. m3ring import prometheus can repeat it, \
+                 and removing import.prometheus ends this report"
             )
         };
         self.core.problems.set(Topic::Rules, "imported", loss.as_ref().map(problem));
@@ -214,9 +215,11 @@ impl Import<'_> {
                 continue;
             }
 
-            for RejectedSamples { last, .. } in [outcome.bad, outcome.exhausted] {
-                self.record.loss = last.or(self.record.loss.take());
-            }
+            // Prometheus keeps a block until all of it is past the retention.
+            let is_expired = outcome.bad_timestamp == Some(BadTimestamp::TooOld)
+                && !core.shared.settings.config.retention.is_zero();
+            let rejection = outcome.exhausted.last.or(outcome.bad.last.filter(|_| !is_expired));
+            self.record.loss = rejection.or(self.record.loss.take());
             self.note_progress();
             return outcome.accepted;
         }

@@ -8,8 +8,10 @@ pub struct SelectorUse<'a> {
     pub selector: &'a VectorSelector,
     /// Zero for an instant selector.
     pub range_ms: i64,
-    /// The sum of its range and offset, and of those of the subqueries around it.
+    /// The sum of its range and those of the subqueries around it.
     pub reach_ms: i64,
+    /// Likewise for the offsets.
+    pub offset_ms: i64,
     /// The innermost function that it is an argument of, or empty.
     pub function: &'static str,
 }
@@ -30,27 +32,27 @@ impl Expr {
     pub fn selector_uses<'a>(&'a self) -> Vec<SelectorUse<'a>> {
         let mut found = Vec::new();
         // The last one is next, so that the stack does not depend on how deep the tree is.
-        let mut open = vec![(self, 0_i64, "")];
+        let mut open = vec![(self, [0_i64; 2], "")];
 
         while let Some((expr, outer_ms, function)) = open.pop() {
             let inner = |expr: &'a Self| (expr, outer_ms, function);
-            let reach_ms = |range_ms: i64, offset: &Option<DurationExpr>| {
-                outer_ms.saturating_add(range_ms).saturating_add(length_ms(offset.as_ref()))
+            let add = |range_ms: i64, offset: &Option<DurationExpr>| {
+                let offset_ms = length_ms(offset.as_ref());
+                [outer_ms[0].saturating_add(range_ms), outer_ms[1].saturating_add(offset_ms)]
+            };
+            let use_of = |selector: &'a VectorSelector, range_ms| {
+                let [reach_ms, offset_ms] = add(range_ms, &selector.offset);
+                SelectorUse { selector, range_ms, reach_ms, offset_ms, function }
             };
 
             match &expr.kind {
                 ExprKind::Number(_) | ExprKind::String(_) => {}
-                ExprKind::Vector(selector) => {
-                    let reach_ms = reach_ms(0, &selector.offset);
-                    found.push(SelectorUse { selector, range_ms: 0, reach_ms, function });
-                }
+                ExprKind::Vector(selector) => found.push(use_of(selector, 0)),
                 ExprKind::Matrix { selector, range } => {
-                    let range_ms = length_ms(Some(range));
-                    let reach_ms = reach_ms(range_ms, &selector.offset);
-                    found.push(SelectorUse { selector, range_ms, reach_ms, function });
+                    found.push(use_of(selector, length_ms(Some(range))));
                 }
                 ExprKind::Subquery { expr, range, offset, .. } => {
-                    open.push((expr, reach_ms(length_ms(Some(range)), offset), function));
+                    open.push((expr, add(length_ms(Some(range)), offset), function));
                 }
                 ExprKind::Unary { expr, .. } | ExprKind::Paren(expr) => open.push(inner(expr)),
                 ExprKind::Call { name, args, .. } => {
@@ -85,7 +87,8 @@ mod tests {
 
         let uses = expr.selector_uses();
         let windows = Vec::from_iter(uses.iter().map(|one| (one.function, one.reach_ms / 60_000)));
-        assert_eq!(windows[1..4], [("rate", 5), ("", 5), ("quantile_over_time", 60)]);
+        assert_eq!(windows[1..4], [("rate", 5), ("", 0), ("quantile_over_time", 60)]);
+        assert_eq!(uses[2].offset_ms, 300_000);
         assert!(parse("1 + 2").unwrap().selectors().is_empty());
     }
 }

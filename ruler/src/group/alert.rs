@@ -58,6 +58,9 @@ pub(super) struct Alert {
     pub(super) resolved_ms: Option<i64>,
     /// When it was last sent in its current state.
     pub(super) sent_ms: Option<i64>,
+    /// Whether no result has had it since a gap. Alertmanager may have let it expire meanwhile, and
+    /// sending it there anew would be a page without evidence.
+    is_unconfirmed: bool,
 }
 
 impl Alert {
@@ -69,6 +72,7 @@ impl Alert {
             absent_since_ms: None,
             resolved_ms: None,
             sent_ms: None,
+            is_unconfirmed: false,
         }
     }
 
@@ -234,18 +238,25 @@ impl Alerts {
             if let Some((_, instance)) = result.next_if(|(next, _)| next == labels) {
                 alert.instance = instance;
                 alert.absent_since_ms = None;
+                if std::mem::take(&mut alert.is_unconfirmed) {
+                    alert.sent_ms = None;
+                }
                 return false;
             }
 
             let doubt = doubt_of(labels);
             if doubt == Doubt::Unscraped || doubt == Doubt::Incomplete && alert.is_firing() {
+                alert.is_unconfirmed = true;
                 return false;
             }
             alert.absent_since_ms.get_or_insert(time_ms);
             !alert.keeps_firing(keep_ms, time_ms)
         });
         let resolved = ended.filter(|(_, alert)| alert.is_firing()).map(|(labels, alert)| {
-            (labels, Alert { resolved_ms: Some(time_ms), sent_ms: None, ..alert })
+            (
+                labels,
+                Alert { resolved_ms: Some(time_ms), sent_ms: None, is_unconfirmed: false, ..alert },
+            )
         });
         self.resolved.append(&mut resolved.collect());
 
@@ -315,12 +326,16 @@ impl Alerts {
         let expiry_ms = now_ms + PERIODS_TO_EXPIRY * period_ms;
         let next_turn_ms = self.next_turn_ms(group);
 
+        let expired_ms = now_ms - PERIODS_TO_EXPIRY * period_ms;
+        let is_outdated = self.confirmed_ms <= expired_ms;
+
         let mut fits = within_slice();
         self.due(status, group, now_ms)
             .take_while(|(labels, alert)| fits(alert.bytes(labels) + url.len()))
             .filter_map(|(labels, alert)| {
                 let starts_at_ms = alert.fired_ms?;
-                alert.sent_ms = Some(now_ms);
+                let has_expired = alert.sent_ms.replace(now_ms).is_some_and(|ms| ms <= expired_ms);
+                alert.is_unconfirmed |= is_outdated && has_expired;
                 Some(Notification {
                     labels: labels.clone(),
                     annotations: alert.instance.annotations.clone(),
@@ -328,7 +343,7 @@ impl Alerts {
                     // Alertmanager rejects an end before the start, which clock skew could cause.
                     ends_at_ms: alert.resolved_ms.unwrap_or(expiry_ms).max(starts_at_ms),
                     generator_url: url.into(),
-                    next_turn_ms,
+                    next_turn_ms: if alert.is_unconfirmed { 0 } else { next_turn_ms },
                     period_ms,
                 })
             })

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use m3_metric::labels::METRIC_NAME;
+use m3_metric::value::Element;
 
 use super::evaluator::Evaluator;
 use super::series::selector_text;
@@ -14,6 +15,60 @@ use crate::scraped::key_of;
 
 /// How much older than the time of a rule's query the last sample of a current series may be.
 const SAMPLE_AGE_MS_MAX: i64 = 2_000;
+
+/// Recognizes the series of the node's own targets that have no backlog.
+#[derive(Default)]
+struct OwnSeries {
+    keys: BTreeSet<u64>,
+    /// The series of a target with `honor_labels` have other keys, but the time of its last scrape
+    /// before the outage. These are the bits of such times in seconds.
+    renamed_times: BTreeSet<u64>,
+}
+
+impl OwnSeries {
+    /// After an error, it recognizes fewer series.
+    async fn read<B: Backend>(
+        outage: &Range<i64>,
+        has_scraped: bool,
+        now_ms: i64,
+        reader: &mut Evaluator<'_, B>,
+        backend: &B,
+    ) -> Self {
+        let mut own = Self::default();
+        let targets = backend.scraping().map(|all| &all.targets.by_key);
+        let Some(targets) = targets.filter(|all| !all.is_empty()) else { return own };
+
+        if has_scraped {
+            // The scrapes of a target are stored in order, so a new one shows the end of a backlog.
+            let since_ms = (now_ms - outage.end).max(1);
+            let expr = format!("count by (job, instance) (last_over_time(up[{since_ms}ms]))");
+            let current = reader.vector(&expr, now_ms).await.unwrap_or_default();
+            let keys = current.iter().map(|one| key_of(&one.labels));
+            own.keys.extend(keys.filter(|key| targets.contains_key(key)));
+        } else {
+            own.keys.extend(targets.keys());
+        }
+
+        if targets.values().any(|target| target.may_rename) {
+            let before_ms = (now_ms - outage.start).max(1);
+            let expr = format!("max by (job, instance) (timestamp(up offset {before_ms}ms))");
+            for last in reader.vector(&expr, now_ms).await.unwrap_or_default() {
+                let key = key_of(&last.labels);
+                if own.keys.contains(&key) && targets[&key].may_rename {
+                    own.renamed_times.insert(last.value.to_bits());
+                }
+            }
+        }
+        own
+    }
+
+    /// `behind` stands for the series of one job and instance, and may have their last time.
+    fn contains(&self, behind: &Element, backend: &impl Backend) -> bool {
+        let key = backend.scraping().and_then(|all| all.targets.find(&behind.labels));
+        key.is_some_and(|key| self.keys.contains(&key))
+            || self.renamed_times.contains(&behind.value.to_bits())
+    }
+}
 
 impl GroupState {
     /// Whether the first rule whose data was unavailable in the last turn would have a result.
@@ -45,19 +100,8 @@ impl GroupState {
         let range_ms = (now_ms - outage.end).clamp(1, group.offset_ms.max(0) + SAMPLE_AGE_MS_MAX);
         let is_result = |name| backend.rules().writes(&group.tenant, name);
 
-        // The scrapes of a target are stored in order, so a new one shows the end of its backlog.
-        let targets = backend.scraping().map(|all| &all.targets.by_key);
-        let mut current = BTreeSet::new();
-        if has_scraped && targets.is_some_and(|all| !all.is_empty()) {
-            let since_ms = (now_ms - outage.end).max(1);
-            let expr = format!("count by (job, instance) (last_over_time(up[{since_ms}ms]))");
-            let found = Evaluator::of_state(&group, now_ms, backend).vector(&expr, now_ms).await;
-            current.extend(found.iter().flatten().map(|one| key_of(&one.labels)));
-        }
-        let has_no_backlog = |key: u64| {
-            let is_own = targets.is_some_and(|all| all.contains_key(&key));
-            is_own && (!has_scraped || current.contains(&key))
-        };
+        let mut reader = Evaluator::of_state(&group, now_ms, backend);
+        let own = OwnSeries::read(&outage, has_scraped, now_ms, &mut reader, backend).await;
 
         for rule in &group.rules {
             for selector in &rule.inputs.selectors {
@@ -69,20 +113,24 @@ impl GroupState {
                     continue;
                 }
 
-                let expr = format!(
-                    "count by (job, instance) \
-                     ({text} offset {before_ms}ms unless last_over_time({text}[{range_ms}ms]))"
-                );
+                let before = format!("{text} offset {before_ms}ms");
+                let current = format!("last_over_time({text}[{range_ms}ms])");
+                // Without their names, the series of several metrics may have equal labels.
+                let has_name = value_of(selector, METRIC_NAME).is_some();
+                let expr = match has_name && !own.renamed_times.is_empty() {
+                    true => {
+                        format!("max by (job, instance) (timestamp({before}) unless {current})")
+                    }
+                    false => format!("count by (job, instance) ({before} unless {current})"),
+                };
+
                 let mut behind =
                     Evaluator::new(&group, now_ms, backend).vector(&expr, now_ms).await;
                 // It reads each series twice, which may exceed a limit that the rule is within.
                 if behind.as_ref().is_err_and(|error| !error.is_transient()) {
-                    behind =
-                        Evaluator::of_state(&group, now_ms, backend).vector(&expr, now_ms).await;
+                    behind = reader.vector(&expr, now_ms).await;
                 }
-                if !behind
-                    .is_ok_and(|all| all.iter().all(|one| has_no_backlog(key_of(&one.labels))))
-                {
+                if !behind.is_ok_and(|all| all.iter().all(|one| own.contains(one, backend))) {
                     rule.state.borrow_mut().error.get_or_insert(RuleError::AwaitedBacklog);
                     return false;
                 }

@@ -130,7 +130,8 @@ impl<'a, B: Backend> Evaluator<'a, B> {
     /// The result of the rule's expression.
     pub(super) async fn result(&mut self, rule: &ActiveRule) -> Result<Vec<Element>, RuleError> {
         let time_ms = self.time_ms - self.group.offset_ms;
-        let reach_ms = rule.inputs.windows.iter().map(|window| window.reach_ms).max();
+        let reach_ms =
+            rule.inputs.windows.iter().map(|of| of.offset_ms.saturating_add(of.reach_ms)).max();
         if let Some((reach_ms, since_ms)) = reach_ms.zip(self.backend.imported_since_ms())
             && time_ms.saturating_sub(reach_ms) < since_ms
         {

@@ -4,10 +4,10 @@
 //! Say a target is scraped every 10 s, the node is down from 100 to 200 s, and scrapes again at 205
 //! and 215 s. Queries with `rate(x[1m])` then have these doubts:
 //!
-//! | time of the query | doubt | recording rule | alerts of that target |
+//! | time of the query | doubt | its recorded series | its alerts |
 //! |---|---|---|---|
-//! | 110 to 215 s | [`Doubt::Unscraped`] | writes nothing | stay as they are |
-//! | 215 to 255 s | [`Doubt::Incomplete`] | runs | may fire, and do not resolve |
+//! | 110 to 215 s | [`Doubt::Unscraped`] | have a gap | stay as they are |
+//! | 215 to 255 s | [`Doubt::Incomplete`] | are recorded | may fire, and do not resolve |
 //!
 //! Gaps are read from the series `up`, so every leader of a group finds the same ones.
 //!
@@ -72,10 +72,18 @@ impl Doubts {
         self.of_selectors.iter().map(|one| one.worst).max().unwrap_or_default()
     }
 
-    /// An alert that names its target or job depends on no other one that the same selector has.
-    pub(super) fn of(&self, alert: &Labels) -> Doubt {
+    /// Whether no element of the result can be without [`Doubt::Unscraped`].
+    pub(super) fn is_all_unscraped(&self) -> bool {
+        let is_unscraped = |doubt: &Doubt| *doubt == Doubt::Unscraped;
+        self.of_selectors
+            .iter()
+            .any(|one| is_unscraped(&one.worst) && one.by_key.values().all(is_unscraped))
+    }
+
+    /// An alert or series that names its target or job depends on no other one of that selector.
+    pub(super) fn of(&self, labels: &Labels) -> Doubt {
         let of_selector =
-            |one: &SeriesDoubts| one.by_key.get(&key_of(alert)).copied().unwrap_or(one.worst);
+            |one: &SeriesDoubts| one.by_key.get(&key_of(labels)).copied().unwrap_or(one.worst);
         self.of_selectors.iter().map(of_selector).max().unwrap_or_default()
     }
 }
@@ -144,7 +152,7 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let mut doubts = Doubts::default();
 
         for source in sources(self.group, rule, time_ms, &self.backend.rules()) {
-            let reach_ms = if may_resolve { source.reach_ms } else { 0 };
+            let reach_ms = if may_resolve { source.averaged_ms } else { 0 };
             if source.time_ms >= self.all_scraped_ms() + reach_ms.min(INCOMPLETE_MS_MAX) {
                 continue;
             }
@@ -190,15 +198,20 @@ impl<'a, B: Backend> Gaps<'a, B> {
                 continue;
             };
 
+            // A reload may have shortened the interval.
+            let interval_at = |time_ms: i64| match time_ms < self.backend.start_ms() + since_ms {
+                true => interval_ms.max(target.previous_interval_ms).max(1),
+                false => interval_ms.max(1),
+            };
             let count = |counts: &ByTarget| counts.get(key).map_or(0, |count| *count as i64);
             let age_ms = time_ms - last_ms;
-            let lacks_last = age_ms > interval_ms + interval_ms / LATE_PART
+            let lacks_last = age_ms > interval_at(last_ms) + interval_ms / LATE_PART
                 && last_ms < resumed_ms
                 && time_ms < first_by_ms;
             let lacks_second = count(&in_range) < 2
-                && window.growth_range_ms >= 2 * interval_ms
+                && window.growth_range_ms >= 2 * interval_at(time_ms - window.growth_range_ms)
                 && (resumed_ms - HANDOVER_MS..first_by_ms + interval_ms).contains(&time_ms);
-            let expected = reach_ms / interval_ms.max(1);
+            let expected = reach_ms / interval_at(time_ms - reach_ms);
             let lacks_many = (expected - count(&in_reach)) * INCOMPLETE_PART > expected
                 && before.contains_key(key)
                 && time_ms < first_by_ms + reach_ms.min(INCOMPLETE_MS_MAX);
@@ -233,7 +246,12 @@ impl<'a, B: Backend> Gaps<'a, B> {
             });
 
             if let Some(target) = found {
-                let time_ms = source.time_ms.min(self.resumed_ms(target.since_ms));
+                // Targets move while a new cluster forms, and some have been scraped by then.
+                let resumed_ms = self.resumed_ms(target.since_ms);
+                let begun_ms = self.backend.start_ms() + target.since_ms - HANDOVER_MS;
+                let is_new = resumed_ms - begun_ms < INCOMPLETE_MS_MAX;
+                let time_ms = source.time_ms.min(if is_new { begun_ms } else { resumed_ms });
+
                 let range_ms = self.group.settings.lookback_ms;
                 return Ok(self.series(source, range_ms, time_ms).await?.is_empty());
             }
@@ -265,9 +283,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
             self.backend.pause().await;
             for Element { labels, .. } in some {
                 let own = key_of(labels);
-                let doubt = match lacking.by_key.get(&own) {
-                    Some(doubt) => *doubt,
-                    None if targets.by_key.contains_key(&own) => Doubt::None,
+                let doubt = match targets.find(labels) {
+                    Some(key) => lacking.by_key.get(&key).copied().unwrap_or_default(),
                     None if current.contains(&own) => lacking.of_renaming.min(Doubt::Incomplete),
                     None => lacking.of_renaming,
                 };
@@ -297,35 +314,42 @@ impl<'a, B: Backend> Gaps<'a, B> {
 
     /// The time of each target's last scrape, in seconds.
     async fn last_scrapes(&mut self, time_ms: i64) -> Result<ByTarget, RuleError> {
-        const FUNCTION: &str = "ts_of_last_over_time";
-        let recent = self.of_up(FUNCTION, self.group.settings.lookback_ms, time_ms).await?;
+        const FUNCTIONS: [&str; 2] = ["max", "ts_of_last_over_time"];
+        let recent = self.of_up(FUNCTIONS, self.group.settings.lookback_ms, time_ms).await?;
         if self.scraping.targets.by_key.keys().all(|key| recent.contains_key(key)) {
             return Ok(recent);
         }
-        self.of_up(FUNCTION, self.group.tolerance_ms(), time_ms).await
+        self.of_up(FUNCTIONS, self.group.tolerance_ms(), time_ms).await
     }
 
     async fn count_scrapes(&mut self, range_ms: i64, time_ms: i64) -> Result<ByTarget, RuleError> {
         match range_ms.min(self.group.tolerance_ms()) {
             ..=0 => Ok(ByTarget::default()),
-            range_ms => self.of_up("count_over_time", range_ms, time_ms).await,
+            range_ms => self.of_up(["sum", "count_over_time"], range_ms, time_ms).await,
         }
     }
 
+    /// A target has several series if a reload has changed its other labels.
     async fn of_up(
         &mut self,
-        function: &str,
+        [aggregation, function]: [&str; 2],
         range_ms: i64,
         time_ms: i64,
     ) -> Result<ByTarget, RuleError> {
-        let query = (format!("min by (job, instance) ({function}(up[{range_ms}ms]))"), time_ms);
+        let expr = format!("{aggregation} by (job, instance) ({function}(up[{range_ms}ms]))");
+        let query = (expr, time_ms);
         if let Some(known) = self.known.get(&query) {
             return Ok(Rc::clone(known));
         }
 
         let elements = self.read(&query.0, time_ms).await?;
-        let values = Rc::new(elements.iter().map(|one| (key_of(&one.labels), one.value)).collect());
-        Ok(Rc::clone(self.known.entry(query).or_insert(values)))
+        let mut values = BTreeMap::new();
+        for Element { labels, value, .. } in &elements {
+            if let Some(key) = self.scraping.targets.find(labels) {
+                values.entry(key).and_modify(|known| *known = value.max(*known)).or_insert(*value);
+            }
+        }
+        Ok(Rc::clone(self.known.entry(query).or_insert(Rc::new(values))))
     }
 
     async fn read(&self, expr: &str, time_ms: i64) -> Result<Vec<Element>, RuleError> {

@@ -18,10 +18,12 @@ const WRITTEN_WITHIN_MS: i64 = 2_000;
 pub(super) struct Source {
     rule: Arc<CompiledRule>,
     position: usize,
-    /// The time of the last query with it that has gone into the result.
+    /// Where its window has ended in the last query that has gone into the result.
     pub(super) time_ms: i64,
     /// How far before that its samples matter, through all rules in between.
     pub(super) reach_ms: i64,
+    /// Likewise for [`Window::averaged_ms`].
+    pub(super) averaged_ms: i64,
 }
 
 impl Source {
@@ -46,15 +48,23 @@ pub(super) fn sources(
     // Each rule with the greatest reach that it was followed with. Rules may form a cycle.
     let mut visited = BTreeMap::from([(Arc::as_ptr(rule), i64::MAX)]);
     let mut visits_left = SOURCE_RULES_MAX;
-    let mut open = vec![(Arc::clone(rule), time_ms, 0)];
+    let mut open = vec![(Arc::clone(rule), time_ms, 0, 0)];
 
-    while let Some((reader, time_ms, later_reach_ms)) = open.pop() {
+    while let Some((reader, time_ms, later_reach_ms, later_averaged_ms)) = open.pop() {
         for (position, window) in reader.inputs.windows.iter().enumerate() {
+            let time_ms = time_ms.saturating_sub(window.offset_ms).max(0);
             let reach_ms = window.reach_ms.saturating_add(later_reach_ms);
+            let averaged_ms = window.averaged_ms.saturating_add(later_averaged_ms);
             let name = value_of(&reader.inputs.selectors[position], METRIC_NAME);
             let mut recorders = index.recorders(&group.tenant, name.unwrap_or_default()).peekable();
             if recorders.peek().is_none() {
-                found.push(Source { rule: Arc::clone(&reader), position, time_ms, reach_ms });
+                found.push(Source {
+                    rule: Arc::clone(&reader),
+                    position,
+                    time_ms,
+                    reach_ms,
+                    averaged_ms,
+                });
             }
 
             for recorder in recorders.take(visits_left) {
@@ -63,7 +73,7 @@ pub(super) fn sources(
                     *known_ms = reach_ms;
                     visits_left -= 1;
                     let sample_ms = last_sample_ms(group, recorder, &reader, time_ms);
-                    open.push((Arc::clone(recorder.rule()), sample_ms, reach_ms));
+                    open.push((Arc::clone(recorder.rule()), sample_ms, reach_ms, averaged_ms));
                 }
             }
         }

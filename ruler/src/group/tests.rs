@@ -35,6 +35,7 @@ struct World {
     dropped_label: Option<&'static str>,
     scraping: Option<Scraping>,
     imported_since_ms: Cell<Option<i64>>,
+    replaced_until_ms: Option<i64>,
     /// `q`, `w` and `n` for each query, write and notification.
     calls: RefCell<String>,
 }
@@ -107,6 +108,10 @@ impl Backend for World {
 
     fn imported_since_ms(&self) -> Option<i64> {
         self.imported_since_ms.get()
+    }
+
+    fn replaced_until_ms(&self) -> Option<i64> {
+        self.replaced_until_ms
     }
 
     fn now_ms(&self) -> i64 {

@@ -209,6 +209,11 @@ impl<'a, B: Backend> Turn<'a, B> {
         if let Some((input, Lag::Gap(_))) = self.late_input(rule) {
             return self.postpone(rule, input).await;
         }
+        // An earlier turn runs only if the clock was set back, and must not wait for that long.
+        let unread_ms = self.sample_ms() + 1..=self.time_ms + self.group.grid.interval_ms();
+        if self.backend.replaced_until_ms().is_some_and(|ms| unread_ms.contains(&ms)) {
+            return self.skip(rule, RuleError::Replaced).await;
+        }
         if self.awaits_import(rule) {
             // Without its result, a rule may not have recognized its stored alerts.
             let has_alerts = !rule.state.borrow().alerts.is_empty();
@@ -217,7 +222,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
 
         let doubts = match self.doubts(rule).await {
-            Ok(doubts) if rule.is_recording() && doubts.worst() == Doubt::Unscraped => {
+            Ok(doubts) if rule.is_recording() && doubts.is_all_unscraped() => {
                 return self.skip(rule, RuleError::AwaitedScrape).await;
             }
             Ok(doubts) => doubts,
@@ -269,8 +274,12 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
 
         let mut evaluator = Evaluator::new(self.group, self.time_ms, self.backend);
+        let is_unscraped =
+            |sample: &Sample| rule.is_recording() && doubts.of(&sample.labels) == Doubt::Unscraped;
         let mut samples = if rule.is_recording() {
-            evaluator.record(rule).await?
+            let mut samples = evaluator.record(rule).await?;
+            samples.retain(|sample| !is_unscraped(sample));
+            samples
         } else {
             self.advance_alerts(rule, outdated.is_some(), doubts, &mut evaluator).await?
         };
@@ -289,6 +298,13 @@ impl<'a, B: Backend> Turn<'a, B> {
             // The clock was set back. A series that a later turn had may end at this one.
             if rule.is_recording() && state.newest_ms > Some(self.time_ms) {
                 samples.extend(state.series.markers_of_later(self.sample_ms(), &samples));
+            }
+        }
+
+        // The series of an unscraped target has a gap, and may go on after it.
+        for marker in samples.extract_if(results.., |marker| is_unscraped(marker)) {
+            if !is_late {
+                rule.state.borrow_mut().series.add(&marker.labels, self.sample_ms());
             }
         }
 

@@ -490,6 +490,10 @@ impl Backend for GroupBackend<'_> {
         self.env.core.shared.import.complete_since_ms()
     }
 
+    fn replaced_until_ms(&self) -> Option<i64> {
+        self.env.core.shared.import.begun_ms.get().copied()
+    }
+
     fn may_be_replaced(&self, turn_ms: i64) -> bool {
         self.env.outages.may_be_replaced(turn_ms - self.start_ms)
     }

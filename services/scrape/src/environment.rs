@@ -99,6 +99,7 @@ impl Environment {
             by_core: core.port.peers().map(|_| Default::default()).collect(),
             of_peers: BTreeMap::new(),
             growth: growth_budget(core.shared.storage.memory.budget()),
+            replaced_ms: BTreeMap::new(),
             scraping: Scraping {
                 is_discovering: !core.shared.settings.config.scrape.jobs.all.is_empty(),
                 ..Scraping::default()

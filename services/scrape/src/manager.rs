@@ -8,13 +8,14 @@ use crate::reload::JobFiles;
 use crate::scheduler::Scheduler;
 use crate::standby::Standby;
 use crate::targets::{Targets, compile};
-use m3_config::scrape::Jobs;
+use m3_config::scrape::{Job, Jobs};
 use m3_coordinator::polls::Subject;
 use m3_coordinator::relabel::RuleConfig;
 use m3_coordinator::rpc::{CallScraper, Document, RpcError};
 use m3_http::api::ApiError;
 use m3_http::api::scrape::ScrapeCall;
 use m3_io::{Notify, Semaphore, boxed, race, time};
+use m3_metric::Labels;
 use m3_ruler::scraped::{self, Scraping};
 use m3_state::scrape::{Assignment, Pool, ScrapeMessage, Target};
 use std::cell::RefCell;
@@ -25,6 +26,8 @@ use std::time::Duration;
 
 /// How often a node of a cluster looks which peers are up.
 const DIVIDE_EVERY: Duration = Duration::from_millis(500);
+/// How long rules wait for the first targets of a discovery, as while the network comes up.
+const DISCOVERED_WITHIN: Duration = Duration::from_secs(120);
 /// The calls that a node handles at a time. Each may list all targets.
 const CALLS_MAX: usize = 2;
 
@@ -34,10 +37,29 @@ struct RunningJob {
     sources: Vec<Rc<Source>>,
     /// The sum of the versions of `sources` when the targets were made.
     version: Option<u64>,
-    /// The uptime at which its last source has first succeeded, or so far the last one.
+    /// The uptime at which it has begun, or at which a source has last had its first success.
     since_ms: i64,
-    /// The number of those sources.
+    /// The number of sources that have had one.
     succeeded: usize,
+    /// The interval before its last change, or zero.
+    previous_interval_ms: i64,
+    /// See [`Assignment::replaced_ms`].
+    replaced_ms: Option<i64>,
+}
+
+impl RunningJob {
+    /// Stands for the targets that a discovery has yet to find, so that rules see their gaps.
+    fn undiscovered_target(&self) -> Option<scraped::Target> {
+        let job = &self.pool.job;
+        Some(scraped::Target {
+            labels: Labels::from_pairs([("job", job.name.as_str())]).ok()?,
+            interval_ms: job.interval.as_millis() as i64,
+            timeout_ms: (DISCOVERED_WITHIN + job.timeout).as_millis() as i64,
+            since_ms: self.since_ms,
+            previous_interval_ms: 0,
+            may_rename: may_rename(job),
+        })
+    }
 }
 
 /// All targets of the node.
@@ -46,6 +68,7 @@ struct AllTargets {
     by_id: Arc<BTreeMap<u64, Arc<Target>>>,
     for_rules: Arc<scraped::Targets>,
     is_discovering: bool,
+    replaced_ms: BTreeMap<String, i64>,
 }
 
 pub struct Manager {
@@ -147,7 +170,10 @@ impl Manager {
         let mut sources = Vec::from_iter(before.values().flat_map(|job| job.sources.clone()));
         for job in self.jobs().all {
             let name = job.name.clone();
-            if let Some(same) = before.remove(&name).filter(|old| old.pool.job == job) {
+            let old = before.remove(&name);
+            let previous_interval_ms =
+                old.as_ref().map_or(0, |old| old.pool.job.interval.as_millis() as i64);
+            if let Some(same) = old.filter(|old| old.pool.job == job) {
                 running.insert(name, same);
                 continue;
             }
@@ -161,7 +187,15 @@ impl Manager {
             let pool = self.env.offload(move || compile(&job)).await;
             running.insert(
                 name,
-                RunningJob { pool, sources: own, version: None, since_ms: 0, succeeded: 0 },
+                RunningJob {
+                    pool,
+                    sources: own,
+                    version: None,
+                    since_ms: self.env.uptime_ms(),
+                    succeeded: 0,
+                    previous_interval_ms,
+                    replaced_ms: None,
+                },
             );
         }
 
@@ -196,10 +230,16 @@ impl Manager {
                 job.sources.iter().flat_map(|source| source.found.borrow().clone().into_values()),
             );
             let pool = Arc::clone(&job.pool);
-            let targets = self
-                .env
-                .offload(move || Targets::new(&pool, lists.iter().flat_map(|list| list.iter())))
-                .await;
+            let before = self.targets.borrow().get(name).cloned();
+            let relabel = move || {
+                let targets = Targets::new(&pool, lists.iter().flat_map(|list| list.iter()));
+                let are_replaced = before.is_some_and(|before| replaces_all(&targets, &before));
+                (targets, are_replaced)
+            };
+            let (targets, are_replaced) = self.env.offload(relabel).await;
+            if are_replaced {
+                job.replaced_ms = Some(self.env.uptime_ms());
+            }
 
             self.env.set_problem(&format!("job {name}"), targets.problem.clone());
             self.targets.borrow_mut().insert(name.clone(), Arc::new(targets));
@@ -210,23 +250,38 @@ impl Manager {
 
     /// Collects the targets of all jobs, and tells the peers which ones this node has.
     async fn publish_targets(&self, running: &BTreeMap<String, RunningJob>) -> AllTargets {
-        let by_job = self.targets.borrow().clone();
-        let by_job =
-            Vec::from_iter(by_job.into_iter().map(|(name, of)| (of, running[&name].since_ms)));
+        let with_history = |(name, targets): (&String, &Arc<Targets>)| {
+            let job = &running[name];
+            (Arc::clone(targets), job.since_ms, job.previous_interval_ms)
+        };
+        let by_job = Vec::from_iter(self.targets.borrow().iter().map(with_history));
         let relabels_writes = self.env.config().relabel_config_file.is_some();
-        let is_discovering = running.values().any(|job| job.succeeded < job.sources.len());
+        let undiscovered = running.values().filter(|job| job.succeeded < job.sources.len());
+        let undiscovered = Vec::from_iter(undiscovered.filter_map(RunningJob::undiscovered_target));
+        let is_discovering = !undiscovered.is_empty();
+        let replaced =
+            running.iter().filter_map(|(name, job)| Some((name.clone(), job.replaced_ms?)));
+        let replaced_ms = replaced.collect();
 
         let collect = move || {
-            let all = by_job.iter().flat_map(|(targets, since_ms)| {
-                targets.active.iter().map(move |target| (target, *since_ms))
-            });
-            let by_id = all.clone().map(|(target, _)| (target.id, Arc::clone(target)));
+            let all = by_job.iter().flat_map(|(targets, ..)| &targets.active);
+            let by_id = all.map(|target| (target.id, Arc::clone(target)));
             let for_rules =
-                all.map(|(target, since_ms)| describe(target, since_ms, relabels_writes));
+                by_job.iter().flat_map(|&(ref targets, since_ms, previous_interval_ms)| {
+                    targets.active.iter().map(move |target| scraped::Target {
+                        labels: target.labels.clone(),
+                        interval_ms: target.interval.as_millis() as i64,
+                        timeout_ms: target.timeout.as_millis() as i64,
+                        since_ms,
+                        previous_interval_ms,
+                        may_rename: relabels_writes || may_rename(&target.pool.job),
+                    })
+                });
             AllTargets {
                 by_id: Arc::new(by_id.collect()),
-                for_rules: Arc::new(for_rules.collect()),
+                for_rules: Arc::new(for_rules.chain(undiscovered).collect()),
                 is_discovering,
+                replaced_ms,
             }
         };
         let all = self.env.offload(collect).await;
@@ -241,7 +296,7 @@ impl Manager {
 
     /// `moved_ms` is the uptime at which the nodes that scrape have last changed.
     async fn assign(&self, all: AllTargets, division: Division, moved_ms: i64) {
-        let AllTargets { by_id: targets, for_rules, is_discovering } = all;
+        let AllTargets { by_id: targets, for_rules, is_discovering, replaced_ms } = all;
         let scraping = Scraping { targets: for_rules, resumed_ms: moved_ms, is_discovering };
         let port = &self.env.core.port;
         let growth = Arc::clone(&self.env.assignment.borrow().growth);
@@ -257,7 +312,18 @@ impl Manager {
             }
             let problem = division.problem_with(targets.values());
             let of_peers = division.of_peers;
-            (Arc::new(Assignment { jobs, targets, by_core, of_peers, growth, scraping }), problem)
+            (
+                Arc::new(Assignment {
+                    jobs,
+                    targets,
+                    by_core,
+                    of_peers,
+                    growth,
+                    replaced_ms,
+                    scraping,
+                }),
+                problem,
+            )
         };
 
         let (assignment, problem) = self.env.offload(divide).await;
@@ -313,23 +379,19 @@ impl Manager {
     }
 }
 
-/// What rules need to know of a target.
-fn describe(target: &Target, since_ms: i64, relabels_writes: bool) -> scraped::Target {
-    let job = &target.pool.job;
-    let may_rename = |rule: &RuleConfig| {
+/// Whether a job has targets, and none of them is one that it had `before`.
+fn replaces_all(targets: &Targets, before: &Targets) -> bool {
+    let old = BTreeSet::from_iter(before.active.iter().map(|target| target.id));
+    !targets.active.is_empty() && !targets.active.iter().any(|target| old.contains(&target.id))
+}
+
+/// Whether the series of a job may have another `job` or `instance` than their target.
+fn may_rename(job: &Job) -> bool {
+    let changes_them = |rule: &RuleConfig| {
         let target = rule.target_label.as_str();
         rule.action.starts_with("label")
             || matches!(target, "job" | "instance")
             || target.contains('$')
     };
-
-    scraped::Target {
-        labels: target.labels.clone(),
-        interval_ms: target.interval.as_millis() as i64,
-        timeout_ms: target.timeout.as_millis() as i64,
-        since_ms,
-        may_rename: job.honors_labels
-            || relabels_writes
-            || job.metric_relabeling.iter().any(may_rename),
-    }
+    job.honors_labels || job.metric_relabeling.iter().any(changes_them)
 }

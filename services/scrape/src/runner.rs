@@ -48,7 +48,8 @@ pub(crate) struct Runner {
     target: Arc<Target>,
     fetcher: Fetcher,
     sampler: Sampler,
-    /// When the last scrape was due; `None` if this core has not owned the target ever since.
+    /// When the last scrape was due, or made if it was late; `None` if this core has not owned the
+    /// target ever since.
     due_ms: Option<i64>,
     /// The time of the last scrape with samples.
     stored: Option<Timestamp>,
@@ -151,7 +152,8 @@ impl Runner {
 
         let Fetched { page, begun, duration, through, is_in_doubt } = fetched;
         let time = self.time_of(due, begun);
-        self.due_ms = Some(due.to_ms());
+        // After a pause, the scrapes that were due before this one would get earlier times.
+        self.due_ms = Some(due.max(time).to_ms());
         let sampled = match page {
             Err(error) if is_in_doubt => Err(error),
             page => {
@@ -221,7 +223,7 @@ impl Runner {
     async fn retire(&self) {
         let Self { env, target, .. } = self;
         let Some(stored) = self.stored else { return };
-        let ended = stored + Span::from_ms(Self::interval_ms(target));
+        let lost_ms = env.uptime_ms();
 
         let handover =
             if env.config().discovery.is_cluster() { HANDOVER_WITHIN } else { Duration::ZERO };
@@ -236,6 +238,13 @@ impl Runner {
             match last_ms {
                 Ok(Some(last_ms)) if last_ms > stored.to_ms() => return,
                 Ok(_) if !is_wanted => {
+                    // The successors have their first scrapes up to an interval later, and a rule
+                    // that read the time in between would find the whole job absent.
+                    let interval_ms = Self::interval_ms(target);
+                    let replaced =
+                        env.assignment.borrow().replaced_ms.get(&target.pool.job.name).copied();
+                    let is_replaced = replaced.is_some_and(|ms| ms >= lost_ms - interval_ms);
+                    let ended = stored + Span::from_ms(interval_ms * (1 + i64::from(is_replaced)));
                     let entry = Entry {
                         scrape: self.sampler.end(ended),
                         target: Arc::clone(target),

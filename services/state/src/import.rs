@@ -1,5 +1,6 @@
 //! How far the import of `import.prometheus` is, which decides what rules may read.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// What the node has of the history of the Prometheus that it replaces.
@@ -15,7 +16,12 @@ pub enum Imported {
 }
 
 #[derive(Debug)]
-pub struct ImportProgress(AtomicI64);
+pub struct ImportProgress {
+    /// An encoded [`Imported`].
+    imported: AtomicI64,
+    /// When the node first started with the import. It is set before anything is imported.
+    pub begun_ms: OnceLock<i64>,
+}
 
 const NOTHING: i64 = i64::MAX;
 const ALERTS: i64 = i64::MAX - 1;
@@ -24,7 +30,8 @@ const ALL: i64 = i64::MIN;
 impl ImportProgress {
     #[must_use]
     pub const fn new(has_import: bool) -> Self {
-        Self(AtomicI64::new(if has_import { NOTHING } else { ALL }))
+        let imported = AtomicI64::new(if has_import { NOTHING } else { ALL });
+        Self { imported, begun_ms: OnceLock::new() }
     }
 
     pub fn set(&self, imported: Imported) {
@@ -34,15 +41,15 @@ impl ImportProgress {
             Imported::Since(ms) => ms,
             Imported::All => ALL,
         };
-        self.0.store(encoded, Ordering::Release);
+        self.imported.store(encoded, Ordering::Release);
     }
 
     pub fn has_alerts(&self) -> bool {
-        self.0.load(Ordering::Acquire) != NOTHING
+        self.imported.load(Ordering::Acquire) != NOTHING
     }
 
     /// The time from which on all samples are there; `None` if that holds for any time.
     pub fn complete_since_ms(&self) -> Option<i64> {
-        Some(self.0.load(Ordering::Acquire)).filter(|ms| *ms != ALL)
+        Some(self.imported.load(Ordering::Acquire)).filter(|ms| *ms != ALL)
     }
 }

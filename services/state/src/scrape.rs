@@ -66,6 +66,8 @@ pub struct Assignment {
     pub of_peers: BTreeMap<Arc<str>, Arc<BTreeSet<u64>>>,
     /// The node's memory for responses that are larger than their targets' previous ones.
     pub growth: Arc<Budget>,
+    /// By job, the uptime at which all its targets were last replaced by others.
+    pub replaced_ms: BTreeMap<String, i64>,
     /// What rules need to know.
     pub scraping: Scraping,
 }

@@ -166,6 +166,29 @@ fn a_job_that_a_reload_adds_is_not_absent_before_its_first_scrape() {
     around.assert_has_only_fired(&["Down", "Errors"]);
 }
 
+#[test]
+#[ignore = "system"]
+fn a_job_whose_target_gets_another_address_is_never_absent() {
+    let around = Surroundings::new();
+    let mut all = config(&[around.exporter.job("app", json!({}))]);
+    let node = super::start(&all);
+    let client = &mut node.client();
+    wait_for(client, "count_over_time(up[1m]) > 1");
+    let begun_ms = now_ms();
+
+    for number in 0..4 {
+        all["scrape_configs"][0]["static_configs"][0]["labels"] =
+            json!({ "n": number.to_string() });
+        write(node.dir(), "prometheus.yml", &all.to_string());
+        client.send("POST", "/-/reload", &[], b"").expect(200);
+        wait_for(client, &format!("up{{n=\"{number}\"}} and on () count(up) == 1"));
+    }
+
+    let end_ms = now_ms() - 1500;
+    let absent = format!("max_over_time(absent(up)[{}ms:20ms])", end_ms - begun_ms);
+    assert_eq!(result(client, &absent, end_ms), [] as [Json; 0]);
+}
+
 /// All files below a directory, with their contents.
 fn contents(dir: &Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
     let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());

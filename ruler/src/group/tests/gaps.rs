@@ -3,15 +3,19 @@
 use super::*;
 use crate::scraped::Target;
 
-/// Two targets of the job `j`, whose scraping has resumed just before a turn.
-fn scraped(series: &[&str], resumed_turn: i64) -> World {
-    let target = |instance| Target {
+fn target(instance: &str) -> Target {
+    Target {
         labels: Labels::from_pairs([("job", "j"), ("instance", instance)]).unwrap(),
         interval_ms: MINUTE,
         timeout_ms: 10_000,
         since_ms: 0,
+        previous_interval_ms: 0,
         may_rename: false,
-    };
+    }
+}
+
+/// Two targets of the job `j`, whose scraping has resumed just before a turn.
+fn scraped(series: &[&str], resumed_turn: i64) -> World {
     let scraping = Scraping {
         targets: Arc::new(["a", "b"].into_iter().map(target).collect()),
         resumed_ms: START_MS + resumed_turn * MINUTE - 40_000,
@@ -47,6 +51,26 @@ fn alerts_neither_begin_nor_resolve_for_a_time_without_scrapes() {
 }
 
 #[test]
+fn an_alert_that_may_have_expired_is_only_extended_until_a_result_has_it_again() {
+    let world = scraped(&[&of("up", "a", "0x3 _x7 0x9"), &of("up", "b", "0x3 _x7 1x9")], 11);
+    let group = aligned("{alert: D, expr: 'up == 0'}");
+    world.run(&group, 0..4);
+    let may_page = || {
+        let sent = world.memory.take_notifications();
+        Vec::from_iter(
+            sent.iter().map(|one| one.next_turn_ms != 0 && one.ends_at_ms > at(&group, 12)),
+        )
+    };
+
+    block_on(group.resend(at(&group, 9), &world));
+    assert_eq!(may_page(), [false, false]);
+    block_on(group.evaluate(at(&group, 10), &world));
+    assert_eq!(may_page(), [false, false]);
+    block_on(group.evaluate(at(&group, 11), &world));
+    assert_eq!(may_page(), [true, false]);
+}
+
+#[test]
 fn a_target_that_is_down_pages_with_its_first_scrape_and_a_pending_alert_waits_for_that() {
     let world = scraped(&[&of("up", "a", "1x3 _x7 0x9"), &of("up", "b", "1 1 0 0 _x8 1x9")], 11);
     let group = aligned("{alert: D, expr: 'up == 0'}, {alert: P, expr: 'up == 0', for: 3m}");
@@ -73,6 +97,78 @@ fn recording_rules_leave_the_gap_unless_a_sender_has_their_inputs() {
     assert_eq!(["availability", "copy", "growth"].map(count), ["6", "12", "5"]);
     assert_eq!(world.values("min_over_time(availability[1h])", &group, 13..14), "1");
     assert_eq!(world.values("min_over_time(growth[1h])", &group, 13..14), "1");
+}
+
+#[test]
+fn a_target_that_is_scraped_again_is_recorded_without_waiting_for_the_others() {
+    let world = scraped(&[&of("up", "a", "1x3 _x7 0x9"), &of("up", "b", "1x3 _x8 1x9")], 11);
+    let group = aligned("{record: r, expr: up}");
+    world.run(&group, 0..4);
+    world.run(&group, 11..13);
+    assert_eq!(world.values("count_over_time(r[1h])", &group, 12..13), "6,5");
+}
+
+#[test]
+fn no_backlog_is_awaited_for_a_target_that_has_not_come_back() {
+    let up = of("up", "a", "1x3");
+    let series = [&up, &of("own", "a", "1x3"), "pushed{job=\"batch\"} 1x3", "sent 1x2"];
+    let mut world = scraped(&series, 6);
+    let mut renaming = target("a");
+    renaming.may_rename = true;
+    world.scraping.as_mut().unwrap().targets = Arc::new([renaming].into_iter().collect());
+
+    let has_caught_up = |name: &str, has_scraped| {
+        let group = aligned(&format!("{{alert: A, expr: {name}}}"));
+        let outage = START_MS + 3 * MINUTE..START_MS + 6 * MINUTE;
+        let now_ms = outage.end + 5_000;
+        block_on(group.has_caught_up(outage, has_scraped, now_ms, &mut [].into(), &world))
+    };
+    assert_eq!(["own", "pushed", "sent"].map(|of| has_caught_up(of, false)), [true, true, false]);
+    assert!(!has_caught_up("own", true), "its scrapes may wait in a queue");
+}
+
+#[test]
+fn a_reload_that_shortens_the_interval_leaves_no_gap() {
+    let mut world = scraped(&[&of("up", "a", "1 _ 1 _ 1 _ 1x9")], 0);
+    let since_ms = START_MS + 5 * MINUTE;
+    let changed = Target { since_ms, previous_interval_ms: 3 * MINUTE, ..target("a") };
+    world.scraping.as_mut().unwrap().targets = Arc::new([changed].into_iter().collect());
+
+    let group = aligned("{alert: A, expr: 'count_over_time(up[6m]) < 4'}");
+    assert_eq!(world.run(&group, 5..8), "5+Aa 6+Aa 7-Aa");
+}
+
+#[test]
+fn a_selector_with_an_offset_meets_the_gap_later() {
+    let group = aligned(
+        "{alert: A, expr: 'absent(up offset 2m)'}, {alert: N, expr: 'up unless up offset 2m'}",
+    );
+    assert_eq!(after_downtime(&[]).run(&group, 3..16), "");
+}
+
+#[test]
+fn a_job_without_targets_so_far_has_the_gap_of_its_earlier_ones() {
+    let mut world = scraped(&[&of("up", "a", "1x3")], 11);
+    let labels = Labels::from_pairs([("job", "j")]).unwrap();
+    let undiscovered = Target { labels, timeout_ms: 2 * MINUTE, ..target("a") };
+    world.scraping.as_mut().unwrap().targets = Arc::new([undiscovered].into_iter().collect());
+    assert_eq!(world.run(&aligned("{alert: A, expr: 'absent(up)'}"), 3..15), "14+A");
+}
+
+#[test]
+fn a_new_cluster_waits_for_its_first_scrapes_although_targets_have_moved_since_some() {
+    let mut world = scraped(&[&of("up", "a", "_ _ 1x9"), &of("up", "b", "_x4 1x9")], 4);
+    let new = ["a", "b"].map(|of| Target { since_ms: START_MS + MINUTE, ..target(of) });
+    world.scraping.as_mut().unwrap().targets = Arc::new(new.into_iter().collect());
+    assert_eq!(world.run(&aligned("{alert: A, expr: 'count(up) < 2'}"), 1..7), "");
+}
+
+#[test]
+fn the_node_does_not_repeat_what_the_prometheus_before_it_has_evaluated() {
+    let world = World { replaced_until_ms: Some(START_MS + MINUTE), ..World::new(&["x 1x9"]) };
+    let group = aligned("{alert: A, expr: x}, {record: r, expr: x}");
+    assert_eq!(world.run(&group, 0..3), "2+A");
+    assert_eq!(world.values("count_over_time(r[1h])", &group, 2..3), "1");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! It gives what Prometheus has after a restart. So it skips the samples in `wal` that are older
 //! than the end of the blocks, or than the last one of their series.
 //!
-//! Always holds: the selected series and at most [`BUFFERED_BYTES_MAX`] of samples are in memory.
+//! Always holds: the series and at most [`BUFFERED_BYTES_MAX`] of samples are in memory.
 
 mod record;
 mod segments;
@@ -20,8 +20,15 @@ use std::path::{Path, PathBuf};
 /// A log has one sample of each series at a time. Collecting several saves repeating the labels.
 const BUFFERED_BYTES_MAX: usize = 32 << 20;
 
-/// The deleted times, by the ids of their series.
-type Deleted = HashMap<u64, Vec<RangeInclusive<i64>>>;
+type Times = Vec<RangeInclusive<i64>>;
+
+/// A series that has ended and returned has several ids, and a deletion names only one. A tombstone
+/// of all times is no deletion: it ends an id whose samples have moved into a block.
+#[derive(Default)]
+struct Deleted {
+    by_id: HashMap<u64, Times>,
+    by_labels: HashMap<Labels, Times>,
+}
 
 #[derive(Debug)]
 pub(super) struct Wal {
@@ -72,39 +79,70 @@ impl Wal {
             sink,
             deleted: self.read_tombstones(),
             series: HashMap::new(),
+            has_unknown_series: false,
             buffer: Vec::new(),
             buffered_bytes: 0,
             read_bytes: 0,
         };
 
-        let read = self.in_order.iter().try_for_each(|one| replay.read(one, Some(self.start_ms)));
-        let read =
-            read.and_then(|()| self.out_of_order.iter().try_for_each(|one| replay.read(one, None)));
-        // What was read before a corrupt place is passed on too.
-        replay.flush().and(read)
+        // The segments after a damaged one are read too, and the first error is reported at the end.
+        let mut damage = None;
+        let in_order = self.in_order.iter().map(|one| (one, Some(self.start_ms)));
+        for (segment, start_ms) in in_order.chain(self.out_of_order.iter().map(|one| (one, None))) {
+            match replay.read(segment, start_ms) {
+                Err(error @ MigrationError::Corrupt { .. }) => damage = damage.or(Some(error)),
+                read => read?,
+            }
+            damage = damage.or_else(|| segment.check_previous().err());
+        }
+
+        replay.flush()?;
+        damage.map_or(Ok(()), Err)
     }
 
-    /// A tombstone follows the samples that it deletes. Errors are left to the pass for those.
-    fn read_tombstones(&self) -> Deleted {
-        let mut deleted = Deleted::new();
+    /// Calls `each` with the entries of the records that are `wanted`. Errors are left to the pass
+    /// for the samples.
+    fn scan(&self, wanted: fn(&[u8]) -> bool, mut each: impl FnMut(Entry<'_>)) {
         for mut records in self.in_order.iter().flat_map(Records::open) {
             while let Ok(Some(record)) = records.next() {
-                if !record::has_tombstones(record) {
-                    continue;
+                if wanted(record) {
+                    let _ = record::decode(record, &mut each);
                 }
-                let _ = record::decode(record, |entry| {
-                    if let Entry::Tombstone { id, times_ms } = entry {
-                        deleted.entry(id).or_default().push(times_ms);
-                    }
-                });
             }
         }
+    }
+
+    /// A tombstone follows the samples that it deletes, so it needs a pass of its own.
+    fn read_tombstones(&self) -> Deleted {
+        let mut deleted = Deleted::default();
+        self.scan(record::has_tombstones, |entry| {
+            // The blocks reflect an older one, and its time may have been written again.
+            if let Entry::Tombstone { id, times_ms } = entry
+                && *times_ms.end() >= self.start_ms
+            {
+                deleted.by_id.entry(id).or_default().push(times_ms);
+            }
+        });
+        if deleted.by_id.is_empty() {
+            return deleted;
+        }
+
+        self.scan(record::has_series, |entry| {
+            if let Entry::Series { id, labels } = entry
+                && let Some(all) = deleted.by_id.get(&id)
+                && let Ok(labels) = labels_of(&labels)
+            {
+                let bounded = all.iter().filter(|times_ms| **times_ms != (i64::MIN..=i64::MAX));
+                deleted.by_labels.entry(labels).or_default().extend(bounded.cloned());
+            }
+        });
         deleted
     }
 }
 
 struct Series {
     labels: Result<Labels, LabelError>,
+    deleted_ms: Times,
     /// The time of its last sample that was in order.
     last_ms: Option<i64>,
 }
@@ -113,8 +151,9 @@ struct Replay<'a> {
     selection: &'a Selection<'a>,
     sink: &'a mut dyn Sink,
     deleted: Deleted,
-    /// The selected ones, and those with invalid labels.
-    series: HashMap<u64, Series>,
+    /// `None` for those that are not selected.
+    series: HashMap<u64, Option<Box<Series>>>,
+    has_unknown_series: bool,
     /// Samples with the ids of their series.
     buffer: Vec<(u64, i64, Value)>,
     buffered_bytes: usize,
@@ -142,10 +181,8 @@ impl Replay<'_> {
     fn apply(&mut self, entry: Entry<'_>, start_ms: Option<i64>) {
         match entry {
             Entry::Series { id, labels } => {
-                let labels = labels_of(&labels);
-                if labels.as_ref().ok().is_none_or(|of| (self.selection.has_series)(of.as_bytes()))
-                {
-                    self.series.entry(id).or_insert(Series { labels, last_ms: None });
+                if !self.series.contains_key(&id) {
+                    self.series.insert(id, self.select(id, labels_of(&labels)));
                 }
             }
             Entry::Sample { id, time_ms, value } => self.add(id, time_ms, value, start_ms),
@@ -157,8 +194,28 @@ impl Replay<'_> {
         }
     }
 
+    fn select(&self, id: u64, labels: Result<Labels, LabelError>) -> Option<Box<Series>> {
+        let valid = labels.as_ref().ok();
+        if valid.is_some_and(|labels| !(self.selection.has_series)(labels.as_bytes())) {
+            return None;
+        }
+
+        let of_labels = valid.and_then(|labels| self.deleted.by_labels.get(labels));
+        let deleted_ms = self.deleted.by_id.get(&id).into_iter().chain(of_labels).flatten();
+        Some(Box::new(Series { deleted_ms: deleted_ms.cloned().collect(), labels, last_ms: None }))
+    }
+
     fn add(&mut self, id: u64, time_ms: i64, value: Value, start_ms: Option<i64>) {
-        let Some(series) = self.series.get_mut(&id) else { return };
+        let Some(known) = self.series.get_mut(&id) else {
+            if Some(time_ms) >= start_ms && !std::mem::replace(&mut self.has_unknown_series, true) {
+                self.sink.warn(
+                    "the WAL has samples of series that it does not name, as when its checkpoint \
+                     is missing; they are not imported",
+                );
+            }
+            return;
+        };
+        let Some(series) = known else { return };
         if let Some(start_ms) = start_ms {
             if time_ms < start_ms || Some(time_ms) <= series.last_ms {
                 return;
@@ -166,7 +223,7 @@ impl Replay<'_> {
             series.last_ms = Some(time_ms);
         }
 
-        let mut deleted = self.deleted.get(&id).into_iter().flatten();
+        let mut deleted = series.deleted_ms.iter();
         if !self.selection.times_ms.contains(&time_ms) || deleted.any(|of| of.contains(&time_ms)) {
             return;
         }
@@ -203,7 +260,8 @@ impl Replay<'_> {
                 }
             }
 
-            let labels = self.series[&id].labels.as_ref().expect("only valid series are buffered");
+            let labels = self.series[&id].as_ref().and_then(|series| series.labels.as_ref().ok());
+            let labels = labels.expect("only selected and valid series are buffered");
             if !values.is_empty() {
                 self.sink.floats(labels.as_bytes(), &times_ms, &values)?;
             }

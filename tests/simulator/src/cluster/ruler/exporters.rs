@@ -2,6 +2,7 @@
 
 use super::sender::{Sender, TARGETS};
 use crate::client::read_message;
+use crate::cluster::now_ms;
 use m3_io::net::{Options, TcpListener};
 use m3_io::sim::HostId;
 use m3_io::spawn;
@@ -40,9 +41,11 @@ pub(super) async fn listen(sender: Rc<Sender>) {
                 let number: usize = path[1..].parse().expect("the path is a number");
                 let level = u8::from(sender.levels.get()[number / 2][number % 2]);
 
-                let head = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 8";
-                let _ =
-                    stream.write_all(format!("{head}\r\n\r\nlevel {level}\n").into_bytes()).await;
+                let body = format!("level {level}\nclock {}\n", now_ms());
+                let head = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length";
+                let _ = stream
+                    .write_all(format!("{head}: {}\r\n\r\n{body}", body.len()).into_bytes())
+                    .await;
             }
         });
     }

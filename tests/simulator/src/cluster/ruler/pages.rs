@@ -51,6 +51,7 @@ fn rules(are_inputs_scraped: bool) -> Vec<Value> {
         json!({ "alert": "Absent", "expr": "absent(level)" }),
         json!({ "record": "lacking", "expr": "absent_over_time(level[10s])" }),
         json!({ "alert": "Recorded", "expr": "max_over_time(lacking[1m])" }),
+        json!({ "alert": "Reset", "expr": "resets(clock[1m]) > 0" }),
     ]
 }
 

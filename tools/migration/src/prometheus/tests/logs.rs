@@ -83,11 +83,44 @@ fn a_log_gives_what_prometheus_has_after_a_restart() {
     let kept = read(dir.path()).unwrap();
     assert_eq!(times(&kept, "a"), [1, 9, 10, 30]);
     assert_eq!(times(&kept, "b"), Vec::from_iter((10..20).chain(31..9000)));
-    assert!(matches!(&kept.warnings[..], [one] if one.contains("unknown type 99")));
+    let [series_warning, type_warning] = &kept.warnings[..] else { panic!("{kept:?}") };
+    assert!(series_warning.contains("does not name") && type_warning.contains("unknown type 99"));
 
     put(&dir, "wbl/00000000", &segment(&[samples(1, [20, 3])]));
     assert_eq!(times(&read(dir.path()).unwrap(), "a"), [1, 3, 9, 10, 20, 30]);
     assert_eq!(times(&read_selected(dir.path(), &|_| true, 20..=29).unwrap(), "a"), [20]);
+}
+
+#[test]
+fn a_deletion_holds_for_all_ids_of_its_series_until_the_blocks_have_passed_it() {
+    let dir = TempDir::in_memory("tsdb");
+    write_one(dir.path(), &[("n", "a")], &[9], 1.0);
+    let tombstone = |id: u64, times_ms: [i64; 2]| {
+        let mut record = [&[3][..], &id.to_be_bytes()].concat();
+        times_ms.into_iter().for_each(|ms| write_signed(&mut record, ms));
+        record
+    };
+
+    let records = [
+        [series(1, "a"), samples(1, [10]), tombstone(1, [0, 5])],
+        [series(2, "a"), samples(2, [20, 30]), tombstone(1, [15, 25])],
+        [series(3, "b"), samples(3, [10]), tombstone(3, [i64::MIN, i64::MAX])],
+        [series(4, "b"), samples(4, [20]), vec![4]],
+    ];
+    put(&dir, "wal/00000000", &segment(&records.concat()));
+    put(&dir, "wbl/00000000", &segment(&[samples(1, [3])]));
+
+    let kept = read(dir.path()).unwrap();
+    assert_eq!([times(&kept, "a"), times(&kept, "b")], [vec![3, 9, 10, 30], vec![20]]);
+}
+
+#[test]
+fn a_missing_segment_is_an_error() {
+    let dir = TempDir::in_memory("tsdb");
+    put(&dir, "wal/checkpoint.00000003/00000000", &segment(&[series(1, "a")]));
+    put(&dir, "wal/00000005", &segment(&[samples(1, [1])]));
+    let error = read(dir.path()).unwrap_err().to_string();
+    assert!(error.contains("wal/00000004: this segment is missing"), "{error}");
 }
 
 #[test]

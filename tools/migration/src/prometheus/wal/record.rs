@@ -45,6 +45,10 @@ pub(super) enum Entry<'a> {
     Unknown(u8),
 }
 
+pub(super) fn has_series(record: &[u8]) -> bool {
+    record.first() == Some(&1)
+}
+
 pub(super) fn has_tombstones(record: &[u8]) -> bool {
     record.first() == Some(&3)
 }

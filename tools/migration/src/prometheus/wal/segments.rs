@@ -4,7 +4,7 @@
 //! with its kind and the record's compression, a length of two bytes, a checksum and the data.
 
 use crate::MigrationError;
-use crate::prometheus::file::{Input, big_endian, io_error};
+use crate::prometheus::file::{Input, big_endian, io_error, unsuitable};
 use m3_formats::snappy::declared_len;
 use m3_formats::zstd::ZstdDecoder;
 use m3_io::blocking;
@@ -24,6 +24,16 @@ pub(super) struct Segment {
     pub(super) bytes: u64,
     /// Whether it is the last of its log, which Prometheus may not have written to its end.
     pub(super) is_last: bool,
+    /// The number of a segment before it that is missing.
+    missing: Option<u64>,
+}
+
+impl Segment {
+    pub(super) fn check_previous(&self) -> Result<(), MigrationError> {
+        let Some(number) = self.missing else { return Ok(()) };
+        let path = self.path.with_file_name(format!("{number:08}"));
+        Err(unsuitable(&path, "this segment is missing, and so are its samples"))
+    }
 }
 
 /// The segments in a directory that are still needed, in order. The last checkpoint replaces those
@@ -47,17 +57,20 @@ pub(super) fn list(dir: &Path) -> Result<Vec<Segment>, MigrationError> {
     let numbered =
         entries.iter().filter_map(|entry| Some((entry.name.parse::<u64>().ok()?, entry)));
     let mut numbered = Vec::from_iter(numbered);
-    numbered.retain(|(number, entry)| {
-        entry.len > 0 && checkpoint.is_none_or(|(last, _)| *number > last)
-    });
+    let mut previous = checkpoint.map(|(number, _)| number);
+    numbered.retain(|(number, _)| Some(*number) > previous);
     numbered.sort_by_key(|(number, _)| *number);
 
-    let last = numbered.last().map(|(number, _)| *number);
-    segments.extend(numbered.into_iter().map(|(number, entry)| Segment {
-        path: dir.join(&entry.name),
-        bytes: entry.len,
-        is_last: Some(number) == last,
-    }));
+    let last = numbered.iter().rfind(|(_, entry)| entry.len > 0).map(|(number, _)| *number);
+    for (number, entry) in numbered {
+        let expected = previous.replace(number).map_or(number, |previous| previous + 1);
+        segments.push(Segment {
+            path: dir.join(&entry.name),
+            bytes: entry.len,
+            is_last: Some(number) == last,
+            missing: (expected < number).then_some(expected),
+        });
+    }
     Ok(segments)
 }
 
