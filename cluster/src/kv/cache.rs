@@ -150,8 +150,12 @@ impl DiskCopy {
     /// Keeps the file in sync with the content.
     async fn follow(self: Rc<Self>, stop: m3_io::Gate) {
         let mut watch = Watch::new(&self.content, "");
+        let mut revision = self.content.table.borrow().revision;
         while let m3_io::Either::Right(_) = m3_io::race(stop.closed(), watch.next()).await {
-            if self.content.is_stale() {
+            // A change that has come just before etcd failed is saved too. If etcd loses it, this
+            // file is what restores it.
+            let before = std::mem::replace(&mut revision, self.content.table.borrow().revision);
+            if self.content.is_stale() && revision == before {
                 continue;
             }
 
