@@ -104,9 +104,11 @@ impl FirstCore {
             this.control_plane.watch_overrides(port, problems, stop).await;
         });
 
-        tasks.spawn_until_stop("import", self, async |this| {
-            import::run(&this.core, &this.control_plane).await
-        });
+        if shared.settings.config.import_prometheus.is_some() {
+            tasks.spawn_until_stop("import", self, async |this| {
+                import::run(&this.core, &this.control_plane).await
+            });
+        }
         self.snapshots.start();
         tasks.spawn("ha-pairs", &self.ha, async |ha| ha.run_arbiter().await);
         tasks.spawn("tombstones", coordinator, async |of| of.deleter.clean_always().await);
