@@ -8,7 +8,7 @@ mod job;
 #[cfg(test)]
 mod tests;
 
-pub use client::{HttpClient, OAuth2};
+pub use client::{Assertion, HttpClient, OAuth2};
 pub use discovery::{Discovery, TargetGroup};
 pub use job::{Job, Limits, is_legacy_name};
 
@@ -139,12 +139,23 @@ impl Jobs {
 
 /// The value of `key` as it was written, but without secrets, and with the paths that it means.
 pub(super) fn document(key: &str, tree: &Tree) -> Json {
-    const SECRETS: [&str; 6] =
-        ["password", "credentials", "bearer_token", "client_secret", "key", "secrets"];
+    const SECRETS: [&str; 7] = [
+        "bearer_token",
+        "client_certificate_key",
+        "client_secret",
+        "credentials",
+        "key",
+        "password",
+        "secrets",
+    ];
 
     match &tree.node {
         Node::Null => Json::Null,
         Node::List(items) => items.iter().map(|item| document(key, item)).collect(),
+        Node::Map(entries) if key == "proxy_connect_header" => {
+            let hidden = |entry: &Entry| (entry.key.clone(), document("secrets", &entry.value));
+            entries.iter().map(hidden).collect()
+        }
         Node::Map(entries) => {
             let has_own_names = matches!(key, "labels" | "params");
             let value =
@@ -154,7 +165,7 @@ pub(super) fn document(key: &str, tree: &Tree) -> Json {
         Node::Scalar(text) if text.is_empty() => Json::from(""),
         Node::Scalar(_) if SECRETS.contains(&key) => HIDDEN.into(),
         Node::Scalar(text) if key.ends_with("url") => {
-            text.parse::<Url>().map_or(Json::Null, |url| url.to_string().into())
+            Url::of_proxy(text).map_or(Json::Null, |url| url.to_string().into())
         }
         Node::Scalar(text) if key == "files" || key.ends_with("_file") => {
             tree.directory().join(&**text).to_string_lossy().into()

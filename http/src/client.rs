@@ -4,15 +4,18 @@
 //! Redirects are not followed, because they would take the credentials elsewhere. The caller bounds
 //! the time, by dropping the future.
 //!
-//! Always holds: a connection is reused only after its response was read to the end. Dropping a
-//! request or a response before that closes the connection, which cancels the server's work. There
-//! is no timer, and a task only for a tunnel through a proxy with TLS.
+//! Always holds: a connection is reused only after its response was read to the end, and only with
+//! the same TLS settings. Dropping a request or a response before that closes the connection, which
+//! cancels the server's work. There is no timer, and a task only for a tunnel through a proxy with
+//! TLS.
 
+mod socks;
 #[cfg(test)]
 mod tests;
 mod url;
 
-pub use url::{Url, UrlError, escape};
+pub use socks::SocksError;
+pub use url::{Url, UrlError, escape, unescape};
 
 use crate::wire::response::{Progress, ResponseError, ResponseHead, ResponseReader};
 use m3_io::boxed;
@@ -26,9 +29,11 @@ use std::time::Duration;
 
 /// Idle connections that a client keeps by default.
 const IDLE_CONNECTIONS_MAX: usize = 16;
-/// How long a connection may have been idle when it is reused. Load balancers and NAT gateways drop
-/// idle connections after a minute or more, some of them silently.
+/// How long a connection may have been idle when it is reused, by default. Load balancers drop idle
+/// connections after a minute or more, some of them silently.
 const IDLE_MAX: Duration = Duration::from_secs(50);
+/// The time between TCP's probes of an idle connection, as in Go.
+const PROBE_EVERY: Duration = Duration::from_secs(15);
 /// Bytes of one read from a connection.
 const READ_BYTES: usize = 64 << 10;
 
@@ -41,6 +46,8 @@ pub enum ClientError {
     Connection(io::Error),
     #[error("the proxy {proxy} responded to CONNECT with status {status}")]
     Proxy { proxy: String, status: u16 },
+    #[error("the proxy {proxy}: {why}")]
+    Socks { proxy: String, why: SocksError },
     #[error(transparent)]
     Response(#[from] ResponseError),
 }
@@ -57,11 +64,13 @@ pub struct ClientRequest<'a> {
     pub body: &'a [u8],
 }
 
-/// An HTTP proxy. It has no `Debug`, which would show its credentials.
+/// An HTTP or SOCKS5 proxy. It has no `Debug`, which would show its credentials.
 pub struct Proxy {
     pub url: Url,
     /// The value of `Proxy-Authorization`.
     pub authorization: Option<String>,
+    /// Further headers of a CONNECT request.
+    pub connect_headers: Vec<(String, String)>,
 }
 
 /// The connections of one core to one server.
@@ -70,8 +79,23 @@ pub struct Client {
     proxy: Option<Proxy>,
     rotation: RefCell<Rotation>,
     /// Each with the time when it became idle, the latest last.
-    idle: RefCell<Vec<(TcpStream, Monotonic)>>,
+    idle: RefCell<Vec<(Connection, Monotonic)>>,
     idle_max: usize,
+    idle_time_max: Duration,
+}
+
+#[derive(Clone, Debug)]
+struct Connection {
+    stream: TcpStream,
+    /// The settings with which it was opened.
+    tls: Option<Connector>,
+}
+
+impl Connection {
+    /// After a certificate was renewed, a server must see the new one.
+    fn has_settings(&self, tls: Option<&Connector>) -> bool {
+        self.tls.as_ref().zip(tls).is_none_or(|(own, current)| own.is_same(current))
+    }
 }
 
 impl Proxy {
@@ -91,8 +115,22 @@ impl fmt::Debug for Client {
 impl Client {
     #[must_use]
     pub fn new(url: Url, proxy: Option<Proxy>) -> Self {
-        let idle_max = IDLE_CONNECTIONS_MAX;
-        Self { url, proxy, rotation: RefCell::default(), idle: RefCell::default(), idle_max }
+        // Whoever listens on a socket is on this machine.
+        let proxy = proxy.filter(|_| url.socket().is_none());
+        Self {
+            url,
+            proxy,
+            rotation: RefCell::default(),
+            idle: RefCell::default(),
+            idle_max: IDLE_CONNECTIONS_MAX,
+            idle_time_max: IDLE_MAX,
+        }
+    }
+
+    /// Reuses connections that were idle for up to `idle_time_max`.
+    #[must_use]
+    pub fn with_idle_time(self, idle_time_max: Duration) -> Self {
+        Self { idle_time_max, ..self }
     }
 
     /// Keeps up to `idle_max` idle connections.
@@ -120,18 +158,22 @@ impl Client {
         tls: Option<&Connector>,
         connect_timeout: Duration,
     ) -> Result<ClientResponse<'_>, ClientError> {
-        if let Some(stream) = self.take_idle() {
-            match self.exchange(stream, self.encode(request)).await {
-                // The server may have closed the connection meanwhile, silently or with a 408.
-                Err(ClientError::Connection(_) | ClientError::Response(ResponseError::Missing)) => {
-                }
+        if let Some(connection) = self.take_idle(tls) {
+            match self.exchange(connection, self.encode(request)).await {
+                // The server may have closed the connection meanwhile, silently or with a 408. Or
+                // its last body was longer than it said.
+                Err(
+                    ClientError::Connection(_)
+                    | ClientError::Response(ResponseError::Missing | ResponseError::NotHttp(_)),
+                ) => {}
                 Ok(response) if response.head.status == 408 => {}
                 other => return other,
             }
         }
 
         let stream = self.connect(tls, connect_timeout).await?;
-        let response = self.exchange(stream, self.encode(request)).await?;
+        let connection = Connection { stream, tls: tls.cloned() };
+        let response = self.exchange(connection, self.encode(request)).await?;
         // Otherwise the series of a target with two addresses would alternate between two hosts.
         if response.head.status < 500 {
             self.rotation.borrow_mut().keep_last();
@@ -146,48 +188,90 @@ impl Client {
         within: Duration,
     ) -> Result<TcpStream, ClientError> {
         let deadline = time::now().plus(within);
-        let to = self.url.address();
-        let mut rotation = self.rotation.take();
+        let stream = match (self.url.socket(), &self.proxy) {
+            (Some(path), _) => TcpStream::connect_unix(path).await.map_err(ClientError::Connect)?,
+            (None, proxy) => {
+                let stream = self.connect_first_hop(tls, within).await;
+                let stream = stream.map_err(ClientError::Connect)?;
+                match proxy {
+                    Some(proxy) if self.url.is_tls || proxy.url.is_socks() => {
+                        Box::pin(self.open_tunnel(stream, proxy)).await?
+                    }
+                    _ => return Ok(stream),
+                }
+            }
+        };
+
+        let tls = tls.filter(|_| self.url.is_tls);
+        secure(&stream, self.url.address(), tls, deadline).await.map_err(ClientError::Connect)?;
+        Ok(stream)
+    }
+
+    async fn connect_first_hop(
+        &self,
+        tls: Option<&Connector>,
+        within: Duration,
+    ) -> io::Result<TcpStream> {
         let first = self.first_hop();
+        let mut rotation = self.rotation.take();
         let connected =
             rotation.connect(first.address(), tls.filter(|_| first.is_tls), within).await;
         self.rotation.replace(rotation);
-        let stream = connected.map_err(ClientError::Connect)?;
-        let Some(proxy) = self.proxy.as_ref().filter(|_| self.url.is_tls) else {
-            return Ok(stream);
-        };
 
-        let head = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{}\r\n", proxy.header());
-        let mut response = self.exchange(stream.clone(), head.into_bytes()).await?;
+        let stream = connected?;
+        stream.keep_alive(PROBE_EVERY)?;
+        Ok(stream)
+    }
+
+    /// Turns a connection to `proxy` into a plain one to the server.
+    async fn open_tunnel(
+        &self,
+        stream: TcpStream,
+        proxy: &Proxy,
+    ) -> Result<TcpStream, ClientError> {
+        if proxy.url.is_socks() {
+            let opened = socks::connect(&stream, &proxy.url, &self.url).await;
+            opened.map_err(|why| ClientError::Socks { proxy: proxy.url.to_string(), why })?;
+            return Ok(stream);
+        }
+
+        let to = self.url.address();
+        let mut head = format!("CONNECT {to} HTTP/1.1\r\nHost: {to}\r\n{}", proxy.header());
+        for (name, value) in &proxy.connect_headers {
+            head.extend([name.as_str(), ": ", value.as_str(), "\r\n"]);
+        }
+        head.push_str("\r\n");
+
+        let connection = Connection { stream: stream.clone(), tls: None };
+        let mut response = self.exchange(connection, head.into_bytes()).await?;
         // The connection is not idle, whatever the response says about its body.
         response.reader = ResponseReader::default();
         let status = response.head.status;
         if !(200..300).contains(&status) {
             return Err(ClientError::Proxy { proxy: proxy.url.to_string(), status });
         }
-
-        let stream = stream.into_plain().map_err(ClientError::Connect)?;
-        secure(&stream, to, tls, deadline).await.map_err(ClientError::Connect)?;
-        Ok(stream)
+        stream.into_plain().map_err(ClientError::Connect)
     }
 
-    fn take_idle(&self) -> Option<TcpStream> {
+    fn take_idle(&self, tls: Option<&Connector>) -> Option<Connection> {
         let mut idle = self.idle.borrow_mut();
         let now = time::now();
-        idle.retain(|(_, since)| now.since(*since) < IDLE_MAX);
-        std::iter::from_fn(|| idle.pop()).map(|(stream, _)| stream).find(|s| !s.is_peer_closed())
+        idle.retain(|(one, since)| now.since(*since) < self.idle_time_max && one.has_settings(tls));
+
+        let mut latest_first = std::iter::from_fn(|| idle.pop()).map(|(connection, _)| connection);
+        latest_first.find(|connection| connection.stream.is_reusable())
     }
 
     async fn exchange(
         &self,
-        stream: TcpStream,
+        connection: Connection,
         request: Vec<u8>,
     ) -> Result<ClientResponse<'_>, ClientError> {
-        let (written, _) = stream.write_all(request).await;
+        let (written, _) = connection.stream.write_all(request).await;
         let mut response = ClientResponse {
             head: ResponseHead::default(),
             client: self,
-            stream,
+            connection,
             reader: ResponseReader::default(),
             buffer: Vec::new(),
             received_bytes: 0,
@@ -204,7 +288,8 @@ impl Client {
     fn encode(&self, request: ClientRequest<'_>) -> Vec<u8> {
         let ClientRequest { method, path, headers, body } = request;
         let target = self.url.target(path);
-        let mut head = match self.proxy.as_ref().filter(|_| !self.url.is_tls) {
+        let forwards = |proxy: &&Proxy| !self.url.is_tls && !proxy.url.is_socks();
+        let mut head = match self.proxy.as_ref().filter(forwards) {
             None => format!("{method} {target} HTTP/1.1\r\n"),
             Some(proxy) => {
                 let server = self.url.authority();
@@ -232,7 +317,7 @@ impl Client {
 pub struct ClientResponse<'a> {
     pub head: ResponseHead,
     client: &'a Client,
-    stream: TcpStream,
+    connection: Connection,
     reader: ResponseReader,
     buffer: Vec<u8>,
     received_bytes: u64,
@@ -272,7 +357,7 @@ impl ClientResponse<'_> {
         self.buffer.clear();
         self.buffer.reserve(READ_BYTES);
         let read;
-        (read, self.buffer) = self.stream.read(std::mem::take(&mut self.buffer)).await;
+        (read, self.buffer) = self.connection.stream.read(std::mem::take(&mut self.buffer)).await;
         self.received_bytes += read.map_err(ClientError::Connection)? as u64;
         self.reader.push(&self.buffer);
         Ok(())
@@ -283,7 +368,7 @@ impl Drop for ClientResponse<'_> {
     fn drop(&mut self) {
         let mut idle = self.client.idle.borrow_mut();
         if self.reader.is_reusable() && idle.len() < self.client.idle_max {
-            idle.push((self.stream.clone(), time::now()));
+            idle.push((self.connection.clone(), time::now()));
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::aws::{Provider, Settings};
 use crate::error::{AwsConfigError, FailureCause, RequestError};
 use crate::request::Failure;
 use crate::s3::Location;
+use m3_io::net::tls::Authorities;
 use m3_io::net::tls::client::Client as TlsClient;
 use m3_io::time;
 use rusty_s3::{Credentials, UrlStyle};
@@ -45,10 +46,7 @@ impl Bucket {
         };
 
         let (tls, proxy) = settings.route(actions.base_url().as_str())?;
-        let tls = tls.unwrap_or_else(|| {
-            let built_in = TlsClient::trusting_anchors(webpki_roots::TLS_SERVER_ROOTS);
-            built_in.expect("the built-in authorities are valid")
-        });
+        let tls = tls.unwrap_or_else(|| TlsClient::trusting_all(Authorities::built_in()));
         let mut location = Location::new(actions, prefix);
         location.encryption = settings.encryption_headers()?;
 

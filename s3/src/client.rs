@@ -208,5 +208,5 @@ fn proxy_of(proxy: &ureq::Proxy) -> Result<Proxy, AwsConfigError> {
         .parse()
         .map_err(|_| AwsConfigError::BadEndpoint(address))?;
     let basic = |login: &String| format!("Basic {}", BASE64_STANDARD.encode(login));
-    Ok(Proxy { authorization: url.login.as_ref().map(basic), url })
+    Ok(Proxy { authorization: url.login.as_ref().map(basic), url, connect_headers: Vec::new() })
 }

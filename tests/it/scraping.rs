@@ -7,6 +7,8 @@ mod cluster;
 mod discovery;
 mod downtime;
 mod failures;
+mod requests;
+mod tls;
 
 use crate::harness::{Client, Node, PATIENCE, TempDir, escape, gzip, now_ms, until, wait_until};
 use serde_json::{Value as Json, json};

@@ -34,7 +34,7 @@ fn the_keys_of_prometheus_load_with_paths_beside_the_file() {
     let [first, second] = &config.ruler.alertmanagers()[..] else { panic!("two entries") };
     assert_eq!(first.urls[0].to_string(), "https://a:9093/am");
     assert_eq!(first.connection.login, Some(Login::Bearer(Secret::File("/etc/m/token".into()))));
-    assert_eq!(first.connection.tls.ca_file, Some("/etc/m/ca.pem".into()));
+    assert_eq!(first.connection.tls.ca, Some(crate::Secret::File("/etc/m/ca.pem".into())));
     assert_eq!(second.dns[0].kind, DnsKind::A(9093));
 
     let printed = load(&config.text()).unwrap();

@@ -4,9 +4,10 @@ use super::fields::Fields;
 use crate::ConfigError;
 use crate::yaml::Node;
 use m3_http::client::Url;
+use m3_io::net::tls::Version;
 use serde_json::{Value as Json, json};
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The keys of a [`Connection`], besides `headers`.
 pub(super) const KEYS: &[&str] = &["basicAuth", "bearerToken", "bearerTokenFile", "tls"];
@@ -28,8 +29,8 @@ pub(crate) struct Names {
     key_file: &'static str,
     server_name: &'static str,
     insecure_skip_verify: &'static str,
-    /// Keys of `tls_config` that the caller reads.
-    other_tls_keys: &'static [&'static str],
+    /// Whether the keys are those of Prometheus, which has more of them and takes more values.
+    is_of_prometheus: bool,
 }
 
 const OURS: Names = Names {
@@ -43,7 +44,7 @@ const OURS: Names = Names {
     key_file: "keyFile",
     server_name: "serverName",
     insecure_skip_verify: "insecureSkipVerify",
-    other_tls_keys: &[],
+    is_of_prometheus: false,
 };
 
 pub(crate) const PROMETHEUS: Names = Names {
@@ -57,11 +58,8 @@ pub(crate) const PROMETHEUS: Names = Names {
     key_file: "key_file",
     server_name: "server_name",
     insecure_skip_verify: "insecure_skip_verify",
-    other_tls_keys: &[],
+    is_of_prometheus: true,
 };
-
-pub(crate) const OF_SCRAPES: Names =
-    Names { other_tls_keys: &["ca", "cert", "key", "min_version", "max_version"], ..PROMETHEUS };
 
 /// How requests to another site are sent.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -74,12 +72,17 @@ pub struct Connection {
     pub tls: ClientTls,
     /// The URLs that are reached through a proxy, each with that.
     pub proxies: Vec<(Url, Url)>,
+    /// Headers for a proxy that is asked for a tunnel.
+    pub connect_headers: Vec<(String, String)>,
+    /// Whether secret files and certificates mean what they mean in Prometheus: white space around
+    /// a secret does not count, and a trusted certificate is only good for its own names.
+    pub is_of_prometheus: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Login {
     Basic {
-        username: String,
+        username: Secret,
         password: Secret,
     },
     Bearer(Secret),
@@ -104,15 +107,23 @@ pub enum Secret {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ClientTls {
     /// `None` is the system's list.
-    pub ca_file: Option<PathBuf>,
+    pub ca: Option<Secret>,
     /// The client's certificate and its key.
-    pub identity: Option<(PathBuf, PathBuf)>,
-    /// The PEM text that takes the place of `ca_file`.
-    pub ca: Option<String>,
-    /// The PEM texts that take the place of `identity`.
-    pub inline_identity: Option<(String, String)>,
+    pub identity: Option<(Secret, Secret)>,
+    pub min_version: Option<Version>,
+    pub max_version: Option<Version>,
     pub server_name: Option<String>,
     pub skips_verification: bool,
+}
+
+impl Secret {
+    #[must_use]
+    pub fn path(&self) -> Option<&Path> {
+        match self {
+            Self::Text(_) => None,
+            Self::File(path) => Some(path),
+        }
+    }
 }
 
 impl fmt::Debug for Secret {
@@ -157,7 +168,14 @@ impl Connection {
             );
             return Err(fields.error(names.tls_config, words));
         }
-        Ok(Self { headers, login, tls, ..Self::default() })
+        let is_of_prometheus = names.is_of_prometheus;
+        Ok(Self { headers, login, tls, is_of_prometheus, ..Self::default() })
+    }
+
+    /// The settings for a server that must get neither the login nor the headers.
+    #[must_use]
+    pub fn without_credentials(&self) -> Self {
+        Self { headers: Vec::new(), header_files: Vec::new(), login: None, ..self.clone() }
     }
 
     pub(super) fn choose_proxies<'a>(
@@ -183,20 +201,21 @@ impl Connection {
     }
 
     pub(crate) fn print_as(&self, names: &Names, mut entry: Json) -> Json {
-        let shown = |path: &PathBuf| path.display().to_string();
+        let shown = |secret: &Secret| secret.path().map(|path| path.display().to_string());
         let keys = |secret: &Secret| match secret {
             Secret::Text(_) => (Json::from(HIDDEN), Json::Null),
-            Secret::File(path) => (Json::Null, shown(path).into()),
+            Secret::File(_) => (Json::Null, shown(secret).into()),
         };
 
         match &self.login {
-            Some(
-                Login::Basic { username, password }
-                | Login::OAuth2Client { id: username, secret: password },
-            ) => {
+            Some(Login::Basic { username, password }) => {
                 let (text, file) = keys(password);
-                entry[names.basic_auth] =
-                    json!({ "username": username, "password": text, names.password_file: file });
+                let basic = &mut entry[names.basic_auth];
+                *basic = json!({ "password": text, names.password_file: file });
+                match username {
+                    Secret::Text(name) => basic["username"] = name.as_str().into(),
+                    Secret::File(_) => basic["username_file"] = shown(username).into(),
+                }
             }
             Some(Login::Bearer(token)) => {
                 (entry[names.bearer_token], entry[names.bearer_token_file]) = keys(token);
@@ -206,7 +225,7 @@ impl Connection {
                 entry["authorization"] =
                     json!({ "type": scheme, "credentials": text, "credentials_file": file });
             }
-            None => {}
+            Some(Login::OAuth2Client { .. }) | None => {}
         }
 
         for (name, _) in &self.headers {
@@ -214,11 +233,11 @@ impl Connection {
         }
 
         if self.tls != ClientTls::default() {
-            let ClientTls { ca_file, identity, server_name, skips_verification, .. } = &self.tls;
+            let ClientTls { ca, identity, server_name, skips_verification, .. } = &self.tls;
             entry[names.tls_config] = json!({
-                names.ca_file: ca_file.as_ref().map(shown),
-                names.cert_file: identity.as_ref().map(|(certificate, _)| shown(certificate)),
-                names.key_file: identity.as_ref().map(|(_, key)| shown(key)),
+                names.ca_file: ca.as_ref().and_then(shown),
+                names.cert_file: identity.as_ref().and_then(|(certificate, _)| shown(certificate)),
+                names.key_file: identity.as_ref().and_then(|(_, key)| shown(key)),
                 names.server_name: server_name,
                 names.insecure_skip_verify: skips_verification,
             });
@@ -259,43 +278,56 @@ fn read_headers(fields: &Fields<'_>) -> Result<Vec<(String, String)>, ConfigErro
 }
 
 fn read_login(names: &Names, fields: &Fields<'_>) -> Result<Option<Login>, ConfigError> {
-    let token = match fields
-        .section("authorization", &["type", "credentials", "credentials_file"])?
-    {
-        Some(header) => {
-            let is_scheme = |word: &str| is_token(word) && !word.eq_ignore_ascii_case("basic");
-            let expected = "a scheme such as Bearer; Basic has a section of its own";
-            let scheme =
-                header.parsed("type", expected, |word| is_scheme(word).then(|| word.to_owned()))?;
-            let credentials = read_secret(&header, "credentials", "credentials_file")?;
-            match scheme.filter(|scheme| !scheme.eq_ignore_ascii_case("bearer")) {
-                Some(scheme) => credentials.map(|credentials| Login::Other { scheme, credentials }),
-                None => credentials.map(Login::Bearer),
-            }
-        }
-        None => {
-            read_secret(fields, names.bearer_token, names.bearer_token_file)?.map(Login::Bearer)
-        }
+    let keys = ["type", "credentials", "credentials_file"];
+    let token = match fields.section("authorization", &keys)? {
+        Some(header) => read_authorization(names, &header)?,
+        None => read_secret(names, fields, names.bearer_token, names.bearer_token_file)?
+            .map(Login::Bearer),
     };
 
-    let Some(basic) =
-        fields.section(names.basic_auth, &["username", "password", names.password_file])?
-    else {
-        return Ok(token);
-    };
+    let mut keys = vec!["username", "password", names.password_file];
+    keys.extend(names.is_of_prometheus.then_some("username_file"));
+    let Some(basic) = fields.section(names.basic_auth, &keys)? else { return Ok(token) };
     if token.is_some() {
         return Err(basic.error("", format!("give either {} or a bearer token", names.basic_auth)));
     }
 
-    let username = basic.text("username")?.filter(|name| !name.contains(':'));
-    let username =
-        username.ok_or_else(|| basic.error("", "it needs a username without a colon"))?;
-    let password = read_secret(&basic, "password", names.password_file)?;
-    let password = password.unwrap_or(Secret::Text(String::new()));
-    Ok(Some(Login::Basic { username: username.to_owned(), password }))
+    // Some services take a key as the password, or both parts in the name.
+    let is_name = basic.text("username")?.is_some_and(|name| !name.contains(':'));
+    if !is_name && !names.is_of_prometheus {
+        return Err(basic.error("", "it needs a username without a colon"));
+    }
+
+    let empty = || Secret::Text(String::new());
+    let username = read_secret(names, &basic, "username", "username_file")?.unwrap_or_else(empty);
+    let password = read_secret(names, &basic, "password", names.password_file)?;
+    Ok(Some(Login::Basic { username, password: password.unwrap_or_else(empty) }))
 }
 
+fn read_authorization(names: &Names, header: &Fields<'_>) -> Result<Option<Login>, ConfigError> {
+    // The error quotes nothing, since people put a whole header here.
+    let scheme = header.text("type")?.map(str::trim).filter(|scheme| !scheme.is_empty());
+    let is_valid =
+        |word: &str| !word.contains(char::is_control) && !word.eq_ignore_ascii_case("basic");
+    if !scheme.is_none_or(is_valid) {
+        let words = "expected a scheme such as Bearer; Basic has a section of its own";
+        return Err(header.error("type", words));
+    }
+
+    let credentials = read_secret(names, header, "credentials", "credentials_file")?;
+    Ok(match scheme.filter(|scheme| !scheme.eq_ignore_ascii_case("bearer")) {
+        Some(scheme) => Some(Login::Other {
+            scheme: scheme.to_owned(),
+            credentials: credentials.unwrap_or(Secret::Text(String::new())),
+        }),
+        None => credentials.map(Login::Bearer),
+    })
+}
+
+/// With the keys of Prometheus a secret may have several lines, which fails only those requests
+/// that need it in a header.
 pub(crate) fn read_secret(
+    names: &Names,
     fields: &Fields<'_>,
     key: &str,
     file: &str,
@@ -306,7 +338,7 @@ pub(crate) fn read_secret(
     }
 
     match &tree.node {
-        Node::Scalar(text) if !text.contains(char::is_control) => {
+        Node::Scalar(text) if names.is_of_prometheus || !text.contains(char::is_control) => {
             Ok(Some(Secret::Text(text.to_string())))
         }
         _ => Err(fields.error(key, "expected one line of text in quotes")),
@@ -314,30 +346,37 @@ pub(crate) fn read_secret(
 }
 
 fn read_tls(names: &Names, fields: &Fields<'_>) -> Result<ClientTls, ConfigError> {
-    let known = [
-        names.ca_file,
-        names.cert_file,
-        names.key_file,
-        names.server_name,
-        names.insecure_skip_verify,
-    ];
-    let Some(tls) = fields.section(names.tls_config, &[&known, names.other_tls_keys].concat())?
-    else {
+    let Names { ca_file, cert_file, key_file, server_name, insecure_skip_verify, .. } = *names;
+    let mut known = vec![ca_file, cert_file, key_file, server_name, insecure_skip_verify];
+    if names.is_of_prometheus {
+        known.extend(["ca", "cert", "key", "min_version", "max_version"]);
+    }
+    let Some(tls) = fields.section(names.tls_config, &known)? else {
         return Ok(ClientTls::default());
     };
-    let certificate = tls.file(names.cert_file)?;
-    let key = tls.file(names.key_file)?;
+
+    let certificate = read_secret(names, &tls, "cert", cert_file)?;
+    let key = read_secret(names, &tls, "key", key_file)?;
     if certificate.is_some() != key.is_some() {
-        let Names { cert_file, key_file, .. } = names;
         let words = format!("a client certificate needs both {cert_file} and {key_file}");
         return Err(tls.error("", words));
     }
 
+    // Older versions are never offered, so as a minimum they allow nothing more.
+    let lowest = |word: &str| match word {
+        "TLS10" | "TLS11" => Some(Version::Tls12),
+        _ => word.parse().ok(),
+    };
+    let min_version = tls.parsed("min_version", "TLS10, TLS11, TLS12 or TLS13", lowest)?;
+    let expected = "TLS12 or TLS13; put a proxy in front of a server that has neither";
+    let max_version = tls.parsed("max_version", expected, |word| word.parse().ok())?;
+
     Ok(ClientTls {
-        ca_file: tls.file(names.ca_file)?,
+        ca: read_secret(names, &tls, "ca", ca_file)?,
         identity: certificate.zip(key),
-        server_name: tls.text(names.server_name)?.map(str::to_owned),
-        skips_verification: tls.flag(names.insecure_skip_verify)?,
-        ..ClientTls::default()
+        min_version,
+        max_version,
+        server_name: tls.text(server_name)?.map(str::to_owned),
+        skips_verification: tls.flag(insecure_skip_verify)?,
     })
 }

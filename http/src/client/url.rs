@@ -6,9 +6,11 @@
 
 use crate::wire::target::decode;
 use std::fmt::{self, Write as _};
+use std::net::Ipv6Addr;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// An `http` or `https` URL.
+/// An `http` or `https` URL, or that of a SOCKS5 proxy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Url {
     pub is_tls: bool,
@@ -16,12 +18,21 @@ pub struct Url {
     pub login: Option<String>,
     /// The host, and the port if one is given.
     authority: String,
-    /// `HOST:PORT`.
+    /// `HOST:PORT`. Unlike the authority, it has the zone of an IPv6 address.
     address: String,
     /// Empty, or begins with a slash.
     path: String,
     /// Empty, or begins with a question mark.
     query: String,
+    transport: Transport,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+enum Transport {
+    Tcp,
+    Socks,
+    /// Connections go to this socket, whatever the host is.
+    Unix(PathBuf),
 }
 
 /// Why a text is not a URL. It does not quote the text, which may have a password.
@@ -33,7 +44,7 @@ pub enum UrlError {
     Host,
     #[error("its port must be a number from 1 to 65535")]
     Port,
-    #[error("spaces, % and characters beyond ASCII must be escaped, as in %20")]
+    #[error("control characters, a final space, and % in a login must be escaped, as in %20")]
     Escape,
 }
 
@@ -46,7 +57,7 @@ impl FromStr for Url {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
             _ => return Err(UrlError::Scheme),
         };
-        if !rest.bytes().all(|byte| byte.is_ascii_graphic()) {
+        if rest.contains(char::is_control) || rest.ends_with(' ') {
             return Err(UrlError::Escape);
         }
 
@@ -62,26 +73,121 @@ impl FromStr for Url {
         };
 
         let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
-            Some((host, port)) => (host, port.parse().ok().filter(|port: &u16| *port > 0)),
-            None => (authority, Some(if is_tls { 443 } else { 80 })),
+            Some((host, port)) => (host, Some(port).filter(|port| !port.is_empty())),
+            None => (authority, None),
         };
-        let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-            Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
-            None => host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)),
+        let (host, zoned_host) = ascii_hosts(host).ok_or(UrlError::Host)?;
+        let number = match port {
+            Some(port) => port.parse().ok().filter(|port: &u16| *port > 0).ok_or(UrlError::Port)?,
+            None if is_tls => 443,
+            None => 80,
         };
-        if host.is_empty() || !is_host {
-            return Err(UrlError::Host);
-        }
 
-        let address = format!("{host}:{}", port.ok_or(UrlError::Port)?);
-        let authority = authority.into();
-        let path = path.into();
-        let query = query.into();
-        Ok(Self { is_tls, login, authority, address, path, query })
+        Ok(Self {
+            is_tls,
+            login,
+            authority: port.map_or_else(|| host.clone(), |port| format!("{host}:{port}")),
+            address: format!("{zoned_host}:{number}"),
+            path: escape_unprintable(path),
+            query: escape_unprintable(query),
+            transport: Transport::Tcp,
+        })
     }
 }
 
+/// A valid host for the header `Host`, and for connecting.
+fn ascii_hosts(host: &str) -> Option<(String, String)> {
+    let is_name = |name: &str| {
+        !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+    };
+    let Some(literal) = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) else {
+        let name =
+            if host.is_ascii() { host.to_owned() } else { idna::domain_to_ascii(host).ok()? };
+        return is_name(&name).then(|| (name.clone(), name));
+    };
+
+    // RFC 6874 escapes the percent sign before a zone, but people rarely do.
+    let Some((address, zone)) = literal.split_once('%') else {
+        return literal.parse::<Ipv6Addr>().ok().map(|_| (host.to_owned(), host.to_owned()));
+    };
+    let zone = zone.strip_prefix("25").filter(|zone| !zone.is_empty()).unwrap_or(zone);
+    let is_valid = address.parse::<Ipv6Addr>().is_ok() && is_name(zone);
+    is_valid.then(|| (format!("[{address}]"), format!("[{address}%{zone}]")))
+}
+
+/// Percent-encodes spaces and characters beyond ASCII, as browsers and Go do.
+fn escape_unprintable(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '!'..='~' => escaped.push(character),
+            _ => escaped.push_str(&escape(character.encode_utf8(&mut [0; 4]))),
+        }
+    }
+    escaped
+}
+
 impl Url {
+    /// Parses the URL of a proxy, whose scheme may also be `socks5` or `socks5h`.
+    pub fn of_proxy(text: &str) -> Result<Self, UrlError> {
+        const SOCKS_PORT: u16 = 1080;
+        let Some(("socks5" | "socks5h", rest)) = text.split_once("://") else {
+            return text.parse();
+        };
+
+        let mut url: Self = format!("http://{rest}").parse()?;
+        if url.authority != url.address {
+            url.address = format!("{}:{SOCKS_PORT}", url.host());
+        }
+        Ok(Self { transport: Transport::Socks, ..url })
+    }
+
+    /// The same URL on the server that listens on a Unix domain socket.
+    #[must_use]
+    pub fn through_socket(self, path: PathBuf) -> Self {
+        Self { transport: Transport::Unix(path), ..self }
+    }
+
+    #[must_use]
+    pub fn socket(&self) -> Option<&Path> {
+        match &self.transport {
+            Transport::Unix(path) => Some(path),
+            Transport::Tcp | Transport::Socks => None,
+        }
+    }
+
+    pub(super) fn is_socks(&self) -> bool {
+        self.transport == Transport::Socks
+    }
+
+    /// The URL without its path and query.
+    #[must_use]
+    pub fn origin(&self) -> Self {
+        Self { path: String::new(), query: String::new(), ..self.clone() }
+    }
+
+    /// Whether its [`Self::origin`] is that of `other`.
+    #[must_use]
+    pub fn has_origin_of(&self, other: &Self) -> bool {
+        self.is_tls == other.is_tls
+            && self.authority == other.authority
+            && self.address == other.address
+            && self.login == other.login
+            && self.transport == other.transport
+    }
+
+    /// The path and the query, as in a request.
+    #[must_use]
+    pub fn path_and_query(&self) -> String {
+        self.target("")
+    }
+
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        let port = self.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        port.expect("an address ends with a port")
+    }
+
     /// The value of the header `Host`.
     pub(super) fn authority(&self) -> &str {
         &self.authority
@@ -109,10 +215,10 @@ impl Url {
     pub fn join(&self, location: &str) -> Result<Self, UrlError> {
         let scheme = if self.is_tls { "https" } else { "http" };
         let directory = self.path.rsplit_once('/').map_or("", |(directory, _)| directory);
+        let has_scheme =
+            location.split(['/', '?']).next().is_some_and(|first| first.ends_with(':'));
         let base = match location.as_bytes() {
-            _ if location.split(['/', '?']).next().is_some_and(|first| first.ends_with(':')) => {
-                String::new()
-            }
+            _ if has_scheme => String::new(),
             [b'/', b'/', ..] => format!("{scheme}:"),
             [b'/', ..] => format!("{scheme}://{}", self.authority),
             [b'?', ..] => self.to_string(),
@@ -120,7 +226,11 @@ impl Url {
         };
 
         let url: Self = format!("{base}{location}").parse()?;
-        Ok(Self { path: without_dot_segments(&url.path), ..url })
+        let path = without_dot_segments(&url.path);
+        if has_scheme || location.starts_with("//") {
+            return Ok(Self { path, transport: self.transport.clone(), ..url });
+        }
+        Ok(Self { path, query: url.query, ..self.clone() })
     }
 
     /// The request target of `below`, a path with an optional query that is appended to the URL's.
@@ -143,7 +253,11 @@ impl Url {
 
 impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.is_tls { "https" } else { "http" };
+        let scheme = match self.transport {
+            Transport::Socks => "socks5",
+            _ if self.is_tls => "https",
+            _ => "http",
+        };
         write!(f, "{scheme}://{}{}", self.authority, self.path)
     }
 }
@@ -166,6 +280,12 @@ pub fn escape(text: &str) -> String {
         }
     }
     escaped
+}
+
+/// Decodes a name or a value of a form. `None` if it is malformed.
+#[must_use]
+pub fn unescape(text: &str) -> Option<String> {
+    decode(text.as_bytes(), true).ok()
 }
 
 /// Resolves `.` and `..` in a path that is empty or absolute (RFC 3986, section 5.2.4).
@@ -208,6 +328,31 @@ mod tests {
         {
             assert_eq!(url.join(location).unwrap().target(""), target, "{location}");
         }
+    }
+
+    #[test]
+    fn a_url_may_have_the_forms_that_go_accepts() {
+        for (text, address, authority, target) in [
+            ("http://eu:/m", "eu:80", "eu", "/m"),
+            ("http://[fe80::1%eth0]:1", "[fe80::1%eth0]:1", "[fe80::1]:1", "/"),
+            ("https://[fe80::1%25eth0]", "[fe80::1%eth0]:443", "[fe80::1]", "/"),
+            ("http://eu/a b/é?c=d e", "eu:80", "eu", "/a%20b/%C3%A9?c=d%20e"),
+            ("http://bücher.test:1", "xn--bcher-kva.test:1", "xn--bcher-kva.test:1", "/"),
+        ] {
+            let url: Url = text.parse().unwrap();
+            assert_eq!((url.address(), url.authority()), (address, authority));
+            assert_eq!(url.path_and_query(), target);
+        }
+
+        assert_eq!(Url::of_proxy("socks5h://u:p@gate").unwrap().address(), "gate:1080");
+        assert_eq!(Url::of_proxy("socks5://gate:80").unwrap().to_string(), "socks5://gate:80");
+    }
+
+    #[test]
+    fn only_a_relative_redirect_keeps_the_login() {
+        let url: Url = "http://me:secret@eu/a".parse().unwrap();
+        assert_eq!(url.join("/b").unwrap().login, url.login);
+        assert_eq!(url.join("//eu/b").unwrap().login, None);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Decodes chunked bodies as they arrive.
 //!
 //! Always holds: sizes are hexadecimal digits and nothing else, lines end in CR LF, extensions and
-//! trailers are skipped within a bound, and the body stays within its limit.
+//! trailers are skipped within a bound, and the body stays within its limit. A response may
+//! also have spaces after a size, and extensions on any number of chunks.
 
 use super::WireError;
 
@@ -18,12 +19,14 @@ pub struct Chunked {
     digits: u8,
     /// Bytes of extensions and trailers so far.
     extras: usize,
+    is_of_response: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
     #[default]
     Size,
+    AfterSize,
     Extension,
     SizeEnd,
     Data,
@@ -38,6 +41,12 @@ enum State {
 }
 
 impl Chunked {
+    /// A decoder that is as lenient as Go's client.
+    #[must_use]
+    pub fn of_response() -> Self {
+        Self { is_of_response: true, ..Self::default() }
+    }
+
     /// Takes bytes from `input` and appends data to `out`. Returns how many bytes it took and
     /// whether the body is complete; the rest of `input` then belongs to the next request.
     ///
@@ -81,8 +90,14 @@ impl Chunked {
     fn step(&mut self, byte: u8) -> Result<State, WireError> {
         let bad = |why| Err(WireError::BadRequest(why));
         Ok(match (self.state, byte) {
-            (State::Size, b'\r') if self.digits > 0 => State::SizeEnd,
-            (State::Size, b';') if self.digits > 0 => State::Extension,
+            (State::Size | State::AfterSize, b'\r') if self.digits > 0 => State::SizeEnd,
+            (State::Size | State::AfterSize, b';') if self.digits > 0 => State::Extension,
+            (State::Size | State::AfterSize, b' ' | b'\t')
+                if self.is_of_response && self.digits > 0 =>
+            {
+                self.extra()?;
+                State::AfterSize
+            }
             (State::Size, _) => return self.digit(byte),
             (State::Extension, b'\r') => State::SizeEnd,
             (State::Extension | State::Trailer, _) if byte != b'\n' && byte != b'\r' => {
@@ -91,6 +106,9 @@ impl Chunked {
             }
             (State::SizeEnd, b'\n') => {
                 self.digits = 0;
+                if self.is_of_response {
+                    self.extras = 0;
+                }
                 if self.left == 0 { State::TrailerStart } else { State::Data }
             }
             (State::DataCr, b'\r') => State::DataEnd,
@@ -120,7 +138,7 @@ impl Chunked {
         }
 
         self.digits += 1;
-        if self.digits > 15 {
+        if self.digits > 15 + u8::from(self.is_of_response) {
             return Err(WireError::BadRequest("a chunk's size has too many digits"));
         }
 

@@ -4,9 +4,13 @@
 //! compressed body has at most [`PIECE_BYTES_MAX`] bytes. A body that ends before its length, its
 //! last chunk or its gzip trailer is an error.
 
+mod head;
+#[cfg(test)]
+mod tests;
+
 use super::WireError;
 use super::body::Chunked;
-use super::head::{HEADERS_MAX, read_length, tokens};
+use super::head::{read_length, tokens};
 use crate::message::Headers;
 use flate2::{Decompress, FlushDecompress, Status};
 
@@ -30,10 +34,7 @@ pub enum ResponseError {
     NotHttp(String),
     #[error("malformed response: {0}")]
     Malformed(&'static str),
-    #[error(
-        "the response's headers are too long: at most {HEADERS_MAX} headers and \
-         {RESPONSE_HEAD_BYTES_MAX} bytes"
-    )]
+    #[error("the response's headers are too long: at most {RESPONSE_HEAD_BYTES_MAX} bytes")]
     HeadTooLong,
 }
 
@@ -82,6 +83,8 @@ pub struct ResponseReader {
     is_closed: bool,
     /// Bytes of the informational responses that were skipped.
     skipped: usize,
+    /// Bytes of the input that were searched for the end of the head.
+    searched: usize,
     framing: Framing,
     keep_alive: bool,
     gzip: Option<Gzip>,
@@ -97,31 +100,26 @@ impl ResponseReader {
     /// The head, or `None` if more input is needed. The body follows once it has returned one.
     pub fn head(&mut self) -> Result<Option<ResponseHead>, ResponseError> {
         loop {
-            let mut slots = [httparse::EMPTY_HEADER; HEADERS_MAX];
-            let mut parsed = httparse::Response::new(&mut slots);
+            let first = &self.input[..self.input.len().min(16)];
+            if first.iter().zip(head::PROTOCOL).any(|(given, expected)| given != expected) {
+                return Err(ResponseError::NotHttp(String::from_utf8_lossy(first).into()));
+            }
+
             let allowed = self.input.len().min(RESPONSE_HEAD_BYTES_MAX - self.skipped);
-            let len = match parsed.parse(&self.input[..allowed]) {
-                Ok(httparse::Status::Complete(len)) => len,
-                Ok(httparse::Status::Partial) => return self.await_head().map(|()| None),
-                Err(httparse::Error::TooManyHeaders) => return Err(ResponseError::HeadTooLong),
-                Err(httparse::Error::Version) => {
-                    let first = &self.input[..self.input.len().min(16)];
-                    return Err(ResponseError::NotHttp(String::from_utf8_lossy(first).into()));
-                }
-                Err(_) => return Err(ResponseError::Malformed("the status line or a header")),
+            let Some(len) = head::length(&self.input[..allowed], self.searched) else {
+                self.searched = allowed;
+                return self.await_head().map(|()| None);
             };
 
-            let status = parsed.code.unwrap_or_default();
-            let is_1_1 = parsed.version == Some(1);
-            let mut headers = Headers::default();
-            parsed.headers.iter().for_each(|header| headers.push(header.name, header.value));
+            let head::ParsedHead { status, is_1_0, headers } = head::parse(&self.input[..len])?;
             self.input.drain(..len);
+            self.searched = 0;
             if (100..200).contains(&status) {
                 self.skipped += len;
                 continue;
             }
 
-            self.begin_body(status, is_1_1, &headers)?;
+            self.begin_body(status, is_1_0, &headers)?;
             let ends_with_connection = matches!(self.framing, Framing::UntilClose);
             return Ok(Some(ResponseHead { status, headers, ends_with_connection }));
         }
@@ -140,7 +138,7 @@ impl ResponseReader {
     fn begin_body(
         &mut self,
         status: u16,
-        is_1_1: bool,
+        is_1_0: bool,
         headers: &Headers,
     ) -> Result<(), ResponseError> {
         let all = |name: &str| -> Vec<&str> {
@@ -151,14 +149,23 @@ impl ResponseReader {
             let mut given = all(name).into_iter().flat_map(|value| tokens(value.as_bytes()));
             given.any(|given| given.eq_ignore_ascii_case(token.as_bytes()))
         };
-        self.keep_alive = is_1_1 && !has("connection", "close");
+        let codings = all("transfer-encoding");
+        let mut lengths = all("content-length");
+        lengths.dedup();
 
-        self.framing = match (&all("transfer-encoding")[..], &all("content-length")[..]) {
+        // Old JMX exporters send both. Such a connection is not reused (RFC 9112, section 6.1).
+        let has_both = !codings.is_empty() && !lengths.is_empty();
+        let is_persistent = !is_1_0 || has("connection", "keep-alive");
+        self.keep_alive = is_persistent && !has("connection", "close") && !has_both;
+
+        self.framing = match (&codings[..], &lengths[..]) {
             _ if matches!(status, 204 | 304) => Framing::Length(0),
             ([], []) => Framing::UntilClose,
-            ([], [length]) => Framing::Length(read_length(length.as_bytes())?),
-            ([coding], []) if coding.eq_ignore_ascii_case("chunked") => {
-                Framing::Chunked(Chunked::default())
+            (_, [length]) if codings.is_empty() || is_1_0 => {
+                Framing::Length(read_length(length.as_bytes())?)
+            }
+            ([coding], [] | [_]) if coding.eq_ignore_ascii_case("chunked") => {
+                Framing::Chunked(Chunked::of_response())
             }
             _ => {
                 let why = "expected one Content-Length, or Transfer-Encoding: chunked";

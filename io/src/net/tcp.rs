@@ -8,20 +8,23 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::{Shutdown, SocketAddr};
+use std::path::Path;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use compio::BufResult;
 use compio::buf::{IntoInner, IoBuf, IoBufMut};
 use compio::io::{AsyncRead, AsyncWrite};
-use socket2::{Protocol, SockRef, Type};
+use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 
 use super::connection_limit::{self, ConnectionSlot, IdleGuard};
 use super::tls::session::Session;
 use super::tls::{Acceptor, CurrentTls};
 use super::{Options, bind, bind_error, new_socket, no_room};
+use crate::driver::Driver;
 use crate::error::IoError;
-use crate::{task, time};
+use crate::runtime::core;
+use crate::{boxed, external, task, time};
 
 pub use detached::Detached;
 
@@ -288,6 +291,8 @@ impl Drop for InFlight<'_> {
     }
 }
 
+/// The probes of an idle connection that may go unanswered before it ends.
+const KEEPALIVE_PROBES: u32 = 3;
 /// Time between two checks whether the peer has closed.
 const PEER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Time until the first check. Most queries end sooner, and save its system call.
@@ -307,6 +312,32 @@ impl TcpStream {
 
     fn begin(&self) -> InFlight<'_> {
         InFlight { shared: &self.shared, done: false }
+    }
+
+    /// Connects to a Unix domain socket, which then behaves like a TCP connection without options.
+    #[boxed]
+    pub async fn connect_unix(path: &Path) -> io::Result<TcpStream> {
+        let subject = path.display().to_string();
+        let context =
+            |e: io::Error| io::Error::new(e.kind(), format!("cannot connect to {subject}: {e}"));
+
+        #[cfg(debug_assertions)]
+        if crate::sim::current().is_some() {
+            return Err(context(io::ErrorKind::Unsupported.into()));
+        }
+
+        // The connection is established at once or never, but the path may be on a mount that hangs.
+        let address = SockAddr::unix(path).map_err(context)?;
+        let connect = move || {
+            let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+            socket.connect(&address).map(|()| socket)
+        };
+        let socket = external::run(&subject, external::FILE_TIMEOUT, connect).await?;
+        let socket = socket.map_err(context)?;
+
+        socket.set_nonblocking(core::driver() == Driver::Epoll)?;
+        let inner = compio::net::TcpStream::from_std(socket.into())?;
+        Ok(TcpStream::new(StreamBackend::Real(inner), None))
     }
 
     pub async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
@@ -445,6 +476,27 @@ impl TcpStream {
     pub fn set_nodelay(&self, on: bool) -> io::Result<()> {
         in_world!(self.shared, _sim => Ok(()));
         self.shared.socket().set_tcp_nodelay(on)
+    }
+
+    /// Probes the peer while the connection is idle. That keeps its entry in a firewall or a NAT
+    /// gateway, and ends the connection if the peer has vanished.
+    pub fn keep_alive(&self, every: Duration) -> io::Result<()> {
+        in_world!(self.shared, _sim => Ok(()));
+        let probes = TcpKeepalive::new().with_time(every).with_interval(every);
+        self.shared.socket().set_tcp_keepalive(&probes.with_retries(KEEPALIVE_PROBES))
+    }
+
+    /// Whether the peer has neither closed the connection nor sent bytes that were not read.
+    pub fn is_reusable(&self) -> bool {
+        if self.is_peer_closed() {
+            return false;
+        }
+
+        in_world!(self.shared, _sim => true);
+        match self.shared.tls.get() {
+            Some(session) => !session.borrow().has_unread(),
+            None => !self.shared.has_unread(),
+        }
     }
 
     /// The address of the peer.

@@ -2,11 +2,13 @@
 //!
 //! Suggested reading order: [`Options`], [`Acceptor`] and [`CurrentTls`] (a listener's settings),
 //! `handshake` (accepting), `session` (records), `clients` (client certificates), [`connector`]
-//! (the client on a core), [`client`] (the blocking client for tools).
+//! (the client on a core), [`Authorities`] and [`Trust`] (the servers that it accepts), [`client`]
+//! (the blocking client for tools).
 //!
 //! Always holds: servers see a [`super::TcpStream`], with or without TLS. One connection delays the
 //! others on its core by at most one step of a handshake or one buffer of records at a time.
 
+mod authorities;
 mod certificate;
 pub mod client;
 mod clients;
@@ -16,7 +18,9 @@ mod error;
 mod explain;
 pub(super) mod handshake;
 mod options;
+mod servers;
 pub(super) mod session;
+mod signing;
 #[cfg(test)]
 mod tests;
 
@@ -31,11 +35,14 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem};
 use rustls::server::{NoServerSessionStorage, ServerConfig};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-pub use connector::Connector;
+pub use authorities::Authorities;
+pub use connector::{ClientOptions, Connector};
 pub use counts::{HandshakeCounts, HandshakeFailure};
 pub use error::TlsError;
 pub use handshake::FIRST_BYTE;
 pub use options::{ClientAuth, Options, Version};
+pub use servers::Trust;
+pub use signing::{RsaHash, sign_with_rsa};
 
 /// The versions of HTTP that a listener serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,7 +88,7 @@ impl fmt::Debug for Acceptor {
 impl Acceptor {
     /// Parses certificates and keys. Later changes of their files have no effect.
     pub fn new(options: Options) -> Result<Self, TlsError> {
-        let versions = options.versions()?;
+        let versions = options::versions_in(&(options.min_version..=options.max_version))?;
         let provider = Arc::new(options.provider()?);
         let chain = certificates_of("cert", &options.certificates)?;
         let own = chain[0].clone();

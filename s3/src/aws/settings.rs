@@ -6,6 +6,7 @@ use crate::agent::{SILENCE_MAX, agent};
 use crate::error::{AwsConfigError, RequestError};
 use crate::proxy::proxy_for;
 use m3_io::blocking;
+use m3_io::net::tls::Authorities;
 use m3_io::net::tls::client::Client;
 use rusty_s3::UrlStyle;
 use std::path::{Path, PathBuf};
@@ -14,12 +15,6 @@ use ureq::{Agent, Proxy};
 
 /// Bytes of a file with certificates.
 const BUNDLE_BYTES_MAX: u64 = 16 << 20;
-/// Where Debian and Alpine, Red Hat, and SUSE keep the authorities that the machine trusts.
-const SYSTEM_BUNDLES: [&str; 3] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-];
 
 /// The settings from the environment and the shared files.
 pub(crate) struct Settings<'a> {
@@ -171,16 +166,7 @@ impl<'a> Settings<'a> {
             return Ok(Some(Client::trusting(&pem).map_err(|error| unusable(error.into()))?));
         }
 
-        let system = SYSTEM_BUNDLES.iter().find_map(|path| read(Path::new(path)).ok());
-        let mut pem = system.unwrap_or_default();
-        for dir in self.var("SSL_CERT_DIR").iter().flat_map(|dirs| dirs.split(':')) {
-            for entry in blocking::list_dir(dir).unwrap_or_default() {
-                pem.push(b'\n');
-                pem.extend(read(&Path::new(dir).join(entry.name)).unwrap_or_default());
-            }
-        }
-
-        Ok(Client::trusting(&pem).ok())
+        Ok(Authorities::read_system(&|name| self.var(name)).map(Client::trusting_all))
     }
 }
 

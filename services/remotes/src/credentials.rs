@@ -1,13 +1,14 @@
-//! The credentials and TLS settings of requests to another site, from the files that have them.
+//! The credentials and TLS settings of requests to another server, from the files that have them.
 //!
-//! The files are read again while they are in use, because tokens and certificates are rotated.
-//! If they are unusable then, the previous contents stay in effect.
+//! The files are read again while they are in use, because tokens and certificates are rotated:
+//! regularly, and when a server has rejected a request. If they are unusable then, the previous
+//! contents stay in effect.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use m3_config::{ClientTls, Connection, Login, Secret};
 use m3_http::client::escape;
-use m3_io::net::tls::{Connector, TlsError};
+use m3_io::net::tls::{Authorities, ClientOptions, Connector, TlsError, Trust, Version};
 use m3_io::time::{self, Monotonic};
 use m3_io::{blocking, external, spawn_join, without_path};
 use std::cell::{Cell, RefCell};
@@ -19,17 +20,12 @@ use std::time::Duration;
 
 /// How long the contents of the files are used before they are read again.
 const FRESH_FOR: Duration = Duration::from_secs(10);
+/// The same after a rejection. It bounds the reads if many servers reject their requests.
+const FRESH_AFTER_REJECTION_FOR: Duration = Duration::from_millis(100);
 /// How long a request waits for the files, if it could use their previous contents.
 const RELOAD_WAIT: Duration = Duration::from_millis(200);
 /// Bytes of a file with a secret or with certificates.
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// Where Debian, Red Hat, SUSE and Alpine keep the certificates of public CAs.
-const SYSTEM_CA_FILES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 /// Why the credentials or the certificates for another site are unusable.
 #[derive(Debug, thiserror::Error)]
@@ -38,14 +34,30 @@ pub enum CredentialsError {
     File { path: PathBuf, reason: io::Error },
     #[error("{} must have one line of text", .0.display())]
     NotALine(PathBuf),
+    #[error("the credentials have a line break or a control character: write them in one line")]
+    ControlCharacter,
     #[error("tls: {0}")]
     Tls(#[from] TlsError),
-    #[error("this system has no list of CAs, such as {}: set tls.caFile", SYSTEM_CA_FILES[0])]
-    NoSystemCa,
+    #[error("tls: {0}")]
+    System(io::Error),
 }
 
-/// The contents of files, by their paths.
-type Files = BTreeMap<PathBuf, Vec<u8>>;
+/// What credentials are made of, besides the configuration.
+#[derive(Default, PartialEq)]
+struct Files {
+    contents: BTreeMap<PathBuf, Vec<u8>>,
+    /// The system's certificates, if they are used.
+    system: Option<Authorities>,
+}
+
+impl Files {
+    fn bytes_of<'a>(&'a self, secret: &'a Secret) -> &'a [u8] {
+        match secret {
+            Secret::Text(text) => text.as_bytes(),
+            Secret::File(path) => &self.contents[path],
+        }
+    }
+}
 
 /// What a request needs.
 pub(super) struct Credentials {
@@ -63,20 +75,43 @@ pub(super) struct CredentialsCache {
     is_tls: bool,
     current: RefCell<Option<Rc<Credentials>>>,
     read_at: Cell<Monotonic>,
+    warned_at: Cell<Option<Monotonic>>,
 }
 
 impl CredentialsCache {
     pub(super) fn new(connection: Connection, is_tls: bool) -> Self {
-        Self { connection, is_tls, current: RefCell::default(), read_at: Cell::new(time::now()) }
+        Self {
+            connection,
+            is_tls,
+            current: RefCell::default(),
+            read_at: Cell::new(time::now()),
+            warned_at: Cell::new(None),
+        }
     }
 
     pub(super) async fn current(self: &Rc<Self>) -> Result<Rc<Credentials>, CredentialsError> {
+        self.not_older_than(FRESH_FOR).await
+    }
+
+    /// Other credentials than the `rejected` ones, if the files have changed.
+    pub(super) async fn instead_of(
+        self: &Rc<Self>,
+        rejected: &Rc<Credentials>,
+    ) -> Option<Rc<Credentials>> {
+        let current = self.not_older_than(FRESH_AFTER_REJECTION_FOR).await.ok()?;
+        (!Rc::ptr_eq(&current, rejected)).then_some(current)
+    }
+
+    async fn not_older_than(
+        self: &Rc<Self>,
+        age: Duration,
+    ) -> Result<Rc<Credentials>, CredentialsError> {
         let known = self.current.borrow().clone();
-        let is_fresh = known.is_some() && time::now().since(self.read_at.get()) < FRESH_FOR;
+        let is_fresh = known.is_some() && time::now().since(self.read_at.get()) < age;
         let Some(known) = known.or_else(|| self.adopt_last_contents()) else {
             return self.reload().await;
         };
-        if is_fresh || known.files.is_empty() {
+        if is_fresh || known.files == Files::default() {
             return Ok(known);
         }
 
@@ -85,7 +120,10 @@ impl CredentialsCache {
         let this = Rc::clone(self);
         let reloaded = spawn_join(async move {
             this.reload().await.inspect_err(|error| {
-                tracing::warn!(%error, "the previous credentials stay in use");
+                if this.warned_at.get().is_none_or(|at| time::now().since(at) >= FRESH_FOR) {
+                    this.warned_at.set(Some(time::now()));
+                    tracing::warn!(%error, "the previous credentials stay in use");
+                }
             })
         });
         Ok(time::timeout(RELOAD_WAIT, reloaded).await.ok().and_then(Result::ok).unwrap_or(known))
@@ -93,11 +131,12 @@ impl CredentialsCache {
 
     /// Loads what other clients have read of the files, if they have read all.
     fn adopt_last_contents(&self) -> Option<Rc<Credentials>> {
-        let entry = |path: &Path| Some((path.to_owned(), external::last_contents(path)?));
-        let named = paths(&self.connection).into_iter().map(|path| entry(path));
-        let mut files = named.collect::<Option<Files>>()?;
+        let mut files = Files::default();
+        for path in paths(&self.connection) {
+            files.contents.insert(path.to_owned(), external::last_contents(path)?);
+        }
         if self.is_tls && uses_system_ca(&self.connection.tls) {
-            files.extend(SYSTEM_CA_FILES.iter().find_map(|path| entry(Path::new(path))));
+            files.system = Some(Authorities::last_of_system()?);
         }
 
         let loaded = Rc::new(load(&self.connection, self.is_tls, files).ok()?);
@@ -112,33 +151,43 @@ impl CredentialsCache {
             return Ok(Rc::clone(known));
         }
 
+        // A file that is being rewritten is empty for a moment.
+        let emptied = files.contents.iter().find(|(path, bytes)| {
+            let known = self.current.borrow();
+            bytes.is_empty() && known.iter().any(|known| !known.files.contents[*path].is_empty())
+        });
+        if let Some((path, _)) = emptied {
+            return Err(CredentialsError::NotALine(path.clone()));
+        }
+
         let loaded = Rc::new(load(&self.connection, self.is_tls, files)?);
         self.current.replace(Some(Rc::clone(&loaded)));
         Ok(loaded)
     }
 
     async fn read_files(&self) -> Result<Files, CredentialsError> {
-        let mut files = Files::new();
+        let mut files = Files::default();
         for path in paths(&self.connection) {
             let read = external::read_and_keep(path, FILE_BYTES_MAX).await;
-            files.insert(path.clone(), read.map_err(|reason| unreadable(path, reason))?);
+            files.contents.insert(path.into(), read.map_err(|reason| unreadable(path, reason))?);
         }
 
         if self.is_tls && uses_system_ca(&self.connection.tls) {
-            for path in SYSTEM_CA_FILES {
-                match external::read_and_keep(Path::new(path), FILE_BYTES_MAX).await {
-                    Ok(certificates) => {
-                        files.insert(path.into(), certificates);
-                        break;
-                    }
-                    Err(reason) if reason.kind() == io::ErrorKind::TimedOut => {
-                        return Err(unreadable(Path::new(path), reason));
-                    }
-                    Err(_) => {}
-                }
-            }
+            files.system = Some(Authorities::of_system().await.map_err(CredentialsError::System)?);
         }
         Ok(files)
+    }
+}
+
+/// The text of a secret that is not sent in a header, as Prometheus reads it.
+pub async fn read_secret(secret: &Secret) -> Result<String, CredentialsError> {
+    match secret {
+        Secret::Text(text) => Ok(text.clone()),
+        Secret::File(path) => {
+            let bytes = external::read_file(path, FILE_BYTES_MAX).await;
+            let bytes = bytes.map_err(|reason| unreadable(path, reason))?;
+            Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
+        }
     }
 }
 
@@ -152,15 +201,12 @@ pub async fn prepare(connection: &Connection) {
 
 /// Validates the files that `connection` names, before the cores start.
 pub fn check(connection: &Connection) -> Result<(), CredentialsError> {
-    let mut files = Files::new();
+    let mut files = Files::default();
     for path in paths(connection) {
         let read = blocking::read_file(path, FILE_BYTES_MAX);
-        files.insert(path.clone(), read.map_err(|reason| unreadable(path, reason))?);
+        files.contents.insert(path.into(), read.map_err(|reason| unreadable(path, reason))?);
     }
-    // A missing list of the system only fails requests, since M3's files start without one.
-    let mut named = connection.clone();
-    named.tls.skips_verification |= uses_system_ca(&connection.tls);
-    load(&named, connection.tls != ClientTls::default(), files).map(drop)
+    load(connection, connection.tls != ClientTls::default(), files).map(drop)
 }
 
 fn unreadable(path: &Path, reason: io::Error) -> CredentialsError {
@@ -168,24 +214,26 @@ fn unreadable(path: &Path, reason: io::Error) -> CredentialsError {
 }
 
 const fn uses_system_ca(tls: &ClientTls) -> bool {
-    tls.ca_file.is_none() && tls.ca.is_none() && !tls.skips_verification
+    tls.ca.is_none() && !tls.skips_verification
 }
 
 /// The files that `connection` names.
-fn paths(connection: &Connection) -> Vec<&PathBuf> {
-    let secret = match &connection.login {
+fn paths(connection: &Connection) -> Vec<&Path> {
+    let mut secrets = match &connection.login {
+        Some(Login::Basic { username, password }) => vec![username, password],
         Some(
-            Login::Basic { password: Secret::File(path), .. }
-            | Login::Bearer(Secret::File(path))
-            | Login::Other { credentials: Secret::File(path), .. }
-            | Login::OAuth2Client { secret: Secret::File(path), .. },
-        ) => Some(path),
-        _ => None,
+            Login::Bearer(secret)
+            | Login::Other { credentials: secret, .. }
+            | Login::OAuth2Client { secret, .. },
+        ) => vec![secret],
+        None => Vec::new(),
     };
-    let ClientTls { ca_file, identity, .. } = &connection.tls;
-    let identity = identity.iter().flat_map(|(certificate, key)| [certificate, key]);
-    let headers = connection.header_files.iter().map(|(_, path)| path);
-    secret.into_iter().chain(ca_file).chain(identity).chain(headers).collect()
+    let ClientTls { ca, identity, .. } = &connection.tls;
+    secrets.extend(ca);
+    secrets.extend(identity.iter().flat_map(|(certificate, key)| [certificate, key]));
+
+    let headers = connection.header_files.iter().map(|(_, path)| path.as_path());
+    secrets.into_iter().filter_map(Secret::path).chain(headers).collect()
 }
 
 /// The value of `Authorization` for `user:password`.
@@ -199,22 +247,32 @@ fn load(
     is_tls: bool,
     files: Files,
 ) -> Result<Credentials, CredentialsError> {
-    let text = |secret: &Secret| match secret {
-        Secret::Text(text) => Ok(text.clone()),
-        Secret::File(path) => std::str::from_utf8(&files[path])
-            .ok()
-            .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
-            .filter(|line| !line.is_empty() && !line.contains(char::is_control))
-            .ok_or_else(|| CredentialsError::NotALine(path.clone())),
+    let text = |secret: &Secret| {
+        let Secret::File(path) = secret else {
+            return Ok(String::from_utf8_lossy(files.bytes_of(secret)).into_owned());
+        };
+        let text = str::from_utf8(files.bytes_of(secret)).ok();
+        let text = match connection.is_of_prometheus {
+            true => text.map(str::trim),
+            false => text
+                .map(|text| text.trim_end_matches(['\r', '\n']))
+                .filter(|line| !line.is_empty() && !line.contains(char::is_control)),
+        };
+        text.map(str::to_owned).ok_or_else(|| CredentialsError::NotALine(path.clone()))
+    };
+    let line = |secret: &Secret| match (text(secret)?, secret.path()) {
+        (line, _) if !line.contains(|c: char| c.is_control() && c != '\t') => Ok(line),
+        (_, Some(path)) => Err(CredentialsError::NotALine(path.to_owned())),
+        (_, None) => Err(CredentialsError::ControlCharacter),
     };
 
     let authorization = match &connection.login {
         Some(Login::Basic { username, password }) => {
-            Some(basic(&format!("{username}:{}", text(password)?)))
+            Some(basic(&format!("{}:{}", text(username)?, text(password)?)))
         }
-        Some(Login::Bearer(token)) => Some(format!("Bearer {}", text(token)?)),
+        Some(Login::Bearer(token)) => Some(format!("Bearer {}", line(token)?)),
         Some(Login::Other { scheme, credentials }) => {
-            Some(format!("{scheme} {}", text(credentials)?))
+            Some(format!("{scheme} {}", line(credentials)?))
         }
         Some(Login::OAuth2Client { id, secret }) => {
             Some(basic(&format!("{}:{}", escape(id), escape(&text(secret)?))))
@@ -223,28 +281,33 @@ fn load(
     };
     let mut headers = connection.headers.clone();
     for (name, path) in &connection.header_files {
-        headers.push((name.clone(), text(&Secret::File(path.clone()))?));
+        headers.push((name.clone(), line(&Secret::File(path.clone()))?));
     }
 
-    let tls = is_tls.then(|| connector(&connection.tls, &files)).transpose()?;
+    let tls = is_tls.then(|| connector(connection, &files)).transpose()?;
     Ok(Credentials { authorization, headers, tls, files })
 }
 
-fn connector(tls: &ClientTls, files: &Files) -> Result<Connector, CredentialsError> {
-    const PROTOCOLS: &[&str] = &["http/1.1"];
-    let shown = tls.identity.as_ref().map(|(chain, key)| (&files[chain][..], &files[key][..]));
-    let inline =
-        tls.inline_identity.as_ref().map(|(chain, key)| (chain.as_bytes(), key.as_bytes()));
-    let shown = shown.or(inline);
-    let signers = tls.ca_file.as_ref().map(|path| &files[path][..]);
-
-    let connector = match signers.or(tls.ca.as_deref().map(str::as_bytes)) {
-        _ if tls.skips_verification => Connector::unverified(shown, PROTOCOLS),
-        Some(signers) => Connector::new(signers, shown, PROTOCOLS),
-        None => {
-            let found = SYSTEM_CA_FILES.iter().find_map(|path| files.get(Path::new(path)));
-            Connector::new(found.ok_or(CredentialsError::NoSystemCa)?, shown, PROTOCOLS)
+fn connector(connection: &Connection, files: &Files) -> Result<Connector, TlsError> {
+    let tls = &connection.tls;
+    let trust = match &tls.ca {
+        _ if tls.skips_verification => Trust::Any,
+        Some(ca) if connection.is_of_prometheus => {
+            Trust::SignedOrListed(Authorities::of_pem(files.bytes_of(ca))?)
         }
+        Some(ca) => Trust::SignedOrPinned(Authorities::of_pem(files.bytes_of(ca))?),
+        // A check of the configuration does not read the system's.
+        None => Trust::SignedOrListed(files.system.clone().unwrap_or_else(Authorities::built_in)),
     };
-    Ok(connector?.with_server_name(tls.server_name.as_deref()))
+
+    let identity = tls.identity.as_ref();
+    let options = ClientOptions {
+        identity: identity.map(|(chain, key)| (files.bytes_of(chain), files.bytes_of(key))),
+        versions: tls.min_version.unwrap_or(Version::Tls12)
+            ..=tls.max_version.unwrap_or(Version::Tls13),
+        // Prometheus never does, and OpenSSL servers with client certificates often fail at it.
+        resumes_sessions: !connection.is_of_prometheus,
+        ..ClientOptions::new(trust)
+    };
+    Ok(options.connector()?.with_server_name(tls.server_name.as_deref()))
 }

@@ -3,19 +3,22 @@
 //! Requests go to one server until it fails, and then to the next. A server that was too slow for
 //! a request counts as failed, because one that hangs still accepts connections.
 
-use super::credentials::{CredentialsCache, CredentialsError, basic, prepare};
+use super::credentials::{Credentials, CredentialsCache, CredentialsError, basic, prepare};
 use m3_config::Connection;
 use m3_http::client::{Client, ClientError, ClientRequest, ClientResponse, Proxy, Url};
 use m3_io::net::dns;
 use m3_io::time::{self, Monotonic};
 use m3_io::{join_all, spawn};
 use std::cell::Cell;
+use std::io;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 const USER_AGENT: &str = concat!("m3ring/", env!("CARGO_PKG_VERSION"));
 /// How long a server may take to accept a connection, with the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the connection to a target may be idle, as in Prometheus. It outlasts usual intervals.
+const TARGET_IDLE_MAX: Duration = Duration::from_secs(300);
 /// Bytes of a body that are read if only its status matters, or the error that it explains.
 const SHORT_BODY_BYTES_MAX: usize = 16 << 10;
 /// How long such a body may take.
@@ -57,14 +60,30 @@ impl EndpointFactory {
     pub fn endpoint(&self, url: &Url, proxy: Option<&Url>) -> Endpoint {
         let is_tls = url.is_tls || proxy.is_some_and(|proxy| proxy.is_tls);
         let credentials = Rc::clone(if is_tls { &self.with_tls } else { &self.plain });
-        Endpoint { servers: vec![client(url, proxy)], preferred: Cell::new(0), credentials }
+        let client = client(url, proxy, &credentials.connection).with_idle_time(TARGET_IDLE_MAX);
+        Endpoint { servers: vec![client], preferred: Cell::new(0), credentials }
     }
 }
 
-fn client(url: &Url, proxy: Option<&Url>) -> Client {
-    let of_url =
-        |url: &Url| Proxy { url: url.clone(), authorization: url.login.as_deref().map(basic) };
+fn client(url: &Url, proxy: Option<&Url>, connection: &Connection) -> Client {
+    let of_url = |url: &Url| Proxy {
+        url: url.clone(),
+        authorization: url.login.as_deref().map(basic),
+        connect_headers: connection.connect_headers.clone(),
+    };
     Client::new(url.clone(), proxy.map(of_url))
+}
+
+/// Whether other credentials or certificates might have changed the result of a request.
+fn may_be_rejection(sent: &Result<ClientResponse<'_>, ClientError>) -> bool {
+    match sent {
+        Ok(response) => (400..=404).contains(&response.head.status),
+        // This is how TLS reports an alert or a certificate that is not trusted.
+        Err(ClientError::Connect(error) | ClientError::Connection(error)) => {
+            error.kind() == io::ErrorKind::InvalidData
+        }
+        Err(_) => false,
+    }
 }
 
 /// Ends when the endpoint that has these `credentials` is gone.
@@ -101,7 +120,7 @@ impl Endpoint {
         let is_tls = urls.iter().any(|url| url.is_tls);
         let client = |url: &Url| {
             let proxy = connection.proxies.iter().find(|(of, _)| of == url);
-            client(url, proxy.map(|(_, proxy)| proxy))
+            client(url, proxy.map(|(_, proxy)| proxy), connection)
         };
 
         let servers = Vec::from_iter(urls.iter().map(client));
@@ -109,6 +128,12 @@ impl Endpoint {
         let addresses = servers.iter().map(|server| server.first_hop().address().to_owned());
         spawn(keep_prepared(addresses.collect(), Rc::downgrade(&credentials)));
         Self { servers, preferred: Cell::new(0), credentials }
+    }
+
+    /// The URL of its first server.
+    #[must_use]
+    pub fn url(&self) -> &Url {
+        self.servers[0].url()
     }
 
     /// Sends `request` to the first server that is available, and returns the head of its response.
@@ -119,6 +144,25 @@ impl Endpoint {
         deadline: Monotonic,
     ) -> Result<ClientResponse<'_>, EndpointError> {
         let credentials = self.credentials.current().await?;
+        let sent = self.send_with(&credentials, request, deadline).await;
+        if !may_be_rejection(&sent) {
+            return Ok(sent?);
+        }
+
+        // A token or a certificate may have been rotated since its file was read.
+        let retry = async {
+            let renewed = self.credentials.instead_of(&credentials).await?;
+            Some(self.send_with(&renewed, request, deadline).await)
+        };
+        Ok(Box::pin(retry).await.unwrap_or(sent)?)
+    }
+
+    async fn send_with(
+        &self,
+        credentials: &Credentials,
+        request: ClientRequest<'_>,
+        deadline: Monotonic,
+    ) -> Result<ClientResponse<'_>, ClientError> {
         let mut server = self.preferred.get();
         let mut untried = self.servers.len() as u32;
 
@@ -126,7 +170,7 @@ impl Endpoint {
             let client = &self.servers[server];
             let login = client.url().login.as_deref().map(basic);
             let authorization = credentials.authorization.as_deref().or(login.as_deref());
-            let headers = Self::headers_of(request.headers, &credentials.headers, authorization);
+            let headers = self.headers_of(request.headers, &credentials.headers, authorization);
             let request = ClientRequest { headers: &headers, ..request };
             let connect_timeout = (deadline.since(time::now()) / untried).min(CONNECT_TIMEOUT);
             let mut attempt = Attempt { endpoint: self, server, is_successful: false };
@@ -134,15 +178,17 @@ impl Endpoint {
             attempt.is_successful = sent.as_ref().is_ok_and(|sent| sent.head.status < 502);
             untried -= 1;
             if attempt.is_successful || untried == 0 {
-                return Ok(sent?);
+                return sent;
             }
 
             server = (server + 1) % self.servers.len();
         }
     }
 
-    /// The headers of a request. Its own override the configured ones, and those the defaults.
+    /// The headers of a request. Its own override the configured ones, and those the defaults. As
+    /// in Prometheus, a configured `Accept` adds to the request's.
     fn headers_of<'a>(
+        &self,
         own: &[(&'a str, &'a str)],
         configured: &'a [(String, String)],
         authorization: Option<&'a str>,
@@ -151,8 +197,11 @@ impl Endpoint {
             !all.iter().any(|(of, _)| of.eq_ignore_ascii_case(name))
         };
         let configured = configured.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let adds_accept = self.credentials.connection.is_of_prometheus;
         let mut headers = own.to_vec();
-        headers.extend(configured.filter(|(name, _)| lacks(own, name)));
+        let is_added =
+            |name: &str| lacks(own, name) || adds_accept && name.eq_ignore_ascii_case("accept");
+        headers.extend(configured.filter(|(name, _)| is_added(name)));
 
         let authorization = authorization.map(|value| ("Authorization", value));
         for header in authorization.into_iter().chain([("User-Agent", USER_AGENT)]) {

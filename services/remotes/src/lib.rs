@@ -20,7 +20,7 @@ mod target;
 mod throttled;
 
 pub use credentials::{
-    CredentialsError, check as check_credentials, prepare as prepare_credentials,
+    CredentialsError, check as check_credentials, prepare as prepare_credentials, read_secret,
 };
 pub use profile::Profile;
 pub use relay::Relay;

@@ -1,19 +1,23 @@
 //! The requests of a job or a discovery, with redirects and OAuth 2.0.
 //!
-//! Always holds: a redirect to another host, or from HTTPS to HTTP, gets no credentials and none of
-//! the configured headers. The caller bounds the time.
+//! Always holds: a redirect that is not trusted gets no credentials and none of the configured
+//! headers. The caller bounds the time.
 
 use crate::error::ScrapeError;
 use crate::memory::Allowance;
 use crate::oauth2::Token;
-use m3_config::Connection;
+use crate::redirects::{REDIRECTS_MAX, Redirects};
 use m3_config::scrape::HttpClient;
 use m3_http::client::{ClientRequest, ClientResponse, Url};
-use m3_io::time::Monotonic;
+use m3_io::time::{self, Monotonic};
 use m3_io::yield_now;
-use m3_remotes::endpoint::{Endpoint, EndpointError, EndpointFactory};
+use m3_remotes::endpoint::{Endpoint, EndpointError, EndpointFactory, short_body};
+use std::time::Duration;
 
-const REDIRECTS_MAX: usize = 10;
+/// The servers to which one target keeps connections: its own, and the one that it redirects to.
+const SERVERS_KEPT_MAX: usize = 2;
+/// How long the body of a redirect or an error is awaited, so that its connection can be reused.
+const UNUSED_BODY_WAIT: Duration = Duration::from_millis(100);
 /// The bytes that are decompressed between two yields.
 const BYTES_AT_ONCE: usize = 512 << 10;
 /// A body beyond this gets capacity for its whole limit, so that it is not copied again. Only the
@@ -26,6 +30,13 @@ pub(crate) struct Client {
     /// For redirects that get no credentials.
     anonymous: EndpointFactory,
     token: Token,
+}
+
+/// The connections of one target or discovery, from one request to the next.
+#[derive(Default)]
+pub(crate) struct Connections {
+    /// Each with whether it gets credentials. The target's own server is the first.
+    endpoints: Vec<(Endpoint, bool)>,
 }
 
 pub(crate) struct Request<'a> {
@@ -44,24 +55,18 @@ pub(crate) struct Page {
 
 impl Client {
     pub(crate) fn new(config: &HttpClient) -> Self {
-        let anonymous = Connection { tls: config.connection.tls.clone(), ..Connection::default() };
         Self {
             config: config.clone(),
             endpoints: EndpointFactory::new(&config.connection),
-            anonymous: EndpointFactory::new(&anonymous),
+            anonymous: EndpointFactory::new(&config.connection.without_credentials()),
             token: Token::new(),
         }
     }
 
-    /// Keeps its connection from one request to the next.
-    pub(crate) fn endpoint(&self, url: &Url) -> Endpoint {
-        self.endpoints.endpoint(url, self.config.proxy_of(url))
-    }
-
-    /// Gets a page. `first` is the endpoint of the request's URL.
+    /// Gets a page. `connections` must not be used with another client.
     pub(crate) async fn get(
         &self,
-        first: &Endpoint,
+        connections: &mut Connections,
         request: &Request<'_>,
         memory: &mut Allowance,
     ) -> Result<Page, ScrapeError> {
@@ -71,39 +76,65 @@ impl Client {
             token = Some(renewed.map_err(|error| ScrapeError::OAuth2(error.into()))?);
         }
 
-        let mut redirected: Option<(Url, Endpoint)> = None;
-        let mut is_trusted = true;
+        let mut redirects = Redirects::new(request.url);
         for _ in 0..REDIRECTS_MAX {
-            let (url, endpoint) =
-                redirected.as_ref().map_or((request.url, first), |(url, to)| (url, to));
+            let is_trusted = redirects.is_trusted();
+            let endpoint = self.endpoint(connections, redirects.url(), is_trusted);
             let mut headers = request.headers.to_vec();
             headers.extend(
                 token.as_deref().filter(|_| is_trusted).map(|value| ("Authorization", value)),
             );
 
-            let get = ClientRequest { method: "GET", path: "", headers: &headers, body: &[] };
+            let path = &redirects.url().path_and_query();
+            let get = ClientRequest { method: "GET", path, headers: &headers, body: &[] };
             let mut response = endpoint.send(get, request.deadline).await?;
-            let next = match (response.head.status, response.head.headers.get("location")) {
-                (200, _) => return read_page(&mut response, request, memory).await,
-                (301..=303 | 307 | 308, Some(location)) if self.config.follows_redirects => {
-                    url.join(location)?
-                }
-                (status, _) => {
-                    if status == 401 {
-                        // The token may have been revoked.
-                        self.token.forget();
-                    }
-                    return Err(ScrapeError::Status(status));
-                }
-            };
-            drop(response);
+            let status = response.head.status;
+            if status == 200 {
+                return read_page(&mut response, request, memory).await;
+            }
 
-            is_trusted &= next.host() == url.host() && (next.is_tls || !url.is_tls);
-            let factory = if is_trusted { &self.endpoints } else { &self.anonymous };
-            let endpoint = factory.endpoint(&next, self.config.proxy_of(&next));
-            redirected = Some((next, endpoint));
+            let _ = Box::pin(time::timeout(UNUSED_BODY_WAIT, short_body(&mut response))).await;
+            if !self.config.follows_redirects || !redirects.follow(&response.head)? {
+                return Err(self.rejection(status, &redirects));
+            }
         }
         Err(ScrapeError::Redirects(REDIRECTS_MAX))
+    }
+
+    fn endpoint<'a>(
+        &self,
+        connections: &'a mut Connections,
+        url: &Url,
+        is_trusted: bool,
+    ) -> &'a Endpoint {
+        let kept = &mut connections.endpoints;
+        let fits = |(endpoint, has_credentials): &(Endpoint, bool)| {
+            *has_credentials == is_trusted && endpoint.url().has_origin_of(url)
+        };
+        if let Some(index) = kept.iter().position(fits) {
+            return &kept[index].0;
+        }
+
+        let factory = if is_trusted { &self.endpoints } else { &self.anonymous };
+        kept.truncate(SERVERS_KEPT_MAX - 1);
+        kept.reserve_exact(1);
+        kept.push((factory.endpoint(&url.origin(), self.config.proxy_of(url)), is_trusted));
+        &kept[kept.len() - 1].0
+    }
+
+    fn rejection(&self, status: u16, redirects: &Redirects<'_>) -> ScrapeError {
+        match status {
+            401 | 403 if !redirects.is_trusted() => ScrapeError::Anonymous {
+                status,
+                url: format!("{:.200}", redirects.url().to_string()),
+            },
+            401 => {
+                // The token may have been revoked.
+                self.token.forget();
+                ScrapeError::Status(status)
+            }
+            _ => ScrapeError::Status(status),
+        }
     }
 }
 

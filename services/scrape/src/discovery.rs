@@ -2,7 +2,7 @@
 //!
 //! Always holds: a source that fails keeps the targets that it had.
 
-use crate::client::{Client, Request};
+use crate::client::{Client, Connections, Request};
 use crate::environment::Environment;
 use crate::error::ScrapeError;
 use m3_config::ruler::{DnsConfig, DnsKind, expand_glob};
@@ -254,7 +254,8 @@ async fn of_http(
     };
     let mut memory = env.allowance(LIST_BYTES_MAX);
     let page =
-        time::timeout(interval, client.get(&client.endpoint(url), &request, &mut memory)).await;
+        time::timeout(interval, client.get(&mut Connections::default(), &request, &mut memory))
+            .await;
     let page = page.map_err(|_| ScrapeError::Timeout(interval))??;
     if !page.content_type.to_ascii_lowercase().starts_with("application/json") {
         return Err(DiscoveryError::ContentType(page.content_type));

@@ -17,6 +17,11 @@ pub(crate) enum ScrapeError {
     Timeout(Duration),
     #[error("server returned HTTP status {0}")]
     Status(u16),
+    #[error(
+        "server returned HTTP status {status}: a redirect has led to {url}, and another host or \
+         plain HTTP gets neither credentials nor http_headers; scrape that URL directly"
+    )]
+    Anonymous { status: u16, url: String },
     #[error("stopped after {0} redirects")]
     Redirects(usize),
     #[error("a redirect has an invalid URL: {0}")]
@@ -25,7 +30,7 @@ pub(crate) enum ScrapeError {
     OAuth2(Box<Self>),
     #[error("server returned HTTP status {status}: {code:?}")]
     TokenRejected { status: u16, code: String },
-    #[error("the response is not JSON with an access_token")]
+    #[error("the response has no access_token")]
     NoToken,
     #[error("body size limit exceeded: {key} is {limit} bytes")]
     BodySize { key: &'static str, limit: usize },
@@ -62,7 +67,11 @@ impl ScrapeError {
     pub(crate) const fn may_be_local(&self) -> bool {
         matches!(
             self,
-            Self::Request(_) | Self::Timeout(_) | Self::OAuth2(_) | Self::Status(401 | 403 | 407)
+            Self::Request(_)
+                | Self::Timeout(_)
+                | Self::Anonymous { .. }
+                | Self::OAuth2(_)
+                | Self::Status(401 | 403 | 407)
         )
     }
 }

@@ -6,7 +6,7 @@
 //! Invariant: a failure that may be local counts as the target's only on a node with a quorum, and
 //! after a peer that has the target has failed too. So a partition does not change `up`.
 
-use crate::client::{Page, Request};
+use crate::client::{Connections, Page, Request};
 use crate::environment::{Environment, LocalPool};
 use crate::error::ScrapeError;
 use crate::memory::Allowance;
@@ -14,7 +14,6 @@ use m3_coordinator::rpc::{self, FetchTarget, FetchedTarget, RpcError};
 use m3_io::time::{self, Monotonic};
 use m3_io::try_join_all;
 use m3_peer::To;
-use m3_remotes::endpoint::Endpoint;
 use m3_state::scrape::Target;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -44,7 +43,7 @@ pub(crate) struct Fetched {
 /// The way to one target.
 #[derive(Default)]
 pub(crate) struct Fetcher {
-    endpoint: Option<(Rc<LocalPool>, Endpoint)>,
+    connections: Option<(Rc<LocalPool>, Connections)>,
     usual_bytes: usize,
     /// The peer that reaches the target, and until when it is preferred.
     detour: Option<(Arc<str>, Monotonic)>,
@@ -136,8 +135,8 @@ impl Fetcher {
         let url = target.url.as_ref().map_err(|why| ScrapeError::Target(why.clone()))?;
         let job = &target.pool.job;
         let pool = env.pool_of(target);
-        let kept = self.endpoint.take().filter(|(of, _)| Rc::ptr_eq(of, &pool));
-        let endpoint = kept.map_or_else(|| pool.client.endpoint(url), |(_, endpoint)| endpoint);
+        let kept = self.connections.take().filter(|(of, _)| Rc::ptr_eq(of, &pool));
+        let mut connections = kept.map(|(_, connections)| connections).unwrap_or_default();
 
         let timeout_s = target.timeout.as_secs_f64().to_string();
         let of_node = (env.config().body_decoded_bytes_max, "http.bodyDecodedBytesMax");
@@ -156,14 +155,16 @@ impl Fetcher {
                 .map_or(of_node, |bytes| (bytes.min(BODY_BYTES_MAX), "body_size_limit")),
         };
         let page =
-            time::timeout(target.timeout, pool.client.get(&endpoint, &request, memory)).await;
-        let page = page.map_err(|_| ScrapeError::Timeout(target.timeout))??;
+            time::timeout(target.timeout, pool.client.get(&mut connections, &request, memory))
+                .await;
 
         // Idle connections must leave file descriptors to the node's clients.
         let targets = env.assignment.borrow().by_core[env.core.port.core().index()].len();
         if targets < env.core.shared.settings.shares.connections / 2 {
-            self.endpoint = Some((pool, endpoint));
+            self.connections = Some((pool, connections));
         }
+
+        let page = page.map_err(|_| ScrapeError::Timeout(target.timeout))??;
         self.usual_bytes = page.body.len();
         Ok(page)
     }

@@ -1,28 +1,54 @@
-//! Access tokens by the client credentials grant of OAuth 2.0 (RFC 6749, section 4.4).
+//! Access tokens of OAuth 2.0, for client credentials (RFC 6749, section 4.4) or for a signed JSON
+//! Web Token (RFC 7523).
+//!
+//! Token endpoints deviate from the RFCs in many ways, so this accepts what Go's client accepts.
 
 use crate::error::ScrapeError;
-use m3_config::scrape::OAuth2;
-use m3_config::{FILE_BYTES_MAX, Login, Secret};
-use m3_http::client::{ClientRequest, escape};
+use crate::redirects::{REDIRECTS_MAX, Redirects};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use m3_config::scrape::{Assertion, OAuth2};
+use m3_config::{Connection, Login};
+use m3_http::client::{ClientRequest, ClientResponse, escape, unescape};
+use m3_io::net::tls::sign_with_rsa;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Semaphore, external};
-use m3_remotes::endpoint::{EndpointFactory, short_body};
-use serde_json::Value as Json;
-use std::cell::RefCell;
+use m3_io::{Semaphore, blocking, run_blocking};
+use m3_remotes::endpoint::{EndpointError, EndpointFactory};
+use m3_remotes::{CredentialsError, read_secret};
+use serde_json::{Map, Value as Json};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A token is renewed this long before it expires.
 const MARGIN: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+const ASSERTION_VALID_S: i64 = 600;
 
 pub(crate) struct Token {
     /// The value of `Authorization`, and until when it is used.
     current: RefCell<Option<(String, Monotonic)>>,
     renewal: Semaphore,
+    /// Whether the server has last taken the client's secret in the body instead of a header.
+    prefers_body: Cell<bool>,
 }
+
+/// One request for a token.
+struct Grant {
+    connection: Connection,
+    form: BTreeMap<String, String>,
+}
+
+/// The fields of a token endpoint's response, by their names in lower case.
+struct Granted(BTreeMap<String, String>);
 
 impl Token {
     pub(crate) fn new() -> Self {
-        Self { current: RefCell::new(None), renewal: Semaphore::new(1) }
+        Self {
+            current: RefCell::new(None),
+            renewal: Semaphore::new(1),
+            prefers_body: Cell::new(false),
+        }
     }
 
     pub(crate) fn forget(&self) {
@@ -42,64 +68,164 @@ impl Token {
             return Ok(token.clone());
         }
 
-        // Some servers take the credentials only in the body. Prometheus tries both too.
-        let mut grant = request(config, deadline).await;
-        if matches!(grant, Err(ScrapeError::TokenRejected { status: 400..500, .. }))
-            && let Some(in_body) = with_login_in_body(config).await
-        {
-            grant = request(&in_body, deadline).await.or(grant);
-        }
-
-        let grant = grant?;
-        let token =
-            grant["access_token"].as_str().filter(|token| !token.contains(char::is_control));
-        let token = format!("Bearer {}", token.ok_or(ScrapeError::NoToken)?);
-        let seconds = &grant["expires_in"];
-        let seconds = seconds.as_u64().or_else(|| seconds.as_str()?.parse().ok());
-        let valid_for =
-            seconds.filter(|seconds| *seconds > 0).map_or(Duration::MAX, Duration::from_secs);
-
-        self.current
-            .replace(Some((token.clone(), time::now().plus(valid_for.saturating_sub(MARGIN)))));
+        let granted = match &config.assertion {
+            Some(assertion) => {
+                Grant::signed(config, assertion).await?.send(config, deadline).await?
+            }
+            None => self.get_by_secret(config, deadline).await?,
+        };
+        let token = granted.authorization().ok_or(ScrapeError::NoToken)?;
+        let until = time::now().plus(granted.valid_for().saturating_sub(MARGIN));
+        self.current.replace(Some((token.clone(), until)));
         Ok(token)
+    }
+
+    /// A server that takes the secret only in the other place may fail in any way.
+    async fn get_by_secret(
+        &self,
+        config: &OAuth2,
+        deadline: Monotonic,
+    ) -> Result<Granted, ScrapeError> {
+        let attempt = async |is_in_body| {
+            let granted =
+                Grant::with_secret(config, is_in_body).await?.send(config, deadline).await;
+            granted.inspect(|_| self.prefers_body.set(is_in_body))
+        };
+
+        let is_in_body = self.prefers_body.get();
+        match attempt(is_in_body).await {
+            Ok(granted) => Ok(granted),
+            Err(first) => attempt(!is_in_body).await.or(Err(first)),
+        }
     }
 }
 
-/// `None` if the secret cannot be read.
-async fn with_login_in_body(config: &OAuth2) -> Option<OAuth2> {
-    let mut config = config.clone();
-    let Some(Login::OAuth2Client { id, secret }) = config.client.connection.login.take() else {
-        return None;
-    };
-    let secret = match secret {
-        Secret::Text(text) => text,
-        Secret::File(path) => {
-            let bytes = external::read_file(&path, FILE_BYTES_MAX as u64).await.ok()?;
-            str::from_utf8(&bytes).ok()?.trim_end_matches(['\r', '\n']).to_owned()
-        }
-    };
+impl Grant {
+    fn of(config: &OAuth2) -> Self {
+        Self { connection: config.client.connection.clone(), form: config.form.clone() }
+    }
 
-    config.form.extend([("client_id".to_owned(), id), ("client_secret".to_owned(), secret)]);
-    Some(config)
+    async fn with_secret(config: &OAuth2, is_in_body: bool) -> Result<Self, EndpointError> {
+        let mut grant = Self::of(config);
+        if let Some(Login::OAuth2Client { id, secret }) =
+            grant.connection.login.take_if(|_| is_in_body)
+        {
+            let secret = read_secret(&secret).await?;
+            grant.form.insert("client_id".to_owned(), id);
+            grant.form.extend((!secret.is_empty()).then(|| ("client_secret".to_owned(), secret)));
+        }
+        Ok(grant)
+    }
+
+    async fn signed(config: &OAuth2, assertion: &Assertion) -> Result<Self, ScrapeError> {
+        let now_s = time::wall_ns() / 1_000_000_000;
+        let id = blocking::random().map_err(|why| ScrapeError::Target(why.to_string()))?;
+        let mut claims = assertion.claims.clone();
+        claims.entry("jti").or_insert_with(|| URL_SAFE_NO_PAD.encode(id).into());
+        claims.entry("iat").or_insert_with(|| now_s.into());
+        claims.entry("exp").or_insert_with(|| (now_s + ASSERTION_VALID_S).into());
+
+        let encode = |part: Map<_, _>| URL_SAFE_NO_PAD.encode(Json::Object(part).to_string());
+        let content = format!("{}.{}", encode(assertion.header.clone()), encode(claims));
+        let key = read_secret(&assertion.key).await.map_err(EndpointError::from)?;
+        let hash = assertion.hash;
+        let token = run_blocking(move || {
+            let signature = sign_with_rsa(key.as_bytes(), hash, content.as_bytes())?;
+            Ok::<_, CredentialsError>(format!("{content}.{}", URL_SAFE_NO_PAD.encode(signature)))
+        });
+
+        let mut grant = Self::of(config);
+        grant.form.insert("assertion".to_owned(), token.await.map_err(EndpointError::from)?);
+        Ok(grant)
+    }
+
+    async fn send(self, config: &OAuth2, deadline: Monotonic) -> Result<Granted, ScrapeError> {
+        let pairs = self.form.iter().map(|(name, value)| [escape(name), escape(value)].join("="));
+        let form = Vec::from_iter(pairs).join("&");
+        let headers = &[
+            ("Content-Type", "application/x-www-form-urlencoded"),
+            ("Accept", "application/json"),
+        ];
+        let mut request =
+            ClientRequest { method: "POST", path: "", headers, body: form.as_bytes() };
+
+        let mut redirects = Redirects::new(&config.token_url);
+        for _ in 0..REDIRECTS_MAX {
+            let url = redirects.url();
+            let connection = match redirects.is_trusted() {
+                true => self.connection.clone(),
+                false => self.connection.without_credentials(),
+            };
+            let endpoint =
+                EndpointFactory::new(&connection).endpoint(url, config.client.proxy_of(url));
+            let mut response = endpoint.send(request, deadline).await?;
+
+            if !redirects.follow(&response.head)? {
+                return Granted::read(&mut response).await;
+            }
+            // The form may have the secret.
+            if response.head.status < 307 || redirects.has_left_tls() {
+                request = ClientRequest { method: "GET", body: &[], ..request };
+            }
+        }
+        Err(ScrapeError::Redirects(REDIRECTS_MAX))
+    }
 }
 
-async fn request(config: &OAuth2, deadline: Monotonic) -> Result<Json, ScrapeError> {
-    let OAuth2 { token_url, form, client } = config;
-    let pairs = form.iter().map(|(name, value)| format!("{}={}", escape(name), escape(value)));
-    let form = Vec::from_iter(pairs).join("&");
-    let headers =
-        &[("Content-Type", "application/x-www-form-urlencoded"), ("Accept", "application/json")];
-    let post = ClientRequest { method: "POST", path: "", headers, body: form.as_bytes() };
+impl Granted {
+    async fn read(response: &mut ClientResponse<'_>) -> Result<Self, ScrapeError> {
+        let mut body = Vec::new();
+        while response.read(&mut body).await.map_err(EndpointError::from)? {
+            if body.len() > RESPONSE_BYTES_MAX {
+                let key = "the limit of a token's response";
+                return Err(ScrapeError::BodySize { key, limit: RESPONSE_BYTES_MAX });
+            }
+        }
 
-    let endpoint =
-        EndpointFactory::new(&client.connection).endpoint(token_url, client.proxy_of(token_url));
-    let mut response = endpoint.send(post, deadline).await?;
-    let grant: Json = serde_json::from_slice(&short_body(&mut response).await).unwrap_or_default();
-    match response.head.status {
-        200..300 => Ok(grant),
-        status => {
-            let code = grant["error"].as_str().unwrap_or("no error code");
-            Err(ScrapeError::TokenRejected { status, code: format!("{code:.100}") })
+        let granted = Self::parse(&body);
+        match (response.head.status, granted.field("error")) {
+            (200..300, None) if granted.authorization().is_some() => Ok(granted),
+            (200..300, None) => Err(ScrapeError::NoToken),
+            (status, code) => {
+                let code = format!("{:.100}", code.unwrap_or("no error code"));
+                Err(ScrapeError::TokenRejected { status, code })
+            }
+        }
+    }
+
+    /// Takes JSON or a form, whatever the response calls it.
+    fn parse(body: &[u8]) -> Self {
+        if let Ok(object) = serde_json::from_slice::<Map<String, Json>>(body) {
+            let field = |(name, value): (String, Json)| match value {
+                Json::String(text) => Some((name.to_lowercase(), text)),
+                Json::Number(number) => Some((name.to_lowercase(), number.to_string())),
+                _ => None,
+            };
+            return Self(object.into_iter().filter_map(field).collect());
+        }
+
+        let form = String::from_utf8_lossy(body);
+        let pairs = form.trim().split('&').filter_map(|pair| pair.split_once('='));
+        Self(pairs.filter_map(|(name, value)| unescape(name).zip(unescape(value))).collect())
+    }
+
+    fn field(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    fn authorization(&self) -> Option<String> {
+        let given = self.field("token_type").unwrap_or("Bearer");
+        let mut usual = ["Bearer", "MAC", "Basic"].into_iter();
+        let scheme = usual.find(|usual| usual.eq_ignore_ascii_case(given)).unwrap_or(given);
+
+        let value = format!("{scheme} {}", self.field("access_token")?);
+        (!value.contains(char::is_control)).then_some(value)
+    }
+
+    fn valid_for(&self) -> Duration {
+        match self.field("expires_in").and_then(|seconds| seconds.parse::<i64>().ok()) {
+            None | Some(0) => Duration::MAX,
+            Some(seconds) => Duration::from_secs(u64::try_from(seconds).unwrap_or(0)),
         }
     }
 }

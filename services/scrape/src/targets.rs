@@ -19,6 +19,7 @@ const TARGETS_MAX: usize = 50_000;
 const LABEL_BYTES_MAX: usize = 64 << 20;
 
 const ADDRESS: &str = "__address__";
+const SOCKET: &str = "__unix_socket__";
 const SCHEME: &str = "__scheme__";
 const PATH: &str = "__metrics_path__";
 const PARAM: &str = "__param_";
@@ -189,14 +190,19 @@ fn target_of(
         .filtered(|name| name != METRIC_NAME);
 
     let url_text = url_of(job, relabeled);
-    let url = match value("__unix_socket__") {
-        "" => url_text.parse::<Url>().map_err(|why| format!("the URL is invalid: {why}")),
-        _ => Err("__unix_socket__ is not supported: let the target listen on a port".to_owned()),
-    };
+    let socket = value(SOCKET);
+    // As in Go, an address without a host stands for this machine.
+    let host = if address.starts_with(':') { "://localhost" } else { "://" };
+    let url = url_text
+        .replacen("://", host, 1)
+        .parse()
+        .map(|url: Url| if socket.is_empty() { url } else { url.through_socket(socket.into()) })
+        .map_err(|why| format!("the URL is invalid: {why}"));
 
     let parts = [job.name.as_bytes(), labels.as_bytes(), url_text.as_bytes()];
+    let parts = parts.into_iter().chain((!socket.is_empty()).then_some(socket.as_bytes()));
     Ok(Target {
-        id: parts.into_iter().fold(0, XxHash64::oneshot),
+        id: parts.fold(0, XxHash64::oneshot),
         pool: Arc::clone(pool),
         discovered,
         labels,

@@ -223,7 +223,7 @@ fn a_cut_or_invalid_response_is_never_used() {
         (whole(kind, "", &streamed::encode([vec![], vec![series()]])), "that was not sent"),
         (whole(SAMPLES, "", &encode_response([])), "0 results for 1 queries"),
         (whole("text/html", "", b"<p>Log in</p>"), "it is text/html"),
-        (whole(kind, &"A: b\r\n".repeat(200), &stream()), "headers are too long"),
+        (whole(kind, &"A: b\r\n".repeat(20_000), &stream()), "headers are too long"),
         (rejection(500, "{\"error\":\"the disk\\nis gone\"}"), "status 500: the disk is gone"),
         (rejection(302, ""), "redirects are not followed"),
         (rejection(404, ""), "no remote read endpoint"),

@@ -195,9 +195,11 @@ pub(super) fn parse_address(text: &str, port: u16) -> Option<SocketAddr> {
     };
 
     let address = address.parse().ok()?;
+    // `/sys` would show the interfaces of whichever network namespace has mounted it.
     let index_of_interface = || {
-        let index = blocking::read_text(&format!("/sys/class/net/{zone}/ifindex")).ok()?;
-        index.trim().parse().ok()
+        let socket =
+            socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::DGRAM, None).ok()?;
+        rustix::net::netdevice::name_to_index(&socket, zone).ok()
     };
     let scope = zone.parse().ok().or_else(index_of_interface)?;
     Some(SocketAddrV6::new(address, port, 0, scope).into())

@@ -1,4 +1,4 @@
-//! The expiry and the subject alternative names of a certificate (RFC 5280, 4.1.2.5 and 4.2.1.6).
+//! The expiry, the key and the subject alternative names of a certificate (RFC 5280, section 4).
 //!
 //! Reads DER just far enough to find them. Always holds: parsing terminates on any input, and an
 //! unreadable certificate has no names.
@@ -7,16 +7,56 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 const SEQUENCE: u8 = 0x30;
 const OBJECT_IDENTIFIER: u8 = 0x06;
+const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;
 const UTC_TIME: u8 = 0x17;
 /// `[3] extensions` of a certificate.
 const EXTENSIONS: u8 = 0xa3;
+const DNS_NAME: u8 = 0x82;
+const IP_ADDRESS: u8 = 0x87;
 /// 2.5.29.17.
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 
 /// The e-mail addresses, DNS names, URIs and IP addresses of a certificate, as texts.
 pub(super) fn subject_alt_names(certificate: &[u8]) -> Vec<String> {
-    names(certificate).unwrap_or_default()
+    names(certificate).into_iter().flatten().filter_map(name).collect()
+}
+
+pub(super) fn dns_names(certificate: &[u8]) -> impl Iterator<Item = &str> {
+    let all = names(certificate).into_iter().flatten();
+    all.filter(|(tag, _)| *tag == DNS_NAME).filter_map(|(_, value)| str::from_utf8(value).ok())
+}
+
+pub(super) fn addresses(certificate: &[u8]) -> impl Iterator<Item = IpAddr> {
+    let all = names(certificate).into_iter().flatten();
+    all.filter(|(tag, _)| *tag == IP_ADDRESS).filter_map(|(_, value)| address(value))
+}
+
+/// The `SubjectPublicKeyInfo` of a certificate.
+pub(super) struct PublicKey<'a> {
+    /// All of it, with its tag and length.
+    pub(super) encoded: &'a [u8],
+    /// The contents of its `AlgorithmIdentifier`.
+    pub(super) algorithm: &'a [u8],
+    pub(super) bits: &'a [u8],
+}
+
+pub(super) fn public_key(certificate: &[u8]) -> Option<PublicKey<'_>> {
+    let mut signed = Elements(inside(SEQUENCE, inside(SEQUENCE, certificate)?)?);
+    // The signature algorithm, the issuer, the validity and the subject are before it.
+    signed.by_ref().filter(|(tag, _)| *tag == SEQUENCE).nth(3)?;
+    let from_key = signed.0;
+    signed.next()?;
+    let encoded = &from_key[..from_key.len() - signed.0.len()];
+
+    let mut parts = Elements(inside(SEQUENCE, encoded)?);
+    match (parts.next()?, parts.next()?) {
+        // A bit string begins with the number of its unused bits.
+        ((SEQUENCE, algorithm), (BIT_STRING, [0, bits @ ..])) => {
+            Some(PublicKey { encoded, algorithm, bits })
+        }
+        _ => None,
+    }
 }
 
 /// The end of a certificate's validity, as `YYYYMMDDHHMMSSZ`.
@@ -35,7 +75,7 @@ pub(super) fn not_after(certificate: &[u8]) -> Option<String> {
     Some(format!("{century}{time}"))
 }
 
-fn names(certificate: &[u8]) -> Option<Vec<String>> {
+fn names(certificate: &[u8]) -> Option<Elements<'_>> {
     let signed = inside(SEQUENCE, inside(SEQUENCE, certificate)?)?;
     let extensions = Elements(signed).find(|(tag, _)| *tag == EXTENSIONS)?.1;
     let mut extensions = Elements(inside(SEQUENCE, extensions)?);
@@ -44,22 +84,23 @@ fn names(certificate: &[u8]) -> Option<Vec<String>> {
         let value = || Elements(extension).find(|(tag, _)| *tag == OCTET_STRING);
         if is_found { value().map(|(_, value)| value) } else { None }
     })?;
-    Some(Elements(inside(SEQUENCE, names)?).filter_map(name).collect())
+    inside(SEQUENCE, names).map(Elements)
 }
 
 /// A name as text, if it is of a kind that has one.
 fn name((tag, value): (u8, &[u8])) -> Option<String> {
     match tag {
         // rfc822Name, dNSName, uniformResourceIdentifier
-        0x81 | 0x82 | 0x86 => String::from_utf8(value.to_vec()).ok(),
-        // iPAddress
-        0x87 => {
-            let v4 = <[u8; 4]>::try_from(value).map(|ip| IpAddr::V4(Ipv4Addr::from(ip)));
-            let v6 = || <[u8; 16]>::try_from(value).map(|ip| IpAddr::V6(Ipv6Addr::from(ip)));
-            v4.or_else(|_| v6()).ok().map(|ip| ip.to_canonical().to_string())
-        }
+        0x81 | DNS_NAME | 0x86 => String::from_utf8(value.to_vec()).ok(),
+        IP_ADDRESS => address(value).map(|ip| ip.to_string()),
         _ => None,
     }
+}
+
+fn address(value: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(value).map(|ip| IpAddr::V4(Ipv4Addr::from(ip)));
+    let v6 = || <[u8; 16]>::try_from(value).map(|ip| IpAddr::V6(Ipv6Addr::from(ip)));
+    v4.or_else(|_| v6()).ok().map(|ip| ip.to_canonical())
 }
 
 /// What is in the first element, if that has this tag.

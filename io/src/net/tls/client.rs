@@ -5,17 +5,10 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
-use rustls::{
-    AlertDescription, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme, StreamOwned,
-};
+use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, ClientConfig, ClientConnection, Error, StreamOwned};
 
-use super::explain::of_pair;
-use super::{Options, Protocols, TlsError, certificates_of, cryptography, key_of, malformed};
+use super::{Authorities, ClientOptions, Options, TlsError, Trust};
 
 /// Connects to servers with TLS.
 #[derive(Clone, Debug)]
@@ -25,13 +18,14 @@ impl Client {
     /// Accepts servers whose certificate is in this PEM text, or matches their host name and is
     /// signed by a certificate in the text.
     pub fn trusting(signers: &[u8]) -> Result<Self, TlsError> {
-        config(ServerVerifier::signed_by(signers)?, None, Protocols::Http1.names()).map(Self)
+        Ok(Self::trusting_all(Authorities::of_pem(signers)?))
     }
 
-    /// Accepts servers that match their host name and are signed by one of these authorities.
-    pub fn trusting_anchors(anchors: &[TrustAnchor<'static>]) -> Result<Self, TlsError> {
-        let roots = RootCertStore { roots: anchors.to_vec() };
-        config(ServerVerifier::of(roots, Vec::new())?, None, Protocols::Http1.names()).map(Self)
+    /// Like [`Self::trusting`], for certificates that are already parsed.
+    #[must_use]
+    pub fn trusting_all(authorities: Authorities) -> Self {
+        let options = ClientOptions::new(Trust::SignedOrPinned(authorities));
+        Self(options.config().expect("only a client certificate or versions can be invalid"))
     }
 
     /// A connector for cores that trusts the same servers.
@@ -42,18 +36,19 @@ impl Client {
 
     /// Like [`Self::trusting`], with a client certificate and its key, both in PEM.
     pub fn trusting_as(signers: &[u8], chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
-        let shown = Some((certificates_of("cert", chain)?, key));
-        config(ServerVerifier::signed_by(signers)?, shown, Protocols::Http1.names()).map(Self)
+        let trust = Trust::SignedOrPinned(Authorities::of_pem(signers)?);
+        ClientOptions { identity: Some((chain, key)), ..ClientOptions::new(trust) }
+            .config()
+            .map(Self)
     }
 
     /// For health probes, which send nothing secret: accepts any server. Presents the certificate
     /// of `node`, if there is one that matches its key.
     pub fn for_probe(node: Option<&Options>) -> Result<Self, TlsError> {
-        let presenting =
-            |shown| config(ServerVerifier::any(), shown, Protocols::Http1.names()).map(Self);
-        let own = node.and_then(|node| {
-            Some((certificates_of("cert", &node.certificates).ok()?, &node.key[..]))
-        });
+        let presenting = |identity| {
+            ClientOptions { identity, ..ClientOptions::new(Trust::Any) }.config().map(Self)
+        };
+        let own = node.map(|node| (&node.certificates[..], &node.key[..]));
         presenting(own).or_else(|_| presenting(None))
     }
 
@@ -126,106 +121,5 @@ impl<S: Read + Write> Write for TlsStream<S> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
-    }
-}
-
-/// A client configuration: the trusted servers, the client certificate and key, and the ALPN
-/// protocols.
-pub(super) fn config(
-    servers: ServerVerifier,
-    shown: Option<(Vec<CertificateDer<'static>>, &[u8])>,
-    protocols: Vec<Vec<u8>>,
-) -> Result<Arc<ClientConfig>, TlsError> {
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&servers.provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| malformed("versions", &error))?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(servers));
-
-    let mut config = match shown {
-        Some((chain, key)) => {
-            builder.with_client_auth_cert(chain, key_of(key)?).map_err(|error| of_pair(&error))?
-        }
-        None => builder.with_no_client_auth(),
-    };
-    config.alpn_protocols = protocols;
-    Ok(Arc::new(config))
-}
-
-/// Verifies server certificates.
-#[derive(Debug)]
-pub(super) struct ServerVerifier {
-    /// Pinned certificates, which are accepted whatever they contain.
-    known: Vec<CertificateDer<'static>>,
-    /// Verifies the signature chain; `None` accepts any server.
-    signed: Option<Arc<WebPkiServerVerifier>>,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerVerifier {
-    /// Trusts every certificate.
-    pub(super) fn any() -> Self {
-        Self { known: Vec::new(), signed: None, provider: Arc::new(cryptography()) }
-    }
-
-    /// Trusts certificates that are in this PEM text or signed by one that is.
-    pub(super) fn signed_by(signers: &[u8]) -> Result<Self, TlsError> {
-        let mut roots = RootCertStore::empty();
-        let known = certificates_of("CA", signers)?;
-        for signer in &known {
-            roots.add(signer.clone()).map_err(|error| malformed("CA", &error))?;
-        }
-        Self::of(roots, known)
-    }
-
-    fn of(roots: RootCertStore, known: Vec<CertificateDer<'static>>) -> Result<Self, TlsError> {
-        let provider = Arc::new(cryptography());
-        let verifier =
-            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
-        let signed = verifier.build().map_err(|error| malformed("CA", &error))?;
-        Ok(Self { known, signed: Some(signed), provider })
-    }
-}
-
-impl ServerCertVerifier for ServerVerifier {
-    fn verify_server_cert(
-        &self,
-        shown: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if self.known.contains(shown) {
-            return Ok(ServerCertVerified::assertion());
-        }
-        match &self.signed {
-            Some(signed) => signed.verify_server_cert(shown, between, name, ocsp, now),
-            None => Ok(ServerCertVerified::assertion()),
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        shown: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, shown, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        shown: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, shown, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }

@@ -1,15 +1,21 @@
 //! The TLS client for connections that a core opens.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
+use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use super::client::{ServerVerifier, config};
-use super::explain::explain;
+use super::explain::{explain_to_client, of_pair};
+use super::options::versions_in;
+use super::servers::ServerVerifier;
 use super::session::Session;
-use super::{TlsError, certificates_of};
+use super::{Authorities, TlsError, Trust, Version};
+use super::{certificate, certificates_of, key_of, malformed};
 use crate::net::tcp::TcpStream;
 use crate::pool;
 
@@ -26,6 +32,77 @@ pub(in crate::net) struct HandshakeError {
 pub fn is_untrusted(error: &io::Error) -> bool {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<HandshakeError>());
     inner.is_some_and(|inner| inner.is_untrusted)
+}
+
+/// The settings of a client. It has no `Debug`, which would show the key.
+pub struct ClientOptions<'a> {
+    pub trust: Trust,
+    /// The client certificate and its key, as PEM texts.
+    pub identity: Option<(&'a [u8], &'a [u8])>,
+    /// ALPN names.
+    pub protocols: &'a [&'a str],
+    pub versions: RangeInclusive<Version>,
+    /// Whether a new connection presents the ticket of an earlier one.
+    pub resumes_sessions: bool,
+}
+
+impl ClientOptions<'_> {
+    /// The defaults for HTTP/1.1.
+    #[must_use]
+    pub const fn new(trust: Trust) -> Self {
+        Self {
+            trust,
+            identity: None,
+            protocols: &["http/1.1"],
+            versions: Version::Tls12..=Version::Tls13,
+            resumes_sessions: true,
+        }
+    }
+
+    pub fn connector(self) -> Result<Connector, TlsError> {
+        self.config().map(Connector::with_config)
+    }
+
+    pub(super) fn config(self) -> Result<Arc<ClientConfig>, TlsError> {
+        let servers = ServerVerifier::new(self.trust);
+        let provider = Arc::clone(&servers.provider);
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(&versions_in(&self.versions)?)
+            .map_err(|error| malformed("versions", &error))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(servers));
+
+        let mut config = match self.identity {
+            Some((chain, key)) => {
+                let identity = SingleCertAndKey::from(certified_key(chain, key, &provider)?);
+                builder.with_client_cert_resolver(Arc::new(identity))
+            }
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = self.protocols.iter().map(|name| name.as_bytes().into()).collect();
+        if !self.resumes_sessions {
+            config.resumption = Resumption::disabled();
+        }
+        Ok(Arc::new(config))
+    }
+}
+
+/// Unlike rustls' own function, it takes any version of X.509: judging that is up to the server.
+fn certified_key(
+    chain: &[u8],
+    key: &[u8],
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, TlsError> {
+    let chain = certificates_of("cert", chain)?;
+    let key = provider.key_provider.load_private_key(key_of(key)?).map_err(|why| of_pair(&why))?;
+
+    let certified = certificate::public_key(&chain[0]);
+    let certified =
+        certified.ok_or_else(|| malformed("cert", &"it is not an X.509 certificate"))?;
+    if key.public_key().is_some_and(|own| *own != *certified.encoded) {
+        return Err(TlsError::OtherKey);
+    }
+    Ok(CertifiedKey::new(chain, key))
 }
 
 /// Connects to servers with TLS. Clones share it, and the tickets that servers have given.
@@ -45,12 +122,14 @@ impl Connector {
         shown: Option<(&[u8], &[u8])>,
         protocols: &[&str],
     ) -> Result<Self, TlsError> {
-        Self::verifying(ServerVerifier::signed_by(signers)?, shown, protocols)
+        let trust = Trust::SignedOrPinned(Authorities::of_pem(signers)?);
+        ClientOptions { identity: shown, protocols, ..ClientOptions::new(trust) }.connector()
     }
 
-    /// Like [`Self::new`], but accepts any server.
-    pub fn unverified(shown: Option<(&[u8], &[u8])>, protocols: &[&str]) -> Result<Self, TlsError> {
-        Self::verifying(ServerVerifier::any(), shown, protocols)
+    /// Whether it is a clone of `other`.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.config, &other.config)
     }
 
     /// Asks servers for `name`, and verifies their certificates against it.
@@ -63,23 +142,11 @@ impl Connector {
         Self { config, server_name: None }
     }
 
-    fn verifying(
-        servers: ServerVerifier,
-        shown: Option<(&[u8], &[u8])>,
-        protocols: &[&str],
-    ) -> Result<Self, TlsError> {
-        let shown = match shown {
-            Some((certificates, key)) => Some((certificates_of("cert", certificates)?, key)),
-            None => None,
-        };
-        let protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-        Ok(Self::with_config(config(servers, shown, protocols)?))
-    }
-
     /// Performs the client handshake on `stream`, which is encrypted afterwards.
     pub(in crate::net) async fn handshake(&self, stream: &TcpStream, host: &str) -> io::Result<()> {
         // An IPv6 address stands in brackets before its port.
         let host = host.trim_start_matches('[').trim_end_matches(']');
+        let host = host.split_once('%').map_or(host, |(address, _zone)| address);
         let name = ServerName::try_from(self.server_name.as_deref().unwrap_or(host).to_owned())
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let session = Session::to_server(&self.config, name).map_err(io::Error::other)?;
@@ -98,7 +165,7 @@ impl Connector {
                 // An alert, if the socket has room for it.
                 let _ = session.flush(&stream.socket());
                 let is_untrusted = matches!(error, rustls::Error::InvalidCertificate(_));
-                let error = HandshakeError { why: explain(&error), is_untrusted };
+                let error = HandshakeError { why: explain_to_client(&error), is_untrusted };
                 return Err(io::Error::new(io::ErrorKind::InvalidData, error));
             }
 

@@ -22,6 +22,8 @@ pub enum TlsError {
         KEY_TYPES
     )]
     UnsupportedKey,
+    #[error("key: it must be an RSA key with 2048, 3072 or 4096 bits")]
+    NotRsa,
     #[error("key: it does not belong to the first certificate of the chain")]
     OtherKey,
     #[error("{setting}: {given:?} is unknown or not supported; use {}", .known.join(", "))]

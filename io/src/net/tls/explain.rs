@@ -1,7 +1,7 @@
 //! Errors of the TLS library with their cause and remedy. The library names most of them by an
 //! identifier only.
 
-use rustls::{CertificateError, Error, InvalidMessage};
+use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 use super::TlsError;
 
@@ -15,6 +15,36 @@ pub(super) fn explain(error: &Error) -> String {
         Some(cause) => format!("{error}: {cause}"),
         None => error.to_string(),
     }
+}
+
+/// Like [`explain`], with the causes that only a client meets.
+pub(super) fn explain_to_client(error: &Error) -> String {
+    use AlertDescription as Alert;
+    let remedy = match error {
+        Error::AlertReceived(Alert::NoApplicationProtocol) => {
+            "the server does not offer this version of HTTP: enable HTTP/1.1 on it, or put a proxy \
+             in front of it"
+                .to_owned()
+        }
+        Error::PeerIncompatible(_)
+        | Error::AlertReceived(
+            Alert::HandshakeFailure | Alert::InsufficientSecurity | Alert::ProtocolVersion,
+        ) => format!(
+            "unless the server wants a client certificate, give it TLS 1.2 or 1.3, ECDHE with \
+             AES-GCM or ChaCha20, and a key among {KEY_TYPES}; or put a proxy in front of it"
+        ),
+        Error::InvalidCertificate(CertificateError::BadSignature) => {
+            format!("another CA has signed it, or a key is not among {KEY_TYPES}")
+        }
+        Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        ) => {
+            let remedy = "Add it there, or configure a server name that the certificate has";
+            return format!("{}. {remedy}", explain(error));
+        }
+        _ => return explain(error),
+    };
+    format!("{error}: {remedy}")
 }
 
 /// The error for a certificate and key that the library does not accept as a pair.
@@ -55,7 +85,7 @@ fn cause(error: &Error) -> Option<String> {
         }
         _ if name.contains("UnsupportedSignatureAlgorithm") => {
             return Some(format!(
-                "signatures need SHA-256 or stronger, and a key among {KEY_TYPES}"
+                "sign it again with SHA-256 or SHA-384, and a key among {KEY_TYPES}"
             ));
         }
         CertificateError::UnknownIssuer => {

@@ -1,6 +1,7 @@
 //! The TLS options of a listener, named as in Prometheus' exporters and Go.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
@@ -141,17 +142,18 @@ impl FromStr for Version {
     }
 }
 
-impl Options {
-    /// The versions from the lowest to the highest.
-    pub(super) fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
-        let known =
-            [(Version::Tls12, &rustls::version::TLS12), (Version::Tls13, &rustls::version::TLS13)];
-        let wanted = self.min_version..=self.max_version;
-        let versions = known.into_iter().filter(|(version, _)| wanted.contains(version));
-        let versions: Vec<_> = versions.map(|(_, found)| found).collect();
-        if versions.is_empty() { Err(TlsError::Versions) } else { Ok(versions) }
-    }
+/// The versions in a range, from the lowest to the highest.
+pub(super) fn versions_in(
+    wanted: &RangeInclusive<Version>,
+) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
+    let known =
+        [(Version::Tls12, &rustls::version::TLS12), (Version::Tls13, &rustls::version::TLS13)];
+    let versions = known.into_iter().filter(|(version, _)| wanted.contains(version));
+    let versions: Vec<_> = versions.map(|(_, found)| found).collect();
+    if versions.is_empty() { Err(TlsError::Versions) } else { Ok(versions) }
+}
 
+impl Options {
     /// The cryptography, with the chosen suites and curves.
     pub(super) fn provider(&self) -> Result<CryptoProvider, TlsError> {
         let all = cryptography();

@@ -34,6 +34,8 @@ const SENT_EXTRA_BYTES: usize = 1024;
 const RECEIVED_BYTES_MAX: usize = 128 << 10;
 /// Most bytes of an incomplete handshake message. Certificate chains take a few thousand.
 const MESSAGE_BYTES_MAX: usize = 32 << 10;
+/// The same for a client. A Java server that asks for a certificate lists all CAs that it trusts.
+const SERVER_MESSAGE_BYTES_MAX: usize = 96 << 10;
 
 thread_local! {
     /// Where this core decrypts and encrypts.
@@ -152,10 +154,13 @@ impl Session {
 
     /// Takes more of the handshake from the socket, for [`Self::step`]. False if nothing is there.
     pub(super) fn receive(&mut self, socket: &Socket) -> io::Result<bool> {
-        let room = MESSAGE_BYTES_MAX.saturating_sub(self.incoming.len());
+        let bytes_max = match self.connection {
+            Connection::Server(_) => MESSAGE_BYTES_MAX,
+            Connection::Client(_) => SERVER_MESSAGE_BYTES_MAX,
+        };
+        let room = bytes_max.saturating_sub(self.incoming.len());
         if room == 0 {
-            let text =
-                format!("a message of the handshake has more than {MESSAGE_BYTES_MAX} bytes");
+            let text = format!("a message of the handshake has more than {bytes_max} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
 
@@ -218,6 +223,11 @@ impl Session {
         self.plain.is_empty()
     }
 
+    /// Whether plain bytes are kept for the next [`Self::read`].
+    pub(in crate::net) const fn has_unread(&self) -> bool {
+        !self.plain.is_empty()
+    }
+
     /// The peer's alert, if it sent one before a write failed with `error`. A TLS 1.3 server
     /// rejects a client's certificate after the client's handshake, so a write may notice first.
     pub(in crate::net) fn cause_of(&mut self, socket: &Socket, error: io::Error) -> io::Error {
@@ -251,6 +261,12 @@ impl Session {
             let room = (buf.capacity() - buf.len()).max(RECORD_BYTES_MAX);
             let end = buffer.len().min(begun + room);
             let Some(count) = receive(socket, &mut buffer[begun..end])? else { return Ok(false) };
+            if count == 0 && begun == 0 && matches!(self.connection, Connection::Client(_)) {
+                // Many small servers just close, and Go accepts that between two records. Callers
+                // that must notice a cut rely on the lengths in their protocol.
+                self.is_ended = true;
+                return Ok(true);
+            }
             if count == 0 {
                 let text = "the peer closed the connection without a close_notify";
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));

@@ -1,0 +1,160 @@
+//! Verifies the certificates and signatures of servers.
+//!
+//! Always holds: the server proves that it has the key of its certificate, even if any certificate
+//! is accepted.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
+
+use super::certificate::{self, PublicKey};
+use super::{Authorities, cryptography};
+
+/// The servers that a client accepts.
+#[derive(Clone, Debug)]
+pub enum Trust {
+    Any,
+    /// Those with the right name that one of these has signed, and those that present one of these,
+    /// whatever it says.
+    SignedOrPinned(Authorities),
+    /// Likewise, but a listed certificate must not have expired or be for other names, as in Go.
+    SignedOrListed(Authorities),
+}
+
+#[derive(Debug)]
+pub(super) struct ServerVerifier {
+    trust: Trust,
+    /// Verifies the chain of signatures; `None` accepts any server.
+    signed: Option<Arc<WebPkiServerVerifier>>,
+    pub(super) provider: Arc<CryptoProvider>,
+}
+
+impl ServerVerifier {
+    pub(super) fn new(trust: Trust) -> Self {
+        let provider = Arc::new(cryptography());
+        let signed = match &trust {
+            Trust::Any => None,
+            Trust::SignedOrPinned(authorities) | Trust::SignedOrListed(authorities) => {
+                let roots = Arc::clone(&authorities.roots);
+                let builder =
+                    WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
+                Some(builder.build().expect("there is at least one authority"))
+            }
+        };
+        Self { trust, signed, provider }
+    }
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let accepted = Ok(ServerCertVerified::assertion());
+        let Some(signed) = &self.signed else { return accepted };
+        match &self.trust {
+            Trust::SignedOrPinned(trusted) if trusted.listed.contains(shown) => return accepted,
+            Trust::SignedOrListed(trusted) if trusted.listed.contains(shown) => {
+                check_listed(shown, name, now)?;
+                return accepted;
+            }
+            _ => {}
+        }
+
+        match signed.verify_server_cert(shown, between, name, ocsp, now) {
+            // The name is checked after the chain. rustls takes no wildcard as short as `*.lan`.
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if has_name(shown, name) => accepted,
+            verified => verified,
+        }
+    }
+
+    /// Unlike rustls' own function, it reads only the key, so any version of X.509 will do.
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = public_key(shown)?;
+        let mut schemes = self.provider.signature_verification_algorithms.mapping.iter();
+        let (_, algorithms) = schemes
+            .find(|(scheme, _)| *scheme == signed.scheme)
+            .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+
+        let mut fitting =
+            algorithms.iter().filter(|one| *one.public_key_alg_id() == *key.algorithm);
+        if fitting.any(|one| one.verify_signature(key.bits, message, signed.signature()).is_ok()) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        Err(CertificateError::BadSignature.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = SubjectPublicKeyInfoDer::from(public_key(shown)?.encoded);
+        let algorithms = &self.provider.signature_verification_algorithms;
+        rustls::crypto::verify_tls13_signature_with_raw_key(message, &key, signed, algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+fn public_key<'a>(shown: &'a CertificateDer<'_>) -> Result<PublicKey<'a>, CertificateError> {
+    certificate::public_key(shown).ok_or(CertificateError::BadEncoding)
+}
+
+/// A certificate without any names stands for whichever server has its key.
+fn check_listed(
+    shown: &CertificateDer<'_>,
+    name: &ServerName<'_>,
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    let now = i64::try_from(now.as_secs()).ok().and_then(|s| jiff::Timestamp::from_second(s).ok());
+    let now = now.map(|now| now.strftime("%Y%m%d%H%M%SZ").to_string());
+    if certificate::not_after(shown) < now {
+        return Err(CertificateError::Expired);
+    }
+
+    if certificate::subject_alt_names(shown).is_empty() || has_name(shown, name) {
+        return Ok(());
+    }
+    Err(CertificateError::NotValidForName)
+}
+
+fn has_name(shown: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
+    match name {
+        ServerName::DnsName(name) => {
+            certificate::dns_names(shown).any(|pattern| matches(pattern, name.as_ref()))
+        }
+        ServerName::IpAddress(address) => {
+            certificate::addresses(shown).any(|own| own == IpAddr::from(*address).to_canonical())
+        }
+        _ => false,
+    }
+}
+
+/// A wildcard stands for exactly one label, the first.
+fn matches(pattern: &str, name: &str) -> bool {
+    let name = name.strip_suffix('.').unwrap_or(name);
+    match (pattern.strip_prefix("*."), name.split_once('.')) {
+        (Some(domain), Some((_, parent))) => domain.eq_ignore_ascii_case(parent),
+        _ => pattern.eq_ignore_ascii_case(name),
+    }
+}
