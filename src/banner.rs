@@ -49,6 +49,13 @@ fn retention(configured: Duration) -> String {
     format!("{span} (--retention), unless a namespace was created with its own")
 }
 
+/// Where else the API is served.
+fn other_urls(announcement: &Announcement, scheme: &str) -> impl Iterator<Item = String> {
+    let prefix = announcement.settings.config.route_prefix();
+    let below = (!prefix.is_empty()).then(|| format!("{scheme}://{}{prefix}", announcement.api));
+    below.into_iter().chain(announcement.more_api.iter().map(move |at| format!("{scheme}://{at}")))
+}
+
 fn text(announcement: &Announcement) -> String {
     let Announcement {
         settings, driver, is_in_memory, api, metrics, aggregator, nodes, lines, ..
@@ -73,6 +80,7 @@ fn text(announcement: &Announcement) -> String {
     let role = &settings.config.role;
     let offers = if role.coordinates() { "remote write, PromQL" } else { "a storage node: status" };
     line(format!("  API        {http}://{api}   ({offers}, admin)"));
+    other_urls(announcement, http).for_each(|url| line(format!("             {url}")));
     line(format!("  metrics    {http}://{metrics}/metrics"));
     if let Some(addr) = aggregator {
         line(format!("  aggregator {http}://{addr}/status"));

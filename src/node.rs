@@ -100,6 +100,7 @@ struct CorePlan {
     log_dir: PathBuf,
     blocks_dir: PathBuf,
     api_addr: SocketAddr,
+    more_api_addrs: Vec<SocketAddr>,
     metrics_addr: SocketAddr,
     lines_addr: LineAddresses,
     /// Reservations of the UDP addresses, held until a core has bound them.
@@ -130,6 +131,7 @@ pub struct Announcement<'a> {
     pub is_in_memory: bool,
     /// Where the API listens.
     pub api: SocketAddr,
+    pub more_api: &'a [SocketAddr],
     /// Where the metrics are served.
     pub metrics: SocketAddr,
     /// Where the line protocols (Carbon, StatsD) listen.
@@ -186,6 +188,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
     let report = driver::probe(settings.config.io_driver, cores, runtime::RING_ENTRIES_DEFAULT)?;
     let api = patience.until_free(|| Reservation::take(settings.config.http_listen))?;
     let metrics = patience.until_free(|| Reservation::take(settings.config.metrics_listen))?;
+    let (more_api, more_api_addrs) = reserve_all(&settings.config.more_http_listen, &mut patience)?;
     let mut reserve = |addr: Option<SocketAddr>| {
         addr.map(|addr| patience.until_free(|| Reservation::take(addr))).transpose()
     };
@@ -201,21 +204,19 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
     // A standalone node has no peers that need an incarnation.
     let incarnation = if is_cluster { new_incarnation()? } else { 0 };
     let shared = Arc::new(shared(settings, (core_count, incarnation), report.clone()));
-    let driver = &report;
-    let api_addr = api.addr();
-    let metrics_addr = metrics.addr();
+    let [api_addr, metrics_addr] = [&api, &metrics].map(Reservation::addr);
     let (mut reserved, packets, lines_addr) = reserve_lines(&settings.config, &mut patience)?;
     let [aggregator_addr, sites_addr, otlp_addr, probes_addr, node_addr] =
         [&aggregator, &sites, &otlp, &probes, &nodes]
             .map(|reserved| reserved.as_ref().map(Reservation::addr));
-    reserved.extend(
-        [Some(api), Some(metrics), aggregator, sites, otlp, probes, nodes].into_iter().flatten(),
-    );
+    reserved.extend([aggregator, sites, otlp, probes, nodes].into_iter().flatten());
+    reserved.extend([api, metrics].into_iter().chain(more_api));
     announce(&Announcement {
         settings,
-        driver,
+        driver: &report,
         is_in_memory: file::is_in_memory(&log_dir).unwrap_or(false),
         api: api_addr,
+        more_api: &more_api_addrs,
         metrics: metrics_addr,
         aggregator: aggregator_addr,
         sites: sites_addr,
@@ -232,6 +233,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         log_dir: log_dir.clone(),
         blocks_dir: settings.config.data_dir.join(BLOCKS_DIR),
         api_addr,
+        more_api_addrs: more_api_addrs.clone(),
         metrics_addr,
         lines_addr,
         packets: Arc::clone(&packets),
@@ -341,6 +343,19 @@ fn shared(
         storage,
         quarantine: Quarantine::load(&settings.config.data_dir),
     }
+}
+
+/// Reserves `addresses`, and returns them with the ports that the system has chosen.
+fn reserve_all(
+    addresses: &[SocketAddr],
+    patience: &mut StartupWait,
+) -> Result<(Vec<Reservation>, Vec<SocketAddr>), IoError> {
+    let reserve = |addr: &SocketAddr| {
+        let reservation = patience.until_free(|| Reservation::take(*addr))?;
+        let bound = reservation.addr();
+        Ok((reservation, bound))
+    };
+    addresses.iter().map(reserve).collect()
 }
 
 /// Reserves the addresses of the line protocols, for UDP too where they accept packets.

@@ -1,15 +1,66 @@
-//! Startup warnings, each with its fix: limits that are too low, and unintended administrators.
+//! Startup warnings, each with its fix: limits that are too low, unintended access, and files,
+//! keys and flags without an effect.
 
+use m3_config::Config;
 use m3_http::ServerLimits;
 use m3_io::descriptors::DescriptorShares;
 use m3_io::driver::locked_bytes_wanted;
 use m3_io::rlimits::ResourceLimits;
 use m3_io::runtime::RING_ENTRIES_DEFAULT;
 use m3_state::settings::Settings;
+use m3_state::settings::rule_files::missing_files;
+use std::path::Path;
 
 /// Connections above which no warning is given: many cores alone do not mean that so many are
 /// needed.
 const CONNECTIONS_WANTED_MAX: u64 = 65_536;
+
+/// The file that Prometheus reads if no flag names another.
+const PROMETHEUS_FILE: &str = "prometheus.yml";
+
+/// The warnings about what was given and has no effect. Blocks.
+#[must_use]
+pub fn about_unused(config: &Config) -> Vec<String> {
+    let rule_files = config.ruler.files();
+    let missing = missing_files(&rule_files).map(|path| ("rule_files", path));
+    let missing = missing
+        .chain(config.scrape.jobs.missing_files.iter().map(|of| ("scrape_config_files", of)));
+    let missing = missing.map(|(key, path)| {
+        format!("{key} names {}, which does not exist and is skipped", path.display())
+    });
+
+    let unread = unread_file(config).map(|file| format!("the node ignores {file}"));
+    let lines = [config.unsupported_keys_line(), config.unfollowed_flags_line(), unread];
+    lines.into_iter().flatten().chain(missing).collect()
+}
+
+/// The file that Prometheus would read with this command line, and the remedy. Blocks.
+#[must_use]
+pub fn unread_file(config: &Config) -> Option<String> {
+    (config.files.is_empty() && Path::new(PROMETHEUS_FILE).exists()).then(|| {
+        format!("{PROMETHEUS_FILE} in its working directory (to read it, add -f {PROMETHEUS_FILE})")
+    })
+}
+
+/// A warning if Prometheus' flag restricts the API to some addresses, since the port of the
+/// metrics is one that its user does not expect.
+#[must_use]
+pub fn about_metrics_port(config: &Config) -> Option<String> {
+    let mut api = [&config.http_listen].into_iter().chain(&config.more_http_listen);
+    let is_restricted =
+        config.prometheus.has_listen_address() && api.all(|addr| !addr.ip().is_unspecified());
+    let is_default = config.metrics_listen == Config::default().metrics_listen
+        && !config.flag_keys.contains(&"coordinator.metrics.prometheus.listenAddress");
+
+    let port = config.metrics_listen.port();
+    (is_restricted && is_default).then(|| {
+        format!(
+            "--web.listen-address does not apply to the node's own metrics, which are on port \
+             {port} of all interfaces: choose --metrics.listen=127.0.0.1:{port} or \
+             --metrics.listen=:{port}"
+        )
+    })
+}
 
 /// A log line if the CPU quota makes the node use fewer CPUs than it is allowed to run on.
 #[must_use]

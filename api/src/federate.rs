@@ -8,8 +8,8 @@ use m3_coordinator::request::{ReadRequest, Selection};
 use m3_http::api::{ApiError, MetadataCall, Reply};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::sample::is_stale;
-use m3_metric::slices;
 use m3_metric::value::{Element, Series};
+use m3_metric::{Labels, slices};
 use m3_query::QueryError;
 
 impl ReadHandler {
@@ -31,7 +31,9 @@ impl ReadHandler {
         })?;
         self.warn_of_deltas("federation", &outputs, &mut notes);
 
+        let external = Vec::from_iter(self.core.shared.settings.config.federated_labels());
         let newest = |Series { labels, points, mut histograms }: Series| {
+            let labels = with_external(labels, &external);
             let point = points.last().copied();
             let histogram = histograms
                 .pop()
@@ -57,15 +59,28 @@ impl ReadHandler {
             let mut samples = slices::filter_map(series.await, newest).await;
             slices::sort_by(&mut samples, |a, b| {
                 let by_name = a.labels.get(METRIC_NAME).cmp(&b.labels.get(METRIC_NAME));
-                by_name.then_with(|| a.labels.cmp(&b.labels))
+                by_name.then_with(|| a.labels.cmp(&b.labels)).then(b.time_ms.cmp(&a.time_ms))
             })
             .await;
 
-            // Several selectors may match one series.
+            // Several selectors may match one series, and external labels may make two equal.
             slices::dedup_by(&mut samples, |one, other| one.labels == other.labels).await;
             samples
         })
         .await;
         Ok(Reply::Exposition { samples, notes: notes_of(notes) })
     }
+}
+
+/// Adds those of the `external` labels that a series lacks.
+fn with_external(labels: Labels, external: &[(&String, &String)]) -> Labels {
+    if external.is_empty() {
+        return labels;
+    }
+
+    let mut all = labels.to_builder();
+    for (name, value) in external.iter().filter(|(name, _)| labels.get(name).is_none()) {
+        all.set(name, value);
+    }
+    all.finish()
 }

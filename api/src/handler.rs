@@ -219,6 +219,10 @@ impl Handler for HttpHandler {
         self.listener.protocols()
     }
 
+    fn rewrite(&self, request: &mut Request) {
+        self.api.rewrite(self.listener, request);
+    }
+
     async fn admit(&self, request: &mut Request) -> Result<(), Response> {
         let authorized = match &self.access {
             Some(access) => self.authorize(access, request).await,

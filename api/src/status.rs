@@ -9,7 +9,7 @@ mod sites;
 
 use super::error::reject;
 use super::{Context, Membership, RelabelHandler, check_sees_all};
-use m3_config::{Config, SETTINGS};
+use m3_config::{Config, SETTINGS, prometheus};
 use m3_coordinator::inventory::{Cardinality, CardinalityRequest};
 use m3_coordinator::usage::Uses;
 use m3_dbnode::storage::inventory::FileSummary;
@@ -24,20 +24,6 @@ use m3_state::shared::Shared;
 use m3_telemetry::NodeStats;
 use std::fmt::from_fn;
 use std::rc::Rc;
-
-/// Prometheus flags that clients read, each with the setting that it corresponds to.
-const FLAGS: [(&str, &str); 7] = [
-    ("query.lookback-delta", "coordinator.lookbackDuration"),
-    ("query.max-samples", "coordinator.query.prometheus.maxSamplesPerQuery"),
-    ("query.timeout", "coordinator.query.timeout"),
-    ("storage.tsdb.path", "dataDir"),
-    ("web.listen-address", "coordinator.listenAddress"),
-    ("log.format", "logging.encoding"),
-    ("log.level", "logging.level"),
-];
-/// Flags of Prometheus that are always on here.
-const FLAGS_ON: [&str; 3] =
-    ["web.enable-admin-api", "web.enable-otlp-receiver", "web.enable-remote-write-receiver"];
 
 /// The error of `status/tsdb` with a date.
 const DAILY_TIMEOUT: &str =
@@ -230,24 +216,15 @@ fn push_cardinality(mut object: Object<'_>, found: &Cardinality, uses: Option<&U
 }
 
 fn push_flags(json: &mut String, config: &Config, retention: &str) {
-    let value = |name: &str| {
-        let setting = SETTINGS.iter().find(|setting| setting.names.contains(&name));
-        setting.map(|setting| setting.value(config)).unwrap_or_default()
-    };
-    let mut object = Object::begin(json);
-    for (flag, name) in FLAGS {
-        object.text(flag, &value(name));
-    }
-
     let size = config.retention_size.map_or_else(|| "0B".to_owned(), |size| size.to_string());
-    object
-        .text("storage.tsdb.retention.time", retention)
-        .text("storage.tsdb.retention.size", &size);
+    let mut flags = prometheus::flag_values(config);
+    flags.insert("storage.tsdb.retention.time", retention.to_owned());
+    flags.insert("storage.tsdb.retention.size", size);
 
-    for flag in FLAGS_ON {
-        object.text(flag, "true");
+    let mut object = Object::begin(json);
+    for (flag, value) in flags {
+        object.text(flag, &value);
     }
-
     for setting in SETTINGS {
         object.text(setting.names[0], &setting.value(config));
     }

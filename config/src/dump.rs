@@ -44,7 +44,12 @@ pub(super) fn dump(config: &Config) -> String {
         let _ = writeln!(text, "# From {} and the flags.", files.join(", "));
     }
 
-    for line in [config.ignored_keys_line(), config.unsupported_keys_line()].into_iter().flatten() {
+    let notes = [
+        config.ignored_keys_line(),
+        config.unsupported_keys_line(),
+        config.unfollowed_flags_line(),
+    ];
+    for line in notes.into_iter().flatten() {
         let _ = writeln!(text, "# Note: {line}");
     }
 

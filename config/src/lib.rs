@@ -97,6 +97,8 @@ const SCRUB_EVERY: Duration = Duration::from_secs(7 * 24 * 3600);
 const FREE_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// Default of [`Config::input_retention`]: a sender can deliver its backlog after a night's outage.
 const INPUT_RETENTION: Duration = Duration::from_secs(12 * 3600);
+/// The values of `federation.externalLabels`; the first is the default.
+const FEDERATION_LABELS: &[&str] = &["auto", "always", "never"];
 /// Maximum size of one configuration file.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
 
@@ -109,8 +111,9 @@ pub struct Sources {
     pub flags: Vec<(&'static Setting, String)>,
     /// Prometheus' flags for retention. As in Prometheus, a file overrides them.
     pub retention_flags: Vec<(&'static Setting, String)>,
-    /// Flags of Prometheus that have no effect, each with the reason.
-    pub unfollowed_flags: Vec<String>,
+    /// The last value of each flag of Prometheus, by its name without dashes.
+    pub prometheus_flags: BTreeMap<&'static str, String>,
+    pub unfollowed_flags: Vec<prometheus::UnfollowedFlag>,
     /// The key prefixes of the settings that the command uses; `None` means all. Any other setting
     /// keeps its default if its value has an unset variable, so that a command can use a node's
     /// file without the node's environment.
@@ -133,6 +136,10 @@ impl Sources {
 pub struct Config {
     pub data_dir: PathBuf,
     pub http_listen: SocketAddr,
+    /// Further addresses of the API. None overlaps with another one.
+    pub more_http_listen: Vec<SocketAddr>,
+    /// As it is written; see [`Config::route_prefix`].
+    pub route_prefix: String,
     pub metrics_listen: SocketAddr,
     pub aggregator_listen: Option<SocketAddr>,
     /// Where a node with a coordinator serves the probes of M3DB's HTTP port.
@@ -193,6 +200,10 @@ pub struct Config {
     pub host: HostId,
     /// Labels that distinguish this node's series from those of other nodes.
     pub external_labels: BTreeMap<String, String>,
+    /// See [`Config::federated_labels`].
+    pub federation_labels: String,
+    /// What becomes of Prometheus' `remote_write`.
+    pub remote_write: String,
     pub role: Role,
     /// How long an aggregator keeps the samples that it aggregates.
     pub input_retention: Duration,
@@ -210,6 +221,7 @@ pub struct Config {
     pub ignored_keys: Vec<String>,
     /// Configured keys for features that this version lacks.
     pub unsupported_keys: Vec<String>,
+    pub prometheus: prometheus::Findings,
     /// Warnings about names that an earlier version misread, and under which data are stored.
     pub misread_names: Vec<String>,
     /// The files that were read, in order.
@@ -306,6 +318,8 @@ impl Default for Config {
         Self {
             data_dir: PathBuf::from("./m3ring_data"),
             http_listen: any(7201),
+            more_http_listen: Vec::new(),
+            route_prefix: String::new(),
             metrics_listen: any(7203),
             aggregator_listen: None,
             probes_listen: None,
@@ -350,6 +364,8 @@ impl Default for Config {
             statsd: StatsdConfig::default(),
             host: HostId::default(),
             external_labels: BTreeMap::new(),
+            federation_labels: FEDERATION_LABELS[0].to_owned(),
+            remote_write: prometheus::remotes::MODES[0].to_owned(),
             role: Role::default(),
             input_retention: INPUT_RETENTION,
             discovery: DiscoveryConfig::default(),
@@ -363,6 +379,7 @@ impl Default for Config {
             node_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9000)),
             ignored_keys: Vec::new(),
             unsupported_keys: Vec::new(),
+            prometheus: prometheus::Findings::default(),
             misread_names: Vec::new(),
             files: Vec::new(),
             flag_keys: Vec::new(),
@@ -480,12 +497,20 @@ impl Config {
         read_file: impl Fn(&Path) -> io::Result<String>,
     ) -> Result<(Self, Option<Self>), ConfigError> {
         let mut trees = Vec::new();
+        let mut notes = Vec::new();
         for path in &sources.files {
             let text = read_file(path)
                 .map_err(|error| ConfigError::Read { file: path.clone(), reason: error })?;
-            trees.push(yaml::parse(path, &text, &env, &|key| sources.is_optional(key))?);
+            trees.push(yaml::parse(
+                path,
+                &text,
+                &env,
+                &|key| sources.is_optional(key),
+                &mut notes,
+            )?);
         }
-        let config = Self::from_trees(trees.clone(), sources, &env, &read_file)?;
+        let mut config = Self::from_trees(trees.clone(), sources, &env, &read_file)?;
+        config.unsupported_keys.extend(notes);
 
         let mut differs = false;
         trees.iter_mut().for_each(|tree| differs |= yaml::make_canonical(tree));
@@ -520,7 +545,7 @@ impl Config {
             config.scrape.jobs = scrape::Jobs::read(&trees, &config, env, read_file)?;
         }
         config.unsupported_keys.extend(config.scrape.jobs.unfollowed_keys());
-        config.unsupported_keys.extend_from_slice(&sources.unfollowed_flags);
+        config.prometheus.add_flags(sources);
 
         for (setting, value) in &sources.flags {
             let location = Location::Flag(match setting.flag {
@@ -550,13 +575,13 @@ impl Config {
         }
 
         sections.settle(&mut config)?;
+        if sources.needed.is_none() {
+            prometheus::remotes::settle(&trees, &mut config)?;
+        }
         config.sites.settle();
         config.sites.choose_proxies(env)?;
 
-        // The API has all routes of those listeners.
-        for listen in [&mut config.sites.listen, &mut config.otlp.grpc_listen] {
-            listen.take_if(|addr| addr.port() != 0 && *addr == config.http_listen);
-        }
+        config.settle_listeners()?;
         if config.discovery.is_cluster() {
             config.check_for_cluster()?;
         }
@@ -565,11 +590,56 @@ impl Config {
         config.otlp.check()?;
         ruler::check(&config)?;
         config.tenants.check()?;
-        if config.http_listen.port() != 0 && config.http_listen == config.metrics_listen {
-            return Err(ConfigError::SameAddress(config.http_listen));
-        }
-
         Ok(config)
+    }
+
+    /// Removes the listeners whose work those of the API do.
+    fn settle_listeners(&mut self) -> Result<(), ConfigError> {
+        // Of addresses that overlap, the last one applies, as for any repeated flag.
+        let mut api = vec![self.http_listen];
+        for addr in self.more_http_listen.iter().rev() {
+            if !api.iter().any(|other| values::overlap(*addr, *other)) {
+                api.insert(1, *addr);
+            }
+        }
+        self.more_http_listen = api[1..].to_vec();
+
+        let of_api = |addr: SocketAddr| {
+            let is_same = |own: &&SocketAddr| {
+                own.ip() == addr.ip() || own.ip().is_unspecified() && addr.ip().is_unspecified()
+            };
+            api.iter().filter(is_same).find(|own| values::overlap(addr, **own)).copied()
+        };
+        for listen in [&mut self.sites.listen, &mut self.otlp.grpc_listen] {
+            listen.take_if(|addr| of_api(*addr).is_some());
+        }
+        of_api(self.metrics_listen).map_or(Ok(()), |addr| Err(ConfigError::SameAddress(addr)))
+    }
+
+    /// The path below which the API is served too, without a slash at its end; empty for none.
+    #[must_use]
+    pub fn route_prefix(&self) -> String {
+        let url = self.ruler.external_url.split(['?', '#']).next().unwrap_or_default();
+        let path = match url.split_once("//") {
+            _ if !self.route_prefix.is_empty() => &self.route_prefix,
+            Some((_, rest)) => rest.split_once('/').map_or("", |(_, path)| path),
+            None if url.starts_with('/') => url,
+            None => "",
+        };
+
+        let path = path.trim_matches('/');
+        if path.is_empty() { String::new() } else { format!("/{path}") }
+    }
+
+    /// The labels that federation adds to the series that lack them.
+    pub fn federated_labels(&self) -> impl Iterator<Item = (&String, &String)> {
+        // Senders have added their own labels, and the series of other sites are not this one's.
+        let is_prometheus = self.scrape.jobs.is_configured && self.sites.remotes.is_empty();
+        let mode = self.federation_labels.as_str();
+        let adds = mode == "always" || mode == "auto" && is_prometheus;
+        self.external_labels
+            .iter()
+            .filter(move |(name, value)| adds && !name.is_empty() && !value.is_empty())
     }
 
     /// Rejects settings that a cluster cannot use.
@@ -624,6 +694,13 @@ impl Config {
     #[must_use]
     pub fn unsupported_keys_line(&self) -> Option<String> {
         list_keys("this version does not support these keys", &self.unsupported_keys)
+    }
+
+    /// A log line that lists the flags of Prometheus which are not followed, if there are any.
+    #[must_use]
+    pub fn unfollowed_flags_line(&self) -> Option<String> {
+        let flags = &self.prometheus.unfollowed_flags;
+        list_keys("the node does not follow these flags of Prometheus", flags)
     }
 }
 

@@ -1,23 +1,60 @@
-//! The keys of a `prometheus.yml` that have no effect here.
+//! The keys of a `prometheus.yml` that have no effect here, and values beyond the node's bounds.
 //!
 //! The node starts with them and names them in a warning, so that it can share a file with a
 //! Prometheus during a migration. For the same reason it rejects what that would reject.
 
 mod flags;
+pub(crate) mod remotes;
+#[cfg(test)]
+mod tests;
 
-pub use flags::{Flag, FlagError};
+pub use flags::{Flag, FlagError, UnfollowedFlag, flag_values};
 
 use crate::findings::{bad_value, push_once};
-use crate::rules::items;
 use crate::sites::fields::Fields;
+use crate::values::RETENTION_BYTES_MIN;
 use crate::yaml::{Node, Tree};
-use crate::{Config, ConfigError, relabel};
+use crate::{Config, ConfigError, Setting, Sources};
 use m3_metric::promql_duration::parse_ms;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(super) const NO_FAILURE_LOG: &str = "failed scrapes are in /api/v1/targets and the node's log";
 const NO_TSDB: &str = "it tunes Prometheus' own storage";
+const ANY_ORDER: &str = "samples may arrive in any order";
+
+/// The sections of a `prometheus.yml` whose keys may be settings.
+const SECTIONS: [&str; 3] = ["global.", "otlp.", "storage."];
+/// The settings for which Prometheus takes zero to mean the default.
+const ZERO_IS_DEFAULT: [&str; 2] = ["coordinator.lookbackDuration", "global.evaluation_interval"];
+
+/// What a node was given in the forms of Prometheus.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// The last value of each flag, by its name without dashes.
+    pub flags: BTreeMap<&'static str, String>,
+    /// The flags that are not followed, each with the reason.
+    pub unfollowed_flags: Vec<String>,
+    /// The keys and flags that are ignored although data or access depend on them, likewise.
+    pub problems: Vec<String>,
+}
+
+impl Findings {
+    pub(super) fn add_flags(&mut self, sources: &Sources) {
+        self.flags.clone_from(&sources.prometheus_flags);
+        for UnfollowedFlag { text, is_problem } in &sources.unfollowed_flags {
+            push_once(&mut self.unfollowed_flags, text);
+            if *is_problem {
+                push_once(&mut self.problems, text);
+            }
+        }
+    }
+
+    #[must_use]
+    pub fn has_listen_address(&self) -> bool {
+        self.flags.contains_key(flags::LISTEN)
+    }
+}
 
 pub(super) struct Unfollowed {
     pub(super) key: &'static str,
@@ -32,16 +69,6 @@ const fn unfollowed(key: &'static str, advice: &'static str) -> Unfollowed {
 
 pub(super) const UNFOLLOWED: &[Unfollowed] = &[
     Unfollowed {
-        key: "remote_write",
-        advice: "nothing is sent there: use coordinator.writeForwarding.promRemoteWrite.targets",
-        check: check_remotes,
-    },
-    Unfollowed {
-        key: "remote_read",
-        advice: "nothing is read from there: use coordinator.rpc.remotes",
-        check: check_remotes,
-    },
-    Unfollowed {
         key: "storage.tsdb.chunk_encoding.floats",
         advice: NO_TSDB,
         check: |key, tree| match tree.text() {
@@ -50,7 +77,9 @@ pub(super) const UNFOLLOWED: &[Unfollowed] = &[
         },
     },
     unfollowed("storage.tsdb.stale_series_compaction_threshold", NO_TSDB),
-    unfollowed("storage.tsdb.out_of_order_time_window", "samples may arrive in any order"),
+    unfollowed("storage.tsdb.out_of_order_time_window", ANY_ORDER),
+    // Prometheus prints this internal copy of the previous key, and reads it again.
+    unfollowed("storage.tsdb.outofordertimewindow", ANY_ORDER),
     unfollowed("global.query_log_file", "slow queries are in the node's log"),
     unfollowed("global.scrape_failure_log_file", NO_FAILURE_LOG),
     unfollowed("runtime.gogc", "there is no garbage collector: see memory.limit"),
@@ -59,33 +88,38 @@ pub(super) const UNFOLLOWED: &[Unfollowed] = &[
 impl Unfollowed {
     pub(super) fn note(&self, config: &mut Config, tree: &Tree) -> Result<(), ConfigError> {
         (self.check)(self.key, tree)?;
-        push_once(&mut config.unsupported_keys, &format!("{} ({})", self.key, self.advice));
+        if !matches!(tree.text(), Some("" | "0" | "0s")) {
+            push_once(&mut config.unsupported_keys, &format!("{} ({})", self.key, self.advice));
+        }
         Ok(())
     }
 }
 
-fn check_remotes(key: &str, tree: &Tree) -> Result<(), ConfigError> {
-    let mut names = Vec::new();
-    for item in items(key, tree)? {
-        let fields = Fields::new(key.to_owned(), item)?;
-        fields.text("url")?.ok_or_else(|| fields.error("", "it needs a url"))?;
-        match fields.text("name")? {
-            Some(name) if names.contains(&name) => {
-                return Err(fields.error("name", "it is used twice"));
-            }
-            name => names.extend(name),
-        }
+/// The valid value that takes the place of one which only Prometheus accepts, and a note about it.
+fn nearest_valid(setting: &Setting, text: &str) -> Option<(String, String)> {
+    let is_default = ZERO_IS_DEFAULT.contains(&setting.names[0]) && parse_ms(text) == Ok(0);
+    let nearest =
+        if is_default { setting.value(&Config::default()) } else { setting.nearest_bound(text)? };
 
-        check_headers(&fields)?;
+    let why = format!("{nearest} applies, since the node takes {}", setting.expected());
+    Some((nearest, why))
+}
 
-        let messages = ["prometheus.WriteRequest", "io.prometheus.write.v2.Request"];
-        fields.parsed("protobuf_message", &messages.join(" or "), |name| {
-            messages.contains(&name).then_some(())
-        })?;
-        relabel::read_list(fields.list("write_relabel_configs")?)?;
-        fields.map("queue_config")?.iter().try_for_each(check_queue)?;
+/// Adapts the value of a setting that is written under one of Prometheus' keys.
+pub(super) fn adapt(config: &mut Config, setting: &Setting, key: &str, value: &Tree) -> Tree {
+    let mut adapted = value.clone();
+    if !SECTIONS.iter().any(|section| key.starts_with(section)) {
+        return adapted;
     }
-    Ok(())
+
+    let Some(text) = value.text() else { return adapted };
+    if text.is_empty() && key == "otlp.translation_strategy" {
+        adapted.node = Node::Null;
+    } else if let Some((nearest, why)) = nearest_valid(setting, text) {
+        push_once(&mut config.unsupported_keys, &format!("{key}: {text} ({why})"));
+        adapted.node = Node::Scalar(nearest.into());
+    }
+    adapted
 }
 
 fn check_headers(fields: &Fields<'_>) -> Result<(), ConfigError> {
@@ -101,7 +135,10 @@ fn check_headers(fields: &Fields<'_>) -> Result<(), ConfigError> {
 /// Applies Prometheus' checks to the keys whose readers accept more than it does.
 pub(super) fn check_shared(key: &str, tree: &Tree) -> Result<(), ConfigError> {
     match (key, &tree.node) {
-        ("tracing", Node::Map(_)) => check_tracing(&Fields::new(key.to_owned(), tree)?),
+        (remotes::READ | remotes::WRITE, _) => remotes::check(key, tree),
+        ("tracing", Node::Map(_)) if is_tracing(key, tree) => {
+            check_tracing(&Fields::new(key.to_owned(), tree)?)
+        }
         (
             "otlp.promote_resource_attributes" | "otlp.ignore_resource_attributes",
             Node::List(items),
@@ -117,31 +154,16 @@ pub(super) fn check_shared(key: &str, tree: &Tree) -> Result<(), ConfigError> {
     }
 }
 
-fn check_tracing(fields: &Fields<'_>) -> Result<(), ConfigError> {
-    // M3 has a section of the same name, with other keys.
-    if ["client_type", "endpoint", "sampling_fraction"].iter().all(|key| fields.get(key).is_none())
-    {
-        return Ok(());
-    }
+/// Whether this is Prometheus' section `tracing`. M3 has one of the same name, with other keys.
+pub(super) fn is_tracing(key: &str, tree: &Tree) -> bool {
+    let is_set = |name: &&str| tree.child(&[name]).is_some_and(|value| value.text() != Some(""));
+    key == "tracing" && ["client_type", "endpoint", "sampling_fraction"].iter().any(is_set)
+}
 
+fn check_tracing(fields: &Fields<'_>) -> Result<(), ConfigError> {
     fields.text("endpoint")?.ok_or_else(|| fields.error("", "it needs an endpoint"))?;
     fields.parsed("compression", "gzip", |name| matches!(name, "" | "gzip").then_some(()))?;
     check_headers(fields)
-}
-
-fn check_queue(queue: &Fields<'_>) -> Result<(), ConfigError> {
-    let count = |key| {
-        queue.parsed(key, "a number above 0", |text| text.parse::<std::num::NonZeroU64>().ok())
-    };
-    count("capacity")?;
-    count("max_samples_per_send")?;
-
-    let shards = count("min_shards")?.zip(count("max_shards")?);
-    let backoffs = duration(queue, "min_backoff")?.zip(duration(queue, "max_backoff")?);
-    if shards.is_some_and(|(min, max)| min > max) || backoffs.is_some_and(|(min, max)| min > max) {
-        return Err(queue.error("", "a minimum is above its maximum"));
-    }
-    Ok(())
 }
 
 /// A duration as Prometheus writes it. Zero stands for the default.
@@ -149,6 +171,12 @@ pub(super) fn duration(fields: &Fields<'_>, key: &str) -> Result<Option<Duration
     let ms = fields
         .parsed(key, "a duration with a unit, as in 15s or 1m30s", |text| parse_ms(text).ok())?;
     Ok(ms.filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.unsigned_abs())))
+}
+
+/// Parses a limit of disk space. It has a unit, so a tiny one is meant, and becomes the minimum,
+/// which no node fits into either.
+pub(super) fn read_retention_size(text: &str) -> Option<u64> {
+    read_size(text).map(|bytes| if bytes == 0 { 0 } else { bytes.max(RETENTION_BYTES_MIN) })
 }
 
 /// Parses a size as Prometheus does: it needs a unit, and `KB` is the same as `KiB`.

@@ -27,7 +27,7 @@ impl Reloaded {
         for path in files {
             let text = read_file(path)
                 .map_err(|reason| ConfigError::Read { file: path.clone(), reason })?;
-            let tree = yaml::parse(path, &text, &env, &|_| false)?;
+            let tree = yaml::parse(path, &text, &env, &|_| false, &mut Vec::new())?;
             schema::apply(&mut config, &tree)?;
             trees.push(tree);
         }

@@ -1,13 +1,11 @@
 //! `retentionSize`, and Prometheus' keys for it.
 
 use crate::findings::bad_value;
-use crate::values::{print_size, read_size};
+use crate::values::{RETENTION_BYTES_MIN, print_size, read_size};
 use crate::yaml::Tree;
 use crate::{Config, ConfigError, prometheus};
 use std::fmt;
 
-/// A smaller size is a number whose unit was forgotten.
-const BYTES_MIN: u64 = 1 << 20;
 pub(super) const SIZE: &str = "a size from 1MB, as in 500GB";
 pub(super) const PERCENTAGE: &str = "a number from 0 to 100";
 
@@ -37,7 +35,7 @@ impl SizeLimit {
 
         match if matches!(text, "" | "none") { 0 } else { read_size(text)? } {
             0 => Some(None),
-            bytes => (bytes >= BYTES_MIN).then_some(Some(Self::Bytes(bytes))),
+            bytes => (bytes >= RETENTION_BYTES_MIN).then_some(Some(Self::Bytes(bytes))),
         }
     }
 }
@@ -56,7 +54,7 @@ pub(super) fn read_prometheus_size(
     key: &str,
     tree: &Tree,
 ) -> Result<(), ConfigError> {
-    let bytes = tree.text().and_then(prometheus::read_size);
+    let bytes = tree.text().and_then(prometheus::read_retention_size);
     let limit = bytes.and_then(|bytes| SizeLimit::read(&bytes.to_string()));
     let limit = limit.ok_or_else(|| bad_value(tree, key, SIZE))?;
     if !matches!(config.retention_size, Some(SizeLimit::Percent(_))) {
@@ -70,6 +68,10 @@ pub(super) fn read_prometheus_percentage(
     key: &str,
     tree: &Tree,
 ) -> Result<(), ConfigError> {
+    if tree.text() == Some("") {
+        return Ok(());
+    }
+
     let limit = SizeLimit::read(&format!("{}%", tree.canonical()));
     let limit = limit.ok_or_else(|| bad_value(tree, key, PERCENTAGE))?;
     config.retention_size = limit.or(config.retention_size);

@@ -63,6 +63,12 @@ impl RulerConfig {
         [&self.rule_files[..], &self.more_files].concat()
     }
 
+    /// The patterns of `--rules`. Unlike in `rule_files`, a missing file is a mistake there.
+    #[must_use]
+    pub fn required_files(&self) -> &[PathBuf] {
+        &self.more_files
+    }
+
     /// The Alertmanagers of the files and the flags.
     #[must_use]
     pub fn alertmanagers(&self) -> Vec<AlertmanagerConfig> {
@@ -77,10 +83,11 @@ pub(super) fn read_rule_files(
     tree: &Tree,
 ) -> Result<(), ConfigError> {
     let pattern = |item: &Tree| match item.text() {
-        None | Some("") => Err(bad_value(item, key, "a path, as in rules/*.yml")),
+        None => Err(bad_value(item, key, "a path, as in rules/*.yml")),
         Some(text) => Ok(item.directory().join(text)),
     };
-    config.ruler.rule_files = items(key, tree)?.iter().map(pattern).collect::<Result<_, _>>()?;
+    let filled = items(key, tree)?.iter().filter(|item| item.text() != Some(""));
+    config.ruler.rule_files = filled.map(pattern).collect::<Result<_, _>>()?;
     Ok(())
 }
 

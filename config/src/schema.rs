@@ -10,6 +10,7 @@
 
 use super::findings::{bad_value, push_once, warn_of};
 use super::foreign::{IGNORED, NOT_OURS, UNSUPPORTED};
+use super::prometheus::remotes;
 use super::structured::{DEFAULTS, STRUCTURED};
 use super::yaml::{self, Entry, Located, Node, Tree};
 use super::{Config, ConfigError, SETTINGS, Setting, lines, prometheus, scrape};
@@ -64,6 +65,7 @@ fn keys() -> impl Iterator<Item = &'static str> {
         .chain(IGNORED)
         .chain(UNSUPPORTED)
         .chain(scrape::GLOBAL_KEYS)
+        .chain(&[remotes::READ, remotes::WRITE])
         .copied()
         .chain(STRUCTURED.iter().map(|one| one.key))
         .chain(fixed)
@@ -176,7 +178,8 @@ impl Section {
 
         prometheus::check_shared(&written, &entry.value)?;
         if let Some(setting) = Setting::of_key(key) {
-            return match apply_setting(config, setting, &written, &entry.value) {
+            let value = prometheus::adapt(config, setting, &written, &entry.value);
+            return match apply_setting(config, setting, &written, &value) {
                 Err(error) if setting.is_under(&LENIENT) => {
                     warn_of(&mut config.unsupported_keys, key, &error);
                     Ok(())
@@ -198,6 +201,14 @@ impl Section {
         }
         if scrape::GLOBAL_KEYS.contains(&key.as_str()) {
             // They are read with the jobs, whose defaults they are.
+            return Ok(());
+        }
+        if [remotes::READ, remotes::WRITE].contains(&key.as_str()) {
+            // What they mean depends on settings that may follow.
+            return Ok(());
+        }
+        if prometheus::is_tracing(&written, &entry.value) {
+            push_once(&mut config.unsupported_keys, "tracing (the node sends no traces)");
             return Ok(());
         }
         if let Some(unfollowed) = prometheus::UNFOLLOWED.iter().find(|one| one.key == key) {

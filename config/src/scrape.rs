@@ -69,6 +69,10 @@ pub struct Jobs {
     pub all: Vec<Arc<Job>>,
     /// The patterns of `scrape_config_files`.
     pub files: Vec<PathBuf>,
+    /// Those of the patterns that name one file, which does not exist.
+    pub missing_files: Vec<PathBuf>,
+    /// Notes about the unset variables in these files.
+    unset_variables: Vec<String>,
     /// Whether one of the two keys is present, be it without a job.
     pub is_configured: bool,
 }
@@ -93,12 +97,21 @@ impl Jobs {
         let files =
             patterns.map_or(Ok(Vec::new()), |list| discovery::read_patterns(JOB_FILES, list))?;
 
+        let mut missing_files = Vec::new();
+        let mut unset_variables = Vec::new();
         for pattern in &files {
             let unreadable =
                 |file: &Path, reason| ConfigError::Read { file: file.to_owned(), reason };
             for path in expand_glob(pattern).map_err(|reason| unreadable(pattern, reason))? {
-                let text = read_file(&path).map_err(|reason| unreadable(&path, reason))?;
-                let tree = yaml::parse(&path, &text, env, &|_| false)?;
+                let text = match read_file(&path) {
+                    // For Prometheus it is a pattern without a match.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound && path == *pattern => {
+                        missing_files.push(path);
+                        continue;
+                    }
+                    read => read.map_err(|reason| unreadable(&path, reason))?,
+                };
+                let tree = yaml::parse(&path, &text, env, &|_| false, &mut unset_variables)?;
                 Fields::new(JOB_FILES.to_owned(), &tree)?.check_keys(&[JOBS], false)?;
                 lists.extend(tree.child(&[JOBS]).cloned());
             }
@@ -117,7 +130,7 @@ impl Jobs {
                 all.push(Arc::new(job));
             }
         }
-        Ok(Self { all, files, is_configured })
+        Ok(Self { all, files, missing_files, unset_variables, is_configured })
     }
 
     /// The keys of jobs that have no effect, each with the reason.
@@ -129,7 +142,7 @@ impl Jobs {
             .then(|| format!("{JOBS}.scrape_failure_log_file ({NO_FAILURE_LOG})"));
         let http2 = has("enable_http2", |value| value == true)
             .then(|| format!("{JOBS}.enable_http2 (scrapes use HTTP/1.1)"));
-        failure_log.into_iter().chain(http2)
+        failure_log.into_iter().chain(http2).chain(self.unset_variables.clone())
     }
 
     pub(super) fn print(&self) -> Option<String> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use m3_metric::limits::{BODY_DECODED_BYTES_MAX, LABEL_LITERAL_BYTES_MAX, LABELS_PER_SERIES_MAX};
 
-use super::{Config, ConfigError, Location, discovery, otlp, repair, role, sites};
+use super::{Config, ConfigError, Location, discovery, otlp, prometheus, repair, role, sites};
 use target::Target;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -49,6 +49,11 @@ impl Setting {
         self.target.expected()
     }
 
+    /// The bound that `text` exceeds, if it is a duration or a whole number out of bounds.
+    pub(super) fn nearest_bound(&self, text: &str) -> Option<String> {
+        self.target.nearest_bound(text)
+    }
+
     /// Whether the value is a text, in which `no` and `010` are no boolean and no number.
     pub(super) const fn is_text(&self) -> bool {
         matches!(
@@ -66,6 +71,7 @@ impl Setting {
         matches!(
             self.target,
             Target::Cores(_)
+                | Target::Addresses(_)
                 | Target::Hosts(_)
                 | Target::Origins(_)
                 | Target::Files(_)
@@ -80,6 +86,7 @@ impl Setting {
             Target::Path(_) => "DIR",
             Target::File(_) => "FILE",
             Target::Address(_) | Target::Listener(_) => "ADDR",
+            Target::Addresses(_) => "ADDR,...",
             Target::Policy(_) => "POLICY",
             Target::Space(_) => "BYTES|PERCENT",
             Target::Cores(_) => "LIST",
@@ -175,6 +182,12 @@ pub static SETTINGS: &[Setting] = settings! {
     /// The data directory of a stopped Prometheus that this node replaces. The node imports it
     /// once, without changing it, and each rule waits for the history in its range.
     "import.prometheus", flag "import.prometheus" => File(import_prometheus);
+    /// What the node does about the remote_write of a prometheus.yml: report it as a problem,
+    /// ignore it, or forward all stored samples to its URLs.
+    "remoteWrite", flag "remote-write" => OneOf(remote_write, prometheus::remotes::MODES);
+    /// Whether /federate adds global.external_labels to the series that lack them. With auto it
+    /// does on a node that starts with scrape jobs and reads no other sites.
+    "federation.externalLabels" => OneOf(federation_labels, super::FEDERATION_LABELS);
     /// Listen address of the HTTP API and the web UI.
     "coordinator.listenAddress", flag "http.listen" => Address(http_listen);
     /// Listen address of the node's own /metrics.
@@ -373,6 +386,11 @@ pub static SETTINGS: &[Setting] = settings! {
     /// How far in the past rules are evaluated, so that the samples have arrived. A
     /// group's query_offset replaces it.
     "global.rule_query_offset" => Duration(ruler.query_offset, Duration::ZERO, DAY);
+    /// Further listen addresses of the HTTP API and the web UI.
+    "http.moreListenAddresses" => Addresses(more_http_listen);
+    /// A path below which the HTTP API and the web UI are served too, as in /metrics-eu. If it is
+    /// empty, that is the path of ruler.externalUrl.
+    "http.routePrefix" => Text(route_prefix);
     /// Origins whose web pages may write, delete and administer through a browser, besides the
     /// node's own. Pages of every origin may read.
     "http.allowedOrigins", flag "http.allowedOrigins" => Origins(allowed_origins);

@@ -463,19 +463,54 @@ fn read_target(fields: &Fields<'_>, before: &[TargetConfig]) -> Result<TargetCon
         ["POST", "PUT", "PATCH", "GET"].into_iter().find(|known| known.eq_ignore_ascii_case(word))
     })?;
 
+    let shadow = read_shadow(fields)?;
+    let connection = Connection::read(fields, std::iter::once(&url))?;
     Ok(TargetConfig {
-        name: name.map_or_else(|| url.to_string(), str::to_owned),
-        key: String::new(),
-        is_named: name.is_some(),
         method: method.unwrap_or("POST").to_owned(),
         selector: selector.unwrap_or_default().to_owned(),
         matchers: matchers.unwrap_or_default(),
-        shadow: read_shadow(fields)?,
+        shadow,
         no_retry: fields.flag("noRetry")?,
         has_partial_writes: fields.flag("partialWrites")?,
-        connection: Connection::read(fields, std::iter::once(&url))?,
-        url,
+        ..TargetConfig::new(name, url, connection)
     })
+}
+
+impl TargetConfig {
+    /// A target for all series.
+    pub(super) fn new(name: Option<&str>, url: Url, connection: Connection) -> Self {
+        Self {
+            name: name.map_or_else(|| url.to_string(), str::to_owned),
+            key: String::new(),
+            is_named: name.is_some(),
+            url,
+            method: "POST".to_owned(),
+            selector: String::new(),
+            matchers: Vec::new(),
+            shadow: None,
+            no_retry: false,
+            has_partial_writes: false,
+            connection,
+        }
+    }
+}
+
+/// Adds the target that `fields` describe, without changing the keys of the others.
+pub(super) fn add_target(
+    targets: &mut Vec<TargetConfig>,
+    target: TargetConfig,
+    fields: &Fields<'_>,
+) -> Result<(), ConfigError> {
+    let name = &target.name;
+    if targets.iter().any(|other| other.name == *name || other.key == *name) {
+        return Err(fields.error("name", format!("another target is named {name:?}")));
+    }
+    if targets.len() == SITES_MAX {
+        return Err(fields.error("", format!("at most {SITES_MAX} targets are allowed")));
+    }
+
+    targets.push(TargetConfig { key: name.clone(), ..target });
+    Ok(())
 }
 
 fn read_shadow(fields: &Fields<'_>) -> Result<Option<ShadowConfig>, ConfigError> {

@@ -179,6 +179,8 @@ fn the_dump_of_every_setting_loads_back() {
         "store",
         "NoTranslation",
         "80%",
+        "forward",
+        "never",
     ];
 
     let defaults = Config::default();

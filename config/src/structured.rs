@@ -210,8 +210,8 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: EXTERNAL_LABELS,
-        about: "Labels that are added to alerts, and that identify this node to Thanos' sidecar. If \
-                there are none, the sidecar gets m3ring_node with the host name.",
+        about: "Labels that are added to alerts and in federation, and that identify this node to \
+                Thanos' sidecar. If there are none, the sidecar gets m3ring_node with the host name.",
         expected: "a map of label names to values, as in {cluster: a}",
         read: |config, key, tree| {
             read_labels(key, tree).map(|labels| config.external_labels = labels)
@@ -265,6 +265,7 @@ fn read_labels(key: &str, tree: &Tree) -> Result<BTreeMap<String, String>, Confi
     };
     let label = |entry: &Entry| match &entry.value.node {
         Node::Scalar(value) => Ok((entry.key.clone(), value.to_string())),
+        Node::Null => Ok((entry.key.clone(), String::new())),
         _ => Err(bad_value(&entry.value, &format!("{key}.{}", entry.key), "a text")),
     };
     entries.iter().map(label).collect()

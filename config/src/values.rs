@@ -1,11 +1,14 @@
 //! Parsing and formatting of sizes, durations, addresses and enum values.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use m3_coordinator::shared::Dialect;
 use m3_metric::go_duration;
 use m3_shard::commitlog::Ack;
+
+/// A smaller `retentionSize` is a number whose unit was forgotten.
+pub(super) const RETENTION_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
@@ -151,10 +154,20 @@ pub(super) fn read_address(text: &str) -> Option<SocketAddr> {
     let (host, port) = text.rsplit_once(':')?;
     let port = port.parse().ok()?;
     match host {
-        "" => Some(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port)),
+        // This includes IPv4, and is only that on a machine without IPv6.
+        "" => Some(SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port)),
         "localhost" => Some(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)),
         _ => text.parse().ok(),
     }
+}
+
+/// Whether two listeners would compete for the same connections.
+pub(super) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let covers = |wide: IpAddr, narrow: IpAddr| {
+        wide == narrow || wide.is_unspecified() && (wide.is_ipv6() || narrow.is_ipv4())
+    };
+    let is_same_port = one.port() != 0 && one.port() == other.port();
+    is_same_port && (covers(one.ip(), other.ip()) || covers(other.ip(), one.ip()))
 }
 
 /// Parses a comma-separated list of `host:port`. A scheme, which M3's files may have, is kept

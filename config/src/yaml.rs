@@ -15,6 +15,10 @@ use super::{ConfigError, FILE_BYTES_MAX, Location};
 const UNSET: &str = "m3ring_unset_";
 pub(super) const EXTERNAL_LABELS: &str = "global.external_labels";
 
+/// The sections in which an unset variable stays as it is written, because Prometheus has no
+/// variables there and starts with such a text.
+const VERBATIM: [&str; 4] = ["alerting.", "remote_read.", "remote_write.", "scrape_configs."];
+
 pub(super) fn location(file: &Path, line: usize) -> Location {
     Location::File { file: file.to_path_buf(), line: line as u64 }
 }
@@ -101,17 +105,27 @@ pub(super) fn make_canonical(tree: &mut Tree) -> bool {
     is_changed
 }
 
-/// Removes the values that contain an unset variable. Fails unless their keys are optional.
+/// Removes the values that contain an unset variable. Fails unless their keys are optional. In the
+/// sections [`VERBATIM`] it restores the variable instead, and adds to `notes`.
 fn remove_unset(
     tree: &mut Tree,
     key: &str,
     is_optional: &dyn Fn(&str) -> bool,
+    notes: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
     let is_template =
         key.ends_with("_configs.replacement") || key.ends_with("_configs.target_label");
+    let is_verbatim = VERBATIM.iter().any(|section| key.starts_with(section));
+
     match &mut tree.node {
-        // In a relabeling rule it is a named group of the regular expression.
-        Node::Scalar(text) if is_template => {
+        Node::Scalar(text) if is_template || is_verbatim => {
+            // In a relabeling rule it is a named group of the regular expression.
+            for name in text.split(UNSET).skip(1).step_by(2).filter(|_| !is_template) {
+                let why = "the variable is not set, and is taken as text";
+                let note = format!("${{{name}}} in {key} ({why})");
+                notes.extend((!notes.contains(&note)).then_some(note));
+            }
+
             let parts = text.split(UNSET).zip([false, true].into_iter().cycle());
             let restore = |(part, is_name): (&str, _)| {
                 if is_name { format!("${{{part}}}") } else { part.to_owned() }
@@ -130,7 +144,7 @@ fn remove_unset(
         Node::List(items) => {
             Rc::make_mut(items)
                 .iter_mut()
-                .try_for_each(|item| remove_unset(item, key, &|_| false))?;
+                .try_for_each(|item| remove_unset(item, key, &|_| false, notes))?;
         }
         Node::Map(entries) => {
             for entry in Rc::make_mut(entries) {
@@ -138,7 +152,7 @@ fn remove_unset(
                     return Err(ConfigError::Variable { location: entry.location(), name });
                 }
                 let key = format!("{key}.{}", entry.key);
-                remove_unset(&mut entry.value, key.trim_start_matches('.'), is_optional)?;
+                remove_unset(&mut entry.value, key.trim_start_matches('.'), is_optional, notes)?;
             }
         }
         Node::Null => {}
@@ -160,18 +174,19 @@ pub(super) fn blank_unset(labels: &mut Tree) -> Vec<String> {
 }
 
 /// Replaces the variables in a file's text and parses it. An unset variable is an error, unless it
-/// is in the value of a key that `is_optional`.
+/// is in the value of a key that `is_optional`, or is kept as text and reported in `notes`.
 pub(super) fn parse(
     file: &Path,
     text: &str,
     env: &impl Fn(&str) -> Option<String>,
     is_optional: &dyn Fn(&str) -> bool,
+    notes: &mut Vec<String>,
 ) -> Result<Tree, ConfigError> {
     check_length(file, text)?;
     let (text, unset) = replace_variables(file, text, env)?;
     let Some(unset) = unset else { return parse_verbatim(file, &text) };
     let mut tree = parse_verbatim(file, &text).map_err(|_| unset)?;
-    remove_unset(&mut tree, "", is_optional)?;
+    remove_unset(&mut tree, "", is_optional, notes)?;
     Ok(tree)
 }
 

@@ -222,6 +222,7 @@ impl ReplyFormat {
                 response
             }
             Reply::Done => Response::new(204),
+            Reply::Redirect(location) => web_ui::redirect(location),
             Reply::Value { value, notes } => self.value(value, &notes, writers).await,
             Reply::Names { names, notes } => self.names(names, notes).await,
             Reply::Series { series, notes } => self.series(series, notes).await,

@@ -101,6 +101,9 @@ pub trait Handler: 'static {
         Protocols::Http1
     }
 
+    /// Replaces the path of an HTTP/1 request, before anything depends on it.
+    fn rewrite(&self, _request: &mut Request) {}
+
     /// Authenticates and authorizes a request before its body is read, and sets its user. An error
     /// is the response that rejects it.
     fn admit(&self, _request: &mut Request) -> impl Future<Output = Result<(), Response>> {

@@ -46,6 +46,8 @@ pub(super) enum UsageError {
     NoFlag(&'static str),
     #[error("unknown command {0:?}; did you mean {names}?", names = .1.join(" or "))]
     OnlySubcommand(String, Vec<&'static str>),
+    #[error("unknown command \"check {0}\"; did you mean m3ring --check {1} FILE?")]
+    CheckCommand(String, &'static str),
     #[error("unknown command {0:?}; see m3ring help")]
     UnknownCommand(String),
     #[error("unknown command {0:?}; did you mean {1}?")]
@@ -214,6 +216,17 @@ impl Invocation {
 /// `kv`, the group's first command.
 fn command_of(words: &[String]) -> Result<&'static Command, UsageError> {
     let Some(first) = words.first() else { return Ok(&NODE) };
+    // These are commands of promtool.
+    if let ("check", Some(what)) = (first.as_str(), words.get(1)) {
+        match what.as_str() {
+            "config" => return Err(UsageError::CheckCommand(what.clone(), "-f")),
+            "web-config" => {
+                return Err(UsageError::CheckCommand(what.clone(), "--web.config.file"));
+            }
+            _ => {}
+        }
+    }
+
     let group = COMMANDS.iter().filter(|command| command.group() == first);
     let named = group.clone().filter(|command| command.arguments(words).is_some());
     let found = named.max_by_key(|command| command.name.len()).or(group.clone().next());

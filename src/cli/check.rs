@@ -91,12 +91,12 @@ fn check_settings(config: &Config) -> Result<Vec<String>, Box<dyn Error>> {
     data_dir::check(&config.data_dir)?;
     check_import(config)?;
 
-    let lines = [
-        config.ignored_keys_line(),
-        config.unsupported_keys_line(),
-        start_warnings::about_access(&settings),
-    ];
-    Ok(lines.into_iter().flatten().chain(config.misread_names.iter().cloned()).collect())
+    let mut lines = Vec::from_iter(config.ignored_keys_line());
+    lines.extend(start_warnings::about_unused(config));
+    lines.extend(start_warnings::about_access(&settings));
+    lines.extend(start_warnings::about_metrics_port(config));
+    lines.extend_from_slice(&config.misread_names);
+    Ok(lines)
 }
 
 fn check_files(config: &Config) -> Findings {

@@ -43,6 +43,11 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         config.make_standalone();
     }
 
+    // Without flags of Prometheus, the file is probably that of one which writes to the node.
+    if !config.prometheus.flags.is_empty() {
+        config.prometheus.problems.extend(start_warnings::unread_file(&config));
+    }
+
     let settings = Settings::from_config(&config)?;
     check_cpus(&settings)?;
     node::check_import(&config)?;
@@ -64,9 +69,9 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         tracing::info!("{line}");
     }
 
-    for line in
-        config.unsupported_keys_line().into_iter().chain(start_warnings::about_access(&settings))
-    {
+    let about_access =
+        [start_warnings::about_access(&settings), start_warnings::about_metrics_port(&config)];
+    for line in start_warnings::about_unused(&config).iter().chain(about_access.iter().flatten()) {
         tracing::warn!("{line}");
     }
 

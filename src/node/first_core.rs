@@ -20,6 +20,7 @@ use m3_access::{Access, Rules};
 use m3_config::relabel_file::RelabelingChange;
 use m3_io::{Notify, Semaphore};
 use m3_state::message::{NodeMessage, NotInForce};
+use m3_status::problems::Topic;
 use m3_telemetry::CoreStats;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -88,6 +89,7 @@ impl FirstCore {
             self.start_in_cluster();
         }
 
+        self.report_ignored_settings();
         tasks.repeat("host", host::CHECKED, &self.core, host::check);
         tasks.spawn("result-cache", coordinator, async move |of| of.free_results(every).await);
         tasks.spawn("tenants", &coordinator.tenants, async |tenants| tenants.run().await);
@@ -119,6 +121,15 @@ impl FirstCore {
         tasks.spawn("bucket", self, async |this| {
             bucket::run_bucket(&this.core, &this.control_plane, &this.snapshots).await
         });
+    }
+
+    fn report_ignored_settings(&self) {
+        let config = &self.core.shared.settings.config;
+        let node = &config.host.id;
+        for ignored in &config.prometheus.problems {
+            let text = format!("node {node} ignores {ignored}");
+            self.core.problems.set(Topic::Config, &format!("{ignored} of {node}"), Some(text));
+        }
     }
 
     fn start_in_cluster(self: &Rc<Self>) {

@@ -115,11 +115,11 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     let connections = http.connections.min(plan.shared.settings.shares.connections);
     let limits = ServerLimits { connections, ..http };
     let budget = plan.shared.storage.memory.budget();
-    worker.listen(plan.api_addr, limits, &api, Listener::Api, budget)?;
-    for (addr, listener) in [(plan.sites_addr, Listener::Sites), (plan.otlp_addr, Listener::Otlp)] {
-        if let Some(addr) = addr {
-            worker.listen(addr, limits, &api, listener, budget)?;
-        }
+    let of_api = [plan.api_addr].into_iter().chain(plan.more_api_addrs);
+    let others = [(plan.sites_addr, Listener::Sites), (plan.otlp_addr, Listener::Otlp)];
+    let others = others.into_iter().filter_map(|(addr, listener)| Some((addr?, listener)));
+    for (addr, listener) in of_api.map(|addr| (addr, Listener::Api)).chain(others) {
+        worker.listen(addr, limits, &api, listener, budget)?;
     }
 
     worker.lines.listen(plan.lines_addr, &core.stop, &core.served)?;
@@ -175,6 +175,7 @@ fn api_settings(shared: &Shared) -> ApiSettings {
         metric_stats_max: config.query.metric_stats_max,
         labels_need_range: config.query.labels_need_range,
         series_need_range: config.query.series_need_range,
+        route_prefix: config.route_prefix(),
         caller: Caller { restriction: shared.settings.restriction.clone(), ..Caller::default() },
         version: env!("CARGO_PKG_VERSION"),
         revision: option_env!("M3RING_REVISION").unwrap_or(""),

@@ -253,7 +253,7 @@ fn flags_win_over_later_files_over_earlier_ones() {
     ];
 
     let config = run(&args, &files);
-    assert_eq!(config.http_listen.to_string(), "0.0.0.0:3");
+    assert_eq!(config.http_listen.to_string(), "[::]:3");
     assert_eq!(config.metrics_listen.to_string(), "127.0.0.1:9");
     assert_eq!(config.data_dir, PathBuf::from("/c"));
     assert_eq!(config.cores, Some(vec![0, 1, 2, 4]));
@@ -381,7 +381,7 @@ fn errors_name_the_location_and_the_fix() {
     let missing = load_with(&["-f", "no.yml"], &[], &[]).unwrap_err();
     assert!(missing.starts_with("cannot read no.yml: "), "{missing}");
     let same = load_with(&["--http.listen", ":5", "--metrics.listen", ":5"], &[], &[]).unwrap_err();
-    assert!(same.starts_with("the API and /metrics cannot both listen on 0.0.0.0:5"), "{same}");
+    assert!(same.starts_with("the API and /metrics cannot both listen on [::]:5"), "{same}");
 }
 
 #[test]

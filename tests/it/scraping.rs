@@ -4,6 +4,7 @@
 
 mod beside_prometheus;
 mod cluster;
+mod command_line;
 mod discovery;
 mod downtime;
 mod failures;

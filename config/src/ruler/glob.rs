@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 /// The paths that match `pattern`, sorted. Any of its parts may have `*`, `?` and `[…]`. A pattern
-/// without them is returned as it is, so that a missing file becomes an error when it is read.
+/// without them is returned as it is, so that a missing file is noticed when it is read.
 ///
 /// # Errors
 /// The pattern is malformed, a directory cannot be listed, or the files were unmounted.

@@ -1,5 +1,6 @@
 //! The types of settings: how each is parsed, printed and described.
 
+use std::fmt::from_fn;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use m3_http::api::route::AllowedOrigins;
 use m3_http::client::Url;
 use m3_io::driver::DriverChoice;
 use m3_io::runtime::parse_cpu_list;
+use m3_metric::promql_duration::write_ms;
 use m3_metric::{StoragePolicy, go_duration};
 use m3_shard::commitlog::Ack;
 
@@ -34,6 +36,8 @@ pub(super) enum Target {
     File(Field<Option<PathBuf>>),
     Address(Field<SocketAddr>),
     Listener(Field<Option<SocketAddr>>),
+    /// A list of listen addresses, which a repeated flag extends.
+    Addresses(Field<Vec<SocketAddr>>),
     Policy(Field<Option<StoragePolicy>>),
     Space(Field<Option<SizeLimit>>),
     Cores(Field<Option<Vec<usize>>>),
@@ -83,6 +87,9 @@ impl Target {
             Self::Address(_) => "an IP address and a port, as in 0.0.0.0:7201".to_string(),
             Self::Listener(_) => {
                 format!("an IP address and a port, as in 0.0.0.0:6001, or {NONE}")
+            }
+            Self::Addresses(_) => {
+                "IP addresses with ports, as in [::1]:7201,10.0.0.1:80".to_string()
             }
             Self::Policy(_) => format!("resolution:retention, as in 10s:2d, or {NONE}"),
             Self::Space(_) => format!("a size from 1MiB, as in 500GB, a percentage, or {NONE}"),
@@ -147,6 +154,10 @@ impl Target {
             Self::File(field) => *field(config) = read_optional(text, |text| Some(text.into()))?,
             Self::Address(field) => *field(config) = read_address(text)?,
             Self::Listener(field) => *field(config) = read_optional(text, read_address)?,
+            Self::Addresses(field) => {
+                let items = text.split(',').filter(|item| !item.is_empty());
+                field(config).extend(items.map(read_address).collect::<Option<Vec<_>>>()?);
+            }
             Self::Policy(field) => *field(config) = read_optional(text, |text| text.parse().ok())?,
             Self::Space(field) => *field(config) = SizeLimit::read(text)?,
             Self::Cores(field) => {
@@ -194,6 +205,27 @@ impl Target {
         Some(())
     }
 
+    /// The bound that `text` exceeds, if it is a duration or a whole number out of bounds.
+    pub(super) fn nearest_bound(&self, text: &str) -> Option<String> {
+        let of_numbers = |min: u64, max: u64| {
+            let given: i128 = text.parse().ok()?;
+            let nearest = given.clamp(min.into(), max.into());
+            (nearest != given).then(|| nearest.to_string())
+        };
+
+        match *self {
+            Self::Duration(_, min, max) => {
+                let given = read_duration(text)?;
+                let nearest = given.clamp(min, max);
+                let ms = i64::try_from(nearest.as_millis()).ok()?;
+                (nearest != given).then(|| from_fn(|f| write_ms(f, ms)).to_string())
+            }
+            Self::Count(_, min, max) => of_numbers(min as u64, max as u64),
+            Self::Number(_, min, max) => of_numbers(min, max),
+            _ => None,
+        }
+    }
+
     /// The value in effect, in the form that [`Target::set`] parses.
     pub(super) fn print(&self, config: &mut Config) -> String {
         match self {
@@ -201,6 +233,7 @@ impl Target {
             Self::File(field) => print_optional(field(config).as_deref().map(Path::display)),
             Self::Address(field) => field(config).to_string(),
             Self::Listener(field) => print_optional(*field(config)),
+            Self::Addresses(field) => print_list(field(config).iter()),
             Self::Policy(field) => print_optional(*field(config)),
             Self::Space(field) => print_optional(*field(config)),
             Self::Cores(field) => field(config).as_ref().map_or("all".to_string(), |cores| {

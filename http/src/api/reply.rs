@@ -127,6 +127,8 @@ pub enum Reply {
     Ready(Readiness),
     /// Status 204 and no body.
     Done,
+    /// Status 302 with this location.
+    Redirect(String),
     /// Text with status 200.
     Text(String),
     /// The text exposition of the node's metrics.

@@ -31,6 +31,7 @@ mod openapi;
 mod origin;
 mod params;
 mod placements;
+mod rewrite;
 mod ruler;
 mod rules;
 mod status;
@@ -117,7 +118,10 @@ impl Api {
                     .and_then(|call| check_narrowing(kind, &target, request).map(|()| call));
                 Routed { shape, call }
             }
-            Err(error) => Routed { shape: ReplyFormat::plain(request), call: Err(error) },
+            Err(error) => {
+                let call = self.redirect(listener, &path, request).ok_or(error);
+                Routed { shape: ReplyFormat::plain(request), call }
+            }
         };
 
         request.path = path;

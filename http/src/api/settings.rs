@@ -33,6 +33,8 @@ pub struct ApiSettings {
     pub labels_need_range: bool,
     /// Whether a request to `/series` must name its range.
     pub series_need_range: bool,
+    /// The path below which the API is served too, without a slash at its end; empty for none.
+    pub route_prefix: String,
     /// The default caller, for requests without a user or restriction of their own.
     pub caller: Caller,
     /// The node's own version, for `/api/v1/status/buildinfo`.
@@ -54,6 +56,7 @@ impl Default for ApiSettings {
             metric_stats_max: METRIC_STATS_MAX,
             labels_need_range: false,
             series_need_range: false,
+            route_prefix: String::new(),
             caller: Caller::default(),
             version: env!("CARGO_PKG_VERSION"),
             revision: "",

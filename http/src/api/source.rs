@@ -2,6 +2,7 @@
 
 use crate::message::Request;
 use m3_metric::fetch::QuerySource;
+use std::net::SocketAddr;
 
 /// Headers that tell where a query comes from, and their names in lists and logs. Most are
 /// Grafana's.
@@ -24,7 +25,9 @@ const TEXT_BYTES_MAX: usize = 256;
 /// The client of a request, and the dashboard or rule that it names.
 #[must_use]
 pub fn source_of(request: &Request) -> QuerySource {
-    let mut address = request.peer.map(|peer| peer.to_string()).unwrap_or_default();
+    // A listener for both families sees a client of IPv4 under an address of IPv6.
+    let peer = request.peer.map(|peer| SocketAddr::new(peer.ip().to_canonical(), peer.port()));
+    let mut address = peer.map(|peer| peer.to_string()).unwrap_or_default();
     if let Some(behind) = request.headers.filled("x-forwarded-for") {
         address.push_str(", X-Forwarded-For: ");
         address.push_str(shorten(behind));

@@ -31,3 +31,9 @@ pub(super) fn render(file: &WebUiFile) -> Response {
     }
     response
 }
+
+pub(super) fn redirect(location: String) -> Response {
+    let mut response = Response::new(302);
+    response.push_header("Location", location);
+    response
+}

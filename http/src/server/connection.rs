@@ -339,12 +339,16 @@ impl<H: Handler> Connection<'_, H> {
         }
 
         let bytes = &self.inbound[self.start..self.start + len];
-        let head = match head::parse(bytes, self.shared.limits.body_bytes, &mut self.request) {
+        let handler = &self.shared.handler;
+        let parse = |body_bytes_max, request: &mut Request| {
+            let parsed = head::parse(bytes, body_bytes_max, request);
+            handler.rewrite(request);
+            parsed
+        };
+        let head = match parse(self.shared.limits.body_bytes, &mut self.request) {
             // Only the parsed head tells whether the limit applies.
-            Err(WireError::BodyTooLong { .. })
-                if self.shared.handler.streams_body(&self.request) =>
-            {
-                head::parse(bytes, usize::MAX, &mut self.request)?
+            Err(WireError::BodyTooLong { .. }) if handler.streams_body(&self.request) => {
+                parse(usize::MAX, &mut self.request)?
             }
             parsed => parsed?,
         };

@@ -99,6 +99,13 @@ pub async fn prepare(host_port: &str) {
     }
 }
 
+/// The address to listen on for `NAME:PORT`, of IPv4 if there is one. It asks the C library and
+/// blocks, since it is needed before any core runs.
+pub fn listen_address(host_port: &str) -> io::Result<SocketAddr> {
+    let found = std::net::ToSocketAddrs::to_socket_addrs(host_port)?;
+    found.min_by_key(SocketAddr::is_ipv6).ok_or(io::ErrorKind::NotFound.into())
+}
+
 /// Whether `name` has lost the address `ip`. Waits for a lookup that succeeds, while `is_needed`.
 pub(super) async fn has_lost(name: &str, ip: IpAddr, is_needed: impl Fn() -> bool) -> bool {
     while is_needed() {

@@ -111,7 +111,14 @@ impl JobFiles {
                 path.display()
             ));
         }
-        self.filled.replace(texts.keys().filter(|path| !is_empty(path)).cloned().collect());
+        if let Some(path) =
+            jobs.missing_files.iter().find(|path| self.filled.borrow().contains(*path))
+        {
+            let path = path.display();
+            return Err(format!("{path} is gone; to remove its jobs, remove it from the list too"));
+        }
+        let is_filled = |path: &&PathBuf| !is_empty(path) && !jobs.missing_files.contains(path);
+        self.filled.replace(texts.keys().filter(is_filled).cloned().collect());
 
         let at_start = self.at_start.get_or_init(|| others.clone());
         let keys = BTreeSet::from_iter(at_start.keys().chain(others.keys()).map(String::as_str));

@@ -14,7 +14,7 @@ use m3_io::{external, rlimits, runtime};
 use m3_metric::fetch::TagRestriction;
 use m3_metric::{MatchOp, Matcher};
 use m3_remotes::SiteError;
-use rule_files::{Namespace, RuleFilesError, read_files};
+use rule_files::{Namespace, RuleFilesError, missing_files, read_files};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,6 +128,9 @@ impl Settings {
             cpus = cpus.into_iter().cycle().take(config.workers).collect();
         }
 
+        if let Some(path) = missing_files(config.ruler.required_files()).next() {
+            return Err(RuleFilesError::Missing(path.display().to_string()).into());
+        }
         let rule_files = read_files(&config.ruler.files())?;
         rule_files.iter().try_for_each(|file| file.parse().map(drop))?;
 

@@ -33,13 +33,15 @@ pub enum Topic {
     Upgrade,
     /// What the node needs from its host, such as name servers and mounted files.
     Host,
+    /// A key or a flag of Prometheus is ignored, although data or access depend on it.
+    Config,
     /// One that a later release reports.
     #[serde(other)]
     Other,
 }
 
 impl Topic {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Sites,
         Self::Ha,
         Self::Relabeling,
@@ -51,6 +53,7 @@ impl Topic {
         Self::Log,
         Self::Upgrade,
         Self::Host,
+        Self::Config,
     ];
 
     #[must_use]
@@ -67,6 +70,7 @@ impl Topic {
             Self::Log => "log",
             Self::Upgrade => "upgrade",
             Self::Host => "host",
+            Self::Config => "config",
             Self::Other => "other",
         }
     }

@@ -24,6 +24,10 @@ fn errors_name_the_mistake() {
         ("health --partial", "--partial is for m3ring restore; see m3ring restore --help"),
         ("restore", "usage: m3ring restore FROM [NAME]; see m3ring restore --help"),
         ("status", "unknown command \"status\"; did you mean bucket status or cluster status?"),
+        (
+            "check config p.yml",
+            "unknown command \"check config\"; did you mean m3ring --check -f FILE?",
+        ),
         ("--dataDir x", "unknown flag --dataDir; did you mean --data-dir?"),
         (
             "--memory.limit 1GB",

@@ -70,7 +70,7 @@ fn silence_and_endless_lines_end() {
 fn the_unspecified_address_is_this_machine() {
     for (listen, expected) in [
         ("0.0.0.0:7201", "127.0.0.1:7201"),
-        ("[::]:1", "[::1]:1"),
+        ("[::]:1", "127.0.0.1:1"),
         ("192.0.2.7:80", "192.0.2.7:80"),
     ] {
         assert_eq!(local_address(listen.parse().unwrap()).to_string(), expected);

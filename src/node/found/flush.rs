@@ -58,6 +58,7 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
         log_dir: log_dir.clone(),
         blocks_dir: config.data_dir.join(BLOCKS_DIR),
         api_addr: config.http_listen,
+        more_api_addrs: Vec::new(),
         metrics_addr: config.metrics_listen,
         lines_addr: LineAddresses::default(),
         packets: Arc::default(),

@@ -19,6 +19,7 @@ pub fn run(data: &[u8]) {
 
     // Keys without a meaning here appear only in a comment.
     let mut wanted = Config { ignored_keys: Vec::new(), unsupported_keys: Vec::new(), ..config };
+    wanted.prometheus.problems.clear();
     // The secrets of other sites are not printed, and `Debug` hides them too.
     assert_eq!(format!("{:?}", again.sites), format!("{:?}", wanted.sites), "{printed}");
     wanted.sites = again.sites.clone();

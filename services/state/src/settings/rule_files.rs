@@ -20,6 +20,8 @@ pub enum RuleFilesError {
     TooLarge,
     #[error("{0} is empty; to remove its rules, delete it or write groups: [] into it")]
     Emptied(String),
+    #[error("the rule file {0} does not exist")]
+    Missing(String),
 }
 
 /// The text of a rule file, or of a namespace of the configuration API.
@@ -37,11 +39,21 @@ impl Namespace {
     }
 }
 
-/// The files that match `patterns`, each once and in the order of their paths. Blocks.
+/// Those of `patterns` that name one file, which does not exist. Blocks.
+pub fn missing_files(patterns: &[PathBuf]) -> impl Iterator<Item = &PathBuf> {
+    patterns.iter().filter(|pattern| {
+        !pattern.to_string_lossy().contains(['*', '?', '['])
+            && matches!(pattern.try_exists(), Ok(false))
+    })
+}
+
+/// The files that match `patterns`, each once and in the order of their paths. As in Prometheus,
+/// the name of a missing file is a pattern without a match. Blocks.
 pub fn read_files(patterns: &[PathBuf]) -> Result<Vec<Namespace>, RuleFilesError> {
     let mut paths = BTreeSet::new();
+    let missing = Vec::from_iter(missing_files(patterns));
     for pattern in patterns {
-        for path in expand_glob(pattern)? {
+        for path in expand_glob(pattern)?.into_iter().filter(|path| !missing.contains(&path)) {
             paths.insert(path::absolute(path)?);
         }
     }
@@ -59,8 +71,8 @@ pub fn read_files(patterns: &[PathBuf]) -> Result<Vec<Namespace>, RuleFilesError
     Ok(files)
 }
 
-/// Rejects a file that has become empty and a directory that has gone. Both happen during a
-/// deployment, and would resolve alerts. Blocks.
+/// Rejects a file that has become empty, and a directory or a file without wildcards that has gone.
+/// These happen during a deployment, and would resolve alerts. Blocks.
 pub fn check_complete(
     patterns: &[PathBuf],
     before: &[Namespace],
@@ -75,6 +87,11 @@ pub fn check_complete(
 
     for pattern in patterns {
         let pattern = path::absolute(pattern)?;
+        let has = |files: &[Namespace]| files.iter().any(|file| Path::new(&file.name) == pattern);
+        if has(before) && !has(now) {
+            return Err(RuleFilesError::Missing(pattern.display().to_string()));
+        }
+
         let directory = pattern.parent().unwrap_or(&pattern);
         if before.iter().any(|old| Path::new(&old.name).parent() == Some(directory)) {
             blocking::list_dir(directory)?;

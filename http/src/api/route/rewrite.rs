@@ -1,0 +1,67 @@
+//! Other paths of the API's endpoints: those below the route prefix, and Prometheus' page `/query`.
+//!
+//! A path is rewritten once, before admission, so everything else sees only those of the tables.
+//!
+//! Always holds: the prefix hides no endpoint. A path that is one as it stands keeps its meaning.
+
+use super::{Api, Listener, lookup};
+use crate::api::{Call, ErrorKind, Reply};
+use crate::client::escape;
+use crate::message::{Method, Request};
+
+impl Api {
+    /// Gives `request` the path under which the tables have its endpoint.
+    pub fn rewrite(&self, listener: Listener, request: &mut Request) {
+        if listener != Listener::Api {
+            return;
+        }
+
+        let prefix = &self.settings.route_prefix;
+        let is_below = !prefix.is_empty()
+            && request.path.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('/'));
+        if is_below && !is_endpoint(request) {
+            request.path.drain(..prefix.len());
+        }
+
+        if request.path == "/query" && wants_page(request) {
+            "/graph".clone_into(&mut request.path);
+        }
+    }
+
+    /// Sends a browser from the bare prefix to the directory, where the page's relative links work.
+    pub(super) fn redirect(
+        &self,
+        listener: Listener,
+        path: &str,
+        request: &Request,
+    ) -> Option<Call> {
+        if listener != Listener::Api || !is_read(request) || path != self.settings.route_prefix {
+            return None;
+        }
+
+        // The location is relative, since a proxy may have removed a part of the path.
+        let (_, directory) = path.rsplit_once('/')?;
+        let mut location = format!("./{}/", escape(directory));
+        for (index, (name, value)) in request.query.iter().enumerate() {
+            let separator = if index == 0 { "?" } else { "&" };
+            location.extend([separator, &escape(name), "=", &escape(value)]);
+        }
+        Some(Call::Immediate(Reply::Redirect(location)))
+    }
+}
+
+fn is_endpoint(request: &Request) -> bool {
+    let found = lookup::find(Listener::Api, &request.path, request.method);
+    !found.is_err_and(|error| error.kind == ErrorKind::NotFound)
+}
+
+const fn is_read(request: &Request) -> bool {
+    matches!(request.method, Method::Get | Method::Head)
+}
+
+/// Whether a request for `/query` is for Prometheus' page. InfluxDB's clients send a statement.
+fn wants_page(request: &Request) -> bool {
+    let is_browser = request.headers.get("accept").is_some_and(|types| types.contains("text/html"));
+    let is_link = request.query.get("g0.expr").is_some();
+    is_read(request) && request.query.get("q").is_none() && (is_browser || is_link)
+}

@@ -1,0 +1,206 @@
+//! A node that is started as a Prometheus was: its addresses, paths and links, and what it ignores.
+
+use super::{ARGS, Exporter, config, data, wait_for, write};
+use crate::harness::{Client, Node, TempDir, assert_contains, now_ms, program, wait_until};
+use serde_json::{Value as Json, json};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::process::Command;
+use std::sync::Arc;
+
+const BROWSER: [(&str, &str); 1] = [("Accept", "text/html,*/*;q=0.8")];
+
+fn prepare(config: &Json) -> Arc<TempDir> {
+    let dir = Arc::new(TempDir::new("command-line"));
+    write(&dir, "prometheus.yml", &config.to_string());
+    dir
+}
+
+fn start_with(config: &Json, flags: &[&str]) -> Node {
+    Node::start_in(&prepare(config), &[&ARGS, flags].concat())
+}
+
+/// The output of `--check`, which must succeed.
+fn check(dir: &TempDir, flags: &[&str]) -> String {
+    let mut command = Command::new(program());
+    let output = command.current_dir(dir.path()).arg("--check").args(flags).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn problems(node: &Node) -> String {
+    data(&mut node.client(), "/api/v1/status/node")["problems"].to_string()
+}
+
+#[test]
+fn everything_is_served_below_the_path_of_the_external_url_and_at_the_root() {
+    // The first is a prefix of some endpoints anyway, and the second is an endpoint.
+    for prefix in ["/prometheus", "/metrics", "/eu/prom"] {
+        // Only a request that is known to be an import may exceed the limit.
+        let file = json!({ "http": { "bodyBytesMax": 1024 } });
+        let lines = "# comment\n".repeat(200) + "a 7\n";
+        let node = start_with(&file, &[&format!("--web.external-url=https://a{prefix}/")]);
+        let client = &mut node.client();
+        let page = client.get("/").expect(200).text();
+
+        for base in [prefix, ""] {
+            let import = format!("{base}/api/v1/import/prometheus");
+            assert!(client.send("POST", &import, &[], lines.as_bytes()).status < 300, "{import}");
+            assert_eq!(
+                data(client, &format!("{base}/api/v1/query?query=a"))["result"][0]["value"][1],
+                "7"
+            );
+            for path in ["/", "/graph", "/query?g0.expr=a", "/targets"] {
+                assert_eq!(client.get(&format!("{base}{path}")).expect(200).text(), page);
+            }
+            client.get(&format!("{base}/assets/app.js")).expect(200);
+            client.get(&format!("{base}/-/ready")).expect(200);
+            client.get(&format!("{base}/nothing")).expect(404);
+        }
+
+        client.get(&format!("{prefix}api/v1/query?query=a")).expect(404);
+        assert_contains(&client.get("/metrics").expect(200).text(), &["m3ring_problems"]);
+        assert_eq!(data(client, "/api/v1/status/flags")["web.route-prefix"], prefix);
+    }
+}
+
+#[test]
+fn the_bare_prefix_leads_to_the_page() {
+    let node = start_with(&json!({}), &["--web.route-prefix=/eu/prom"]);
+    let response = node.client().get("/eu/prom?g0.expr=a%2Bb&g0.tab=0").expect(302);
+    assert_eq!(response.header("location"), Some("./prom/?g0.expr=a%2Bb&g0.tab=0"));
+}
+
+#[test]
+fn a_path_below_the_prefix_needs_the_same_permission() {
+    let dir = prepare(&json!({}));
+    let hash = "$2a$04$".to_owned() + &".".repeat(53);
+    write(&dir, "web.yml", &json!({ "basic_auth_users": { "a": hash } }).to_string());
+    let flags = ["--web.route-prefix=/p", "--web.config.file=web.yml"];
+    let node = Node::start_in(&dir, &[&ARGS[..], &flags].concat());
+
+    node.client().get("/p/-/ready").expect(200);
+    for path in ["/p/api/v1/query?query=1", "/p/query?g0.expr=1", "/p/config", "/p"] {
+        node.client().get(path).expect(401);
+    }
+}
+
+#[test]
+fn a_browser_gets_the_web_ui_at_the_pages_of_prometheus() {
+    let node = start_with(&json!({}), &[]);
+    let client = &mut node.client();
+    let page = client.get("/").expect(200).text();
+
+    let names = "query query?g0.expr=up&g0.tab=graph targets?pool=a service-discovery alerts rules \
+                 config flags status tsdb-status alertmanager-discovery";
+    for name in names.split(' ') {
+        let response = client.send("GET", &format!("/{name}"), &BROWSER, b"");
+        assert_eq!(response.expect(200).text(), page, "{name}");
+    }
+
+    let databases = client.send("GET", "/query?q=SHOW+DATABASES", &BROWSER, b"").expect(200);
+    assert_eq!(databases.json()["results"][0]["statement_id"], 0);
+    client.get("/query").expect(400);
+}
+
+#[test]
+fn all_listen_addresses_serve_and_a_bare_port_has_both_families() {
+    let bare = m3_testing::own_port();
+    let local = m3_testing::own_port();
+    let flags = [
+        format!("--web.listen-address=:{bare}"),
+        format!("--web.listen-address=127.0.0.1:{local}"),
+    ];
+    let _node = start_with(&json!({}), &[&flags[0], &flags[1]]);
+
+    let mut addresses =
+        [bare, local].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))).to_vec();
+    match TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) {
+        Ok(_) => addresses.push((Ipv6Addr::LOCALHOST, bare).into()),
+        Err(_) => m3_testing::outside::unable("no IPv6 on the loopback interface"),
+    }
+    for addr in addresses {
+        Client::new(addr).get("/health").expect(200);
+    }
+}
+
+#[test]
+fn a_restricted_api_is_a_reason_to_name_the_port_of_the_metrics() {
+    let dir = prepare(&json!({}));
+    let warns = |flags: &[&str]| check(&dir, flags).contains("port 7203 of all interfaces");
+    assert!(warns(&["--web.listen-address=127.0.0.1:9090"]));
+    assert!(!warns(&["--web.listen-address=127.0.0.1:9090", "--metrics.listen=0.0.0.0:7203"]));
+    assert!(!warns(&["--web.listen-address=:9090"]));
+}
+
+#[test]
+fn missing_files_are_skipped_until_they_exist_and_then_must_stay() {
+    let files = json!({ "rule_files": ["rules.yml"], "scrape_config_files": ["jobs.yml"] });
+    let node = start_with(&files, &[]);
+    let client = &mut node.client();
+    for key in ["rule_files names", "scrape_config_files names"] {
+        assert_contains(&check(node.dir(), &ARGS), &[key]);
+        node.wait_for_log(key);
+    }
+    client.send("POST", "/-/reload", &[], b"").expect(200);
+
+    let loaded = [
+        ("rules.yml", "groups: [{name: later, rules: [{record: a, expr: '1'}]}]", "/api/v1/rules"),
+        ("jobs.yml", "scrape_configs: [{job_name: later}]", "/api/v1/status/config"),
+    ];
+    for (name, text, path) in loaded {
+        write(node.dir(), name, text);
+        client.send("POST", "/-/reload", &[], b"").expect(200);
+        assert_contains(&client.get(path).text(), &["\"later"]);
+
+        std::fs::remove_file(node.dir().path().join(name)).unwrap();
+        assert_contains(&client.send("POST", "/-/reload", &[], b"").expect(500).text(), &[name]);
+        assert_contains(&client.get(path).text(), &["\"later"]);
+        write(node.dir(), name, text);
+    }
+}
+
+#[test]
+fn an_unread_prometheus_yml_is_named() {
+    let dir = prepare(&json!({}));
+    let words = "ignores prometheus.yml in its working directory";
+    assert_contains(&check(&dir, &[]), &[words]);
+    assert!(!check(&dir, &ARGS).contains(words));
+
+    let node = Node::start_in(&dir, &["--cores", "0", "--web.enable-lifecycle"]);
+    assert_contains(&problems(&node), &[words]);
+}
+
+#[test]
+fn remote_write_is_a_problem_until_it_is_forwarded() {
+    let receiver = Node::start(&["--cores", "0"]);
+    let url = format!("http://{}/api/v1/write", receiver.api);
+    let file = json!({ "remote_write": [{ "url": url }], "remote_read": [{ "url": url }],
+        "writeForwarding": { "promRemoteWrite": { "interval": "1s" } } });
+
+    let node = start_with(&file, &["--no-web.enable-admin-api"]);
+    let ignored = ["--remote-write=forward", "ignores remote_read", "--no-web.enable-admin-api"];
+    assert_contains(&problems(&node), &ignored);
+    assert_eq!(data(&mut node.client(), "/api/v1/status/config")["site"]["targets"], 0);
+
+    let node = start_with(&file, &["--remote-write=forward"]);
+    assert!(!problems(&node).contains("remote_write"));
+    node.client().write("sent", &[(now_ms(), 7.0)]).expect(200);
+    wait_for(&mut receiver.client(), "sent == 7");
+}
+
+#[test]
+fn federation_adds_the_external_labels_that_a_series_lacks() {
+    let exporter = Exporter::start(|request| request.send_text("m 1\nm{dc=\"us\"} 2\n"));
+    let mut file = config(&[exporter.job("a", json!({}))]);
+    file["global"]["external_labels"] = json!({ "dc": "eu", "empty": "" });
+    let node = start_with(&file, &[]);
+
+    let federated = || node.client().get("/federate?match[]=m").expect(200).text();
+    wait_until("the scrape", || federated().lines().count() == 3);
+    let line =
+        |dc, value| format!("m{{dc=\"{dc}\",instance=\"{}\",job=\"a\"}} {value} ", exporter.addr);
+    assert_contains(&federated(), &[&line("eu", 1), &line("us", 2)]);
+
+    let flags = data(&mut node.client(), "/api/v1/status/flags");
+    assert_eq!(flags["config.file"], "prometheus.yml");
+}
