@@ -109,16 +109,16 @@ async function post(node: Node, path: string, body: object): Promise<void> {
   assert(response.ok, await response.text())
 }
 
-/** The UI is the one under test; its status requests go to `node`. */
+/** The UI is the one under test; its requests for the status and the targets go to `node`. */
 async function showStatusOf({ page }: Session, node: Node): Promise<void> {
-  await page.route('**/api/v1/status/**', async (route) => {
+  await page.route(/\/api\/v1\/(status\/|targets)/, async (route) => {
     const { pathname, search } = new URL(route.request().url())
     await route.fulfill({ response: await route.fetch({ url: node.url + pathname + search }) })
   })
 }
 
-/** Runs `check` on a cluster of the nodes a, b and c, each with every shard. */
-async function withThree(binary: string, check: (three: Three) => Promise<void>): Promise<void> {
+/** Runs `check` on a cluster of the nodes a, b and c, each with every shard and with `settings`. */
+async function withThree(binary: string, check: (three: Three) => Promise<void>, settings = {}): Promise<void> {
   const etcd = await startEtcd()
   const nodes: Node[] = []
   const hosts: object[] = []
@@ -126,7 +126,7 @@ async function withThree(binary: string, check: (three: Three) => Promise<void>)
     const port = await freePort()
     const discovery = { type: 'm3db_cluster', m3dbCluster: { endpoints: [etcd.url] } }
     const db = { hostID: { value: id }, listenAddress: `127.0.0.1:${port}`, discovery }
-    const node = await start(binary, JSON.stringify({ db, coordinator: {} }, null, 1))
+    const node = await start(binary, JSON.stringify({ db, coordinator: {}, ...settings }, null, 1))
     nodes.push(node)
     hosts.push({ id, address: '127.0.0.1', port, isolationGroup: id, zone: 'embedded' })
     return { ...node, port }
@@ -239,6 +239,20 @@ export const cluster = (binary: string): Check[] => [
         await page.getByRole('heading', { name: 'Shard moves' }).waitFor({ state: 'detached' })
         await page.unrouteAll({ behavior: 'wait' })
       }),
+  },
+  {
+    name: 'cluster: a target is shown with its owner',
+    run: (user, { node }) => {
+      const { page, open } = user
+      const job = { job_name: 'shared', scrape_interval: '1s', static_configs: [{ targets: [new URL(node).host] }] }
+      const check = async ({ a }: Three) => {
+        await showStatusOf(user, a)
+        await open('?view=targets')
+        await hasText(page.getByRole('list', { name: 'Targets' }), /\/metricsowner [abc]/)
+        await page.unrouteAll({ behavior: 'wait' })
+      }
+      return withThree(binary, check, { scrape_configs: [job] })
+    },
   },
   {
     name: 'cluster: an outage of etcd is shown',

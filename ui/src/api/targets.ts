@@ -10,6 +10,8 @@ export interface DroppedTarget {
 export interface Target extends DroppedTarget {
   labels: Labels
   scrapeUrl: string
+  /** The address for a browser. */
+  globalUrl: string
   health: 'up' | 'down' | 'unknown'
   lastError: string
   lastWriteError: string
@@ -31,4 +33,28 @@ export interface Targets {
 
 export function targets(signal: AbortSignal): Promise<ApiResponse<Targets>> {
   return fetchData<Targets>('api/v1/targets', { signal })
+}
+
+/** An entry of `relabel_configs`, with its defaults filled in. */
+export interface RelabelRule {
+  action: string
+  source_labels?: string[] | null
+  separator: string
+  regex?: string
+  modulus?: number
+  target_label?: string
+  replacement: string
+}
+
+export interface RelabelStep {
+  rule: RelabelRule
+  /** The labels after the rule. Empty from the rule on that drops the target. */
+  output: Labels
+  keep: boolean
+}
+
+/** Applies the job's rules to the discovered labels, one by one. */
+export async function relabelSteps(target: DroppedTarget, signal: AbortSignal): Promise<RelabelStep[]> {
+  const params = { scrapePool: target.scrapePool, labels: JSON.stringify(target.discoveredLabels) }
+  return (await fetchData<{ steps: RelabelStep[] }>('api/v1/targets/relabel_steps', { params, signal })).data.steps
 }

@@ -62,11 +62,12 @@ export function search(entries: readonly Entry[], words: readonly string[]): rea
   })
 }
 
-export function inState(entries: readonly Entry[], state: State | undefined): readonly Entry[] {
-  if (state === undefined) return entries
-  const found = entries.filter((entry) => hasState(entry, state))
-  if (state !== 'firing' && state !== 'pending') return found
-  return found.map((entry) => ({ ...entry, alerts: entry.alerts.filter((alert) => alert.state === state) }))
+/** The rules in any of `states`, or all if there is none. A filter for firing or pending applies to their alerts too. */
+export function inStates(entries: readonly Entry[], states: readonly State[]): readonly Entry[] {
+  if (states.length === 0) return entries
+  const found = entries.filter((entry) => states.some((state) => hasState(entry, state)))
+  if (!states.includes('firing') && !states.includes('pending')) return found
+  return found.map((entry) => ({ ...entry, alerts: entry.alerts.filter((alert) => states.includes(alert.state)) }))
 }
 
 /** The first is the default. Rules with equal keys keep the order of their files. */

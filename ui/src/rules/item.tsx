@@ -10,12 +10,11 @@ import { formatDuration } from '../query/time'
 import { Link } from '../ui/router'
 import { More } from '../ui/table'
 import { count, moment, span } from '../ui/units'
+import { WebLink } from '../ui/weblink'
 import { paramsOfPreview } from './draft'
 import { type Entry, pairTexts, type State } from './entries'
 
 const ALERTS_SHOWN = 5
-/** Annotations come from users, so no other scheme becomes a link. */
-const WEB_URL = /^https?:\/\/\S+$/i
 
 const duration = (seconds = 0) => formatDuration(seconds * 1000)
 
@@ -38,13 +37,9 @@ function Fields({ fields }: { fields: Labels }) {
         <Fragment key={name}>
           <dt class="muted">{name}</dt>
           <dd>
-            {WEB_URL.test(value) ? (
-              <a href={value} target="_blank" rel="noopener noreferrer">
-                {value}
-              </a>
-            ) : (
-              value
-            )}
+            <WebLink url={value} otherwise={value}>
+              {value}
+            </WebLink>
           </dd>
         </Fragment>
       ))}

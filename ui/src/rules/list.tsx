@@ -3,11 +3,12 @@ import { useMemo, useState } from 'preact/hooks'
 import { changed, type } from '../explore/params'
 import { go } from '../ui/router'
 import { wordsOf } from '../ui/search'
+import { selectedStates, stateTabs } from '../ui/states'
 import { More, sortRows } from '../ui/table'
 import { Tabs } from '../ui/tabs'
-import { count, counted } from '../ui/units'
+import { counted } from '../ui/units'
 import type { ViewProps } from '../views'
-import { type Entry, hasState, inState, ORDERS, search, STATES } from './entries'
+import { type Entry, inStates, ORDERS, search, STATES } from './entries'
 import { Item } from './item'
 
 const RULES_SHOWN = 100
@@ -22,7 +23,7 @@ interface ListProps extends ViewProps {
 export function List({ params, entries, nowMs, hasTypes = false }: ListProps) {
   const text = params.get('search') ?? ''
   const kind = params.get('type') ?? ''
-  const state = STATES.find((one) => one === params.get('state'))
+  const states = useMemo(() => selectedStates(params, STATES), [params])
   const order = ORDERS.find(({ name }) => name === params.get('order')) ?? ORDERS[0]
   const open = params.get('rule')
   const [shown, setShown] = useState(RULES_SHOWN)
@@ -31,11 +32,8 @@ export function List({ params, entries, nowMs, hasTypes = false }: ListProps) {
     () => search(entries, wordsOf(text)).filter(({ rule }) => kind === '' || rule.type === kind),
     [entries, text, kind],
   )
-  const listed = useMemo(() => sortRows(inState(found, state), order.by, false), [found, state, order])
-  const tabs = STATES.flatMap((name) => {
-    const rules = found.filter((entry) => hasState(entry, name)).length
-    return rules > 0 || name === state ? [{ name, title: `${count(rules)} ${name}` }] : []
-  })
+  const listed = useMemo(() => sortRows(inStates(found, states), order.by, false), [found, states, order])
+  const tabs = stateTabs(STATES, states, (some) => inStates(found, some).length)
 
   return (
     <section class="panel">
@@ -66,7 +64,7 @@ export function List({ params, entries, nowMs, hasTypes = false }: ListProps) {
       <Tabs
         label="Rules by state"
         tabs={[{ name: '', title: counted(found.length, 'rule') }, ...tabs]}
-        selected={state ?? ''}
+        selected={states.join()}
         onSelect={(name) => go(changed(params, { state: name }))}
       />
       <ul aria-label="Rules">

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import type { Labels, RangeSeries } from '../api/query'
 import type { Alert, Group, Rule } from '../api/rules'
 import { type Draft, paramsOfPreview, readDraft } from './draft'
-import { entriesOf, inState, search, statesOf } from './entries'
+import { entriesOf, inStates, search, statesOf } from './entries'
 import { DAY_MS, periodsOf, planOf, replay, SERIES_MAX } from './replay'
 
 const MINUTE = 60_000
@@ -96,5 +96,6 @@ test('filters select among the alerts of a rule', () => {
   expect(search(entries, ['down'])).toMatchObject([{ alerts: [firing, pending] }])
   expect(search(entries, ['down', 'job=api'])).toMatchObject([{ alerts: [firing] }])
   expect(search(entries, ['job=db', 'job=api'])).toEqual([])
-  expect(inState(entries, 'pending')).toMatchObject([{ alerts: [pending] }])
+  expect(inStates(entries, ['pending'])).toMatchObject([{ alerts: [pending] }])
+  expect(inStates(entries, ['firing', 'pending'])).toMatchObject([{ alerts: [firing, pending] }])
 })

@@ -1,19 +1,25 @@
-// One target in the list, with its error. It expands to show its labels before relabeling.
+// One target in the list, with its error. It expands to show its labels before relabeling, and each step.
 import type { DroppedTarget, Target } from '../api/targets'
 import { paramsOfQuery } from '../query/link'
 import { seriesText } from '../query/text'
 import { Pairs } from '../rules/item'
 import { Link } from '../ui/router'
 import { span } from '../ui/units'
+import { WebLink } from '../ui/weblink'
+import { Steps } from './steps'
 
-interface ActiveProps {
-  target: Target
-  nowMs: number
+interface ItemProps<T> {
+  target: T
   open: boolean
   onToggle: () => void
 }
 
-export function ActiveItem({ target, nowMs, open, onToggle }: ActiveProps) {
+interface ActiveProps extends ItemProps<Target> {
+  nowMs: number
+  showsOwner: boolean
+}
+
+export function ActiveItem({ target, nowMs, showsOwner, open, onToggle }: ActiveProps) {
   const { health, labels, owner, through, lastError, lastWriteError } = target
   const scrapedMs = Date.parse(target.lastScrape)
   return (
@@ -26,7 +32,7 @@ export function ActiveItem({ target, nowMs, open, onToggle }: ActiveProps) {
           {target.scrapeUrl}
         </button>
         <span class="muted group">
-          {owner === null ? 'no owner' : `owner ${owner}`}
+          {owner === null ? 'no owner' : (showsOwner || through !== null) && `owner ${owner}`}
           {through !== null && <span class="tone-warn">, through {through}</span>}
         </span>
         <span class="muted" title="The last scrape">
@@ -35,6 +41,9 @@ export function ActiveItem({ target, nowMs, open, onToggle }: ActiveProps) {
             : 'no known scrape'}
         </span>
         <span class="row">
+          <WebLink url={target.globalUrl} title="The target's own page, in a new tab">
+            Open
+          </WebLink>
           <Link params={paramsOfQuery(seriesText({ __name__: 'up', ...labels }))}>Graph</Link>
         </span>
       </div>
@@ -47,17 +56,30 @@ export function ActiveItem({ target, nowMs, open, onToggle }: ActiveProps) {
             Every {target.scrapeInterval}, with a timeout of {target.scrapeTimeout}. Labels before relabeling:
           </p>
           <Pairs labels={target.discoveredLabels} />
+          <Steps target={target} />
         </div>
       )}
     </li>
   )
 }
 
-export function DroppedItem({ target }: { target: DroppedTarget }) {
+export function DroppedItem({ target, open, onToggle }: ItemProps<DroppedTarget>) {
   return (
     <li>
-      <p class="mono">{target.discoveredLabels.__address__}</p>
+      <div class="rule">
+        <span>
+          <span class="tag">dropped</span>
+        </span>
+        <button type="button" class="quiet mono" aria-expanded={open} onClick={onToggle}>
+          {target.discoveredLabels.__address__ ?? 'no address'}
+        </button>
+      </div>
       <Pairs labels={target.discoveredLabels} />
+      {open && (
+        <div class="detail">
+          <Steps target={target} />
+        </div>
+      )}
     </li>
   )
 }

@@ -1,24 +1,26 @@
 // The Targets view: what is scraped, by which node, and why a scrape fails.
 import { useMemo, useState } from 'preact/hooks'
+import { clusterStatus } from '../api/cluster'
 import { type Targets, targets } from '../api/targets'
 import { DocsLink } from '../docs/link'
 import { changed, type } from '../explore/params'
 import { usePolled } from '../node/polled'
-import { pairTexts } from '../rules/entries'
+import { useFetch } from '../ui/fetch'
 import { ErrorBox, Notice } from '../ui/notice'
 import { go, Link, paramsOf } from '../ui/router'
 import { hasWords, wordsOf } from '../ui/search'
+import { selectedStates, stateTabs } from '../ui/states'
 import { More } from '../ui/table'
 import { Tabs } from '../ui/tabs'
 import { count, counted } from '../ui/units'
 import type { ViewProps } from '../views'
 import { ActiveItem, DroppedItem } from './item'
+import { Jobs } from './jobs'
+import { type Job, jobsOf, rowsOf, type State, STATES } from './rows'
 import './targets.css'
 
 const EVERY_MS = 10_000
 const TARGETS_SHOWN = 100
-/** In the order of the list. */
-const STATES = ['down', 'unknown', 'up', 'dropped'] as const
 
 const EXAMPLE = `scrape_configs:
   - job_name: m3ring
@@ -27,11 +29,14 @@ const EXAMPLE = `scrape_configs:
 
 export function TargetsView({ params }: ViewProps) {
   const { data, error, atMs, now } = usePolled(EVERY_MS, targets)
+  const jobs = useMemo(() => (data ? jobsOf(data.data) : []), [data])
+  // A standalone node owns every target.
+  const cluster = useFetch('cluster', clusterStatus)
+  const showsOwners = !cluster.busy && cluster.data !== null
   // A stale list would look healthy while the node is unreachable.
   if (error) return <ErrorBox error={error} onRetry={now} />
   if (!data) return <p aria-busy="true">Loading targets…</p>
 
-  const hasJobs = Object.keys(data.data.droppedTargetCounts).length > 0
   return (
     <div class="rules targets">
       {data.warnings.map((warning) => (
@@ -39,54 +44,62 @@ export function TargetsView({ params }: ViewProps) {
           {warning}
         </Notice>
       ))}
-      {hasJobs ? <List params={params} all={data.data} nowMs={atMs} /> : <Empty />}
+      {jobs.length > 0 ? (
+        <>
+          <Idle jobs={jobs} />
+          <Jobs jobs={jobs} />
+          <List params={params} all={data.data} jobs={jobs} nowMs={atMs} showsOwners={showsOwners} />
+        </>
+      ) : (
+        <Empty />
+      )}
     </div>
   )
 }
 
-function rowsOf({ activeTargets, droppedTargets }: Targets) {
-  const active = activeTargets.map((target) => {
-    const key = [target.scrapePool, target.scrapeUrl, ...pairTexts(target.labels)].join(' ')
-    return { key, text: `${key} ${target.owner ?? ''} ${target.lastError}`, state: target.health, target }
-  })
-  const dropped = droppedTargets.map((target, at) => {
-    return { key: String(at), text: pairTexts(target.discoveredLabels).join(' '), state: 'dropped' as const, target }
-  })
-  return [...active, ...dropped].sort((one, other) => STATES.indexOf(one.state) - STATES.indexOf(other.state))
+function Idle({ jobs }: { jobs: readonly Job[] }) {
+  const idle = jobs.filter(({ up, down, unknown }) => up + down + unknown === 0)
+  if (idle.length === 0) return null
+  const withCause = ({ name, dropped }: Job) => (dropped > 0 ? `${name} (relabeling drops ${count(dropped)})` : name)
+  return (
+    <Notice tone="warn">
+      Jobs without targets: {idle.map(withCause).join(', ')}. The <Link params={paramsOf('node')}>Node view</Link> shows
+      discoveries that fail and targets that are invalid.
+    </Notice>
+  )
 }
 
-function List({ params, all, nowMs }: ViewProps & { all: Targets; nowMs: number }) {
+interface ListProps extends ViewProps {
+  all: Targets
+  jobs: readonly Job[]
+  nowMs: number
+  showsOwners: boolean
+}
+
+function List({ params, all, jobs, nowMs, showsOwners }: ListProps) {
   const search = params.get('search') ?? ''
   const job = params.get('job') ?? ''
-  const state = STATES.find((one) => one === params.get('state'))
+  const states = selectedStates(params, STATES)
   const open = params.get('target')
   const [shown, setShown] = useState(TARGETS_SHOWN)
 
   const rows = useMemo(() => rowsOf(all), [all])
-  const jobs = Object.keys(all.droppedTargetCounts)
-  const idle = jobs.filter((name) => !all.activeTargets.some(({ scrapePool }) => scrapePool === name))
-  const droppedOf = (name: string) => all.droppedTargetCounts[name] ?? 0
-  const withCause = (name: string) => (droppedOf(name) > 0 ? `${name} (relabeling drops ${count(droppedOf(name))})` : name)
-  const words = wordsOf(search)
   const isInJob = (name: string) => job === '' || name === job
+  const words = wordsOf(search)
   const found = rows.filter(({ target, text }) => isInJob(target.scrapePool) && hasWords(text, words))
+  const inStates = (some: readonly State[]) => found.filter((row) => some.includes(row.state))
   const active = found.filter((row) => row.state !== 'dropped')
-  const listed = state ? found.filter((row) => row.state === state) : active
-  const dropped = jobs.filter(isInJob).reduce((sum, name) => sum + droppedOf(name), 0)
+  const listed = states.length > 0 ? inStates(states) : active
+  const tabs = stateTabs(STATES, states, (some) => inStates(some).length)
+  const dropped = jobs.filter(({ name }) => isInJob(name)).reduce((sum, one) => sum + one.dropped, 0)
   const kept = all.droppedTargets.filter(({ scrapePool }) => isInJob(scrapePool)).length
-  const tabs = STATES.flatMap((name) => {
-    const inState = found.filter((row) => row.state === name).length
-    return inState > 0 || name === state ? [{ name, title: `${count(inState)} ${name}` }] : []
+  const toggling = (key: string) => ({
+    open: key === open,
+    onToggle: () => go(changed(params, { target: key === open ? '' : key })),
   })
 
   return (
     <section class="panel">
-      {idle.length > 0 && (
-        <Notice tone="warn">
-          Jobs without targets: {idle.map(withCause).join(', ')}. The <Link params={paramsOf('node')}>Node view</Link> shows
-          discoveries that fail and targets that are invalid.
-        </Notice>
-      )}
       <div class="row">
         <input
           type="search"
@@ -98,20 +111,22 @@ function List({ params, all, nowMs }: ViewProps & { all: Targets; nowMs: number 
         />
         <select aria-label="Job" value={job} onChange={(event) => type(params, 'job', event)}>
           <option value="">All jobs</option>
-          {jobs.map((name) => (
+          {jobs.map(({ name }) => (
             <option key={name} value={name}>
               {name}
             </option>
           ))}
+          {/* An old link can name a job that is gone. */}
+          {!jobs.some(({ name }) => isInJob(name)) && <option value={job}>{job} (no such job)</option>}
         </select>
       </div>
       <Tabs
         label="Targets by state"
         tabs={[{ name: '', title: counted(active.length, 'target') }, ...tabs]}
-        selected={state ?? ''}
+        selected={states.join()}
         onSelect={(name) => go(changed(params, { state: name }))}
       />
-      {state === 'dropped' && kept < dropped && (
+      {states.includes('dropped') && kept < dropped && (
         <Notice tone="info">
           Only {count(kept)} of {count(dropped)} dropped targets are listed and searched, because of{' '}
           <code>keep_dropped_targets</code>.
@@ -122,15 +137,9 @@ function List({ params, all, nowMs }: ViewProps & { all: Targets; nowMs: number 
           .filter(({ key }, at) => at < shown || key === open)
           .map((row) =>
             row.state === 'dropped' ? (
-              <DroppedItem key={row.key} target={row.target} />
+              <DroppedItem key={row.key} target={row.target} {...toggling(row.key)} />
             ) : (
-              <ActiveItem
-                key={row.key}
-                target={row.target}
-                nowMs={nowMs}
-                open={row.key === open}
-                onToggle={() => go(changed(params, { target: row.key === open ? '' : row.key }))}
-              />
+              <ActiveItem key={row.key} target={row.target} nowMs={nowMs} showsOwner={showsOwners} {...toggling(row.key)} />
             ),
           )}
       </ul>

@@ -24,6 +24,8 @@ interface TableProps<Row> {
   /** The initial sort order; by default the rows keep theirs. */
   sorted?: Order
   empty?: string
+  /** How many rows are shown at first. */
+  rowsShown?: number
 }
 
 export interface Order {
@@ -50,9 +52,10 @@ export function sortRows<Row>(rows: readonly Row[], by: (row: Row) => number | s
     .map(({ row }) => row)
 }
 
-export function Table<Row>({ caption, columns, rows, keyOf, sorted, empty = 'Nothing here.' }: TableProps<Row>) {
+export function Table<Row>(props: TableProps<Row>) {
+  const { caption, columns, rows, keyOf, sorted, empty = 'Nothing here.', rowsShown = ROWS_SHOWN } = props
   const [order, setOrder] = useState(sorted)
-  const [shown, setShown] = useState(ROWS_SHOWN)
+  const [shown, setShown] = useState(rowsShown)
   const by = columns.find(({ name }) => name === order?.column)?.by
   const inOrder = useMemo(() => (by ? sortRows(rows, by, order?.down ?? false) : rows), [rows, by, order?.down])
   if (rows.length === 0) return <p class="muted">{empty}</p>
