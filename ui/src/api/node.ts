@@ -57,6 +57,11 @@ export async function nodeStatus(signal?: AbortSignal): Promise<NodeStatus> {
   return (await fetchData<NodeStatus>('api/v1/status/node', { signal })).data
 }
 
+/** The loaded configuration, as YAML. */
+export async function configuration(signal?: AbortSignal): Promise<string> {
+  return (await fetchData<{ yaml: string }>('api/v1/status/config', { signal })).data.yaml
+}
+
 export interface ReadyNamespace {
   id: string
   /** The durations are as Go writes them. */

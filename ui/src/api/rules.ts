@@ -54,10 +54,14 @@ export function rulesWithoutAlerts(signal: AbortSignal): Promise<RulesResponse> 
   return fetchData('api/v1/rules', { params: { exclude_alerts: true }, signal })
 }
 
-/** The URLs that this node sends alerts to. A tenant gets none. */
-export async function alertmanagers(signal: AbortSignal): Promise<string[]> {
-  const { data } = await fetchData<{ activeAlertmanagers: { url: string }[] }>('api/v1/alertmanagers', { signal })
-  return data.activeAlertmanagers.map(({ url }) => url)
+/** The URLs that this node sends alerts to, and those that relabeling drops. A tenant gets none. */
+export async function alertmanagers(signal: AbortSignal): Promise<{ active: string[]; dropped: string[] }> {
+  type Lists = Record<'activeAlertmanagers' | 'droppedAlertmanagers', { url: string }[]>
+  const { data } = await fetchData<Lists>('api/v1/alertmanagers', { signal })
+  return {
+    active: data.activeAlertmanagers.map(({ url }) => url),
+    dropped: data.droppedAlertmanagers.map(({ url }) => url),
+  }
 }
 
 function restrictionTo(tenant: Labels): Record<string, string> {

@@ -10,6 +10,7 @@ export const TOPICS = {
   'Tenants view': 'web-ui#tenants',
   'Node view': 'web-ui#node',
   'Cluster view': 'web-ui#cluster',
+  Configuration: 'configuration',
   PromQL: 'api#promql',
   Alerting: 'alerting',
   Scraping: 'scraping',

@@ -1,4 +1,4 @@
-// The Node view: storage, pending work, traffic, errors, the bucket, queries, downsampling, relabeling and retention.
+// The Node view: storage, pending work, traffic, errors, the bucket, queries, rules for the data, and settings.
 import { useCallback, useMemo, useState } from 'preact/hooks'
 import { nodeMetrics, type NodeStatus, nodeStatus } from '../api/node'
 import { ErrorBox, Notice } from '../ui/notice'
@@ -19,6 +19,7 @@ import { Queries } from './queries'
 import { Relabeling } from './relabeling'
 import { Retention, RetentionRules } from './retention'
 import { DownsamplingRules } from './rules'
+import { Alertmanagers, Configuration, Flags } from './settings'
 import { Disk, Memory, Namespaces, Pending } from './storage'
 import { Traffic } from './traffic'
 
@@ -31,6 +32,9 @@ const TABS = [
   { name: 'retention', title: 'Retention' },
   { name: 'relabeling', title: 'Relabeling' },
   { name: 'downsampling', title: 'Downsampling' },
+  { name: 'config', title: 'Configuration' },
+  { name: 'flags', title: 'Flags' },
+  { name: 'alertmanagers', title: 'Alertmanagers' },
 ] as const
 
 export function NodeView({ params }: ViewProps) {
@@ -82,6 +86,9 @@ export function NodeView({ params }: ViewProps) {
       )}
       {part === 'relabeling' && <Relabeling />}
       {part === 'downsampling' && <DownsamplingRules params={params} />}
+      {part === 'config' && <Configuration params={params} />}
+      {part === 'flags' && <Flags params={params} />}
+      {part === 'alertmanagers' && <Alertmanagers />}
     </div>
   )
 }

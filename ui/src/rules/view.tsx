@@ -121,10 +121,10 @@ function Alertmanagers() {
   if (error) return <ErrorBox error={error} onRetry={now} />
   if (!data) return <p aria-busy="true">Loading Alertmanagers…</p>
   // Tenants and coordinators may see none. If a leader has none, the rules come with a warning.
-  if (data.length === 0) return null
+  if (data.active.length === 0) return null
   return (
     <p class="summary muted">
-      {plural(data.length, 'Alertmanager')} of this node: <code>{data.join(', ')}</code>
+      {plural(data.active.length, 'Alertmanager')} of this node: <code>{data.active.join(', ')}</code>
     </p>
   )
 }
