@@ -20,6 +20,7 @@ import { navigation } from './navigation'
 import { node } from './node'
 import { pairs } from './pairs'
 import { pictures } from './pictures'
+import { prometheus } from './prometheus'
 import { query } from './query'
 import { results } from './results'
 import { rules } from './rules'
@@ -61,7 +62,7 @@ export async function main(args: readonly string[]): Promise<number> {
   const wanted = rest.filter((arg) => !arg.startsWith('--'))
   const ofNodes = [...node, ...bucket, ...pairs(binary), ...rules(binary), ...targets(binary), ...tenants(binary), ...cluster(binary)]
   const ofQueries = [...query, ...results, ...graphite(binary), ...explore]
-  const all = [...ofQueries, ...ofNodes, ...storage(binary), ...navigation, ...docs, ...pictures]
+  const all = [...ofQueries, ...ofNodes, ...storage(binary), ...navigation, ...prometheus(binary), ...docs, ...pictures]
   const checks = all.filter(({ name }) => wanted.length === 0 || wanted.some((part) => name.includes(part)))
   const browser = await launch()
   let server: Node | undefined

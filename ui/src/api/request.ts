@@ -41,7 +41,7 @@ export interface Options {
   at?: string | URL
 }
 
-/** The UI's base URL, which also works under a proxy's path prefix and from `/graph`. */
+/** The UI's base URL, which also works below a path prefix and from Prometheus' pages, such as `/graph`. */
 export function base(): URL {
   return new URL('.', location.href)
 }

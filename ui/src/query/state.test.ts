@@ -21,6 +21,10 @@ describe('links', () => {
     expect(panels[1]).toMatchObject({ expr: 'up', tab: 'table', span: { range: 3_600_000, end: null }, step: null })
   })
 
+  test('to its tab Explain open Explain', () => {
+    expect(read('g0.expr=up&g0.show_tree=0&g0.tab=explain').panels[0]).toMatchObject({ tab: 'table', parts: true })
+  })
+
   test('of its older page work', () => {
     const { panels } = read('g0.expr=up&g0.tab=0&g0.stacked=1&g0.range_input=30m&g0.step_input=15')
     expect(panels[0]).toMatchObject({ tab: 'graph', display: 'stacked', span: { range: 1_800_000 }, step: 15_000 })

@@ -96,7 +96,7 @@ function readPanel(get: Get): Panel {
     fromZero: get('y_axis_min') === '0',
     exemplars: get('show_exemplars') === '1',
     trace: get('trace') === '1',
-    parts: get('show_tree') === '1',
+    parts: get('show_tree') === '1' || get('tab') === 'explain',
     hidden: get('hidden') === '1',
     asText: get('table') === 'text',
     legend: get('legend') ?? '',

@@ -2,6 +2,7 @@
 // is the Query view, so that links made for Prometheus work.
 import type { ComponentChildren } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
+import { base } from '../api/request'
 import { hasScope, readScope, writeScope } from '../scope/scope'
 
 const MOVED = 'm3ring:moved'
@@ -36,6 +37,11 @@ export function go(params: URLSearchParams, { replace = false, scope = readScope
   if (replace) history.replaceState(null, '', to)
   else history.pushState(null, '', to)
   dispatchEvent(new Event(MOVED))
+}
+
+/** Replaces the address that the page was loaded from by the UI's base with these parameters, before the first render. */
+export function arriveAt(params: URLSearchParams): void {
+  history.replaceState(null, '', new URL(href(params), base()))
 }
 
 /** Parameters of another view, for `go` and `Link`. */
