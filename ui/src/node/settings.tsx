@@ -50,8 +50,8 @@ export function Configuration({ params }: ViewProps) {
 type Flag = [name: string, value: string]
 
 const FLAG_COLUMNS: readonly Column<Flag>[] = [
-  { name: 'Flag', by: ([name]) => name, cell: ([name]) => <span class="mono">--{name}</span> },
-  { name: 'Value', by: ([, value]) => value, cell: ([, value]) => <span class="mono">{value}</span> },
+  { name: 'Flag', by: ([name]) => name, cell: ([name]) => <div class="mono">--{name}</div> },
+  { name: 'Value', by: ([, value]) => value, cell: ([, value]) => value },
 ]
 
 export function Flags({ params }: ViewProps) {
@@ -92,7 +92,7 @@ interface Alertmanager {
 }
 
 const ALERTMANAGER_COLUMNS: readonly Column<Alertmanager>[] = [
-  { name: 'URL', cell: ({ url }) => <span class="mono">{url}</span> },
+  { name: 'URL', cell: ({ url }) => <div class="mono">{url}</div> },
   { name: 'State', cell: ({ state }) => state },
 ]
 
