@@ -1,5 +1,6 @@
 //! What a node tells its peers about its ability to lead rule groups.
 
+use m3_status::candidates::Digested;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash64;
 
@@ -17,8 +18,8 @@ pub(crate) struct Candidacy {
     pub(crate) groups_digest: u64,
 }
 
-impl Candidacy {
-    pub(crate) fn digest(self) -> u64 {
-        XxHash64::oneshot(0, &serde_json::to_vec(&self).expect("flags and numbers are JSON"))
+impl Digested for Candidacy {
+    fn digest(&self) -> u64 {
+        XxHash64::oneshot(0, &serde_json::to_vec(self).expect("flags and numbers are JSON"))
     }
 }

@@ -191,7 +191,7 @@ impl Manager {
         let mut files = self.files.borrow_mut();
         files.may_be_outdated |= files.are_published || others.view.is_left_out(self.me());
 
-        (self.is_storage_node() || !others.view.needs_shards).then(|| Offer {
+        (self.is_placed() || !others.view.needs_shards).then(|| Offer {
             node: if others.view.needs_shards { self.me().to_owned() } else { String::new() },
             placed: others.view.addresses.keys().cloned().collect(),
             files: Arc::clone(&files.texts),

@@ -28,7 +28,7 @@ impl Manager {
             let stays_full = std::mem::replace(&mut was_full, is_full) && is_full;
 
             impairment = match impairment {
-                _ if !self.is_storage_node() => None,
+                _ if !self.is_placed() => None,
                 Some(known) => self.lasts(&known).await.then_some(known),
                 None if stays_full => Some(Impairment::Memory),
                 None if self.env.notifier.take_failure() => self.compare_alertmanagers().await,

@@ -35,7 +35,7 @@ impl Manager {
             return Some(self.local_lags(wanted).await);
         }
 
-        let candidacy = self.candidacies.borrow().get(&leader).copied().flatten()?;
+        let candidacy = self.candidacies.of(&leader)?;
         if !candidacy.reports_lags {
             return Some(wanted.into_iter().map(|id| (id, Lags::new())).collect());
         }

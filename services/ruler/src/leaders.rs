@@ -11,9 +11,10 @@ use crate::outages::UPTIME_RECORDED_EVERY;
 use m3_coordinator::polls::Polled;
 use m3_coordinator::rpc::{CallRuler, Document, RpcError};
 use m3_io::time::Monotonic;
-use m3_io::{BoxFuture, boxed, join_all, race, time};
+use m3_io::{BoxFuture, boxed, race, time};
 use m3_ruler::id::GroupId;
 use m3_state::ruler::PeersBacklog;
+use m3_status::candidates::{Digested, is_storage_node};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,8 +53,7 @@ impl Polled for Manager {
     }
 
     fn is_current(&self, peer: &str, digest: u64) -> bool {
-        self.candidacies.borrow().get(peer).copied().flatten().map(Candidacy::digest)
-            == Some(digest)
+        self.candidacies.is_current(peer, digest)
     }
 
     fn fetch<'a>(&'a self, peer: &'a Arc<str>) -> BoxFuture<'a, ()> {
@@ -62,38 +62,21 @@ impl Polled for Manager {
             let bytes = serde_json::to_vec(&PeerRequest::Poll).expect("texts are JSON");
             let response = others.call(peer, CallRuler { bytes }).await.result.ok();
             let candidacy = response.and_then(|json| serde_json::from_slice(&json.bytes).ok());
-            self.set_candidacy(peer, candidacy);
+            self.candidacies.record(peer, candidacy);
         })
     }
 
     fn note_unreachable(&self, peer: &Arc<str>) {
-        self.set_candidacy(peer, None);
+        self.candidacies.record(peer, None);
     }
 }
 
 impl Manager {
-    fn set_candidacy(&self, peer: &Arc<str>, candidacy: Option<Candidacy>) {
-        let before = self.candidacies.borrow_mut().insert(Arc::clone(peer), candidacy).flatten();
-        if before.map(Candidacy::digest) != candidacy.map(Candidacy::digest) {
-            self.candidacy_changed.notify_waiters();
-        }
-    }
-
-    /// The candidacies of the peers that respond. It waits for those that were never asked, since
-    /// this node would otherwise take their groups.
+    /// The candidacies of the peers that respond.
     async fn peer_candidacies(&self) -> Vec<(Arc<str>, Candidacy)> {
         let Some(others) = self.node.others() else { return Vec::new() };
-        let nodes = &others.view.addresses;
-        let is_new = |node: &&Arc<str>| {
-            **node != others.me && !self.candidacies.borrow().contains_key(*node)
-        };
-        join_all(nodes.keys().filter(is_new).map(|node| self.fetch(node))).await;
-
-        let mut all = self.candidacies.borrow_mut();
-        all.retain(|node, _| nodes.contains_key(node));
-        let up =
-            all.iter().filter(|(node, _)| others.links.peer(node).is_some_and(|link| link.is_up));
-        up.filter_map(|(node, candidacy)| Some((Arc::clone(node), (*candidacy)?))).collect()
+        self.candidacies.refresh(&others, self).await;
+        self.candidacies.responding()
     }
 
     /// Responds to the request of another node.
@@ -136,14 +119,9 @@ impl Manager {
         responses.collect()
     }
 
-    /// Whether this process is one of the storage nodes of its cluster's placement.
-    pub(crate) fn is_storage_node(&self) -> bool {
-        let Some((others, cluster)) = self.node.others().zip(self.env.core.coordinator.cluster())
-        else {
-            return false;
-        };
-        let mut placed = others.view.topology.iter().flat_map(|topology| topology.instances());
-        placed.any(|node| *node == others.me) && cluster.owns_address()
+    /// Whether this node has a part in the groups of its cluster.
+    pub(crate) fn is_placed(&self) -> bool {
+        self.node.others().is_some_and(|all| is_storage_node(&all, &self.env.core.coordinator))
     }
 
     fn candidacy(&self) -> Candidacy {
@@ -152,7 +130,7 @@ impl Manager {
         let is_starting = !outages.is_watching() && self.downtime_ms.get().is_some();
         let awaits_backlog = is_starting || outages.is_recovering();
         let is_running = self.documents.borrow().is_some() && !self.env.core.stop.is_closed();
-        let is_able = has_quorum && is_running && self.is_storage_node();
+        let is_able = has_quorum && is_running && self.is_placed();
 
         Candidacy {
             can_lead: is_able && !self.is_impaired.get(),
@@ -176,12 +154,12 @@ impl Manager {
             if self.groups.borrow().is_empty() {
                 self.wait_until(|| !self.groups.borrow().is_empty()).await;
                 // The first division must not rest on what the peers had before the groups came.
-                self.candidacies.take();
+                self.candidacies.forget();
             }
 
             let changed = self.candidacy_changed.notified();
             let mut candidates = Vec::new();
-            if self.is_storage_node() {
+            if self.is_placed() {
                 candidates = self.poll(&mut differs_since).await;
             }
 

@@ -25,6 +25,7 @@ use m3_ruler::limits::PRODUCERS_PER_RULE_MAX;
 use m3_state::message::{ADOPTED_WITHIN, NodeMessage};
 use m3_state::ruler::{Assignment, Groups, PeersBacklog, RulerMessage};
 use m3_state::settings::rule_files::Namespace;
+use m3_status::candidates::Candidates;
 use m3_status::others::OtherNodes;
 use m3_status::problems::Topic;
 use m3_telemetry::RulerMemory;
@@ -73,9 +74,8 @@ pub struct Manager {
     pub(crate) groups_digest: Cell<u64>,
     /// The nodes among which the groups are divided.
     pub(crate) candidates: RefCell<Vec<Arc<str>>>,
-    /// What each peer has last reported; `None` if it does not respond.
-    pub(crate) candidacies: RefCell<BTreeMap<Arc<str>, Option<Candidacy>>>,
-    pub(crate) candidacy_changed: Notify,
+    pub(crate) candidacies: Candidates<Candidacy>,
+    pub(crate) candidacy_changed: Rc<Notify>,
     /// See [`Assignment::downtime_ms`]. It is cleared when it no longer matters.
     pub(crate) downtime_ms: Cell<Option<i64>>,
     pub(crate) peers_backlog: Cell<PeersBacklog>,
@@ -99,6 +99,7 @@ pub struct Manager {
 impl Manager {
     #[must_use]
     pub fn new(scheduler: &Scheduler, node: Box<dyn Node>) -> Self {
+        let candidacy_changed = Rc::new(Notify::new());
         Self {
             env: Rc::clone(&scheduler.env),
             node,
@@ -108,8 +109,8 @@ impl Manager {
             groups: RefCell::default(),
             groups_digest: Cell::new(0),
             candidates: RefCell::default(),
-            candidacies: RefCell::default(),
-            candidacy_changed: Notify::new(),
+            candidacies: Candidates::new(&candidacy_changed),
+            candidacy_changed,
             downtime_ms: Cell::new(None),
             peers_backlog: Cell::default(),
             is_impaired: Cell::new(false),

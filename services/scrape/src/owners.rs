@@ -10,9 +10,9 @@ use m3_coordinator::polls::Polled;
 use m3_coordinator::rpc::CallScraper;
 use m3_http::api::scrape::ScrapeCall;
 use m3_io::time::{self, Monotonic};
-use m3_io::{BoxFuture, Notify, join_all};
+use m3_io::{BoxFuture, Notify};
 use m3_state::scrape::Target;
-use m3_status::others::OtherNodes;
+use m3_status::candidates::{Candidates, Digested, is_storage_node};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +56,9 @@ impl Candidacy {
             targets: Arc::new(targets),
         }
     }
+}
 
+impl Digested for Candidacy {
     fn digest(&self) -> u64 {
         self.sum ^ u64::from(self.can_scrape)
     }
@@ -120,10 +122,9 @@ fn is_loopback(address: &str) -> bool {
 pub(crate) struct Owners {
     env: Rc<Environment>,
     own: RefCell<Candidacy>,
-    peers: RefCell<BTreeMap<Arc<str>, Candidacy>>,
+    peers: Candidates<Candidacy>,
     /// Until when the node scrapes only with a quorum; `None` before its first division.
     starting_until: Cell<Option<Monotonic>>,
-    changed: Rc<Notify>,
 }
 
 impl Polled for Owners {
@@ -132,25 +133,21 @@ impl Polled for Owners {
     }
 
     fn is_current(&self, peer: &str, digest: u64) -> bool {
-        self.peers.borrow().get(peer).map(Candidacy::digest) == Some(digest)
+        self.peers.is_current(peer, digest)
     }
 
     fn fetch<'a>(&'a self, peer: &'a Arc<str>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let Some(others) = (self.env.core.others)() else { return };
             let response = others.call(peer, PeerRequest::Poll.encode()).await.result.ok();
-            let Some((can_scrape, targets)) =
-                response.and_then(|json| serde_json::from_slice(&json.bytes).ok())
-            else {
-                return self.note_unreachable(peer);
-            };
-            self.peers.borrow_mut().insert(Arc::clone(peer), Candidacy::new(can_scrape, targets));
-            self.changed.notify_waiters();
+            let decoded = response.and_then(|json| serde_json::from_slice(&json.bytes).ok());
+            let candidacy = decoded.map(|(can_scrape, ids)| Candidacy::new(can_scrape, ids));
+            self.peers.record(peer, candidacy);
         })
     }
 
     fn note_unreachable(&self, peer: &Arc<str>) {
-        self.peers.borrow_mut().entry(Arc::clone(peer)).or_default().can_scrape = false;
+        self.peers.record(peer, None);
     }
 }
 
@@ -159,9 +156,8 @@ impl Owners {
         Self {
             env: Rc::clone(env),
             own: RefCell::default(),
-            peers: RefCell::default(),
+            peers: Candidates::new(changed),
             starting_until: Cell::new(None),
-            changed: Rc::clone(changed),
         }
     }
 
@@ -175,28 +171,14 @@ impl Owners {
         serde_json::to_vec(&(own.can_scrape, &*own.targets)).expect("numbers are JSON")
     }
 
-    fn is_storage_node(&self, others: &OtherNodes) -> bool {
-        let mut placed = others.view.topology.iter().flat_map(|topology| topology.instances());
-        placed.any(|node| *node == others.me)
-            && self.env.core.coordinator.cluster().is_some_and(|all| all.owns_address())
-    }
-
     /// Waits for the peers that were never asked, since this node would take their targets.
     pub(crate) async fn division(&self) -> Division {
         let Some(others) = (self.env.core.others)() else { return self.known_division() };
-        let nodes = &others.view.addresses;
-        let is_new =
-            |node: &&Arc<str>| **node != others.me && !self.peers.borrow().contains_key(*node);
-        join_all(nodes.keys().filter(is_new).map(|node| self.fetch(node))).await;
-
-        // A node that comes back has to say again that it scrapes.
-        self.peers.borrow_mut().retain(|node, peer| {
-            peer.can_scrape &= others.links.peer(node).is_some_and(|link| link.is_up);
-            nodes.contains_key(node)
-        });
+        self.peers.refresh(&others, self).await;
 
         let now = time::now();
-        let can_scrape = self.env.has_quorum() && self.is_storage_node(&others);
+        let can_scrape =
+            self.env.has_quorum() && is_storage_node(&others, &self.env.core.coordinator);
         self.own.borrow_mut().can_scrape = can_scrape && !self.env.budget().is_full();
         self.starting_until.update(|until| {
             if can_scrape { Some(now) } else { until.or(Some(now.plus(FIRST_QUORUM_WITHIN))) }
@@ -208,20 +190,20 @@ impl Owners {
         let config = self.env.config();
         let others = (self.env.core.others)();
         let has_started = self.starting_until.get().is_some_and(|until| time::now() >= until);
-        let scrapes = others
-            .as_ref()
-            .map_or(!config.discovery.is_cluster(), |all| has_started && self.is_storage_node(all));
+        let scrapes = others.as_ref().map_or(!config.discovery.is_cluster(), |all| {
+            has_started && is_storage_node(all, &self.env.core.coordinator)
+        });
 
         let me: Arc<str> = config.host.id.as_str().into();
-        let peers = self.peers.borrow();
-        let able = peers.iter().filter(|(_, peer)| peer.can_scrape).map(|(node, _)| node);
+        let able = self.peers.responding().into_iter().filter(|(_, peer)| peer.can_scrape);
+        let known = self.peers.last_known().into_iter();
         Division {
-            candidates: able.chain(scrapes.then_some(&me)).cloned().collect(),
-            me,
-            of_peers: peers
-                .iter()
-                .map(|(node, peer)| (Arc::clone(node), Arc::clone(&peer.targets)))
+            candidates: able
+                .map(|(node, _)| node)
+                .chain(scrapes.then(|| Arc::clone(&me)))
                 .collect(),
+            me,
+            of_peers: known.map(|(node, peer)| (node, peer.targets)).collect(),
             has_storage_role: config.role.has_shards() && !config.role.is_aggregator(),
             is_distributed: others
                 .is_some_and(|all| all.view.addresses.values().any(|one| !is_loopback(one))),

@@ -3,6 +3,7 @@
 //! Core 0 follows the documents in etcd. When something has changed it builds a [`ClusterView`]
 //! from them and sends it to all cores, which route by it.
 
+pub mod candidates;
 pub mod others;
 pub mod problems;
 pub mod progress;
