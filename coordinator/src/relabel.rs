@@ -3,15 +3,15 @@
 //! The rules are a pure function of the labels. [`crate::rewrite`] applies them to writes, and
 //! keeps the results. Label names follow Prometheus 3: any text that is not empty is valid.
 //!
-//! Always holds: the labels stay within [`WORKING_BYTES_MAX`] while rules are applied, and those
-//! of a result are valid for a series.
+//! Always holds: while rules are applied, the labels stay within [`WORKING_BYTES_MAX`] or twice
+//! their first size. Those of a resulting series are valid.
 
 mod draft;
 mod template;
 
 use draft::Draft;
 use m3_metric::go_regex::{Budget, Captures, TooExpensive, compile_cost};
-use m3_metric::labels::{METRIC_NAME, TEMPORALITY};
+use m3_metric::labels::{METRIC_NAME, TEMPORALITY, write_label};
 use m3_metric::limits::{LABEL_BLOCK_BYTES_MAX, PATTERNS_COST_MAX};
 use m3_metric::{LabelError, Labels};
 use m3_query::pattern::PatternError;
@@ -25,6 +25,9 @@ pub const RULES_MAX: usize = 1000;
 /// Bytes of a series' labels between two rules, and of the text that a rule reads. Each rule can
 /// multiply them.
 pub const WORKING_BYTES_MAX: usize = 2 * LABEL_BLOCK_BYTES_MAX;
+/// The labels of a target or a scraped series before its rules, and their bytes.
+const RAW_LABELS_MAX: usize = 4096;
+const RAW_BYTES_MAX: usize = 1 << 20;
 
 /// The names of the actions.
 const ACTIONS: [&str; 11] = [
@@ -93,6 +96,8 @@ pub enum RelabelError {
     NameRemoved,
     #[error("the labels grow to more than {WORKING_BYTES_MAX} bytes")]
     TooLarge,
+    #[error("rules take at most {RAW_LABELS_MAX} labels with {RAW_BYTES_MAX} bytes")]
+    RawTooLarge,
     #[error(transparent)]
     TooExpensive(#[from] TooExpensive),
     #[error(transparent)]
@@ -140,7 +145,38 @@ enum Action {
     Uppercase,
 }
 
+/// Labels that are not stored as they are, so that the limits of a series do not apply to them.
+/// The names must be distinct. Labels without a value are left out.
+pub fn raw_labels<'a>(
+    pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Result<Labels, RelabelError> {
+    let mut pairs = Vec::from_iter(pairs.into_iter().filter(|(_, value)| !value.is_empty()));
+    let bytes: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if pairs.len() > RAW_LABELS_MAX || bytes > RAW_BYTES_MAX {
+        return Err(RelabelError::RawTooLarge);
+    }
+    if let Some(index) = pairs.iter().position(|(name, _)| name.is_empty()) {
+        return Err(LabelError::NameEmpty { index }.into());
+    }
+
+    pairs.sort_unstable();
+    debug_assert!(pairs.is_sorted_by(|a, b| a.0 < b.0), "the names are distinct");
+    let mut block = Vec::with_capacity(bytes + 8 * pairs.len());
+    pairs.iter().for_each(|(name, value)| write_label(&mut block, name, value));
+    Ok(Labels::from_canonical(&block))
+}
+
 impl Rules {
+    /// Compiles rules that loading the configuration has validated.
+    #[must_use]
+    pub fn of_valid(configs: &[RuleConfig]) -> Self {
+        let mut rules = Self::default();
+        for config in configs {
+            rules.push(config.clone()).expect("loading the configuration has validated it");
+        }
+        rules
+    }
+
     /// Validates a rule and appends it.
     pub fn push(&mut self, mut config: RuleConfig) -> Result<(), RuleError> {
         if self.rules.len() == RULES_MAX {
@@ -188,18 +224,7 @@ impl Rules {
     /// Applies the rules, and then sets the labels `fixed`, which no rule can change.
     /// `None` if the series is dropped.
     pub fn apply(&self, labels: &Labels, fixed: &Labels) -> Result<Option<Labels>, RelabelError> {
-        let mut draft = Draft::new(labels);
-        let budget = Budget::default();
-        for rule in &self.rules {
-            if !rule.apply(&mut draft, &budget)? {
-                return Ok(None);
-            }
-        }
-
-        // As in Prometheus, a series without labels is dropped.
-        if draft.iter().next().is_none() {
-            return Ok(None);
-        }
+        let Some(mut draft) = self.draft_of(labels)? else { return Ok(None) };
 
         // A `labelkeep` must not turn deltas into a cumulative counter.
         let temporality = labels.get(TEMPORALITY).map(|value| (TEMPORALITY, value));
@@ -212,6 +237,25 @@ impl Rules {
             return Err(RelabelError::NameRemoved);
         }
         Ok(Some(draft.finish()?))
+    }
+
+    /// Applies the rules to a target, whose result has [`raw_labels`]. `None` if it is dropped.
+    pub fn apply_to_target(&self, labels: &Labels) -> Result<Option<Labels>, RelabelError> {
+        self.draft_of(labels)?.as_ref().map(Draft::to_raw).transpose()
+    }
+
+    fn draft_of<'a>(&'a self, labels: &'a Labels) -> Result<Option<Draft<'a>>, RelabelError> {
+        let mut draft = Draft::new(labels);
+        let budget = Budget::default();
+        for rule in &self.rules {
+            if !rule.apply(&mut draft, &budget)? {
+                return Ok(None);
+            }
+        }
+
+        // As in Prometheus, a series without labels is dropped.
+        let has_labels = draft.iter().next().is_some();
+        Ok(has_labels.then_some(draft))
     }
 
     /// Reports each rule that has an effect on a series, by its index, up to one that fails.

@@ -3,7 +3,7 @@
 //! Labels that rules have set come after the others, in the order in which they were first set.
 //! Prometheus has the same order, which decides if `labelmap` maps two labels to one name.
 
-use super::{RelabelError, within_limit};
+use super::{RelabelError, WORKING_BYTES_MAX, raw_labels};
 use m3_metric::labels::{is_canonical, write_label};
 use m3_metric::{LabelError, Labels};
 use std::borrow::Cow;
@@ -15,6 +15,7 @@ const LABEL_BYTES: usize = 128;
 pub(super) struct Draft<'a> {
     labels: Vec<Label<'a>>,
     bytes: usize,
+    bytes_max: usize,
 }
 
 #[derive(Clone)]
@@ -38,7 +39,10 @@ impl<'a> Draft<'a> {
             value: value.into(),
             is_set: false,
         }));
-        Self { bytes: all.iter().map(Label::bytes).sum(), labels: all }
+
+        // Raw labels may be larger from the start, and a `labelmap` copies them.
+        let bytes = all.iter().map(Label::bytes).sum();
+        Self { labels: all, bytes, bytes_max: WORKING_BYTES_MAX.max(2 * bytes) }
     }
 
     /// The value of a label; empty if there is none.
@@ -65,7 +69,10 @@ impl<'a> Draft<'a> {
 
         if !value.is_empty() {
             let label = Label { name, value, is_set: true };
-            self.bytes = within_limit(self.bytes + label.bytes())?;
+            if self.bytes + label.bytes() > self.bytes_max {
+                return Err(RelabelError::TooLarge);
+            }
+            self.bytes += label.bytes();
             self.labels.insert(place, label);
         }
         Ok(())
@@ -86,6 +93,10 @@ impl<'a> Draft<'a> {
             .collect();
         changes.sort_unstable();
         changes
+    }
+
+    pub(super) fn to_raw(&self) -> Result<Labels, RelabelError> {
+        raw_labels(self.iter().map(|(name, value)| (name, &**value)))
     }
 
     pub(super) fn finish(mut self) -> Result<Labels, LabelError> {

@@ -117,14 +117,6 @@ struct Alertmanager {
     removed: Gate,
 }
 
-fn compile(configs: &[RuleConfig]) -> Rules {
-    let mut rules = Rules::default();
-    for config in configs {
-        rules.push(config.clone()).expect("loading the configuration has validated it");
-    }
-    rules
-}
-
 pub(crate) fn to_labels(pairs: &BTreeMap<String, String>) -> Labels {
     let mut labels = LabelsBuilder::default();
     for (name, value) in pairs {
@@ -150,7 +142,7 @@ impl Notifier {
             is_renaming: rules.iter().any(may_rename),
             configs,
             external_labels: to_labels(&config.external_labels),
-            relabeling: compile(&config.ruler.alert_relabeling),
+            relabeling: Rules::of_valid(&config.ruler.alert_relabeling),
             problems,
             alertmanagers: RefCell::default(),
             invalid_alerts: Cell::new(0),
@@ -352,7 +344,7 @@ impl Alertmanager {
         Self {
             endpoint: Endpoint::new(std::slice::from_ref(url), &connection),
             timeout: config.timeout,
-            relabeling: compile(&config.alert_relabeling),
+            relabeling: Rules::of_valid(&config.alert_relabeling),
             queue: RefCell::default(),
             changed: Notify::new(),
             removed: Gate::new(),

@@ -3,6 +3,7 @@
 use crate::environment::LocalPool;
 use crate::error::ScrapeError;
 use m3_config::scrape::is_legacy_name;
+use m3_coordinator::relabel::raw_labels;
 use m3_formats::scrape::Key;
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
@@ -29,12 +30,12 @@ impl Labeler {
         let own = exposed.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let added =
             self.target.iter().filter(|(name, _)| exposed.iter().all(|(own, _)| own != name));
-        let labels = Labels::from_pairs(own.filter(|(_, value)| !value.is_empty()).chain(added))?;
-        let Some(pool) = &self.pool else { return Ok(Some(labels)) };
+        let pairs = own.filter(|(_, value)| !value.is_empty()).chain(added);
+        let Some(pool) = &self.pool else { return Ok(Some(Labels::from_pairs(pairs)?)) };
 
         let relabeled = match &pool.metric_rules {
-            rules if rules.is_empty() => Some(labels),
-            rules => rules.apply(&labels, &Labels::default())?,
+            rules if rules.is_empty() => Some(Labels::from_pairs(pairs)?),
+            rules => rules.apply(&raw_labels(pairs)?, &Labels::default())?,
         };
         relabeled.iter().try_for_each(|labels| check(labels, pool))?;
         Ok(relabeled)

@@ -1,7 +1,7 @@
 //! Makes the targets of a job from what its discoveries have found, as Prometheus does.
 
 use m3_config::scrape::{Job, TargetGroup};
-use m3_coordinator::relabel::{RelabelError, RuleConfig, Rules};
+use m3_coordinator::relabel::{RelabelError, Rules, raw_labels};
 use m3_formats::scrape::Options;
 use m3_http::client::{Url, escape};
 use m3_metric::labels::METRIC_NAME;
@@ -51,18 +51,10 @@ pub(crate) struct Targets {
 }
 
 pub(crate) fn compile(job: &Arc<Job>) -> Arc<Pool> {
-    let rules = |configs: &[RuleConfig]| {
-        let mut rules = Rules::default();
-        configs
-            .iter()
-            .try_for_each(|rule| rules.push(rule.clone()))
-            .expect("loading has validated them");
-        rules
-    };
     Arc::new(Pool {
         job: Arc::clone(job),
-        target_rules: rules(&job.target_relabeling),
-        metric_rules: rules(&job.metric_relabeling),
+        target_rules: Rules::of_valid(&job.target_relabeling),
+        metric_rules: Rules::of_valid(&job.metric_relabeling),
     })
 }
 
@@ -94,7 +86,7 @@ impl Targets {
                     .sum::<usize>();
 
                 let discovered = discovered_labels(job, address, group)?;
-                if let Some(relabeled) = pool.target_rules.apply(&discovered, &Labels::default())? {
+                if let Some(relabeled) = pool.target_rules.apply_to_target(&discovered)? {
                     let target = target_of(pool, discovered, &relabeled)?;
                     bytes += relabeled.as_bytes().len();
                     active.entry(target.id).or_insert(target);
@@ -129,7 +121,11 @@ impl Targets {
     }
 }
 
-fn discovered_labels(job: &Job, address: &str, group: &TargetGroup) -> Result<Labels, LabelError> {
+fn discovered_labels(
+    job: &Job,
+    address: &str,
+    group: &TargetGroup,
+) -> Result<Labels, RelabelError> {
     let defaults = [
         ("job", job.name.clone()),
         (SCHEME, job.scheme.to_owned()),
@@ -149,8 +145,7 @@ fn discovered_labels(job: &Job, address: &str, group: &TargetGroup) -> Result<La
     all.extend(group.labels.clone().into_iter().filter(|(_, value)| !value.is_empty()));
     all.insert(ADDRESS.to_owned(), address.to_owned());
 
-    all.retain(|_, value| !value.is_empty());
-    Labels::from_pairs(all.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+    raw_labels(all.iter().map(|(name, value)| (name.as_str(), value.as_str())))
 }
 
 fn target_of(
