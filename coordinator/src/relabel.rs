@@ -244,6 +244,20 @@ impl Rules {
         self.draft_of(labels)?.as_ref().map(Draft::to_raw).transpose()
     }
 
+    /// The labels of a target after each rule; `None` from the one that drops it.
+    pub fn steps<'a>(
+        &'a self,
+        labels: &'a Labels,
+    ) -> impl Iterator<Item = Result<Option<Labels>, RelabelError>> {
+        let mut draft = Draft::new(labels);
+        let budget = Budget::default();
+        let mut is_kept = true;
+        self.rules.iter().map(move |rule| {
+            is_kept = is_kept && rule.apply(&mut draft, &budget)?;
+            is_kept.then(|| draft.to_raw()).transpose()
+        })
+    }
+
     fn draft_of<'a>(&'a self, labels: &'a Labels) -> Result<Option<Draft<'a>>, RelabelError> {
         let mut draft = Draft::new(labels);
         let budget = Budget::default();

@@ -7,6 +7,19 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum ScrapeCall {
     Pools,
-    Targets { pool: Option<String>, lists_active: bool, lists_dropped: bool },
-    Metadata { selector: Option<String>, metric: Option<String>, targets_max: Option<usize> },
+    Targets {
+        pool: Option<String>,
+        lists_active: bool,
+        lists_dropped: bool,
+    },
+    Metadata {
+        selector: Option<String>,
+        metric: Option<String>,
+        targets_max: Option<usize>,
+    },
+    /// `labels` is a JSON object.
+    RelabelSteps {
+        pool: String,
+        labels: String,
+    },
 }

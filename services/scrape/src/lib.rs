@@ -23,6 +23,7 @@ mod memory;
 mod oauth2;
 mod owners;
 mod queue;
+mod relabel_steps;
 mod reload;
 mod runner;
 mod samples;

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The bytes that one node contributes to a response.
-const BYTES_MAX: usize = 32 << 20;
+pub(crate) const BYTES_MAX: usize = 32 << 20;
 /// Go's zero time, which Prometheus shows before the first scrape.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
@@ -45,7 +45,7 @@ struct PoolListing {
     dropped_count: usize,
 }
 
-fn labels_json(labels: &Labels) -> Json {
+pub(crate) fn labels_json(labels: &Labels) -> Json {
     labels.iter().collect()
 }
 
@@ -208,6 +208,7 @@ pub(crate) fn respond(
                 Json::from_iter(all.pools.iter().map(|(job, pool)| (job, pool.dropped_count)));
             body += &format!(",\"droppedTargetCounts\":{counts}}}");
         }
+        ScrapeCall::RelabelSteps { .. } => unreachable!("the manager responds without a listing"),
     }
 
     if !warnings.is_empty() {

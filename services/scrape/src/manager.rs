@@ -4,6 +4,7 @@ use crate::discovery::Source;
 use crate::environment::Environment;
 use crate::listing::{self, Snapshot};
 use crate::owners::{Division, Owners, PeerRequest};
+use crate::relabel_steps;
 use crate::reload::JobFiles;
 use crate::scheduler::Scheduler;
 use crate::standby::Standby;
@@ -349,16 +350,35 @@ impl Manager {
     #[boxed]
     pub async fn handle(&self, call: ScrapeCall) -> Result<Vec<u8>, ApiError> {
         let _permit = self.calls.acquire(1).await;
-        let mut of_peers = Vec::new();
-        if let Some(others) = (self.env.core.others)() {
-            of_peers = others.call_all(|| PeerRequest::List(call.clone()).encode()).await;
+        if let ScrapeCall::RelabelSteps { pool, labels } = &call {
+            if let Some(response) = self.relabel_steps(pool, labels).await {
+                return response;
+            }
+
+            // A coordinator lists the targets of jobs that only its peers have.
+            let of_peer = self.ask_peers(&call).await.into_iter().find_map(|(_, body)| body);
+            return of_peer.ok_or_else(|| {
+                ApiError::bad_parameter("scrapePool", "no node with this job accepts the labels")
+            });
         }
 
-        let of_peers = Vec::from_iter(
-            of_peers.into_iter().map(|one| (one.node, one.result.ok().map(|json| json.bytes))),
-        );
+        let of_peers = self.ask_peers(&call).await;
         let snapshot = self.snapshot().await;
         self.env.offload(move || listing::respond(&call, &snapshot, &of_peers)).await
+    }
+
+    /// Each other node with its response, if it has one.
+    async fn ask_peers(&self, call: &ScrapeCall) -> Vec<(Arc<str>, Option<Vec<u8>>)> {
+        let Some(others) = (self.env.core.others)() else { return Vec::new() };
+        let all = others.call_all(|| PeerRequest::List(call.clone()).encode()).await;
+        all.into_iter().map(|one| (one.node, one.result.ok().map(|json| json.bytes))).collect()
+    }
+
+    /// `None` unless this node has the job.
+    async fn relabel_steps(&self, pool: &str, labels: &str) -> Option<Result<Vec<u8>, ApiError>> {
+        let job = self.jobs().all.into_iter().find(|job| job.name == pool)?;
+        let labels = labels.to_owned();
+        Some(self.env.offload(move || relabel_steps::respond(&job, &labels)).await)
     }
 
     /// Responds to the request of another node.
@@ -369,6 +389,11 @@ impl Manager {
     ) -> Result<Document, RpcError> {
         let bytes = match serde_json::from_slice(&bytes).map_err(RpcError::handler)? {
             PeerRequest::Poll => self.owners.encode_candidacy(),
+            PeerRequest::List(ScrapeCall::RelabelSteps { pool, labels }) => {
+                let steps = self.relabel_steps(&pool, &labels).await;
+                let steps = steps.ok_or_else(|| RpcError::handler("the job is unknown"))?;
+                steps.map_err(|error| RpcError::handler(error.message))?
+            }
             PeerRequest::List(call) => {
                 let snapshot = self.snapshot().await;
                 let listed = self.env.offload(move || listing::for_peer(&call, &snapshot)).await;

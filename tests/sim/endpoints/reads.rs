@@ -28,6 +28,7 @@ const BARE: &[&str] = &[
     "GET /api/v1/status/ha",
     "GET /api/v1/targets",
     "GET /api/v1/targets/metadata",
+    "GET /api/v1/targets/relabel_steps",
     "GET /api/v1/scrape_pools",
     "GET /api/v1/status/import",
     "GET /api/v1/status/node",

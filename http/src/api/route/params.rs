@@ -160,6 +160,10 @@ pub(super) const TARGET_FILTER: Params = &[
     param("state", "string", "active, dropped or any."),
     param("scrapePool", "string", "Only the targets of this job."),
 ];
+pub(super) const RELABEL_STEPS: Params = &[
+    param("scrapePool", "string", "The job whose relabel_configs are applied."),
+    param("labels", "string", "The discovered labels of a target, as a JSON object."),
+];
 pub(super) const TARGET_METADATA: Params = &[
     param("match_target", "string", "A selector for the labels of targets."),
     param("metric", "string", "Only this metric family."),

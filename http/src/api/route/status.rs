@@ -96,6 +96,12 @@ impl Api {
         let text = |name| request.query.filled(name).map(str::to_owned);
         let (call, empty) = match endpoint {
             StatusEndpoint::ScrapePools => (ScrapeCall::Pools, "{\"scrapePools\":[]}"),
+            StatusEndpoint::RelabelSteps => {
+                let needed =
+                    |name| text(name).ok_or_else(|| ApiError::bad_parameter(name, "it is missing"));
+                let pool = needed("scrapePool")?;
+                (ScrapeCall::RelabelSteps { pool, labels: needed("labels")? }, "{\"steps\":[]}")
+            }
             StatusEndpoint::TargetMetadata => {
                 let limit = text("limit").map(|text| text.parse::<i64>()).transpose();
                 let limit =
@@ -228,6 +234,7 @@ impl Api {
             }
             StatusEndpoint::Targets
             | StatusEndpoint::TargetMetadata
+            | StatusEndpoint::RelabelSteps
             | StatusEndpoint::ScrapePools => self.scrape(endpoint, request),
         }
     }

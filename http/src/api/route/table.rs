@@ -122,6 +122,7 @@ pub(super) enum StatusEndpoint {
     Dump,
     Targets,
     TargetMetadata,
+    RelabelSteps,
     ScrapePools,
 }
 
@@ -288,6 +289,7 @@ pub(super) static TABLE: &[Entry] = &[
     status("/api/v1/features", GET, READ, StatusEndpoint::Features),
     status("/api/v1/targets", GET, READ, StatusEndpoint::Targets),
     status("/api/v1/targets/metadata", GET, READ, StatusEndpoint::TargetMetadata),
+    status("/api/v1/targets/relabel_steps", GET, READ, StatusEndpoint::RelabelSteps),
     status("/api/v1/scrape_pools", GET, READ, StatusEndpoint::ScrapePools),
     prefixed("/api/v1/alertmanagers", GET, READ, Kind::Ruler(RulerEndpoint::Alertmanagers)),
     prefixed("/api/v1/notifications", GET, READ, Kind::Nothing),
@@ -630,6 +632,9 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
         StatusEndpoint::Targets => per_tenant("status", "Lists scrape targets.", &[TARGET_FILTER]),
         StatusEndpoint::TargetMetadata => {
             per_tenant("status", "Lists the metadata of scrape targets.", &[TARGET_METADATA])
+        }
+        StatusEndpoint::RelabelSteps => {
+            per_tenant("status", "Shows how a job relabels a target.", &[RELABEL_STEPS])
         }
         StatusEndpoint::ScrapePools => per_tenant("status", "Lists the scrape jobs.", &[]),
     }
