@@ -1,22 +1,20 @@
 //! HA pairs in requests: the election in the write path, and `/api/v1/status/ha`.
 
-use super::{StatusHandler, WriteHandler, check_sees_all, not_ready};
-use m3_coordinator::rewrite::{Removed, Rewritten};
+use super::{CallHandler, StatusHandler, WriteHandler, check_sees_all};
+use m3_coordinator::rewrite::{Removed, Rewrite, Rewritten, Sender};
+use m3_coordinator::{BatchForm, Ingest};
 use m3_dbnode::request::Destination;
 use m3_ha::arbiter::Request;
-use m3_ha::{Admission, HaStats, Pairs, Verdicts, status};
-use m3_http::api::{ApiError, WriteCall};
+use m3_ha::{Admission, Deduplicator, HaStats, Pairs, Undecided, Verdicts, status};
+use m3_http::api::ApiError;
+use m3_io::BoxFuture;
 use m3_metric::{Caller, Tenant, Timestamp, WriteBatch};
 use m3_state::message::{HaRequest, NodeMessage};
 use m3_status::problems::{Topic, texts};
 use m3_telemetry::problems_of;
 
 /// Removes the samples of a rewritten batch that are not to be stored.
-pub(super) fn retain(
-    rewritten: Rewritten,
-    batch: &mut WriteBatch,
-    verdicts: Option<Verdicts>,
-) -> Removed {
+fn retain(rewritten: Rewritten, batch: &mut WriteBatch, verdicts: Option<Verdicts>) -> Removed {
     let Some(verdicts) = verdicts else { return rewritten.retain(batch, None) };
     let mut removed = rewritten.retain(batch, Some(&verdicts.elected));
     removed.not_elected -= verdicts.rejected.count;
@@ -24,17 +22,55 @@ pub(super) fn retain(
     removed
 }
 
+impl Deduplicator for CallHandler {
+    fn inspects(&self, ingest: &Ingest<'_>, rewrite: &Rewrite<'_>, senders: &[Sender]) -> bool {
+        self.writes.audit.needs_labels((ingest.destination(), rewrite), senders)
+    }
+
+    fn deduplicate<'a>(
+        &'a self,
+        (ingest, rewrite): (&Ingest<'_>, &'a Rewrite<'_>),
+        rewritten: Rewritten,
+        batch: &'a mut WriteBatch,
+        form: BatchForm,
+    ) -> BoxFuture<'a, Result<Removed, Undecided>> {
+        let write = (ingest.destination(), rewrite);
+        Box::pin(self.writes.deduplicate(write, Tenant::OPERATOR, rewritten, batch, form, || {}))
+    }
+
+    fn count(&self, removed: &Removed) {
+        self.writes.pairs.as_ref().inspect(|pairs| pairs.note(removed));
+    }
+}
+
 impl WriteHandler {
-    /// For which times the senders of a rewritten batch are elected; `None` if it has none. It runs
-    /// each time that a body is read, and calls `before_waiting` if it has to ask core 0.
-    pub(super) async fn elect(
+    /// Removes the samples that relabeling drops, and those of standbys. It runs each time that a
+    /// body is read, and calls `before_waiting` if it has to ask core 0.
+    pub(super) async fn deduplicate(
+        &self,
+        write: (Destination, &Rewrite<'_>),
+        tenant: &Tenant,
+        rewritten: Rewritten,
+        batch: &mut WriteBatch,
+        form: BatchForm,
+        before_waiting: impl Fn(),
+    ) -> Result<Removed, Undecided> {
+        let elected = self.elect(write.0, tenant, &rewritten, batch, before_waiting).await?;
+        if form == BatchForm::Labels {
+            self.audit.pick(write, &rewritten, batch, elected.as_ref());
+        }
+        Ok(retain(rewritten, batch, elected))
+    }
+
+    /// For which times the senders of a rewritten batch are elected; `None` if it has none.
+    async fn elect(
         &self,
         to: Destination,
-        call: &WriteCall,
+        tenant: &Tenant,
         rewritten: &Rewritten,
         batch: &WriteBatch,
         before_waiting: impl Fn(),
-    ) -> Result<Option<Verdicts>, ApiError> {
+    ) -> Result<Option<Verdicts>, Undecided> {
         let Some(pairs) = self.pairs.as_ref().filter(|_| !rewritten.senders().is_empty()) else {
             return Ok(None);
         };
@@ -42,12 +78,8 @@ impl WriteHandler {
         let now = Timestamp(self.core.coordinator.now_ns());
         let catalog = self.core.coordinator.catalog();
         let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace);
-        let namespace = namespace.ok_or_else(|| not_ready("the namespace was just deleted"))?;
-        let admission = Admission {
-            tenant: call.user.as_deref().map_or(Tenant::OPERATOR, |user| &user.tenant),
-            now,
-            accepted: namespace.options.accepted(now.0),
-        };
+        let namespace = namespace.ok_or(Undecided::NoNamespace)?;
+        let admission = Admission { tenant, now, accepted: namespace.options.accepted(now.0) };
 
         let ask = async |request: Request| {
             before_waiting();
@@ -55,7 +87,7 @@ impl WriteHandler {
             self.core.call_first_core(claim).await.ok()
         };
         let samples = (rewritten.senders(), rewritten.times(batch));
-        pairs.judge(samples, &admission, ask).await.map(Some).map_err(not_ready)
+        pairs.judge(samples, &admission, ask).await.map(Some)
     }
 
     /// This core's counters of HA pairs.

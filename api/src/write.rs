@@ -4,7 +4,6 @@ use super::audit::Audit;
 use super::databases::Databases;
 use super::deletions::Deleted;
 use super::error::reject_write;
-use super::ha::retain;
 use super::{Context, HalfStored, not_ready};
 use m3_coordinator::metadata::ForwardedMetadata;
 use m3_coordinator::rewrite::{Removed, Rewrite, Rewritten, Sender, Source};
@@ -52,7 +51,7 @@ pub struct WriteHandler {
     decode_queue: DecodeQueue,
     /// `None` unless HA pairs are enabled.
     pub(crate) pairs: Option<Pairs>,
-    audit: Rc<Audit>,
+    pub(super) audit: Rc<Audit>,
     pub(crate) databases: Databases,
     pub(crate) relay: Rc<Relay>,
     forwarded: ForwardedMetadata,
@@ -398,13 +397,11 @@ impl Protocol for HttpWrite<'_> {
         batch: &mut WriteBatch,
         form: BatchForm,
     ) -> Result<Removed, ApiError> {
-        let to = self.ingest.destination();
-        let elected =
-            self.handler.elect(to, self.call, &rewritten, batch, || self.turn.end()).await?;
-        if form == BatchForm::Labels {
-            self.handler.audit.pick((to, rewrite), &rewritten, batch, elected.as_ref());
-        }
-        Ok(retain(rewritten, batch, elected))
+        let write = (self.ingest.destination(), rewrite);
+        let tenant = self.call.user.as_deref().map_or(Tenant::OPERATOR, |user| &user.tenant);
+        let end_turn = || self.turn.end();
+        let removed = self.handler.deduplicate(write, tenant, rewritten, batch, form, end_turn);
+        removed.await.map_err(not_ready)
     }
 
     fn remove_deleted(&self, batch: &mut WriteBatch) -> RejectedSamples {

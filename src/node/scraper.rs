@@ -1,7 +1,9 @@
 //! Connects scraping to a core.
 
 use super::core::{Core, respond};
+use m3_api::CallHandler;
 use m3_coordinator::rpc::{CallScraper, Dispatcher, FetchTarget};
+use m3_ha::Deduplicator;
 use m3_io::CoreId;
 use m3_io::background::Tasks;
 use m3_scrape::{Context, Manager, Scheduler};
@@ -18,7 +20,8 @@ pub(super) struct Scraper {
 }
 
 impl Scraper {
-    pub(super) fn new(core: &Core) -> Self {
+    pub(super) fn new(core: &Core, calls: &Rc<CallHandler>) -> Self {
+        let has_pairs = core.shared.settings.config.ha.is_enabled;
         let membership = Rc::clone(&core.membership);
         let scheduler = Rc::new(Scheduler::new(Context {
             shared: Arc::clone(&core.shared),
@@ -27,6 +30,7 @@ impl Scraper {
             problems: Rc::clone(&core.problems),
             port: Rc::clone(&core.port),
             others: Box::new(move || membership.others()),
+            pairs: has_pairs.then(|| Rc::clone(calls) as Rc<dyn Deduplicator>),
             stop: core.stop.clone(),
             served: core.served.clone(),
             tasks: core.tasks.clone(),

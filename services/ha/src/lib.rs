@@ -16,8 +16,10 @@ pub mod status;
 use arbiter::{Decision, PAIRS_MAX, Request};
 use election::{CLOCK_ERROR_MS_MAX, Claim, Election, Lags, Timing};
 use m3_config::HaConfig;
-use m3_coordinator::rewrite::{Removed, Replica, Sender};
-use m3_metric::{Labels, RejectedSamples, Span, Tenant, Timestamp};
+use m3_coordinator::rewrite::{Removed, Replica, Rewrite, Rewritten, Sender};
+use m3_coordinator::{BatchForm, Ingest};
+use m3_io::BoxFuture;
+use m3_metric::{Labels, RejectedSamples, Span, Tenant, Timestamp, WriteBatch};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::ops::Range;
@@ -121,6 +123,26 @@ pub enum Undecided {
     Postponed(String),
     #[error("the node is stopping")]
     Stopping,
+    #[error("the namespace was just deleted")]
+    NoNamespace,
+}
+
+/// Treats the pairs in a write that the node makes itself like those in a client's request.
+pub trait Deduplicator {
+    /// See [`m3_coordinator::Protocol::inspects`].
+    fn inspects(&self, ingest: &Ingest<'_>, rewrite: &Rewrite<'_>, senders: &[Sender]) -> bool;
+
+    /// See [`m3_coordinator::Protocol::deduplicate`].
+    fn deduplicate<'a>(
+        &'a self,
+        write: (&Ingest<'_>, &'a Rewrite<'_>),
+        rewritten: Rewritten,
+        batch: &'a mut WriteBatch,
+        form: BatchForm,
+    ) -> BoxFuture<'a, Result<Removed, Undecided>>;
+
+    /// Counts what a finished write has removed.
+    fn count(&self, removed: &Removed);
 }
 
 /// One core's copy of the elections.

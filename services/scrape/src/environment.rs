@@ -9,6 +9,7 @@ use m3_coordinator::relabel::Rules;
 use m3_dbnode::DbNode;
 use m3_formats::FormatError;
 use m3_formats::scrape::Metadata;
+use m3_ha::Deduplicator;
 use m3_io::background::Tasks;
 use m3_io::budget::Budget;
 use m3_io::mesh::Port;
@@ -46,6 +47,8 @@ pub struct Context {
     pub port: Rc<Port<NodeMessage>>,
     /// `None` unless the node has joined a cluster.
     pub others: Box<dyn Fn() -> Option<Rc<OtherNodes>>>,
+    /// `None` unless HA pairs are enabled.
+    pub pairs: Option<Rc<dyn Deduplicator>>,
     /// Closed when the node stops.
     pub stop: Gate,
     /// The node closes its commit logs only after everybody has left this gate.

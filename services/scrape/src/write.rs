@@ -5,12 +5,14 @@
 
 use crate::environment::Environment;
 use crate::labeler::{LABELING_ITEMS, Labeler};
-use m3_coordinator::{IngestRequest, Plain};
+use m3_coordinator::rewrite::{Removed, Rewrite, Rewritten, Sender, Source};
+use m3_coordinator::{BatchForm, Ingest, IngestRequest, Protocol};
 use m3_formats::scrape::{Keys, PackedKeys, Values};
+use m3_ha::{Deduplicator, PairLabels, Undecided};
 use m3_io::in_slices;
 use m3_metric::slices::Pace;
 use m3_metric::{
-    Fingerprint, STALE_NAN_BITS, Samples, SeriesExemplar, SeriesRef, Timestamp, WriteBatch,
+    Fingerprint, Labels, STALE_NAN_BITS, Samples, SeriesExemplar, SeriesRef, Timestamp, WriteBatch,
     WriteOutcome,
 };
 use std::rc::Rc;
@@ -107,6 +109,11 @@ impl Rows {
             .chain(self.selected.iter().flatten().copied())
     }
 
+    /// Whether these are `up` and the `scrape_*` series.
+    fn are_report(&self) -> bool {
+        self.part.labeler.pool.is_none()
+    }
+
     fn len(&self) -> usize {
         self.selected.as_ref().map_or(self.part.ids.len(), Vec::len)
     }
@@ -156,7 +163,16 @@ impl Scrape {
     /// Stores the scrape, up to the first batch that has to be retried. A retry changes nothing
     /// that is stored. `idle` is the time between the target's writes.
     pub(crate) async fn write(&self, env: &Environment, idle: Duration) -> WriteOutcome {
-        let request = IngestRequest { idle, has_fingerprints: true, ..IngestRequest::default() };
+        // If a target is a replica of an HA pair, its `up` would keep it elected while it is down.
+        let report = || self.rows.iter().filter(|rows| rows.are_report());
+        let is_replica = env.core.pairs.is_some() && {
+            let pairs = PairLabels::new(&env.config().ha);
+            report().any(|rows| pairs.find(&rows.part.labeler.target, &Labels::default()).is_some())
+        };
+
+        let source = Source { has_pairs: true, ..Source::default() };
+        let request =
+            IngestRequest { source, idle, has_fingerprints: true, ..IngestRequest::default() };
         let mut write = Write {
             env,
             request,
@@ -164,8 +180,9 @@ impl Scrape {
             exemplars: &self.exemplars,
             outcome: WriteOutcome::default(),
         };
-        let (new, known): (Vec<_>, Vec<_>) =
-            self.rows.iter().filter(|rows| rows.len() > 0).partition(|rows| rows.are_new);
+        let all = self.rows.iter().filter(|rows| rows.len() > 0);
+        let all = all.filter(|rows| !is_replica || !rows.are_report());
+        let (new, known): (Vec<_>, Vec<_>) = all.partition(|rows| rows.are_new);
         if !new.is_empty() {
             Box::pin(write.with_labels(&new)).await;
         }
@@ -193,10 +210,9 @@ impl Scrape {
         }
 
         // Without `up`, no alert would fire for a target of a tenant at its limit.
-        if write.outcome.exceeds_tenant_limit || write.outcome.exhausted.count > 0 {
-            let report = self.rows.iter().filter(|rows| rows.part.labeler.pool.is_none());
+        if is_replica || write.outcome.exceeds_tenant_limit || write.outcome.exhausted.count > 0 {
             write.request = IngestRequest { is_exempt: true, ..IngestRequest::default() };
-            Box::pin(write.with_labels(&Vec::from_iter(report))).await;
+            Box::pin(write.with_labels(&Vec::from_iter(report()))).await;
         }
         write.outcome
     }
@@ -273,12 +289,21 @@ impl Write<'_> {
             batch.exemplars.push(one.series.clone(), one.exemplar.clone());
         }
 
-        let protocol = Plain::default();
-        let Ok(stored) = match has_labels {
+        let pairs = self.env.core.pairs.as_deref();
+        let protocol = Scraped { ingest: &ingest, pairs };
+        let stored = match has_labels {
             true => Box::pin(ingest.store(batch, &protocol)).await.map(Some),
             false => ingest.store_known(batch, &protocol).await,
         };
-        let Some(mut stored) = stored else { return false };
+        let mut stored = match stored {
+            Ok(Some(stored)) => stored,
+            Ok(None) => return false,
+            Err(undecided) => {
+                self.outcome.fail(undecided.to_string());
+                return true;
+            }
+        };
+        pairs.inspect(|pairs| pairs.count(&stored.removed));
 
         let sent = std::mem::take(&mut self.exemplars).len() as u64;
         stored.response.counts.note_exemplars(sent, stored.exemplars);
@@ -290,4 +315,33 @@ impl Write<'_> {
         self.request.idle = Duration::ZERO;
         true
     }
+}
+
+/// What a scrape adds to the steps of a write.
+struct Scraped<'a> {
+    ingest: &'a Ingest<'a>,
+    pairs: Option<&'a dyn Deduplicator>,
+}
+
+impl Protocol for Scraped<'_> {
+    type Error = Undecided;
+
+    fn inspects(&self, rewrite: &Rewrite<'_>, senders: &[Sender]) -> bool {
+        self.pairs.is_some_and(|pairs| pairs.inspects(self.ingest, rewrite, senders))
+    }
+
+    async fn deduplicate(
+        &self,
+        rewrite: &Rewrite<'_>,
+        rewritten: Rewritten,
+        batch: &mut WriteBatch,
+        form: BatchForm,
+    ) -> Result<Removed, Undecided> {
+        match self.pairs {
+            Some(pairs) => pairs.deduplicate((self.ingest, rewrite), rewritten, batch, form).await,
+            None => Ok(rewritten.retain(batch, None)),
+        }
+    }
+
+    fn recycle(&self, _batch: WriteBatch) {}
 }
