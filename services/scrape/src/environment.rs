@@ -99,6 +99,7 @@ impl Environment {
         let assignment = Assignment {
             jobs: Default::default(),
             targets: Arc::default(),
+            twins: Arc::default(),
             by_core: core.port.peers().map(|_| Default::default()).collect(),
             of_peers: BTreeMap::new(),
             growth: growth_budget(core.shared.storage.memory.budget()),

@@ -1,19 +1,53 @@
 //! What a target's owners learn of each other. Nothing is handed over: they read it from storage,
 //! so a crash takes the same path as a planned move.
+//!
+//! Targets with equal labels are *twins*. They share `up`, so storage does not say whose a series
+//! is. Always holds: a series that a twin still writes gets no stale marker.
 
 use crate::environment::Environment;
+use crate::timetable::Timetable;
 use m3_coordinator::request::{FetchOptions, QueryRequest};
 use m3_coordinator::rewrite::Source;
 use m3_coordinator::{CoordinatorError, IngestRequest};
 use m3_io::panics::catch_future;
-use m3_io::{boxed, in_slices};
+use m3_io::{boxed, in_slices, race, time};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::{Series, Value};
 use m3_metric::{MatchOp, Matcher, STALE_NAN_BITS, Timestamp, WriteBatch, slices};
 use m3_remotes::selector_text;
 use m3_state::scrape::Target;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long another node may take to learn that it owns a target.
+const HANDOVER_WITHIN: Duration = Duration::from_secs(6);
+
+/// How long a target may be without an owner.
+pub(crate) fn duration_max(env: &Environment) -> Duration {
+    if env.config().discovery.is_cluster() { HANDOVER_WITHIN } else { Duration::ZERO }
+}
+
+/// The time within which a target that has an owner stores its next scrape.
+pub(crate) fn round_of(target: &Target) -> Duration {
+    target.interval + target.timeout + target.interval / 4
+}
+
+/// See [`m3_state::scrape::Assignment::twins`].
+pub(crate) fn find_twins<'a>(
+    targets: impl Iterator<Item = &'a Arc<Target>>,
+) -> BTreeMap<u64, Duration> {
+    let mut sorted = Vec::from_iter(targets);
+    sorted.sort_unstable_by_key(|target| target.labels.as_bytes());
+
+    let mut twins = BTreeMap::new();
+    for equal in sorted.chunk_by(|a, b| a.labels == b.labels).filter(|equal| equal.len() > 1) {
+        let round = equal.iter().map(|target| round_of(target)).max().unwrap_or_default();
+        twins.extend(equal.iter().map(|target| (target.id, round)));
+    }
+    twins
+}
 
 /// The samples in `range_ms` of all series with a target's labels, or only of `up`.
 #[boxed]
@@ -58,45 +92,85 @@ fn last_ms(series: &Series) -> Option<i64> {
     series.points.last().map(|(ms, _)| *ms).max(series.histograms.last().map(|(ms, _)| *ms))
 }
 
-/// The time of the target's last stored scrape in `range_ms`.
+/// The times of the stored scrapes in `range_ms`, of a target and its twins.
+async fn scrapes_ms(
+    env: &Environment,
+    target: &Target,
+    range_ms: (i64, i64),
+) -> Result<Vec<i64>, CoordinatorError> {
+    // Another target may have more labels. So may this one, if the node relabels its writes.
+    let is_relabeled = env.config().relabel_config_file.is_some();
+    let is_own =
+        |up: &&Series| is_relabeled || up.labels.iter().count() == target.labels.iter().count() + 1;
+    let all = read(env, target, true, range_ms).await?;
+    Ok(all.iter().filter(is_own).flat_map(|up| up.points.iter().map(|(ms, _)| *ms)).collect())
+}
+
+/// The time of the last stored scrape in `range_ms`, of a target or a twin.
 pub(crate) async fn last_scrape_ms(
     env: &Environment,
     target: &Target,
     range_ms: (i64, i64),
 ) -> Result<Option<i64>, CoordinatorError> {
-    // Another target may have more labels. So may this one, if the node relabels its writes.
-    let is_relabeled = env.config().relabel_config_file.is_some();
-    let is_own =
-        |up: &&Series| is_relabeled || up.labels.iter().count() == target.labels.iter().count() + 1;
-    Ok(read(env, target, true, range_ms).await?.iter().filter(is_own).filter_map(last_ms).max())
+    Ok(scrapes_ms(env, target, range_ms).await?.into_iter().max())
 }
 
 /// After an owner's first scrape, writes stale markers for the series that only the one before had.
 pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>, time: Timestamp) {
-    if let Err(error) = write_markers(&env, &target, time).await {
-        tracing::debug!(
-            %error,
-            url = target.url_text,
-            "series of a target may end without stale markers"
-        );
+    let before = (time.to_ms() - env.config().query.lookback_ms(), time.to_ms() - 1);
+    let scrapes_ms = match scrapes_ms(&env, &target, before).await {
+        Ok(scrapes_ms) => scrapes_ms,
+        Err(error) => return log_failure(&target, &error),
+    };
+    let Some(last_ms) = scrapes_ms.iter().copied().max() else { return };
+
+    // The last scrape may be that of a twin, even of one that this node has not discovered. Only
+    // its next scrape shows which series go on.
+    let timetable = Timetable::of(&target);
+    let of_twins = env.assignment.borrow().twins.get(&target.id).copied();
+    let wait = of_twins.or_else(|| (!timetable.is_due_at(last_ms)).then(|| round_of(&target)));
+    if let Some(wait) = wait {
+        race(env.core.stop.closed(), time::sleep(duration_max(&env) + wait)).await;
+        if env.core.stop.is_closed() {
+            return;
+        }
     }
+
+    let is_own = |ms: &i64| timetable.is_due_at(*ms) && last_ms - ms <= timetable.interval_ms;
+    let own_ms = scrapes_ms.into_iter().filter(is_own).max().unwrap_or(last_ms);
+    end_series_of(&env, &target, &[own_ms, last_ms], time).await;
+}
+
+/// Writes stale markers at `time` for the series whose last samples are from one of `scrapes_ms`.
+pub(crate) async fn end_series_of(
+    env: &Environment,
+    target: &Target,
+    scrapes_ms: &[i64],
+    time: Timestamp,
+) {
+    if let Err(error) = write_markers(env, target, scrapes_ms, time).await {
+        log_failure(target, &error);
+    }
+}
+
+fn log_failure(target: &Target, error: &CoordinatorError) {
+    tracing::debug!(%error, url = target.url_text, "series of a target may end without stale markers");
 }
 
 async fn write_markers(
     env: &Environment,
     target: &Target,
+    scrapes_ms: &[i64],
     time: Timestamp,
 ) -> Result<(), CoordinatorError> {
-    let now_ms = time.to_ms();
-    let before = (now_ms - env.config().query.lookback_ms(), now_ms - 1);
-    let Some(previous_ms) = last_scrape_ms(env, target, before).await? else { return Ok(()) };
+    let Some(from_ms) = scrapes_ms.iter().copied().min() else { return Ok(()) };
+    let all = read(env, target, false, (from_ms, env.now().max(time).to_ms())).await?;
 
     // The exact time tells the target's series from others with its labels, such as recorded ones.
     let mut batch = WriteBatch::default();
     let mut is_of_other_target = false;
-    let all = read(env, target, false, (previous_ms, now_ms)).await?;
     let mark = |series: Series| {
-        if last_ms(&series) == Some(previous_ms)
+        if last_ms(&series).is_some_and(|ms| scrapes_ms.contains(&ms))
             && let Some(ended) = batch.series(&series.labels)
         {
             is_of_other_target |= series.labels.get(METRIC_NAME) == Some("up");

@@ -31,6 +31,7 @@ mod scheduler;
 mod series;
 mod standby;
 mod targets;
+mod timetable;
 mod write;
 
 pub use discovery::check_files;

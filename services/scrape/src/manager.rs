@@ -2,6 +2,7 @@
 
 use crate::discovery::Source;
 use crate::environment::Environment;
+use crate::handover::find_twins;
 use crate::listing::{self, Snapshot};
 use crate::owners::{Division, Owners, PeerRequest};
 use crate::relabel_steps;
@@ -67,6 +68,7 @@ impl RunningJob {
 #[derive(Clone)]
 struct AllTargets {
     by_id: Arc<BTreeMap<u64, Arc<Target>>>,
+    twins: Arc<BTreeMap<u64, Duration>>,
     for_rules: Arc<scraped::Targets>,
     is_discovering: bool,
     replaced_ms: BTreeMap<String, i64>,
@@ -266,6 +268,7 @@ impl Manager {
 
         let collect = move || {
             let all = by_job.iter().flat_map(|(targets, ..)| &targets.active);
+            let twins = Arc::new(find_twins(all.clone()));
             let by_id = all.map(|target| (target.id, Arc::clone(target)));
             let for_rules =
                 by_job.iter().flat_map(|&(ref targets, since_ms, previous_interval_ms)| {
@@ -280,6 +283,7 @@ impl Manager {
                 });
             AllTargets {
                 by_id: Arc::new(by_id.collect()),
+                twins,
                 for_rules: Arc::new(for_rules.chain(undiscovered).collect()),
                 is_discovering,
                 replaced_ms,
@@ -297,7 +301,7 @@ impl Manager {
 
     /// `moved_ms` is the uptime at which the nodes that scrape have last changed.
     async fn assign(&self, all: AllTargets, division: Division, moved_ms: i64) {
-        let AllTargets { by_id: targets, for_rules, is_discovering, replaced_ms } = all;
+        let AllTargets { by_id: targets, twins, for_rules, is_discovering, replaced_ms } = all;
         let scraping = Scraping { targets: for_rules, resumed_ms: moved_ms, is_discovering };
         let port = &self.env.core.port;
         let growth = Arc::clone(&self.env.assignment.borrow().growth);
@@ -317,6 +321,7 @@ impl Manager {
                 Arc::new(Assignment {
                     jobs,
                     targets,
+                    twins,
                     by_core,
                     of_peers,
                     growth,

@@ -1,13 +1,11 @@
-//! The task of one target: when it is scraped, and what happens when it is gone.
-//!
-//! A target is due at a fixed offset in each interval, which follows from its id. A scrape that
-//! begins on time has that timestamp on every node.
+//! The task of one target: its scrapes, and what happens when it is gone.
 
 use crate::environment::Environment;
 use crate::fetch::{Fetched, Fetcher};
-use crate::handover::last_scrape_ms;
+use crate::handover::{self, last_scrape_ms};
 use crate::queue::{Entry, Queue};
 use crate::samples::{Attempt, Sampler};
+use crate::timetable::Timetable;
 use m3_io::time::{self, Monotonic};
 use m3_io::{Either, Notify, in_slices, race};
 use m3_metric::{Span, Timestamp};
@@ -18,17 +16,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Offsets are multiples of this, so that a core wakes once for several targets.
-const OFFSET_STEP_MS: i64 = 250;
-/// A short interval has smaller steps, so that its targets are still spread evenly.
-const OFFSETS_MIN: i64 = 60;
 /// How long a scrape counts for `scrape.concurrency`.
 const COUNTED_FOR: Duration = Duration::from_millis(100);
 /// A scrape that is late by more than 1/N of its interval has its real time, since rates would be
 /// wrong otherwise.
 const LATE_PART: i64 = 10;
-/// How long another node may take to learn that it owns a target.
-const HANDOVER_WITHIN: Duration = Duration::from_secs(6);
 /// How often a target that is overdue checks whether the time is known again.
 const DOUBT_POLL: Duration = Duration::from_millis(250);
 /// Characters of an error that a target keeps.
@@ -89,7 +81,8 @@ impl Runner {
 
             self.target = target;
             let now = self.env.now();
-            let due = Timestamp::from_ms_saturating(self.next_due_ms(now.to_ms()));
+            let due_ms = Timetable::of(&self.target).next_due_ms(self.due_ms, now.to_ms());
+            let due = Timestamp::from_ms_saturating(due_ms);
             let mut wait = Duration::from_nanos((due - now).0.max(0).unsigned_abs());
             if self.env.core.node.cluster_time().is_in_doubt() {
                 wait = wait.max(DOUBT_POLL);
@@ -107,22 +100,6 @@ impl Runner {
 
     const fn interval_ms(target: &Target) -> i64 {
         target.interval.as_millis() as i64
-    }
-
-    fn next_due_ms(&self, now_ms: i64) -> i64 {
-        let interval_ms = Self::interval_ms(&self.target);
-        let step_ms = (interval_ms / OFFSETS_MIN).clamp(1, OFFSET_STEP_MS);
-        let offset_ms =
-            (self.target.id % interval_ms.unsigned_abs()).cast_signed() / step_ms * step_ms;
-        let latest_ms = now_ms - (now_ms - offset_ms).rem_euclid(interval_ms);
-
-        match self.due_ms {
-            // The last scrape has taken longer than its interval.
-            Some(due_ms) if due_ms + interval_ms <= latest_ms => latest_ms,
-            // The clock is slightly behind the timer.
-            Some(due_ms) if due_ms == latest_ms + interval_ms => due_ms + interval_ms,
-            _ => latest_ms + interval_ms,
-        }
     }
 
     /// The timestamp of a scrape that was `due`, and whose request was sent at `begun`.
@@ -217,17 +194,16 @@ impl Runner {
         self.handle.status.replace(Arc::new(status));
     }
 
-    /// Ends the series of a target that no node has any more. If somebody has scraped it since, or
-    /// another target with its labels, that is left to them. As in Prometheus, the series of a job
-    /// that has been removed get no markers, so the job can move to another scraper without a gap.
+    /// Ends the series of a target that no node has any more, except those that another node or a
+    /// target with the same labels has written since. As in Prometheus, the series of a job that
+    /// has been removed get no markers, so the job can move to another scraper without a gap.
     async fn retire(&self) {
         let Self { env, target, .. } = self;
         let Some(stored) = self.stored else { return };
         let lost_ms = env.uptime_ms();
 
-        let handover =
-            if env.config().discovery.is_cluster() { HANDOVER_WITHIN } else { Duration::ZERO };
-        time::sleep(handover + target.interval + target.timeout + target.interval / 4).await;
+        let handover = handover::duration_max(env);
+        time::sleep(handover + handover::round_of(target)).await;
 
         // After the lookback a marker changes no result.
         let until = time::now().plus(env.config().query.lookback);
@@ -236,7 +212,13 @@ impl Runner {
                 || !env.peers_with(target.id).is_empty();
             let last_ms = last_scrape_ms(env, target, (stored.to_ms(), env.now().to_ms())).await;
             match last_ms {
-                Ok(Some(last_ms)) if last_ms > stored.to_ms() => return,
+                Ok(Some(last_ms)) if last_ms > stored.to_ms() => {
+                    if !is_wanted {
+                        let ended = stored + Span::from_ms(Self::interval_ms(target));
+                        handover::end_series_of(env, target, &[stored.to_ms()], ended).await;
+                    }
+                    return;
+                }
                 Ok(_) if !is_wanted => {
                     // The successors have their first scrapes up to an interval later, and a rule
                     // that read the time in between would find the whole job absent.

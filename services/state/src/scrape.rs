@@ -60,6 +60,9 @@ pub struct Assignment {
     pub jobs: BTreeSet<String>,
     /// All that it has discovered, whichever node owns them.
     pub targets: Arc<BTreeMap<u64, Arc<Target>>>,
+    /// The targets whose labels another one has too, each with the time within which all of those
+    /// are scraped.
+    pub twins: Arc<BTreeMap<u64, Duration>>,
     /// For each core, the targets that it scrapes.
     pub by_core: Vec<BTreeSet<u64>>,
     /// The targets that other storage nodes had discovered when they last responded.
