@@ -20,6 +20,7 @@ use crate::sites::fields::Fields;
 use crate::yaml::{self, Entry, Node, Tree};
 use crate::{Config, ConfigError};
 use m3_http::client::Url;
+use m3_metric::murmur3::murmur3_32;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::io;
@@ -135,6 +136,35 @@ impl Jobs {
     pub(super) fn print(&self) -> Option<String> {
         self.is_configured.then(|| json(&Vec::from_iter(self.all.iter().map(|job| &job.document))))
     }
+}
+
+impl Job {
+    /// A hash of the keys on which the nodes of a cluster must agree. Their files may be in other
+    /// places, and each may have its own credentials and proxy.
+    #[must_use]
+    pub fn digest(&self) -> u32 {
+        digest_of("", &self.document)
+    }
+}
+
+/// The order of the keys in a map does not matter, and neither does a key without a value.
+fn digest_of(key: &str, value: &Json) -> u32 {
+    let is_local = |name: &str| {
+        !matches!(key, "labels" | "params")
+            && (client::KEYS.contains(&name) || name == "files" || name.ends_with("_file"))
+    };
+    let seed = match value {
+        Json::Object(entries) => {
+            let shared = entries.iter().filter(|(name, value)| !is_local(name) && !value.is_null());
+            shared.map(|(name, value)| digest_of(name, value)).fold(0, u32::wrapping_add)
+        }
+        Json::Array(items) => {
+            items.iter().fold(0, |seed, item| murmur3_32(seed, &digest_of("", item).to_le_bytes()))
+        }
+        Json::String(text) => murmur3_32(0, text.as_bytes()),
+        plain => murmur3_32(0, plain.to_string().as_bytes()),
+    };
+    murmur3_32(seed, key.as_bytes())
 }
 
 /// The value of `key` as it was written, but without secrets, and with the paths that it means.

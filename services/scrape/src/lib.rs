@@ -10,6 +10,7 @@
 //! Always holds: scraping never waits for etcd. A target may have two owners for a while, which use
 //! the same timestamps. A change of the owner makes no series stale (`handover`).
 
+mod agreement;
 mod client;
 mod discovery;
 mod environment;

@@ -1,5 +1,6 @@
 //! What core 0 knows of all targets, and the assignments that it sends to the cores.
 
+use crate::agreement::{Agreement, COMPARED_EVERY};
 use crate::discovery::Source;
 use crate::environment::Environment;
 use crate::handover::find_twins;
@@ -79,6 +80,7 @@ pub struct Manager {
     files: Rc<JobFiles>,
     owners: Rc<Owners>,
     standby: Rc<Standby>,
+    agreement: Rc<Agreement>,
     /// By the names of their jobs.
     targets: RefCell<BTreeMap<String, Arc<Targets>>>,
     /// Notified when the jobs, their targets or the candidates have changed.
@@ -95,6 +97,7 @@ impl Manager {
             files: Rc::new(JobFiles::new(&env, &changed)),
             owners: Rc::new(Owners::new(&env, &changed)),
             standby: Rc::default(),
+            agreement: Rc::new(Agreement::new(&env)),
             targets: RefCell::default(),
             calls: Semaphore::new(CALLS_MAX),
             env,
@@ -127,6 +130,15 @@ impl Manager {
         }
         core.tasks.spawn("scrape-files", &self.files, async |files| files.watch().await);
         core.tasks.spawn("scrape-standby", &self.standby, async |standby| standby.run().await);
+        if self.env.config().discovery.is_cluster() {
+            let owners = Rc::clone(&self.owners);
+            core.tasks.spawn_until_stop("scrape-agreement", &self.agreement, async move |jobs| {
+                loop {
+                    time::tick(COMPARED_EVERY).await;
+                    jobs.compare(&owners.known_division()).await;
+                }
+            });
+        }
 
         let mut running = BTreeMap::new();
         let mut targets = None;
@@ -151,6 +163,9 @@ impl Manager {
                 moved_ms = self.env.uptime_ms();
             }
             if division.as_ref() != Some(&next) {
+                if division.as_ref().is_none_or(|last| last.is_distributed != next.is_distributed) {
+                    self.summarize(&running, next.is_distributed).await;
+                }
                 self.assign(all.clone(), division.insert(next).clone(), moved_ms).await;
             }
             targets = Some(all);
@@ -299,6 +314,19 @@ impl Manager {
         all
     }
 
+    /// Prepares the comparison with the jobs of other nodes.
+    async fn summarize(&self, running: &BTreeMap<String, RunningJob>, is_distributed: bool) {
+        if !self.env.config().discovery.is_cluster() {
+            return;
+        }
+
+        let with_job = |(name, targets): (&String, &Arc<Targets>)| {
+            (Arc::clone(&running[name].pool.job), Arc::clone(targets))
+        };
+        let jobs = Vec::from_iter(self.targets.borrow().iter().map(with_job));
+        self.agreement.set_jobs(jobs, is_distributed).await;
+    }
+
     /// `moved_ms` is the uptime at which the nodes that scrape have last changed.
     async fn assign(&self, all: AllTargets, division: Division, moved_ms: i64) {
         let AllTargets { by_id: targets, twins, for_rules, is_discovering, replaced_ms } = all;
@@ -394,6 +422,7 @@ impl Manager {
     ) -> Result<Document, RpcError> {
         let bytes = match serde_json::from_slice(&bytes).map_err(RpcError::handler)? {
             PeerRequest::Poll => self.owners.encode_candidacy(),
+            PeerRequest::Jobs(hash) => self.agreement.respond(hash).await,
             PeerRequest::List(ScrapeCall::RelabelSteps { pool, labels }) => {
                 let steps = self.relabel_steps(&pool, &labels).await;
                 let steps = steps.ok_or_else(|| RpcError::handler("the job is unknown"))?;

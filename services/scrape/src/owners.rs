@@ -32,6 +32,8 @@ pub(crate) enum PeerRequest {
     Poll,
     /// Returns the node's part of a response.
     List(ScrapeCall),
+    /// Returns a summary of the node's jobs, or nothing if that has this hash.
+    Jobs(u64),
 }
 
 impl PeerRequest {
@@ -73,7 +75,7 @@ pub(crate) struct Division {
     pub candidates: Vec<Arc<str>>,
     has_storage_role: bool,
     /// Whether the nodes run on several machines.
-    is_distributed: bool,
+    pub is_distributed: bool,
 }
 
 impl Division {
@@ -114,7 +116,7 @@ impl Division {
     }
 }
 
-fn is_loopback(address: &str) -> bool {
+pub(crate) fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
