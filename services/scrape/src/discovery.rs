@@ -1,10 +1,12 @@
-//! Finds targets in files, in DNS and by HTTP. Equal discoveries of several jobs run once.
+//! Finds targets and Alertmanagers in files, in DNS and by HTTP. Equal discoveries of several jobs
+//! run once.
 //!
 //! Always holds: a source that fails keeps the targets that it had.
 
 use crate::client::{Client, Request};
 use crate::environment::Environment;
 use crate::error::ScrapeError;
+use crate::scheduler::Scheduler;
 use m3_config::ruler::{DnsConfig, DnsKind, expand_glob};
 use m3_config::scrape::{Discovery, TargetGroup};
 use m3_config::watch::{Rejection, WatchedFile};
@@ -12,6 +14,7 @@ use m3_http::client::Url;
 use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{Gate, Notify, blocking, race, spawn, time};
 use m3_remotes::dns::{DnsError, look_up};
+use m3_status::problems::Topic;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -41,28 +44,50 @@ enum DiscoveryError {
 }
 
 /// Groups by the file that has them. Other discoveries have one entry.
-pub(crate) type Found = BTreeMap<PathBuf, Arc<[TargetGroup]>>;
+type Found = BTreeMap<PathBuf, Arc<[TargetGroup]>>;
 /// The contents of files, or why they cannot be read.
 type Contents = Arc<BTreeMap<PathBuf, Result<Vec<u8>, String>>>;
 
+/// What a discovery is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Sought {
+    Targets,
+    Alertmanagers,
+}
+
+/// Starts the discoveries of a node.
+pub struct Discoverer {
+    env: Rc<Environment>,
+    /// How many it has started.
+    count: Cell<u64>,
+}
+
 /// A running discovery.
-pub(crate) struct Source {
-    pub config: Discovery,
-    pub found: RefCell<Found>,
+pub struct Source {
+    pub(crate) config: Discovery,
+    sought: Sought,
+    /// Of its problem. Two discoveries may differ in nothing but a secret, so it has a number.
+    subject: String,
+    found: RefCell<Found>,
     /// Grows whenever `found` changes. It is zero until the discovery has succeeded once.
     pub version: Cell<u64>,
     /// Closed when no job has the discovery any more.
-    pub stop: Gate,
+    pub(crate) stop: Gate,
 }
 
-impl Source {
-    pub(crate) fn start(
-        env: &Rc<Environment>,
-        config: &Discovery,
-        changed: &Rc<Notify>,
-    ) -> Rc<Self> {
-        let source = Rc::new(Self {
+impl Discoverer {
+    #[must_use]
+    pub fn new(scheduler: &Scheduler) -> Self {
+        Self { env: Rc::clone(&scheduler.env), count: Cell::new(0) }
+    }
+
+    /// Runs a discovery until it or the node is stopped. It notifies `changed` of its news.
+    pub fn start(&self, config: &Discovery, sought: Sought, changed: &Rc<Notify>) -> Rc<Source> {
+        self.count.update(|count| count + 1);
+        let source = Rc::new(Source {
             config: config.clone(),
+            sought,
+            subject: format!("discovery {} of {}", self.count.get(), self.env.config().host.id),
             found: RefCell::default(),
             version: Cell::new(0),
             stop: Gate::new(),
@@ -78,22 +103,33 @@ impl Source {
         };
 
         let this = Rc::clone(&source);
-        let env = Rc::clone(env);
+        let env = Rc::clone(&self.env);
         let changed = Rc::clone(changed);
         spawn(async move {
             let stopped = race(this.stop.closed(), env.core.stop.closed());
             race(stopped, this.run(&env, &name, interval, &changed)).await;
-            env.set_problem(&this.problem_key(&name), None);
+            this.report(&env, &name, None);
         });
         source
     }
+}
 
-    /// The lookups of one name can fail for one type of records only.
-    fn problem_key(&self, name: &str) -> String {
-        match &self.config {
-            Discovery::Dns(dns) => format!("{name} {:?}", dns.kind),
-            _ => name.to_owned(),
-        }
+impl Source {
+    /// The lists of groups that it has found.
+    #[must_use]
+    pub fn lists(&self) -> Vec<Arc<[TargetGroup]>> {
+        self.found.borrow().values().cloned().collect()
+    }
+
+    fn report(&self, env: &Environment, name: &str, error: Option<DiscoveryError>) {
+        let (topic, words) = match self.sought {
+            Sought::Targets => (Topic::Scraping, "keeps the last targets"),
+            Sought::Alertmanagers => (Topic::Rules, "cannot look up the Alertmanagers"),
+        };
+        let node = &env.config().host.id;
+        let text =
+            error.map(|why| format!("node {node} {words} of {name}: {:.500}", why.to_string()));
+        env.core.problems.set(topic, &self.subject, text);
     }
 
     async fn run(&self, env: &Environment, name: &str, interval: Duration, changed: &Notify) {
@@ -104,7 +140,7 @@ impl Source {
             let refreshed = match &self.config {
                 Discovery::Static(_) => return,
                 Discovery::Files(pattern) => self.read_files(env, pattern, &watched).await,
-                Discovery::Dns(dns) => of_dns(dns).await.map(|groups| self.set_groups(groups)),
+                Discovery::Dns(dns) => self.look_up(dns).await,
                 Discovery::Http { url, client: config, .. } => {
                     let client = client.get_or_insert_with(|| Client::new(config));
                     of_http(env, client, url, interval).await.map(|groups| self.set_groups(groups))
@@ -114,13 +150,22 @@ impl Source {
                 changed.notify_waiters();
             }
 
-            let node = &env.config().host.id;
-            let problem = |why: &DiscoveryError| {
-                format!("node {node} keeps the last targets of {name}: {:.500}", why.to_string())
-            };
-            env.set_problem(&self.problem_key(name), refreshed.as_ref().err().map(problem));
-            time::sleep(if refreshed.is_ok() { interval } else { interval.min(RETRY_AFTER) }).await;
+            let pause = if refreshed.is_ok() { interval } else { interval.min(RETRY_AFTER) };
+            self.report(env, name, refreshed.err());
+            time::sleep(pause).await;
         }
+    }
+
+    async fn look_up(&self, config: &DnsConfig) -> Result<(), DiscoveryError> {
+        let groups = of_dns(config).await?;
+        let is_empty = groups.is_empty();
+        self.set_groups(groups);
+
+        // A job may be without targets for a while, but alerts would be lost.
+        if is_empty && self.sought == Sought::Alertmanagers {
+            return Err(DnsError::NoRecords.into());
+        }
+        Ok(())
     }
 
     fn set_groups(&self, groups: Vec<TargetGroup>) {

@@ -35,7 +35,7 @@ mod targets;
 mod timetable;
 mod write;
 
-pub use discovery::check_files;
+pub use discovery::{Discoverer, Sought, Source, check_files};
 pub use environment::Context;
 pub use manager::Manager;
 pub use scheduler::Scheduler;

@@ -1,7 +1,7 @@
 //! What core 0 knows of all targets, and the assignments that it sends to the cores.
 
 use crate::agreement::{Agreement, COMPARED_EVERY};
-use crate::discovery::Source;
+use crate::discovery::{Discoverer, Sought, Source};
 use crate::environment::Environment;
 use crate::handover::find_twins;
 use crate::listing::{self, Snapshot};
@@ -78,6 +78,7 @@ struct AllTargets {
 pub struct Manager {
     env: Rc<Environment>,
     files: Rc<JobFiles>,
+    discoverer: Discoverer,
     owners: Rc<Owners>,
     standby: Rc<Standby>,
     agreement: Rc<Agreement>,
@@ -95,6 +96,7 @@ impl Manager {
         let changed = Rc::new(Notify::new());
         Self {
             files: Rc::new(JobFiles::new(&env, &changed)),
+            discoverer: Discoverer::new(scheduler),
             owners: Rc::new(Owners::new(&env, &changed)),
             standby: Rc::default(),
             agreement: Rc::new(Agreement::new(&env)),
@@ -199,7 +201,8 @@ impl Manager {
             let mut own = Vec::new();
             for config in &job.discoveries {
                 let known = sources.iter().find(|source| source.config == *config).cloned();
-                own.push(known.unwrap_or_else(|| Source::start(&self.env, config, &self.changed)));
+                let start = || self.discoverer.start(config, Sought::Targets, &self.changed);
+                own.push(known.unwrap_or_else(start));
             }
             sources.extend_from_slice(&own);
             let pool = self.env.offload(move || compile(&job)).await;
@@ -244,9 +247,7 @@ impl Manager {
                 job.since_ms = self.env.uptime_ms();
             }
 
-            let lists = Vec::from_iter(
-                job.sources.iter().flat_map(|source| source.found.borrow().clone().into_values()),
-            );
+            let lists = Vec::from_iter(job.sources.iter().flat_map(|source| source.lists()));
             let pool = Arc::clone(&job.pool);
             let before = self.targets.borrow().get(name).cloned();
             let relabel = move || {
