@@ -516,6 +516,7 @@ impl Config {
             schema::apply(&mut config, tree)?;
             sections.add_file(tree.clone());
         }
+        config.ruler.alertmanagers = ruler::read_alertmanagers(&trees, env)?;
         if sources.needed.is_none() {
             config.scrape.jobs = scrape::Jobs::read(&trees, &config, env, read_file)?;
         }

@@ -2,7 +2,7 @@
 
 use crate::scrape::{GLOBAL_KEYS, JOB_FILES, JOBS, Jobs, document};
 use crate::yaml::{self, Entry, Tree};
-use crate::{Config, ConfigError, schema};
+use crate::{Config, ConfigError, ruler, schema};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::io;
@@ -31,6 +31,8 @@ impl Reloaded {
             schema::apply(&mut config, &tree)?;
             trees.push(tree);
         }
+        // A mistake in them would prevent the next start.
+        ruler::read_alertmanagers(&trees, &env)?;
 
         let mut others = BTreeMap::new();
         for Entry { key, value, .. } in trees.iter().flat_map(Tree::entries) {

@@ -5,8 +5,8 @@ mod glob;
 #[cfg(test)]
 mod tests;
 
-pub use alertmanagers::{AlertmanagerConfig, DnsConfig, DnsKind};
-pub(super) use alertmanagers::{print_alertmanagers, read_alertmanagers, read_dns};
+pub use alertmanagers::{AlertmanagerConfig, alerts_url};
+pub(super) use alertmanagers::{KEY as ALERTMANAGERS, print_alertmanagers, read_alertmanagers};
 pub use glob::expand_glob;
 
 use super::findings::bad_value;

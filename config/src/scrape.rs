@@ -2,14 +2,14 @@
 //!
 //! Unlike other settings they are read again while the node runs ([`crate::Reloaded`]).
 
-mod client;
-mod discovery;
+pub(crate) mod client;
+pub(crate) mod discovery;
 mod job;
 #[cfg(test)]
 mod tests;
 
 pub use client::{HttpClient, OAuth2};
-pub use discovery::{Discovery, TargetGroup};
+pub use discovery::{Discovery, DnsConfig, DnsKind, TargetGroup};
 pub use job::{Job, Limits, is_legacy_name};
 
 use crate::prometheus::{NO_FAILURE_LOG, duration};

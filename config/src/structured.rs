@@ -187,12 +187,14 @@ pub static STRUCTURED: &[Structured] = &[
         },
     },
     Structured {
-        key: "alerting.alertmanagers",
-        about: "The Alertmanagers, each of which gets all alerts.",
-        expected: "a list of {static_configs, dns_sd_configs, scheme, path_prefix, timeout, \
-                   basic_auth, authorization, tls_config, proxy_url, headers, \
-                   alert_relabel_configs}",
-        read: ruler::read_alertmanagers,
+        key: ruler::ALERTMANAGERS,
+        about: "The Alertmanagers, each of which gets all alerts. An entry has the discoveries and \
+                the client settings of a scrape job, but does not follow redirects.",
+        expected: "a list of {static_configs, file_sd_configs, dns_sd_configs, http_sd_configs, \
+                   relabel_configs, scheme, path_prefix, timeout, basic_auth, authorization, \
+                   oauth2, tls_config, proxy_url, http_headers, headers, alert_relabel_configs}",
+        // They are read after all files, since their proxies may be in the environment.
+        read: |_, _, _| Ok(()),
         print: ruler::print_alertmanagers,
     },
     Structured {

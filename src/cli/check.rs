@@ -27,7 +27,8 @@ const FILES_WAIT_MAX: Duration = Duration::from_secs(5);
 enum FileError {
     #[error("job {0:?}: {1}")]
     Credentials(String, m3_remotes::CredentialsError),
-    #[error("job {0:?}: {1}")]
+    /// With the job or the entry of Alertmanagers that names the file.
+    #[error("{0}: {1}")]
     Targets(String, String),
     #[error(transparent)]
     Overrides(OverridesError),
@@ -39,6 +40,21 @@ struct Findings {
     errors: Vec<FileError>,
     /// Lines about what has no effect.
     notes: Vec<String>,
+}
+
+impl Findings {
+    fn check_discoveries(&mut self, owner: &str, discoveries: &[Discovery]) {
+        for discovery in discoveries {
+            let Discovery::Files(pattern) = discovery else { continue };
+            match m3_scrape::check_files(pattern) {
+                Ok(true) => {}
+                Ok(false) => {
+                    self.notes.push(format!("{owner}: no file matches {}", pattern.display()));
+                }
+                Err(why) => self.errors.push(FileError::Targets(owner.to_owned(), why)),
+            }
+        }
+    }
 }
 
 /// `--check`: fails for any mistake, and lists the keys that have no effect.
@@ -106,18 +122,11 @@ fn check_files(config: &Config) -> Findings {
         if let Err(why) = m3_remotes::check_credentials(&job.client.connection) {
             findings.errors.push(FileError::Credentials(name.clone(), why));
         }
-
-        for discovery in &job.discoveries {
-            let Discovery::Files(pattern) = discovery else { continue };
-            match m3_scrape::check_files(pattern) {
-                Ok(true) => {}
-                Ok(false) => {
-                    let pattern = pattern.display();
-                    findings.notes.push(format!("job {name:?}: no file matches {pattern}"));
-                }
-                Err(why) => findings.errors.push(FileError::Targets(name.clone(), why)),
-            }
-        }
+        findings.check_discoveries(&format!("job {name:?}"), &job.discoveries);
+    }
+    for (entry, number) in config.ruler.alertmanagers().iter().zip(1..) {
+        let owner = format!("alerting.alertmanagers, entry {number}");
+        findings.check_discoveries(&owner, &entry.discoveries);
     }
 
     match check_overrides(config) {

@@ -9,6 +9,7 @@ use m3_cluster::kv::cache::CachedKv;
 use m3_io::background::Tasks;
 use m3_io::spawn;
 use m3_ruler_service::{Context, Manager, Node, Scheduler};
+use m3_scrape::Discoverer;
 use m3_state::ruler::RulerMessage;
 use m3_status::others::OtherNodes;
 use m3_telemetry::{RulerStats, TenantStats};
@@ -20,6 +21,7 @@ pub(super) struct Ruler {
     scheduler: Rc<Scheduler>,
     /// On core 0.
     pub(super) manager: Option<Rc<Manager>>,
+    discoverer: Rc<Discoverer>,
 }
 
 struct RulerNode {
@@ -68,14 +70,15 @@ impl Ruler {
                 Box::new(RulerNode { control_plane, membership: Rc::clone(&core.membership) });
             Rc::new(Manager::new(&scheduler, node))
         });
-        Self { scheduler, manager }
+        Self { scheduler, manager, discoverer: Rc::new(Discoverer::new(&scraper.scheduler)) }
     }
 
     /// Begins to evaluate rules. All samples must be in memory.
     pub(super) fn start(&self, tasks: &Tasks) {
         tasks.spawn("rule-scheduler", &self.scheduler, async |scheduler| scheduler.run().await);
         if let Some(manager) = &self.manager {
-            tasks.spawn("rule-manager", manager, async |manager| manager.start().await);
+            let discoverer = Rc::clone(&self.discoverer);
+            tasks.spawn("rule-manager", manager, async move |this| this.start(&discoverer).await);
         }
     }
 

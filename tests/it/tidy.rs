@@ -41,7 +41,8 @@ const SERVICES: &[(&str, &[&str])] = &[
     ("telemetry", &["status", "ha", "access"]),
     ("state", &["status", "ha", "access", "remotes", "telemetry"]),
     ("listeners", &["status", "telemetry", "state"]),
-    ("ruler", &["status", "remotes", "telemetry", "state"]),
+    ("scrape", &["status", "ha", "remotes", "telemetry", "state"]),
+    ("ruler", &["status", "remotes", "telemetry", "state", "scrape"]),
 ];
 
 /// The crates that may use less than their layer allows, and what they may use.

@@ -1,200 +1,188 @@
-//! Reads `alerting.alertmanagers`, whose entries are Prometheus' `alertmanager_config`.
+//! Reads `alerting.alertmanagers`, whose entries are Prometheus' `alertmanager_config`. They have
+//! the discoveries and the client settings of a scrape job.
 
 use crate::quoting::json;
-use crate::relabel::{print_list, read_list};
+use crate::relabel::read_list;
 use crate::rules::items;
-use crate::sites::connection::{Connection, PROMETHEUS};
+use crate::scrape::discovery::{self, Hints};
+use crate::scrape::{Discovery, HttpClient, OAuth2, client, document};
+use crate::sites::connection::{Connection, HIDDEN};
 use crate::sites::fields::Fields;
 use crate::values::{print_duration, read_duration};
 use crate::yaml::Tree;
-use crate::{Config, ConfigError};
+use crate::{ClientTls, Config, ConfigError};
 use m3_coordinator::relabel::RuleConfig;
 use m3_http::client::{Url, UrlError};
-use serde_json::json;
+use serde_json::Value as Json;
 use std::time::Duration;
 
-/// Prometheus' defaults.
+pub(crate) const KEY: &str = "alerting.alertmanagers";
+/// The endpoint for alerts, below the path prefix.
+const ALERTS_PATH: &str = "/api/v2/alerts";
+/// Prometheus' default.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The keys besides those of the client and of discovery.
 const KEYS: &[&str] = &[
-    "static_configs",
-    "dns_sd_configs",
     "scheme",
     "path_prefix",
     "timeout",
     "api_version",
+    "relabel_configs",
     "alert_relabel_configs",
-    "basic_auth",
-    "authorization",
-    "bearer_token",
-    "bearer_token_file",
-    "tls_config",
-    "proxy_url",
     "headers",
-    // These two have no effect.
-    "enable_http2",
-    "follow_redirects",
 ];
+const HINTS: Hints =
+    Hints { path_key: "path_prefix", alternative: "name each Alertmanager in --alertmanager" };
 
 /// Alertmanagers that are reached in the same way.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlertmanagerConfig {
-    /// The base URLs of `static_configs`.
-    pub urls: Vec<Url>,
-    pub dns: Vec<DnsConfig>,
-    scheme: String,
-    path_prefix: String,
+    /// The endpoint for alerts, if the entry stands for a URL of `--alertmanager`.
+    pub url: Option<Url>,
+    pub discoveries: Vec<Discovery>,
+    pub scheme: &'static str,
+    /// The path of the endpoint for alerts.
+    pub path: String,
     pub timeout: Duration,
-    pub connection: Connection,
-    pub proxy: Option<Url>,
+    /// `None` for a flag.
+    client: Option<HttpClient>,
+    /// Valid relabeling rules for what the discoveries find.
+    pub target_relabeling: Vec<RuleConfig>,
     /// Valid relabeling rules for the alerts that go to these Alertmanagers.
     pub alert_relabeling: Vec<RuleConfig>,
+    /// What a dump shows.
+    document: Json,
 }
 
-/// One name of `dns_sd_configs`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DnsConfig {
-    pub name: String,
-    pub kind: DnsKind,
-    pub refresh_interval: Duration,
-}
-
-/// The type of the DNS records, with the port if they have none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DnsKind {
-    Srv,
-    A(u16),
-    Aaaa(u16),
-    Mx(u16),
-    Ns(u16),
+/// The endpoint for alerts of the Alertmanager at `HOST:PORT`.
+pub fn alerts_url(scheme: &str, address: &str, path: &str) -> Result<Url, UrlError> {
+    if address.contains(['/', '@', '?', '#']) {
+        return Err(UrlError::Host);
+    }
+    format!("{scheme}://{address}/{}", path.trim_start_matches('/')).parse()
 }
 
 impl AlertmanagerConfig {
-    fn new() -> Self {
+    pub(super) fn of_url(base: &Url) -> Self {
+        let shown = base.to_string();
+        let query = &base.with_query()[shown.len()..];
+        // Users often give the whole URL, as `/api/v1/alertmanagers` shows it.
+        let prefix = shown.trim_end_matches('/').trim_end_matches(ALERTS_PATH);
+        let mut url: Url =
+            format!("{prefix}{ALERTS_PATH}{query}").parse().unwrap_or_else(|_| base.clone());
+        url.login.clone_from(&base.login);
+
         Self {
-            urls: Vec::new(),
-            dns: Vec::new(),
-            scheme: "http".to_owned(),
-            path_prefix: String::new(),
+            url: Some(url),
+            discoveries: Vec::new(),
+            scheme: if base.is_tls { "https" } else { "http" },
+            path: ALERTS_PATH.to_owned(),
             timeout: TIMEOUT,
-            connection: Connection::default(),
-            proxy: None,
+            client: None,
+            target_relabeling: Vec::new(),
             alert_relabeling: Vec::new(),
+            document: Json::Null,
         }
     }
 
-    pub(super) fn of_url(url: &Url) -> Self {
-        Self { urls: vec![url.clone()], ..Self::new() }
+    /// The headers, the credentials and the TLS settings of all requests.
+    #[must_use]
+    pub fn connection(&self) -> Connection {
+        self.client.as_ref().map(|client| client.connection.clone()).unwrap_or_default()
     }
 
-    /// The base URL of the Alertmanager at `HOST:PORT`.
-    pub fn url_of(&self, address: &str) -> Result<Url, UrlError> {
-        if address.contains(['/', '@', '?', '#']) {
-            return Err(UrlError::Host);
-        }
-        let url = format!("{}://{address}/{}", self.scheme, self.path_prefix.trim_matches('/'));
-        url.trim_end_matches('/').parse()
+    #[must_use]
+    pub fn proxy_of(&self, url: &Url) -> Option<&Url> {
+        self.client.as_ref()?.proxy_of(url)
     }
 
-    fn read(fields: &Fields<'_>) -> Result<Self, ConfigError> {
-        fields.check_keys(KEYS, false)?;
+    #[must_use]
+    pub fn oauth2(&self) -> Option<&OAuth2> {
+        self.client.as_ref()?.oauth2.as_deref()
+    }
+
+    fn read(key: &str, tree: &Tree, env: m3_s3::Env<'_>) -> Result<Self, ConfigError> {
+        let fields = Fields::new(key.to_owned(), tree)?.with_paths_from(tree.directory());
+        let discoveries = discovery::read_all(&fields, &HINTS, env)?;
+        fields.check_keys(&[KEYS, client::KEYS, discovery::KEYS].concat(), false)?;
         fields.parsed("api_version", "v2", |word| (word == "v2").then_some(()))?;
 
-        let mut config = Self::new();
-        let scheme = |word: &str| ["http", "https"].contains(&word).then(|| word.to_owned());
-        config.scheme = fields.parsed("scheme", "http or https", scheme)?.unwrap_or(config.scheme);
-        config.path_prefix = fields.text("path_prefix")?.unwrap_or_default().to_owned();
-        config.timeout = duration(fields, "timeout")?.unwrap_or(TIMEOUT);
-        config.proxy = fields.url("proxy_url")?;
-        config.alert_relabeling = read_list(fields.list("alert_relabel_configs")?)?;
-        if config.proxy.as_ref().is_some_and(|proxy| proxy.is_tls) {
+        let scheme = |word: &str| ["http", "https"].into_iter().find(|scheme| *scheme == word);
+        let scheme = fields.parsed("scheme", "http or https", scheme)?.unwrap_or("http");
+        let positive = |text: &str| read_duration(text).filter(|span| !span.is_zero());
+        let timeout = fields.parsed("timeout", "a duration with a unit, as in 10s", positive)?;
+        let timeout = timeout.unwrap_or(TIMEOUT);
+        let path = match fields.text("path_prefix")?.unwrap_or_default().trim_matches('/') {
+            "" => ALERTS_PATH.to_owned(),
+            prefix => format!("/{prefix}{ALERTS_PATH}"),
+        };
+
+        let config = Self {
+            url: None,
+            discoveries,
+            scheme,
+            // As with the flag, the prefix may be the whole path.
+            path: path.replace(&ALERTS_PATH.repeat(2), ALERTS_PATH),
+            timeout,
+            client: Some(HttpClient::read(&fields, env)?),
+            target_relabeling: read_list(fields.list("relabel_configs")?)?,
+            alert_relabeling: read_list(fields.list("alert_relabel_configs")?)?,
+            document: document_of(tree, scheme, timeout),
+        };
+        config.check(&fields)?;
+        Ok(config)
+    }
+
+    fn check(&self, fields: &Fields<'_>) -> Result<(), ConfigError> {
+        if fields.url("proxy_url")?.is_some_and(|proxy| proxy.is_tls) {
             return Err(fields.error("proxy_url", "it must begin with http://"));
         }
-
-        let any = config.url_of("alertmanager");
+        let any = alerts_url(self.scheme, "alertmanager", &self.path);
         let any = any.map_err(|why| fields.error("path_prefix", why.to_string()))?;
-        config.connection = Connection::read_as(&PROMETHEUS, fields, [&any].into_iter())?;
 
-        for item in fields.list("static_configs")? {
-            let group = Fields::new(fields.key("static_configs"), item)?;
-            group.check_keys(&["targets", "labels"], false)?;
-            for target in group.list("targets")? {
-                let words = "expected HOST:PORT; scheme and path_prefix have the rest of the URL";
-                let url = config.url_of(target.text().unwrap_or_default());
-                config.urls.push(url.map_err(|_| group.error("targets", words))?);
+        // Rules may change the scheme and the addresses.
+        if !self.target_relabeling.is_empty() {
+            return Ok(());
+        }
+        if !any.is_tls && self.connection().tls != ClientTls::default() {
+            let words = "alerts would be sent in clear text: set scheme to https, or remove it";
+            return Err(fields.error("tls_config", words));
+        }
+
+        for group in fields.items("static_configs")? {
+            for address in group.texts("targets")? {
+                alerts_url(self.scheme, &address, &self.path)
+                    .map_err(|why| group.error("targets", format!("expected HOST:PORT: {why}")))?;
             }
         }
-        for item in fields.list("dns_sd_configs")? {
-            config.dns.extend(read_dns(&Fields::new(fields.key("dns_sd_configs"), item)?)?);
-        }
-        Ok(config)
+        Ok(())
     }
 }
 
-fn duration(fields: &Fields<'_>, key: &str) -> Result<Option<Duration>, ConfigError> {
-    let positive = |text: &str| read_duration(text).filter(|span| !span.is_zero());
-    fields.parsed(key, "a duration with a unit, as in 10s", positive)
+fn document_of(tree: &Tree, scheme: &str, timeout: Duration) -> Json {
+    let mut entry = document("", tree);
+    entry["scheme"] = scheme.into();
+    entry["timeout"] = print_duration(timeout).into();
+    if let Some(headers) = entry.get_mut("headers").and_then(Json::as_object_mut) {
+        headers.values_mut().for_each(|value| *value = HIDDEN.into());
+    }
+    entry
 }
 
-pub(crate) fn read_dns(fields: &Fields<'_>) -> Result<Vec<DnsConfig>, ConfigError> {
-    fields.check_keys(&["names", "type", "port", "refresh_interval"], false)?;
-    let refresh_interval = duration(fields, "refresh_interval")?.unwrap_or(REFRESH_INTERVAL);
-    let port = fields.parsed("port", "a port", |text| text.parse().ok())?;
-    let kind = match (&*fields.text("type")?.unwrap_or("SRV").to_uppercase(), port) {
-        ("SRV", _) => DnsKind::Srv,
-        ("A", Some(port)) => DnsKind::A(port),
-        ("AAAA", Some(port)) => DnsKind::Aaaa(port),
-        ("MX", Some(port)) => DnsKind::Mx(port),
-        ("NS", Some(port)) => DnsKind::Ns(port),
-        _ => return Err(fields.error("type", "expected SRV, or A, AAAA, MX or NS with a port")),
-    };
-
-    let config = |name: &Tree| match name.text() {
-        None | Some("") => Err(fields.error("names", "expected DNS names")),
-        Some(name) => Ok(DnsConfig { name: name.to_owned(), kind, refresh_interval }),
-    };
-    fields.list("names")?.iter().map(config).collect()
-}
-
+/// Reads the entries of the last file that has the key.
 pub(crate) fn read_alertmanagers(
-    config: &mut Config,
-    key: &str,
-    tree: &Tree,
-) -> Result<(), ConfigError> {
-    let read = |item: &Tree| {
-        let fields = Fields::new(key.to_owned(), item)?.with_paths_from(item.directory());
-        AlertmanagerConfig::read(&fields)
-    };
-    config.ruler.alertmanagers = items(key, tree)?.iter().map(read).collect::<Result<_, _>>()?;
-    Ok(())
+    trees: &[Tree],
+    env: m3_s3::Env<'_>,
+) -> Result<Vec<AlertmanagerConfig>, ConfigError> {
+    let list = trees.iter().rev().find_map(|tree| {
+        tree.child(&[KEY]).or_else(|| tree.child(&["alerting"])?.child(&["alertmanagers"]))
+    });
+    let Some(list) = list else { return Ok(Vec::new()) };
+    items(KEY, list)?.iter().map(|item| AlertmanagerConfig::read(KEY, item, env)).collect()
 }
 
 pub(crate) fn print_alertmanagers(config: &Config) -> Option<String> {
-    let dns = |one: &DnsConfig| {
-        let (kind, port) = match one.kind {
-            DnsKind::Srv => ("SRV", None),
-            DnsKind::A(port) => ("A", Some(port)),
-            DnsKind::Aaaa(port) => ("AAAA", Some(port)),
-            DnsKind::Mx(port) => ("MX", Some(port)),
-            DnsKind::Ns(port) => ("NS", Some(port)),
-        };
-        let interval = print_duration(one.refresh_interval);
-        json!({ "names": [one.name], "type": kind, "port": port, "refresh_interval": interval })
-    };
-    let print = |one: &AlertmanagerConfig| {
-        let entry = json!({
-            "static_configs": [{ "targets": Vec::from_iter(one.urls.iter().map(Url::address)) }],
-            "dns_sd_configs": Vec::from_iter(one.dns.iter().map(dns)),
-            "scheme": one.scheme,
-            "path_prefix": one.path_prefix,
-            "timeout": print_duration(one.timeout),
-            "proxy_url": one.proxy.as_ref().map(Url::to_string),
-            "alert_relabel_configs": print_list(&one.alert_relabeling),
-        });
-        one.connection.print_as(&PROMETHEUS, entry)
-    };
-
-    let all: Vec<_> = config.ruler.alertmanagers.iter().map(print).collect();
+    let all = Vec::from_iter(config.ruler.alertmanagers.iter().map(|one| &one.document));
     (!all.is_empty()).then(|| json(&all))
 }

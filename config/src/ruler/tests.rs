@@ -1,6 +1,7 @@
 //! Prometheus' keys for rules load as they are, and mistakes in them name their line.
 
-use super::{DnsKind, expand_glob};
+use super::expand_glob;
+use crate::scrape::{Discovery, DnsKind};
 use crate::{Config, ConfigError, Login, Secret, Sources};
 use std::path::{Path, PathBuf};
 
@@ -32,13 +33,36 @@ fn the_keys_of_prometheus_load_with_paths_beside_the_file() {
     assert_eq!(config.ruler.alert_relabeling[0].replacement, "${1}x");
 
     let [first, second] = &config.ruler.alertmanagers()[..] else { panic!("two entries") };
-    assert_eq!(first.urls[0].to_string(), "https://a:9093/am");
-    assert_eq!(first.connection.login, Some(Login::Bearer(Secret::File("/etc/m/token".into()))));
-    assert_eq!(first.connection.tls.ca_file, Some("/etc/m/ca.pem".into()));
-    assert_eq!(second.dns[0].kind, DnsKind::A(9093));
+    let [Discovery::Static(groups)] = &first.discoveries[..] else { panic!("one discovery") };
+    let url = super::alerts_url(first.scheme, &groups[0].addresses[0], &first.path).unwrap();
+    assert_eq!(url.to_string(), "https://a:9093/am/api/v2/alerts");
+    assert_eq!(first.connection().login, Some(Login::Bearer(Secret::File("/etc/m/token".into()))));
+    assert_eq!(first.connection().tls.ca_file, Some("/etc/m/ca.pem".into()));
+    assert!(matches!(&second.discoveries[1], Discovery::Dns(dns) if dns.kind == DnsKind::A(9093)));
 
     let printed = load(&config.text()).unwrap();
     assert_eq!((printed.ruler, printed.query), (config.ruler, config.query));
+}
+
+#[test]
+fn the_flag_keeps_its_login_and_query_and_may_be_the_whole_url() {
+    for (flag, expected) in [
+        ("http://a", "http://a/api/v2/alerts"),
+        ("https://u:p@a:1/am/?k=v", "https://a:1/am/api/v2/alerts?k=v"),
+        ("http://a/am/api/v2/alerts", "http://a/am/api/v2/alerts"),
+    ] {
+        let base = flag.parse().unwrap();
+        let url = super::AlertmanagerConfig::of_url(&base).url.unwrap();
+        assert_eq!((url.with_query().as_str(), url.login), (expected, base.login));
+    }
+}
+
+#[test]
+fn a_dump_has_no_secret_of_an_alertmanager() {
+    let entry = "{headers: {X-Key: hush}, basic_auth: {username: u, password: hush}, \
+                 http_sd_configs: [{url: 'http://u:hush@a/?hush', bearer_token: hush}]}";
+    let text = load(&format!("alerting.alertmanagers: [{entry}]")).unwrap().text();
+    assert!(text.contains("X-Key") && !text.contains("hush"), "{text}");
 }
 
 #[test]

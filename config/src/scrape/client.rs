@@ -7,7 +7,7 @@ use crate::{ClientTls, ConfigError, Connection, Login, Secret};
 use m3_http::client::Url;
 use std::collections::BTreeMap;
 
-pub(super) const KEYS: &[&str] = &[
+pub(crate) const KEYS: &[&str] = &[
     "authorization",
     "basic_auth",
     "bearer_token",
@@ -66,7 +66,7 @@ impl HttpClient {
         m3_s3::proxy_variable(&url.to_string(), &env).and(proxy.as_ref())
     }
 
-    pub(super) fn read(fields: &Fields<'_>, env: m3_s3::Env<'_>) -> Result<Self, ConfigError> {
+    pub(crate) fn read(fields: &Fields<'_>, env: m3_s3::Env<'_>) -> Result<Self, ConfigError> {
         let logins = ["authorization", "basic_auth", "bearer_token", "bearer_token_file", "oauth2"];
         if let [first, second, ..] =
             Vec::from_iter(logins.iter().filter(|key| fields.get(key).is_some()))[..]

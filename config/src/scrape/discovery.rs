@@ -1,10 +1,9 @@
-//! Reads where a job finds its targets.
+//! Reads where a job finds its targets, and where the node finds its Alertmanagers.
 
 use super::client::{self, HttpClient};
 use super::{duration, pairs};
 use crate::ConfigError;
 use crate::findings::bad_value;
-use crate::ruler::{DnsConfig, read_dns};
 use crate::rules::items;
 use crate::sites::fields::Fields;
 use crate::yaml::{self, Entry, Tree};
@@ -13,13 +12,25 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub(super) const KEYS: &[&str] =
+pub(crate) const KEYS: &[&str] =
     &["static_configs", "file_sd_configs", "dns_sd_configs", "http_sd_configs"];
 /// Prometheus' default.
 const HTTP_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-const OTHER_DISCOVERY: &str = "this discovery is not supported. Use static_configs, \
-    file_sd_configs, dns_sd_configs or http_sd_configs, or let an agent such as Prometheus scrape \
-    this job and send it by remote write";
+/// Prometheus' default.
+const DNS_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The parts of errors that depend on what is discovered.
+pub(crate) struct Hints {
+    /// The key with the path of the URL.
+    pub path_key: &'static str,
+    /// What else to do about a discovery that is not supported.
+    pub alternative: &'static str,
+}
+
+pub(super) const OF_JOBS: Hints = Hints {
+    path_key: "metrics_path",
+    alternative: "let an agent such as Prometheus scrape this job and send it by remote write",
+};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Discovery {
@@ -32,6 +43,24 @@ pub enum Discovery {
         refresh_interval: Duration,
         client: Box<HttpClient>,
     },
+}
+
+/// One name of `dns_sd_configs`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DnsConfig {
+    pub name: String,
+    pub kind: DnsKind,
+    pub refresh_interval: Duration,
+}
+
+/// The type of the DNS records, with the port if they have none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DnsKind {
+    Srv,
+    A(u16),
+    Aaaa(u16),
+    Mx(u16),
+    Ns(u16),
 }
 
 /// Targets with common labels.
@@ -75,14 +104,20 @@ impl TargetGroup {
     }
 }
 
-pub(super) fn read_all(
+/// The first discovery is the static one, which may be empty.
+pub(crate) fn read_all(
     job: &Fields<'_>,
+    Hints { path_key, alternative }: &Hints,
     env: m3_s3::Env<'_>,
 ) -> Result<Vec<Discovery>, ConfigError> {
     let is_other =
         |entry: &&Entry| entry.key.ends_with("_sd_configs") && !KEYS.contains(&&*entry.key);
     if let Some(other) = job.entries().iter().find(is_other) {
-        return Err(job.error(&other.key, OTHER_DISCOVERY));
+        let words = format!(
+            "this discovery is not supported. Use static_configs, file_sd_configs, dns_sd_configs \
+             or http_sd_configs, or {alternative}"
+        );
+        return Err(job.error(&other.key, words));
     }
 
     let mut groups = Vec::new();
@@ -91,7 +126,8 @@ pub(super) fn read_all(
         if job.list("relabel_configs")?.is_empty()
             && group.addresses.iter().any(|one| one.contains('/'))
         {
-            let words = "expected HOST:PORT; scheme and metrics_path have the rest of the URL";
+            let words =
+                format!("expected HOST:PORT; scheme and {path_key} have the rest of the URL");
             return Err(fields.error("targets", words));
         }
         groups.push(group);
@@ -115,6 +151,26 @@ pub(super) fn read_all(
         });
     }
     Ok(all)
+}
+
+fn read_dns(fields: &Fields<'_>) -> Result<Vec<DnsConfig>, ConfigError> {
+    fields.check_keys(&["names", "type", "port", "refresh_interval"], false)?;
+    let refresh_interval = duration(fields, "refresh_interval")?.unwrap_or(DNS_REFRESH_INTERVAL);
+    let port = fields.parsed("port", "a port", |text| text.parse().ok())?;
+    let kind = match (&*fields.text("type")?.unwrap_or("SRV").to_uppercase(), port) {
+        ("SRV", _) => DnsKind::Srv,
+        ("A", Some(port)) => DnsKind::A(port),
+        ("AAAA", Some(port)) => DnsKind::Aaaa(port),
+        ("MX", Some(port)) => DnsKind::Mx(port),
+        ("NS", Some(port)) => DnsKind::Ns(port),
+        _ => return Err(fields.error("type", "expected SRV, or A, AAAA, MX or NS with a port")),
+    };
+
+    let config = |name: &Tree| match name.text() {
+        None | Some("") => Err(fields.error("names", "expected DNS names")),
+        Some(name) => Ok(DnsConfig { name: name.to_owned(), kind, refresh_interval }),
+    };
+    fields.list("names")?.iter().map(config).collect()
 }
 
 fn read_files(fields: &Fields<'_>) -> Result<Vec<PathBuf>, ConfigError> {

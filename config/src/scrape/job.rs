@@ -281,7 +281,7 @@ impl Job {
         globals: &[Fields<'_>],
         env: m3_s3::Env<'_>,
     ) -> Result<Self, ConfigError> {
-        let discoveries = discovery::read_all(own, env)?;
+        let discoveries = discovery::read_all(own, &discovery::OF_JOBS, env)?;
         own.check_keys(
             &[KEYS, client::KEYS, discovery::KEYS, &Vec::from_iter(inherited_keys())].concat(),
             false,

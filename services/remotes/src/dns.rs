@@ -1,6 +1,6 @@
 //! Finds Alertmanagers and scrape targets in DNS.
 
-use m3_config::ruler::{DnsConfig, DnsKind};
+use m3_config::scrape::{DnsConfig, DnsKind};
 use m3_io::net::dns::{self, LookupError, Record, RecordType};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

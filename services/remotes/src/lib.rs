@@ -75,11 +75,11 @@ pub struct SiteError {
 
 /// Reads the files that remotes, targets and Alertmanagers name, so that a mistake shows early.
 pub fn check_files(Config { sites, ruler, .. }: &Config) -> Result<(), SiteError> {
-    let alertmanagers = ruler.alertmanagers();
+    let alertmanagers = Vec::from_iter(ruler.alertmanagers().iter().map(|one| one.connection()));
     let numbers: Vec<_> = (1..=alertmanagers.len()).map(|number| number.to_string()).collect();
     let alertmanagers = alertmanagers.iter().zip(&numbers);
-    let alertmanagers = alertmanagers
-        .map(|(one, number)| ("alerting.alertmanagers, entry", number, &one.connection));
+    let alertmanagers =
+        alertmanagers.map(|(one, number)| ("alerting.alertmanagers, entry", number, one));
 
     let remotes = sites.remotes.iter().map(|one| ("remote", &one.name, &one.connection));
     let targets = sites.forwarding.targets.iter();

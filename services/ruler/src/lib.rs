@@ -2,7 +2,7 @@
 //! decides where and when (decision 0059).
 //!
 //! Core 0 has the [`Manager`]. It follows the definitions (`store`, `files`), `load`s them
-//! within their part of the `memory`, chooses the leaders (`leaders`), finds the Alertmanagers,
+//! within their part of the `memory`, chooses the leaders (`leaders`), finds the `alertmanagers`,
 //! and serves the endpoints (`status`, `config_api`).
 //!
 //! It assigns groups to the [`Scheduler`] of each core, which has a task for each
@@ -12,6 +12,7 @@
 //! Always holds: evaluation never waits for etcd. A group may have two leaders for a while, which
 //! write the same samples and send the same alerts.
 
+mod alertmanagers;
 mod backend;
 mod candidacy;
 mod config_api;

@@ -1,5 +1,6 @@
 //! What core 0 knows of all rule groups, and the assignments that it sends to the cores.
 
+use crate::alertmanagers::Found;
 use crate::backend::Environment;
 use crate::candidacy::Candidacy;
 use crate::forwarding::warn_if_unlabeled;
@@ -12,16 +13,15 @@ use m3_cluster::kv::cache::CachedKv;
 use m3_config::watch::WatchedFile;
 use m3_coordinator::owner::Work;
 use m3_coordinator::polls::Subject;
-use m3_http::client::Url;
 use m3_io::budget::Share;
 use m3_io::time::Monotonic;
 use m3_io::{Notify, Semaphore, boxed, run_blocking, time};
 use m3_metric::Tenant;
-use m3_remotes::dns::{DnsError, look_up};
 use m3_ruler::file::RuleKind;
 use m3_ruler::id::GroupId;
 use m3_ruler::index::RuleIndex;
 use m3_ruler::limits::PRODUCERS_PER_RULE_MAX;
+use m3_scrape::Discoverer;
 use m3_state::message::{ADOPTED_WITHIN, NodeMessage};
 use m3_state::ruler::{Assignment, Groups, PeersBacklog, RulerMessage};
 use m3_state::settings::rule_files::Namespace;
@@ -83,8 +83,8 @@ pub struct Manager {
     pub(crate) is_impaired: Cell<bool>,
     /// When another node last said that the groups are led without this one.
     pub(crate) relieved_at: Cell<Option<Monotonic>>,
-    /// What DNS has, by the indexes of the Alertmanager's entry and of the name in it.
-    discovered: RefCell<BTreeMap<(usize, usize), Vec<Url>>>,
+    /// For each entry of the configuration.
+    pub(crate) alertmanagers: RefCell<Vec<Found>>,
     /// Notified when something has changed that the assignment depends on.
     pub(crate) changed: Notify,
     /// Admits one reload of the files at a time. Edits do not wait for files that hang.
@@ -115,7 +115,7 @@ impl Manager {
             peers_backlog: Cell::default(),
             is_impaired: Cell::new(false),
             relieved_at: Cell::new(None),
-            discovered: RefCell::default(),
+            alertmanagers: RefCell::default(),
             changed: Notify::new(),
             reloading: Semaphore::new(1),
             editing: Semaphore::new(1),
@@ -126,16 +126,8 @@ impl Manager {
 
     /// Starts the manager's tasks, once all cores have replayed their logs.
     #[boxed]
-    pub async fn start(self: Rc<Self>) {
+    pub async fn start(self: Rc<Self>, discoverer: &Discoverer) {
         let tasks = &self.env.core.tasks;
-        for (entry, config) in self.env.config().ruler.alertmanagers().iter().enumerate() {
-            for name in 0..config.dns.len() {
-                tasks.spawn_until_stop("alertmanager-dns", &self, async move |this| {
-                    this.discover(entry, name).await
-                });
-            }
-        }
-
         self.load_first_files().await;
         self.downtime_ms.set(self.read_downtime_ms().await);
         if let Some(downtime_ms) = self.downtime_ms.get() {
@@ -152,6 +144,8 @@ impl Manager {
         });
         tasks.spawn_until_stop("ruler-peers", &self, async |this| this.poll_candidates().await);
         tasks.spawn_until_stop("ruler-health", &self, async |this| this.watch_impairment().await);
+
+        self.find_alertmanagers(discoverer).await;
         tasks.spawn_until_stop("rule-owners", &self, async |this| this.send_assignments().await);
     }
 
@@ -340,35 +334,6 @@ impl Manager {
         self.changed.notify_waiters();
     }
 
-    /// Keeps the addresses of one DNS name current. While the lookup fails, the last ones stay.
-    async fn discover(&self, entry: usize, name: usize) {
-        let config = &self.env.config().ruler.alertmanagers()[entry];
-        let dns = &config.dns[name];
-
-        loop {
-            let found = look_up(dns).await;
-            let problem = |why| format!("cannot look up the Alertmanagers of {}: {why}", dns.name);
-            self.set_problem(&dns.name, found.as_ref().err().map(problem));
-
-            if let Ok(_) | Err(DnsError::NoRecords) = found {
-                let addresses = found.unwrap_or_default();
-                let urls = addresses.iter().filter_map(|address| config.url_of(address).ok());
-                self.discovered.borrow_mut().insert((entry, name), urls.collect());
-                self.changed.notify_waiters();
-            }
-            time::sleep(dns.refresh_interval).await;
-        }
-    }
-
-    /// See [`Assignment::alertmanagers`].
-    pub(crate) fn alertmanagers(&self) -> Vec<(usize, Url)> {
-        let configs = self.env.config().ruler.alertmanagers();
-        let fixed = configs.iter().map(|config| &config.urls).enumerate();
-        let discovered = self.discovered.borrow();
-        let all = fixed.chain(discovered.iter().map(|((entry, _), urls)| (*entry, urls)));
-        all.flat_map(|(entry, urls)| urls.iter().map(move |url| (entry, url.clone()))).collect()
-    }
-
     pub(crate) fn leader_of(&self, id: &GroupId) -> Option<Arc<str>> {
         Work::RuleGroup(id.hash()).owner_among(&self.candidates.borrow()).cloned()
     }
@@ -394,7 +359,7 @@ impl Manager {
             groups,
             index,
             by_core,
-            alertmanagers: self.alertmanagers(),
+            alertmanagers: self.active_alertmanagers(),
             downtime_ms: self.downtime_ms.get(),
             peers: self.peers_backlog.get(),
         }

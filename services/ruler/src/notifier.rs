@@ -12,7 +12,7 @@ use crate::outages::Outages;
 use listing::Listed;
 use m3_config::ruler::AlertmanagerConfig;
 use m3_coordinator::relabel::{RuleConfig, Rules};
-use m3_http::client::{ClientRequest, Url};
+use m3_http::client::{ClientRequest, ClientResponse, Url};
 use m3_io::budget::{Budget, Share};
 use m3_io::{Backoff, Gate, Notify, join_all, race, spawn, time};
 use m3_metric::quote::quote;
@@ -22,6 +22,7 @@ use m3_ruler::backend::Notification;
 use m3_ruler::compiled::ALERT_NAME;
 use m3_ruler::expiry::needs_extension;
 use m3_ruler::id::GroupId;
+use m3_scrape::{Authorization, AuthorizationError};
 use m3_state::shared::Shared;
 use m3_status::problems::{Problems, Topic};
 use m3_telemetry::RulerStats;
@@ -34,7 +35,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use twox_hash::XxHash64;
 
-const PATH: &str = "/api/v2/alerts";
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 /// For how long the delivery of a resolved alert is retried. Its group repeats it anyway, and a
 /// late one could end the alert that another leader has fired since.
@@ -46,20 +46,12 @@ const QUEUE_BYTES_MIN: usize = 256 << 10;
 /// Indexes of entries in the configuration. Each entry may get other alerts.
 pub(crate) type Entries = BTreeSet<usize>;
 
-/// The endpoint for alerts of the Alertmanager at `base`.
-pub(crate) fn alerts_url(base: &Url) -> String {
-    format!("{}{}", base.to_string().trim_end_matches('/'), path_below(base))
-}
-
-/// Users often give the whole URL, as `/api/v1/alertmanagers` shows it.
-fn path_below(base: &Url) -> &'static str {
-    if base.to_string().ends_with(PATH) { "" } else { PATH }
-}
-
 #[derive(Debug, thiserror::Error)]
 enum SendError {
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
+    #[error(transparent)]
+    Authorization(#[from] AuthorizationError),
     #[error("no response in {0:?}")]
     Timeout(Duration),
     #[error("status {status}: {text}")]
@@ -106,9 +98,10 @@ pub(crate) struct Notifier {
 }
 
 struct Alertmanager {
-    /// The index of its entry in the configuration, and its base URL.
+    /// The index of its entry in the configuration, and its endpoint for alerts.
     id: (usize, Url),
     endpoint: Endpoint,
+    oauth2: Option<Authorization>,
     timeout: Duration,
     relabeling: Rules,
     queue: RefCell<Queue>,
@@ -158,7 +151,7 @@ impl Notifier {
         let mut all = self.alertmanagers.borrow_mut();
         for gone in all.extract_if(.., |one| !wanted.contains(&one.id)) {
             gone.removed.close();
-            self.problems.clear(Topic::Rules, &alerts_url(&gone.id.1));
+            self.problems.clear(Topic::Rules, &gone.subject());
         }
 
         for id in wanted {
@@ -323,7 +316,7 @@ impl Notifier {
 
     pub(crate) fn stats(&self) -> RulerStats {
         let all = self.alertmanagers.borrow();
-        let queues = all.iter().map(|one| (alerts_url(&one.id.1), one.queue.borrow().stats()));
+        let queues = all.iter().map(|one| (one.id.1.to_string(), one.queue.borrow().stats()));
         let invalid_alerts = self.invalid_alerts.get();
         let queued_bytes = all.iter().map(|one| one.queue.borrow().bytes() as u64).sum();
         RulerStats {
@@ -338,11 +331,12 @@ impl Notifier {
 impl Alertmanager {
     fn new(id: (usize, Url), config: &AlertmanagerConfig) -> Self {
         let (_, url) = &id;
-        let mut connection = config.connection.clone();
-        connection.proxies.extend(config.proxy.clone().map(|proxy| (url.clone(), proxy)));
+        let mut connection = config.connection();
+        connection.proxies.extend(config.proxy_of(url).map(|proxy| (url.clone(), proxy.clone())));
 
         Self {
             endpoint: Endpoint::new(std::slice::from_ref(url), &connection),
+            oauth2: config.oauth2().map(Authorization::new),
             timeout: config.timeout,
             relabeling: Rules::of_valid(&config.alert_relabeling),
             queue: RefCell::default(),
@@ -352,8 +346,14 @@ impl Alertmanager {
         }
     }
 
+    /// Of its problem. Two entries may reach one URL with different credentials.
+    fn subject(&self) -> String {
+        format!("{} of entry {}", self.id.1, self.id.0 + 1)
+    }
+
     async fn run(&self, problems: &Problems, outages: &Outages, has_failed: &AtomicBool) {
-        let url = alerts_url(&self.id.1);
+        let url = &self.id.1;
+        let subject = self.subject();
         let mut backoff = BACKOFF;
 
         loop {
@@ -365,8 +365,8 @@ impl Alertmanager {
             let error = Box::pin(self.deliver(&mut batch, outages)).await.err();
             let text = error.as_ref().map(|error| format!("cannot send alerts to {url}: {error}"));
             match text {
-                Some(text) => problems.note(Topic::Rules, &url, text),
-                None => problems.clear(Topic::Rules, &url),
+                Some(text) => problems.note(Topic::Rules, &subject, text),
+                None => problems.clear(Topic::Rules, &subject),
             }
 
             match error {
@@ -433,7 +433,7 @@ impl Alertmanager {
         self.in_time(self.post("[]")).await?;
         let listed = self.in_time(self.list(wanted)).await;
         if let Err(error) = &listed {
-            let url = alerts_url(&self.id.1);
+            let url = self.id.1.to_string();
             tracing::warn!(url, %error, "cannot list alerts, so resolved ones may fire again");
         }
         Ok(listed.ok())
@@ -447,15 +447,26 @@ impl Alertmanager {
         outcome.unwrap_or(Err(SendError::Timeout(self.timeout)))
     }
 
+    async fn send(&self, request: ClientRequest<'_>) -> Result<ClientResponse<'_>, SendError> {
+        let deadline = time::now().plus(self.timeout);
+        let Some(oauth2) = &self.oauth2 else {
+            return Ok(self.endpoint.send(request, deadline).await?);
+        };
+
+        let token = oauth2.header(deadline).await?;
+        let headers = &[request.headers, &[("Authorization", &token)]].concat();
+        let response = self.endpoint.send(ClientRequest { headers, ..request }, deadline).await?;
+        if response.head.status == 401 {
+            // The token may have been revoked.
+            oauth2.forget();
+        }
+        Ok(response)
+    }
+
     async fn post(&self, body: &str) -> Result<(), SendError> {
         let headers = &[("Content-Type", "application/json")];
-        let request = ClientRequest {
-            method: "POST",
-            path: path_below(&self.id.1),
-            headers,
-            body: body.as_bytes(),
-        };
-        let mut response = self.endpoint.send(request, time::now().plus(self.timeout)).await?;
+        let request = ClientRequest { method: "POST", path: "", headers, body: body.as_bytes() };
+        let mut response = self.send(request).await?;
 
         let status = response.head.status;
         if !(200..300).contains(&status) {

@@ -4,13 +4,14 @@
 //! Alerts are charged to their own tenant, and left out with a warning. So a tenant with too many
 //! alerts can still see why its rules fail, and the operator sees the alerts of all others.
 
+use crate::alertmanagers::Found;
 use crate::leaders::PeerRequest;
 use crate::manager::Manager;
 use crate::memory::reject;
-use crate::notifier::alerts_url;
 use crate::store::digest;
 use m3_http::api::ApiError;
 use m3_http::api::ruler::RulesFilter;
+use m3_http::client::Url;
 use m3_http::reply::JSON;
 use m3_io::Gone;
 use m3_metric::Tenant;
@@ -166,10 +167,16 @@ impl Manager {
 
     /// A tenant sees none, since their URLs may name other tenants.
     pub(crate) fn list_alertmanagers(&self, tenant: &Tenant) -> RulerReply {
-        let known = if tenant.is_operator() { self.alertmanagers() } else { Vec::new() };
-        let urls: BTreeSet<_> = known.iter().map(|(_, base)| alerts_url(base)).collect();
-        let active: Vec<_> = urls.iter().map(|url| json!({ "url": url })).collect();
-        let data = json!({ "activeAlertmanagers": active, "droppedAlertmanagers": [] });
+        let all = self.alertmanagers.borrow();
+        let list = |urls_of: fn(&Found) -> &[Url]| {
+            let urls = all.iter().filter(|_| tenant.is_operator()).flat_map(urls_of);
+            let urls = BTreeSet::from_iter(urls.map(Url::to_string));
+            Vec::from_iter(urls.iter().map(|url| json!({ "url": url })))
+        };
+        let data = json!({
+            "activeAlertmanagers": list(|found| &found.active),
+            "droppedAlertmanagers": list(|found| &found.dropped),
+        });
 
         let body =
             serde_json::to_string(&Envelope { status: "success", data, warnings: Vec::new() });

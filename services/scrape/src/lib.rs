@@ -11,6 +11,7 @@
 //! the same timestamps. A change of the owner makes no series stale (`handover`).
 
 mod agreement;
+mod authorization;
 mod client;
 mod discovery;
 mod environment;
@@ -35,6 +36,7 @@ mod targets;
 mod timetable;
 mod write;
 
+pub use authorization::{Authorization, AuthorizationError};
 pub use discovery::{Discoverer, Sought, Source, check_files};
 pub use environment::Context;
 pub use manager::Manager;

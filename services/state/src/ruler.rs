@@ -42,7 +42,7 @@ pub struct Assignment {
     pub index: Arc<RuleIndex>,
     /// For each core, the groups that it evaluates.
     pub by_core: Vec<BTreeSet<GroupId>>,
-    /// Base URLs, each with the index of its entry in the configuration.
+    /// Their endpoints for alerts, each with the index of its entry in the configuration.
     pub alertmanagers: Vec<(usize, Url)>,
     /// For how long the node was down before it started, if it has had rules before.
     pub downtime_ms: Option<i64>,

@@ -1,9 +1,9 @@
 //! Reads from an Alertmanager which alerts fire there, and until when.
 
-use super::{Alertmanager, SendError, path_below, to_labels};
+use super::{Alertmanager, SendError, to_labels};
 use m3_formats::time::parse_rfc3339;
 use m3_http::client::{ClientRequest, escape};
-use m3_io::{run_blocking, time};
+use m3_io::run_blocking;
 use m3_metric::Labels;
 use m3_metric::time::NS_PER_MS;
 use m3_remotes::endpoint::{EndpointError, error_message};
@@ -28,9 +28,9 @@ struct ListedAlert {
 impl Alertmanager {
     /// Lists at least those of the `wanted` alerts that fire.
     pub(super) async fn list(&self, wanted: &BTreeSet<Labels>) -> Result<Listed, SendError> {
-        let path = format!("{}{}", path_below(&self.id.1), filter(wanted).unwrap_or_default());
+        let path = filter(wanted).unwrap_or_default();
         let request = ClientRequest { method: "GET", path: &path, headers: &[], body: &[] };
-        let mut response = self.endpoint.send(request, time::now().plus(self.timeout)).await?;
+        let mut response = self.send(request).await?;
         let status = response.head.status;
         if status != 200 {
             return Err(SendError::Status { status, text: error_message(&mut response).await });
