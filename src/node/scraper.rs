@@ -1,6 +1,10 @@
 //! Connects scraping to a core.
 
+mod losses;
+
+use super::control_plane::ControlPlane;
 use super::core::{Core, respond};
+use losses::Losses;
 use m3_api::CallHandler;
 use m3_coordinator::rpc::{CallScraper, Dispatcher, FetchTarget};
 use m3_ha::Deduplicator;
@@ -9,18 +13,24 @@ use m3_io::background::Tasks;
 use m3_scrape::{Context, Manager, Scheduler};
 use m3_state::scrape::ScrapeMessage;
 use m3_telemetry::ScrapingStats;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// A core's part in scraping.
 pub(super) struct Scraper {
     pub(super) scheduler: Rc<Scheduler>,
-    /// On core 0.
+    /// On core 0, like the next.
     manager: Option<Rc<Manager>>,
+    losses: Option<Rc<Losses>>,
 }
 
 impl Scraper {
-    pub(super) fn new(core: &Core, calls: &Rc<CallHandler>) -> Self {
+    pub(super) fn new(
+        core: &Core,
+        control_plane: Option<Rc<ControlPlane>>,
+        calls: &Rc<CallHandler>,
+    ) -> Self {
         let has_pairs = core.shared.settings.config.ha.is_enabled;
         let membership = Rc::clone(&core.membership);
         let scheduler = Rc::new(Scheduler::new(Context {
@@ -37,10 +47,19 @@ impl Scraper {
         }));
         let manager =
             (core.port.core() == CoreId::FIRST).then(|| Rc::new(Manager::new(&scheduler)));
-        Self { scheduler, manager }
+        let losses = control_plane.map(|control_plane| {
+            let problems = Rc::clone(&core.problems);
+            let node = core.shared.settings.config.host.id.clone();
+            Rc::new(Losses { control_plane, problems, node, count: Cell::new(0) })
+        });
+        Self { scheduler, manager, losses }
     }
 
     pub(super) fn start(&self, tasks: &Tasks) {
+        tasks.spawn("scrape-losses", &self.scheduler, async |of| of.report_losses().await);
+        if let Some(losses) = &self.losses {
+            tasks.spawn_until_stop("earlier-losses", losses, async |of| of.report().await);
+        }
         if let Some(manager) = &self.manager {
             tasks.spawn_until_stop("scrape-manager", manager, async |manager| manager.run().await);
         }
@@ -53,6 +72,10 @@ impl Scraper {
             ScrapeMessage::Status(back) => back.send(self.scheduler.status()),
             ScrapeMessage::Jobs(back) => back.send(manager().jobs()),
             ScrapeMessage::Reload(back) => respond(back, manager(), async |of| of.reload().await),
+            ScrapeMessage::Lost(count, back) => {
+                let losses = self.losses.as_ref().expect("this is sent to core 0");
+                respond(back, losses, async move |of| of.record(count).await)
+            }
             ScrapeMessage::Call(call, back) => {
                 respond(back, manager(), async |of| of.handle(call).await)
             }

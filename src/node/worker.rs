@@ -85,7 +85,7 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
         stop,
         served: Gate::new(),
     });
-    let scraper = Scraper::new(&core, &calls);
+    let scraper = Scraper::new(&core, control_plane.clone(), &calls);
     let worker = Rc::new(Worker {
         ruler: Ruler::new(&core, control_plane.clone(), &scraper, plan.api_addr.port()),
         scraper,

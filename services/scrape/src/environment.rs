@@ -86,6 +86,10 @@ pub(crate) struct Environment {
     /// Held by offloaded work. The core's other helper threads stay free for the disk.
     helper: Semaphore,
     pub buffered_bytes: Cell<usize>,
+    /// The scrapes that the queues have given up when the node stopped.
+    pub lost_at_stop: Cell<u64>,
+    /// Entered by each queue while it writes.
+    pub writing: Gate,
     pub hasher: hashbrown::DefaultHashBuilder,
     /// By their hashes.
     families: RefCell<BTreeMap<u64, Weak<Families>>>,
@@ -118,6 +122,8 @@ impl Environment {
             reads: Semaphore::new(2),
             helper: Semaphore::new(1),
             buffered_bytes: Cell::new(0),
+            lost_at_stop: Cell::new(0),
+            writing: Gate::new(),
             hasher: Default::default(),
             families: RefCell::default(),
             forwarded: ForwardedMetadata::default(),

@@ -101,6 +101,7 @@ impl Queue {
     async fn write_all(self: Rc<Self>, period: Duration) {
         let stop = &self.env.core.stop;
         let Some(_pass) = self.env.core.served.enter() else { return };
+        let _writing = self.env.writing.enter();
         race(time::tick(period), stop.closed()).await;
 
         let mut retries = RETRIES;
@@ -113,7 +114,8 @@ impl Queue {
                 self.entries.borrow_mut().push_front(entry);
                 race(time::sleep(retries.next_pause()), stop.closed()).await;
                 if stop.is_closed() {
-                    return;
+                    let count = self.entries.borrow().len() as u64;
+                    return self.env.lost_at_stop.update(|lost| lost + count);
                 }
             }
         }

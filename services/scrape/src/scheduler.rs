@@ -6,10 +6,10 @@ use crate::fetch::Fetcher;
 use crate::queue::Queue;
 use crate::runner::{Handle, Runner};
 use m3_coordinator::rpc::{FetchTarget, FetchedTarget, RpcError};
-use m3_io::{Notify, boxed, in_slices, race, spawn};
+use m3_io::{CoreId, Notify, boxed, in_slices, race, spawn};
 use m3_metric::slices;
 use m3_ruler::scraped::Scraping;
-use m3_state::scrape::{Assignment, Target, TargetStatus};
+use m3_state::scrape::{Assignment, ScrapeMessage, Target, TargetStatus};
 use m3_telemetry::ScrapingStats;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +74,23 @@ impl Scheduler {
             race(this.env.core.stop.closed(), runner.run()).await;
             this.runners.borrow_mut().remove(&id);
         });
+    }
+
+    /// Waits for the node's stop, and has core 0 record the scrapes that could not be stored.
+    #[boxed]
+    pub async fn report_losses(&self) {
+        let env = &self.env;
+        let Some(_pass) = env.core.served.enter() else { return };
+        env.core.stop.closed().await;
+        env.writing.close();
+        env.writing.drained().await;
+
+        let count = env.lost_at_stop.get();
+        if count > 0 {
+            let lost = |back| ScrapeMessage::Lost(count, back).into();
+            // Core 0 closes only after this core has been served.
+            let _ = env.core.port.call(CoreId::FIRST, lost).await;
+        }
     }
 
     #[must_use]

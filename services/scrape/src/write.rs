@@ -15,6 +15,7 @@ use m3_metric::{
     Fingerprint, Labels, STALE_NAN_BITS, Samples, SeriesExemplar, SeriesRef, Timestamp, WriteBatch,
     WriteOutcome,
 };
+use m3_status::problems::Topic;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -212,7 +213,11 @@ impl Scrape {
         // Without `up`, no alert would fire for a target of a tenant at its limit.
         if is_replica || write.outcome.exceeds_tenant_limit || write.outcome.exhausted.count > 0 {
             write.request = IngestRequest { is_exempt: true, ..IngestRequest::default() };
+            let exhausted = write.outcome.exhausted.count;
             Box::pin(write.with_labels(&Vec::from_iter(report()))).await;
+            if write.outcome.exhausted.count > exhausted {
+                report().for_each(|rows| write.note_missing_up(&rows.part.labeler.target));
+            }
         }
         write.outcome
     }
@@ -235,6 +240,18 @@ struct Write<'a> {
 impl Write<'_> {
     const fn has_failed(&self) -> bool {
         self.outcome.retryable_count() > 0
+    }
+
+    /// The node's own limit of series applies to `up` too.
+    fn note_missing_up(&self, target: &Labels) {
+        let node = &self.env.config().host.id;
+        let text = format!(
+            "node {node} cannot store up and the scrape_* series of the target {:.300}, so no alert \
+             may show its failure: {}",
+            target.quoted_id(),
+            self.outcome.exhausted.last.as_deref().unwrap_or_default()
+        );
+        self.env.core.problems.note(Topic::Scraping, &format!("no up on {node}"), text);
     }
 
     async fn with_labels(&mut self, all: &[&Rows]) {

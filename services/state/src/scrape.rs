@@ -26,6 +26,8 @@ pub enum ScrapeMessage {
     Reload(ReplyTo<Result<bool, String>>),
     /// Return the jobs that are in force.
     Jobs(ReplyTo<Jobs>),
+    /// Record that the stop of the node loses so many scrapes.
+    Lost(u64, ReplyTo<()>),
 }
 
 /// A job with its compiled rules.

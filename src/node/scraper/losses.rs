@@ -1,0 +1,46 @@
+//! Reports the scrapes that a stop has lost, because the node could not store them.
+//!
+//! A node that has stopped shows no problem, so their number waits in its own store for the next
+//! start.
+
+use crate::node::control_plane::ControlPlane;
+use m3_status::problems::{Problems, Topic};
+use std::cell::Cell;
+use std::rc::Rc;
+
+const KEY: &str = "_scraper.lost";
+
+pub(super) struct Losses {
+    pub control_plane: Rc<ControlPlane>,
+    pub problems: Rc<Problems>,
+    pub node: String,
+    /// Of all cores so far.
+    pub count: Cell<u64>,
+}
+
+impl Losses {
+    pub(super) async fn record(&self, count: u64) {
+        tracing::warn!(count, "the stop loses scrapes that could not be stored");
+        self.count.update(|sum| sum + count);
+
+        let text = self.count.get().to_string();
+        // If the disk is full, only the log has them.
+        let _ = self.control_plane.own_store().set(KEY, text.into_bytes()).await;
+    }
+
+    /// Reports the losses of the last stop, once.
+    pub(super) async fn report(&self) {
+        let store = self.control_plane.own_store();
+        let Ok(Some(stored)) = store.get(KEY).await else { return };
+
+        let node = &self.node;
+        let text = format!(
+            "node {node} has lost {} scrapes at its last stop, since it had no quorum, memory or \
+             disk space to store them. Their targets have a gap, unless other nodes scraped them",
+            String::from_utf8_lossy(&stored.value)
+        );
+        self.problems.note(Topic::Scraping, &format!("lost by {node}"), text);
+        // After a failure, the next start repeats the report.
+        let _ = store.delete(KEY).await;
+    }
+}
