@@ -2,11 +2,14 @@
 //!
 //! A target's pages follow from the number of its requests, so a slow machine changes no result.
 
+mod alertmanagers;
 mod beside_prometheus;
 mod cluster;
 mod discovery;
 mod downtime;
 mod failures;
+mod other_features;
+mod relabeling;
 
 use crate::harness::{Client, Node, PATIENCE, TempDir, escape, gzip, now_ms, until, wait_until};
 use serde_json::{Value as Json, json};
@@ -130,6 +133,17 @@ fn wait_for(client: &mut Client, query: &str) {
 
 fn targets(client: &mut Client, params: &str) -> Vec<Json> {
     data(client, &format!("/api/v1/targets?{params}"))["activeTargets"].as_array().unwrap().clone()
+}
+
+/// The texts of the node's problems.
+fn problems(client: &mut Client) -> Vec<String> {
+    let all = data(client, "/api/v1/status/node")["problems"].take();
+    all.as_array().unwrap().iter().map(Json::to_string).collect()
+}
+
+#[track_caller]
+fn wait_for_problem(client: &mut Client, words: &str) {
+    wait_until(words, || problems(client).iter().any(|text| text.contains(words)));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::ConfigError;
 use crate::findings::bad_value;
 use crate::rules::items;
 use crate::sites::fields::Fields;
+use crate::values::read_duration;
 use crate::yaml::{self, Entry, Tree};
 use m3_http::client::Url;
 use std::collections::BTreeMap;
@@ -155,7 +156,10 @@ pub(crate) fn read_all(
 
 fn read_dns(fields: &Fields<'_>) -> Result<Vec<DnsConfig>, ConfigError> {
     fields.check_keys(&["names", "type", "port", "refresh_interval"], false)?;
-    let refresh_interval = duration(fields, "refresh_interval")?.unwrap_or(DNS_REFRESH_INTERVAL);
+    let positive = |text: &str| read_duration(text).filter(|span| !span.is_zero());
+    let interval =
+        fields.parsed("refresh_interval", "a duration with a unit, as in 10s", positive)?;
+    let refresh_interval = interval.unwrap_or(DNS_REFRESH_INTERVAL);
     let port = fields.parsed("port", "a port", |text| text.parse().ok())?;
     let kind = match (&*fields.text("type")?.unwrap_or("SRV").to_uppercase(), port) {
         ("SRV", _) => DnsKind::Srv,

@@ -134,3 +134,30 @@ fn a_file_is_as_valid_as_it_is_for_prometheus() {
     assert_eq!(config.external_labels["a"], "xy");
     assert!(config.unsupported_keys_line().unwrap().contains("${A}"));
 }
+
+#[test]
+fn the_digest_of_a_job_leaves_out_what_may_differ_between_nodes() {
+    let digest = |directory: &str, keys: &str| {
+        let files = vec![std::path::Path::new(directory).join("p.yml")];
+        let text = format!("scrape_configs: [{{job_name: j, {keys}}}]");
+        let sources = crate::Sources { files, ..crate::Sources::default() };
+        let config = crate::Config::load(&sources, |_| None, |_| Ok(text.clone())).unwrap();
+        config.scrape.jobs.all[0].digest()
+    };
+    let files = "file_sd_configs: [{files: [t.json]}]";
+    let usual = digest("/a", &format!("{files}, scheme: https, bearer_token_file: token"));
+    assert_eq!(digest("/b", &format!("scheme: https, proxy_url: 'http://p', {files}")), usual);
+
+    let others = [
+        "scheme: https",
+        "scrape_interval: 20s",
+        "params: {files: [a]}",
+        "static_configs: [{targets: [a, b]}]",
+        "static_configs: [{targets: [a, b], labels: {log_file: a}}]",
+        "static_configs: [{targets: [a, b], labels: {log_file: b}}]",
+        "metric_relabel_configs: [{target_label: a}, {target_label: b}]",
+        "metric_relabel_configs: [{target_label: b}, {target_label: a}]",
+    ];
+    let digests = others.iter().map(|keys| digest("/a", keys)).chain([usual]);
+    assert_eq!(std::collections::BTreeSet::from_iter(digests).len(), others.len() + 1);
+}

@@ -212,3 +212,52 @@ impl Owners {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Node `me` of the nodes a, b and c, which have the targets below their limit.
+    fn division(me: &str, candidates: &str, limits: [u64; 3]) -> Division {
+        let peers = ["a", "b", "c"].into_iter().zip(limits).filter(|(node, _)| *node != me);
+        Division {
+            me: me.into(),
+            of_peers: peers
+                .map(|(node, end)| (node.into(), Arc::new((0..end).collect())))
+                .collect(),
+            candidates: candidates.split_whitespace().map(Arc::from).collect(),
+            has_storage_role: true,
+            is_distributed: false,
+        }
+    }
+
+    #[test]
+    fn a_target_belongs_to_a_candidate_that_has_it() {
+        for (candidates, limits, expected) in [
+            ("a b c", [100, 100, 100], "a b c"),
+            ("a b c", [100, 100, 0], "a b"),
+            ("a b c", [100, 0, 0], "a"),
+            ("a c", [100, 100, 100], "a c"),
+            ("b c", [100, 100, 100], "b c"),
+            ("b c", [100, 0, 0], ""),
+            ("", [100, 100, 100], ""),
+        ] {
+            let division = division("a", candidates, limits);
+            let owners = BTreeSet::from_iter((0..100).filter_map(|id| division.owner_of(id)));
+            assert_eq!(Vec::from_iter(owners).join(" "), expected, "{candidates} with {limits:?}");
+        }
+    }
+
+    #[test]
+    fn all_nodes_agree_and_only_the_targets_of_a_lost_node_move() {
+        let of_a = division("a", "b c a", [100; 3]);
+        let of_b = division("b", "a c b", [100; 3]);
+        let without_c = division("a", "b a", [100; 3]);
+
+        for id in 0..100 {
+            let owner = of_a.owner_of(id);
+            assert_eq!(of_b.owner_of(id), owner);
+            assert!(owner.as_deref() == Some("c") || without_c.owner_of(id) == owner);
+        }
+    }
+}

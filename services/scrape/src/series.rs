@@ -278,3 +278,6 @@ fn reduce(histogram: &mut Histogram, limits: &Limits) {
         histogram.schema -= 1;
     }
 }
+
+#[cfg(test)]
+mod tests;

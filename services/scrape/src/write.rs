@@ -110,6 +110,23 @@ impl Rows {
             .chain(self.selected.iter().flatten().copied())
     }
 
+    /// The metric of each row, after `+` if it is new and `-` if it is a stale marker.
+    #[cfg(test)]
+    pub(crate) fn describe(&self) -> Vec<String> {
+        let keys = self.part.keys.unpack();
+        let keys = Vec::from_iter(keys.iter());
+        let sign = match &self.values {
+            None => "-",
+            Some(_) if self.are_new => "+",
+            Some(_) => "",
+        };
+        let describe = |row: usize| {
+            let labels = self.part.labeler.labels(keys[row]).unwrap().unwrap();
+            format!("{sign}{}", labels.get("__name__").unwrap())
+        };
+        self.rows().map(describe).collect()
+    }
+
     /// Whether these are `up` and the `scrape_*` series.
     fn are_report(&self) -> bool {
         self.part.labeler.pool.is_none()

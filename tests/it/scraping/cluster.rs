@@ -1,8 +1,8 @@
 //! Scraping in a real cluster. The simulator has the schedules of faults.
 
-use super::{Exporter, config, targets, wait_for, write};
-use crate::cluster::machines::{IDS, TestCluster, prepare_many};
-use crate::harness::{now_ms, wait_until};
+use super::{Exporter, config, data, problems, targets, wait_for, wait_for_problem, write};
+use crate::cluster::machines::{IDS, TestCluster, prepare, prepare_many};
+use crate::harness::{PATIENCE, now_ms, until, wait_until};
 use serde_json::json;
 
 #[test]
@@ -34,10 +34,63 @@ fn a_coordinator_lists_all_targets_and_those_of_a_killed_node_move() {
             && of_first().all(|one| one["through"].is_string())
     });
 
+    let steps = data(client, "/api/v1/targets/relabel_steps?scrapePool=j0&labels=%7B%7D");
+    assert_eq!(steps, json!({ "steps": [] }), "a peer has the job");
+
     wait_for(client, "count(a) == 40");
     let killed_ms = now_ms();
     cluster.kill(1);
     wait_for(client, &format!("count(timestamp(a) > {}) == 40", killed_ms / 1000 + 2));
     let since = format!("min(min_over_time(up[{}ms]))", now_ms() - killed_ms);
     assert_eq!(client.number(&since, now_ms()), 1.0);
+}
+
+#[test]
+#[ignore = "system"]
+fn a_node_with_another_job_is_a_problem_until_it_has_the_same() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let exporter = Exporter::start(|request| request.send_text("a 1\n"));
+    let file = |rules| {
+        let keys = json!({ "bearer_token_file": "token", "metric_relabel_configs": rules });
+        config(&[exporter.job("web", keys)]).to_string()
+    };
+    for spec in &specs {
+        spec.configure(&file(json!([])));
+        write(&spec.dir, "token", spec.id);
+    }
+    specs[2].configure(&file(json!([{ "target_label": "env", "replacement": "prod" }])));
+    let cluster = TestCluster::start_at(etcd, specs, 3);
+
+    let differences = |at| {
+        let all = problems(&mut cluster.client(at)).into_iter();
+        Vec::from_iter(all.filter(|text| text.contains("the scrape jobs of the nodes")))
+    };
+    let found = until("it is reported", PATIENCE, || differences(0).pop());
+    assert!(
+        found.contains("a and c differ: they define the job") && found.contains("web"),
+        "{found}"
+    );
+
+    write(&cluster.specs[2].dir, "more.yml", &file(json!([])));
+    wait_until("the problem ends", || (0..3).all(|at| differences(at).is_empty()));
+}
+
+#[test]
+#[ignore = "system"]
+fn scrapes_that_a_stop_without_a_quorum_loses_are_reported_after_the_start() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let exporter = Exporter::start(|request| request.send_text("a 1\n"));
+    specs[0].configure(&config(&[exporter.job("j", json!({}))]).to_string());
+    let mut cluster = TestCluster::start_at(etcd, specs, 3);
+    wait_for(&mut cluster.client(0), "a");
+
+    cluster.kill(1);
+    cluster.kill(2);
+    wait_until("scrapes are buffered", || {
+        targets(&mut cluster.client(0), "")[0]["lastWriteError"] == "the node has no quorum"
+    });
+    cluster.nodes[0].take().unwrap().terminate();
+
+    cluster.revive_together(&[0, 1, 2]);
+    wait_for_problem(&mut cluster.client(0), "scrapes at its last stop");
 }

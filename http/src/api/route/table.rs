@@ -8,8 +8,8 @@ use super::description::{Description, all_tenants, per_tenant, write};
 use super::params::{
     AT, BY_GLOB, CSV, ENTRIES, EVALUATION, EXPORT, EXPRESSIONS, EXTRA, FETCH, FILTER, FROM_UNTIL,
     GLOB, GROUPS, HEAD, ID, JSON_STYLE, LIMIT, MATCH, NODES, OBJECT, Params, QUERY, RANGE, RELABEL,
-    RULE_FILTER, SAMPLED, SEARCH, STEP, TAG_PREFIX, TAG_VALUES, TAGGED, TARGET_FILTER,
-    TARGET_METADATA, TARGETS, TENANT, TENANT_NAME,
+    RELABEL_STEPS, RULE_FILTER, SAMPLED, SEARCH, STEP, TAG_PREFIX, TAG_VALUES, TAGGED,
+    TARGET_FILTER, TARGET_METADATA, TARGETS, TENANT, TENANT_NAME,
 };
 use crate::api::{AdminRoute, FindKind, GraphiteEndpoint, RuleKind, RulesRoute, SyntaxView};
 use crate::message::Method;
