@@ -9,6 +9,7 @@ use m3_coordinator::relabel::Rules;
 use m3_dbnode::DbNode;
 use m3_formats::FormatError;
 use m3_formats::scrape::Metadata;
+use m3_ha::Deduplicator;
 use m3_io::background::Tasks;
 use m3_io::budget::Budget;
 use m3_io::mesh::Port;
@@ -46,6 +47,8 @@ pub struct Context {
     pub port: Rc<Port<NodeMessage>>,
     /// `None` unless the node has joined a cluster.
     pub others: Box<dyn Fn() -> Option<Rc<OtherNodes>>>,
+    /// `None` unless HA pairs are enabled.
+    pub pairs: Option<Rc<dyn Deduplicator>>,
     /// Closed when the node stops.
     pub stop: Gate,
     /// The node closes its commit logs only after everybody has left this gate.
@@ -83,6 +86,10 @@ pub(crate) struct Environment {
     /// Held by offloaded work. The core's other helper threads stay free for the disk.
     helper: Semaphore,
     pub buffered_bytes: Cell<usize>,
+    /// The scrapes that the queues have given up when the node stopped.
+    pub lost_at_stop: Cell<u64>,
+    /// Entered by each queue while it writes.
+    pub writing: Gate,
     pub hasher: hashbrown::DefaultHashBuilder,
     /// By their hashes.
     families: RefCell<BTreeMap<u64, Weak<Families>>>,
@@ -96,6 +103,7 @@ impl Environment {
         let assignment = Assignment {
             jobs: Default::default(),
             targets: Arc::default(),
+            twins: Arc::default(),
             by_core: core.port.peers().map(|_| Default::default()).collect(),
             of_peers: BTreeMap::new(),
             growth: growth_budget(core.shared.storage.memory.budget()),
@@ -114,6 +122,8 @@ impl Environment {
             reads: Semaphore::new(2),
             helper: Semaphore::new(1),
             buffered_bytes: Cell::new(0),
+            lost_at_stop: Cell::new(0),
+            writing: Gate::new(),
             hasher: Default::default(),
             families: RefCell::default(),
             forwarded: ForwardedMetadata::default(),

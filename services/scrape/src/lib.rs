@@ -10,6 +10,8 @@
 //! Always holds: scraping never waits for etcd. A target may have two owners for a while, which use
 //! the same timestamps. A change of the owner makes no series stale (`handover`).
 
+mod agreement;
+mod authorization;
 mod client;
 mod discovery;
 mod environment;
@@ -24,6 +26,7 @@ mod oauth2;
 mod owners;
 mod queue;
 mod redirects;
+mod relabel_steps;
 mod reload;
 mod runner;
 mod samples;
@@ -31,9 +34,11 @@ mod scheduler;
 mod series;
 mod standby;
 mod targets;
+mod timetable;
 mod write;
 
-pub use discovery::check_files;
+pub use authorization::{Authorization, AuthorizationError};
+pub use discovery::{Discoverer, Sought, Source, check_files};
 pub use environment::Context;
 pub use manager::Manager;
 pub use scheduler::Scheduler;

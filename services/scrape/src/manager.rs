@@ -1,9 +1,12 @@
 //! What core 0 knows of all targets, and the assignments that it sends to the cores.
 
-use crate::discovery::Source;
+use crate::agreement::{Agreement, COMPARED_EVERY};
+use crate::discovery::{Discoverer, Sought, Source};
 use crate::environment::Environment;
+use crate::handover::find_twins;
 use crate::listing::{self, Snapshot};
 use crate::owners::{Division, Owners, PeerRequest};
+use crate::relabel_steps;
 use crate::reload::JobFiles;
 use crate::scheduler::Scheduler;
 use crate::standby::Standby;
@@ -66,6 +69,7 @@ impl RunningJob {
 #[derive(Clone)]
 struct AllTargets {
     by_id: Arc<BTreeMap<u64, Arc<Target>>>,
+    twins: Arc<BTreeMap<u64, Duration>>,
     for_rules: Arc<scraped::Targets>,
     is_discovering: bool,
     replaced_ms: BTreeMap<String, i64>,
@@ -74,8 +78,10 @@ struct AllTargets {
 pub struct Manager {
     env: Rc<Environment>,
     files: Rc<JobFiles>,
+    discoverer: Discoverer,
     owners: Rc<Owners>,
     standby: Rc<Standby>,
+    agreement: Rc<Agreement>,
     /// By the names of their jobs.
     targets: RefCell<BTreeMap<String, Arc<Targets>>>,
     /// Notified when the jobs, their targets or the candidates have changed.
@@ -90,8 +96,10 @@ impl Manager {
         let changed = Rc::new(Notify::new());
         Self {
             files: Rc::new(JobFiles::new(&env, &changed)),
+            discoverer: Discoverer::new(scheduler),
             owners: Rc::new(Owners::new(&env, &changed)),
             standby: Rc::default(),
+            agreement: Rc::new(Agreement::new(&env)),
             targets: RefCell::default(),
             calls: Semaphore::new(CALLS_MAX),
             env,
@@ -124,6 +132,15 @@ impl Manager {
         }
         core.tasks.spawn("scrape-files", &self.files, async |files| files.watch().await);
         core.tasks.spawn("scrape-standby", &self.standby, async |standby| standby.run().await);
+        if self.env.config().discovery.is_cluster() {
+            let owners = Rc::clone(&self.owners);
+            core.tasks.spawn_until_stop("scrape-agreement", &self.agreement, async move |jobs| {
+                loop {
+                    time::tick(COMPARED_EVERY).await;
+                    jobs.compare(&owners.known_division()).await;
+                }
+            });
+        }
 
         let mut running = BTreeMap::new();
         let mut targets = None;
@@ -148,6 +165,9 @@ impl Manager {
                 moved_ms = self.env.uptime_ms();
             }
             if division.as_ref() != Some(&next) {
+                if division.as_ref().is_none_or(|last| last.is_distributed != next.is_distributed) {
+                    self.summarize(&running, next.is_distributed).await;
+                }
                 self.assign(all.clone(), division.insert(next).clone(), moved_ms).await;
             }
             targets = Some(all);
@@ -181,7 +201,8 @@ impl Manager {
             let mut own = Vec::new();
             for config in &job.discoveries {
                 let known = sources.iter().find(|source| source.config == *config).cloned();
-                own.push(known.unwrap_or_else(|| Source::start(&self.env, config, &self.changed)));
+                let start = || self.discoverer.start(config, Sought::Targets, &self.changed);
+                own.push(known.unwrap_or_else(start));
             }
             sources.extend_from_slice(&own);
             let pool = self.env.offload(move || compile(&job)).await;
@@ -226,9 +247,7 @@ impl Manager {
                 job.since_ms = self.env.uptime_ms();
             }
 
-            let lists = Vec::from_iter(
-                job.sources.iter().flat_map(|source| source.found.borrow().clone().into_values()),
-            );
+            let lists = Vec::from_iter(job.sources.iter().flat_map(|source| source.lists()));
             let pool = Arc::clone(&job.pool);
             let before = self.targets.borrow().get(name).cloned();
             let relabel = move || {
@@ -265,6 +284,7 @@ impl Manager {
 
         let collect = move || {
             let all = by_job.iter().flat_map(|(targets, ..)| &targets.active);
+            let twins = Arc::new(find_twins(all.clone()));
             let by_id = all.map(|target| (target.id, Arc::clone(target)));
             let for_rules =
                 by_job.iter().flat_map(|&(ref targets, since_ms, previous_interval_ms)| {
@@ -279,6 +299,7 @@ impl Manager {
                 });
             AllTargets {
                 by_id: Arc::new(by_id.collect()),
+                twins,
                 for_rules: Arc::new(for_rules.chain(undiscovered).collect()),
                 is_discovering,
                 replaced_ms,
@@ -294,9 +315,22 @@ impl Manager {
         all
     }
 
+    /// Prepares the comparison with the jobs of other nodes.
+    async fn summarize(&self, running: &BTreeMap<String, RunningJob>, is_distributed: bool) {
+        if !self.env.config().discovery.is_cluster() {
+            return;
+        }
+
+        let with_job = |(name, targets): (&String, &Arc<Targets>)| {
+            (Arc::clone(&running[name].pool.job), Arc::clone(targets))
+        };
+        let jobs = Vec::from_iter(self.targets.borrow().iter().map(with_job));
+        self.agreement.set_jobs(jobs, is_distributed).await;
+    }
+
     /// `moved_ms` is the uptime at which the nodes that scrape have last changed.
     async fn assign(&self, all: AllTargets, division: Division, moved_ms: i64) {
-        let AllTargets { by_id: targets, for_rules, is_discovering, replaced_ms } = all;
+        let AllTargets { by_id: targets, twins, for_rules, is_discovering, replaced_ms } = all;
         let scraping = Scraping { targets: for_rules, resumed_ms: moved_ms, is_discovering };
         let port = &self.env.core.port;
         let growth = Arc::clone(&self.env.assignment.borrow().growth);
@@ -316,6 +350,7 @@ impl Manager {
                 Arc::new(Assignment {
                     jobs,
                     targets,
+                    twins,
                     by_core,
                     of_peers,
                     growth,
@@ -349,16 +384,35 @@ impl Manager {
     #[boxed]
     pub async fn handle(&self, call: ScrapeCall) -> Result<Vec<u8>, ApiError> {
         let _permit = self.calls.acquire(1).await;
-        let mut of_peers = Vec::new();
-        if let Some(others) = (self.env.core.others)() {
-            of_peers = others.call_all(|| PeerRequest::List(call.clone()).encode()).await;
+        if let ScrapeCall::RelabelSteps { pool, labels } = &call {
+            if let Some(response) = self.relabel_steps(pool, labels).await {
+                return response;
+            }
+
+            // A coordinator lists the targets of jobs that only its peers have.
+            let of_peer = self.ask_peers(&call).await.into_iter().find_map(|(_, body)| body);
+            return of_peer.ok_or_else(|| {
+                ApiError::bad_parameter("scrapePool", "no node with this job accepts the labels")
+            });
         }
 
-        let of_peers = Vec::from_iter(
-            of_peers.into_iter().map(|one| (one.node, one.result.ok().map(|json| json.bytes))),
-        );
+        let of_peers = self.ask_peers(&call).await;
         let snapshot = self.snapshot().await;
         self.env.offload(move || listing::respond(&call, &snapshot, &of_peers)).await
+    }
+
+    /// Each other node with its response, if it has one.
+    async fn ask_peers(&self, call: &ScrapeCall) -> Vec<(Arc<str>, Option<Vec<u8>>)> {
+        let Some(others) = (self.env.core.others)() else { return Vec::new() };
+        let all = others.call_all(|| PeerRequest::List(call.clone()).encode()).await;
+        all.into_iter().map(|one| (one.node, one.result.ok().map(|json| json.bytes))).collect()
+    }
+
+    /// `None` unless this node has the job.
+    async fn relabel_steps(&self, pool: &str, labels: &str) -> Option<Result<Vec<u8>, ApiError>> {
+        let job = self.jobs().all.into_iter().find(|job| job.name == pool)?;
+        let labels = labels.to_owned();
+        Some(self.env.offload(move || relabel_steps::respond(&job, &labels)).await)
     }
 
     /// Responds to the request of another node.
@@ -369,6 +423,12 @@ impl Manager {
     ) -> Result<Document, RpcError> {
         let bytes = match serde_json::from_slice(&bytes).map_err(RpcError::handler)? {
             PeerRequest::Poll => self.owners.encode_candidacy(),
+            PeerRequest::Jobs(hash) => self.agreement.respond(hash).await,
+            PeerRequest::List(ScrapeCall::RelabelSteps { pool, labels }) => {
+                let steps = self.relabel_steps(&pool, &labels).await;
+                let steps = steps.ok_or_else(|| RpcError::handler("the job is unknown"))?;
+                steps.map_err(|error| RpcError::handler(error.message))?
+            }
             PeerRequest::List(call) => {
                 let snapshot = self.snapshot().await;
                 let listed = self.env.offload(move || listing::for_peer(&call, &snapshot)).await;

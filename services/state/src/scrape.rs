@@ -26,6 +26,8 @@ pub enum ScrapeMessage {
     Reload(ReplyTo<Result<bool, String>>),
     /// Return the jobs that are in force.
     Jobs(ReplyTo<Jobs>),
+    /// Record that the stop of the node loses so many scrapes.
+    Lost(u64, ReplyTo<()>),
 }
 
 /// A job with its compiled rules.
@@ -60,6 +62,9 @@ pub struct Assignment {
     pub jobs: BTreeSet<String>,
     /// All that it has discovered, whichever node owns them.
     pub targets: Arc<BTreeMap<u64, Arc<Target>>>,
+    /// The targets whose labels another one has too, each with the time within which all of those
+    /// are scraped.
+    pub twins: Arc<BTreeMap<u64, Duration>>,
     /// For each core, the targets that it scrapes.
     pub by_core: Vec<BTreeSet<u64>>,
     /// The targets that other storage nodes had discovered when they last responded.

@@ -8,8 +8,8 @@ use super::description::{Description, all_tenants, per_tenant, write};
 use super::params::{
     AT, BY_GLOB, CSV, ENTRIES, EVALUATION, EXPORT, EXPRESSIONS, EXTRA, FETCH, FILTER, FROM_UNTIL,
     GLOB, GROUPS, HEAD, ID, JSON_STYLE, LIMIT, MATCH, NODES, OBJECT, Params, QUERY, RANGE, RELABEL,
-    RULE_FILTER, SAMPLED, SEARCH, STEP, TAG_PREFIX, TAG_VALUES, TAGGED, TARGET_FILTER,
-    TARGET_METADATA, TARGETS, TENANT, TENANT_NAME,
+    RELABEL_STEPS, RULE_FILTER, SAMPLED, SEARCH, STEP, TAG_PREFIX, TAG_VALUES, TAGGED,
+    TARGET_FILTER, TARGET_METADATA, TARGETS, TENANT, TENANT_NAME,
 };
 use crate::api::{AdminRoute, FindKind, GraphiteEndpoint, RuleKind, RulesRoute, SyntaxView};
 use crate::message::Method;
@@ -122,6 +122,7 @@ pub(super) enum StatusEndpoint {
     Dump,
     Targets,
     TargetMetadata,
+    RelabelSteps,
     ScrapePools,
 }
 
@@ -288,6 +289,7 @@ pub(super) static TABLE: &[Entry] = &[
     status("/api/v1/features", GET, READ, StatusEndpoint::Features),
     status("/api/v1/targets", GET, READ, StatusEndpoint::Targets),
     status("/api/v1/targets/metadata", GET, READ, StatusEndpoint::TargetMetadata),
+    status("/api/v1/targets/relabel_steps", GET, READ, StatusEndpoint::RelabelSteps),
     status("/api/v1/scrape_pools", GET, READ, StatusEndpoint::ScrapePools),
     prefixed("/api/v1/alertmanagers", GET, READ, Kind::Ruler(RulerEndpoint::Alertmanagers)),
     prefixed("/api/v1/notifications", GET, READ, Kind::Nothing),
@@ -639,6 +641,9 @@ fn about_status(endpoint: StatusEndpoint) -> Description {
         StatusEndpoint::Targets => per_tenant("status", "Lists scrape targets.", &[TARGET_FILTER]),
         StatusEndpoint::TargetMetadata => {
             per_tenant("status", "Lists the metadata of scrape targets.", &[TARGET_METADATA])
+        }
+        StatusEndpoint::RelabelSteps => {
+            per_tenant("status", "Shows how a job relabels a target.", &[RELABEL_STEPS])
         }
         StatusEndpoint::ScrapePools => per_tenant("status", "Lists the scrape jobs.", &[]),
     }
