@@ -1,13 +1,11 @@
 //! The settings of recording and alerting rules, under the keys that Prometheus has for them.
 
 mod alertmanagers;
-mod glob;
 #[cfg(test)]
 mod tests;
 
 pub use alertmanagers::{AlertmanagerConfig, alerts_url};
 pub(super) use alertmanagers::{KEY as ALERTMANAGERS, print_alertmanagers, read_alertmanagers};
-pub use glob::expand_glob;
 
 use super::findings::bad_value;
 use super::rules::items;

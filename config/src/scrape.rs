@@ -12,9 +12,9 @@ pub use client::{Assertion, HttpClient, OAuth2};
 pub use discovery::{Discovery, DnsConfig, DnsKind, TargetGroup};
 pub use job::{Job, Limits, is_legacy_name};
 
+use crate::globs::expand_glob;
 use crate::prometheus::{NO_FAILURE_LOG, duration};
 use crate::quoting::json;
-use crate::ruler::expand_glob;
 use crate::sites::connection::HIDDEN;
 use crate::sites::fields::Fields;
 use crate::yaml::{self, Entry, Node, Tree};

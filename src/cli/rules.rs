@@ -5,7 +5,7 @@ mod recording;
 
 use super::args::{Invocation, UsageError};
 use super::{Outcome, print};
-use m3_config::ruler::expand_glob;
+use m3_config::expand_glob;
 use m3_io::blocking;
 use m3_metric::go_regex::{Anchor, Captures, Regex};
 use m3_ruler::file::{FileError, Group, find_duplicates, parse_file};

@@ -1,9 +1,8 @@
 //! Prometheus' keys for rules load as they are, and mistakes in them name their line.
 
-use super::expand_glob;
 use crate::scrape::{Discovery, DnsKind};
 use crate::{Config, ConfigError, Login, Secret, Sources};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const PROMETHEUS: &str = "\
 global: {evaluation_interval: 15s, rule_query_offset: 0s, external_labels: {dc: eu}}
@@ -77,16 +76,6 @@ fn a_mistake_names_its_line() {
         let error = load(&PROMETHEUS.replace(right, wrong)).unwrap_err().to_string();
         assert!(error.contains(&format!("c.yml:{line}:")), "{error}");
     }
-}
-
-#[test]
-fn any_part_of_a_pattern_may_have_wildcards() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let expand = |pattern| expand_glob(&root.join(pattern)).unwrap();
-    assert_eq!(expand("s?c/*/glob.rs"), [root.join("src/ruler/glob.rs")]);
-    assert_eq!(expand("src/ruler/[^at]*.rs"), [root.join("src/ruler/glob.rs")]);
-    assert_eq!(expand("missing.yml"), [root.join("missing.yml")]);
-    assert!(expand("missing/*.yml").is_empty());
 }
 
 #[test]

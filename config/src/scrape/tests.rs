@@ -140,8 +140,8 @@ fn the_digest_of_a_job_leaves_out_what_may_differ_between_nodes() {
     let digest = |directory: &str, keys: &str| {
         let files = vec![std::path::Path::new(directory).join("p.yml")];
         let text = format!("scrape_configs: [{{job_name: j, {keys}}}]");
-        let sources = crate::Sources { files, ..crate::Sources::default() };
-        let config = crate::Config::load(&sources, |_| None, |_| Ok(text.clone())).unwrap();
+        let sources = Sources { files, ..Sources::default() };
+        let config = Config::load(&sources, |_| None, |_| Ok(text.clone())).unwrap();
         config.scrape.jobs.all[0].digest()
     };
     let files = "file_sd_configs: [{files: [t.json]}]";

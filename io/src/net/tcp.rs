@@ -326,7 +326,7 @@ impl TcpStream {
             return Err(context(io::ErrorKind::Unsupported.into()));
         }
 
-        // The connection is established at once or never, but the path may be on a mount that hangs.
+        // The connection is established at once or never, but the path's mount may hang.
         let address = SockAddr::unix(path).map_err(context)?;
         let connect = move || {
             let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;

@@ -1,5 +1,7 @@
 //! What core 0 knows of all rule groups, and the assignments that it sends to the cores.
 
+mod discovery;
+
 use crate::alertmanagers::Found;
 use crate::backend::Environment;
 use crate::candidacy::Candidacy;

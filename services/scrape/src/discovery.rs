@@ -7,7 +7,7 @@ use crate::client::{Client, Connections, Request};
 use crate::environment::Environment;
 use crate::error::ScrapeError;
 use crate::scheduler::Scheduler;
-use m3_config::ruler::expand_glob;
+use m3_config::expand_glob;
 use m3_config::scrape::{Discovery, DnsConfig, DnsKind, TargetGroup};
 use m3_config::watch::{Rejection, WatchedFile};
 use m3_http::client::Url;
@@ -107,7 +107,7 @@ impl Discoverer {
         let changed = Rc::clone(changed);
         spawn(async move {
             let stopped = race(this.stop.closed(), env.core.stop.closed());
-            race(stopped, this.run(&env, &name, interval, &changed)).await;
+            race(stopped, Box::pin(this.run(&env, &name, interval, &changed))).await;
             this.report(&env, &name, None);
         });
         source

@@ -2,8 +2,8 @@
 
 use crate::environment::Environment;
 use m3_config::Reloaded;
+use m3_config::expand_glob;
 use m3_config::read_file;
-use m3_config::ruler::expand_glob;
 use m3_config::scrape::Jobs;
 use m3_config::watch::{Rejection, WatchedFile, poll_file};
 use m3_io::external::{self, FILE_TIMEOUT};

@@ -37,13 +37,15 @@ fn everything_is_served_below_the_path_of_the_external_url_and_at_the_root() {
     for prefix in ["/prometheus", "/metrics", "/eu/prom"] {
         // Only a request that is known to be an import may exceed the limit.
         let file = json!({ "http": { "bodyBytesMax": 1024 } });
-        let lines = "# comment\n".repeat(200) + "a 7\n";
+        let line =
+            json!({ "metric": { "__name__": "a" }, "values": [7], "timestamps": [now_ms()] });
+        let lines = format!("{line}\n").repeat(50);
         let node = start_with(&file, &[&format!("--web.external-url=https://a{prefix}/")]);
         let client = &mut node.client();
         let page = client.get("/").expect(200).text();
 
         for base in [prefix, ""] {
-            let import = format!("{base}/api/v1/import/prometheus");
+            let import = format!("{base}/api/v1/import");
             assert!(client.send("POST", &import, &[], lines.as_bytes()).status < 300, "{import}");
             assert_eq!(
                 data(client, &format!("{base}/api/v1/query?query=a"))["result"][0]["value"][1],

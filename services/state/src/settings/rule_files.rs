@@ -1,6 +1,6 @@
 //! Reads the rule files: at the start, and again on a helper thread while the node runs.
 
-use m3_config::ruler::expand_glob;
+use m3_config::expand_glob;
 use m3_io::blocking;
 use m3_ruler::file::{FileError, Group, Parsed, parse_file};
 use m3_ruler::limits::FILE_BYTES_MAX;

@@ -85,7 +85,7 @@ impl Wal {
             read_bytes: 0,
         };
 
-        // The segments after a damaged one are read too, and the first error is reported at the end.
+        // The segments after a damaged one are read too. The first error is reported at the end.
         let mut damage = None;
         let in_order = self.in_order.iter().map(|one| (one, Some(self.start_ms)));
         for (segment, start_ms) in in_order.chain(self.out_of_order.iter().map(|one| (one, None))) {

@@ -1,4 +1,4 @@
-//! Finds the files that a pattern of `rule_files` names.
+//! Finds the files that a pattern names, as in `rule_files` and `file_sd_configs`.
 
 use glob::Pattern;
 use m3_io::{blocking, external};
@@ -47,4 +47,19 @@ fn matches_in(directory: &Path, names: &Pattern) -> io::Result<Vec<PathBuf>> {
         glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
     let matching = entries.iter().filter(|entry| names.matches_with(&entry.name, options));
     Ok(matching.map(|entry| directory.join(&entry.name)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_part_of_a_pattern_may_have_wildcards() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let expand = |pattern| expand_glob(&root.join(pattern)).unwrap();
+        assert_eq!(expand("s?c/*/alertmanagers.rs"), [root.join("src/ruler/alertmanagers.rs")]);
+        assert_eq!(expand("src/ruler/[^ab]*.rs"), [root.join("src/ruler/tests.rs")]);
+        assert_eq!(expand("missing.yml"), [root.join("missing.yml")]);
+        assert!(expand("missing/*.yml").is_empty());
+    }
 }
