@@ -30,7 +30,15 @@ pub fn about_unused(config: &Config) -> Vec<String> {
     });
 
     let unread = unread_file(config).map(|file| format!("the node ignores {file}"));
-    let lines = [config.unsupported_keys_line(), config.unfollowed_flags_line(), unread];
+    let is_forwarded =
+        config.import_prometheus.is_some() && !config.sites.forwarding.targets.is_empty();
+    let forwarded = is_forwarded.then(|| {
+        "the history of --import.prometheus is forwarded like all samples. If the target has it \
+         already, add the forwarding after the import"
+            .to_owned()
+    });
+
+    let lines = [config.unsupported_keys_line(), config.unfollowed_flags_line(), unread, forwarded];
     lines.into_iter().flatten().chain(missing).collect()
 }
 

@@ -636,8 +636,21 @@ impl Config {
 
     /// The labels that federation adds to the series that lack them.
     pub fn federated_labels(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.federated_labels_with(&self.scrape.jobs)
+    }
+
+    /// Whether federation would add other labels after a start with these jobs.
+    #[must_use]
+    pub fn changes_federation(&self, jobs: &scrape::Jobs) -> bool {
+        self.federated_labels().ne(self.federated_labels_with(jobs))
+    }
+
+    fn federated_labels_with(
+        &self,
+        jobs: &scrape::Jobs,
+    ) -> impl Iterator<Item = (&String, &String)> {
         // Senders have added their own labels, and the series of other sites are not this one's.
-        let is_prometheus = self.scrape.jobs.is_configured && self.sites.remotes.is_empty();
+        let is_prometheus = jobs.is_configured && self.sites.remotes.is_empty();
         let mode = self.federation_labels.as_str();
         let adds = mode == "always" || mode == "auto" && is_prometheus;
         self.external_labels

@@ -160,7 +160,7 @@ impl Job {
     }
 }
 
-/// The order of the keys in a map does not matter, and neither does a key without a value.
+/// The order of keys and of targets does not matter, and neither does a key without a value.
 fn digest_of(key: &str, value: &Json) -> u32 {
     let is_local = |name: &str| {
         !matches!(key, "labels" | "params")
@@ -170,6 +170,11 @@ fn digest_of(key: &str, value: &Json) -> u32 {
         Json::Object(entries) => {
             let shared = entries.iter().filter(|(name, value)| !is_local(name) && !value.is_null());
             shared.map(|(name, value)| digest_of(name, value)).fold(0, u32::wrapping_add)
+        }
+        Json::Array(items)
+            if key == "targets" || key.ends_with("_sd_configs") || key == "static_configs" =>
+        {
+            items.iter().map(|item| digest_of("", item)).fold(0, u32::wrapping_add)
         }
         Json::Array(items) => {
             items.iter().fold(0, |seed, item| murmur3_32(seed, &digest_of("", item).to_le_bytes()))

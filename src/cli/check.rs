@@ -12,8 +12,8 @@ use super::node::{StartError, check_cpus};
 use super::{Outcome, show, warn};
 use crate::node::{OverridesError, check_import, check_overrides};
 use crate::{data_dir, start_warnings};
-use m3_config::Config;
 use m3_config::scrape::Discovery;
+use m3_config::{Config, Connection};
 use m3_io::{external, log};
 use m3_state::settings::Settings;
 use std::error::Error;
@@ -25,9 +25,9 @@ const FILES_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A mistake in a file that the node reloads.
 #[derive(Debug, thiserror::Error)]
 enum FileError {
-    #[error("job {0:?}: {1}")]
+    /// Like the next, with the job or the entry of Alertmanagers that names the file.
+    #[error("{0}: {1}")]
     Credentials(String, m3_remotes::CredentialsError),
-    /// With the job or the entry of Alertmanagers that names the file.
     #[error("{0}: {1}")]
     Targets(String, String),
     #[error(transparent)]
@@ -43,7 +43,11 @@ struct Findings {
 }
 
 impl Findings {
-    fn check_discoveries(&mut self, owner: &str, discoveries: &[Discovery]) {
+    fn check(&mut self, owner: &str, connection: &Connection, discoveries: &[Discovery]) {
+        if let Err(why) = m3_remotes::check_credentials(connection) {
+            self.errors.push(FileError::Credentials(owner.to_owned(), why));
+        }
+
         for discovery in discoveries {
             let Discovery::Files(pattern) = discovery else { continue };
             match m3_scrape::check_files(pattern) {
@@ -118,15 +122,11 @@ fn check_settings(config: &Config) -> Result<Vec<String>, Box<dyn Error>> {
 fn check_files(config: &Config) -> Findings {
     let mut findings = Findings::default();
     for job in &config.scrape.jobs.all {
-        let name = &job.name;
-        if let Err(why) = m3_remotes::check_credentials(&job.client.connection) {
-            findings.errors.push(FileError::Credentials(name.clone(), why));
-        }
-        findings.check_discoveries(&format!("job {name:?}"), &job.discoveries);
+        findings.check(&format!("job {:?}", job.name), &job.client.connection, &job.discoveries);
     }
     for (entry, number) in config.ruler.alertmanagers().iter().zip(1..) {
         let owner = format!("alerting.alertmanagers, entry {number}");
-        findings.check_discoveries(&owner, &entry.discoveries);
+        findings.check(&owner, &entry.connection(), &entry.discoveries);
     }
 
     match check_overrides(config) {

@@ -3,12 +3,16 @@
 use crate::tree::{Entry, Node, Tree};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use granit_parser::{Event, Parser, ScalarStyle, StrInput, options};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 
 /// What a node costs besides its text.
 pub const NODE_BYTES: usize = 64;
+
+/// The bytes that are parsed again for comments without a space before them.
+const REPEATED_BYTES_MAX: usize = 4 << 20;
 
 /// Aliases count against these as if they were copies.
 #[derive(Clone, Copy)]
@@ -33,6 +37,8 @@ pub struct Document {
 pub struct Error {
     pub line: usize,
     pub kind: ErrorKind,
+    /// The byte at which the syntax is wrong.
+    offset: Option<usize>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +55,7 @@ pub enum ErrorKind {
 
 impl ErrorKind {
     const fn at(self, line: usize) -> Error {
-        Error { line, kind: self }
+        Error { line, kind: self, offset: None }
     }
 }
 
@@ -65,16 +71,40 @@ impl Document {
 /// Parses the first document of `text`. `file` is only recorded in the tree.
 pub fn parse(file: &Path, text: &str, limits: Limits) -> Result<Document, Error> {
     assert!(limits.depth < u8::MAX.into(), "heights fit into a byte");
+    let mut text = Cow::Borrowed(text.trim_start_matches('\u{feff}'));
+    let mut repeated_bytes = 0;
+
+    // Go's parser takes `[a]#comment`. Only an error tells such a place from one in a string.
+    loop {
+        let error = match parse_strictly(file, &text, limits) {
+            Err(error) => error,
+            document => return document,
+        };
+        repeated_bytes += text.len();
+        match error.offset.filter(|at| is_attached_comment(&text, *at)) {
+            Some(at) if repeated_bytes <= REPEATED_BYTES_MAX => text.to_mut().insert(at, ' '),
+            _ => return Err(no_break_space(&text, &error).unwrap_or(error)),
+        }
+    }
+}
+
+fn is_attached_comment(text: &str, offset: usize) -> bool {
+    text.split_at_checked(offset).is_some_and(|(before, rest)| {
+        before.ends_with([']', '}', '\'', '"']) && rest.starts_with('#')
+    })
+}
+
+fn parse_strictly(file: &Path, text: &str, limits: Limits) -> Result<Document, Error> {
     // The parser limits consecutive comments that it reports, and whole rules get commented out.
     let options = options! { emit_comments: false };
     let mut loader = Loader {
         file: file.into(),
-        events: Parser::new_from_str_with_options(text.trim_start_matches('\u{feff}'), options),
+        events: Parser::new_from_str_with_options(text, options),
         anchors: BTreeMap::new(),
         size: Size::default(),
         limits,
     };
-    loader.document().map_err(|error| no_break_space(text, &error).unwrap_or(error))
+    loader.document()
 }
 
 /// Text from a web page may have a no-break space where YAML needs a space. Nobody can see it, and
@@ -122,7 +152,8 @@ impl Loader<'_> {
         while let Some(event) = self.events.next() {
             let (event, span) = event.map_err(|error| {
                 let reason = format!("{} in column {}", error.info(), error.marker().col() + 1);
-                ErrorKind::Syntax(reason).at(error.marker().line())
+                let offset = error.marker().byte_offset();
+                Error { offset, ..ErrorKind::Syntax(reason).at(error.marker().line()) }
             })?;
             let line = span.start.line();
             self.check_limits(depth, line)?;

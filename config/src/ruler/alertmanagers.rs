@@ -60,7 +60,10 @@ pub fn alerts_url(scheme: &str, address: &str, path: &str) -> Result<Url, UrlErr
     if address.contains(['/', '@', '?', '#']) {
         return Err(UrlError::Host);
     }
-    format!("{scheme}://{address}/{}", path.trim_start_matches('/')).parse()
+
+    // As in Go, an address without a host stands for this machine.
+    let host = if address.starts_with(':') { "localhost" } else { "" };
+    format!("{scheme}://{host}{address}/{}", path.trim_start_matches('/')).parse()
 }
 
 impl AlertmanagerConfig {
@@ -95,6 +98,11 @@ impl AlertmanagerConfig {
     #[must_use]
     pub fn proxy_of(&self, url: &Url) -> Option<&Url> {
         self.client.as_ref()?.proxy_of(url)
+    }
+
+    #[must_use]
+    pub fn follows_redirects(&self) -> bool {
+        self.client.as_ref().is_none_or(|client| client.follows_redirects)
     }
 
     #[must_use]

@@ -26,6 +26,10 @@ pub(crate) const KEYS: &[&str] = &[
     "tls_config",
 ];
 
+/// Go sends these to no other host after a redirect.
+const SENSITIVE_HEADERS: [&str; 5] =
+    ["cookie", "cookie2", "proxy-authenticate", "proxy-authorization", "www-authenticate"];
+
 #[derive(Clone, Debug, PartialEq)]
 pub struct HttpClient {
     pub connection: Connection,
@@ -49,7 +53,8 @@ impl HttpClient {
             let domain = domain.and_then(|domain| domain.split(':').next());
             domain.is_some_and(|domain| domain.eq_ignore_ascii_case(url.host()))
         };
-        let entries = exceptions.split([',', ' ']).filter(|entry| !is_only_below(entry));
+        let entries = exceptions.split(',').flat_map(str::split_whitespace);
+        let entries = entries.filter(|entry| !is_only_below(entry));
         let exceptions = Vec::from_iter(entries).join(",");
 
         let env =
@@ -132,6 +137,10 @@ fn read_headers(headers: &Fields<'_>, connection: &mut Connection) -> Result<(),
         for value in [header.texts("values")?, header.texts("secrets")?].concat() {
             check_value(headers, name, &value)?;
             connection.headers.push((name.clone(), value));
+        }
+        if !SENSITIVE_HEADERS.iter().any(|sensitive| name.eq_ignore_ascii_case(sensitive)) {
+            let values = header.texts("values")?.into_iter();
+            connection.public_headers.extend(values.map(|value| (name.clone(), value)));
         }
         for file in header.list("files")? {
             connection.header_files.push((name.clone(), file.directory().join(file.describe())));

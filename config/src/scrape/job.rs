@@ -298,12 +298,16 @@ impl Job {
         let all = Inherited { own, globals };
         let (interval, timeout) = all.interval_and_timeout()?;
         let fallback = all.word("fallback_scrape_protocol", &PROTOCOLS.map(|(name, _)| name))?;
+        // As in Prometheus, an empty path is the root.
+        let has_path = own.entries().iter().any(|entry| entry.key == "metrics_path");
+        let default_path = if has_path { "" } else { "/metrics" };
+
         Ok(Self {
             name: name.to_owned(),
             interval,
             timeout,
             scheme: all.word("scheme", &["http", "https", "HTTP", "HTTPS"])?.unwrap_or("http"),
-            metrics_path: own.text("metrics_path")?.unwrap_or("/metrics").to_owned(),
+            metrics_path: own.text("metrics_path")?.unwrap_or(default_path).to_owned(),
             params,
             client: HttpClient::read(own, env)?,
             accept: all.accept()?,

@@ -148,6 +148,9 @@ fn the_digest_of_a_job_leaves_out_what_may_differ_between_nodes() {
     let usual = digest("/a", &format!("{files}, scheme: https, bearer_token_file: token"));
     assert_eq!(digest("/b", &format!("scheme: https, proxy_url: 'http://p', {files}")), usual);
 
+    let listing = |targets| digest("/a", &format!("static_configs: [{{targets: {targets}}}]"));
+    assert_eq!(listing("[a, b]"), listing("[b, a]"));
+
     let others = [
         "scheme: https",
         "scrape_interval: 20s",
@@ -160,4 +163,17 @@ fn the_digest_of_a_job_leaves_out_what_may_differ_between_nodes() {
     ];
     let digests = others.iter().map(|keys| digest("/a", keys)).chain([usual]);
     assert_eq!(std::collections::BTreeSet::from_iter(digests).len(), others.len() + 1);
+}
+
+#[test]
+fn comments_need_no_space_and_exceptions_of_a_proxy_may_have_line_breaks() {
+    let text = "scrape_configs:\n- job_name: 'j]#é'#c\n  proxy_url: http://p\n  no_proxy: \"a,\\n\\tb\"\n  \
+                static_configs: [{targets: [a]}]#c\n";
+    let sources = Sources { files: vec!["p.yml".into()], ..Sources::default() };
+    let config = Config::load(&sources, |_| None, |_| Ok(text.to_owned())).unwrap();
+
+    let job = &config.scrape.jobs.all[0];
+    let has_proxy = |url: &str| job.client.proxy_of(&url.parse().unwrap()).is_some();
+    assert_eq!(job.name, "j]#é");
+    assert_eq!(["http://a", "http://b", "http://c"].map(has_proxy), [false, false, true]);
 }

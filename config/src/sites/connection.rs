@@ -66,6 +66,8 @@ pub(crate) const PROMETHEUS: Names = Names {
 pub struct Connection {
     /// Valid names and values. The values may be secrets.
     pub headers: Vec<(String, String)>,
+    /// Those of them that are not declared as secrets, and follow a redirect to another host.
+    pub public_headers: Vec<(String, String)>,
     /// Headers whose values are in files.
     pub header_files: Vec<(String, PathBuf)>,
     pub login: Option<Login>,
@@ -175,7 +177,8 @@ impl Connection {
     /// The settings for a server that must get neither the login nor the headers.
     #[must_use]
     pub fn without_credentials(&self) -> Self {
-        Self { headers: Vec::new(), header_files: Vec::new(), login: None, ..self.clone() }
+        let headers = self.public_headers.clone();
+        Self { headers, header_files: Vec::new(), login: None, ..self.clone() }
     }
 
     pub(super) fn choose_proxies<'a>(

@@ -160,7 +160,8 @@ impl ResponseReader {
 
         self.framing = match (&codings[..], &lengths[..]) {
             _ if matches!(status, 204 | 304) => Framing::Length(0),
-            ([], []) => Framing::UntilClose,
+            // HTTP/1.0 has no chunks. A proxy may have copied the header.
+            (_, []) if codings.is_empty() || is_1_0 => Framing::UntilClose,
             (_, [length]) if codings.is_empty() || is_1_0 => {
                 Framing::Length(read_length(length.as_bytes())?)
             }

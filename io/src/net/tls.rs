@@ -92,7 +92,7 @@ impl Acceptor {
         let provider = Arc::new(options.provider()?);
         let chain = certificates_of("cert", &options.certificates)?;
         let own = chain[0].clone();
-        let not_after = certificate::not_after(&own).map(Arc::from);
+        let not_after = certificate::validity(&own).map(|valid| Arc::from(valid.end().as_str()));
         let key = key_of(&options.key)?;
         let certified = CertifiedKey::from_der(chain, key, &provider);
         let certified = certified.map_err(|error| explain::of_pair(&error))?;

@@ -179,12 +179,14 @@ impl CredentialsCache {
     }
 }
 
-/// The text of a secret that is not sent in a header, as Prometheus reads it.
+/// The text of a secret that is not sent in a header, as Prometheus reads it. A file that is
+/// unreadable now has its last contents.
 pub async fn read_secret(secret: &Secret) -> Result<String, CredentialsError> {
     match secret {
         Secret::Text(text) => Ok(text.clone()),
         Secret::File(path) => {
-            let bytes = external::read_file(path, FILE_BYTES_MAX).await;
+            let bytes = external::read_and_keep(path, FILE_BYTES_MAX).await;
+            let bytes = bytes.or_else(|reason| external::last_contents(path).ok_or(reason));
             let bytes = bytes.map_err(|reason| unreadable(path, reason))?;
             Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
         }
@@ -192,11 +194,13 @@ pub async fn read_secret(secret: &Secret) -> Result<String, CredentialsError> {
 }
 
 /// Reads the files of `connection` ahead of a request, which can then do without them.
-pub async fn prepare(connection: &Connection) {
+pub async fn prepare(connection: &Connection) -> Result<(), CredentialsError> {
+    let mut result = Ok(());
     for path in paths(connection) {
-        // The request reports an error.
-        let _ = external::read_and_keep(path, FILE_BYTES_MAX).await;
+        let read = external::read_and_keep(path, FILE_BYTES_MAX).await;
+        result = result.and(read.map(drop).map_err(|reason| unreadable(path, reason)));
     }
+    result
 }
 
 /// Validates the files that `connection` names, before the cores start.

@@ -90,7 +90,8 @@ fn may_be_rejection(sent: &Result<ClientResponse<'_>, ClientError>) -> bool {
 async fn keep_prepared(addresses: Vec<String>, credentials: Weak<CredentialsCache>) {
     while let Some(connection) = credentials.upgrade().map(|cache| cache.connection.clone()) {
         join_all(addresses.iter().map(|address| dns::prepare(address))).await;
-        prepare(&connection).await;
+        // A request reports the error.
+        let _ = prepare(&connection).await;
         time::sleep(dns::PREPARE_EVERY).await;
     }
 }

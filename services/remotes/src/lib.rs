@@ -75,7 +75,10 @@ pub struct SiteError {
 
 /// Reads the files that remotes, targets and Alertmanagers name, so that a mistake shows early.
 pub fn check_files(Config { sites, ruler, .. }: &Config) -> Result<(), SiteError> {
-    let alertmanagers = Vec::from_iter(ruler.alertmanagers().iter().map(|one| one.connection()));
+    // As in Prometheus, the password of an Alertmanager may be missing at the start.
+    let alertmanagers = Vec::from_iter(
+        ruler.alertmanagers().iter().map(|one| one.connection().without_credentials()),
+    );
     let numbers: Vec<_> = (1..=alertmanagers.len()).map(|number| number.to_string()).collect();
     let alertmanagers = alertmanagers.iter().zip(&numbers);
     let alertmanagers =

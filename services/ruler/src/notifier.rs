@@ -6,6 +6,7 @@
 
 mod listing;
 mod queue;
+mod server;
 
 use crate::memory::bytes_of;
 use crate::outages::Outages;
@@ -17,16 +18,16 @@ use m3_io::budget::{Budget, Share};
 use m3_io::{Backoff, Gate, Notify, join_all, race, spawn, time};
 use m3_metric::quote::quote;
 use m3_metric::{Labels, LabelsBuilder};
-use m3_remotes::endpoint::{Endpoint, EndpointError, error_message, short_body};
+use m3_remotes::endpoint::short_body;
 use m3_ruler::backend::Notification;
 use m3_ruler::compiled::ALERT_NAME;
 use m3_ruler::expiry::needs_extension;
 use m3_ruler::id::GroupId;
-use m3_scrape::{Authorization, AuthorizationError};
 use m3_state::shared::Shared;
 use m3_status::problems::{Problems, Topic};
 use m3_telemetry::RulerStats;
 use queue::{ALERTS_MAX, Alert, Batch, Queue};
+use server::{SendError, Server};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -45,22 +46,6 @@ const QUEUE_BYTES_MIN: usize = 256 << 10;
 
 /// Indexes of entries in the configuration. Each entry may get other alerts.
 pub(crate) type Entries = BTreeSet<usize>;
-
-#[derive(Debug, thiserror::Error)]
-enum SendError {
-    #[error(transparent)]
-    Endpoint(#[from] EndpointError),
-    #[error(transparent)]
-    Authorization(#[from] AuthorizationError),
-    #[error("no response in {0:?}")]
-    Timeout(Duration),
-    #[error("status {status}: {text}")]
-    Status { status: u16, text: String },
-    #[error("the response has over {0} bytes")]
-    TooLarge(usize),
-    #[error("invalid response: {0}")]
-    Json(#[from] serde_json::Error),
-}
 
 /// Hashes of firing alerts: the entry of the configuration, the labels that it gets, and the labels
 /// that the rule gave.
@@ -100,8 +85,7 @@ pub(crate) struct Notifier {
 struct Alertmanager {
     /// The index of its entry in the configuration, and its endpoint for alerts.
     id: (usize, Url),
-    endpoint: Endpoint,
-    oauth2: Option<Authorization>,
+    server: Server,
     timeout: Duration,
     relabeling: Rules,
     queue: RefCell<Queue>,
@@ -226,6 +210,12 @@ impl Notifier {
         let share = QUEUE_BYTES_MAX.min(self.bytes_max / alertmanagers.len().max(1));
         let is_full = self.budget.is_full();
 
+        // Another node may have discovered the Alertmanagers that this one lacks.
+        let is_found = |entry| alertmanagers.iter().any(|to| to.id.0 == entry);
+        if !alerts.is_empty() && !(0..self.configs.len()).all(is_found) {
+            self.has_failed.store(true, Relaxed);
+        }
+
         for mut alert in alerts {
             let own = hash(&alert.labels);
             let labels = self.with_external_labels(&alert.labels);
@@ -330,13 +320,8 @@ impl Notifier {
 
 impl Alertmanager {
     fn new(id: (usize, Url), config: &AlertmanagerConfig) -> Self {
-        let (_, url) = &id;
-        let mut connection = config.connection();
-        connection.proxies.extend(config.proxy_of(url).map(|proxy| (url.clone(), proxy.clone())));
-
         Self {
-            endpoint: Endpoint::new(std::slice::from_ref(url), &connection),
-            oauth2: config.oauth2().map(Authorization::new),
+            server: Server::new(&id.1, config),
             timeout: config.timeout,
             relabeling: Rules::of_valid(&config.alert_relabeling),
             queue: RefCell::default(),
@@ -355,6 +340,11 @@ impl Alertmanager {
         let url = &self.id.1;
         let subject = self.subject();
         let mut backoff = BACKOFF;
+
+        // Otherwise a missing password would show only with the first alert.
+        if let Err(error) = self.server.prepare().await {
+            problems.note(Topic::Rules, &subject, format!("cannot send alerts to {url}: {error}"));
+        }
 
         loop {
             let Some(mut batch) = self.queue.borrow_mut().batch(time::now()) else {
@@ -447,32 +437,13 @@ impl Alertmanager {
         outcome.unwrap_or(Err(SendError::Timeout(self.timeout)))
     }
 
-    async fn send(&self, request: ClientRequest<'_>) -> Result<ClientResponse<'_>, SendError> {
-        let deadline = time::now().plus(self.timeout);
-        let Some(oauth2) = &self.oauth2 else {
-            return Ok(self.endpoint.send(request, deadline).await?);
-        };
-
-        let token = oauth2.header(deadline).await?;
-        let headers = &[request.headers, &[("Authorization", &token)]].concat();
-        let response = self.endpoint.send(ClientRequest { headers, ..request }, deadline).await?;
-        if response.head.status == 401 {
-            // The token may have been revoked.
-            oauth2.forget();
-        }
-        Ok(response)
-    }
-
     async fn post(&self, body: &str) -> Result<(), SendError> {
         let headers = &[("Content-Type", "application/json")];
         let request = ClientRequest { method: "POST", path: "", headers, body: body.as_bytes() };
-        let mut response = self.send(request).await?;
-
-        let status = response.head.status;
-        if !(200..300).contains(&status) {
-            return Err(SendError::Status { status, text: error_message(&mut response).await });
-        }
-        short_body(&mut response).await;
-        Ok(())
+        let read = async |response: &mut ClientResponse<'_>| {
+            short_body(response).await;
+            Ok(())
+        };
+        self.server.send(request, read).await
     }
 }

@@ -1,12 +1,12 @@
 //! The requests of a job or a discovery, with redirects and OAuth 2.0.
 //!
-//! Always holds: a redirect that is not trusted gets no credentials and none of the configured
-//! headers. The caller bounds the time.
+//! Always holds: a redirect that is not trusted gets no credentials and no secret headers. The
+//! caller bounds the time.
 
 use crate::error::ScrapeError;
 use crate::memory::Allowance;
-use crate::oauth2::Token;
 use crate::redirects::{REDIRECTS_MAX, Redirects};
+use crate::token::Token;
 use m3_config::scrape::HttpClient;
 use m3_http::client::{ClientRequest, ClientResponse, Url};
 use m3_io::time::{self, Monotonic};
@@ -29,7 +29,7 @@ pub(crate) struct Client {
     endpoints: EndpointFactory,
     /// For redirects that get no credentials.
     anonymous: EndpointFactory,
-    token: Token,
+    token: Option<Token>,
 }
 
 /// The connections of one target or discovery, from one request to the next.
@@ -59,7 +59,7 @@ impl Client {
             config: config.clone(),
             endpoints: EndpointFactory::new(&config.connection),
             anonymous: EndpointFactory::new(&config.connection.without_credentials()),
-            token: Token::new(),
+            token: config.oauth2.as_deref().map(Token::new),
         }
     }
 
@@ -70,20 +70,37 @@ impl Client {
         request: &Request<'_>,
         memory: &mut Allowance,
     ) -> Result<Page, ScrapeError> {
-        let mut token = None;
-        if let Some(oauth2) = &self.config.oauth2 {
-            let renewed = Box::pin(self.token.get(oauth2, request.deadline)).await;
-            token = Some(renewed.map_err(|error| ScrapeError::OAuth2(error.into()))?);
-        }
+        let Some(token) = &self.token else {
+            return self.follow(connections, request, None, memory).await;
+        };
 
+        let with_token = async {
+            let header = token.header().await?;
+            let page = self.follow(connections, request, Some(&header), memory).await;
+            if matches!(page, Err(ScrapeError::Status(401 | 403)))
+                && let Some(other) = token.instead_of(&header).await
+            {
+                return self.follow(connections, request, Some(&other), memory).await;
+            }
+            page
+        };
+        Box::pin(with_token).await
+    }
+
+    /// Sends the request, and follows its redirects.
+    async fn follow(
+        &self,
+        connections: &mut Connections,
+        request: &Request<'_>,
+        token: Option<&str>,
+        memory: &mut Allowance,
+    ) -> Result<Page, ScrapeError> {
         let mut redirects = Redirects::new(request.url);
         for _ in 0..REDIRECTS_MAX {
             let is_trusted = redirects.is_trusted();
             let endpoint = self.endpoint(connections, redirects.url(), is_trusted);
             let mut headers = request.headers.to_vec();
-            headers.extend(
-                token.as_deref().filter(|_| is_trusted).map(|value| ("Authorization", value)),
-            );
+            headers.extend(token.filter(|_| is_trusted).map(|value| ("Authorization", value)));
 
             let path = &redirects.url().path_and_query();
             let get = ClientRequest { method: "GET", path, headers: &headers, body: &[] };
@@ -128,10 +145,8 @@ impl Client {
                 status,
                 url: format!("{:.200}", redirects.url().to_string()),
             },
-            401 => {
-                // The token may have been revoked.
-                self.token.forget();
-                ScrapeError::Status(status)
+            502..=504 if self.config.proxy_of(redirects.url()).is_some() => {
+                ScrapeError::Proxy(status)
             }
             _ => ScrapeError::Status(status),
         }

@@ -18,7 +18,7 @@ use m3_status::problems::Topic;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -239,13 +239,26 @@ fn parse_files(contents: &Contents, mut found: Found) -> (Found, Option<String>)
             Ok(groups) => {
                 found.insert(
                     path.clone(),
-                    with_label(groups, "__meta_filepath", &path.to_string_lossy()).into(),
+                    with_label(groups, "__meta_filepath", &clean(path)).into(),
                 );
             }
             Err(why) => error = Some(why),
         }
     }
     (found, error)
+}
+
+/// A path without `.` and `..`, as far as its text tells, which is how Prometheus shows it.
+fn clean(path: &Path) -> String {
+    let mut cleaned = PathBuf::new();
+    for part in path.components().filter(|part| *part != Component::CurDir) {
+        if part == Component::ParentDir && cleaned.file_name().is_some() {
+            cleaned.pop();
+        } else {
+            cleaned.push(part);
+        }
+    }
+    cleaned.to_string_lossy().into_owned()
 }
 
 fn with_label(mut groups: Vec<TargetGroup>, name: &str, value: &str) -> Vec<TargetGroup> {

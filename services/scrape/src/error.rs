@@ -17,17 +17,19 @@ pub(crate) enum ScrapeError {
     Timeout(Duration),
     #[error("server returned HTTP status {0}")]
     Status(u16),
+    #[error("server returned HTTP status {0}, or the proxy did")]
+    Proxy(u16),
     #[error(
         "server returned HTTP status {status}: a redirect has led to {url}, and another host or \
-         plain HTTP gets neither credentials nor http_headers; scrape that URL directly"
+         plain HTTP gets neither credentials nor secret http_headers; scrape that URL directly"
     )]
     Anonymous { status: u16, url: String },
     #[error("stopped after {0} redirects")]
     Redirects(usize),
     #[error("a redirect has an invalid URL: {0}")]
     Location(#[from] UrlError),
-    #[error("oauth2: {0}")]
-    OAuth2(Box<Self>),
+    #[error(transparent)]
+    OAuth2(#[from] TokenError),
     #[error("server returned HTTP status {status}: {code:?}")]
     TokenRejected { status: u16, code: String },
     #[error("the response has no access_token")]
@@ -62,6 +64,11 @@ pub(crate) enum ScrapeError {
     BucketLimit,
 }
 
+/// Why there is no access token.
+#[derive(Debug, thiserror::Error)]
+#[error("oauth2: {0}")]
+pub struct TokenError(pub(crate) Box<ScrapeError>);
+
 impl ScrapeError {
     /// Whether the same request may succeed from another node, with its routes, address and files.
     pub(crate) const fn may_be_local(&self) -> bool {
@@ -71,6 +78,7 @@ impl ScrapeError {
                 | Self::Timeout(_)
                 | Self::Anonymous { .. }
                 | Self::OAuth2(_)
+                | Self::Proxy(_)
                 | Self::Status(401 | 403 | 407)
         )
     }

@@ -11,7 +11,6 @@
 //! the same timestamps. A change of the owner makes no series stale (`handover`).
 
 mod agreement;
-mod authorization;
 mod client;
 mod discovery;
 mod environment;
@@ -35,10 +34,13 @@ mod series;
 mod standby;
 mod targets;
 mod timetable;
+mod token;
 mod write;
 
-pub use authorization::{Authorization, AuthorizationError};
 pub use discovery::{Discoverer, Sought, Source, check_files};
 pub use environment::Context;
+pub use error::TokenError;
 pub use manager::Manager;
+pub use redirects::{REDIRECTS_MAX, Redirects};
 pub use scheduler::Scheduler;
+pub use token::Token;

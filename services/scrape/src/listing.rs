@@ -5,6 +5,7 @@ use crate::owners::Division;
 use crate::targets::{Targets, duration_text};
 use m3_http::api::ApiError;
 use m3_http::api::scrape::ScrapeCall;
+use m3_http::client::Url;
 use m3_index::Matchers;
 use m3_metric::Labels;
 use m3_query::promql::parse_any_selector;
@@ -26,6 +27,8 @@ pub(crate) struct Snapshot {
     /// Of the targets that it owns.
     pub statuses: BTreeMap<u64, Arc<TargetStatus>>,
     pub division: Division,
+    /// The name under which browsers reach this machine.
+    pub host: String,
 }
 
 /// One node's part of a response. The entries are JSON.
@@ -49,13 +52,24 @@ pub(crate) fn labels_json(labels: &Labels) -> Json {
     labels.iter().collect()
 }
 
-fn target_entry(target: &Target, status: &TargetStatus, owner: Option<&str>) -> Json {
+/// The URL of a target for a browser, to which `localhost` is another machine.
+fn global_url(target: &Target, host: &str) -> String {
+    let is_local = |url: &&Url| ["localhost", "127.0.0.1", "::1"].contains(&url.host());
+    let Some(url) = target.url.as_ref().ok().filter(is_local) else {
+        return target.url_text.clone();
+    };
+
+    let scheme = if url.is_tls { "https" } else { "http" };
+    format!("{scheme}://{host}:{}{}", url.port(), url.path_and_query())
+}
+
+fn target_entry(target: &Target, status: &TargetStatus, owner: Option<&str>, host: &str) -> Json {
     json!({
         "discoveredLabels": labels_json(&target.discovered),
         "labels": labels_json(&target.labels),
         "scrapePool": target.pool.job.name,
         "scrapeUrl": target.url_text,
-        "globalUrl": target.url_text,
+        "globalUrl": global_url(target, host),
         "lastError": status.error,
         "lastScrape": status.time.map_or_else(|| NEVER.to_owned(), |time| time.to_string()),
         "lastScrapeDuration": status.duration.as_secs_f64(),
@@ -108,15 +122,20 @@ impl Listing {
 
             for target in targets.active.iter().filter(|_| is_wanted) {
                 let entries = match (call, snapshot.statuses.get(&target.id)) {
-                    (ScrapeCall::Targets { lists_active: true, .. }, Some(status)) => {
-                        listing.encode([target_entry(target, status, Some(&snapshot.division.me))])
-                    }
+                    (ScrapeCall::Targets { lists_active: true, .. }, Some(status)) => listing
+                        .encode([target_entry(
+                            target,
+                            status,
+                            Some(&snapshot.division.me),
+                            &snapshot.host,
+                        )]),
                     (ScrapeCall::Targets { lists_active: true, .. }, None) if has_unowned => {
                         let owner = snapshot.division.owner_of(target.id);
                         listing.encode([target_entry(
                             target,
                             &TargetStatus::default(),
                             owner.as_deref(),
+                            &snapshot.host,
                         )])
                     }
                     (ScrapeCall::Metadata { metric, targets_max, .. }, Some(status))

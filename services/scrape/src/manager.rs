@@ -17,6 +17,7 @@ use m3_coordinator::relabel::RuleConfig;
 use m3_coordinator::rpc::{CallScraper, Document, RpcError};
 use m3_http::api::ApiError;
 use m3_http::api::scrape::ScrapeCall;
+use m3_http::client::Url;
 use m3_io::{Notify, Semaphore, boxed, race, time};
 use m3_metric::Labels;
 use m3_ruler::scraped::{self, Scraping};
@@ -377,7 +378,15 @@ impl Manager {
             targets: self.targets.borrow().clone(),
             statuses: statuses.into_iter().flatten().flatten().collect(),
             division: self.owners.known_division(),
+            host: self.external_host(),
         }
+    }
+
+    /// The host of the external URL, or else the machine's name.
+    fn external_host(&self) -> String {
+        let external = self.env.config().ruler.external_url.parse::<Url>().ok();
+        let host = external.as_ref().and_then(|url| url.address().rsplit_once(':'));
+        host.map_or_else(|| self.env.core.shared.hostname.to_string(), |(host, _)| host.to_owned())
     }
 
     /// The body of the response to a client, with the targets of all nodes.

@@ -8,15 +8,15 @@ use crate::redirects::{REDIRECTS_MAX, Redirects};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use m3_config::scrape::{Assertion, OAuth2};
-use m3_config::{Connection, Login};
+use m3_config::{Connection, Login, Secret};
 use m3_http::client::{ClientRequest, ClientResponse, escape, unescape};
 use m3_io::net::tls::sign_with_rsa;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Semaphore, blocking, run_blocking};
+use m3_io::{blocking, run_blocking};
 use m3_remotes::endpoint::{EndpointError, EndpointFactory};
 use m3_remotes::{CredentialsError, read_secret};
 use serde_json::{Map, Value as Json};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -25,12 +25,20 @@ const MARGIN: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const ASSERTION_VALID_S: i64 = 600;
 
-pub(crate) struct Token {
-    /// The value of `Authorization`, and until when it is used.
-    current: RefCell<Option<(String, Monotonic)>>,
-    renewal: Semaphore,
+/// Gets tokens from one endpoint.
+pub(crate) struct Issuer {
+    config: OAuth2,
     /// Whether the server has last taken the client's secret in the body instead of a header.
     prefers_body: Cell<bool>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Issued {
+    /// The value of `Authorization`.
+    pub header: String,
+    pub until: Monotonic,
+    /// See [`Issuer::secret`].
+    pub secret: String,
 }
 
 /// One request for a token.
@@ -42,53 +50,48 @@ struct Grant {
 /// The fields of a token endpoint's response, by their names in lower case.
 struct Granted(BTreeMap<String, String>);
 
-impl Token {
-    pub(crate) fn new() -> Self {
-        Self {
-            current: RefCell::new(None),
-            renewal: Semaphore::new(1),
-            prefers_body: Cell::new(false),
+impl Issuer {
+    pub(crate) fn new(config: &OAuth2) -> Self {
+        Self { config: config.clone(), prefers_body: Cell::new(false) }
+    }
+
+    /// The client's secret or private key, as it is now.
+    pub(crate) async fn secret(&self) -> Result<String, EndpointError> {
+        match (&self.config.assertion, &self.config.client.connection.login) {
+            (Some(Assertion { key: secret, .. }), _)
+            | (None, Some(Login::OAuth2Client { secret, .. })) => Ok(read_secret(secret).await?),
+            (None, _) => Ok(String::new()),
         }
     }
 
-    pub(crate) fn forget(&self) {
-        self.current.take();
-    }
-
-    /// The value of `Authorization`.
-    pub(crate) async fn get(
-        &self,
-        config: &OAuth2,
-        deadline: Monotonic,
-    ) -> Result<String, ScrapeError> {
-        let _turn = self.renewal.acquire(1).await;
-        if let Some((token, _)) =
-            self.current.borrow().as_ref().filter(|(_, until)| time::now() < *until)
-        {
-            return Ok(token.clone());
-        }
-
+    pub(crate) async fn issue(&self, deadline: Monotonic) -> Result<Issued, ScrapeError> {
+        let config = &self.config;
+        let secret = self.secret().await?;
         let granted = match &config.assertion {
             Some(assertion) => {
-                Grant::signed(config, assertion).await?.send(config, deadline).await?
+                Grant::signed(config, assertion, secret.clone())
+                    .await?
+                    .send(config, deadline)
+                    .await?
             }
-            None => self.get_by_secret(config, deadline).await?,
+            None => self.get_by_secret(&secret, deadline).await?,
         };
-        let token = granted.authorization().ok_or(ScrapeError::NoToken)?;
+
+        let header = granted.authorization().ok_or(ScrapeError::NoToken)?;
         let until = time::now().plus(granted.valid_for().saturating_sub(MARGIN));
-        self.current.replace(Some((token.clone(), until)));
-        Ok(token)
+        Ok(Issued { header, until, secret })
     }
 
     /// A server that takes the secret only in the other place may fail in any way.
     async fn get_by_secret(
         &self,
-        config: &OAuth2,
+        secret: &str,
         deadline: Monotonic,
     ) -> Result<Granted, ScrapeError> {
+        let config = &self.config;
         let attempt = async |is_in_body| {
             let granted =
-                Grant::with_secret(config, is_in_body).await?.send(config, deadline).await;
+                Grant::with_secret(config, secret, is_in_body).send(config, deadline).await;
             granted.inspect(|_| self.prefers_body.set(is_in_body))
         };
 
@@ -105,19 +108,27 @@ impl Grant {
         Self { connection: config.client.connection.clone(), form: config.form.clone() }
     }
 
-    async fn with_secret(config: &OAuth2, is_in_body: bool) -> Result<Self, EndpointError> {
+    fn with_secret(config: &OAuth2, secret: &str, is_in_body: bool) -> Self {
         let mut grant = Self::of(config);
-        if let Some(Login::OAuth2Client { id, secret }) =
-            grant.connection.login.take_if(|_| is_in_body)
-        {
-            let secret = read_secret(&secret).await?;
+        let Some(Login::OAuth2Client { id, .. }) = grant.connection.login.take() else {
+            return Self::of(config);
+        };
+
+        let secret = secret.to_owned();
+        if is_in_body {
             grant.form.insert("client_id".to_owned(), id);
             grant.form.extend((!secret.is_empty()).then(|| ("client_secret".to_owned(), secret)));
+        } else {
+            grant.connection.login = Some(Login::OAuth2Client { id, secret: Secret::Text(secret) });
         }
-        Ok(grant)
+        grant
     }
 
-    async fn signed(config: &OAuth2, assertion: &Assertion) -> Result<Self, ScrapeError> {
+    async fn signed(
+        config: &OAuth2,
+        assertion: &Assertion,
+        key: String,
+    ) -> Result<Self, ScrapeError> {
         let now_s = time::wall_ns() / 1_000_000_000;
         let id = blocking::random().map_err(|why| ScrapeError::Target(why.to_string()))?;
         let mut claims = assertion.claims.clone();
@@ -127,7 +138,6 @@ impl Grant {
 
         let encode = |part: Map<_, _>| URL_SAFE_NO_PAD.encode(Json::Object(part).to_string());
         let content = format!("{}.{}", encode(assertion.header.clone()), encode(claims));
-        let key = read_secret(&assertion.key).await.map_err(EndpointError::from)?;
         let hash = assertion.hash;
         let token = run_blocking(move || {
             let signature = sign_with_rsa(key.as_bytes(), hash, content.as_bytes())?;

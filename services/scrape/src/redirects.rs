@@ -7,9 +7,9 @@ use m3_http::client::{Url, UrlError};
 use m3_http::wire::response::ResponseHead;
 use std::net::IpAddr;
 
-pub(crate) const REDIRECTS_MAX: usize = 10;
+pub const REDIRECTS_MAX: usize = 10;
 
-pub(crate) struct Redirects<'a> {
+pub struct Redirects<'a> {
     first: &'a Url,
     last: Option<Url>,
     has_left_host: bool,
@@ -17,17 +17,20 @@ pub(crate) struct Redirects<'a> {
 }
 
 impl<'a> Redirects<'a> {
-    pub(crate) const fn new(first: &'a Url) -> Self {
+    #[must_use]
+    pub const fn new(first: &'a Url) -> Self {
         Self { first, last: None, has_left_host: false, has_left_tls: false }
     }
 
     /// Where the next request goes.
-    pub(crate) fn url(&self) -> &Url {
+    #[must_use]
+    pub fn url(&self) -> &Url {
         self.last.as_ref().unwrap_or(self.first)
     }
 
-    /// Whether the next request gets credentials and the configured headers.
-    pub(crate) const fn is_trusted(&self) -> bool {
+    /// Whether the next request gets credentials and secret headers.
+    #[must_use]
+    pub const fn is_trusted(&self) -> bool {
         !self.has_left_host && !self.has_left_tls
     }
 
@@ -36,7 +39,7 @@ impl<'a> Redirects<'a> {
     }
 
     /// Whether `response` is a redirect. If so, its location is the next URL.
-    pub(crate) fn follow(&mut self, response: &ResponseHead) -> Result<bool, UrlError> {
+    pub fn follow(&mut self, response: &ResponseHead) -> Result<bool, UrlError> {
         let (301..=303 | 307 | 308, Some(location)) =
             (response.status, response.headers.get("location"))
         else {

@@ -130,6 +130,11 @@ impl JobFiles {
         };
         self.env.set_problem(&format!("restart of {node}"), (!differing.is_empty()).then(problem));
 
+        let problem = self.env.config().changes_federation(&jobs).then(|| {
+            format!("node {node} needs a restart to change the external labels in /federate")
+        });
+        self.env.set_problem(&format!("federation of {node}"), problem);
+
         if jobs != *self.jobs.borrow() {
             tracing::info!(jobs = jobs.all.len(), "reloaded the scrape jobs");
             jobs.unfollowed_keys()

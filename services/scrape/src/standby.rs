@@ -60,11 +60,15 @@ async fn prepare(targets: &[&Arc<Target>]) {
     }
 
     for client in clients.into_values() {
-        m3_remotes::prepare_credentials(&client.connection).await;
+        // A request reports the errors.
+        let _ = m3_remotes::prepare_credentials(&client.connection).await;
         if let Some(oauth2) = &client.oauth2 {
             let url = &oauth2.token_url;
             dns::prepare(oauth2.client.proxy_of(url).unwrap_or(url).address()).await;
-            m3_remotes::prepare_credentials(&oauth2.client.connection).await;
+            let _ = m3_remotes::prepare_credentials(&oauth2.client.connection).await;
+            if let Some(assertion) = &oauth2.assertion {
+                let _ = m3_remotes::read_secret(&assertion.key).await;
+            }
         }
     }
 }

@@ -196,6 +196,7 @@ impl Scrape {
             request,
             time: self.time,
             exemplars: &self.exemplars,
+            is_end: self.rows.iter().all(|rows| rows.values.is_none() || rows.are_report()),
             outcome: WriteOutcome::default(),
         };
         let all = self.rows.iter().filter(|rows| rows.len() > 0);
@@ -251,6 +252,8 @@ struct Write<'a> {
     time: Timestamp,
     /// They go with the first batch.
     exemplars: &'a [SeriesExemplar],
+    /// Whether the target has failed or is removed, so that all its series end.
+    is_end: bool,
     outcome: WriteOutcome,
 }
 
@@ -324,7 +327,7 @@ impl Write<'_> {
         }
 
         let pairs = self.env.core.pairs.as_deref();
-        let protocol = Scraped { ingest: &ingest, pairs };
+        let protocol = Scraped { ingest: &ingest, pairs, is_end: self.is_end };
         let stored = match has_labels {
             true => Box::pin(ingest.store(batch, &protocol)).await.map(Some),
             false => ingest.store_known(batch, &protocol).await,
@@ -355,6 +358,7 @@ impl Write<'_> {
 struct Scraped<'a> {
     ingest: &'a Ingest<'a>,
     pairs: Option<&'a dyn Deduplicator>,
+    is_end: bool,
 }
 
 impl Protocol for Scraped<'_> {
@@ -372,6 +376,11 @@ impl Protocol for Scraped<'_> {
         form: BatchForm,
     ) -> Result<Removed, Undecided> {
         match self.pairs {
+            // The other replica continues the series of a pair, so they get no stale markers.
+            Some(_) if self.is_end => {
+                let never = vec![Vec::new(); rewritten.senders().len()];
+                Ok(rewritten.retain(batch, Some(&never)))
+            }
             Some(pairs) => pairs.deduplicate((self.ingest, rewrite), rewritten, batch, form).await,
             None => Ok(rewritten.retain(batch, None)),
         }

@@ -86,3 +86,20 @@ fn rules_drop_and_redirect_alertmanagers_which_have_the_client_settings_of_a_job
     });
     assert_eq!(data(&mut node.client(), "/api/v1/alertmanagers"), expected);
 }
+
+#[test]
+fn an_alertmanager_may_redirect_be_a_port_or_lack_its_password() {
+    let server = Exporter::start(|request| match request.path.as_str() {
+        "/api/v2/alerts" => request.send("308 Moved\r\nLocation: /moved", ""),
+        "/moved" if request.body.contains("alertname") => request.send("200 OK", ""),
+        _ => request.send("400 Bad Request", ""),
+    });
+    let port = json!([{ "targets": [format!(":{}", server.addr.port())] }]);
+    let node = start(&json!([
+        { "static_configs": port },
+        { "static_configs": port, "basic_auth": { "password_file": "missing" } },
+    ]));
+
+    wait_for_problem(&mut node.client(), "missing");
+    wait_until("the alert arrives", || node.metric("m3ring_notifications_sent_total") > 0.0);
+}

@@ -94,3 +94,37 @@ fn scrapes_that_a_stop_without_a_quorum_loses_are_reported_after_the_start() {
     cluster.revive_together(&[0, 1, 2]);
     wait_for_problem(&mut cluster.client(0), "scrapes at its last stop");
 }
+
+#[test]
+#[ignore = "system"]
+fn a_node_with_a_broken_proxy_and_no_alertmanager_loses_no_target_and_no_alert() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let server = Exporter::start(|request| request.send_text("a 1\n"));
+    let proxy = Exporter::start(|request| request.send("502 Bad Gateway", ""));
+    let names = Vec::from_iter((0..12).map(|n| format!("n{n}")));
+    let group = |name| json!({ "name": name, "rules": [{ "alert": name, "expr": "vector(1)" }] });
+
+    for (at, spec) in specs.iter().enumerate() {
+        let proxy_url = (at == 0).then(|| format!("http://{}", proxy.addr));
+        let job = |name: &String| server.job(name, json!({ "proxy_url": proxy_url }));
+        let mut file = config(&Vec::from_iter(names.iter().map(job)));
+        file["global"]["evaluation_interval"] = "1s".into();
+        file["rule_files"] = json!(["rules.yml"]);
+        file["ruler"] = json!({ "resendDelay": "1s" });
+        file["alerting"] =
+            json!({ "alertmanagers": [{ "file_sd_configs": [{ "files": ["pagers.json"] }] }] });
+        spec.configure(&file.to_string());
+
+        let pagers = Vec::from_iter((at > 0).then_some(json!({ "targets": [server.addr] })));
+        write(&spec.dir, "pagers.json", &json!(pagers).to_string());
+        write(
+            &spec.dir,
+            "rules.yml",
+            &json!({ "groups": Vec::from_iter(names.iter().map(group)) }).to_string(),
+        );
+    }
+    let cluster = TestCluster::start_at(etcd, specs, 3);
+
+    wait_for(&mut cluster.client(1), "sum(up) == 12");
+    wait_for_problem(&mut cluster.client(0), "leaves its rule groups to healthy nodes");
+}

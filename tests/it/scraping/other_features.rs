@@ -65,8 +65,12 @@ fn a_target_that_is_a_replica_keeps_its_up_and_is_replaced_when_it_fails() {
     let client = &mut node.client();
 
     wait_for(client, "sum(source) == 1 and sum(up) == 2");
+    let begun_ms = now_ms();
     has_failed.store(true, SeqCst);
     wait_for(client, "sum(source) == 2 and sum(up{prometheus_replica='a'}) == 0");
+
+    let gaps = format!("max_over_time(absent(source)[{}ms:100ms])", now_ms() - begun_ms);
+    assert!(result(client, &gaps, now_ms()).is_empty(), "the failover makes the series stale");
 }
 
 #[test]

@@ -6,8 +6,10 @@ use serde_json::{Value as Json, json};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixListener;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
 /// Responds to all requests of a connection. `respond` gets a request's head.
 pub(super) fn serve(stream: impl Read + Write, respond: impl Fn(&str) -> String) {
@@ -194,6 +196,80 @@ fn token_endpoints_may_deviate_as_far_as_go_allows() {
     }
 }
 
+fn oauth2_at(addr: SocketAddr, mut keys: Json) -> Json {
+    keys["client_id"] = "i".into();
+    keys["token_url"] = format!("http://{addr}/token").into();
+    json!({ "oauth2": keys })
+}
+
+#[test]
+fn a_target_that_rejects_every_token_fails_no_other() {
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&requests);
+    let exporter = Exporter::start(move |request| match request.path.as_str() {
+        "/token" if counted.fetch_add(1, SeqCst) > 0 => request.send("503 Down", ""),
+        "/token" => request.send("200 OK", r#"{"access_token": "t"}"#),
+        "/good" => request.send_text(""),
+        _ => request.send("401 Unauthorized", ""),
+    });
+    let mut job = exporter.job("j", oauth2_at(exporter.addr, json!({})));
+    let group = |path| json!({ "targets": [exporter.addr], "labels": { "__metrics_path__": path, "p": path } });
+    job["static_configs"] = json!([group("good"), group("bad")]);
+
+    let node = start(&config(&[job]));
+    wait_for(&mut node.client(), "min(count_over_time(up[1h])) >= 4");
+    wait_for(&mut node.client(), "up{p='good'} == 1");
+    // The first token, and one attempt to replace it with the secret in each of its two places.
+    assert_eq!(requests.load(SeqCst), 3);
+}
+
+#[test]
+fn a_token_may_take_longer_than_a_scrape_and_follows_its_secret() {
+    let exporter = Exporter::start(|request| match request.path.as_str() {
+        "/token" if request.head.contains("Basic aTpvbGQ=") => {
+            thread::sleep(Duration::from_millis(1500));
+            request.send("200 OK", r#"{"access_token": "old"}"#);
+        }
+        "/token" => request.send("200 OK", r#"{"access_token": "new"}"#),
+        _ if request.head.contains("Bearer new") => request.send_text("a 2\n"),
+        _ if request.number < 5 => request.send_text("a 1\n"),
+        _ => request.send("403 Forbidden", ""),
+    });
+    let job = exporter.job("j", oauth2_at(exporter.addr, json!({ "client_secret_file": "s" })));
+    let dir = Arc::new(TempDir::new("scraping"));
+    write(&dir, "s", "old");
+    write(&dir, "prometheus.yml", &config(&[job]).to_string());
+
+    let node = Node::start_in(&dir, &ARGS);
+    wait_for(&mut node.client(), "max_over_time(a[1h]) == 1");
+    write(&dir, "s", "new");
+    wait_for(&mut node.client(), "a == 2");
+}
+
+#[test]
+fn a_header_that_is_no_secret_follows_a_redirect_to_another_host() {
+    let exporter = Exporter::start(|request| {
+        let port = request.stream.local_addr().unwrap().port();
+        match request.path.as_str() {
+            "/" => request.send(&format!("302 Found\r\nLocation: http://localhost:{port}/p"), ""),
+            "/p" => {
+                request.send_text(&format!("a {}\n", request.head.matches("plain-value").count()))
+            }
+            _ => request.send("404 Not Found", ""),
+        }
+    });
+    let plain = json!({ "values": ["plain-value"] });
+    let mut job =
+        exporter.job("j", json!({ "http_headers": { "X-Team": plain, "Cookie": plain } }));
+    job["metrics_path"] = "".into();
+
+    let node = start(&config(&[job]));
+    wait_for(&mut node.client(), "a == 1");
+    let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    let link = format!("http://{}:{}/", hostname.trim(), exporter.addr.port());
+    assert_eq!(targets(&mut node.client(), "")[0]["globalUrl"], link);
+}
+
 #[test]
 fn a_rejection_after_a_redirect_to_another_host_says_why() {
     let exporter = Exporter::start(|request| match request.path.as_str() {
@@ -205,7 +281,7 @@ fn a_rejection_after_a_redirect_to_another_host_says_why() {
     });
 
     let node = start(&config(&[exporter.job("j", json!({ "bearer_token": "t" }))]));
-    wait_for_error(&node, "j", "gets neither credentials nor http_headers");
+    wait_for_error(&node, "j", "gets neither credentials nor secret http_headers");
 }
 
 /// Plays a SOCKS5 proxy that needs a password, and returns the address that it is asked for.

@@ -130,6 +130,7 @@ fn servers_that_go_accepts_are_up() {
         signed("*.lan").job("wildcard", json!({ "ca": ca.pem(), "server_name": "nas.lan" })),
         listed.job("listed", json!({ "ca": listed.pem })),
         nameless.job("nameless", json!({ "ca": nameless.pem })),
+        listed.job("odd_name", json!({ "insecure_skip_verify": true, "server_name": "a:1" })),
         Server::of_version_1(&TLS12).job("old_12", any.clone()),
         Server::of_version_1(&TLS13).job("old_13", any),
     ];
@@ -148,6 +149,12 @@ fn servers_that_are_rejected_get_a_reason() {
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.not_after = rcgen::date_time_ymd(2001, 1, 1);
     let expired = Server::with(&params, None);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let expired_ca = Authority::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+    let leaf = Authority::self_signed(CertificateParams::default(), KeyPair::generate().unwrap());
+    let signed_by = |name, signer: &Authority| {
+        Server::named("localhost", Some(signer)).job(name, json!({ "ca": signer.pem() }))
+    };
     let thief =
         |version| Server { key: KeyPair::generate().unwrap(), version, ..signed("localhost") };
     let only_h2 = Server { protocols: vec![b"h2".to_vec()], ..signed("localhost") };
@@ -156,7 +163,13 @@ fn servers_that_are_rejected_get_a_reason() {
     let any = json!({ "insecure_skip_verify": true });
     let deep = json!({ "ca": ca.pem(), "server_name": "a.nas.lan" });
     let strange = json!({ "ca": authority("other").pem(), "server_name": "nas.lan" });
+    let commented = json!({ "ca": format!("#{}{}", ca.pem(), authority("other").pem()) });
+    let with_port = json!({ "ca": ca.pem(), "server_name": "localhost:1" });
     let cases = [
+        (signed_by("by_expired", &expired_ca), "the CA has expired"),
+        (signed_by("by_leaf", &leaf.unwrap()), "CA:TRUE"),
+        (signed("localhost").job("commented", commented), "no trusted CA"),
+        (signed("localhost").job("with_port", with_port), "without a port"),
         (other.job("other", json!({ "ca": other.pem })), "configure a server name"),
         (expired.job("expired", json!({ "ca": expired.pem })), "Expired"),
         (signed("*.lan").job("deep", deep), "subjectAltName"),

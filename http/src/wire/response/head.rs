@@ -1,7 +1,7 @@
 //! Parses the status line and the headers of a response.
 //!
 //! It accepts what Go's client accepts, because devices and small exporters were only ever tried
-//! with that: bare line feeds, folded lines, spaces in names, and any minor version. A request's
+//! with that: bare line feeds, folded lines, spaces in names, and any version. A request's
 //! head stays strict, since a proxy in front of the node might read it differently.
 //!
 //! Always holds: no value has a control character other than a tab.
@@ -9,7 +9,7 @@
 use super::ResponseError;
 use crate::message::Headers;
 
-pub(super) const PROTOCOL: &[u8] = b"HTTP/1.";
+pub(super) const PROTOCOL: &[u8] = b"HTTP/";
 
 pub(super) struct ParsedHead {
     pub status: u16,
@@ -32,7 +32,7 @@ pub(super) fn parse(head: &[u8]) -> Result<ParsedHead, ResponseError> {
     let mut lines = lines.take_while(|line| !line.is_empty()).peekable();
 
     let first = lines.next().unwrap_or_default();
-    let (minor, status) = status_line(first).ok_or(ResponseError::Malformed("the status line"))?;
+    let (is_1_0, status) = status_line(first).ok_or(ResponseError::Malformed("the status line"))?;
 
     let mut headers = Headers::default();
     let mut value = Vec::new();
@@ -50,17 +50,18 @@ pub(super) fn parse(head: &[u8]) -> Result<ParsedHead, ResponseError> {
         }
         headers.push(name, value.trim_ascii());
     }
-    Ok(ParsedHead { status, is_1_0: minor == b'0', headers })
+    Ok(ParsedHead { status, is_1_0, headers })
 }
 
-/// The digit of the minor version, and the status.
-fn status_line(line: &[u8]) -> Option<(u8, u16)> {
-    let [minor @ b'0'..=b'9', b' ', rest @ ..] = line.strip_prefix(PROTOCOL)? else { return None };
+/// Whether the version is 1.0 or older, and the status.
+fn status_line(line: &[u8]) -> Option<(bool, u16)> {
+    let (version, rest) = line.strip_prefix(PROTOCOL)?.split_first_chunk()?;
+    let [b'0'..=b'9', b'.', b'0'..=b'9', b' '] = version else { return None };
     let code = rest.trim_ascii_start().split(|byte| *byte == b' ').next()?;
     if code.len() != 3 || !code.iter().all(u8::is_ascii_digit) {
         return None;
     }
-    Some((*minor, str::from_utf8(code).ok()?.parse().ok()?))
+    Some((version <= b"1.0 ", str::from_utf8(code).ok()?.parse().ok()?))
 }
 
 /// A name keeps its spaces, so `Content-Length : 1` says nothing about the length.

@@ -130,6 +130,17 @@ impl Authorities {
         lock(&SYSTEM.get()).clone().map(|(last, _)| last)
     }
 
+    /// The roots that `is_usable` accepts. The built-in ones have no certificates, and all count.
+    pub(super) fn roots_among(&self, is_usable: impl Fn(&[u8]) -> bool) -> Arc<RootCertStore> {
+        if self.listed.iter().all(|certificate| is_usable(certificate)) {
+            return Arc::clone(&self.roots);
+        }
+
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(self.listed.iter().filter(|one| is_usable(one)).cloned());
+        Arc::new(roots)
+    }
+
     fn of(mut listed: Vec<CertificateDer<'static>>) -> Option<Self> {
         // A system has each certificate in its bundle, in a file, and behind a link to that.
         listed.sort_unstable_by(|a, b| a[..].cmp(&b[..]));
@@ -141,10 +152,11 @@ impl Authorities {
     }
 }
 
-/// Each block is parsed by itself, so that one without an end does not hide the next.
+/// Each block is parsed by itself, so that one without an end does not hide the next. It must
+/// begin at the start of a line, so a commented one does not count.
 fn parsable_blocks(text: &[u8]) -> Vec<CertificateDer<'static>> {
-    const BEGIN: &str = "-----BEGIN ";
-    let text = String::from_utf8_lossy(text);
+    const BEGIN: &str = "\n-----BEGIN ";
+    let text = format!("\n{}", String::from_utf8_lossy(text).trim_start_matches('\u{feff}'));
     let parse = |block| CertificateDer::from_pem_slice(format!("{BEGIN}{block}").as_bytes()).ok();
     text.split(BEGIN).skip(1).filter_map(parse).collect()
 }

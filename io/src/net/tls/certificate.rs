@@ -1,21 +1,27 @@
-//! The expiry, the key and the subject alternative names of a certificate (RFC 5280, section 4).
+//! The validity, the key and some extensions of a certificate (RFC 5280, section 4).
 //!
 //! Reads DER just far enough to find them. Always holds: parsing terminates on any input, and an
 //! unreadable certificate has no names.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
 
 const SEQUENCE: u8 = 0x30;
+const BOOLEAN: u8 = 0x01;
 const OBJECT_IDENTIFIER: u8 = 0x06;
 const BIT_STRING: u8 = 0x03;
 const OCTET_STRING: u8 = 0x04;
 const UTC_TIME: u8 = 0x17;
+/// `[0] version` of a certificate, which version 1 leaves out.
+const VERSION: u8 = 0xa0;
 /// `[3] extensions` of a certificate.
 const EXTENSIONS: u8 = 0xa3;
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
 /// 2.5.29.17.
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
+/// 2.5.29.19.
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
 
 /// The e-mail addresses, DNS names, URIs and IP addresses of a certificate, as texts.
 pub(super) fn subject_alt_names(certificate: &[u8]) -> Vec<String> {
@@ -59,14 +65,18 @@ pub(super) fn public_key(certificate: &[u8]) -> Option<PublicKey<'_>> {
     }
 }
 
-/// The end of a certificate's validity, as `YYYYMMDDHHMMSSZ`.
-pub(super) fn not_after(certificate: &[u8]) -> Option<String> {
+/// The beginning and the end of a certificate's validity, as `YYYYMMDDHHMMSSZ`.
+pub(super) fn validity(certificate: &[u8]) -> Option<RangeInclusive<String>> {
     let signed = inside(SEQUENCE, inside(SEQUENCE, certificate)?)?;
     // The signature algorithm and the issuer are the sequences before the validity.
     let (_, validity) = Elements(signed).filter(|(tag, _)| *tag == SEQUENCE).nth(2)?;
-    let (tag, time) = Elements(validity).nth(1)?;
-    let time = str::from_utf8(time).ok()?;
 
+    let mut times = Elements(validity).map(time);
+    Some(times.next()??..=times.next()??)
+}
+
+fn time((tag, value): (u8, &[u8])) -> Option<String> {
+    let time = str::from_utf8(value).ok()?;
     let century = match tag {
         UTC_TIME if time < "50" => "20",
         UTC_TIME => "19",
@@ -75,16 +85,28 @@ pub(super) fn not_after(certificate: &[u8]) -> Option<String> {
     Some(format!("{century}{time}"))
 }
 
+/// Whether a certificate says that it is a CA's, or has version 1, which cannot say so.
+pub(super) fn may_sign(certificate: &[u8]) -> bool {
+    let signed = inside(SEQUENCE, certificate).and_then(|whole| inside(SEQUENCE, whole));
+    let constraints = extension(certificate, BASIC_CONSTRAINTS);
+    let is_ca = constraints.and_then(|fields| inside(BOOLEAN, fields));
+    signed.is_some_and(|signed| inside(VERSION, signed).is_none())
+        || is_ca.is_some_and(|flag| flag != [0])
+}
+
 fn names(certificate: &[u8]) -> Option<Elements<'_>> {
+    extension(certificate, SUBJECT_ALT_NAME).map(Elements)
+}
+
+/// The contents of an extension that is a sequence.
+fn extension<'a>(certificate: &'a [u8], id: &[u8]) -> Option<&'a [u8]> {
     let signed = inside(SEQUENCE, inside(SEQUENCE, certificate)?)?;
     let extensions = Elements(signed).find(|(tag, _)| *tag == EXTENSIONS)?.1;
     let mut extensions = Elements(inside(SEQUENCE, extensions)?);
-    let names = extensions.find_map(|(_, extension)| {
-        let is_found = inside(OBJECT_IDENTIFIER, extension)? == SUBJECT_ALT_NAME;
-        let value = || Elements(extension).find(|(tag, _)| *tag == OCTET_STRING);
-        if is_found { value().map(|(_, value)| value) } else { None }
-    })?;
-    inside(SEQUENCE, names).map(Elements)
+    let (_, found) = extensions.find(|(_, one)| inside(OBJECT_IDENTIFIER, one) == Some(id))?;
+
+    let (_, value) = Elements(found).find(|(tag, _)| *tag == OCTET_STRING)?;
+    inside(SEQUENCE, value)
 }
 
 /// A name as text, if it is of a kind that has one.

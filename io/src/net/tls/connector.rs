@@ -1,6 +1,7 @@
 //! The TLS client for connections that a core opens.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -60,7 +61,8 @@ impl ClientOptions<'_> {
     }
 
     pub fn connector(self) -> Result<Connector, TlsError> {
-        self.config().map(Connector::with_config)
+        let accepts_any = matches!(self.trust, Trust::Any);
+        Ok(Connector { accepts_any, ..Connector::with_config(self.config()?) })
     }
 
     pub(super) fn config(self) -> Result<Arc<ClientConfig>, TlsError> {
@@ -111,6 +113,7 @@ pub struct Connector {
     config: Arc<ClientConfig>,
     /// The name that servers must have, instead of the host that is connected to.
     server_name: Option<Arc<str>>,
+    accepts_any: bool,
 }
 
 impl Connector {
@@ -139,16 +142,33 @@ impl Connector {
     }
 
     pub(super) const fn with_config(config: Arc<ClientConfig>) -> Self {
-        Self { config, server_name: None }
+        Self { config, server_name: None, accepts_any: false }
+    }
+
+    /// The name that a server is asked for, and that its certificate must have.
+    fn name_of(&self, host: &str) -> io::Result<ServerName<'static>> {
+        // An IPv6 address stands in brackets before its port.
+        let name = self.server_name.as_deref().unwrap_or(host);
+        let name = name.trim_start_matches('[').trim_end_matches(']');
+        let name = name.split_once('%').map_or(name, |(address, _zone)| address);
+
+        match ServerName::try_from(name.to_owned()) {
+            Ok(name) => Ok(name),
+            // An address is not sent to the server.
+            Err(_) if self.accepts_any => Ok(Ipv4Addr::UNSPECIFIED.into()),
+            Err(_) => {
+                let why = format!(
+                    "TLS needs a DNS name or an IP address, and {name:?} is neither: configure a \
+                     server name that the certificate has, without a port or a wildcard"
+                );
+                Err(io::Error::new(io::ErrorKind::InvalidInput, why))
+            }
+        }
     }
 
     /// Performs the client handshake on `stream`, which is encrypted afterwards.
     pub(in crate::net) async fn handshake(&self, stream: &TcpStream, host: &str) -> io::Result<()> {
-        // An IPv6 address stands in brackets before its port.
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let host = host.split_once('%').map_or(host, |(address, _zone)| address);
-        let name = ServerName::try_from(self.server_name.as_deref().unwrap_or(host).to_owned())
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let name = self.name_of(host)?;
         let session = Session::to_server(&self.config, name).map_err(io::Error::other)?;
         let mut session = Box::new(session);
 

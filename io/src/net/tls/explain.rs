@@ -88,8 +88,17 @@ fn cause(error: &Error) -> Option<String> {
                 "sign it again with SHA-256 or SHA-384, and a key among {KEY_TYPES}"
             ));
         }
+        _ if name.contains("CriticalExtension") || name.contains("NameConstraint") => {
+            "it or its CA has a constraint that it violates, or that cannot be verified, such as \
+             a critical policy. Issue it without that, or add it to the trusted certificates"
+        }
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "the extendedKeyUsage of it and its CAs must name serverAuth for a server, and \
+             clientAuth for a client. Issue it again, or add it to the trusted certificates"
+        }
         CertificateError::UnknownIssuer => {
-            "no trusted CA has signed it, or an intermediate certificate is missing from its chain"
+            "no trusted CA has signed it, the CA has expired or lacks basicConstraints=CA:TRUE, \
+             or an intermediate certificate is missing from its chain"
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             "the name must be in subjectAltName; the common name (CN) does not count"

@@ -22,31 +22,20 @@ pub enum Trust {
     /// Those with the right name that one of these has signed, and those that present one of these,
     /// whatever it says.
     SignedOrPinned(Authorities),
-    /// Likewise, but a listed certificate must not have expired or be for other names, as in Go.
+    /// Likewise, but a listed certificate counts only while it is valid, and for its own names. It
+    /// signs others only if it is a CA's. These are the rules of Go.
     SignedOrListed(Authorities),
 }
 
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     trust: Trust,
-    /// Verifies the chain of signatures; `None` accepts any server.
-    signed: Option<Arc<WebPkiServerVerifier>>,
     pub(super) provider: Arc<CryptoProvider>,
 }
 
 impl ServerVerifier {
     pub(super) fn new(trust: Trust) -> Self {
-        let provider = Arc::new(cryptography());
-        let signed = match &trust {
-            Trust::Any => None,
-            Trust::SignedOrPinned(authorities) | Trust::SignedOrListed(authorities) => {
-                let roots = Arc::clone(&authorities.roots);
-                let builder =
-                    WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
-                Some(builder.build().expect("there is at least one authority"))
-            }
-        };
-        Self { trust, signed, provider }
+        Self { trust, provider: Arc::new(cryptography()) }
     }
 }
 
@@ -60,16 +49,22 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let accepted = Ok(ServerCertVerified::assertion());
-        let Some(signed) = &self.signed else { return accepted };
-        match &self.trust {
+        let roots = match &self.trust {
+            Trust::Any => return accepted,
             Trust::SignedOrPinned(trusted) if trusted.listed.contains(shown) => return accepted,
+            Trust::SignedOrPinned(trusted) => Arc::clone(&trusted.roots),
             Trust::SignedOrListed(trusted) if trusted.listed.contains(shown) => {
                 check_listed(shown, name, now)?;
                 return accepted;
             }
-            _ => {}
-        }
+            Trust::SignedOrListed(trusted) => trusted.roots_among(|listed| {
+                certificate::may_sign(listed) && check_validity(listed, now).is_ok()
+            }),
+        };
 
+        // It fails only without any root.
+        let signed = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&self.provider));
+        let signed = signed.build().map_err(|_| CertificateError::UnknownIssuer)?;
         match signed.verify_server_cert(shown, between, name, ocsp, now) {
             // The name is checked after the chain. rustls takes no wildcard as short as `*.lan`.
             Err(Error::InvalidCertificate(
@@ -126,16 +121,25 @@ fn check_listed(
     name: &ServerName<'_>,
     now: UnixTime,
 ) -> Result<(), CertificateError> {
-    let now = i64::try_from(now.as_secs()).ok().and_then(|s| jiff::Timestamp::from_second(s).ok());
-    let now = now.map(|now| now.strftime("%Y%m%d%H%M%SZ").to_string());
-    if certificate::not_after(shown) < now {
-        return Err(CertificateError::Expired);
-    }
-
+    check_validity(shown, now)?;
     if certificate::subject_alt_names(shown).is_empty() || has_name(shown, name) {
         return Ok(());
     }
     Err(CertificateError::NotValidForName)
+}
+
+fn check_validity(listed: &[u8], now: UnixTime) -> Result<(), CertificateError> {
+    let valid = certificate::validity(listed).ok_or(CertificateError::BadEncoding)?;
+    let now = i64::try_from(now.as_secs()).ok().and_then(|s| jiff::Timestamp::from_second(s).ok());
+    let now = now.ok_or(CertificateError::Expired)?.strftime("%Y%m%d%H%M%SZ").to_string();
+
+    if now < *valid.start() {
+        return Err(CertificateError::NotValidYet);
+    }
+    if now > *valid.end() {
+        return Err(CertificateError::Expired);
+    }
+    Ok(())
 }
 
 fn has_name(shown: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {

@@ -2,11 +2,11 @@
 
 use super::{Alertmanager, SendError, to_labels};
 use m3_formats::time::parse_rfc3339;
-use m3_http::client::{ClientRequest, escape};
+use m3_http::client::{ClientRequest, ClientResponse, escape};
 use m3_io::run_blocking;
 use m3_metric::Labels;
 use m3_metric::time::NS_PER_MS;
-use m3_remotes::endpoint::{EndpointError, error_message};
+use m3_remotes::endpoint::EndpointError;
 use m3_ruler::compiled::ALERT_NAME;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,18 +30,17 @@ impl Alertmanager {
     pub(super) async fn list(&self, wanted: &BTreeSet<Labels>) -> Result<Listed, SendError> {
         let path = filter(wanted).unwrap_or_default();
         let request = ClientRequest { method: "GET", path: &path, headers: &[], body: &[] };
-        let mut response = self.send(request).await?;
-        let status = response.head.status;
-        if status != 200 {
-            return Err(SendError::Status { status, text: error_message(&mut response).await });
-        }
-
-        let mut body = Vec::new();
-        while response.read(&mut body).await.map_err(EndpointError::from)? {
-            if body.len() > RESPONSE_BYTES_MAX {
-                return Err(SendError::TooLarge(RESPONSE_BYTES_MAX));
+        let read = async |response: &mut ClientResponse<'_>| {
+            let mut body = Vec::new();
+            while response.read(&mut body).await.map_err(EndpointError::from)? {
+                if body.len() > RESPONSE_BYTES_MAX {
+                    return Err(SendError::TooLarge(RESPONSE_BYTES_MAX));
+                }
             }
-        }
+            Ok(body)
+        };
+
+        let body = self.server.send(request, read).await?;
         Ok(run_blocking(move || parse(&body)).await?)
     }
 }

@@ -1,0 +1,120 @@
+//! Keeps an access token of OAuth 2.0 current, for all targets of a job or for an Alertmanager.
+//!
+//! Always holds: a token stays in use until it expires or a new one has arrived. So a target that
+//! rejects every token, or a token endpoint that is down, fails no other target.
+
+use crate::error::{ScrapeError, TokenError};
+use crate::oauth2::{Issued, Issuer};
+use m3_config::scrape::OAuth2;
+use m3_io::time::{self, Monotonic};
+use m3_io::{JoinHandle, Semaphore, boxed, spawn_join};
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long the token endpoint may take. Its request outlasts the one that has needed the token.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a request waits for a new token or for the secret's file, if it has a valid token.
+const OPTIONAL_WAIT: Duration = Duration::from_millis(500);
+/// A rejected token may have been revoked. It is replaced at most this often.
+const REPLACED_EVERY: Duration = Duration::from_secs(60);
+/// How often the client's secret is compared with that of the token, and how often after rejections.
+const COMPARED_EVERY: Duration = Duration::from_secs(10);
+const COMPARED_AFTER_REJECTION_EVERY: Duration = Duration::from_secs(1);
+
+pub struct Token {
+    issuer: Rc<Issuer>,
+    current: RefCell<Option<Issued>>,
+    renewal: RefCell<Option<JoinHandle<Result<Issued, ScrapeError>>>>,
+    /// Held while a request decides on a renewal or waits for one.
+    turn: Semaphore,
+    replaced_at: Cell<Option<Monotonic>>,
+    compared_at: Cell<Option<Monotonic>>,
+}
+
+/// Whether the `last` time is at least `period` ago. If so, it becomes the present.
+fn is_due(last: &Cell<Option<Monotonic>>, period: Duration) -> bool {
+    let now = time::now();
+    let is_due = last.get().is_none_or(|last| now.since(last) >= period);
+    last.update(|last| if is_due { Some(now) } else { last });
+    is_due
+}
+
+impl Token {
+    #[must_use]
+    pub fn new(config: &OAuth2) -> Self {
+        Self {
+            issuer: Rc::new(Issuer::new(config)),
+            current: RefCell::new(None),
+            renewal: RefCell::new(None),
+            turn: Semaphore::new(1),
+            replaced_at: Cell::new(None),
+            compared_at: Cell::new(None),
+        }
+    }
+
+    /// The value of the header `Authorization`.
+    pub async fn header(&self) -> Result<String, TokenError> {
+        self.get(None).await.map_err(|error| TokenError(error.into()))
+    }
+
+    /// Another value than the one that a server has rejected, if there is one.
+    pub async fn instead_of(&self, rejected: &str) -> Option<String> {
+        self.get(Some(rejected)).await.ok().filter(|header| header != rejected)
+    }
+
+    #[boxed]
+    async fn get(&self, rejected: Option<&str>) -> Result<String, ScrapeError> {
+        let _turn = self.turn.acquire(1).await;
+        if self.renewal.borrow().as_ref().is_some_and(JoinHandle::is_finished) {
+            // Nobody waits for its error any more.
+            let _ = self.renew().await;
+        }
+
+        let valid = self.current.borrow().clone().filter(|token| time::now() < token.until);
+        let Some(token) = valid else { return self.renew().await };
+
+        let is_renewing = self.renewal.borrow().is_some();
+        if !is_renewing
+            && self.is_outdated(&token, rejected == Some(&token.header)).await
+            && let Ok(Ok(header)) = time::timeout(OPTIONAL_WAIT, self.renew()).await
+        {
+            return Ok(header);
+        }
+        Ok(token.header)
+    }
+
+    async fn is_outdated(&self, token: &Issued, is_rejected: bool) -> bool {
+        if is_rejected && is_due(&self.replaced_at, REPLACED_EVERY) {
+            return true;
+        }
+
+        let period = if is_rejected { COMPARED_AFTER_REJECTION_EVERY } else { COMPARED_EVERY };
+        if !is_due(&self.compared_at, period) {
+            return false;
+        }
+        let secret = time::timeout(OPTIONAL_WAIT, self.issuer.secret()).await;
+        matches!(secret, Ok(Ok(secret)) if secret != token.secret)
+    }
+
+    /// Waits for the renewal, which it starts unless an earlier caller has.
+    async fn renew(&self) -> Result<String, ScrapeError> {
+        let start = || {
+            let issuer = Rc::clone(&self.issuer);
+            spawn_join(async move {
+                let issue = Box::pin(issuer.issue(time::now().plus(RENEWAL_TIMEOUT)));
+                let issued = time::timeout(RENEWAL_TIMEOUT, issue).await;
+                issued.unwrap_or(Err(ScrapeError::Timeout(RENEWAL_TIMEOUT)))
+            })
+        };
+        let issued = poll_fn(|context| {
+            Pin::new(self.renewal.borrow_mut().get_or_insert_with(start)).poll(context)
+        });
+
+        let issued = issued.await;
+        self.renewal.take();
+        Ok(self.current.borrow_mut().insert(issued?).header.clone())
+    }
+}
