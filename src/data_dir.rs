@@ -56,8 +56,9 @@ pub enum DataDirError {
     #[error(
         "{} seems to be the data directory of {program}, whose files this node does not read; \
          nothing was changed there. Give the node a directory of its own with --data-dir (dataDir \
-         in a file)",
-        .dir.display()
+         in a file){}",
+        .dir.display(),
+        if *.program == "Prometheus" { ", and name this one in --import.prometheus" } else { "" }
     )]
     OtherProgram { dir: PathBuf, program: &'static str },
     #[error(

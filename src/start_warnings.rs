@@ -8,7 +8,7 @@ use m3_io::driver::locked_bytes_wanted;
 use m3_io::rlimits::ResourceLimits;
 use m3_io::runtime::RING_ENTRIES_DEFAULT;
 use m3_state::settings::Settings;
-use m3_state::settings::rule_files::missing_files;
+use m3_state::settings::rule_files::{missing_files, read_files};
 use std::path::Path;
 
 /// Connections above which no warning is given: many cores alone do not mean that so many are
@@ -17,6 +17,14 @@ const CONNECTIONS_WANTED_MAX: u64 = 65_536;
 
 /// The file that Prometheus reads if no flag names another.
 const PROMETHEUS_FILE: &str = "prometheus.yml";
+/// The beginnings of the metrics by which alerts usually watch a Prometheus.
+const PROMETHEUS_METRICS: [&str; 5] = [
+    "prometheus_config_",
+    "prometheus_notifications_",
+    "prometheus_rule_",
+    "prometheus_target_",
+    "prometheus_tsdb_",
+];
 
 /// The warnings about what was given and has no effect. Blocks.
 #[must_use]
@@ -39,7 +47,40 @@ pub fn about_unused(config: &Config) -> Vec<String> {
     });
 
     let lines = [config.unsupported_keys_line(), config.unfollowed_flags_line(), unread, forwarded];
-    lines.into_iter().flatten().chain(missing).collect()
+    let of_prometheus = [about_default_port(config), about_rules_on_prometheus(config)];
+    lines.into_iter().chain(of_prometheus).flatten().chain(missing).collect()
+}
+
+/// A warning if a command line of Prometheus relies on its default port.
+fn about_default_port(config: &Config) -> Option<String> {
+    let is_default = config.http_listen == Config::default().http_listen
+        && !config.prometheus.has_listen_address()
+        && !config.flag_keys.contains(&"coordinator.listenAddress");
+
+    let port = config.http_listen.port();
+    (config.prometheus.has_file && is_default).then(|| {
+        format!(
+            "the API is on port {port}, not on Prometheus' 9090: choose \
+             --web.listen-address=:9090 or --web.listen-address=:{port}"
+        )
+    })
+}
+
+/// A warning if rules watch the Prometheus that the node replaces. Blocks.
+fn about_rules_on_prometheus(config: &Config) -> Option<String> {
+    if !config.prometheus.has_file {
+        return None;
+    }
+
+    let files = read_files(&config.ruler.files()).ok()?;
+    files.iter().find_map(|file| {
+        let prefix = PROMETHEUS_METRICS.iter().find(|prefix| file.yaml.contains(**prefix))?;
+        Some(format!(
+            "{} uses Prometheus' own metrics {prefix}*, which the node does not have. If those \
+             alerts have watched the server that it replaces, load the node's own alerts instead",
+            file.name
+        ))
+    })
 }
 
 /// The file that Prometheus would read with this command line, and the remedy. Blocks.

@@ -115,6 +115,8 @@ pub struct Sources {
     pub retention_flags: Vec<(&'static Setting, String)>,
     /// The last value of each flag of Prometheus, by its name without dashes.
     pub prometheus_flags: BTreeMap<&'static str, String>,
+    /// Whether a file was named by `--config.file`, as on the command line of a Prometheus.
+    pub has_prometheus_file: bool,
     pub unfollowed_flags: Vec<prometheus::UnfollowedFlag>,
     /// The key prefixes of the settings that the command uses; `None` means all. Any other setting
     /// keeps its default if its value has an unset variable, so that a command can use a node's
@@ -548,6 +550,9 @@ impl Config {
             config.scrape.jobs = scrape::Jobs::read(&trees, &config, env, read_file)?;
         }
         config.unsupported_keys.extend(config.scrape.jobs.unfollowed_keys());
+        for key in config.ruler.alertmanagers.iter().flat_map(|entry| entry.unfollowed_keys()) {
+            findings::push_once(&mut config.unsupported_keys, &key);
+        }
         config.prometheus.add_flags(sources);
 
         for (setting, value) in &sources.flags {
@@ -630,7 +635,9 @@ impl Config {
             None => "",
         };
 
-        let path = path.trim_matches('/');
+        // The paths of requests are compared after decoding, in which `+` is no space.
+        let decoded = m3_http::client::unescape(&path.replace('+', "%2B"));
+        let path = decoded.as_deref().unwrap_or(path).trim_matches('/');
         if path.is_empty() { String::new() } else { format!("/{path}") }
     }
 

@@ -37,11 +37,14 @@ pub struct Findings {
     pub unfollowed_flags: Vec<String>,
     /// The keys and flags that are ignored although data or access depend on them, likewise.
     pub problems: Vec<String>,
+    /// See [`Sources::has_prometheus_file`].
+    pub has_file: bool,
 }
 
 impl Findings {
     pub(super) fn add_flags(&mut self, sources: &Sources) {
         self.flags.clone_from(&sources.prometheus_flags);
+        self.has_file = sources.has_prometheus_file;
         for UnfollowedFlag { text, is_problem } in &sources.unfollowed_flags {
             push_once(&mut self.unfollowed_flags, text);
             if *is_problem {

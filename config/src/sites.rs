@@ -186,7 +186,9 @@ impl SitesConfig {
         for remote in &mut self.remotes {
             remote.connection.choose_proxies(remote.urls.iter().chain(&remote.read_url), env)?;
         }
-        for target in &mut self.forwarding.targets {
+        // A plain `remote_write` uses no proxy in Prometheus.
+        let targets = self.forwarding.targets.iter_mut();
+        for target in targets.filter(|target| !target.connection.is_of_prometheus) {
             target.connection.choose_proxies(std::iter::once(&target.url), env)?;
         }
         Ok(())

@@ -184,10 +184,51 @@ pub(super) fn parse(
 ) -> Result<Tree, ConfigError> {
     check_length(file, text)?;
     let (text, unset) = replace_variables(file, text, env)?;
-    let Some(unset) = unset else { return parse_verbatim(file, &text) };
-    let mut tree = parse_verbatim(file, &text).map_err(|_| unset)?;
-    remove_unset(&mut tree, "", is_optional, notes)?;
+    let mut tree = match unset {
+        None => parse_verbatim(file, &text)?,
+        Some(unset) => {
+            let mut tree = parse_verbatim(file, &text).map_err(|_| unset)?;
+            remove_unset(&mut tree, "", is_optional, notes)?;
+            tree
+        }
+    };
+    expand_labels(&mut tree, "", env);
     Ok(tree)
+}
+
+/// In external labels Prometheus also replaces `$NAME`, and `$$` by `$`. `key` is that of `tree`.
+fn expand_labels(tree: &mut Tree, key: &str, env: &impl Fn(&str) -> Option<String>) {
+    let Node::Map(entries) = &mut tree.node else { return };
+    for entry in Rc::make_mut(entries) {
+        let below = format!("{key}.{}", entry.key);
+        let below = below.trim_start_matches('.');
+        match &mut entry.value.node {
+            Node::Scalar(text) if key == EXTERNAL_LABELS => *text = expand(text, env).into(),
+            _ if EXTERNAL_LABELS.starts_with(below) => expand_labels(&mut entry.value, below, env),
+            _ => {}
+        }
+    }
+}
+
+/// Replaces variables without braces, and marks the unset ones with [`UNSET`].
+fn expand(text: &str, env: &impl Fn(&str) -> Option<String>) -> String {
+    let is_of_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    let mut expanded = String::new();
+    let mut rest = text;
+
+    while let Some((before, after)) = rest.split_once('$') {
+        expanded.push_str(before);
+        rest = after.trim_start_matches(is_of_name);
+        let name = &after[..after.len() - rest.len()];
+
+        if name.is_empty() {
+            expanded.push('$');
+            rest = rest.strip_prefix('$').unwrap_or(rest);
+        } else {
+            expanded += &env(name).unwrap_or_else(|| [UNSET, name, UNSET].concat());
+        }
+    }
+    expanded + rest
 }
 
 fn check_length(file: &Path, text: &str) -> Result<(), ConfigError> {

@@ -105,7 +105,11 @@ impl Invocation {
                 ("-f" | "--config.file", _) if sources.files.len() == FILES_MAX => {
                     return Err(UsageError::TooManyFiles);
                 }
-                ("-f" | "--config.file", _) => sources.files.push(value()?.into()),
+                ("-f", _) => sources.files.push(value()?.into()),
+                ("--config.file", _) => {
+                    sources.files.push(value()?.into());
+                    sources.has_prometheus_file = true;
+                }
                 _ if is_switch && inline.is_some() => {
                     return Err(UsageError::UnexpectedValue(name.to_owned()));
                 }

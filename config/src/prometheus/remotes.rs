@@ -81,7 +81,8 @@ fn forward(entry: &Tree, config: &mut Config) -> Result<(), ConfigError> {
         return unable("", "forwarding does not add global.external_labels");
     }
     for key in fields.entries().iter().map(|entry| entry.key.as_str()) {
-        let is_empty = fields.list(key).is_ok_and(<[Tree]>::is_empty);
+        let is_empty =
+            fields.list(key).is_ok_and(<[Tree]>::is_empty) || matches!(fields.flag(key), Ok(false));
         if TUNING_KEYS.contains(&key) {
             let note = format!("{WRITE}.{key} (forwarding has its own settings)");
             push_once(&mut config.unsupported_keys, &note);
@@ -89,6 +90,11 @@ fn forward(entry: &Tree, config: &mut Config) -> Result<(), ConfigError> {
             return unable(key, "forwarding has no such key");
         }
     }
+
+    let note = format!(
+        "the defaults of {WRITE} (forwarding also sends native histograms, and follows no redirect)"
+    );
+    push_once(&mut config.unsupported_keys, &note);
 
     let url = fields.url("url")?.ok_or_else(|| fields.error("", "it needs a url"))?;
     let connection = Connection::read_as(&PROMETHEUS, &fields, std::iter::once(&url))?;

@@ -116,7 +116,9 @@ impl AlertmanagerConfig {
         fields.check_keys(&[KEYS, client::KEYS, discovery::KEYS].concat(), false)?;
         fields.parsed("api_version", "v2", |word| (word == "v2").then_some(()))?;
 
-        let scheme = |word: &str| ["http", "https"].into_iter().find(|scheme| *scheme == word);
+        let scheme = |word: &str| {
+            ["http", "https"].into_iter().find(|scheme| scheme.eq_ignore_ascii_case(word))
+        };
         let scheme = fields.parsed("scheme", "http or https", scheme)?.unwrap_or("http");
         let positive = |text: &str| read_duration(text).filter(|span| !span.is_zero());
         let timeout = fields.parsed("timeout", "a duration with a unit, as in 10s", positive)?;
@@ -143,28 +145,32 @@ impl AlertmanagerConfig {
     }
 
     fn check(&self, fields: &Fields<'_>) -> Result<(), ConfigError> {
-        if fields.url("proxy_url")?.is_some_and(|proxy| proxy.is_tls) {
-            return Err(fields.error("proxy_url", "it must begin with http://"));
-        }
-        let any = alerts_url(self.scheme, "alertmanager", &self.path);
-        let any = any.map_err(|why| fields.error("path_prefix", why.to_string()))?;
+        alerts_url(self.scheme, "alertmanager", &self.path)
+            .map_err(|why| fields.error("path_prefix", why.to_string()))?;
 
-        // Rules may change the scheme and the addresses.
-        if !self.target_relabeling.is_empty() {
-            return Ok(());
-        }
-        if !any.is_tls && self.connection().tls != ClientTls::default() {
-            let words = "alerts would be sent in clear text: set scheme to https, or remove it";
-            return Err(fields.error("tls_config", words));
-        }
-
-        for group in fields.items("static_configs")? {
-            for address in group.texts("targets")? {
-                alerts_url(self.scheme, &address, &self.path)
-                    .map_err(|why| group.error("targets", format!("expected HOST:PORT: {why}")))?;
+        // Rules may change the addresses. Other mistakes in them leave out one Alertmanager, which
+        // is a problem.
+        for group in
+            fields.items("static_configs")?.iter().filter(|_| self.target_relabeling.is_empty())
+        {
+            if group.texts("targets")?.iter().any(|address| address.contains('/')) {
+                return Err(
+                    group.error("targets", format!("expected HOST:PORT: {}", UrlError::Host))
+                );
             }
         }
         Ok(())
+    }
+
+    /// The keys that have no effect, each with the reason.
+    pub(crate) fn unfollowed_keys(&self) -> impl Iterator<Item = String> {
+        let is_plain = self.scheme == "http" && self.target_relabeling.is_empty();
+        let tls = (is_plain && self.connection().tls != ClientTls::default()).then(|| {
+            format!("{KEY}.tls_config (alerts are sent in clear text unless scheme is https)")
+        });
+        let http2 = (self.document["enable_http2"] == true)
+            .then(|| format!("{KEY}.enable_http2 (alerts are sent by HTTP/1.1)"));
+        tls.into_iter().chain(http2)
     }
 }
 

@@ -65,12 +65,21 @@ fn a_dump_has_no_secret_of_an_alertmanager() {
 }
 
 #[test]
+fn what_prometheus_starts_with_is_at_most_a_warning() {
+    let config = load(&PROMETHEUS.replace("scheme: https", "scheme: HTTP")).unwrap();
+    assert!(config.unsupported_keys_line().unwrap().contains("alerts are sent in clear text"));
+
+    for entry in ["proxy_url: 'socks5://p'", "static_configs: [{targets: ['${UNSET}']}]"] {
+        load(&format!("alerting: {{alertmanagers: [{{{entry}}}]}}")).unwrap();
+    }
+}
+
+#[test]
 fn a_mistake_names_its_line() {
     for (right, wrong, line) in [
         ("'a:9093'", "'http://a:9093'", 11),
         (", port: 9093", "", 12),
         ("dns_sd_configs", "kubernetes_sd_configs", 12),
-        ("scheme: https", "scheme: http", 10),
         ("(.+)", "(.+", 5),
     ] {
         let error = load(&PROMETHEUS.replace(right, wrong)).unwrap_err().to_string();

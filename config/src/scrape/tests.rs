@@ -133,6 +133,12 @@ fn a_file_is_as_valid_as_it_is_for_prometheus() {
     let config = load("global:\n  external_labels:\n    a: x${A}y\n    b: ${A}\n").unwrap();
     assert_eq!(config.external_labels["a"], "xy");
     assert!(config.unsupported_keys_line().unwrap().contains("${A}"));
+
+    let sources = Sources { files: vec!["p.yml".into()], ..Sources::default() };
+    let text = "global: {external_labels: {a: $HOST-$NONE-$$HOST-$}}";
+    let env = |name: &str| (name == "HOST").then(|| "h".to_owned());
+    let config = Config::load(&sources, env, |_| Ok(text.to_owned())).unwrap();
+    assert_eq!(config.external_labels["a"], "h--$HOST-$");
 }
 
 #[test]

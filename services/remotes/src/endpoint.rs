@@ -77,7 +77,8 @@ fn client(url: &Url, proxy: Option<&Url>, connection: &Connection) -> Client {
 /// Whether other credentials or certificates might have changed the result of a request.
 fn may_be_rejection(sent: &Result<ClientResponse<'_>, ClientError>) -> bool {
     match sent {
-        Ok(response) => (400..=404).contains(&response.head.status),
+        // Some servers redirect to a login page, and some fail with 500.
+        Ok(response) => matches!(response.head.status, 302 | 303 | 400..=404 | 500),
         // This is how TLS reports an alert or a certificate that is not trusted.
         Err(ClientError::Connect(error) | ClientError::Connection(error)) => {
             error.kind() == io::ErrorKind::InvalidData
@@ -118,7 +119,8 @@ impl Endpoint {
     /// An endpoint that lasts. Its first request may come when DNS or its files have failed, as the
     /// alert about that does. So a task looks up its names and reads its files in advance.
     pub fn new(urls: &[Url], connection: &Connection) -> Self {
-        let is_tls = urls.iter().any(|url| url.is_tls);
+        let proxies = connection.proxies.iter().map(|(_, proxy)| proxy);
+        let is_tls = urls.iter().chain(proxies).any(|url| url.is_tls);
         let client = |url: &Url| {
             let proxy = connection.proxies.iter().find(|(of, _)| of == url);
             client(url, proxy.map(|(_, proxy)| proxy), connection)

@@ -27,7 +27,10 @@ pub(crate) fn ambiguity(config: &Config, series: &Labels) -> Option<String> {
 
 /// Without external labels, nothing tells a standby from a center that several sites forward to.
 pub(crate) fn warn_if_unlabeled(config: &Config) {
-    if config.external_labels.is_empty() && !config.sites.forwarding.targets.is_empty() {
+    // Prometheus sends its results to a `remote_write` in the same way.
+    let has_site =
+        config.sites.forwarding.targets.iter().any(|one| !one.connection.is_of_prometheus);
+    if config.external_labels.is_empty() && has_site {
         tracing::warn!(
             "the results of rules are forwarded, and merge with those of other sites that have the \
              same rules and target: set global.external_labels, and add them to each group"

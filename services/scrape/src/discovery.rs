@@ -227,7 +227,9 @@ fn parse_files(contents: &Contents, mut found: Found) -> (Found, Option<String>)
         let is_json = path.extension().is_some_and(|one| one.eq_ignore_ascii_case("json"));
         let groups =
             bytes.as_ref().map_err(String::clone).and_then(|bytes| match str::from_utf8(bytes) {
-                Ok(text) if is_json => {
+                // Like Go's parser of JSON, this replaces the bytes that are not UTF-8.
+                _ if is_json => {
+                    let text = String::from_utf8_lossy(bytes);
                     TargetGroup::of_json(text.trim_start_matches('\u{feff}').as_bytes())
                         .map_err(|why| format!("{}: {why}", path.display()))
                 }

@@ -205,7 +205,8 @@ impl Granted {
 
     /// Takes JSON or a form, whatever the response calls it.
     fn parse(body: &[u8]) -> Self {
-        if let Ok(object) = serde_json::from_slice::<Map<String, Json>>(body) {
+        let body = String::from_utf8_lossy(body);
+        if let Ok(object) = serde_json::from_str::<Map<String, Json>>(&body) {
             let field = |(name, value): (String, Json)| match value {
                 Json::String(text) => Some((name.to_lowercase(), text)),
                 Json::Number(number) => Some((name.to_lowercase(), number.to_string())),
@@ -214,8 +215,7 @@ impl Granted {
             return Self(object.into_iter().filter_map(field).collect());
         }
 
-        let form = String::from_utf8_lossy(body);
-        let pairs = form.trim().split('&').filter_map(|pair| pair.split_once('='));
+        let pairs = body.trim().split('&').filter_map(|pair| pair.split_once('='));
         Self(pairs.filter_map(|(name, value)| unescape(name).zip(unescape(value))).collect())
     }
 

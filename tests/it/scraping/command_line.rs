@@ -206,3 +206,15 @@ fn federation_adds_the_external_labels_that_a_series_lacks() {
     let flags = data(&mut node.client(), "/api/v1/status/flags");
     assert_eq!(flags["config.file"], "prometheus.yml");
 }
+
+#[test]
+fn the_default_port_and_alerts_on_prometheus_itself_are_named() {
+    let dir = prepare(&json!({ "rule_files": ["rules.yml"] }));
+    let rule = json!({ "alert": "A", "expr": "prometheus_config_last_reload_successful == 0" });
+    write(&dir, "rules.yml", &json!({ "groups": [{ "name": "g", "rules": [rule] }] }).to_string());
+
+    let file = "--config.file=prometheus.yml";
+    assert_contains(&check(&dir, &[file]), &["not on Prometheus' 9090", "prometheus_config_*"]);
+    assert!(!check(&dir, &[file, "--web.listen-address=:7201"]).contains("9090"));
+    assert!(!check(&dir, &["-f", "prometheus.yml"]).contains("Prometheus"));
+}

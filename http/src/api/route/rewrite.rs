@@ -12,18 +12,19 @@ use crate::message::{Method, Request};
 impl Api {
     /// Gives `request` the path under which the tables have its endpoint.
     pub fn rewrite(&self, listener: Listener, request: &mut Request) {
-        if listener != Listener::Api {
+        // The job that has scraped a Prometheus has the prefix in its path.
+        if !matches!(listener, Listener::Api | Listener::Metrics) {
             return;
         }
 
         let prefix = &self.settings.route_prefix;
         let is_below = !prefix.is_empty()
             && request.path.strip_prefix(prefix).is_some_and(|rest| rest.starts_with('/'));
-        if is_below && !is_endpoint(request) {
+        if is_below && !is_endpoint(listener, request) {
             request.path.drain(..prefix.len());
         }
 
-        if request.path == "/query" && wants_page(request) {
+        if listener == Listener::Api && request.path == "/query" && wants_page(request) {
             "/graph".clone_into(&mut request.path);
         }
     }
@@ -50,8 +51,8 @@ impl Api {
     }
 }
 
-fn is_endpoint(request: &Request) -> bool {
-    let found = lookup::find(Listener::Api, &request.path, request.method);
+fn is_endpoint(listener: Listener, request: &Request) -> bool {
+    let found = lookup::find(listener, &request.path, request.method);
     !found.is_err_and(|error| error.kind == ErrorKind::NotFound)
 }
 

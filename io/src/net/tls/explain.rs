@@ -42,6 +42,13 @@ pub(super) fn explain_to_client(error: &Error) -> String {
             let remedy = "Add it there, or configure a server name that the certificate has";
             return format!("{}. {remedy}", explain(error));
         }
+        Error::InvalidCertificate(CertificateError::Other(_) | CertificateError::BadEncoding)
+            if cause(error).is_none() =>
+        {
+            "the TLS library cannot verify this chain: add the server's own certificate to the \
+             trusted ones, or issue a simpler one"
+                .to_owned()
+        }
         _ => return explain(error),
     };
     format!("{error}: {remedy}")
