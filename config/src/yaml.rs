@@ -13,6 +13,7 @@ use super::{ConfigError, FILE_BYTES_MAX, Location};
 
 /// Encloses the name of an unset variable in the text that is parsed.
 const UNSET: &str = "m3ring_unset_";
+const TAKEN_AS_TEXT: &str = "the variable is not set, and is taken as text";
 pub(super) const EXTERNAL_LABELS: &str = "global.external_labels";
 
 /// The sections in which an unset variable stays as it is written, because Prometheus has no
@@ -121,8 +122,7 @@ fn remove_unset(
         Node::Scalar(text) if is_template || is_verbatim => {
             // In a relabeling rule it is a named group of the regular expression.
             for name in text.split(UNSET).skip(1).step_by(2).filter(|_| !is_template) {
-                let why = "the variable is not set, and is taken as text";
-                let note = format!("${{{name}}} in {key} ({why})");
+                let note = format!("${{{name}}} in {key} ({TAKEN_AS_TEXT})");
                 notes.extend((!notes.contains(&note)).then_some(note));
             }
 
@@ -192,26 +192,34 @@ pub(super) fn parse(
             tree
         }
     };
-    expand_labels(&mut tree, "", env);
+    expand_labels(&mut tree, "", env, notes);
     Ok(tree)
 }
 
 /// In external labels Prometheus also replaces `$NAME`, and `$$` by `$`. `key` is that of `tree`.
-fn expand_labels(tree: &mut Tree, key: &str, env: &impl Fn(&str) -> Option<String>) {
+fn expand_labels(
+    tree: &mut Tree,
+    key: &str,
+    env: &impl Fn(&str) -> Option<String>,
+    notes: &mut Vec<String>,
+) {
     let Node::Map(entries) = &mut tree.node else { return };
     for entry in Rc::make_mut(entries) {
         let below = format!("{key}.{}", entry.key);
         let below = below.trim_start_matches('.');
         match &mut entry.value.node {
-            Node::Scalar(text) if key == EXTERNAL_LABELS => *text = expand(text, env).into(),
-            _ if EXTERNAL_LABELS.starts_with(below) => expand_labels(&mut entry.value, below, env),
+            Node::Scalar(text) if key == EXTERNAL_LABELS => *text = expand(text, env, notes).into(),
+            _ if EXTERNAL_LABELS.starts_with(below) => {
+                expand_labels(&mut entry.value, below, env, notes)
+            }
             _ => {}
         }
     }
 }
 
-/// Replaces variables without braces, and marks the unset ones with [`UNSET`].
-fn expand(text: &str, env: &impl Fn(&str) -> Option<String>) -> String {
+/// Replaces variables without braces, and adds the unset ones to `notes`. These stay as they are,
+/// since a label may have had such a value before the node knew this form.
+fn expand(text: &str, env: &impl Fn(&str) -> Option<String>, notes: &mut Vec<String>) -> String {
     let is_of_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
     let mut expanded = String::new();
     let mut rest = text;
@@ -224,8 +232,11 @@ fn expand(text: &str, env: &impl Fn(&str) -> Option<String>) -> String {
         if name.is_empty() {
             expanded.push('$');
             rest = rest.strip_prefix('$').unwrap_or(rest);
+        } else if let Some(value) = env(name) {
+            expanded.push_str(&value);
         } else {
-            expanded += &env(name).unwrap_or_else(|| [UNSET, name, UNSET].concat());
+            expanded.extend(["$", name]);
+            notes.push(format!("${name} in {EXTERNAL_LABELS} ({TAKEN_AS_TEXT})"));
         }
     }
     expanded + rest

@@ -138,7 +138,8 @@ fn a_file_is_as_valid_as_it_is_for_prometheus() {
     let text = "global: {external_labels: {a: $HOST-$NONE-$$HOST-$}}";
     let env = |name: &str| (name == "HOST").then(|| "h".to_owned());
     let config = Config::load(&sources, env, |_| Ok(text.to_owned())).unwrap();
-    assert_eq!(config.external_labels["a"], "h--$HOST-$");
+    assert_eq!(config.external_labels["a"], "h-$NONE-$HOST-$");
+    assert!(config.unsupported_keys_line().unwrap().contains("$NONE"));
 }
 
 #[test]

@@ -20,7 +20,7 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
 const OPTIONAL_WAIT: Duration = Duration::from_millis(500);
 /// A rejected token may have been revoked. It is replaced at most this often.
 const REPLACED_EVERY: Duration = Duration::from_secs(60);
-/// How often the client's secret is compared with that of the token, and how often after rejections.
+/// How often the client's secret is compared with that of the token, also after rejections.
 const COMPARED_EVERY: Duration = Duration::from_secs(10);
 const COMPARED_AFTER_REJECTION_EVERY: Duration = Duration::from_secs(1);
 

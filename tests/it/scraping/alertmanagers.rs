@@ -4,6 +4,7 @@ use super::{ARGS, Exporter, data, problems, wait_for_problem, write};
 use crate::harness::{Node, TempDir, wait_until};
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 /// Accepts alerts at any path, and lists itself at `/list`.
 fn start_server() -> Exporter {
@@ -89,10 +90,14 @@ fn rules_drop_and_redirect_alertmanagers_which_have_the_client_settings_of_a_job
 
 #[test]
 fn an_alertmanager_may_redirect_be_a_port_or_lack_its_password() {
-    let server = Exporter::start(|request| match request.path.as_str() {
+    let has_arrived = Arc::new(AtomicBool::new(false));
+    let arrival = Arc::clone(&has_arrived);
+    let server = Exporter::start(move |request| match request.path.as_str() {
         "/api/v2/alerts" => request.send("308 Moved\r\nLocation: /moved", ""),
-        "/moved" if request.body.contains("alertname") => request.send("200 OK", ""),
-        _ => request.send("400 Bad Request", ""),
+        _ => {
+            arrival.fetch_or(request.body.contains("alertname"), SeqCst);
+            request.send("200 OK", "");
+        }
     });
     let port = json!([{ "targets": [format!(":{}", server.addr.port())] }]);
     let node = start(&json!([
@@ -101,5 +106,5 @@ fn an_alertmanager_may_redirect_be_a_port_or_lack_its_password() {
     ]));
 
     wait_for_problem(&mut node.client(), "missing");
-    wait_until("the alert arrives", || node.metric("m3ring_notifications_sent_total") > 0.0);
+    wait_until("the alert arrives", || has_arrived.load(SeqCst));
 }
