@@ -185,6 +185,23 @@ fn digest_of(key: &str, value: &Json) -> u32 {
     murmur3_32(seed, key.as_bytes())
 }
 
+/// Whether `yes` or `1_000` is no text as the value of `key`.
+fn is_number_or_flag(key: &str) -> bool {
+    const BEGINNINGS: [&str; 7] =
+        ["always_", "convert_", "enable_", "follow_", "honor_", "insecure_", "track_"];
+    const KEYS: [&str; 6] = [
+        "extra_scrape_metrics",
+        "keep_dropped_targets",
+        "modulus",
+        "port",
+        "proxy_from_environment",
+        "scrape_native_histograms",
+    ];
+    KEYS.contains(&key)
+        || key.ends_with("_limit")
+        || BEGINNINGS.iter().any(|one| key.starts_with(one))
+}
+
 /// The value of `key` as it was written, but without secrets, and with the paths that it means.
 pub(super) fn document(key: &str, tree: &Tree) -> Json {
     const SECRETS: [&str; 7] = [
@@ -219,7 +236,9 @@ pub(super) fn document(key: &str, tree: &Tree) -> Json {
             tree.directory().join(&**text).to_string_lossy().into()
         }
         Node::Scalar(text) => {
-            let plain = serde_json::from_str::<Json>(text).ok().filter(|_| !tree.is_text());
+            let canonical = tree.resolved().filter(|_| is_number_or_flag(key));
+            let plain = serde_json::from_str::<Json>(canonical.as_deref().unwrap_or(text));
+            let plain = plain.ok().filter(|_| !tree.is_text());
             plain
                 .filter(|plain| plain.is_boolean() || plain.is_u64())
                 .unwrap_or_else(|| Json::from(&**text))

@@ -3,6 +3,7 @@
 //! among them: nodes that differ in those do not use each other.
 
 use super::quoting::json;
+use super::ruler::ALERTMANAGERS;
 use super::structured::{EXTERNAL_LABELS, STRUCTURED};
 use super::{Config, SETTINGS};
 use m3_metric::murmur3::murmur3_32;
@@ -41,6 +42,10 @@ const OF_COORDINATORS: &[&str] = &[
     "tenants.max",
 ];
 
+/// The key for the list of Alertmanagers. Release 0.3.0 prints the same list differently, so it
+/// must not be compared under the setting's key, unless it is empty.
+const ENTRIES: &str = "the entries of alerting.alertmanagers";
+
 impl Config {
     /// A digest of each such setting that this node's role uses, by its key. `rules` stands for
     /// the relabeling rules. Secrets are not part of any.
@@ -60,6 +65,11 @@ impl Config {
         let plain = plain.map(|setting| (setting.names[0], setting.value(self)));
         let lists = STRUCTURED.iter().filter(|setting| is_shared(setting.key));
         let lists = lists.map(|setting| (setting.key, (setting.print)(self).unwrap_or_default()));
+        let lists = lists.flat_map(|(key, text)| match key {
+            ALERTMANAGERS if text.is_empty() => vec![(key, String::new()), (ENTRIES, text)],
+            ALERTMANAGERS => vec![(ENTRIES, text)],
+            _ => vec![(key, text)],
+        });
         let rules = self.role.coordinates().then_some(("relabel.configFile", rules));
 
         // Other labels on the next leader of a rule group would make its alerts different ones.

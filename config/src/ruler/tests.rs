@@ -65,6 +65,16 @@ fn a_dump_has_no_secret_of_an_alertmanager() {
 }
 
 #[test]
+fn a_list_of_alertmanagers_is_not_compared_with_that_of_the_last_release() {
+    let digests = |text: &str| load(text).unwrap().shared_digests(String::new());
+    let key = "the entries of alerting.alertmanagers";
+
+    assert!(!digests(PROMETHEUS).contains_key("alerting.alertmanagers"));
+    assert_ne!(digests(PROMETHEUS)[key], digests(&PROMETHEUS.replace("a:9093", "b:9093"))[key]);
+    assert_ne!(digests(PROMETHEUS)[key], digests("")[key]);
+}
+
+#[test]
 fn what_prometheus_starts_with_is_at_most_a_warning() {
     let config = load(&PROMETHEUS.replace("scheme: https", "scheme: HTTP")).unwrap();
     assert!(config.unsupported_keys_line().unwrap().contains("alerts are sent in clear text"));

@@ -184,3 +184,13 @@ fn comments_need_no_space_and_exceptions_of_a_proxy_may_have_line_breaks() {
     assert_eq!(job.name, "j]#é");
     assert_eq!(["http://a", "http://b", "http://c"].map(has_proxy), [false, false, true]);
 }
+
+#[test]
+fn a_dump_loads_whatever_the_spelling_of_flags_and_numbers() {
+    let job = "{job_name: j, honor_labels: yes, sample_limit: 1_000, params: {a: [yes]}}";
+    let config = load(&format!("scrape_configs: [{job}]")).unwrap();
+
+    let printed = load(&config.text()).unwrap();
+    let job = &printed.scrape.jobs.all[0];
+    assert_eq!((job.limits.samples, &*job.params["a"][0]), (Some(1000), "yes"));
+}

@@ -75,10 +75,7 @@ pub struct SiteError {
 
 /// Reads the files that remotes, targets and Alertmanagers name, so that a mistake shows early.
 pub fn check_files(Config { sites, ruler, .. }: &Config) -> Result<(), SiteError> {
-    // As in Prometheus, the password of an Alertmanager may be missing at the start.
-    let alertmanagers = Vec::from_iter(
-        ruler.alertmanagers().iter().map(|one| one.connection().without_credentials()),
-    );
+    let alertmanagers = Vec::from_iter(ruler.alertmanagers().iter().map(|one| one.connection()));
     let numbers: Vec<_> = (1..=alertmanagers.len()).map(|number| number.to_string()).collect();
     let alertmanagers = alertmanagers.iter().zip(&numbers);
     let alertmanagers =
@@ -88,7 +85,9 @@ pub fn check_files(Config { sites, ruler, .. }: &Config) -> Result<(), SiteError
     let targets = sites.forwarding.targets.iter();
     let targets = targets.map(|one| ("forwarding target", &one.name, &one.connection));
     remotes.chain(targets).chain(alertmanagers).try_for_each(|(kind, name, connection)| {
-        credentials::check(connection).map_err(|error| SiteError {
+        // As in Prometheus, a password may be missing at the start. Requests then report that.
+        let reduced = connection.is_of_prometheus.then(|| connection.without_credentials());
+        credentials::check(reduced.as_ref().unwrap_or(connection)).map_err(|error| SiteError {
             kind,
             name: name.clone(),
             error,

@@ -16,7 +16,7 @@ use m3_io::{blocking, run_blocking};
 use m3_remotes::endpoint::{EndpointError, EndpointFactory};
 use m3_remotes::{CredentialsError, read_secret};
 use serde_json::{Map, Value as Json};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ pub(crate) struct Issuer {
     config: OAuth2,
     /// Whether the server has last taken the client's secret in the body instead of a header.
     prefers_body: Cell<bool>,
+    last_secret: RefCell<String>,
 }
 
 #[derive(Clone)]
@@ -52,16 +53,26 @@ struct Granted(BTreeMap<String, String>);
 
 impl Issuer {
     pub(crate) fn new(config: &OAuth2) -> Self {
-        Self { config: config.clone(), prefers_body: Cell::new(false) }
+        Self {
+            config: config.clone(),
+            prefers_body: Cell::new(false),
+            last_secret: RefCell::default(),
+        }
     }
 
     /// The client's secret or private key, as it is now.
     pub(crate) async fn secret(&self) -> Result<String, EndpointError> {
-        match (&self.config.assertion, &self.config.client.connection.login) {
+        let secret = match (&self.config.assertion, &self.config.client.connection.login) {
             (Some(Assertion { key: secret, .. }), _)
-            | (None, Some(Login::OAuth2Client { secret, .. })) => Ok(read_secret(secret).await?),
-            (None, _) => Ok(String::new()),
+            | (None, Some(Login::OAuth2Client { secret, .. })) => read_secret(secret).await?,
+            (None, _) => String::new(),
+        };
+
+        // A file that is being rewritten is empty for a moment.
+        if !secret.is_empty() {
+            self.last_secret.replace(secret);
         }
+        Ok(self.last_secret.borrow().clone())
     }
 
     pub(crate) async fn issue(&self, deadline: Monotonic) -> Result<Issued, ScrapeError> {

@@ -139,6 +139,12 @@ impl Queue {
         }
 
         self.stats.borrow_mut().rejected_samples += outcome.bad.count + outcome.exhausted.count;
+        // The next scrape replaces the target's error at once, so nobody would see this one.
+        if let Some(why) = outcome.exhausted.last.as_ref().filter(|_| has_backlog) {
+            let node = &self.env.config().host.id;
+            let text = format!("node {node} has lost samples of buffered scrapes: {why}");
+            self.env.core.problems.note(Topic::Scraping, &format!("backlog of {node}"), text);
+        }
         if *is_first && outcome.is_whole() {
             spawn(handover::end_missing_series(
                 Rc::clone(&self.env),

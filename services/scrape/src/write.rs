@@ -12,8 +12,8 @@ use m3_ha::{Deduplicator, PairLabels, Undecided};
 use m3_io::in_slices;
 use m3_metric::slices::Pace;
 use m3_metric::{
-    Fingerprint, Labels, STALE_NAN_BITS, Samples, SeriesExemplar, SeriesRef, Timestamp, WriteBatch,
-    WriteOutcome,
+    Fingerprint, Labels, STALE_NAN_BITS, Samples, SeriesExemplar, SeriesRef, Span, Timestamp,
+    WriteBatch, WriteOutcome,
 };
 use m3_status::problems::Topic;
 use std::rc::Rc;
@@ -23,6 +23,8 @@ use std::time::Duration;
 const BATCH_SERIES: usize = 8192;
 /// The label bytes after which a batch ends.
 const BATCH_BYTES: usize = 4 << 20;
+/// How long a scrape waits for the election of an HA pair. It is less than the rules' query offset.
+const ELECTION_WAIT_MAX: Span = Span::from_s(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -181,6 +183,25 @@ impl Scrape {
     /// Stores the scrape, up to the first batch that has to be retried. A retry changes nothing
     /// that is stored. `idle` is the time between the target's writes.
     pub(crate) async fn write(&self, env: &Environment, idle: Duration) -> WriteOutcome {
+        // The other replica continues the series of a pair, so a failed one does not end them.
+        let is_end = self.rows.iter().all(|rows| rows.values.is_none() || rows.are_report());
+        let first = self.attempt(env, idle, is_end).await;
+        let is_late = env.now() - self.time > ELECTION_WAIT_MAX;
+        let Some(undecided) = first.undecided.filter(|_| is_late) else { return first.outcome };
+
+        // Otherwise `up` and all later scrapes of the target would wait too.
+        let node = &env.config().host.id;
+        let text = format!("node {node} drops the scraped series of an HA pair: {undecided}");
+        env.core.problems.note(Topic::Scraping, &format!("undecided on {node}"), text);
+        Box::pin(self.attempt(env, idle, true)).await.outcome
+    }
+
+    async fn attempt<'a>(
+        &'a self,
+        env: &'a Environment,
+        idle: Duration,
+        drops_pairs: bool,
+    ) -> Write<'a> {
         // If a target is a replica of an HA pair, its `up` would keep it elected while it is down.
         let report = || self.rows.iter().filter(|rows| rows.are_report());
         let is_replica = env.core.pairs.is_some() && {
@@ -196,7 +217,8 @@ impl Scrape {
             request,
             time: self.time,
             exemplars: &self.exemplars,
-            is_end: self.rows.iter().all(|rows| rows.values.is_none() || rows.are_report()),
+            drops_pairs,
+            undecided: None,
             outcome: WriteOutcome::default(),
         };
         let all = self.rows.iter().filter(|rows| rows.len() > 0);
@@ -237,7 +259,7 @@ impl Scrape {
                 report().for_each(|rows| write.note_missing_up(&rows.part.labeler.target));
             }
         }
-        write.outcome
+        write
     }
 }
 
@@ -252,8 +274,9 @@ struct Write<'a> {
     time: Timestamp,
     /// They go with the first batch.
     exemplars: &'a [SeriesExemplar],
-    /// Whether the target has failed or is removed, so that all its series end.
-    is_end: bool,
+    /// Whether the series of HA pairs are left out.
+    drops_pairs: bool,
+    undecided: Option<Undecided>,
     outcome: WriteOutcome,
 }
 
@@ -327,7 +350,7 @@ impl Write<'_> {
         }
 
         let pairs = self.env.core.pairs.as_deref();
-        let protocol = Scraped { ingest: &ingest, pairs, is_end: self.is_end };
+        let protocol = Scraped { ingest: &ingest, pairs, drops_pairs: self.drops_pairs };
         let stored = match has_labels {
             true => Box::pin(ingest.store(batch, &protocol)).await.map(Some),
             false => ingest.store_known(batch, &protocol).await,
@@ -337,6 +360,7 @@ impl Write<'_> {
             Ok(None) => return false,
             Err(undecided) => {
                 self.outcome.fail(undecided.to_string());
+                self.undecided = Some(undecided);
                 return true;
             }
         };
@@ -358,7 +382,7 @@ impl Write<'_> {
 struct Scraped<'a> {
     ingest: &'a Ingest<'a>,
     pairs: Option<&'a dyn Deduplicator>,
-    is_end: bool,
+    drops_pairs: bool,
 }
 
 impl Protocol for Scraped<'_> {
@@ -376,8 +400,7 @@ impl Protocol for Scraped<'_> {
         form: BatchForm,
     ) -> Result<Removed, Undecided> {
         match self.pairs {
-            // The other replica continues the series of a pair, so they get no stale markers.
-            Some(_) if self.is_end => {
+            Some(_) if self.drops_pairs => {
                 let never = vec![Vec::new(); rewritten.senders().len()];
                 Ok(rewritten.retain(batch, Some(&never)))
             }

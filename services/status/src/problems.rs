@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// How long a problem shows after it was last noted.
 pub const SHOWN_FOR: Duration = Duration::from_secs(600);
-/// The problems that one core keeps of a topic. Further ones show when those are gone.
+/// The passing problems that one core keeps of a topic. Further ones show when those are gone.
 const PROBLEMS_MAX: usize = 32;
 
 /// The feature that a problem is about.
@@ -129,8 +129,10 @@ impl Problems {
 
         let key = (topic, subject.to_owned());
         if !all.contains_key(&key) {
-            // A lasting problem is set only once, so it must not be dropped.
-            let is_full = all.keys().filter(|(of, _)| *of == topic).count() >= PROBLEMS_MAX;
+            // A lasting problem is set only once, so it must not be dropped or displace others.
+            let passing =
+                all.iter().filter(|((of, _), one)| *of == topic && one.expires_at.is_some());
+            let is_full = passing.count() >= PROBLEMS_MAX;
             if is_full && entry.expires_at.is_some() {
                 return;
             }

@@ -4,6 +4,8 @@ use super::{Exporter, config, data, problems, targets, wait_for, wait_for_proble
 use crate::cluster::machines::{IDS, TestCluster, prepare, prepare_many};
 use crate::harness::{PATIENCE, now_ms, until, wait_until};
 use serde_json::json;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 #[test]
 #[ignore = "system"]
@@ -127,4 +129,27 @@ fn a_node_with_a_broken_proxy_and_no_alertmanager_loses_no_target_and_no_alert()
 
     wait_for(&mut cluster.client(1), "sum(up) == 12");
     wait_for_problem(&mut cluster.client(0), "leaves its rule groups to healthy nodes");
+}
+
+#[test]
+#[ignore = "system"]
+fn a_new_pair_holds_back_no_other_series_while_etcd_is_down() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let has_pair = Arc::new(AtomicBool::new(false));
+    let is_new = Arc::clone(&has_pair);
+    let exporter = Exporter::start(move |request| match is_new.load(SeqCst) {
+        true => request.send_text("a 2\nb{cluster=\"c\",__replica__=\"r\"} 1\n"),
+        false => request.send_text("a 1\n"),
+    });
+    let mut file = config(&[exporter.job("j", json!({}))]);
+    file["ha"] = json!({ "enabled": true });
+    specs.iter().for_each(|spec| spec.configure(&file.to_string()));
+    let mut cluster = TestCluster::start_at(etcd, specs, 3);
+    wait_for(&mut cluster.client(0), "a");
+
+    cluster.etcd.kill(0);
+    has_pair.store(true, SeqCst);
+    wait_for(&mut cluster.client(0), "a == 2");
+    let is_reported = |at| problems(&mut cluster.client(at)).concat().contains("of an HA pair");
+    assert!((0..3).any(is_reported));
 }
