@@ -69,6 +69,9 @@ pub struct Memory {
     writes_wait: AtomicBool,
     /// What the next flushes of all cores will take.
     flush_bytes: AtomicU64,
+    /// What they will take more if the series without samples in memory get some. Such writes are
+    /// never rejected, so new series must leave this free too.
+    idle_flush_bytes: AtomicU64,
     /// How often new series or the labels of a file did not fit.
     waits: AtomicU64,
     pub huge_pages: HugePages,
@@ -99,6 +102,7 @@ impl Memory {
             rejected_queries: AtomicU64::default(),
             writes_wait: AtomicBool::default(),
             flush_bytes: AtomicU64::default(),
+            idle_flush_bytes: AtomicU64::default(),
             waits: AtomicU64::default(),
             huge_pages: HugePages::default(),
         }
@@ -146,6 +150,13 @@ impl Memory {
         }
     }
 
+    /// Replaces a core's part of what flushes may take for series that are idle now.
+    pub(crate) fn expect_idle_series(&self, before: u64, bytes: u64) {
+        if bytes != before {
+            self.idle_flush_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        }
+    }
+
     /// Has `bytes` kept free like those of a flush, until the result is dropped. Unlike a
     /// reservation, that succeeds before they are free.
     pub(crate) fn keep_free(&self, bytes: u64) -> KeptFree<'_> {
@@ -167,13 +178,19 @@ impl Memory {
 
     /// Whether new series of `bytes` would leave room for flushes and for other writes.
     pub(crate) fn has_room_for_series(&self, bytes: u64) -> bool {
-        self.has_room_after_flushes(bytes.saturating_add(self.share(Share::WriteRoom)))
+        self.leaves_room(bytes.saturating_add(self.share(Share::WriteRoom)))
+    }
+
+    /// Whether `bytes` are free besides the memory for flushes of all series.
+    fn leaves_room(&self, bytes: u64) -> bool {
+        let of_idle = self.idle_flush_bytes.load(Ordering::Relaxed);
+        self.has_room_after_flushes(bytes.saturating_add(of_idle))
     }
 
     /// Reserves `bytes` for new series, if they leave `room` besides that of flushes. Otherwise it
     /// counts a shortage.
     pub(crate) fn reserve_for_series(&self, bytes: u64, room: u64) -> Option<MemoryReservation> {
-        let has_room = || self.has_room_after_flushes(bytes + room);
+        let has_room = || self.leaves_room(bytes + room);
         let fits = has_room() || self.collect() && has_room();
         let reservation = fits.then(|| self.budget.reserve(bytes)).flatten();
         if reservation.is_none() {

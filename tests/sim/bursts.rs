@@ -278,6 +278,29 @@ fn series_are_evicted_although_the_active_ones_fill_half_of_the_memory() {
 
 #[test]
 #[ignore = "system"]
+fn a_burst_leaves_room_for_series_that_are_written_after_it() {
+    for requests in [20, 30, 40, 50] {
+        within_limit(1, async move |_: &HeapMeter| {
+            let write_active = async || {
+                for first in (0..14_000 * scale()).step_by(500) {
+                    accepted(&steady(first..first + 500)).await;
+                }
+            };
+            write_active().await;
+            time::sleep(15 * SECOND).await;
+
+            let burst = Burst { value_bytes: 1024, series_at_once: 100, ..USUAL };
+            for number in 0..requests * scale() {
+                accepted(&burst.request(number)).await;
+            }
+            write_active().await;
+            time::sleep(RECOVERED_WITHIN).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "system"]
 fn a_namespace_that_is_no_longer_written_makes_room_for_another() {
     within_limit(2, async |_: &HeapMeter| {
         for namespace in [UNAGGREGATED, AGGREGATED] {
@@ -285,12 +308,13 @@ fn a_namespace_that_is_no_longer_written_makes_room_for_another() {
             exchange(post(path, "application/json", namespace.as_bytes())).await.assert_status(200);
         }
 
-        let requests = USUAL.requests * scale();
+        // The last series of the first namespace need two attempts on each core.
+        let requests = 2 * USUAL.requests * scale();
         let burst = Burst { value_bytes: 1024, series_at_once: 100, requests, ..USUAL };
         let headers = b"M3-Metrics-Type: aggregated\r\nM3-Storage-Policy: 10s:2d\r\n";
         for number in 0..burst.requests {
             let mut request = burst.request(number);
-            if number < burst.requests / 2 {
+            if number < burst.requests / 4 {
                 let at = request.iter().position(|byte| *byte == b'\n').expect("a head") + 1;
                 request.splice(at..at, *headers);
             }

@@ -39,6 +39,8 @@ pub(super) struct Reclaimer {
     lacked_room_at: Cell<Option<Monotonic>>,
     /// This core's part of [`crate::memory::Memory::flush_bytes`].
     published_bytes: Cell<u64>,
+    /// What its flush would take more if all its series had samples.
+    published_idle_bytes: Cell<u64>,
 }
 
 /// An attempt lasts until the evicted series are freed.
@@ -71,16 +73,23 @@ impl FlushManager {
     /// Tells all cores how much memory this one needs to flush, and for its tables to grow.
     pub(super) fn publish_flush_bytes(&self) {
         let mut flush = 0;
+        let mut full_flush = 0;
         let mut growth = 0;
         for store in self.state.store.borrow().namespaces() {
             // A core runs one flush of one namespace at a time.
             let running = if self.is_writing() { store.running_flush_bytes() } else { 0 };
             flush = store.flush_bytes().max(running).max(flush);
+            full_flush = store.full_flush_bytes().max(full_flush);
             growth += store.growth_bytes();
         }
 
+        let memory = &self.state.shared.memory;
         let bytes = flush + growth;
-        self.state.shared.memory.expect_flush(self.reclaimer.published_bytes.replace(bytes), bytes);
+        memory.expect_flush(self.reclaimer.published_bytes.replace(bytes), bytes);
+
+        // A running flush holds that memory, and returns it before the next one.
+        let idle = if self.is_writing() { 0 } else { full_flush.saturating_sub(flush) };
+        memory.expect_idle_series(self.reclaimer.published_idle_bytes.replace(idle), idle);
     }
 
     /// Notes that the flush after an eviction has ended.

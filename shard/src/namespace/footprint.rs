@@ -119,7 +119,17 @@ impl NamespaceStore {
     /// About the most memory that a flush would take if it began now.
     #[must_use]
     pub fn flush_bytes(&self) -> u64 {
-        let FrozenIndex { series, building_bytes, written_again } = self.frozen_index;
+        self.flush_bytes_with(self.frozen_index.written_again)
+    }
+
+    /// The same once every series in memory has got a sample.
+    #[must_use]
+    pub fn full_flush_bytes(&self) -> u64 {
+        self.flush_bytes_with(self.frozen_index.series)
+    }
+
+    fn flush_bytes_with(&self, written_again: u64) -> u64 {
+        let FrozenIndex { series, building_bytes, .. } = self.frozen_index;
         let of_old = building_bytes / series.max(1) * written_again.min(series);
         let of_new = self.index.table_building_bytes().saturating_sub(building_bytes);
         let all = self.index.series_count();

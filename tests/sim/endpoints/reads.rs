@@ -28,7 +28,6 @@ const BARE: &[&str] = &[
     "GET /api/v1/status/ha",
     "GET /api/v1/targets",
     "GET /api/v1/targets/metadata",
-    "GET /api/v1/targets/relabel_steps",
     "GET /api/v1/scrape_pools",
     "GET /api/v1/status/import",
     "GET /api/v1/status/node",
@@ -76,6 +75,8 @@ fn prometheus_results() -> Scenario {
         form("GET /api/v1/relabel/dry-run", "match[]=m"),
         bare("GET /functions/{name}").named("sum"),
         bare("GET /assets/{name}").named("index.html"),
+        // The node has no job.
+        form("GET /api/v1/targets/relabel_steps", "scrapePool=j&labels={}").rejected(400),
         bare("GET /debug/dump").rejected(500),
         bare("GET /debug/pprof/profile").rejected(500),
     ];
