@@ -183,8 +183,11 @@ impl Memory {
 
     /// Whether `bytes` are free besides the memory for flushes of all series.
     fn leaves_room(&self, bytes: u64) -> bool {
-        let of_idle = self.idle_flush_bytes.load(Ordering::Relaxed);
-        self.has_room_after_flushes(bytes.saturating_add(of_idle))
+        self.has_room_after_flushes(bytes.saturating_add(self.idle_flush_bytes()))
+    }
+
+    fn idle_flush_bytes(&self) -> u64 {
+        self.idle_flush_bytes.load(Ordering::Relaxed)
     }
 
     /// Reserves `bytes` for new series, if they leave `room` besides that of flushes. Otherwise it
@@ -228,7 +231,8 @@ impl Memory {
         }
         Err(self.rejection(&format!(
             "new series are rejected for now, since {} MiB must stay free for flushes and writes",
-            (self.flush_bytes() + self.share(Share::WriteRoom)).div_ceil(1 << 20)
+            (self.flush_bytes() + self.idle_flush_bytes() + self.share(Share::WriteRoom))
+                .div_ceil(1 << 20)
         )))
     }
 
@@ -254,7 +258,7 @@ impl Memory {
 
     /// Whether so little is left that writes should wait for more.
     pub(crate) fn is_short(&self) -> bool {
-        !self.has_room_for_series(0)
+        !self.has_room_after_flushes(self.share(Share::WriteRoom))
     }
 
     /// Delays a request while memory is short and more is about to be freed, at most until `until`.

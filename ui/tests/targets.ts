@@ -1,5 +1,6 @@
 // The Targets view, from a node of its own that scrapes the shared one.
 import assert from 'node:assert/strict'
+import { hostname } from 'node:os'
 import type { Page } from 'playwright-core'
 import { fits, hasText, isSettled, showsAllColumns } from './asserts'
 import type { Appearance } from './browser'
@@ -69,7 +70,7 @@ const counted = (binary: string): Check => ({
       await page.getByTitle('wrong: down').press('Enter')
       await hasText(page.getByRole('tab', { selected: true }), '1 down')
       const link = rowsOf(page).getByRole('link', { name: 'Open' })
-      assert.equal(await link.getAttribute('href'), `${node}/missing`)
+      assert.equal(await link.getAttribute('href'), `http://${hostname()}:${new URL(node).port}/missing`)
       assert.equal(await link.getAttribute('rel'), 'noopener noreferrer')
 
       await page.getByTitle('federated: dropped').press('Enter')
