@@ -97,6 +97,13 @@ fn ten_times_the_limit_with_kills_fails_no_write_and_leaves_no_hole() {
 }
 
 #[test]
+fn a_limit_above_the_size_of_the_file_system_is_a_problem() {
+    let node = Node::start(&["--storage.tsdb.retention.size", "1000TB"]);
+    let status = || node.client().get("/api/v1/status/node").text();
+    wait_until("it is reported", || status().contains("the disk fills before anything is deleted"));
+}
+
+#[test]
 fn the_limit_of_a_new_node_is_in_force_before_its_first_write() {
     let mut node = Node::start(&LIMITED);
     node.kill();

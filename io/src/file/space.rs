@@ -36,6 +36,11 @@ pub(crate) fn statvfs(path: &Path) -> io::Result<DiskSpace> {
         return Err(io::Error::last_os_error());
     }
 
+    // As ramfs and many FUSE file systems do. That does not mean that it is full.
+    if found.f_blocks == 0 {
+        return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system reports no size"));
+    }
+
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
     Ok(DiskSpace { total: bytes(found.f_blocks), available: bytes(found.f_bavail) })
 }
@@ -69,4 +74,14 @@ pub fn is_in_memory(path: &Path) -> io::Result<bool> {
 fn c_path(path: &Path) -> io::Result<CString> {
     CString::new(path.as_os_str().as_bytes())
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "the path holds a zero byte"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_system_without_a_size_is_not_taken_for_a_full_one() {
+        assert_eq!(statvfs(Path::new("/proc")).unwrap_err().kind(), io::ErrorKind::Unsupported);
+    }
 }

@@ -297,7 +297,8 @@ pub enum NotInForce {
     NeedsForce { percent: u64 },
     #[error(
         "retentionSize is not in force, because it would delete {percent}% of the stored bytes for \
-         good. If that is right, call POST /api/v1/retention/force"
+         good. If that is right, call POST /api/v1/retention/force. Until then no size limit \
+         applies"
     )]
     SizeNeedsForce { percent: u64 },
     #[error(

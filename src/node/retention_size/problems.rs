@@ -2,6 +2,7 @@
 
 use super::usage::{Block, Measured};
 use crate::node::core::Core;
+use m3_config::SizeLimit;
 use m3_dbnode::retention::{CLOCK_PERIOD, FileSystemSize, SizePlan, SizeReport, duration_text};
 use m3_dbnode::storage::lacking_bytes;
 use m3_io::time::{self, Monotonic};
@@ -43,6 +44,7 @@ impl SizeProblems {
     ) {
         let set = |subject, text| core.problems.set(Topic::Retention, subject, text);
         set("size", excess(measured, &plan.report).or_else(|| short_history(core, &plan.report)));
+        set("size: disk", above_disk(core.shared.settings.config.retention_size, measured));
         set("size: clock", cutoff_ahead(core));
         set("size: snapshots", plan.frees_nothing.then(|| linked(plan)));
         set("size: file system", file_system.and_then(|size| shrunk(measured, size)));
@@ -160,6 +162,19 @@ fn short_history(core: &Core, report: &SizeReport) -> Option<String> {
         format!(
             "retentionSize has room for about {fitting} of samples, but the retention is \
              {wanted}: raise the size, or shorten the retention"
+        )
+    })
+}
+
+fn above_disk(limit: Option<SizeLimit>, measured: &Measured) -> Option<String> {
+    // A percentage of a file system that has shrunk has a problem of its own.
+    let is_fixed = matches!(limit, Some(SizeLimit::Bytes(_)));
+    (is_fixed && measured.limit_bytes > measured.space.total).then(|| {
+        format!(
+            "retentionSize is {} MiB, but the file system has only {} MiB, so the disk fills \
+             before anything is deleted: lower the size, or give a percentage",
+            mib(measured.limit_bytes),
+            mib(measured.space.total)
         )
     })
 }
