@@ -11,6 +11,7 @@ use m3_metric::sample::is_stale;
 use m3_metric::value::{Element, Series};
 use m3_metric::{Labels, slices};
 use m3_query::QueryError;
+use m3_query::promql::parse_any_selector;
 
 impl ReadHandler {
     pub(super) async fn federate(&self, call: MetadataCall) -> Result<Reply, ApiError> {
@@ -20,8 +21,19 @@ impl ReadHandler {
             .unwrap_or(self.core.shared.settings.config.query.lookback_ms());
         let start_ms = call.end_ms.saturating_sub(lookback_ms);
         let end_ms = call.end_ms;
-        let request = |text| ReadRequest { selection: Selection::Text(text), start_ms, end_ms };
-        let requests: Vec<_> = call.selectors.into_iter().map(request).collect();
+
+        // Unlike other endpoints of Prometheus, this one takes `{job=~".*"}`.
+        let mut requests = Vec::new();
+        for text in &call.selectors {
+            let matchers = parse_any_selector(text)
+                .map_err(|error| ApiError::bad_parameter("match[]", &error.to_string()))?;
+            requests.push(ReadRequest {
+                selection: Selection::Matchers(matchers),
+                start_ms,
+                end_ms,
+            });
+        }
+
         let read = self.core.coordinator.engine.read(&requests, &fetch_of(call.options)).await;
         let (outputs, mut notes) = read.map_err(|error| match error {
             CoordinatorError::Query(QueryError::Parse(error)) => {

@@ -13,6 +13,13 @@ use m3_state::message::{HaRequest, NodeMessage};
 use m3_status::problems::{Topic, texts};
 use m3_telemetry::problems_of;
 
+/// The parts of an [`Admission`] that depend on who writes.
+#[derive(Clone, Copy)]
+pub(super) struct Writer<'a> {
+    pub tenant: &'a Tenant,
+    pub skips_undecided: bool,
+}
+
 /// Removes the samples of a rewritten batch that are not to be stored.
 fn retain(rewritten: Rewritten, batch: &mut WriteBatch, verdicts: Option<Verdicts>) -> Removed {
     let Some(verdicts) = verdicts else { return rewritten.retain(batch, None) };
@@ -33,9 +40,11 @@ impl Deduplicator for CallHandler {
         rewritten: Rewritten,
         batch: &'a mut WriteBatch,
         form: BatchForm,
+        skips_undecided: bool,
     ) -> BoxFuture<'a, Result<Removed, Undecided>> {
         let write = (ingest.destination(), rewrite);
-        Box::pin(self.writes.deduplicate(write, Tenant::OPERATOR, rewritten, batch, form, || {}))
+        let writer = Writer { tenant: Tenant::OPERATOR, skips_undecided };
+        Box::pin(self.writes.deduplicate(write, writer, rewritten, batch, form, || {}))
     }
 
     fn count(&self, removed: &Removed) {
@@ -49,13 +58,13 @@ impl WriteHandler {
     pub(super) async fn deduplicate(
         &self,
         write: (Destination, &Rewrite<'_>),
-        tenant: &Tenant,
+        writer: Writer<'_>,
         rewritten: Rewritten,
         batch: &mut WriteBatch,
         form: BatchForm,
         before_waiting: impl Fn(),
     ) -> Result<Removed, Undecided> {
-        let elected = self.elect(write.0, tenant, &rewritten, batch, before_waiting).await?;
+        let elected = self.elect(write.0, writer, &rewritten, batch, before_waiting).await?;
         if form == BatchForm::Labels {
             self.audit.pick(write, &rewritten, batch, elected.as_ref());
         }
@@ -66,7 +75,7 @@ impl WriteHandler {
     async fn elect(
         &self,
         to: Destination,
-        tenant: &Tenant,
+        writer: Writer<'_>,
         rewritten: &Rewritten,
         batch: &WriteBatch,
         before_waiting: impl Fn(),
@@ -79,7 +88,9 @@ impl WriteHandler {
         let catalog = self.core.coordinator.catalog();
         let namespace = catalog.namespaces.iter().find(|known| known.id == to.namespace);
         let namespace = namespace.ok_or(Undecided::NoNamespace)?;
-        let admission = Admission { tenant, now, accepted: namespace.options.accepted(now.0) };
+        let Writer { tenant, skips_undecided } = writer;
+        let accepted = namespace.options.accepted(now.0);
+        let admission = Admission { tenant, now, accepted, skips_undecided };
 
         let ask = async |request: Request| {
             before_waiting();

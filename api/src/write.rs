@@ -4,6 +4,7 @@ use super::audit::Audit;
 use super::databases::Databases;
 use super::deletions::Deleted;
 use super::error::reject_write;
+use super::ha::Writer;
 use super::{Context, HalfStored, not_ready};
 use m3_coordinator::metadata::ForwardedMetadata;
 use m3_coordinator::rewrite::{Removed, Rewrite, Rewritten, Sender, Source};
@@ -399,8 +400,9 @@ impl Protocol for HttpWrite<'_> {
     ) -> Result<Removed, ApiError> {
         let write = (self.ingest.destination(), rewrite);
         let tenant = self.call.user.as_deref().map_or(Tenant::OPERATOR, |user| &user.tenant);
+        let writer = Writer { tenant, skips_undecided: false };
         let end_turn = || self.turn.end();
-        let removed = self.handler.deduplicate(write, tenant, rewritten, batch, form, end_turn);
+        let removed = self.handler.deduplicate(write, writer, rewritten, batch, form, end_turn);
         removed.await.map_err(not_ready)
     }
 

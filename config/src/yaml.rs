@@ -183,34 +183,36 @@ pub(super) fn parse(
     notes: &mut Vec<String>,
 ) -> Result<Tree, ConfigError> {
     check_length(file, text)?;
-    let (text, unset) = replace_variables(file, text, env)?;
+    let (replaced, unset) = replace_variables(file, text, env)?;
     let mut tree = match unset {
-        None => parse_verbatim(file, &text)?,
+        None => parse_verbatim(file, &replaced)?,
         Some(unset) => {
-            let mut tree = parse_verbatim(file, &text).map_err(|_| unset)?;
+            let mut tree = parse_verbatim(file, &replaced).map_err(|_| unset)?;
             remove_unset(&mut tree, "", is_optional, notes)?;
             tree
         }
     };
-    expand_labels(&mut tree, "", env, notes);
+
+    // In external labels Prometheus also replaces `$NAME`, and `$$` by `$`. A value that the file
+    // does not have in this form comes from a variable, and is not expanded again.
+    change_labels(&mut tree, "", &mut |value| {
+        if value.contains('$') && text.contains(&**value) {
+            *value = expand(value, env, notes).into();
+        }
+    });
     Ok(tree)
 }
 
-/// In external labels Prometheus also replaces `$NAME`, and `$$` by `$`. `key` is that of `tree`.
-fn expand_labels(
-    tree: &mut Tree,
-    key: &str,
-    env: &impl Fn(&str) -> Option<String>,
-    notes: &mut Vec<String>,
-) {
+/// Calls `change` with the value of each external label. `key` is that of `tree`.
+fn change_labels(tree: &mut Tree, key: &str, change: &mut dyn FnMut(&mut Rc<str>)) {
     let Node::Map(entries) = &mut tree.node else { return };
     for entry in Rc::make_mut(entries) {
         let below = format!("{key}.{}", entry.key);
         let below = below.trim_start_matches('.');
         match &mut entry.value.node {
-            Node::Scalar(text) if key == EXTERNAL_LABELS => *text = expand(text, env, notes).into(),
+            Node::Scalar(value) if key == EXTERNAL_LABELS => change(value),
             _ if EXTERNAL_LABELS.starts_with(below) => {
-                expand_labels(&mut entry.value, below, env, notes)
+                change_labels(&mut entry.value, below, change)
             }
             _ => {}
         }

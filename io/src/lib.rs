@@ -46,7 +46,7 @@ pub mod panics;
 mod pool;
 pub mod privilege;
 pub mod process;
-mod process_wide;
+pub mod process_wide;
 pub mod profile;
 pub mod rlimits;
 pub mod runtime;

@@ -3,14 +3,16 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// A value for a `static`, which is created at its first use.
-pub(crate) struct ProcessWide<T>(OnceLock<Arc<T>>);
+pub struct ProcessWide<T>(OnceLock<Arc<T>>);
 
 impl<T: Default + 'static> ProcessWide<T> {
-    pub(crate) const fn new() -> Self {
+    #[must_use]
+    #[expect(clippy::new_without_default, reason = "a static needs a constant function")]
+    pub const fn new() -> Self {
         Self(OnceLock::new())
     }
 
-    pub(crate) fn get(&self) -> Arc<T> {
+    pub fn get(&self) -> Arc<T> {
         #[cfg(debug_assertions)]
         if let Some(world) = crate::sim::current() {
             return world.program_state(None);
@@ -20,6 +22,6 @@ impl<T: Default + 'static> ProcessWide<T> {
 }
 
 /// Locks a table whose changes cannot panic halfway, so that it is valid even if poisoned.
-pub(crate) fn lock<T>(table: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn lock<T>(table: &Mutex<T>) -> MutexGuard<'_, T> {
     table.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -12,7 +12,7 @@ use super::node::{StartError, check_cpus};
 use super::{Outcome, show, warn};
 use crate::node::{OverridesError, check_import, check_overrides};
 use crate::{data_dir, start_warnings};
-use m3_config::scrape::Discovery;
+use m3_config::scrape::{Discovery, OAuth2};
 use m3_config::{Config, Connection};
 use m3_io::{external, log};
 use m3_state::settings::Settings;
@@ -25,7 +25,7 @@ const FILES_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A mistake in a file that the node reloads.
 #[derive(Debug, thiserror::Error)]
 enum FileError {
-    /// Like the next, with the job or the entry of Alertmanagers that names the file.
+    /// Like the next, with the job, Alertmanager or forwarding target that names the file.
     #[error("{0}: {1}")]
     Credentials(String, m3_remotes::CredentialsError),
     #[error("{0}: {1}")]
@@ -43,11 +43,14 @@ struct Findings {
 }
 
 impl Findings {
-    fn check(&mut self, owner: &str, connection: &Connection, discoveries: &[Discovery]) {
-        if let Err(why) = m3_remotes::check_credentials(connection) {
+    fn check_credentials(&mut self, owner: &str, connection: &Connection, oauth2: Option<&OAuth2>) {
+        let mut all = [connection].into_iter().chain(oauth2.map(|of| &of.client.connection));
+        if let Err(why) = all.try_for_each(m3_remotes::check_credentials) {
             self.errors.push(FileError::Credentials(owner.to_owned(), why));
         }
+    }
 
+    fn check_discoveries(&mut self, owner: &str, discoveries: &[Discovery]) {
         for discovery in discoveries {
             let Discovery::Files(pattern) = discovery else { continue };
             match m3_scrape::check_files(pattern) {
@@ -122,11 +125,18 @@ fn check_settings(config: &Config) -> Result<Vec<String>, Box<dyn Error>> {
 fn check_files(config: &Config) -> Findings {
     let mut findings = Findings::default();
     for job in &config.scrape.jobs.all {
-        findings.check(&format!("job {:?}", job.name), &job.client.connection, &job.discoveries);
+        let owner = format!("job {:?}", job.name);
+        findings.check_credentials(&owner, &job.client.connection, job.client.oauth2.as_deref());
+        findings.check_discoveries(&owner, &job.discoveries);
     }
     for (entry, number) in config.ruler.alertmanagers().iter().zip(1..) {
         let owner = format!("alerting.alertmanagers, entry {number}");
-        findings.check(&owner, &entry.connection(), &entry.discoveries);
+        findings.check_credentials(&owner, &entry.connection(), entry.oauth2());
+        findings.check_discoveries(&owner, &entry.discoveries);
+    }
+    for target in &config.sites.forwarding.targets {
+        let owner = format!("forwarding target {}", target.name);
+        findings.check_credentials(&owner, &target.connection, None);
     }
 
     match check_overrides(config) {

@@ -90,7 +90,7 @@ pub fn parse(file: &Path, text: &str, limits: Limits) -> Result<Document, Error>
 
 fn is_attached_comment(text: &str, offset: usize) -> bool {
     text.split_at_checked(offset).is_some_and(|(before, rest)| {
-        before.ends_with([']', '}', '\'', '"']) && rest.starts_with('#')
+        before.ends_with(['[', ']', '{', '}', ',', '\'', '"']) && rest.starts_with('#')
     })
 }
 

@@ -123,10 +123,11 @@ impl AlertmanagerConfig {
         let positive = |text: &str| read_duration(text).filter(|span| !span.is_zero());
         let timeout = fields.parsed("timeout", "a duration with a unit, as in 10s", positive)?;
         let timeout = timeout.unwrap_or(TIMEOUT);
-        let path = match fields.text("path_prefix")?.unwrap_or_default().trim_matches('/') {
-            "" => ALERTS_PATH.to_owned(),
-            prefix => format!("/{prefix}{ALERTS_PATH}"),
-        };
+        let prefix = fields.text("path_prefix")?.unwrap_or_default();
+        let (prefix, query) = prefix.split_at(prefix.find('?').unwrap_or(prefix.len()));
+        let parts = prefix.split('/').filter(|part| !matches!(*part, "" | "."));
+        let path =
+            String::from_iter(parts.flat_map(|part| ["/", part]).chain([ALERTS_PATH, query]));
 
         let config = Self {
             url: None,

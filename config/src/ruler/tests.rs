@@ -79,6 +79,9 @@ fn what_prometheus_starts_with_is_at_most_a_warning() {
     let config = load(&PROMETHEUS.replace("scheme: https", "scheme: HTTP")).unwrap();
     assert!(config.unsupported_keys_line().unwrap().contains("alerts are sent in clear text"));
 
+    let config = load("alerting: {alertmanagers: [{path_prefix: './a//b/?x=1'}]}").unwrap();
+    assert_eq!(config.ruler.alertmanagers()[0].path, "/a/b/api/v2/alerts?x=1");
+
     for entry in ["proxy_url: 'socks5://p'", "static_configs: [{targets: ['${UNSET}']}]"] {
         load(&format!("alerting: {{alertmanagers: [{{{entry}}}]}}")).unwrap();
     }

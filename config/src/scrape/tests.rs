@@ -135,10 +135,15 @@ fn a_file_is_as_valid_as_it_is_for_prometheus() {
     assert!(config.unsupported_keys_line().unwrap().contains("${A}"));
 
     let sources = Sources { files: vec!["p.yml".into()], ..Sources::default() };
-    let text = "global: {external_labels: {a: $HOST-$NONE-$$HOST-$}}";
-    let env = |name: &str| (name == "HOST").then(|| "h".to_owned());
+    let text = "global: {external_labels: {a: $HOST-$NONE-$$HOST-$, b: '${ODD}'}}";
+    let env = |name: &str| match name {
+        "HOST" => Some("h".to_owned()),
+        "ODD" => Some("x$HOST$$".to_owned()),
+        _ => None,
+    };
     let config = Config::load(&sources, env, |_| Ok(text.to_owned())).unwrap();
     assert_eq!(config.external_labels["a"], "h-$NONE-$HOST-$");
+    assert_eq!(config.external_labels["b"], "x$HOST$$");
     assert!(config.unsupported_keys_line().unwrap().contains("$NONE"));
 }
 

@@ -100,6 +100,12 @@ impl ResponseReader {
     /// The head, or `None` if more input is needed. The body follows once it has returned one.
     pub fn head(&mut self) -> Result<Option<ResponseHead>, ResponseError> {
         loop {
+            // Some servers end the previous response with an empty line too many.
+            let blank = self.input.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
+            let blank = blank.min(RESPONSE_HEAD_BYTES_MAX - self.skipped);
+            self.input.drain(..blank);
+            self.skipped += blank;
+
             let first = &self.input[..self.input.len().min(16)];
             if first.iter().zip(head::PROTOCOL).any(|(given, expected)| given != expected) {
                 return Err(ResponseError::NotHttp(String::from_utf8_lossy(first).into()));

@@ -100,6 +100,9 @@ pub struct Admission<'a> {
     pub now: Timestamp,
     /// The sample times that its namespace accepts.
     pub accepted: Range<Timestamp>,
+    /// Whether the samples of a pair without an election are rejected, so that the others need not
+    /// wait for it.
+    pub skips_undecided: bool,
 }
 
 /// The samples of a request that are stored.
@@ -132,13 +135,14 @@ pub trait Deduplicator {
     /// See [`m3_coordinator::Protocol::inspects`].
     fn inspects(&self, ingest: &Ingest<'_>, rewrite: &Rewrite<'_>, senders: &[Sender]) -> bool;
 
-    /// See [`m3_coordinator::Protocol::deduplicate`].
+    /// See [`m3_coordinator::Protocol::deduplicate`] and [`Admission::skips_undecided`].
     fn deduplicate<'a>(
         &'a self,
         write: (&Ingest<'_>, &'a Rewrite<'_>),
         rewritten: Rewritten,
         batch: &'a mut WriteBatch,
         form: BatchForm,
+        skips_undecided: bool,
     ) -> BoxFuture<'a, Result<Removed, Undecided>>;
 
     /// Counts what a finished write has removed.
@@ -199,9 +203,17 @@ impl Pairs {
                 (Some(true), _) => elected.push(Timestamp(i64::MIN)..Timestamp(i64::MAX)),
                 (None, Some(times)) => {
                     let newest_ms = times.claim.samples_ms.map(|(_, newest_ms)| newest_ms);
+                    let count = times.count;
                     let rejected = &mut verdicts.rejected;
-                    elected =
-                        self.claim(&sender.replica, times, admission, (&ask, rejected)).await?;
+                    match self.claim(&sender.replica, times, admission, (&ask, rejected)).await {
+                        Ok(times) => elected = times,
+                        Err(why) if admission.skips_undecided => {
+                            verdicts.rejected.add(count, why.to_string());
+                            verdicts.elected.push(Vec::new());
+                            continue;
+                        }
+                        Err(why) => return Err(why),
+                    }
                     self.add_outliers(&mut elected, &seen, newest_ms);
                     elected.iter_mut().for_each(|times| times.end = times.end.min(latest));
                     // These go on to be rejected as too old.

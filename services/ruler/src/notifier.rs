@@ -37,6 +37,7 @@ use std::time::Duration;
 use twox_hash::XxHash64;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
+const FILES_RETRY_AFTER: Duration = Duration::from_secs(2);
 /// For how long the delivery of a resolved alert is retried. Its group repeats it anyway, and a
 /// late one could end the alert that another leader has fired since.
 const RESOLVED_KEPT_FOR: Duration = Duration::from_secs(60);
@@ -342,8 +343,19 @@ impl Alertmanager {
         let mut backoff = BACKOFF;
 
         // Otherwise a missing password would show only with the first alert.
-        if let Err(error) = self.server.prepare().await {
-            problems.note(Topic::Rules, &subject, format!("cannot send alerts to {url}: {error}"));
+        while self.queue.borrow().stats().length == 0 {
+            let error = self.server.prepare().await.err();
+            let text = error.map(|error| format!("cannot send alerts to {url}: {error}"));
+            let Some(text) = text else {
+                problems.clear(Topic::Rules, &subject);
+                break;
+            };
+
+            problems.note(Topic::Rules, &subject, text);
+            // An alert may have come while the files were read.
+            if self.queue.borrow().stats().length == 0 {
+                race(self.changed.notified(), time::sleep(FILES_RETRY_AFTER)).await;
+            }
         }
 
         loop {

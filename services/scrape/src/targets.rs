@@ -170,7 +170,11 @@ fn target_of(
     };
 
     let address = value(ADDRESS);
-    if address.is_empty() || address.contains(['/', '@', '?', '#']) {
+    if let Some((_login, host)) = address.rsplit_once('@') {
+        let value = format!("...@{host}");
+        return Err(TargetError::Label { label: ADDRESS, value, expected: "HOST:PORT" });
+    }
+    if address.is_empty() || address.contains(['/', '?', '#']) {
         return Err(invalid(ADDRESS, "HOST:PORT"));
     }
     if duration(TIMEOUT)? > duration(INTERVAL)? {

@@ -1,4 +1,5 @@
-//! Keeps an access token of OAuth 2.0 current, for all targets of a job or for an Alertmanager.
+//! Keeps an access token of OAuth 2.0 current. All clients of a node with the same settings use
+//! one token, since some issuers revoke the previous one when they issue another.
 //!
 //! Always holds: a token stays in use until it expires or a new one has arrived. So a target that
 //! rejects every token, or a token endpoint that is down, fails no other target.
@@ -6,16 +7,18 @@
 use crate::error::{ScrapeError, TokenError};
 use crate::oauth2::{Issued, Issuer};
 use m3_config::scrape::OAuth2;
+use m3_io::process_wide::{ProcessWide, lock};
 use m3_io::time::{self, Monotonic};
 use m3_io::{JoinHandle, Semaphore, boxed, spawn_join};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 /// How long the token endpoint may take. Its request outlasts the one that has needed the token.
-const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a request waits for a new token or for the secret's file, if it has a valid token.
 const OPTIONAL_WAIT: Duration = Duration::from_millis(500);
 /// A rejected token may have been revoked. It is replaced at most this often.
@@ -24,10 +27,29 @@ const REPLACED_EVERY: Duration = Duration::from_secs(60);
 const COMPARED_EVERY: Duration = Duration::from_secs(10);
 const COMPARED_AFTER_REJECTION_EVERY: Duration = Duration::from_secs(1);
 
+type Slot = Mutex<Option<Issued>>;
+type Slots = Vec<(OAuth2, Weak<Slot>)>;
+
+static SLOTS: ProcessWide<Mutex<Slots>> = ProcessWide::new();
+
+/// The place of the token that is issued for `config`, on any core.
+fn slot_of(config: &OAuth2) -> Arc<Slot> {
+    let slots = SLOTS.get();
+    let mut slots = lock(&slots);
+    slots.retain(|(_, slot)| slot.strong_count() > 0);
+
+    let known = slots.iter().find(|(of, _)| of == config).and_then(|(_, slot)| slot.upgrade());
+    known.unwrap_or_else(|| {
+        let slot = Arc::default();
+        slots.push((config.clone(), Arc::downgrade(&slot)));
+        slot
+    })
+}
+
 pub struct Token {
     issuer: Rc<Issuer>,
-    current: RefCell<Option<Issued>>,
-    renewal: RefCell<Option<JoinHandle<Result<Issued, ScrapeError>>>>,
+    current: Arc<Slot>,
+    renewal: RefCell<Option<JoinHandle<Result<String, ScrapeError>>>>,
     /// Held while a request decides on a renewal or waits for one.
     turn: Semaphore,
     replaced_at: Cell<Option<Monotonic>>,
@@ -47,7 +69,7 @@ impl Token {
     pub fn new(config: &OAuth2) -> Self {
         Self {
             issuer: Rc::new(Issuer::new(config)),
-            current: RefCell::new(None),
+            current: slot_of(config),
             renewal: RefCell::new(None),
             turn: Semaphore::new(1),
             replaced_at: Cell::new(None),
@@ -68,12 +90,10 @@ impl Token {
     #[boxed]
     async fn get(&self, rejected: Option<&str>) -> Result<String, ScrapeError> {
         let _turn = self.turn.acquire(1).await;
-        if self.renewal.borrow().as_ref().is_some_and(JoinHandle::is_finished) {
-            // Nobody waits for its error any more.
-            let _ = self.renew().await;
-        }
+        // Nobody waits for the result of a renewal that has ended meanwhile.
+        self.renewal.borrow_mut().take_if(|renewal| renewal.is_finished());
 
-        let valid = self.current.borrow().clone().filter(|token| time::now() < token.until);
+        let valid = lock(&self.current).clone().filter(|token| time::now() < token.until);
         let Some(token) = valid else { return self.renew().await };
 
         let is_renewing = self.renewal.borrow().is_some();
@@ -103,10 +123,12 @@ impl Token {
     async fn renew(&self) -> Result<String, ScrapeError> {
         let start = || {
             let issuer = Rc::clone(&self.issuer);
+            let current = Arc::clone(&self.current);
             spawn_join(async move {
                 let issue = Box::pin(issuer.issue(time::now().plus(RENEWAL_TIMEOUT)));
                 let issued = time::timeout(RENEWAL_TIMEOUT, issue).await;
-                issued.unwrap_or(Err(ScrapeError::Timeout(RENEWAL_TIMEOUT)))
+                let issued = issued.unwrap_or(Err(ScrapeError::Timeout(RENEWAL_TIMEOUT)))?;
+                Ok(lock(&current).insert(issued).header.clone())
             })
         };
         let issued = poll_fn(|context| {
@@ -115,6 +137,6 @@ impl Token {
 
         let issued = issued.await;
         self.renewal.take();
-        Ok(self.current.borrow_mut().insert(issued?).header.clone())
+        issued
     }
 }

@@ -134,6 +134,11 @@ impl Rows {
         self.part.labeler.pool.is_none()
     }
 
+    /// Whether these are the report of a scrape whose `up`, which is its first series, is 1.
+    fn report_success(&self) -> bool {
+        self.are_report() && self.values.as_ref().is_some_and(|values| values.floats[0] == 1.0)
+    }
+
     fn len(&self) -> usize {
         self.selected.as_ref().map_or(self.part.ids.len(), Vec::len)
     }
@@ -164,6 +169,16 @@ impl Rows {
     }
 }
 
+/// Which series of HA pairs a write stores.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OfPairs {
+    /// Those of the elected replicas. The write fails if a pair has no election.
+    Elected,
+    /// Likewise, but such a pair is left out.
+    Decided,
+    None,
+}
+
 /// All that one scrape stores.
 pub(crate) struct Scrape {
     pub time: Timestamp,
@@ -184,8 +199,9 @@ impl Scrape {
     /// that is stored. `idle` is the time between the target's writes.
     pub(crate) async fn write(&self, env: &Environment, idle: Duration) -> WriteOutcome {
         // The other replica continues the series of a pair, so a failed one does not end them.
-        let is_end = self.rows.iter().all(|rows| rows.values.is_none() || rows.are_report());
-        let first = self.attempt(env, idle, is_end).await;
+        let is_up = self.rows.iter().any(Rows::report_success);
+        let first =
+            self.attempt(env, idle, if is_up { OfPairs::Elected } else { OfPairs::None }).await;
         let is_late = env.now() - self.time > ELECTION_WAIT_MAX;
         let Some(undecided) = first.undecided.filter(|_| is_late) else { return first.outcome };
 
@@ -193,14 +209,14 @@ impl Scrape {
         let node = &env.config().host.id;
         let text = format!("node {node} drops the scraped series of an HA pair: {undecided}");
         env.core.problems.note(Topic::Scraping, &format!("undecided on {node}"), text);
-        Box::pin(self.attempt(env, idle, true)).await.outcome
+        Box::pin(self.attempt(env, idle, OfPairs::Decided)).await.outcome
     }
 
     async fn attempt<'a>(
         &'a self,
         env: &'a Environment,
         idle: Duration,
-        drops_pairs: bool,
+        of_pairs: OfPairs,
     ) -> Write<'a> {
         // If a target is a replica of an HA pair, its `up` would keep it elected while it is down.
         let report = || self.rows.iter().filter(|rows| rows.are_report());
@@ -217,7 +233,7 @@ impl Scrape {
             request,
             time: self.time,
             exemplars: &self.exemplars,
-            drops_pairs,
+            of_pairs,
             undecided: None,
             outcome: WriteOutcome::default(),
         };
@@ -274,8 +290,7 @@ struct Write<'a> {
     time: Timestamp,
     /// They go with the first batch.
     exemplars: &'a [SeriesExemplar],
-    /// Whether the series of HA pairs are left out.
-    drops_pairs: bool,
+    of_pairs: OfPairs,
     undecided: Option<Undecided>,
     outcome: WriteOutcome,
 }
@@ -350,7 +365,7 @@ impl Write<'_> {
         }
 
         let pairs = self.env.core.pairs.as_deref();
-        let protocol = Scraped { ingest: &ingest, pairs, drops_pairs: self.drops_pairs };
+        let protocol = Scraped { ingest: &ingest, pairs, of_pairs: self.of_pairs };
         let stored = match has_labels {
             true => Box::pin(ingest.store(batch, &protocol)).await.map(Some),
             false => ingest.store_known(batch, &protocol).await,
@@ -382,7 +397,7 @@ impl Write<'_> {
 struct Scraped<'a> {
     ingest: &'a Ingest<'a>,
     pairs: Option<&'a dyn Deduplicator>,
-    drops_pairs: bool,
+    of_pairs: OfPairs,
 }
 
 impl Protocol for Scraped<'_> {
@@ -400,11 +415,15 @@ impl Protocol for Scraped<'_> {
         form: BatchForm,
     ) -> Result<Removed, Undecided> {
         match self.pairs {
-            Some(_) if self.drops_pairs => {
+            Some(_) if self.of_pairs == OfPairs::None => {
                 let never = vec![Vec::new(); rewritten.senders().len()];
                 Ok(rewritten.retain(batch, Some(&never)))
             }
-            Some(pairs) => pairs.deduplicate((self.ingest, rewrite), rewritten, batch, form).await,
+            Some(pairs) => {
+                let skips_undecided = self.of_pairs == OfPairs::Decided;
+                let write = (self.ingest, rewrite);
+                pairs.deduplicate(write, rewritten, batch, form, skips_undecided).await
+            }
             None => Ok(rewritten.retain(batch, None)),
         }
     }

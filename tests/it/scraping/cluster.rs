@@ -137,19 +137,20 @@ fn a_new_pair_holds_back_no_other_series_while_etcd_is_down() {
     let Some((etcd, specs)) = prepare() else { return };
     let has_pair = Arc::new(AtomicBool::new(false));
     let is_new = Arc::clone(&has_pair);
+    let of = |pair| format!("{{cluster=\"{pair}\",__replica__=\"r\"}}");
     let exporter = Exporter::start(move |request| match is_new.load(SeqCst) {
-        true => request.send_text("a 2\nb{cluster=\"c\",__replica__=\"r\"} 1\n"),
-        false => request.send_text("a 1\n"),
+        true => request.send_text(&format!("a 2\na{} 2\nb{} 1\n", of("old"), of("new"))),
+        false => request.send_text(&format!("a 1\na{} 1\n", of("old"))),
     });
     let mut file = config(&[exporter.job("j", json!({}))]);
     file["ha"] = json!({ "enabled": true });
     specs.iter().for_each(|spec| spec.configure(&file.to_string()));
     let mut cluster = TestCluster::start_at(etcd, specs, 3);
-    wait_for(&mut cluster.client(0), "a");
+    wait_for(&mut cluster.client(0), "count(a) == 2");
 
     cluster.etcd.kill(0);
     has_pair.store(true, SeqCst);
-    wait_for(&mut cluster.client(0), "a == 2");
+    wait_for(&mut cluster.client(0), "sum(a) == 4");
     let is_reported = |at| problems(&mut cluster.client(at)).concat().contains("of an HA pair");
     assert!((0..3).any(is_reported));
 }

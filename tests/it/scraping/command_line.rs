@@ -203,6 +203,10 @@ fn federation_adds_the_external_labels_that_a_series_lacks() {
         |dc, value| format!("m{{dc=\"{dc}\",instance=\"{}\",job=\"a\"}} {value} ", exporter.addr);
     assert_contains(&federated(), &[&line("eu", 1), &line("us", 2)]);
 
+    wait_for(&mut node.client(), "up");
+    let all = node.client().get("/federate?match[]=%7Bjob%3D~%22.*%22%7D").expect(200).text();
+    assert_contains(&all, &[&line("eu", 1), "up{"]);
+
     let flags = data(&mut node.client(), "/api/v1/status/flags");
     assert_eq!(flags["config.file"], "prometheus.yml");
 }

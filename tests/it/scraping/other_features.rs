@@ -157,3 +157,20 @@ fn a_discovery_that_works_does_not_clear_the_problem_of_one_with_the_same_path()
     write(node.dir(), "prometheus.yml", &config(&[job("web", "200ms")]).to_string());
     wait_until("the problem ends", || problems(client).iter().all(|text| !text.contains("/list")));
 }
+
+#[test]
+fn the_last_series_of_a_pair_ends_if_its_target_stays_up() {
+    let has_ended = Arc::new(AtomicBool::new(false));
+    let is_empty = Arc::clone(&has_ended);
+    let exporter = Exporter::start(move |request| match is_empty.load(SeqCst) {
+        true => request.send_text(""),
+        false => request.send_text("errors{cluster=\"eu\",__replica__=\"a\"} 1\n"),
+    });
+    let mut file = twins(&exporter, &["a"]);
+    file["ha"] = json!({ "enabled": true });
+    let node = start(&file);
+
+    wait_for(&mut node.client(), "errors");
+    has_ended.store(true, SeqCst);
+    wait_for(&mut node.client(), "absent(errors)");
+}

@@ -320,3 +320,23 @@ fn a_proxy_may_speak_socks_or_need_headers() {
     assert!(gate.has_seen("CONNECT app.invalid:443 ") && gate.has_seen("X-Key: hush"));
     assert!(!node.client().get("/api/v1/status/config").text().contains("hush"));
 }
+
+#[test]
+fn all_cores_use_one_token_since_an_issuer_may_revoke_the_previous_one() {
+    let latest = AtomicUsize::new(0);
+    let exporter = Exporter::start(move |request| {
+        if request.path == "/token" {
+            let token = latest.fetch_add(1, SeqCst) + 1;
+            return request.send("200 OK", &format!("access_token=t{token}"));
+        }
+        match request.head.contains(&format!("Bearer t{}\n", latest.load(SeqCst))) {
+            true => request.send_text(""),
+            false => request.send("401 Unauthorized", ""),
+        }
+    });
+    let job = |number| exporter.job(&format!("j{number}"), oauth2_at(exporter.addr, json!({})));
+
+    let node = start(&config(&Vec::from_iter((0..8).map(job))));
+    wait_for(&mut node.client(), "count(count_over_time(up[1h]) > 3) == 8");
+    wait_for(&mut node.client(), "sum(up) == 8");
+}

@@ -1,4 +1,4 @@
-//! Other paths of the API's endpoints: those below the route prefix, and Prometheus' page `/query`.
+//! Other paths of the API's endpoints: those below the route prefix, and two pages of Prometheus.
 //!
 //! A path is rewritten once, before admission, so everything else sees only those of the tables.
 //!
@@ -24,7 +24,13 @@ impl Api {
             request.path.drain(..prefix.len());
         }
 
-        if listener == Listener::Api && request.path == "/query" && wants_page(request) {
+        // InfluxDB and the aggregator have endpoints with these paths, which `/routes` describes.
+        let is_page = match request.path.as_str() {
+            "/query" => wants_page(request),
+            "/status" => is_read(request),
+            _ => false,
+        };
+        if listener == Listener::Api && is_page {
             "/graph".clone_into(&mut request.path);
         }
     }

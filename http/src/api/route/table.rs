@@ -325,7 +325,6 @@ pub(super) static TABLE: &[Entry] = &[
     entry("/rules", GET, READ, Kind::WebUi),
     entry("/config", GET, READ, Kind::WebUi),
     entry("/flags", GET, READ, Kind::WebUi),
-    entry("/status", GET, READ, Kind::WebUi),
     entry("/tsdb-status", GET, READ, Kind::WebUi),
     entry("/alertmanager-discovery", GET, READ, Kind::WebUi),
     entry("/routes", GET, OPEN, Kind::Routes),

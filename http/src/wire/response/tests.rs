@@ -32,6 +32,7 @@ fn what_go_accepts_is_read() {
         (sized("HTTP/1.1   200  Très bien\r\n"), true),
         (sized("HTTP/1.2 200 OK\r\n"), true),
         (sized("HTTP/2.0 200 OK\r\n"), true),
+        (sized("\r\nHTTP/1.1 200 OK\r\n"), true),
         (sized("HTTP/1.0 200 OK\r\n"), false),
         (sized("HTTP/1.0 200 OK\r\nConnection: Keep-Alive\r\n"), true),
         (sized(&format!("HTTP/1.0 200 OK\r\n{CHUNKED}")), false),

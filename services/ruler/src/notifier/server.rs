@@ -54,6 +54,9 @@ impl Server {
 
     /// Reads the files that requests need.
     pub(super) async fn prepare(&self) -> Result<(), CredentialsError> {
+        if let Some(oauth2) = self.config.oauth2() {
+            prepare_credentials(&oauth2.client.connection).await?;
+        }
         prepare_credentials(&self.config.connection()).await
     }
 
