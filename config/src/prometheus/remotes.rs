@@ -83,7 +83,8 @@ fn forward(entry: &Tree, config: &mut Config) -> Result<(), ConfigError> {
     for key in fields.entries().iter().map(|entry| entry.key.as_str()) {
         let is_empty = fields.list(key).is_ok_and(<[Tree]>::is_empty)
             || matches!(fields.flag(key), Ok(false))
-            || matches!(fields.map(key), Ok(Some(map)) if map.entries().is_empty());
+            || key == "http_headers"
+                && fields.map(key)?.is_some_and(|map| map.entries().is_empty());
         if TUNING_KEYS.contains(&key) {
             let note = format!("{WRITE}.{key} (forwarding has its own settings)");
             push_once(&mut config.unsupported_keys, &note);
