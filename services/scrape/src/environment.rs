@@ -31,6 +31,8 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// A larger change of the wall clock against the monotonic one is a jump.
+const JUMP_NS_MIN: u64 = 1_000_000_000;
 /// The requests that a core has other nodes send at a time. A link has room for more.
 const PEER_FETCHES_MAX: usize = 512;
 /// The scrapes that a core writes with their labels at a time.
@@ -94,8 +96,9 @@ pub(crate) struct Environment {
     /// By their hashes.
     families: RefCell<BTreeMap<u64, Weak<Families>>>,
     forwarded: ForwardedMetadata,
-    /// The cluster's time minus the monotonic clock, when the clocks last had a majority.
-    agreed_offset_ns: Cell<Option<i64>>,
+    /// The cluster's time and the wall clock, each minus the monotonic clock, when the clocks last
+    /// had a majority.
+    agreed_offsets_ns: Cell<Option<(i64, i64)>>,
 }
 
 impl Environment {
@@ -127,7 +130,7 @@ impl Environment {
             hasher: Default::default(),
             families: RefCell::default(),
             forwarded: ForwardedMetadata::default(),
-            agreed_offset_ns: Cell::new(None),
+            agreed_offsets_ns: Cell::new(None),
             core,
         }
     }
@@ -168,14 +171,17 @@ impl Environment {
     pub(crate) fn now(&self) -> Timestamp {
         let time = self.core.node.cluster_time();
         let uptime_ns = time::now().0.cast_signed();
+        let wall_offset_ns = time::wall_ns() - uptime_ns;
         if time.is_in_doubt() {
-            self.agreed_offset_ns.set(None);
+            self.agreed_offsets_ns.set(None);
         } else if time.tie_ns().is_none() && self.has_quorum() {
-            self.agreed_offset_ns.set(Some(time.now_ns() - uptime_ns));
+            self.agreed_offsets_ns.set(Some((time.now_ns() - uptime_ns, wall_offset_ns)));
         }
-        Timestamp(
-            self.agreed_offset_ns.get().map_or(time.now_ns(), |offset_ns| offset_ns + uptime_ns),
-        )
+
+        // A core without targets does not come here while a suspension puts the time in doubt.
+        let agreed = self.agreed_offsets_ns.get();
+        let agreed = agreed.filter(|(_, then_ns)| then_ns.abs_diff(wall_offset_ns) < JUMP_NS_MIN);
+        Timestamp(agreed.map_or(time.now_ns(), |(offset_ns, _)| offset_ns + uptime_ns))
     }
 
     pub(crate) fn uptime_ms(&self) -> i64 {
