@@ -35,6 +35,8 @@ pub mod sample;
 pub mod samples;
 pub mod shard_set;
 pub mod slices;
+pub mod summary;
+pub mod sums;
 mod tenant;
 pub mod time;
 pub mod trace;

@@ -14,7 +14,7 @@ use crate::extended::{ExtendedCall, WindowOutput};
 use crate::fold::{Fold, Grouping};
 use crate::matrix::{Grid, RawRow, Row};
 use crate::operator::AggregateOp;
-use crate::window::RangeCall;
+use crate::window::{RangeCall, WindowEdges};
 use m3_metric::labels::{METRIC_NAME, TEMPORALITY};
 use m3_metric::{MatchOp, Matcher};
 
@@ -26,6 +26,7 @@ mod instant;
 mod mixed;
 mod partial;
 mod starts;
+mod summaries;
 mod wire;
 
 pub use crate::counts::SampleCounts;
@@ -163,6 +164,15 @@ impl Fragment {
     pub const fn needs_only_newest(&self) -> bool {
         matches!(&self.work.series, SeriesWork::Instant { lookup, .. }
             if lookup.count == 1 && lookup.start_ms >= self.selection.end_ms)
+    }
+
+    /// The edges of its windows, if it accepts [`crate::Samples::summaries`].
+    #[must_use]
+    pub fn window_edges(&self) -> Option<WindowEdges> {
+        match &self.work.series {
+            SeriesWork::Range { call, .. } => WindowEdges::of(call),
+            _ => None,
+        }
     }
 
     /// The names of the labels that are needed, or `None` if all are. The others may be omitted

@@ -46,3 +46,4 @@ pub use pool::{Job, Pool};
 pub use resolution::Resolutions;
 pub use samples::Samples;
 pub use steps::{GroupOp, StepQuery, StepRow};
+pub use window::WindowEdges;

@@ -2,6 +2,7 @@
 
 use crate::resolution::Resolutions;
 use m3_metric::Histogram;
+use m3_metric::summary::Summary;
 
 /// The samples of one series, borrowed. Times are milliseconds since the epoch and ascend without
 /// repetition.
@@ -19,6 +20,10 @@ pub struct Samples<'a> {
     pub starts: &'a [(i64, i64)],
     /// The resolutions of the floats.
     pub resolutions: Resolutions<'a>,
+    /// Further floats, in order, at times that have no other samples and that
+    /// [`crate::Fragment::window_edges`] do not divide. Only for a series of raw floats that has no
+    /// label of temporality.
+    pub summaries: &'a [Summary],
 }
 
 impl<'a> Samples<'a> {
@@ -26,6 +31,14 @@ impl<'a> Samples<'a> {
     #[must_use]
     pub fn of_floats(times_ms: &'a [i64], values: &'a [f64]) -> Self {
         Self { times_ms, values, ..Self::default() }
+    }
+
+    /// The number of floats, with those of the summaries.
+    #[inline]
+    #[must_use]
+    pub fn float_count(&self) -> u64 {
+        let summarized = self.summaries.iter().map(|summary| u64::from(summary.stored));
+        self.values.len() as u64 + summarized.sum::<u64>()
     }
 
     /// Without the samples from `end_ms` on.

@@ -22,6 +22,7 @@ mod mixed;
 mod regression;
 mod simple;
 mod starts;
+mod summaries;
 mod sums;
 
 pub(crate) use bounds::first_after;
@@ -30,7 +31,9 @@ pub(crate) use mixed::{MixedSeries, walk_mixed};
 use regression::{deriv, double_exponential_smoothing, predict_linear};
 pub(crate) use starts::starts_along;
 use starts::{SampleStart, Starts, extrapolation_from};
-use sums::{Sums, average, sum};
+use summaries::Omissions;
+pub use summaries::WindowEdges;
+use sums::{Sums, average, average_of_terms, sum};
 
 /// The positions of a range function's windows.
 #[derive(Clone, Copy, Debug)]
@@ -205,6 +208,8 @@ pub(crate) struct Scratch {
     factors: differences::Factors,
     /// The start timestamps of the next series; usually none.
     pub(crate) starts: Starts,
+    /// What the samples of the next series leave out of its summaries.
+    pub(crate) omissions: Omissions,
     /// The steps of the next series that are to be evaluated.
     pub(crate) portion: Portion,
 }
@@ -276,9 +281,10 @@ pub(crate) fn walk(
         Walker { call, args, times, values, resolutions, starts, overlaps, scratch, reset: 0 };
     walker.prepare(is_rising);
 
-    let result = if walker.has_many_differences() {
+    let has_all_samples = walker.scratch.omissions.is_empty();
+    let result = if has_all_samples && walker.has_many_differences() {
         Ok(walker.run_differences(row))
-    } else if walker.is_simple() {
+    } else if has_all_samples && walker.is_simple() {
         Ok(walker.run_simple(row))
     } else {
         walker.run(annotations, row)
@@ -341,6 +347,7 @@ impl Walker<'_> {
                 let resets = pairs.filter(|(_, p)| p[1] < p[0]).map(|(i, _)| i + 1);
                 self.scratch.resets.extend(resets);
             }
+            self.scratch.omissions.add_resets(&mut self.scratch.resets);
         }
     }
 
@@ -375,7 +382,7 @@ impl Walker<'_> {
                 widest = self.widened(low, high, end_ms).max(widest);
                 widest
             };
-            most = most.max(high - first);
+            most = most.max(self.scratch.omissions.count_between(first, high));
             if self.scratch.portion.is_done(step) {
                 continue;
             }
@@ -430,6 +437,7 @@ impl Walker<'_> {
         };
         let values = window.values;
         let last = values.len() - 1;
+        let count = self.scratch.omissions.count_between(low, high);
 
         Ok(Some(match self.call.function {
             F::Rate | F::Increase | F::Delta => return Ok(self.extrapolated(&window, low, high)),
@@ -443,12 +451,13 @@ impl Walker<'_> {
                 None => sum(values),
             },
             F::Avg => match self.sum_between(low, high) {
-                Some((sum, rest)) => sum / float(values.len()) + rest / float(values.len()),
-                None => average(values),
+                Some((sum, rest)) => sum / float(count) + rest / float(count),
+                None if count == values.len() => average(values),
+                None => average_of_terms(values, count),
             },
             F::Min => self.extreme::<false>((low, high)),
             F::Max => self.extreme::<true>((low, high)),
-            F::Count => float(values.len()),
+            F::Count => float(count),
             F::First => values[0],
             F::Last => values[last],
             F::Present => 1.0,
@@ -493,8 +502,8 @@ impl Walker<'_> {
         known
     }
 
-    /// Indexes in `(low, high)` whose value is below the previous one.
-    fn resets_within(&mut self, low: usize, high: usize) -> &[usize] {
+    /// The positions in the list of resets of those at the indexes in `(low, high)`.
+    fn resets_within(&mut self, low: usize, high: usize) -> Range<usize> {
         let resets = &self.scratch.resets;
         while self.reset < resets.len() && resets[self.reset] <= low {
             self.reset += 1;
@@ -502,7 +511,7 @@ impl Walker<'_> {
         let rest = &resets[self.reset..];
         let count = rest.iter().take_while(|i| **i < high).count();
         self.scratch.portion.spend(count);
-        &rest[..count]
+        self.reset..self.reset + count
     }
 
     /// The first sample of a window is valid from the sample before it on, if that one is
@@ -526,7 +535,7 @@ impl Walker<'_> {
     /// `rate`, `increase` and `delta`: the difference over the window, extrapolated to its edges.
     fn extrapolated(&mut self, window: &Window<'_>, low: usize, high: usize) -> Option<f64> {
         let counter = self.call.function != RangeFunction::Delta;
-        let count = high - low;
+        let count = self.scratch.omissions.count_between(low, high);
         let zero_ms = if self.starts.is_empty() {
             None
         } else {
@@ -539,17 +548,17 @@ impl Walker<'_> {
         }
 
         let first = window.values[0];
-        let last = window.values[count - 1];
+        let last = self.values[high - 1];
         let mut result = last - first;
         if counter {
-            let all = self.values;
-            for &at in self.resets_within(low, high) {
-                result += all[at - 1];
+            let resets = self.resets_within(low, high);
+            for &at in &self.scratch.resets[resets] {
+                result += self.scratch.omissions.lost_before(at, self.values);
             }
         }
 
         let first_ms = window.times[0];
-        let last_ms = window.times[count - 1];
+        let last_ms = self.times[high - 1];
         let sampled = Sampled { first_ms, last_ms, count };
 
         if let Some(zero_ms) = zero_ms {

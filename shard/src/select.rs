@@ -10,7 +10,7 @@ use crate::block::DeletedSamples;
 use crate::block::{Access, BlockError, BlockFile, BucketUsage, LoadedRows};
 use crate::labels::LabelPicker;
 use crate::namespace::{NamespaceStore, ReadBuffer, WARMED_AT_ONCE};
-use crate::volumes::VolumeList;
+use crate::volumes::{Summaries, VolumeList};
 use foldhash::fast;
 use foldhash::quality::RandomState;
 use hashbrown::{HashMap, HashTable};
@@ -23,8 +23,10 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+mod pieces;
 mod union;
 
+pub use pieces::{Pieces, SummaryRules};
 pub use union::Union;
 
 /// The file number that refers to other replicas.
@@ -46,13 +48,29 @@ pub struct Selection {
     /// ordinals do not identify them. Zero if no ordinal can be used.
     ordinals_end: u32,
     by_ordinal: HashMap<u32, u32, fast::RandomState>,
-    files: Vec<(Rc<BlockFile>, Arc<DeletedSamples>)>,
+    files: Vec<SelectedFile>,
     /// Series, file and row; in the end sorted by series. Those of [`REPLICAS`] come last.
     rows: Vec<(u32, u32, u32)>,
     /// The start of each series in `rows`, and the end of the last.
     begins: Vec<u32>,
     /// Pins the samples that the query found in memory.
     _volumes: VolumeList,
+}
+
+/// A block file with samples of a selection.
+#[derive(Clone)]
+pub struct SelectedFile {
+    pub file: Rc<BlockFile>,
+    pub deleted: Arc<DeletedSamples>,
+    pub summaries: Rc<Summaries>,
+}
+
+/// What is read of one file of a selection.
+pub struct FileLoad {
+    number: u32,
+    /// Ascending.
+    rows: Vec<u32>,
+    range_ns: (i64, i64),
 }
 
 /// Where the labels of a series are.
@@ -86,7 +104,7 @@ impl Selection {
     /// Whether objects in the bucket have samples of the selected series.
     #[must_use]
     pub fn has_objects(&self) -> bool {
-        self.files.iter().any(|(file, _)| file.stub().is_some())
+        self.files.iter().any(|selected| selected.file.stub().is_some())
     }
 
     /// The number of block files with samples of the selected series.
@@ -148,10 +166,9 @@ impl Selection {
         }
     }
 
-    /// Adds a block file, without what is `deleted`. Files come in the order in which they were
-    /// written.
-    pub fn add_file(&mut self, file: Rc<BlockFile>, deleted: Arc<DeletedSamples>) {
-        self.files.push((file, deleted));
+    /// Adds a block file. Files come in the order in which they were written.
+    pub fn add_file(&mut self, file: SelectedFile) {
+        self.files.push(file);
     }
 
     /// Adds series `rows` of the file that was added last.
@@ -161,7 +178,7 @@ impl Selection {
         rows: impl Iterator<Item = u32>,
     ) -> Result<(), BlockError> {
         let number = self.files.len() - 1;
-        let file = Rc::clone(&self.files[number].0);
+        let file = Rc::clone(&self.files[number].file);
         for row in rows {
             let known = file.ordinal(row).filter(|ordinal| store.ordinals().contains(ordinal));
             let at = match known.filter(|ordinal| *ordinal < self.ordinals_end) {
@@ -295,13 +312,14 @@ impl Selection {
     #[must_use]
     pub fn weight(&self, series: Range<usize>) -> u64 {
         let rows = self.rows_of(series).iter();
-        rows.filter_map(|(_, file, row)| Some(self.files.get(*file as usize)?.0.weight(*row))).sum()
+        rows.filter_map(|(_, file, row)| Some(self.files.get(*file as usize)?.file.weight(*row)))
+            .sum()
     }
 
     fn batch_by(&self, at: usize, most: u64, weigh: fn(&BlockFile, u32) -> u64) -> Range<usize> {
         let mut sum = 0;
         for (series, file, row) in self.rows_of(at..self.len()) {
-            sum += self.files.get(*file as usize).map_or(0, |(file, _)| weigh(file, *row));
+            sum += self.files.get(*file as usize).map_or(0, |of| weigh(&of.file, *row));
             if sum > most {
                 return at..(*series as usize).max(at + 1);
             }
@@ -309,29 +327,33 @@ impl Selection {
         at..self.len()
     }
 
-    /// The files that have the series number `series`, each with their rows in it.
-    fn rows_by_file(&self, series: Range<usize>) -> Vec<(u32, Vec<u32>)> {
+    /// What has to be read from the files for the series number `series`.
+    #[must_use]
+    pub fn loads(&self, series: Range<usize>, range_ns: (i64, i64)) -> Vec<FileLoad> {
         let rows = self.rows_of(series).iter().filter(|(_, file, _)| *file != REPLICAS);
         let mut all: Vec<(u32, u32)> = rows.map(|(_, file, row)| (*file, *row)).collect();
         all.sort_unstable();
-        let by_file = all.chunk_by(|a, b| a.0 == b.0);
-        by_file.map(|rows| (rows[0].0, rows.iter().map(|(_, row)| *row).collect())).collect()
+
+        let of_file = |rows: &[(u32, u32)]| FileLoad {
+            number: rows[0].0,
+            rows: rows.iter().map(|(_, row)| *row).collect(),
+            range_ns,
+        };
+        all.chunk_by(|a, b| a.0 == b.0).map(of_file).collect()
     }
 
-    /// Reads the samples of the series number `series` from the files.
+    /// Reads samples from the files.
     pub async fn load(
         &self,
-        series: Range<usize>,
-        range_ns: (i64, i64),
+        loads: Vec<FileLoad>,
         access: Access<'_>,
     ) -> Result<LoadedSamples, BlockError> {
-        let load = async |(number, rows): (u32, Vec<u32>)| {
-            let (file, deleted) = &self.files[number as usize];
+        let load = async |FileLoad { number, rows, range_ns }| {
+            let SelectedFile { file, deleted, .. } = &self.files[number as usize];
             Ok((number, file.load_for(access, &rows, range_ns).await?.without(deleted)))
         };
         let at_once = if self.has_objects() { OBJECTS_AT_ONCE } else { FILES_AT_ONCE };
-        let loads = self.rows_by_file(series).into_iter().map(&load);
-        try_join_all(at_once, loads).await.map(LoadedSamples)
+        try_join_all(at_once, loads.into_iter().map(&load)).await.map(LoadedSamples)
     }
 
     /// Brings about `bytes_max` bytes of the series from number `at` on from the bucket into the
@@ -343,12 +365,11 @@ impl Selection {
         usage: &BucketUsage,
     ) -> Result<usize, BlockError> {
         let series = self.batch_by(at, bytes_max, BlockFile::value_bytes);
-        let mut wanted = self.rows_by_file(series.clone());
-        wanted.retain(|(number, _)| self.files[*number as usize].0.stub().is_some());
+        let file_of = |load: &FileLoad| &self.files[load.number as usize].file;
+        let mut wanted = self.loads(series.clone(), range_ns);
+        wanted.retain(|load| file_of(load).stub().is_some());
 
-        let fetches = wanted
-            .iter()
-            .map(|(number, rows)| self.files[*number as usize].0.prefetch(usage, rows, range_ns));
+        let fetches = wanted.iter().map(|load| file_of(load).prefetch(usage, &load.rows, range_ns));
         try_join_all(OBJECTS_AT_ONCE, fetches).await?;
         Ok(series.end)
     }
@@ -360,7 +381,7 @@ impl Selection {
         }
         match self.rows_of(at..at + 1).first() {
             Some((_, file, row)) if *file != REPLICAS => {
-                self.files[*file as usize].0.hash(*row, store.shards())
+                self.files[*file as usize].file.hash(*row, store.shards())
             }
             _ => Ok(store.shards().hash_of(&self.labels(store, at))),
         }
@@ -401,16 +422,20 @@ impl Selection {
 
         out.runs.clear();
         for (_, file, row) in self.rows_of(at..at + 1) {
-            if let Ok(found) = loaded.0.binary_search_by_key(file, |(file, _)| *file) {
-                let rows = &loaded.0[found].1;
-                if store.volumes().is_replica() {
-                    rows.unite(*row, &mut out.place, &mut out.runs)?;
-                } else {
-                    rows.read(*row, &mut out.runs)?;
-                }
-            }
+            loaded.gather(store, (*file, *row), range_ns, out)?;
         }
+        self.gather_memory(store, at, range_ns, out)
+    }
 
+    /// Adds the samples that series number `at` has in memory to the runs of `out`.
+    #[inline]
+    fn gather_memory(
+        &self,
+        store: &NamespaceStore,
+        at: usize,
+        range_ns: (i64, i64),
+        out: &mut ReadBuffer,
+    ) -> Result<(), BlockError> {
         if let Origin::Memory(series) = self.series[at] {
             store
                 .read_into(series, range_ns, out)
@@ -429,5 +454,27 @@ impl LoadedSamples {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.0.iter().map(|(_, rows)| rows.bytes()).sum()
+    }
+
+    fn of_file(&self, number: u32) -> Option<&LoadedRows> {
+        let found = self.0.binary_search_by_key(&number, |(file, _)| *file);
+        found.ok().map(|found| &self.0[found].1)
+    }
+
+    /// Adds the samples of one file's series to the runs of `out`.
+    #[inline]
+    fn gather(
+        &self,
+        store: &NamespaceStore,
+        (file, row): (u32, u32),
+        range_ns: (i64, i64),
+        out: &mut ReadBuffer,
+    ) -> Result<(), BlockError> {
+        let Some(rows) = self.of_file(file) else { return Ok(()) };
+        if store.volumes().is_replica() {
+            out.runs.unite_read(&mut out.place, |runs| rows.read_within(row, range_ns, runs))
+        } else {
+            rows.read_within(row, range_ns, &mut out.runs)
+        }
     }
 }

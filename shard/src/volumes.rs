@@ -5,8 +5,11 @@
 //! are removed, only after all queries with the previous list have ended.
 
 mod file;
+mod summaries;
 
 pub use file::{ExtractKey, VolumeFile, opening_bytes};
+pub use summaries::Summaries;
+pub(crate) use summaries::{DayContent, DayKey};
 
 use crate::block::{self, Access, BlockError, BlockFile, BlockName, FinishedFile};
 use crate::block::{DeletedSamples, ObjectReader};
@@ -32,6 +35,8 @@ pub const BLOCKS_DIR: &str = "blocks";
 pub const NAMESPACE_FILE: &str = "namespace.json";
 /// Most files of a namespace whose labels stay in memory on a core when no query needs them.
 const OPEN_MAX: usize = 4096;
+/// Summaries keep at most this fraction of the memory of open files.
+pub const SUMMARIES_PART: u64 = 4;
 /// Out-of-order files are compacted with their block once they reach this fraction of its size.
 const LATE_PART: u64 = 8;
 
@@ -147,6 +152,8 @@ pub struct Volumes {
     /// What was received since the start, by block. Dropped whenever samples may have been lost.
     receipts: BTreeMap<(i64, i64), Vec<Receipt>>,
     uses: Rc<Cell<u64>>,
+    /// The memory of all summaries.
+    summary_bytes: Rc<Cell<u64>>,
     /// Has the series of all files that were written from memory, and knows the time of the others.
     filter: Arc<SeriesFilter>,
     /// Reads the objects of stubs, if the node has a bucket.
@@ -167,6 +174,7 @@ impl Volumes {
             unaware: Vec::new(),
             receipts: BTreeMap::default(),
             uses: Rc::default(),
+            summary_bytes: Rc::default(),
             filter: Arc::default(),
             objects: None,
         }
@@ -302,6 +310,7 @@ impl Volumes {
             outline: Cell::new(None),
             has_deltas: Cell::new(None),
             used: Cell::default(),
+            summaries: Rc::new(Summaries::new(Rc::clone(&self.summary_bytes), Rc::clone(&uses))),
             uses,
             health: Rc::default(),
             objects: self.objects.clone().filter(|_| name.is_stub()),
@@ -559,22 +568,47 @@ impl Volumes {
         Some(known)
     }
 
-    /// Bytes of memory that open files take.
+    /// Bytes of memory that open files and summaries take.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        self.visible.iter().map(|file| file.memory_bytes()).sum()
+        self.visible.iter().map(|file| file.memory_bytes()).sum::<u64>() + self.summary_bytes()
     }
 
-    /// Closes the files that were not used for the longest time, until the open ones take at most
-    /// `bytes_max` bytes and are no more than [`OPEN_MAX`].
+    /// Bytes of memory that summaries take.
+    #[must_use]
+    pub fn summary_bytes(&self) -> u64 {
+        self.summary_bytes.get()
+    }
+
+    /// Frees the open files and the summaries that were not used for the longest time, until they
+    /// take at most `bytes_max` bytes, of which the summaries have their part, and no more than
+    /// [`OPEN_MAX`] files are open.
     pub fn close_unused(&self, bytes_max: u64) {
         let mut open: Vec<_> = self.visible.iter().filter(|file| file.memory_bytes() > 0).collect();
-        let mut bytes = self.memory_bytes();
+        let all = self.visible.iter().map(|file| &file.summaries);
+        let mut summaries: Vec<_> = all.filter(|one| one.memory_bytes() > 0).collect();
+        let mut open_bytes: u64 = open.iter().map(|file| file.memory_bytes()).sum();
         open.sort_by_key(|file| Reverse(file.used.get()));
-        while bytes > bytes_max || open.len() > OPEN_MAX {
-            let Some(file) = open.pop() else { break };
-            bytes -= file.memory_bytes();
-            file.close();
+        summaries.sort_by_key(|one| Reverse(one.used()));
+
+        loop {
+            let is_full = open_bytes + self.summary_bytes() > bytes_max;
+            let file_used = open.last().map_or(u64::MAX, |file| file.used.get());
+            let must_go = |oldest: &mut &Rc<Summaries>| {
+                self.summary_bytes() > bytes_max / SUMMARIES_PART
+                    || is_full && oldest.used() < file_used
+            };
+
+            if let Some(oldest) = summaries.pop_if(must_go) {
+                oldest.clear();
+            } else if (is_full || open.len() > OPEN_MAX)
+                && let Some(file) = open.pop()
+            {
+                open_bytes -= file.memory_bytes();
+                file.close();
+            } else {
+                break;
+            }
         }
     }
 }

@@ -96,6 +96,7 @@ mod status_api;
 mod stop;
 mod stored;
 mod streamed;
+mod summaries;
 mod tenants;
 mod tidy;
 mod tls;

@@ -167,6 +167,7 @@ impl QueryEngine {
                     histograms: &series.histograms,
                     starts: &details.starts,
                     resolutions: &details.resolutions,
+                    summaries: &[],
                 };
 
                 loop {

@@ -14,8 +14,8 @@ use m3_metric::go_regex::Budget;
 use m3_metric::{Matcher, NamespaceId, SeriesOrdinal, ShardSet, Timestamp, deltas};
 use m3_shard::block::{Access, BlockError, BlockFile, BlockName, BlockSummary};
 use m3_shard::block::{Content, DeletedSamples, Extract};
-use m3_shard::select::Selection;
-use m3_shard::volumes::{VolumeFile, VolumeList};
+use m3_shard::select::{SelectedFile, Selection};
+use m3_shard::volumes::{Summaries, VolumeFile, VolumeList};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
@@ -64,6 +64,7 @@ pub(super) struct FileRows {
     /// The rows that still have a sample after deletions.
     pub(super) rows: Postings,
     deleted: Arc<DeletedSamples>,
+    summaries: Rc<Summaries>,
 }
 
 impl FileRows {
@@ -82,6 +83,7 @@ impl FileRows {
             file: Rc::new(file),
             rows: Postings::range(0..rows.len() as u32),
             deleted: Arc::new(self.deleted.extract(&rows)),
+            summaries: self.summaries,
         })
     }
 }
@@ -366,7 +368,8 @@ impl Scanner {
         }
 
         let rows = rows.and_not(deleted.whole());
-        Ok((!rows.is_empty()).then_some(FileRows { file, rows, deleted }))
+        let summaries = Rc::clone(&volume.summaries);
+        Ok((!rows.is_empty()).then_some(FileRows { file, rows, deleted, summaries }))
     }
 
     /// Filters the rows of a stub as the blocks of its period would: to the series that reach into
@@ -551,8 +554,12 @@ impl Scanner {
 
         let mut growth_bytes = UNRESERVED_BYTES_MAX;
         let mut reserved = None;
-        for FileRows { file, rows, deleted } in &found.files {
-            selection.add_file(Rc::clone(file), Arc::clone(deleted));
+        for FileRows { file, rows, deleted, summaries } in &found.files {
+            selection.add_file(SelectedFile {
+                file: Rc::clone(file),
+                deleted: Arc::clone(deleted),
+                summaries: Rc::clone(summaries),
+            });
             let rows: Vec<u32> = rows.iter().map(|SeriesOrdinal(row)| row).collect();
             for rows in rows.chunks(LABELS_PER_LOOK) {
                 {

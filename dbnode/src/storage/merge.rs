@@ -200,6 +200,9 @@ impl SeriesReader<'_> {
         for part in &mut self.parts {
             part.reader.want_details(fragment.uses_starts());
             part.reader.read_for_query(is_plain && fragment.needs_only_newest());
+            if let Some(edges) = fragment.window_edges().filter(|_| is_plain) {
+                part.reader.use_summaries(edges);
+            }
         }
     }
 
@@ -400,10 +403,10 @@ impl SeriesReader<'_> {
             [part] => &part.reader.buffer,
             _ => &self.merged,
         };
-        let ReadBuffer { times_ms, values, histograms, .. } = buffer;
+        let ReadBuffer { times_ms, values, histograms, summaries, .. } = buffer;
         let starts = &self.starts;
         let resolutions = &self.resolutions;
-        Samples { times_ms, values, histograms, starts, resolutions }
+        Samples { times_ms, values, histograms, starts, resolutions, summaries }
     }
 
     /// The labels of the series that was read last; `None` if its namespace is gone.

@@ -292,7 +292,8 @@ impl Reads {
                 self.count_disk(&mut series)?;
             }
 
-            let Samples { times_ms, values, histograms, starts, resolutions } = series.samples();
+            let Samples { times_ms, values, histograms, starts, resolutions, .. } =
+                series.samples();
             if values.is_empty() && histograms.is_empty() {
                 continue;
             }
@@ -447,7 +448,7 @@ fn note_series(
     is_aggregated: bool,
 ) -> u64 {
     let weights = samples.histograms.iter().map(|(_, histogram)| histogram_weight(histogram));
-    let weight = samples.values.len() as u64 + weights.sum::<u64>();
+    let weight = samples.float_count() + weights.sum::<u64>();
     response.bytes += label_bytes + 16 * weight;
     response.aggregated += u64::from(is_aggregated);
 

@@ -1,5 +1,7 @@
 //! Reads the series of a selection in one namespace, from memory, block files and other replicas.
 
+mod summaries;
+
 use super::batches::HeldBatch;
 use super::budget::ReadBudget;
 use super::deltas;
@@ -14,13 +16,14 @@ use m3_metric::labels::is_delta;
 use m3_metric::time::NS_PER_MS;
 use m3_metric::{Matcher, NamespaceId};
 use m3_shard::block::{Access, ObjectReader};
-use m3_shard::select::{LoadedSamples, Selection};
+use m3_shard::select::{FileLoad, LoadedSamples, Selection};
 use m3_shard::tombstones::{Tombstones, with_deletions};
 use m3_shard::{CoreStore, ReadBuffer};
 use std::borrow::Cow;
 use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
+use summaries::SummarizedRead;
 
 /// Reads the series of a selection in one namespace one after the other.
 pub(super) struct NamespaceReader<'a> {
@@ -33,6 +36,8 @@ pub(super) struct NamespaceReader<'a> {
     /// A range of series, and their samples loaded from files.
     loaded: (Range<usize>, LoadedSamples),
     held: Option<HeldBatch<'a>>,
+    /// Set if summaries stand for some of the samples.
+    summarized: Option<Box<SummarizedRead>>,
     /// The end of the series whose samples were brought into the cache of the bucket.
     prefetched: usize,
     /// The samples of the series that was read last.
@@ -143,21 +148,18 @@ impl NamespaceReader<'_> {
         budget: &mut ReadBudget<'_>,
     ) -> Result<bool, FetchError> {
         budget.pause(self.buffer.runs.times().len()).await?;
-        if self.selection.has_files() && !self.loaded.0.contains(&at) {
-            // Freed first, so that two batches are never in memory together.
-            self.loaded = (0..0, LoadedSamples::default());
-            self.held = None;
+        if self.summarized.is_some() && Box::pin(self.gather_summarized(at, budget)).await? {
+            return Ok(true);
+        }
 
+        if self.selection.has_files() && !self.loaded.0.contains(&at) {
+            self.unload();
             let series = self.selection.batch(at, self.state.batches.samples_max());
             self.held = Some(self.state.batches.hold(self.selection.weight(series.clone())));
-            let loaded = if self.selection.has_objects() {
-                Box::pin(self.load_with_objects(series.clone(), budget)).await?
-            } else {
-                let load = self.selection.load(series.clone(), self.range_ns, Access::Background);
-                budget.wait(load).await?.map_err(|error| failed_load(&error))?
-            };
-            self.disk_bytes += loaded.bytes();
-            self.loaded = (series, loaded);
+            if self.selection.has_objects() {
+                Box::pin(self.prefetch(&series, budget)).await?;
+            }
+            self.load(series.clone(), self.selection.loads(series, self.range_ns), budget).await?;
         }
 
         let store = self.state.store.borrow();
@@ -168,12 +170,39 @@ impl NamespaceReader<'_> {
         Ok(true)
     }
 
-    /// Loads a batch of series, and prefetches later ones if there are any.
-    async fn load_with_objects(
+    /// Frees the current batch, so that two are never in memory together.
+    fn unload(&mut self) {
+        self.loaded = (0..0, LoadedSamples::default());
+        self.held = None;
+    }
+
+    /// Loads a batch of series.
+    async fn load(
         &mut self,
         series: Range<usize>,
+        loads: Vec<FileLoad>,
         budget: &mut ReadBudget<'_>,
-    ) -> Result<LoadedSamples, FetchError> {
+    ) -> Result<(), FetchError> {
+        let loaded = if self.selection.has_objects() {
+            let usage = Rc::clone(&budget.bucket);
+            let load = self.selection.load(loads, Access::Query(&usage));
+            Box::pin(budget.wait_for_bucket(load)).await?
+        } else {
+            budget.wait(self.selection.load(loads, Access::Background)).await?
+        };
+
+        let loaded = loaded.map_err(|error| failed_load(&error))?;
+        self.disk_bytes += loaded.bytes();
+        self.loaded = (series, loaded);
+        Ok(())
+    }
+
+    /// Brings a batch and later series from the bucket into the cache, if there are later ones.
+    async fn prefetch(
+        &mut self,
+        series: &Range<usize>,
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<(), FetchError> {
         let usage = Rc::clone(&budget.bucket);
         let bytes_max = self.state.objects.get().map_or(0, |store| store.prefetch_bytes_max());
         if bytes_max > 0 && (self.prefetched + 1..self.selection.len()).contains(&series.end) {
@@ -182,9 +211,7 @@ impl NamespaceReader<'_> {
             let end = budget.wait_for_bucket(prefetch).await?;
             self.prefetched = end.map_err(|error| failed_load(&error))?;
         }
-
-        let load = self.selection.load(series, self.range_ns, Access::Query(&usage));
-        budget.wait_for_bucket(load).await?.map_err(|error| failed_load(&error))
+        Ok(())
     }
 }
 
@@ -237,6 +264,7 @@ impl Scanner {
             cutoffs: None,
             loaded,
             held: None,
+            summarized: None,
             prefetched: 0,
             buffer,
             has_sums: false,

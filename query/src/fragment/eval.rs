@@ -126,7 +126,7 @@ impl FragmentEval {
 
         if !self.has_steps_left() {
             self.series_fetched += 1;
-            self.samples_fetched += (samples.values.len() + samples.histograms.len()) as u64;
+            self.samples_fetched += samples.float_count() + samples.histograms.len() as u64;
         }
 
         match temporality(labels) {
@@ -159,7 +159,9 @@ impl FragmentEval {
             self.scratch.starts.set(samples.starts);
         }
 
-        let pushed = if samples.histograms.is_empty() {
+        let pushed = if !samples.summaries.is_empty() {
+            self.push_summarized(labels, samples)
+        } else if samples.histograms.is_empty() {
             self.push_floats(labels, samples.floats())
         } else {
             self.push_mixed(labels, samples)
@@ -170,7 +172,11 @@ impl FragmentEval {
         pushed
     }
 
-    fn push_floats(&mut self, canonical: &[u8], floats: Floats<'_>) -> Result<(), QueryError> {
+    pub(super) fn push_floats(
+        &mut self,
+        canonical: &[u8],
+        floats: Floats<'_>,
+    ) -> Result<(), QueryError> {
         let mut row = self.next_row();
         let mut window_most = 0;
 

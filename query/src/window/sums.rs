@@ -6,6 +6,7 @@
 //! compared to what precedes it, there is no sum and the caller adds the samples.
 
 use crate::number::{add_compensated, float};
+use m3_metric::sums::{LANES, exact_sum, finite_sum};
 
 /// How much smaller than the largest sum a window may be. A pair of floats has some 105 bits, of
 /// which a million additions may spoil 23, and the result needs 55.
@@ -13,8 +14,6 @@ const SHARE_MIN: f64 = 1e-8;
 /// Additions after which a pair is renormalized. In between, no addition has to wait for the
 /// rounding error of the previous one.
 const LOOSE: usize = 16;
-/// Sums that are added side by side.
-const LANES: usize = 4;
 
 /// The prefix sums of a series.
 #[derive(Debug, Default)]
@@ -108,38 +107,15 @@ fn running_mean(values: &[f64], mut mean: f64, mut c: f64, seen: usize) -> f64 {
 /// `None` for a short window, and if the sum is not finite.
 #[inline]
 fn sum_in_lanes(values: &[f64]) -> Option<(f64, f64)> {
-    if values.len() < 8 * LANES {
-        return None;
-    }
-
-    let (chunks, last) = values.as_chunks::<LANES>();
-    let mut sums = [0.0; LANES];
-    let mut rests = [0.0; LANES];
-    for chunk in chunks {
-        for ((sum, rest), value) in sums.iter_mut().zip(&mut rests).zip(chunk) {
-            let (next, lost) = exact_sum(*sum, *value);
-            *sum = next;
-            *rest += lost;
-        }
-    }
-
-    let mut sum = 0.0;
-    let mut rest = rests.iter().sum::<f64>();
-    for value in sums.iter().chain(last) {
-        let (next, lost) = exact_sum(sum, *value);
-        sum = next;
-        rest += lost;
-    }
-
-    (sum + rest).is_finite().then_some((sum, rest))
+    if values.len() < 8 * LANES { None } else { finite_sum(values) }
 }
 
-/// The rounded sum of two floats, and exactly what the rounding omitted.
-#[inline]
-fn exact_sum(a: f64, b: f64) -> (f64, f64) {
-    let sum = a + b;
-    let of_b = sum - a;
-    (sum, (a - (sum - of_b)) + (b - of_b))
+/// The mean of `count` samples, which have the same sum as `terms`.
+pub(super) fn average_of_terms(terms: &[f64], count: usize) -> f64 {
+    match finite_sum(terms) {
+        Some((total, rest)) => total / float(count) + rest / float(count),
+        None => average(terms) * (float(terms.len()) / float(count)),
+    }
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ mod scripts;
 mod sort;
 mod state;
 mod store;
+mod summaries;
 
 #[global_allocator]
 static ALLOCATOR: m3_testing::heap::Counting = m3_testing::heap::Counting;

@@ -3,6 +3,7 @@
 use crate::script::{Sample, close};
 use crate::state::{Starts, State};
 use m3_metric::go_regex::{Captures, Regex};
+use m3_metric::summary::Summary;
 use m3_metric::value::Value;
 use m3_metric::{Histogram, Labels, MatchOp, Matcher, slices};
 use m3_query::{
@@ -21,6 +22,7 @@ pub(crate) struct Store {
     starts: Starts,
     /// What all queries together have read, and have handed to other cores.
     pub(crate) series_read: Cell<u64>,
+    pub(crate) summaries_read: Cell<usize>,
     pub(crate) jobs_run: Cell<u64>,
 }
 
@@ -45,6 +47,9 @@ pub(crate) struct Mode {
     pub(crate) reads_less: bool,
     /// The least work that is handed to another core.
     pub(crate) cells_per_part: usize,
+    pub(crate) counts_samples: bool,
+    /// The length of the times for which summaries stand, where they may.
+    pub(crate) summary_ms: Option<i64>,
 }
 
 impl Default for Mode {
@@ -57,6 +62,8 @@ impl Default for Mode {
             uses_starts: true,
             reads_less: true,
             cells_per_part: 1,
+            counts_samples: false,
+            summary_ms: None,
         }
     }
 }
@@ -176,6 +183,9 @@ impl Store {
             ..QueryParams::range(start_ms, end_ms, step_ms)
         };
         let mut plan = promql::plan(expr, params)?.with_text(text);
+        if mode.counts_samples {
+            plan.count_samples();
+        }
         let reads = if mode.reads_less { plan.reduce_reads() } else { Reads::default() };
         let pool = Rc::new(Pool::new(cores).with_cells_per_part(mode.cells_per_part));
         let mut partials = vec![Vec::new(); plan.fragments().len()];
@@ -185,7 +195,8 @@ impl Store {
             partials[at] = if reads.is_copy(at, awaited) {
                 self.complete(Partial::copy_all(awaited, &pool), &pool)
             } else {
-                self.read(&reads.fragment(at, &plan.fragments()[at], awaited), cores, &pool)?
+                let fragment = reads.fragment(at, &plan.fragments()[at], awaited);
+                self.read(&fragment, cores, &pool, mode.summary_ms)?
             };
         }
 
@@ -220,6 +231,7 @@ impl Store {
         fragment: &Fragment,
         cores: usize,
         pool: &Pool,
+        summary_ms: Option<i64>,
     ) -> Result<Vec<Partial>, QueryError> {
         let Selection { matchers, start_ms, end_ms, .. } = &fragment.selection;
         // Every other core belongs to another node.
@@ -234,7 +246,7 @@ impl Store {
                 continue;
             }
             let wanted = samples.range(*start_ms..=*end_ms.max(start_ms));
-            let (times, values): (Vec<i64>, Vec<f64>) = wanted.unzip();
+            let mut floats: Vec<(i64, f64)> = wanted.map(|(ms, value)| (*ms, *value)).collect();
 
             // Distributed unevenly, so that no two cores have similar shares.
             let core = (i * i + i / 3) % cores;
@@ -243,7 +255,14 @@ impl Store {
             let to = all.partition_point(|(time, _)| *time <= *end_ms).max(from);
             let starts = self.starts.get(labels).map(Vec::as_slice).unwrap_or_default();
             let histograms = &all[from..to];
-            let samples = Samples { histograms, starts, ..Samples::of_floats(&times, &values) };
+            let summaries = summary_ms.map_or_else(Vec::new, |length_ms| {
+                take_summaries(fragment, &mut floats, starts, length_ms)
+            });
+            self.summaries_read.update(|count| count + summaries.len());
+
+            let (times, values): (Vec<i64>, Vec<f64>) = floats.into_iter().unzip();
+            let floats = Samples::of_floats(&times, &values);
+            let samples = Samples { histograms, starts, summaries: &summaries, ..floats };
             self.series_read.update(|count| count + 1);
             evals[core].push(labels.as_bytes(), &samples)?;
         }
@@ -260,6 +279,29 @@ impl Store {
             .for_each(|partial| *partial = returned(fragment, partial));
         Ok(partials)
     }
+}
+
+/// Replaces the `floats` of each time of `length_ms` by their summary, where the fragment allows it.
+fn take_summaries(
+    fragment: &Fragment,
+    floats: &mut Vec<(i64, f64)>,
+    starts: &[(i64, i64)],
+    length_ms: i64,
+) -> Vec<Summary> {
+    let Some(edges) = fragment.window_edges() else { return Vec::new() };
+    let all = std::mem::take(floats);
+    let mut summaries = Vec::new();
+
+    for part in all.chunk_by(|a, b| a.0.div_euclid(length_ms) == b.0.div_euclid(length_ms)) {
+        let (times, values): (Vec<i64>, Vec<f64>) = part.iter().copied().unzip();
+        let is_allowed = !edges.divide(times[0], times[times.len() - 1])
+            && starts.iter().all(|(ms, _)| !times.contains(ms));
+        match Summary::of(&times, &values).filter(|_| is_allowed) {
+            Some(summary) => summaries.push(summary),
+            None => floats.extend_from_slice(part),
+        }
+    }
+    summaries
 }
 
 /// Most memory of a message between nodes.

@@ -111,6 +111,15 @@ impl DeletedSamples {
         self.parts.is_empty() && self.by_stamps.is_empty()
     }
 
+    /// Whether a deletion may cover samples of series `row` in a range.
+    pub(crate) fn overlaps(&self, row: u32, (first_ns, last_ns): (i64, i64)) -> bool {
+        let parts = self.parts.iter().map(|(rows, range_ns)| (rows, *range_ns));
+        let by_stamps = self.by_stamps.iter().map(|(rows, of)| (rows, (of.from_ns, of.to_ns)));
+        parts.chain(by_stamps).any(|(rows, (from_ns, to_ns))| {
+            from_ns <= last_ns && first_ns <= to_ns && rows.contains(SeriesOrdinal(row))
+        })
+    }
+
     /// Series whose samples are all deleted. [`Self::unresolved`] ones may be missing.
     #[must_use]
     pub const fn whole(&self) -> &Postings {

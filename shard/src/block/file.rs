@@ -147,6 +147,11 @@ impl BlockFile {
         self.rows.place(row).map_or(0, |place| place.bytes.end - place.bytes.start)
     }
 
+    /// Where the values of series `row` begin, which differs for all series of the file.
+    pub(crate) fn value_offset(&self, row: u32) -> u64 {
+        self.rows.place(row).map_or(0, |place| place.bytes.start)
+    }
+
     /// The times of the first and the last sample of the series `row`; `None` if there is no such
     /// series.
     #[must_use]

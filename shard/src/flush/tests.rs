@@ -10,7 +10,7 @@ use crate::commitlog::Payload;
 use crate::commitlog::testing::on_each;
 use crate::compact;
 use crate::namespace::{NamespaceStore, ReadBuffer, StoreOptions};
-use crate::select::{LoadedSamples, Selection};
+use crate::select::{LoadedSamples, SelectedFile, Selection};
 use crate::tombstones::{self, FileNumber, Tombstones};
 use crate::volumes::VolumeList;
 use m3_index::{Matchers, Postings};
@@ -190,14 +190,14 @@ async fn read_by(
         let file = volume.open().await.unwrap();
         let deleted = volumes.deleted(volume, &file).await;
         let rows = file.labels().search(matchers).and_not(deleted.whole());
-        selection.add_file(file, deleted);
+        selection.add_file(SelectedFile { file, deleted, summaries: Rc::default() });
         let rows = rows.iter().map(|SeriesOrdinal(row)| row);
         with(store, |store| selection.add_rows(store, rows)).unwrap();
     }
 
     selection.finish();
     let loaded = selection
-        .load(0..selection.len(), range_ns, crate::block::Access::Background)
+        .load(selection.loads(0..selection.len(), range_ns), crate::block::Access::Background)
         .await
         .unwrap();
     with(store, |store| decode(store, &selection, &loaded, range_ns))

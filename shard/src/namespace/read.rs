@@ -4,6 +4,7 @@ use super::NamespaceStore;
 use crate::codec::CorruptStream;
 use crate::runs::{PLACEHOLDER, Runs};
 use crate::series::State;
+use m3_metric::summary::Summary;
 use m3_metric::{Details, Histogram, SeriesOrdinal, Timestamp};
 
 /// Samples of one series, and the buffers for decoding.
@@ -17,6 +18,8 @@ pub struct ReadBuffer {
     /// Milliseconds of those samples of either kind that have a start, with their details. Empty
     /// unless the runs want details.
     pub details: Vec<(i64, Details)>,
+    /// Further floats, in order, if they are read by [`crate::select::Pieces`].
+    pub summaries: Vec<Summary>,
     /// The buffer in which the samples are assembled, in write order.
     pub runs: Runs,
     /// On a replica: the samples of one file, or of memory.

@@ -1,5 +1,6 @@
 //! One block file of a namespace, with what a core remembers of it.
 
+use super::Summaries;
 use crate::block::{
     BlockError, BlockFile, BlockName, Content, DeletedSamples, Extract, FinishedFile, Health,
     ObjectReader, Outline,
@@ -52,6 +53,7 @@ pub struct VolumeFile {
     /// The last use, by a counter that all files of the namespace share.
     pub(super) used: Cell<u64>,
     pub(super) uses: Rc<Cell<u64>>,
+    pub summaries: Rc<Summaries>,
     pub(super) health: Rc<Health>,
     pub(super) objects: Option<Rc<dyn ObjectReader>>,
     /// The file has nothing that this tombstone or an earlier one covers.

@@ -305,9 +305,23 @@ impl LoadedRows {
     /// Adds the samples of the series `row` to `out` as one run. A series that was not loaded, or
     /// has no samples in the range, adds none. On a replica, `out` must be empty.
     pub fn read(&self, row: u32, out: &mut Runs) -> Result<(), BlockError> {
+        self.read_within(row, self.range_ns, out)
+    }
+
+    /// Like [`Self::read`], for a part of the range that was loaded.
+    pub(crate) fn read_within(
+        &self,
+        row: u32,
+        range_ns: (i64, i64),
+        out: &mut Runs,
+    ) -> Result<(), BlockError> {
+        debug_assert!(
+            self.range_ns.0 <= range_ns.0 && range_ns.1 <= self.range_ns.1,
+            "it is loaded"
+        );
         let Ok(at) = self.places.binary_search_by_key(&row, |(row, _)| *row) else { return Ok(()) };
         let timeline = self.timeline(self.places[at].1.timeline);
-        let within = timeline.within(self.range_ns);
+        let within = timeline.within(range_ns);
         if within.is_empty() {
             return Ok(());
         }
@@ -330,7 +344,7 @@ impl LoadedRows {
         out_times.extend_from_slice(times);
         self.deleted.strip(row, out);
         out.end();
-        column::histograms::read(histograms, self.range_ns, |ts_ns, histogram| {
+        column::histograms::read(histograms, range_ns, |ts_ns, histogram| {
             out.push_histogram(ts_ns, histogram.clone());
         })
         .map_err(unknown)?;

@@ -245,14 +245,14 @@ impl Replica {
             file.check_samples().await.unwrap();
             let deleted = volumes.deleted(volume, &file).await;
             let rows = file.labels().search(&all).and_not(deleted.whole());
-            selection.add_file(file, deleted);
+            selection.add_file(SelectedFile { file, deleted, summaries: Rc::default() });
             let rows = rows.iter().map(|SeriesOrdinal(row)| row);
             with(&self.store, |store| selection.add_rows(store, rows)).unwrap();
         }
 
         selection.finish();
         let loaded = selection
-            .load(0..selection.len(), EVER, crate::block::Access::Background)
+            .load(selection.loads(0..selection.len(), EVER), crate::block::Access::Background)
             .await
             .unwrap();
         let mut packed = PackedSeries::default();
