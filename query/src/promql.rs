@@ -13,6 +13,7 @@ pub use crate::extended::Edges;
 pub use crate::literal::Literal;
 pub use crate::operator::{AggregateOp, BinaryOp, Cardinality, Matching};
 pub use crate::plan::ValueType;
+pub use selectors::Combined;
 
 mod chain;
 mod check;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::{Labels, MatchOp, Matcher};
-use m3_query::promql::{self, Expr};
+use m3_query::promql::{self, Combined, Expr};
 use twox_hash::XxHash64;
 
 use crate::file::{Group, Rule, RuleKind};
@@ -275,6 +275,8 @@ pub(crate) struct Window {
     pub(crate) averaged_ms: i64,
     /// Its length if it is that of one of the [`GROWTH_FUNCTIONS`]; otherwise zero.
     pub(crate) growth_range_ms: i64,
+    pub(crate) combined: Combined,
+    pub(crate) is_in_subquery: bool,
 }
 
 /// The metrics that a rule reads.
@@ -305,6 +307,8 @@ impl Inputs {
             } else {
                 0
             },
+            combined: one.combined,
+            is_in_subquery: one.reach_ms > one.range_ms,
         });
 
         let lacks_name = selectors.iter().any(|one| value_of(one, METRIC_NAME).is_none());

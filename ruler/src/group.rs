@@ -120,6 +120,8 @@ pub enum RuleError {
     AwaitedImport,
     #[error("waits for its query offset to pass, since Prometheus has evaluated that time")]
     Replaced,
+    #[error("waits until the node has recorded a metric that Prometheus recorded before")]
+    AwaitedRecording,
     #[error("rule result is not a vector or scalar")]
     NotVector,
     #[error("vector contains metrics with the same labelset after applying {0} labels")]

@@ -176,15 +176,22 @@ impl RuleIndex {
         tenants.is_some_and(|all| all.contains(tenant) || all.contains(&Labels::default()))
     }
 
-    /// The rules of a tenant and of the operator that record a metric.
-    pub(crate) fn recorders(
-        &self,
-        tenant: &Labels,
-        metric: &str,
-    ) -> impl Iterator<Item = &IndexedRule> {
-        let named = [self.named(tenant, metric), self.named(&Labels::default(), metric)];
-        let positions = named.into_iter().flatten().flat_map(|named| &named.positions);
-        positions.map(|at| &self.rules[*at as usize]).filter(|one| one.rule().is_recording())
+    /// The rules of a tenant and of the operator that record a metric which a selector names, also
+    /// by a pattern.
+    pub(crate) fn recorders(&self, tenant: &Labels, selector: &[Matcher]) -> Vec<&IndexedRule> {
+        let budget = Budget::default();
+        budget.set(PRODUCERS_WORK_MAX);
+        let mut patterns = Patterns::new(&budget);
+        let operator = Labels::default();
+        let mut found = Vec::new();
+
+        for names in BTreeSet::from([tenant, &operator]).iter().filter_map(|of| self.names.get(*of))
+        {
+            let named = matching(names, selector, METRIC_NAME, &mut patterns).unwrap_or_default();
+            let rules = named.into_iter().flatten().map(|at| &self.rules[*at as usize]);
+            found.extend(rules.filter(|one| one.rule().is_recording()));
+        }
+        found
     }
 
     /// Whether any rule could give an alert with these labels.

@@ -1,6 +1,6 @@
 //! What rules need to know of the targets that the node, or its cluster, scrapes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use m3_metric::Labels;
@@ -18,12 +18,19 @@ pub struct Target {
     pub previous_interval_ms: i64,
     /// Whether its series may have another `job` or `instance` than its `up`.
     pub may_rename: bool,
+    /// Whether relabeling on write may drop its `up`, or give that other labels.
+    pub may_lack_up: bool,
 }
 
 /// Identifies a target by its `job` and `instance`. A missing label counts as empty.
 pub(crate) fn key_of(labels: &Labels) -> u64 {
     let [job, instance] = job_and_instance(labels);
     key(job, instance)
+}
+
+/// The key of a series of the same job that has no `instance`.
+pub(crate) fn job_key(labels: &Labels) -> u64 {
+    key(labels.get("job").unwrap_or_default(), "")
 }
 
 pub(crate) fn job_and_instance(labels: &Labels) -> [&str; 2] {
@@ -38,6 +45,10 @@ pub(crate) fn key(job: &str, instance: &str) -> u64 {
 pub struct Targets {
     /// Of several with one key, that with the longest interval.
     pub(crate) by_key: BTreeMap<u64, Target>,
+    /// For the keys that several targets share, such as the modules of a probe, their number.
+    pub(crate) twins: BTreeMap<u64, i64>,
+    /// The keys of their jobs, without an instance.
+    jobs: BTreeSet<u64>,
     /// The greatest values of any target.
     pub(crate) interval_ms: i64,
     pub(crate) timeout_ms: i64,
@@ -51,6 +62,11 @@ impl Targets {
         let [job, instance] = job_and_instance(labels);
         [instance, ""].into_iter().map(|of| key(job, of)).find(|key| self.by_key.contains_key(key))
     }
+
+    /// Whether a series has the `job` of some target.
+    pub(crate) fn has_job_of(&self, labels: &Labels) -> bool {
+        self.jobs.contains(&job_key(labels))
+    }
 }
 
 impl FromIterator<Target> for Targets {
@@ -61,7 +77,11 @@ impl FromIterator<Target> for Targets {
             all.timeout_ms = all.timeout_ms.max(target.timeout_ms);
             all.since_ms = all.since_ms.max(target.since_ms);
 
+            all.jobs.insert(job_key(&target.labels));
             let key = key_of(&target.labels);
+            if all.by_key.contains_key(&key) {
+                *all.twins.entry(key).or_insert(1) += 1;
+            }
             if all.by_key.get(&key).is_none_or(|other| other.interval_ms < target.interval_ms) {
                 all.by_key.insert(key, target);
             }
@@ -76,6 +96,8 @@ pub struct Scraping {
     /// The last uptime at which scrapes may have been missing: the end of an outage of this node,
     /// or when targets have moved between nodes.
     pub resumed_ms: i64,
+    /// The last uptime at which a job was edited, or its discovery has found other targets.
+    pub changed_ms: Option<i64>,
     /// Whether some discovery has yet to succeed for the first time.
     pub is_discovering: bool,
 }

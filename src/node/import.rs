@@ -4,7 +4,8 @@
 //! soon as its range is there. So the alerts of Prometheus continue within seconds, and a rule on
 //! five minutes does not wait for years of history.
 //!
-//! Invariant: the directory is only read. A pass that has ended is not repeated after a restart.
+//! Invariant: the directory is only read. A pass that has ended is not repeated after a restart,
+//! unless Prometheus has run again since.
 
 mod reader;
 
@@ -31,6 +32,8 @@ const HOUR_MS: i64 = 3_600_000;
 const AGES_MS: [i64; 4] = [HOUR_MS / 2, 25 * HOUR_MS, 8 * 24 * HOUR_MS, 32 * 24 * HOUR_MS];
 const PASSES: usize = AGES_MS.len() + 2;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How long a start waits to learn whether the directory has changed.
+const VERSION_WITHIN: Duration = Duration::from_secs(5);
 /// After so long without progress, rules no longer wait: a false page is better than none at all.
 const STALLED_MAX: Duration = Duration::from_secs(180);
 
@@ -53,8 +56,14 @@ pub fn check_import(config: &Config) -> Result<(), ImportError> {
 #[serde(rename_all = "camelCase")]
 struct Record {
     dir: PathBuf,
-    /// The time from which [`AGES_MS`] count.
+    /// See [`reader::version`]. `None` until the first pass has ended.
+    #[serde(default)]
+    version: Option<u32>,
+    /// When Prometheus was found stopped, and the time from which [`AGES_MS`] count.
     begun_ms: i64,
+    /// An earlier import has all samples before this time, which may have been deleted since.
+    #[serde(default)]
+    first_ms: Option<i64>,
     passes: usize,
     stored: u64,
     /// What is left out, of which the last case is shown.
@@ -62,6 +71,20 @@ struct Record {
 }
 
 impl Record {
+    const fn new(dir: PathBuf, first_ms: Option<i64>) -> Self {
+        Self { dir, version: None, begun_ms: 0, first_ms, passes: 0, stored: 0, loss: None }
+    }
+
+    /// Begins again if Prometheus has run since, as after a way back to it.
+    async fn renewed(self) -> Self {
+        let versions = self.version.zip(read_version(&self.dir).await);
+        if versions.is_none_or(|(then, now)| then == now) {
+            return self;
+        }
+        let first_ms = if self.passes == PASSES { Some(self.begun_ms) } else { self.first_ms };
+        Self::new(self.dir, first_ms)
+    }
+
     /// The time from which on all samples are imported after so many passes.
     fn since_ms(&self, passes: usize) -> Option<i64> {
         AGES_MS.get(passes.checked_sub(2)?).map(|age_ms| self.begun_ms - age_ms)
@@ -84,7 +107,7 @@ impl Record {
             };
         }
 
-        let first_ms = self.since_ms(self.passes + 1).unwrap_or(i64::MIN);
+        let first_ms = self.since_ms(self.passes + 1).max(self.first_ms).unwrap_or(i64::MIN);
         let last_ms = self.since_ms(self.passes).map_or(i64::MAX, |ms| ms - 1);
         Pass { has_only_alerts: false, times_ms: first_ms..=last_ms }
     }
@@ -95,7 +118,15 @@ struct Import<'a> {
     record: Record,
     /// Since when it has made no progress.
     stalled: Option<time::Monotonic>,
+    /// Since when the current pass has been failing. Each attempt makes the same progress again.
+    failing: Option<time::Monotonic>,
     are_rules_released: bool,
+}
+
+async fn read_version(dir: &Path) -> Option<u32> {
+    let dir = dir.to_owned();
+    let read = helper::run("import", move || reader::version(&dir)).ok()?;
+    time::timeout(VERSION_WITHIN, read).await.ok()?.ok()?
 }
 
 pub(super) async fn run(core: &Core, control_plane: &ControlPlane) {
@@ -105,19 +136,26 @@ pub(super) async fn run(core: &Core, control_plane: &ControlPlane) {
 
     let stored = store.get(RECORD_KEY).await.ok().flatten();
     let stored = stored.and_then(|stored| serde_json::from_slice::<Record>(&stored.value).ok());
-    let begun_ms = core.coordinator.now_ns() / NS_PER_MS;
-    let new = Record { dir: dir.clone(), begun_ms, passes: 0, stored: 0, loss: None };
-    let record = stored.filter(|record| record.dir == dir).unwrap_or(new);
-    core.shared.import.begun_ms.get_or_init(|| record.begun_ms);
-    let mut import = Import { core, record, stalled: None, are_rules_released: false };
+    let record = match stored.filter(|record| record.dir == dir) {
+        Some(record) => record.renewed().await,
+        None => Record::new(dir.clone(), None),
+    };
+    let mut import =
+        Import { core, record, stalled: None, failing: None, are_rules_released: false };
 
     import.publish();
     while import.record.passes < PASSES {
+        if import.record.passes == 0 {
+            import.record.begun_ms = core.coordinator.now_ns() / NS_PER_MS;
+            import.record.version = read_version(&dir).await;
+        }
         if let Err(why) = import.read_pass(&dir).await {
+            import.stalled = Some(*import.failing.get_or_insert_with(time::now));
             import.wait_after(&why).await;
             continue;
         }
 
+        import.failing = None;
         import.record.passes += 1;
         import.publish();
         // Without the record, a restart only repeats the pass.
@@ -133,6 +171,9 @@ impl Import<'_> {
         let dir = dir.display();
         let imported = self.record.imported();
         let for_rules = if self.are_rules_released { Imported::All } else { imported };
+        if *passes > 0 {
+            self.core.shared.import.begun_ms.get_or_init(|| self.record.begun_ms);
+        }
         self.core.shared.import.set(for_rules);
 
         match imported {
@@ -172,6 +213,10 @@ impl Import<'_> {
     /// Fails if the pass has to be repeated.
     async fn read_pass(&mut self, dir: &Path) -> Result<(), String> {
         let pass = self.record.next_pass(&self.core.shared.settings.config);
+        if pass.times_ms.is_empty() {
+            return Ok(());
+        }
+
         let is_counted = !pass.has_only_alerts;
         let dir = dir.to_owned();
         let (sender, messages) = flume::bounded(1);

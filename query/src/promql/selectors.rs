@@ -14,6 +14,28 @@ pub struct SelectorUse<'a> {
     pub offset_ms: i64,
     /// The innermost function that it is an argument of, or empty.
     pub function: &'static str,
+    pub combined: Combined,
+}
+
+/// Whether an aggregation around a selector combines series that differ in these labels.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Combined {
+    pub jobs: bool,
+    pub instances: bool,
+}
+
+impl Combined {
+    pub const ALL: Self = Self { jobs: true, instances: true };
+
+    fn by(grouping: &[String], without: bool) -> Self {
+        let is_dropped = |label: &str| grouping.iter().any(|name| name == label) == without;
+        Self { jobs: is_dropped("job"), instances: is_dropped("instance") }
+    }
+
+    #[must_use]
+    pub const fn or(self, other: Self) -> Self {
+        Self { jobs: self.jobs || other.jobs, instances: self.instances || other.instances }
+    }
 }
 
 /// A duration as in an instant query; zero if it is negative or invalid.
@@ -32,17 +54,17 @@ impl Expr {
     pub fn selector_uses<'a>(&'a self) -> Vec<SelectorUse<'a>> {
         let mut found = Vec::new();
         // The last one is next, so that the stack does not depend on how deep the tree is.
-        let mut open = vec![(self, [0_i64; 2], "")];
+        let mut open = vec![(self, [0_i64; 2], "", Combined::default())];
 
-        while let Some((expr, outer_ms, function)) = open.pop() {
-            let inner = |expr: &'a Self| (expr, outer_ms, function);
+        while let Some((expr, outer_ms, function, combined)) = open.pop() {
+            let inner = |expr: &'a Self| (expr, outer_ms, function, combined);
             let add = |range_ms: i64, offset: &Option<DurationExpr>| {
                 let offset_ms = length_ms(offset.as_ref());
                 [outer_ms[0].saturating_add(range_ms), outer_ms[1].saturating_add(offset_ms)]
             };
             let use_of = |selector: &'a VectorSelector, range_ms| {
                 let [reach_ms, offset_ms] = add(range_ms, &selector.offset);
-                SelectorUse { selector, range_ms, reach_ms, offset_ms, function }
+                SelectorUse { selector, range_ms, reach_ms, offset_ms, function, combined }
             };
 
             match &expr.kind {
@@ -52,14 +74,16 @@ impl Expr {
                     found.push(use_of(selector, length_ms(Some(range))));
                 }
                 ExprKind::Subquery { expr, range, offset, .. } => {
-                    open.push((expr, add(length_ms(Some(range)), offset), function));
+                    open.push((expr, add(length_ms(Some(range)), offset), function, combined));
                 }
                 ExprKind::Unary { expr, .. } | ExprKind::Paren(expr) => open.push(inner(expr)),
                 ExprKind::Call { name, args, .. } => {
-                    open.extend(args.iter().rev().map(|arg| (arg, outer_ms, *name)));
+                    let combined = if *name == "scalar" { Combined::ALL } else { combined };
+                    open.extend(args.iter().rev().map(|arg| (arg, outer_ms, *name, combined)));
                 }
-                ExprKind::Aggregate { expr, param, .. } => {
-                    open.push(inner(expr));
+                ExprKind::Aggregate { expr, param, grouping, without, .. } => {
+                    let combined = combined.or(Combined::by(grouping, *without));
+                    open.push((expr, outer_ms, function, combined));
                     open.extend(param.as_deref().map(inner));
                 }
                 ExprKind::Binary { first, rest } => {

@@ -23,6 +23,8 @@ struct OwnSeries {
     /// The series of a target with `honor_labels` have other keys, but the time of its last scrape
     /// before the outage. These are the bits of such times in seconds.
     renamed_times: BTreeSet<u64>,
+    /// Whether the targets that its jobs had before the outage count too.
+    has_former_targets: bool,
 }
 
 impl OwnSeries {
@@ -47,6 +49,7 @@ impl OwnSeries {
             own.keys.extend(keys.filter(|key| targets.contains_key(key)));
         } else {
             own.keys.extend(targets.keys());
+            own.has_former_targets = true;
         }
 
         if targets.values().any(|target| target.may_rename) {
@@ -64,8 +67,9 @@ impl OwnSeries {
 
     /// `behind` stands for the series of one job and instance, and may have their last time.
     fn contains(&self, behind: &Element, backend: &impl Backend) -> bool {
-        let key = backend.scraping().and_then(|all| all.targets.find(&behind.labels));
-        key.is_some_and(|key| self.keys.contains(&key))
+        let Some(targets) = backend.scraping().map(|all| &all.targets) else { return false };
+        targets.find(&behind.labels).is_some_and(|key| self.keys.contains(&key))
+            || self.has_former_targets && targets.has_job_of(&behind.labels)
             || self.renamed_times.contains(&behind.value.to_bits())
     }
 }

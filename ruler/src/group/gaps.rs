@@ -20,16 +20,17 @@ use std::sync::Arc;
 use m3_metric::go_regex::Budget;
 use m3_metric::value::Element;
 use m3_metric::{Labels, MatchOp, Matcher};
+use m3_query::promql::Combined;
 
 use super::alert::Doubt;
 use super::evaluator::Evaluator;
 use super::series::selector_text;
 use super::sources::{Source, sources};
 use super::{Backend, Definition, RuleError};
-use crate::compiled::CompiledRule;
+use crate::compiled::{CompiledRule, value_of};
 use crate::index::Patterns;
 use crate::limits::{INCOMPLETE_MS_MAX, PRODUCERS_WORK_MAX};
-use crate::scraped::{Scraping, Target, job_and_instance, key, key_of};
+use crate::scraped::{Scraping, Target, job_and_instance, job_key, key, key_of};
 
 /// The time for a target's new owner to learn of it, and for a scrape to be stored.
 const HANDOVER_MS: i64 = 7_000;
@@ -37,6 +38,8 @@ const HANDOVER_MS: i64 = 7_000;
 const LATE_PART: i64 = 10;
 /// A window is incomplete if it lacks more than 1/N of its scrapes.
 const INCOMPLETE_PART: i64 = 20;
+/// The longest that a selector without series waits for targets that it does not name.
+const EMPTY_WAIT_MS_MAX: i64 = 90_000;
 /// The targets that are visited between two pauses.
 const SLICE_TARGETS: usize = 512;
 
@@ -49,6 +52,7 @@ struct SeriesDoubts {
     /// By the keys of the targets, and by those of only a job or only an instance.
     by_key: BTreeMap<u64, Doubt>,
     worst: Doubt,
+    combined: Combined,
 }
 
 impl SeriesDoubts {
@@ -80,10 +84,15 @@ impl Doubts {
             .any(|one| is_unscraped(&one.worst) && one.by_key.values().all(is_unscraped))
     }
 
-    /// An alert or series that names its target or job depends on no other one of that selector.
+    /// An alert or series that names its target or job depends on no other one of a selector,
+    /// unless that is aggregated, as the divisor of `x / on (job) group_left sum by (job) (x)` is.
     pub(super) fn of(&self, labels: &Labels) -> Doubt {
-        let of_selector =
-            |one: &SeriesDoubts| one.by_key.get(&key_of(labels)).copied().unwrap_or(one.worst);
+        let [job, instance] = job_and_instance(labels);
+        let of_selector = |one: &SeriesDoubts| {
+            let job = if one.combined.jobs { "" } else { job };
+            let instance = if one.combined.instances { "" } else { instance };
+            one.by_key.get(&key(job, instance)).copied().unwrap_or(one.worst)
+        };
         self.of_selectors.iter().map(of_selector).max().unwrap_or_default()
     }
 }
@@ -96,6 +105,8 @@ struct Lacking<'a> {
     unknown: Vec<&'a Target>,
     /// The worst doubt about one whose series have other labels.
     of_renaming: Doubt,
+    /// The same for each job, by its key without an instance.
+    of_renaming_job: BTreeMap<u64, Doubt>,
     /// How long ago the last scrape of an unscraped one was, at most, and at least if it renames.
     age_ms_max: i64,
     renaming_age_ms_min: Option<i64>,
@@ -116,7 +127,30 @@ impl<'a, B: Backend> Gaps<'a, B> {
     pub(super) fn new(group: &'a Definition, turn_ms: i64, backend: &'a B) -> Option<Self> {
         let scraping = backend.scraping().filter(|all| !all.targets.by_key.is_empty())?;
         let gaps = Self { group, backend, turn_ms, scraping, known: BTreeMap::new() };
-        (turn_ms - group.offset_ms < gaps.all_scraped_ms() + INCOMPLETE_MS_MAX).then_some(gaps)
+        let changed_ms = scraping.changed_ms.map_or(i64::MIN, |ms| gaps.scraped_after_ms(ms));
+        let until_ms = changed_ms.max(gaps.all_scraped_ms() + INCOMPLETE_MS_MAX);
+        (turn_ms - group.offset_ms < until_ms).then_some(gaps)
+    }
+
+    /// When the targets should have been scraped after an edit at this uptime.
+    fn scraped_after_ms(&self, edited_ms: i64) -> i64 {
+        let all = &self.scraping.targets;
+        let wait_ms = (all.interval_ms + all.timeout_ms + HANDOVER_MS).min(EMPTY_WAIT_MS_MAX);
+        self.backend.start_ms() + edited_ms + wait_ms
+    }
+
+    /// The uptime since which a rule has had its definition.
+    fn edited_ms(&self, rule: &CompiledRule) -> Option<i64> {
+        self.backend.rules().edits(&self.group.tenant, &rule.source.name).changed_ms
+    }
+
+    /// Whether a rule and its input may have been added together. With its query offset, the rule
+    /// reads a time in which neither existed.
+    fn may_precede_input(&self, rule: &CompiledRule, source: &Source) -> bool {
+        let edited_ms = self.edited_ms(rule);
+        let both_ms = edited_ms.zip(self.scraping.changed_ms).map(|(rule, jobs)| rule.min(jobs));
+        both_ms.is_some_and(|ms| self.turn_ms - self.group.offset_ms < self.scraped_after_ms(ms))
+            && source.offset_ms == 0
     }
 
     /// When scraping should have resumed for the targets of a job that runs since this uptime.
@@ -152,12 +186,32 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let mut doubts = Doubts::default();
 
         for source in sources(self.group, rule, time_ms, &self.backend.rules()) {
-            let reach_ms = if may_resolve { source.averaged_ms } else { 0 };
+            // Doubts end before such a selector would have passed the gap.
+            if source.offset_ms > INCOMPLETE_MS_MAX {
+                continue;
+            }
+
+            let lookback_ms = self.group.settings.lookback_ms;
+            if self.may_precede_input(rule, &source)
+                && self.series(&source, lookback_ms, source.time_ms).await?.is_empty()
+            {
+                let worst = Doubt::Unscraped;
+                doubts.of_selectors.push(SeriesDoubts { worst, ..SeriesDoubts::default() });
+                continue;
+            }
+
+            // The first step of a subquery needs a scrape before it.
+            let interval_ms = self.scraping.targets.interval_ms;
+            let margin_ms = if source.window().is_in_subquery { interval_ms } else { 0 };
+            let reach_ms =
+                if may_resolve { source.averaged_ms.saturating_add(margin_ms) } else { 0 };
             if source.time_ms >= self.all_scraped_ms() + reach_ms.min(INCOMPLETE_MS_MAX) {
                 continue;
             }
 
-            let lacking = self.lacking(&source, reach_ms).await?;
+            let mut lacking = self.lacking(&source, reach_ms).await?;
+            let edited_ms = self.edited_ms(rule);
+            lacking.unknown.retain(|target| self.is_awaited(target, &source, edited_ms));
             let lacks_first_scrape = self.may_lack_series(&source, &lacking.unknown).await?;
             if lacks_first_scrape || !lacking.by_key.is_empty() {
                 let of_series = self.of_series(&source, &lacking, lacks_first_scrape).await?;
@@ -178,9 +232,12 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let last_ms = self.last_scrapes(time_ms).await?;
         let in_range = self.count_scrapes(window.growth_range_ms, time_ms).await?;
         let in_reach = self.count_scrapes(reach_ms, time_ms).await?;
-        let before = match reach_ms {
-            0 => ByTarget::default(),
-            _ => self.last_scrapes(time_ms.min(self.resumed_ms(scraping.targets.since_ms))).await?,
+        let (before, first) = match reach_ms {
+            0 => Default::default(),
+            _ => (
+                self.last_scrapes(time_ms.min(self.resumed_ms(scraping.targets.since_ms))).await?,
+                self.of_up(["min", "ts_of_first_over_time"], reach_ms, time_ms).await?,
+            ),
         };
 
         let mut lacking = Lacking::default();
@@ -192,9 +249,21 @@ impl<'a, B: Backend> Gaps<'a, B> {
             let Target { interval_ms, timeout_ms, since_ms, .. } = *target;
             let resumed_ms = self.resumed_ms(since_ms);
             let first_by_ms = resumed_ms + interval_ms + timeout_ms + HANDOVER_MS;
-            let Some(last_ms) = last_ms.get(key).map(|seconds| (seconds * 1000.0).round() as i64)
-            else {
+            let second_by_ms = first_by_ms + interval_ms;
+            let complete_by_ms = first_by_ms + reach_ms.min(INCOMPLETE_MS_MAX);
+            let time_of = |times: &ByTarget| times.get(key).map(|s| (s * 1000.0).round() as i64);
+
+            let Some(last_ms) = time_of(&last_ms) else {
                 lacking.unknown.extend((time_ms < first_by_ms).then_some(target));
+                // Without its `up`, only the time and the selector's own series can tell.
+                let needs_two = window.growth_range_ms > 0;
+                let scraped_by_ms = if needs_two { second_by_ms } else { first_by_ms };
+                if target.may_lack_up && time_ms < scraped_by_ms.max(complete_by_ms) {
+                    let is_scraped = time_ms >= scraped_by_ms;
+                    let doubt = if is_scraped { Doubt::Incomplete } else { Doubt::Unscraped };
+                    lacking.add(*key, target, doubt, interval_ms + interval_ms / LATE_PART);
+                    lacking.age_ms_max = self.group.tolerance_ms();
+                }
                 continue;
             };
 
@@ -203,26 +272,44 @@ impl<'a, B: Backend> Gaps<'a, B> {
                 true => interval_ms.max(target.previous_interval_ms).max(1),
                 false => interval_ms.max(1),
             };
-            let count = |counts: &ByTarget| counts.get(key).map_or(0, |count| *count as i64);
+            let twins = scraping.targets.twins.get(key).copied().unwrap_or(1);
+            let count = |counts: &ByTarget| counts.get(key).map_or(0, |sum| *sum as i64) / twins;
             let age_ms = time_ms - last_ms;
-            let lacks_last = age_ms > interval_at(last_ms) + interval_ms / LATE_PART
-                && last_ms < resumed_ms
-                && time_ms < first_by_ms;
+            let due_ms = interval_at(last_ms) + interval_ms / LATE_PART;
+
+            let lacks_last = age_ms > due_ms && last_ms < resumed_ms && time_ms < first_by_ms;
+            let lacks_twin = twins > 1
+                && time_ms < first_by_ms
+                && count(&self.count_scrapes(due_ms, time_ms).await?) == 0;
             let lacks_second = count(&in_range) < 2
                 && window.growth_range_ms >= 2 * interval_at(time_ms - window.growth_range_ms)
-                && (resumed_ms - HANDOVER_MS..first_by_ms + interval_ms).contains(&time_ms);
-            let expected = reach_ms / interval_at(time_ms - reach_ms);
-            let lacks_many = (expected - count(&in_reach)) * INCOMPLETE_PART > expected
-                && before.contains_key(key)
-                && time_ms < first_by_ms + reach_ms.min(INCOMPLETE_MS_MAX);
+                && time_ms < second_by_ms;
 
-            if lacks_last || lacks_second {
+            // An extra scrape at the end of a pause must not make up for a missing beginning.
+            let start_ms = time_ms - reach_ms;
+            let expected = reach_ms / interval_at(start_ms);
+            let late_ms = time_of(&first).map_or(0, |ms| ms - start_ms - interval_at(start_ms));
+            let is_incomplete = (expected - count(&in_reach)) * INCOMPLETE_PART > expected
+                || late_ms > (reach_ms / INCOMPLETE_PART).max(interval_ms / LATE_PART);
+            let lacks_many = is_incomplete && before.contains_key(key) && time_ms < complete_by_ms;
+
+            if lacks_last || lacks_twin || lacks_second {
                 lacking.add(*key, target, Doubt::Unscraped, age_ms);
             } else if lacks_many {
                 lacking.add(*key, target, Doubt::Incomplete, age_ms);
             }
         }
         Ok(lacking)
+    }
+
+    /// Whether a selector without series waits for the first scrape of a target. It would delay
+    /// `up == 0 unless maintenance`, which has nothing to do with the target.
+    fn is_awaited(&self, target: &Target, source: &Source, edited_ms: Option<i64>) -> bool {
+        let is_named =
+            ["job", "instance"].iter().any(|of| value_of(source.selector(), of).is_some());
+        let has_run_without = edited_ms.is_some_and(|ms| ms + EMPTY_WAIT_MS_MAX < target.since_ms);
+        let is_recent = source.time_ms < self.resumed_ms(target.since_ms) + EMPTY_WAIT_MS_MAX;
+        source.offset_ms == 0 && (is_named || is_recent && !has_run_without)
     }
 
     /// Whether one of the `unknown` targets may be the first to deliver a series for the selector.
@@ -278,14 +365,19 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let current = BTreeSet::from_iter(current.iter().map(|one| key_of(&one.labels)));
 
         let of_unknown = if lacks_first_scrape { Doubt::Unscraped } else { Doubt::None };
-        let mut doubts = SeriesDoubts { worst: of_unknown, ..SeriesDoubts::default() };
+        let combined = source.combined;
+        let mut doubts = SeriesDoubts { worst: of_unknown, combined, by_key: BTreeMap::new() };
         for some in all.chunks(SLICE_TARGETS) {
             self.backend.pause().await;
             for Element { labels, .. } in some {
                 let own = key_of(labels);
+                // Without their `instance`, the series of several targets have the same key.
+                let of_job = lacking.of_renaming_job.get(&own).copied();
                 let doubt = match targets.find(labels) {
                     Some(key) => lacking.by_key.get(&key).copied().unwrap_or_default(),
-                    None if current.contains(&own) => lacking.of_renaming.min(Doubt::Incomplete),
+                    None if current.contains(&own) => {
+                        of_job.unwrap_or(lacking.of_renaming.min(Doubt::Incomplete))
+                    }
                     None => lacking.of_renaming,
                 };
 
@@ -362,6 +454,8 @@ impl Lacking<'_> {
         self.by_key.insert(key, doubt);
         if target.may_rename {
             self.of_renaming = self.of_renaming.max(doubt);
+            let of_job = self.of_renaming_job.entry(job_key(&target.labels)).or_default();
+            *of_job = doubt.max(*of_job);
         }
 
         if doubt == Doubt::Unscraped {

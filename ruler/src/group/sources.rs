@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use m3_metric::Matcher;
 use m3_metric::labels::METRIC_NAME;
+use m3_query::promql::Combined;
 
 use super::Definition;
 use crate::compiled::{CompiledRule, Window, value_of};
@@ -20,10 +21,26 @@ pub(super) struct Source {
     position: usize,
     /// Where its window has ended in the last query that has gone into the result.
     pub(super) time_ms: i64,
+    /// How much of its distance to the query is due to `offset` modifiers.
+    pub(super) offset_ms: i64,
     /// How far before that its samples matter, through all rules in between.
     pub(super) reach_ms: i64,
     /// Likewise for [`Window::averaged_ms`].
     pub(super) averaged_ms: i64,
+    /// Likewise for [`Window::combined`].
+    pub(super) combined: Combined,
+    /// The longest interval of the recording rules in between; zero if there is none.
+    pub(super) recorded_every_ms: i64,
+}
+
+/// What the rules that read a recorded metric add to its sources.
+#[derive(Clone, Copy, Default)]
+struct Readers {
+    offset_ms: i64,
+    reach_ms: i64,
+    averaged_ms: i64,
+    combined: Combined,
+    recorded_every_ms: i64,
 }
 
 impl Source {
@@ -45,35 +62,46 @@ pub(super) fn sources(
     index: &RuleIndex,
 ) -> Vec<Source> {
     let mut found = Vec::new();
-    // Each rule with the greatest reach that it was followed with. Rules may form a cycle.
-    let mut visited = BTreeMap::from([(Arc::as_ptr(rule), i64::MAX)]);
+    // Each rule with the most that it was followed with. Rules may form a cycle.
+    let mut visited = BTreeMap::from([(Arc::as_ptr(rule), (i64::MAX, Combined::ALL))]);
     let mut visits_left = SOURCE_RULES_MAX;
-    let mut open = vec![(Arc::clone(rule), time_ms, 0, 0)];
+    let mut open = vec![(Arc::clone(rule), time_ms, Readers::default())];
 
-    while let Some((reader, time_ms, later_reach_ms, later_averaged_ms)) = open.pop() {
+    while let Some((reader, time_ms, later)) = open.pop() {
         for (position, window) in reader.inputs.windows.iter().enumerate() {
             let time_ms = time_ms.saturating_sub(window.offset_ms).max(0);
-            let reach_ms = window.reach_ms.saturating_add(later_reach_ms);
-            let averaged_ms = window.averaged_ms.saturating_add(later_averaged_ms);
-            let name = value_of(&reader.inputs.selectors[position], METRIC_NAME);
-            let mut recorders = index.recorders(&group.tenant, name.unwrap_or_default()).peekable();
-            if recorders.peek().is_none() {
+            let offset_ms = window.offset_ms.saturating_add(later.offset_ms);
+            let reach_ms = window.reach_ms.saturating_add(later.reach_ms);
+            let averaged_ms = window.averaged_ms.saturating_add(later.averaged_ms);
+            let combined = window.combined.or(later.combined);
+            let selector = &reader.inputs.selectors[position];
+            let recorders = index.recorders(&group.tenant, selector);
+
+            // A pattern may match scraped metrics too.
+            if recorders.is_empty() || value_of(selector, METRIC_NAME).is_none() {
                 found.push(Source {
                     rule: Arc::clone(&reader),
                     position,
                     time_ms,
+                    offset_ms,
                     reach_ms,
                     averaged_ms,
+                    combined,
+                    recorded_every_ms: later.recorded_every_ms,
                 });
             }
 
-            for recorder in recorders.take(visits_left) {
-                let known_ms = visited.entry(Arc::as_ptr(recorder.rule())).or_insert(-1);
-                if *known_ms < reach_ms {
-                    *known_ms = reach_ms;
+            for recorder in recorders.into_iter().take(visits_left) {
+                let known = visited.entry(Arc::as_ptr(recorder.rule())).or_insert((-1, combined));
+                let both = (known.0.max(reach_ms), known.1.or(combined));
+                if std::mem::replace(known, both) != both {
                     visits_left -= 1;
                     let sample_ms = last_sample_ms(group, recorder, &reader, time_ms);
-                    open.push((Arc::clone(recorder.rule()), sample_ms, reach_ms, averaged_ms));
+                    let grid = group.settings.grid_of(&recorder.group.header, recorder.id.hash());
+                    let recorded_every_ms = later.recorded_every_ms.max(grid.interval_ms());
+                    let readers =
+                        Readers { offset_ms, reach_ms, averaged_ms, combined, recorded_every_ms };
+                    open.push((Arc::clone(recorder.rule()), sample_ms, readers));
                 }
             }
         }

@@ -17,7 +17,7 @@ use super::namesakes::send_resolved;
 use super::restore::restore_added;
 use super::rule::ActiveRule;
 use super::series::{matchers, times};
-use super::sources::sources;
+use super::sources::{Source, sources};
 use super::{Backend, BackendError, Counts, Definition, RuleError, Sample};
 use crate::compiled::{ALERTS, ALERTS_FOR_STATE};
 use crate::inputs::Lag;
@@ -184,13 +184,37 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
     }
 
-    /// Whether an import has yet to deliver samples that the result of a rule depends on.
-    fn awaits_import(&self, rule: &ActiveRule) -> bool {
-        self.backend.imported_since_ms().is_some_and(|since_ms| {
-            let all = sources(self.group, &rule.compiled, self.sample_ms(), &self.backend.rules());
-            let lookback_ms = self.group.settings.lookback_ms;
-            all.iter().any(|one| one.time_ms.saturating_sub(one.reach_ms) - lookback_ms < since_ms)
-        })
+    /// Why a rule cannot run yet on a node that replaces a Prometheus.
+    fn awaits_replacement(&self, rule: &ActiveRule) -> Option<RuleError> {
+        let sample_ms = self.sample_ms();
+        let lookback_ms = self.group.settings.lookback_ms;
+        let all = || sources(self.group, &rule.compiled, sample_ms, &self.backend.rules());
+
+        if let Some(replaced_ms) = self.backend.replaced_until_ms() {
+            // An earlier turn runs only if the clock was set back, and must not wait for that long.
+            if (sample_ms + 1..=self.time_ms + self.group.grid.interval_ms()).contains(&replaced_ms)
+            {
+                return Some(RuleError::Replaced);
+            }
+
+            // Groups have other times here. With an interval of four minutes, eight may pass from
+            // the last sample of Prometheus to the first one here, which exceeds the lookback.
+            let since_ms = sample_ms - replaced_ms;
+            let may_be_stale = |one: &Source| {
+                let every_ms = one.recorded_every_ms;
+                one.time_ms < replaced_ms
+                    && (lookback_ms - every_ms..2 * every_ms).contains(&since_ms)
+            };
+            if (0..self.group.tolerance_ms()).contains(&since_ms) && all().iter().any(may_be_stale)
+            {
+                return Some(RuleError::AwaitedRecording);
+            }
+        }
+
+        let imported_ms = self.backend.imported_since_ms()?;
+        let is_missing =
+            |one: &Source| one.time_ms.saturating_sub(one.reach_ms) - lookback_ms < imported_ms;
+        all().iter().any(is_missing).then_some(RuleError::AwaitedImport)
     }
 
     async fn doubts(&mut self, rule: &ActiveRule) -> Result<Doubts, RuleError> {
@@ -209,16 +233,11 @@ impl<'a, B: Backend> Turn<'a, B> {
         if let Some((input, Lag::Gap(_))) = self.late_input(rule) {
             return self.postpone(rule, input).await;
         }
-        // An earlier turn runs only if the clock was set back, and must not wait for that long.
-        let unread_ms = self.sample_ms() + 1..=self.time_ms + self.group.grid.interval_ms();
-        if self.backend.replaced_until_ms().is_some_and(|ms| unread_ms.contains(&ms)) {
-            return self.skip(rule, RuleError::Replaced).await;
-        }
-        if self.awaits_import(rule) {
+        if let Some(why) = self.awaits_replacement(rule) {
             // Without its result, a rule may not have recognized its stored alerts.
             let has_alerts = !rule.state.borrow().alerts.is_empty();
             rule.state.borrow_mut().needs_restore = !rule.is_recording() && !has_alerts;
-            return self.skip(rule, RuleError::AwaitedImport).await;
+            return self.skip(rule, why).await;
         }
 
         let doubts = match self.doubts(rule).await {

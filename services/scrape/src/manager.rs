@@ -22,7 +22,7 @@ use m3_io::{Notify, Semaphore, boxed, race, time};
 use m3_metric::Labels;
 use m3_ruler::scraped::{self, Scraping};
 use m3_state::scrape::{Assignment, Pool, ScrapeMessage, Target};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -62,6 +62,7 @@ impl RunningJob {
             since_ms: self.since_ms,
             previous_interval_ms: 0,
             may_rename: may_rename(job),
+            may_lack_up: false,
         })
     }
 }
@@ -87,6 +88,8 @@ pub struct Manager {
     targets: RefCell<BTreeMap<String, Arc<Targets>>>,
     /// Notified when the jobs, their targets or the candidates have changed.
     changed: Rc<Notify>,
+    /// See [`Scraping::changed_ms`].
+    changed_ms: Cell<Option<i64>>,
     calls: Semaphore,
 }
 
@@ -102,6 +105,7 @@ impl Manager {
             standby: Rc::default(),
             agreement: Rc::new(Agreement::new(&env)),
             targets: RefCell::default(),
+            changed_ms: Cell::new(None),
             calls: Semaphore::new(CALLS_MAX),
             env,
             changed,
@@ -199,6 +203,10 @@ impl Manager {
                 continue;
             }
 
+            if previous_interval_ms > 0 {
+                self.changed_ms.set(Some(self.env.uptime_ms()));
+            }
+
             let mut own = Vec::new();
             for config in &job.discoveries {
                 let known = sources.iter().find(|source| source.config == *config).cloned();
@@ -246,6 +254,8 @@ impl Manager {
             let succeeded = job.sources.iter().filter(|source| source.version.get() > 0).count();
             if std::mem::replace(&mut job.succeeded, succeeded) != succeeded {
                 job.since_ms = self.env.uptime_ms();
+            } else if succeeded > 0 {
+                self.changed_ms.set(Some(self.env.uptime_ms()));
             }
 
             let lists = Vec::from_iter(job.sources.iter().flat_map(|source| source.lists()));
@@ -296,6 +306,7 @@ impl Manager {
                         since_ms,
                         previous_interval_ms,
                         may_rename: relabels_writes || may_rename(&target.pool.job),
+                        may_lack_up: relabels_writes,
                     })
                 });
             AllTargets {
@@ -332,7 +343,12 @@ impl Manager {
     /// `moved_ms` is the uptime at which the nodes that scrape have last changed.
     async fn assign(&self, all: AllTargets, division: Division, moved_ms: i64) {
         let AllTargets { by_id: targets, twins, for_rules, is_discovering, replaced_ms } = all;
-        let scraping = Scraping { targets: for_rules, resumed_ms: moved_ms, is_discovering };
+        let scraping = Scraping {
+            targets: for_rules,
+            resumed_ms: moved_ms,
+            changed_ms: self.changed_ms.get(),
+            is_discovering,
+        };
         let port = &self.env.core.port;
         let growth = Arc::clone(&self.env.assignment.borrow().growth);
         let jobs = self.targets.borrow().keys().cloned().collect();

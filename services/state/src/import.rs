@@ -19,7 +19,7 @@ pub enum Imported {
 pub struct ImportProgress {
     /// An encoded [`Imported`].
     imported: AtomicI64,
-    /// When the node first started with the import. It is set before anything is imported.
+    /// When the import found Prometheus stopped. It is set before rules get its alerts.
     pub begun_ms: OnceLock<i64>,
 }
 

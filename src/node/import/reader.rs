@@ -1,6 +1,7 @@
 //! Reads one pass of an import on a helper thread, and hands its samples to core 0 in batches.
 
 use m3_metric::labels::METRIC_NAME;
+use m3_metric::murmur3::murmur3_32;
 use m3_metric::{Histogram, Labels, SeriesRef, Timestamp, WriteBatch};
 use m3_migration::{MigrationError, PrometheusSource, Selection, Sink, Source};
 use std::ops::RangeInclusive;
@@ -26,7 +27,7 @@ pub(super) enum Message {
 
 /// Fails if another attempt may succeed. A corrupt part is a loss, and the others are still read.
 pub(super) fn read(dir: &Path, pass: &Pass, sender: flume::Sender<Message>) -> Result<(), String> {
-    let mut source = PrometheusSource::new(dir);
+    let mut source = PrometheusSource::new(dir).skipping_unreadable_blocks();
     if source.is_in_use() {
         return Err(RUNNING.to_owned());
     }
@@ -43,9 +44,7 @@ pub(super) fn read(dir: &Path, pass: &Pass, sender: flume::Sender<Message>) -> R
     for part in 0..parts.len() {
         match source.read(part, &selection, &mut sink) {
             Ok(()) => {}
-            Err(error @ (MigrationError::Corrupt { .. } | MigrationError::Unsuitable { .. })) => {
-                sink.warn(&error.to_string());
-            }
+            Err(error) if error.is_permanent() => sink.warn(&error.to_string()),
             Err(error) => return Err(error.to_string()),
         }
     }
@@ -54,6 +53,24 @@ pub(super) fn read(dir: &Path, pass: &Pass, sender: flume::Sender<Message>) -> R
     // A Prometheus without a lock file shows only by what it writes.
     let later = source.parts(&selection, &mut sink).map_err(|error| error.to_string())?;
     if later == parts { Ok(()) } else { Err(RUNNING.to_owned()) }
+}
+
+/// A hash that changes when Prometheus writes to its directory. `None` while it runs, and if the
+/// directory cannot be read.
+pub(super) fn version(dir: &Path) -> Option<u32> {
+    let mut source = PrometheusSource::new(dir).skipping_unreadable_blocks();
+    if source.is_in_use() {
+        return None;
+    }
+
+    let times_ms = i64::MIN..=i64::MAX;
+    let selection = Selection { selectors: &[], has_series: &|_| true, times_ms };
+    let (sender, _warnings) = flume::unbounded();
+    let mut sink = Batches { selection: &selection, sender, batch: WriteBatch::default() };
+
+    let parts = source.parts(&selection, &mut sink).ok()?;
+    let versions = parts.into_iter().filter_map(|part| part.version);
+    Some(versions.fold(0, |hash, version| murmur3_32(hash, version.as_bytes())))
 }
 
 struct Batches<'a> {

@@ -189,6 +189,14 @@ fn a_job_whose_target_gets_another_address_is_never_absent() {
     assert_eq!(result(client, &absent, end_ms), [] as [Json; 0]);
 }
 
+fn stop(prometheus: &Prometheus) {
+    signal(prometheus.pid(), "TERM");
+    wait_until("Prometheus has stopped", || {
+        let status = fs::read_to_string(format!("/proc/{}/status", prometheus.pid()));
+        status.is_ok_and(|status| status.contains("zombie"))
+    });
+}
+
 /// All files below a directory, with their contents.
 fn contents(dir: &Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
     let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
@@ -229,11 +237,7 @@ fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     assert_contains(&format!("{wrong:?}"), &["--import.prometheus", "nowhere"]);
 
     // Debian's Prometheus has no lock file, so the test takes its place.
-    signal(old.pid(), "TERM");
-    wait_until("Prometheus has stopped", || {
-        let status = fs::read_to_string(format!("/proc/{}/status", old.pid()));
-        status.is_ok_and(|status| status.contains("zombie"))
-    });
+    stop(&old);
     let lock = fs::File::create(tsdb.join("lock")).unwrap();
     lock.lock().unwrap();
     let files = contents(&tsdb);
@@ -247,6 +251,34 @@ fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     around.assert_has_only_fired(&["Down"]);
     assert_eq!(active_at(&mut node.client()), began);
     assert!(contents(&tsdb) == files, "the files of Prometheus have changed");
+
+    // After a way back to Prometheus, the next start imports what that has stored meanwhile.
+    node.terminate();
+    let mut again = Prometheus::run_in(
+        TempDir::new("prometheus"),
+        &program,
+        free_addr(),
+        "{}",
+        &["--web.enable-remote-write-receiver"],
+    );
+    let later = crate::harness::numbered_body("later", 1, &[(now_ms(), 1.0)]);
+    again.client.send("POST", "/api/v1/write", &crate::harness::REMOTE_WRITE, &later).expect(204);
+    stop(&again);
+    fs::remove_dir_all(tsdb.join("wal")).unwrap();
+    fs::rename(again.dir.path().join("tsdb/wal"), tsdb.join("wal")).unwrap();
+
+    // Prometheus skips such a block too.
+    let corrupt = tsdb.join("01ARZ3NDEKTSV4RRFFQ69G5FAV");
+    fs::create_dir(&corrupt).unwrap();
+    fs::write(corrupt.join("meta.json"), "").unwrap();
+    node.restart(&args);
+    wait_for(&mut node.client(), "last_over_time(later[1h])");
+    node.wait_for_log("skipped a block");
+
+    node.terminate();
+    fs::remove_dir_all(&corrupt).unwrap();
+    node.restart(&args);
+    wait_for_current_rules(&node);
 
     // The flag may stay after the directory has gone.
     node.terminate();

@@ -24,6 +24,17 @@ pub enum MigrationError {
     Request(String),
 }
 
+impl MigrationError {
+    /// Whether a file is corrupt or missing, so that another attempt to read it would fail too.
+    #[must_use]
+    pub fn is_permanent(&self) -> bool {
+        match self {
+            Self::Io { source, .. } => source.kind() == io::ErrorKind::NotFound,
+            other => matches!(other, Self::Corrupt { .. } | Self::Unsuitable { .. }),
+        }
+    }
+}
+
 /// Makes the error for a failed `action` on a file.
 pub(crate) fn io_error(
     action: &'static str,

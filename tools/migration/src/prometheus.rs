@@ -42,12 +42,20 @@ pub struct PrometheusSource {
     blocks: Vec<Block>,
     /// The last part.
     wal: Option<Wal>,
+    skips_unreadable: bool,
 }
 
 impl PrometheusSource {
     #[must_use]
     pub fn new(dir: impl Into<PathBuf>) -> Self {
-        Self { dir: dir.into(), blocks: Vec::new(), wal: None }
+        Self { dir: dir.into(), blocks: Vec::new(), wal: None, skips_unreadable: false }
+    }
+
+    /// Leaves out the blocks whose `meta.json` or tombstones are corrupt, with a warning.
+    #[must_use]
+    pub const fn skipping_unreadable_blocks(mut self) -> Self {
+        self.skips_unreadable = true;
+        self
     }
 
     /// Fails unless the directory has blocks or a log that can be listed.
@@ -98,7 +106,8 @@ impl Source for PrometheusSource {
         sink: &mut dyn Sink,
     ) -> Result<Vec<Part>, MigrationError> {
         let wal = Wal::open(&self.dir)?;
-        let mut blocks = without_replaced(open_blocks(self.block_dirs(wal.is_some())?, sink)?);
+        let dirs = self.block_dirs(wal.is_some())?;
+        let mut blocks = without_replaced(open_blocks(dirs, self.skips_unreadable, sink)?);
 
         // The WAL begins where the blocks with all series end.
         let complete = blocks.iter().filter(|block| !block.meta.is_partial);
@@ -135,7 +144,11 @@ impl Source for PrometheusSource {
 }
 
 /// The blocks with raw samples that are in use, with a warning for each kind of other block.
-fn open_blocks(dirs: Vec<PathBuf>, sink: &mut dyn Sink) -> Result<Vec<Block>, MigrationError> {
+fn open_blocks(
+    dirs: Vec<PathBuf>,
+    skips_unreadable: bool,
+    sink: &mut dyn Sink,
+) -> Result<Vec<Block>, MigrationError> {
     let mut blocks = Vec::new();
     let mut marked = Vec::new();
     let mut incomplete = Vec::new();
@@ -148,7 +161,18 @@ fn open_blocks(dirs: Vec<PathBuf>, sink: &mut dyn Sink) -> Result<Vec<Block>, Mi
         } else if !has(&entries, meta::FILE) {
             incomplete.push(dir);
         } else {
-            let block = Block::open(dir)?;
+            let opened = match Block::open(dir) {
+                Ok(block) if skips_unreadable => block.part().map(|_| block),
+                opened => opened,
+            };
+            let block = match opened {
+                Err(error) if skips_unreadable && error.is_permanent() => {
+                    sink.warn(&format!("skipped a block: {error}"));
+                    continue;
+                }
+                opened => opened?,
+            };
+
             if block.meta.is_deletable {
                 marked.push(block.dir);
             } else if block.meta.is_downsampled {

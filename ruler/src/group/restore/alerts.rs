@@ -258,9 +258,17 @@ impl<B: Backend> Restorer<'_, B> {
             let fired_ms = grid.after(stored.active_ms + rule.source.for_ms - 1).min(turn_ms);
             Alert::new(instance, stored.active_ms, Some(fired_ms))
         } else {
+            // Prometheus has no query offset by default. An alert that it saw begin at 100 s would
+            // have begun here in the turn at 130 s, and no turn reads a time before its stop.
+            let replaced_ms = self.backend.replaced_until_ms().filter(|ms| stored.sample_ms <= *ms);
+            let offset_ms = replaced_ms.map_or(0, |_| self.group.offset_ms);
+            let resumed_ms =
+                replaced_ms.map_or(self.time_ms, |ms| self.time_ms.max(ms + offset_ms));
+
             // Nobody saw whether the condition held during the gap.
-            let gap_ms = grid.after(self.time_ms - 1) - turn_ms;
-            Alert::new(instance, stored.active_ms + (gap_ms - 2 * grid.interval_ms()).max(0), None)
+            let gap_ms = grid.after(resumed_ms - 1) - turn_ms;
+            let delay_ms = offset_ms + (gap_ms - 2 * grid.interval_ms()).max(0);
+            Alert::new(instance, stored.active_ms + delay_ms, None)
         };
 
         let mut state = rule.state.borrow_mut();

@@ -11,6 +11,7 @@ fn target(instance: &str) -> Target {
         since_ms: 0,
         previous_interval_ms: 0,
         may_rename: false,
+        may_lack_up: false,
     }
 }
 
@@ -19,7 +20,7 @@ fn scraped(series: &[&str], resumed_turn: i64) -> World {
     let scraping = Scraping {
         targets: Arc::new(["a", "b"].into_iter().map(target).collect()),
         resumed_ms: START_MS + resumed_turn * MINUTE - 40_000,
-        is_discovering: false,
+        ..Scraping::default()
     };
     World { scraping: Some(scraping), ..World::new(series) }
 }
@@ -37,6 +38,19 @@ fn after_downtime(more: &[String]) -> World {
 
 fn aligned(rules: &str) -> GroupState {
     group(&format!("eval_offset: 0s, rules: [{rules}]"))
+}
+
+/// A group whose rules the node has known since `edited_ms`.
+fn indexed(world: &mut World, keys: &str, edited_ms: i64) -> GroupState {
+    let compiled = CompiledGroup::unlimited(&parse(keys), &Labels::default());
+    let id = GroupId { tenant: Default::default(), file: "f".into(), name: "g".into() };
+    let groups = [(id, Arc::clone(&compiled))].into();
+    world.index = Arc::new(RuleIndex::new(&groups, &RuleIndex::default(), edited_ms));
+    GroupState::new(&compiled, "f", Settings::default())
+}
+
+fn set_targets(world: &mut World, targets: impl IntoIterator<Item = Target>) {
+    world.scraping.as_mut().unwrap().targets = Arc::new(targets.into_iter().collect());
 }
 
 #[test]
@@ -115,7 +129,7 @@ fn no_backlog_is_awaited_for_a_target_that_has_not_come_back() {
     let mut world = scraped(&series, 6);
     let mut renaming = target("a");
     renaming.may_rename = true;
-    world.scraping.as_mut().unwrap().targets = Arc::new([renaming].into_iter().collect());
+    set_targets(&mut world, [renaming]);
 
     let has_caught_up = |name: &str, has_scraped| {
         let group = aligned(&format!("{{alert: A, expr: {name}}}"));
@@ -132,7 +146,7 @@ fn a_reload_that_shortens_the_interval_leaves_no_gap() {
     let mut world = scraped(&[&of("up", "a", "1 _ 1 _ 1 _ 1x9")], 0);
     let since_ms = START_MS + 5 * MINUTE;
     let changed = Target { since_ms, previous_interval_ms: 3 * MINUTE, ..target("a") };
-    world.scraping.as_mut().unwrap().targets = Arc::new([changed].into_iter().collect());
+    set_targets(&mut world, [changed]);
 
     let group = aligned("{alert: A, expr: 'count_over_time(up[6m]) < 4'}");
     assert_eq!(world.run(&group, 5..8), "5+Aa 6+Aa 7-Aa");
@@ -151,7 +165,7 @@ fn a_job_without_targets_so_far_has_the_gap_of_its_earlier_ones() {
     let mut world = scraped(&[&of("up", "a", "1x3")], 11);
     let labels = Labels::from_pairs([("job", "j")]).unwrap();
     let undiscovered = Target { labels, timeout_ms: 2 * MINUTE, ..target("a") };
-    world.scraping.as_mut().unwrap().targets = Arc::new([undiscovered].into_iter().collect());
+    set_targets(&mut world, [undiscovered]);
     assert_eq!(world.run(&aligned("{alert: A, expr: 'absent(up)'}"), 3..15), "14+A");
 }
 
@@ -159,7 +173,7 @@ fn a_job_without_targets_so_far_has_the_gap_of_its_earlier_ones() {
 fn a_new_cluster_waits_for_its_first_scrapes_although_targets_have_moved_since_some() {
     let mut world = scraped(&[&of("up", "a", "_ _ 1x9"), &of("up", "b", "_x4 1x9")], 4);
     let new = ["a", "b"].map(|of| Target { since_ms: START_MS + MINUTE, ..target(of) });
-    world.scraping.as_mut().unwrap().targets = Arc::new(new.into_iter().collect());
+    set_targets(&mut world, new);
     assert_eq!(world.run(&aligned("{alert: A, expr: 'count(up) < 2'}"), 1..7), "");
 }
 
@@ -175,12 +189,8 @@ fn the_node_does_not_repeat_what_the_prometheus_before_it_has_evaluated() {
 fn the_gap_of_a_recorded_series_is_no_evidence_either() {
     let keys = "eval_offset: 0s, rules: [{record: r, expr: 'sum(up)'}, \
                 {alert: A, expr: 'absent(r)'}, {alert: F, expr: 'r > 1'}]";
-    let compiled = CompiledGroup::unlimited(&parse(keys), &Labels::default());
-    let id = GroupId { tenant: Default::default(), file: "f".into(), name: "g".into() };
-    let index = RuleIndex::new(&[(id, Arc::clone(&compiled))].into(), &RuleIndex::default(), 0);
-    let world = World { index: Arc::new(index), ..after_downtime(&[]) };
-
-    let group = GroupState::new(&compiled, "f", Settings::default());
+    let mut world = after_downtime(&[]);
+    let group = indexed(&mut world, keys, 0);
     let firing = Vec::from_iter((0..14).map(|turn| format!("{turn}+F")));
     assert_eq!(world.run(&group, 0..14), firing.join(" "));
 }
@@ -205,4 +215,182 @@ fn a_rule_waits_until_an_import_has_reached_the_start_of_its_range() {
     assert!(group.status().rules[1].last_error.contains("history in its range is imported"));
     world.imported_since_ms.set(None);
     assert_eq!(world.run(&group, 11..12), "11+S 11+L");
+}
+
+#[test]
+fn a_recorded_series_that_a_pattern_selects_has_the_gap_too() {
+    let keys = "eval_offset: 0s, rules: [{record: r, expr: 'sum(up)'}, \
+                {alert: A, expr: 'absent({__name__=~\"r|s\"})'}]";
+    let mut world = after_downtime(&[]);
+    let group = indexed(&mut world, keys, 0);
+    assert_eq!(world.run(&group, 0..14), "");
+}
+
+#[test]
+fn a_share_of_a_sum_waits_for_all_targets() {
+    let world = scraped(&[&of("up", "a", "1x3 _x7 1x9"), &of("up", "b", "1x3 _x8 1x9")], 11);
+    for sum in ["on (job) group_left sum by (job) (up)", "scalar(sum(up))"] {
+        let group = aligned(&format!("{{alert: A, expr: 'up / {sum} > 0.7'}}"));
+        assert_eq!(world.run(&group, 3..14), "", "{sum}");
+    }
+}
+
+#[test]
+fn targets_with_the_same_job_and_instance_are_all_awaited() {
+    let series = [("x", "1x3 _x7 1x9"), ("y", "1x3 _x8 1x9")]
+        .map(|(module, values)| format!("up{{job='j', instance='a', module='{module}'}} {values}"));
+    let mut world = scraped(&[&series[0], &series[1]], 11);
+    set_targets(&mut world, [target("a"), target("a")]);
+    assert_eq!(world.run(&aligned("{alert: A, expr: 'count(up) < 2'}"), 3..14), "");
+}
+
+#[test]
+fn a_second_event_does_not_end_the_wait_for_the_second_scrape() {
+    let errors = of("errors", "a", "0+60x3 _x7 660+60x9");
+    let mut world = after_downtime(&[errors]);
+    world.scraping.as_mut().unwrap().resumed_ms += 30_000;
+    assert_eq!(world.run(&aligned("{alert: A, expr: 'absent(rate(errors[3m]))'}"), 3..14), "");
+}
+
+#[test]
+fn an_extra_scrape_does_not_complete_a_range_that_begins_in_a_gap() {
+    let errors = of("errors", "a", "600+60x3 _x7 1260+60x9");
+    let world = after_downtime(&[errors]);
+    // Between the turns 11 and 12.
+    let extra_ms = START_MS + 11 * MINUTE;
+    world.memory.load(&of("up", "a", "1 1"), extra_ms, 1_000).unwrap();
+
+    let group = aligned("{alert: E, expr: 'rate(errors[4m]) > 0.9'}");
+    let firing = Vec::from_iter((3..17).map(|turn| format!("{turn}+Ea")));
+    assert_eq!(world.run(&group, 3..17), firing.join(" "));
+}
+
+#[test]
+fn a_target_whose_up_is_relabeled_on_write_has_its_gap_too() {
+    for instance in ["a", "renamed"] {
+        let mut world = scraped(&[&of("errors", instance, "600+60x3 _x7 1260+60x9")], 11);
+        set_targets(&mut world, [Target { may_rename: true, may_lack_up: true, ..target("a") }]);
+        let rules = "{alert: E, expr: 'rate(errors[4m]) > 0.9'}, {alert: A, expr: absent(errors)}";
+        let group = aligned(rules);
+
+        let scraping = world.scraping.take();
+        assert_eq!(world.run(&group, 3..4), format!("3+E{instance}"));
+        world.scraping = scraping;
+        let firing = Vec::from_iter((4..18).map(|turn| format!("{turn}+E{instance}")));
+        assert_eq!(world.run(&group, 4..18), firing.join(" "));
+    }
+}
+
+#[test]
+fn a_rule_that_is_added_with_its_input_waits_for_the_next_scrape() {
+    let series = [of("up", "a", "1x30"), of("up", "b", "1x30"), of("new", "a", "_x21 1x9")];
+    let mut world = scraped(&[&series[0], &series[1], &series[2]], 0);
+    let reloaded_ms = START_MS + 20 * MINUTE - 10_000;
+    world.scraping.as_mut().unwrap().changed_ms = Some(reloaded_ms);
+    let keys =
+        "eval_offset: 0s, rules: [{alert: N, expr: absent(new)}, {alert: O, expr: absent(o)}]";
+
+    let group = indexed(&mut world, keys, reloaded_ms);
+    assert_eq!(world.run(&group, 20..23), "22+O");
+    let older = indexed(&mut world, keys, 0);
+    assert_eq!(world.run(&older, 20..21), "20+N 20+O");
+}
+
+#[test]
+fn no_backlog_is_awaited_for_a_target_that_its_job_no_longer_has() {
+    let world = scraped(&[&of("up", "a", "1x3"), &of("up", "gone", "1x3")], 6);
+    let group = aligned("{alert: A, expr: up == 0}");
+    let outage = START_MS + 3 * MINUTE..START_MS + 6 * MINUTE;
+    let now_ms = outage.end + 5_000;
+    assert!(block_on(group.has_caught_up(outage, false, now_ms, &mut [].into(), &world)));
+}
+
+/// A node that has imported `series` of a Prometheus, which has stopped just before turn 3.
+fn after_replacement(series: &[&str]) -> World {
+    World { replaced_until_ms: Some(START_MS + 3 * MINUTE - 20_000), ..World::new(series) }
+}
+
+#[test]
+fn a_pending_alert_of_prometheus_fires_no_earlier_than_it_would_have_there() {
+    let begun_s = (START_MS + 2 * MINUTE - 20_000) / 1000;
+    let world = after_replacement(&["x 0 0 0 1x9"]);
+    let state = format!("ALERTS_FOR_STATE{{alertname='A'}} {begun_s} {begun_s}");
+    for line in [&state, "ALERTS{alertname='A', alertstate='pending'} 1 1", "x 1 1"] {
+        world.memory.load(line, begun_s * 1000, 55_000).unwrap();
+    }
+
+    // Turn 5 reads a time at which the condition has held for 170 s.
+    let group = aligned("{alert: A, expr: x > 0, for: 3m}");
+    block_on(group.restore(at(&group, 3), &world)).unwrap();
+    assert_eq!(world.run(&group, 3..7), "6+A");
+}
+
+#[test]
+fn an_alert_that_is_recognized_only_after_the_import_keeps_firing() {
+    let begun_s = START_MS / 1000;
+    let state = format!("ALERTS_FOR_STATE{{alertname='A'}} {begun_s}x2");
+    let world = after_replacement(&[]);
+    for line in [&state, "ALERTS{alertname='A', alertstate='firing'} 1x2"] {
+        world.memory.load(line, START_MS + 7_000, MINUTE).unwrap();
+    }
+
+    let group = aligned("{alert: A, expr: x > 0, for: 10m}");
+    block_on(group.restore(at(&group, 3), &world)).unwrap();
+    assert_eq!(world.run(&group, 3..4), "");
+    world.load("x 1x9");
+    assert_eq!(world.run(&group, 4..5), "4+A");
+}
+
+#[test]
+fn a_slowly_recorded_metric_is_not_absent_between_prometheus_and_the_node() {
+    let mut world = after_replacement(&["r 1", "x 1x20"]);
+    let slow = parse("interval: 4m, eval_offset: 3m, rules: [{record: r, expr: x}]");
+    let id = GroupId { tenant: Default::default(), file: "slow".into(), name: "g".into() };
+    let groups = [(id, CompiledGroup::unlimited(&slow, &Labels::default()))].into();
+    world.index = Arc::new(RuleIndex::new(&groups, &RuleIndex::default(), 0));
+
+    // The node would record it in turn 7.
+    assert_eq!(world.run(&aligned("{alert: A, expr: absent(r)}"), 4..9), "8+A");
+}
+
+#[test]
+fn an_offset_to_a_time_before_the_first_scrape_delays_nothing() {
+    let world = scraped(&[&of("up", "a", "_x3 0x9"), &of("up", "b", "_x3 1x9")], 3);
+    for offset in ["2m", "1h", "1w"] {
+        let group = aligned(&format!("{{alert: D, expr: 'up == 0 unless up offset {offset}'}}"));
+        assert_eq!(world.run(&group, 3..4), "3+Da", "{offset}");
+    }
+}
+
+#[test]
+fn a_slow_job_does_not_delay_a_rule_with_a_selector_without_series() {
+    let keys = "eval_offset: 0s, rules: [{alert: D, expr: 'up == 0 unless maintenance'}]";
+    let labels = Labels::from_pairs([("job", "slow"), ("instance", "s")]).unwrap();
+    let since_ms = START_MS + 5 * MINUTE - 40_000;
+
+    for (edited_ms, first) in [(0, "5+Da"), (since_ms, "7+Da")] {
+        let mut world = scraped(&[&of("up", "a", "0x20")], 0);
+        let labels = labels.clone();
+        let slow = Target { labels, since_ms, interval_ms: 10 * MINUTE, ..target("s") };
+        set_targets(&mut world, [target("a"), slow]);
+        let group = indexed(&mut world, keys, edited_ms);
+        assert!(world.run(&group, 5..9).starts_with(first), "{edited_ms}");
+    }
+}
+
+#[test]
+fn a_subquery_whose_first_step_lacks_a_target_resolves_nothing() {
+    let world = scraped(&[&of("up", "a", "1x3 _x7 1x9"), &of("up", "b", "1x3 _x8 1x9")], 11);
+    let group = aligned("{alert: A, expr: 'min_over_time(sum(up)[2m:15s]) > 1'}");
+    let firing = Vec::from_iter((3..18).map(|turn| format!("{turn}+A")));
+    assert_eq!(world.run(&group, 3..18), firing.join(" "));
+}
+
+#[test]
+fn series_without_an_instance_wait_for_all_targets_of_their_job() {
+    let up = [of("up", "a", "1x3 _x7 1x9"), of("up", "b", "1x3 _x8 1x9")];
+    let series = [&up[0], &up[1], "g{job='j', n='a'} 1x3 _x7 1x9", "g{job='j', n='b'} 1x3 _x8 1x9"];
+    let mut world = scraped(&series, 11);
+    set_targets(&mut world, ["a", "b"].map(|of| Target { may_rename: true, ..target(of) }));
+    assert_eq!(world.run(&aligned("{alert: A, expr: 'sum(g) < 2'}"), 3..14), "");
 }
