@@ -61,6 +61,7 @@ use m3_coordinator::routes::Routes;
 use m3_coordinator::sync_pacer::SyncPacer;
 use m3_coordinator::tenants::registry::Registry;
 use m3_dbnode::memory::Memory;
+use m3_dbnode::periods::PeriodMerges;
 use m3_dbnode::query_memory::QueriesMemory;
 use m3_dbnode::recent::RecentReads;
 use m3_dbnode::shared::CoreCounters;
@@ -297,6 +298,11 @@ fn shared(
         changes: CoreCounters::new(core_count),
         series_changes: Default::default(),
         corrupt_files: CoreCounters::new(core_count),
+        periods: PeriodMerges::new(
+            core_count,
+            settings.config.retention_size.is_some(),
+            settings.config.discovery.is_cluster(),
+        ),
     });
 
     Shared {

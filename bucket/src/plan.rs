@@ -15,7 +15,6 @@ mod tests;
 mod uploads;
 mod waits;
 
-pub use periods::PERIOD_MAX;
 pub use waits::Waits;
 
 use crate::inventory::{Inventory, LocalFile, ObjectState, StubFile, fingerprint};

@@ -97,6 +97,8 @@ const EXEMPLARS_MAX: usize = 100_000;
 const SCRUB_EVERY: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Default of [`Config::free_after`]: a day, which is time enough to notice a mistake.
 const FREE_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// The default and the most of [`Config::period_max`].
+const PERIOD_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
 /// Default of [`Config::input_retention`]: a sender can deliver its backlog after a night's outage.
 const INPUT_RETENTION: Duration = Duration::from_secs(12 * 3600);
 /// The values of `federation.externalLabels`; the first is the default.
@@ -168,6 +170,8 @@ pub struct Config {
     pub retention_size_keep: Duration,
     /// How long expired data, deleted namespaces and shards that have moved away stay on disk.
     pub free_after: Duration,
+    /// The longest period into which old blocks are merged on the disk.
+    pub period_max: Duration,
     pub bucket: m3_bucket::BucketOptions,
     pub backup: BackupConfig,
     pub log_format: LogFormat,
@@ -339,6 +343,7 @@ impl Default for Config {
             retention_size: None,
             retention_size_keep: Duration::from_secs(24 * 3600),
             free_after: FREE_AFTER,
+            period_max: PERIOD_MAX,
             bucket: m3_bucket::BucketOptions::default(),
             backup: BackupConfig::default(),
             log_format: LogFormat::Text,

@@ -232,6 +232,10 @@ pub static SETTINGS: &[Setting] = settings! {
     /// recovers the first two. They are deleted earlier if the disk is nearly full; 0s deletes them
     /// at once.
     "blocks.freeAfter", flag "blocks.freeAfter" => Duration(free_after, Duration::ZERO, EVER);
+    /// The longest period into which old blocks are merged on the disk, which makes long queries
+    /// faster. A period is at most a tenth of the retention, and is freed as a whole. 0s merges none.
+    "blocks.periodMax", flag "blocks.periodMax" =>
+        Duration(period_max, Duration::ZERO, crate::PERIOD_MAX);
     /// Object storage for old blocks: s3://BUCKET/PREFIX, with endpoint and credentials found as
     /// the AWS tools find them. It then has the only copy of their samples. Empty keeps all blocks
     /// on the local disk.

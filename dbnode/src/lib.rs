@@ -15,6 +15,7 @@ pub mod given_away;
 pub mod grace_period;
 pub mod memory;
 pub mod namespace;
+pub mod periods;
 pub mod query_memory;
 pub mod read_range;
 pub mod recent;

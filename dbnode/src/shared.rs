@@ -2,6 +2,7 @@
 
 use crate::changes::SeriesChanges;
 use crate::memory::Memory;
+use crate::periods::PeriodMerges;
 use crate::query_memory::QueriesMemory;
 use crate::recent::RecentReads;
 use crate::uptime::UptimeClock;
@@ -31,6 +32,7 @@ pub struct Shared {
     pub series_changes: SeriesChanges,
     /// How many corrupt files a core had when it last looked. It looks whenever it finds one.
     pub corrupt_files: CoreCounters,
+    pub periods: PeriodMerges,
 }
 
 /// A number for each core, which only that core sets. The others read it without waking the core.

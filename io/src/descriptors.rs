@@ -19,8 +19,11 @@ const OWN: u64 = 16;
 /// Descriptors of each core besides block files: its ring, listeners, commit log, lookups, and
 /// connections that are about to be rejected.
 const OWN_PER_CORE: u64 = 16 + connection_limit::REJECTED_MAX as u64;
-/// The most descriptors per core that are reserved for storage.
+/// The descriptors per core that are reserved for storage before connections get any more.
 const STORAGE_PER_CORE: u64 = 512;
+/// Of a high limit, block files get 1/N, so that a query over years does not open them again.
+const FILES_PART: u64 = 16;
+const FILES_MAX: u64 = 8192;
 /// With fewer files than this, a core mostly opens and closes them.
 const FILES_MIN: u64 = 4;
 const CONNECTIONS_MIN: u64 = 4;
@@ -41,7 +44,7 @@ impl DescriptorShares {
         let cores = cores.max(1) as u64;
         let each = open_files.saturating_sub(OWN + OWN_PER_CORE * cores) / cores;
         let most = STORAGE_PER_CORE - OWN_PER_CORE - OWN.div_ceil(cores);
-        let files = (each / 4).min(most).max(FILES_MIN);
+        let files = (each / 4).min(most).max((each / FILES_PART).clamp(FILES_MIN, FILES_MAX));
         let connections = each.saturating_sub(files).max(CONNECTIONS_MIN);
         let number = |count: u64| usize::try_from(count).unwrap_or(usize::MAX / 4);
         Self { files: number(files), connections: number(connections).min(usize::MAX / 4) }
@@ -49,7 +52,9 @@ impl DescriptorShares {
 
     /// The limit on open files with which each of `cores` cores may have `connections` connections.
     pub fn wanted(connections: u64, cores: usize) -> u64 {
-        connections.saturating_add(STORAGE_PER_CORE * cores.max(1) as u64)
+        let cores = cores.max(1) as u64;
+        let of_high_limit = connections.div_ceil(FILES_PART - 1) + (OWN + OWN_PER_CORE + 1) * cores;
+        connections.saturating_add(of_high_limit.max(STORAGE_PER_CORE * cores))
     }
 
     /// Applies the limits to the calling core.

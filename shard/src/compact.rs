@@ -1,4 +1,4 @@
-//! Compaction: merges the files of one block.
+//! Compaction: merges the files of one block, or of the blocks of a period.
 //!
 //! Each flush writes a file for every block that it has samples of, and out-of-order samples add
 //! more. A query reads all of them, so they are merged into one: series by series in the order of
@@ -19,7 +19,7 @@ pub use trim::trim;
 
 use crate::block::{BlockBuilder, BlockError, BlockName, Files, FinishedFile, Output, Volume};
 use crate::owner::{ShardMap, ShardRange};
-use crate::volumes::{VolumeFile, VolumeList};
+use crate::volumes::{VolumeFile, VolumeList, span_of};
 use m3_io::boxed;
 use m3_io::file::File;
 use m3_io::idle::Helper;
@@ -28,7 +28,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-/// Merges `files` of `namespace` in `dir`, which are of one block, the oldest first. Leaves out
+/// Merges `files` of `namespace` in `dir`, the oldest first. Leaves out
 /// what the tombstones of `list` cover. Returns nothing if no sample is left.
 ///
 /// # Errors
@@ -43,21 +43,22 @@ pub async fn merge(
     files: &[Rc<VolumeFile>],
     has_room: Option<MemoryCheck>,
 ) -> Result<Option<FinishedFile>, BlockError> {
-    let newest = files.last().expect("some files are merged").name;
-    debug_assert!(
-        files.iter().all(
-            |file| file.name.start_ns == newest.start_ns && file.name.last_ns == newest.last_ns
-        ),
-        "merged files are of one block"
-    );
-    debug_assert!(files.iter().all(|file| !file.name.is_stub()), "stubs are not compacted");
-    debug_assert!(files.is_sorted_by_key(|file| file.name.volume), "the oldest file comes first");
-
-    let merges = 1 + files.iter().map(|file| file.name.volume.merges).max().unwrap_or_default();
-    let name = BlockName { volume: Volume { merges, ..newest.volume }, ..newest };
+    let name = merged_name(files);
     let target = CopyTarget { dir, namespace, name, parts: &[ShardRange::ALL] };
     let inputs = Inputs::open(list, files, (target.parts, None)).await?;
     write_named(helper, shards, target, inputs.within(has_room)).await
+}
+
+/// The name of the file that [`merge`] makes of `files`.
+pub(crate) fn merged_name(files: &[Rc<VolumeFile>]) -> BlockName {
+    let newest = files.last().expect("some files are merged").name;
+    debug_assert!(files.iter().all(|file| file.name.part == newest.part), "they are of one part");
+    debug_assert!(files.iter().all(|file| !file.name.is_stub()), "stubs are not compacted");
+    debug_assert!(files.is_sorted_by_key(|file| file.name.volume), "the oldest file comes first");
+
+    let (start_ns, last_ns) = span_of(files);
+    let merges = 1 + files.iter().map(|file| file.name.volume.merges).max().unwrap_or_default();
+    BlockName { start_ns, last_ns, part: newest.part, volume: Volume { merges, ..newest.volume } }
 }
 
 /// The file that [`copy`] writes.

@@ -31,10 +31,12 @@ pub mod filter;
 pub mod flush;
 pub mod histograms;
 mod labels;
+mod listing;
 pub mod namespace;
 pub mod out_of_order;
 pub mod owner;
 pub mod packed;
+pub mod periods;
 pub mod register;
 pub mod replay;
 pub mod runs;
@@ -50,9 +52,10 @@ pub mod volumes;
 
 pub use extent::Extent;
 pub use labels::LabelPicker;
+pub use listing::BlockListing;
 pub use namespace::{
-    Admission, HeadStats, LearnedSeries, NamespaceStore, NewSeries, OldSeries, ReadBuffer,
-    SERIES_LIMIT_REACHED, SeriesSize, StoreOptions, StoreOutcome, Window, WriteStats,
+    Admission, BLOCKS_PER_FILE_MAX, HeadStats, LearnedSeries, NamespaceStore, NewSeries, OldSeries,
+    ReadBuffer, SERIES_LIMIT_REACHED, SeriesSize, StoreOptions, StoreOutcome, Window, WriteStats,
 };
 pub use owner::{ShardMap, ShardRange};
 pub use packed::PackedSeries;

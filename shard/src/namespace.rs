@@ -58,7 +58,7 @@ mod write;
 pub use admit::Admission;
 pub use evict::OldSeries;
 pub use footprint::{NewSeries, SeriesSize};
-pub use freeze::FrozenBatch;
+pub use freeze::{BLOCKS_PER_FILE_MAX, FrozenBatch};
 pub use head::{ActiveSeries, HeadStats};
 pub use outcome::{LearnedSeries, StoreOutcome};
 pub(crate) use prefetch::WARMED_AT_ONCE;
@@ -611,7 +611,12 @@ impl NamespaceStore {
             return 0;
         }
         let on_disk = self.volumes.all().filter(|name| name.overlaps(from_ns, to_ns));
-        let on_disk = on_disk.map(|name| self.blocks.number_of(name.start_ns));
+        let on_disk = on_disk.flat_map(|name| {
+            let start = self.blocks.number_of(name.start_ns);
+            let count =
+                if name.is_stub() { 1 } else { self.block_count((name.start_ns, name.last_ns)) };
+            if count == 1 { start..=start } else { start.max(first)..=last.min(start + count - 1) }
+        });
         let in_memory = self.active.range(first..=last).map(|(number, _)| *number);
         in_memory.chain(on_disk).collect::<BTreeSet<i32>>().len() as u64
     }

@@ -1,8 +1,9 @@
 //! All namespaces of one core.
 
-use crate::block::{BlockName, FinishedFile, ObjectReader};
+use crate::block::{BlockName, ObjectReader};
 use crate::exemplars::Exemplars;
 use crate::extent::Extent;
+use crate::listing::BlockListing;
 use crate::namespace::{NamespaceStore, StoreOptions};
 use crate::owner::ShardMap;
 use crate::register::NamespaceFile;
@@ -149,38 +150,29 @@ impl CoreStore {
         self.namespaces.values()
     }
 
-    /// Finds the block files and tombstones that were written before this start, and removes what
-    /// was not finished. Returns the highest epoch in them.
+    /// Takes the core's block files from the listing of this start, reads the tombstones, and
+    /// removes what was not finished. Returns the highest epoch in them.
     ///
     /// # Errors
-    /// If a directory or the tombstones cannot be read, or a file cannot be removed.
+    /// If the tombstones cannot be read, or a file cannot be removed.
     #[boxed]
-    pub async fn find_volumes(&mut self) -> io::Result<u32> {
+    pub async fn find_volumes(&mut self, listing: &BlockListing) -> io::Result<u32> {
         let core = self.core;
         let shards = self.shards;
         let mut last_epoch = 0;
 
         for store in self.namespaces.values_mut() {
             let dir = Rc::clone(store.volumes().dir());
-            if !file::exists(&dir).await? {
-                continue;
-            }
+            let Some(listed) = listing.0.get(&store.id()) else { continue };
+            let epochs = listed.finished.iter().map(|file| file.name.volume.epoch);
+            last_epoch = epochs.fold(last_epoch, u32::max);
 
-            let mut found = Vec::new();
-            let mut corrupt = Vec::new();
-
-            for entry in file::list_dir(&dir).await? {
-                if let Some(name) = BlockName::parse(&entry.name) {
-                    last_epoch = last_epoch.max(name.volume.epoch);
-                    let file = FinishedFile { name, bytes: entry.len };
-                    found.extend(name.part.concerns(core, shards).then_some(file));
-                } else if let Some(name) = BlockName::parse_corrupt(&entry.name) {
-                    corrupt.extend(name.part.concerns(core, shards).then_some(name));
-                } else if let Some(name) = BlockName::parse_unfinished(&entry.name)
-                    && name.part.is_kept_by(core, shards)
-                {
-                    file::remove(dir.join(&entry.name)).await?;
-                }
+            let is_ours = |name: &BlockName| name.part.concerns(core, shards);
+            let found = listed.finished.iter().copied().filter(|file| is_ours(&file.name));
+            let found: Vec<_> = found.collect();
+            let corrupt: Vec<_> = listed.corrupt.iter().copied().filter(is_ours).collect();
+            for name in listed.unfinished.iter().filter(|name| name.part.is_kept_by(core, shards)) {
+                file::remove(dir.join(name.unfinished_name())).await?;
             }
 
             let each = tombstones::read(&dir, store.id()).await?;

@@ -4,9 +4,11 @@
 //! from there. Queries hold the list of files that they began with. So memory is freed, and files
 //! are removed, only after all queries with the previous list have ended.
 
+mod compaction;
 mod file;
 mod summaries;
 
+pub use compaction::{PeriodRules, span_of};
 pub use file::{ExtractKey, VolumeFile, opening_bytes};
 pub use summaries::Summaries;
 pub(crate) use summaries::{DayContent, DayKey};
@@ -14,7 +16,7 @@ pub(crate) use summaries::{DayContent, DayKey};
 use crate::block::{self, Access, BlockError, BlockFile, BlockName, FinishedFile};
 use crate::block::{DeletedSamples, ObjectReader};
 use crate::filter::SeriesFilter;
-use crate::owner::{ShardMap, ShardRange};
+use crate::owner::ShardRange;
 use crate::tombstones::{self, Tombstones};
 use m3_index::Postings;
 use m3_io::file::{exists, list_dir, remove, remove_dir};
@@ -37,8 +39,6 @@ pub const NAMESPACE_FILE: &str = "namespace.json";
 const OPEN_MAX: usize = 4096;
 /// Summaries keep at most this fraction of the memory of open files.
 pub const SUMMARIES_PART: u64 = 4;
-/// Out-of-order files are compacted with their block once they reach this fraction of its size.
-const LATE_PART: u64 = 8;
 
 /// The files that a query reads, in write order. Holding the list pins the samples that were in
 /// memory when the query began.
@@ -68,6 +68,20 @@ impl VolumeList {
     #[must_use]
     pub const fn is_replica(&self) -> bool {
         self.is_replica
+    }
+
+    /// The time with which a file expires: its own, or that of the period that it has late samples
+    /// for. If it went first, a longer retention would bring back the values that it has replaced.
+    #[must_use]
+    pub fn period_of(&self, name: &BlockName) -> (i64, i64) {
+        let names = self.iter().map(|file| &file.name).filter(|other| other.encloses(name));
+        let longest = names.max_by_key(|other| (other.last_ns, Reverse(other.start_ns)));
+        let longest = longest.unwrap_or(name);
+        (longest.start_ns, longest.last_ns)
+    }
+
+    fn has_expired(&self, name: &BlockName, limit_ns: i64) -> bool {
+        name.last_ns < limit_ns && self.period_of(name).1 < limit_ns
     }
 
     /// Unpins the samples in memory, for work that reads only files.
@@ -240,9 +254,9 @@ impl Volumes {
         self.receipts.values().flatten().any(|receipt| receipt.source == source)
     }
 
-    /// Forgets what was received of a block that loses samples.
-    pub fn forget_receipts(&mut self, block: (i64, i64)) {
-        self.receipts.remove(&block);
+    /// Forgets what was received of a time that loses samples.
+    pub fn forget_receipts(&mut self, (first_ns, last_ns): (i64, i64)) {
+        self.receipts.retain(|block, _| block.1 < first_ns || last_ns < block.0);
     }
 
     pub fn add_receipt(&mut self, block: (i64, i64), receipt: Receipt) {
@@ -433,7 +447,9 @@ impl Volumes {
         may_go: impl Fn(&BlockName) -> bool,
     ) -> Vec<Rc<VolumeFile>> {
         self.receipts.retain(|(_, last_ns), _| *last_ns >= limit_ns);
-        let is_hidden = |file: &&Rc<VolumeFile>| file.name.last_ns < limit_ns && may_go(&file.name);
+        let is_hidden = |file: &&Rc<VolumeFile>| {
+            self.visible.has_expired(&file.name, limit_ns) && may_go(&file.name)
+        };
         let mut hidden: Vec<_> = self.visible.iter().filter(is_hidden).cloned().collect();
         hidden.sort_by_key(|file| file.name.last_ns);
 
@@ -454,7 +470,8 @@ impl Volumes {
         self.corrupt.retain(|name| name.last_ns >= limit_ns);
         self.receipts.retain(|(_, last_ns), _| *last_ns >= limit_ns);
 
-        let is_kept = |file: &Rc<VolumeFile>| file.name.last_ns >= limit_ns;
+        let listed = self.visible.clone();
+        let is_kept = |file: &Rc<VolumeFile>| !listed.has_expired(&file.name, limit_ns);
         let (recent, mut expired): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.recent).into_iter().partition(is_kept);
         self.recent = recent;
@@ -464,73 +481,6 @@ impl Volumes {
             expired.extend(gone);
         }
         expired
-    }
-
-    /// The files of one block that should be compacted, the oldest first; `None` if there is
-    /// nothing to do. `files_max` files are compacted whatever their sizes. `has_ended` tells
-    /// whether a block that ends at a time gets few further samples. Files in the ranges `pinned`
-    /// are left alone.
-    ///
-    /// A finished block becomes one file. While samples still arrive, a few files are cheaper than
-    /// rewriting old samples repeatedly. The same holds for out-of-order samples, until they are a
-    /// good part of the block.
-    #[must_use]
-    pub fn to_merge(
-        &self,
-        shards: ShardMap,
-        files_max: usize,
-        has_ended: impl Fn(i64) -> bool,
-        pinned: &[(i64, i64)],
-    ) -> Option<Vec<Rc<VolumeFile>>> {
-        let due = self.due_for_merge(shards, files_max, has_ended, pinned);
-        due.into_iter().min_by_key(|files| Reverse(files.len()))
-    }
-
-    /// The files of each block that [`Self::to_merge`] chooses from.
-    #[must_use]
-    pub fn due_for_merge(
-        &self,
-        shards: ShardMap,
-        files_max: usize,
-        has_ended: impl Fn(i64) -> bool,
-        pinned: &[(i64, i64)],
-    ) -> Vec<Vec<Rc<VolumeFile>>> {
-        let mut by_block: BTreeMap<(i64, i64), Vec<&Rc<VolumeFile>>> = BTreeMap::new();
-        // On a replica the order of files decides nothing, so those of other cores are no obstacle.
-        let counts = |file: &&Rc<VolumeFile>| !self.is_replica() || file.name.part.is_of(shards);
-        let (stubs, local): (Vec<_>, Vec<_>) =
-            self.visible.iter().partition(|file| file.name.is_stub());
-        for file in local.into_iter().filter(counts) {
-            by_block.entry((file.name.start_ns, file.name.last_ns)).or_default().push(file);
-        }
-
-        // After the block size has changed, blocks may overlap. Their files stay as they are, since
-        // the order in which they were written decides between them.
-        let is_apart = |start_ns: i64, end_ns: i64| {
-            by_block.keys().filter(|block| block.0 <= end_ns && block.1 >= start_ns).count() == 1
-        };
-        // A compaction would move an older file's samples in front of the stub that replaces them.
-        let must_wait = |name: &BlockName| {
-            let is_later = |stub: &&Rc<VolumeFile>| {
-                stub.name.volume > name.volume && stub.name.overlaps(name.start_ns, name.last_ns)
-            };
-            pinned.iter().any(|&(from_ns, to_ns)| name.overlaps(from_ns, to_ns))
-                || !self.is_replica() && stubs.iter().any(is_later)
-        };
-        let mut due = Vec::new();
-
-        for ((start_ns, end_ns), files) in &by_block {
-            let largest = files.iter().map(|file| file.bytes).max().unwrap_or_default();
-            let others = files.iter().map(|file| file.bytes).sum::<u64>() - largest;
-            let is_due = files.len() >= files_max.max(2)
-                || files.len() > 1 && has_ended(*end_ns) && others >= largest / LATE_PART;
-            let is_ours = files.iter().all(|file| file.name.part.is_of(shards));
-            if is_due && is_ours && is_apart(*start_ns, *end_ns) && !must_wait(&files[0].name) {
-                due.push(files.iter().map(|file| Rc::clone(file)).collect());
-            }
-        }
-
-        due
     }
 
     /// Replaces the compacted files `merged` by their output, if any: all samples may have been

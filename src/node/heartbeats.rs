@@ -55,6 +55,8 @@ struct PeerHeartbeats {
     differs_since: Option<Monotonic>,
     /// Whether the last heartbeat has shown a release that is rejected.
     is_outdated: bool,
+    /// Whether its last response was from a release that merges old blocks too.
+    knows_periods: bool,
     /// The version of the peer's metadata that this node has, and of this node's that it was sent.
     received: Option<MetadataVersion>,
     sent: Option<MetadataVersion>,
@@ -155,6 +157,11 @@ impl Heartbeats {
         let sides = [&others.view.topology, &others.view.tier];
         let is_moving = sides.into_iter().flatten().any(|of| !of.moves().is_empty());
 
+        // A move copies files by their names, and would copy merged ones sample by sample.
+        let is_upgraded =
+            |node: &Arc<str>| *node == others.me || self.change(node, |peer| peer.knows_periods);
+        self.core.shared.storage.periods.allow(!is_moving && nodes.keys().all(is_upgraded));
+
         // Replicas must learn of each other's uploads as often as they plan their own.
         let bucket = self.core.shared.settings.bucket.as_ref();
         let longest = bucket.map_or(HEARTBEAT_EVERY, |bucket| bucket.timing.look_every);
@@ -247,6 +254,7 @@ impl Heartbeats {
         self.change(node, |peer| {
             peer.responded = Some((incarnation, offset_s));
             peer.differs_since = differs_since;
+            peer.knows_periods = response.knows_periods;
         });
 
         if let Some(cluster) = self.core.coordinator.cluster() {
@@ -327,6 +335,7 @@ impl Heartbeats {
             settings: Some(self.core.node.catalog().settings_digest),
             change_count: self.control_plane.change_count(),
             is_supported_release: true,
+            knows_periods: true,
             health: self.core.coordinator.cluster()?.health_report(),
             digests: self.core.coordinator.polls.own_digests(),
         })

@@ -181,6 +181,9 @@ impl SizeRetention {
         };
         port.call_all(|back| NodeMessage::SizePressure(pressure, back)).await.map_err(failed)?;
 
+        let has_room = measured.usage.merge_bytes > 0 && whole.over_bytes == 0;
+        shared.storage.periods.set_size_limit(has_room.then_some(measured.limit_bytes));
+
         if is_unconfirmed && whole.report.needs_force() {
             let error = NotInForce::SizeNeedsForce { percent: whole.report.deleted_percent };
             // Until then, freeing other space may make the confirmation needless.

@@ -21,6 +21,7 @@ use m3_dbnode::snapshots;
 use m3_dbnode::storage::{DbNode, FlushSetup};
 use m3_io::idle::{Helper, Priority};
 use m3_io::{CoreId, PendingReply, ReplyTo, file, oneshot, time};
+use m3_shard::BlockListing;
 use m3_shard::CoreStore;
 use m3_shard::commitlog::segment::Listing;
 use m3_shard::commitlog::{self, Ack, CommitLog, SegmentId, writer};
@@ -93,8 +94,12 @@ async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> 
         marker.remove().await?;
     }
 
-    let replies = send_catalog(plan, &catalog).await?;
-    let prepared = prepare(plan, &catalog, defers).await?;
+    let namespaces = Vec::from_iter(catalog.storage().into_iter().map(|(id, _)| id));
+    let files = BlockListing::read(&plan.blocks_dir, &namespaces).await;
+    let files = Arc::new(files.map_err(|error| StartError::ListBlocks(CoreId::FIRST, error))?);
+
+    let replies = send_catalog(plan, &catalog, &files).await?;
+    let prepared = prepare(plan, &catalog, &files, defers).await?;
     for reply in replies {
         // A core that drops its reply has reported the reason itself.
         reply.await.map_err(|_| StartError::Closed)?;
@@ -125,8 +130,8 @@ async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> 
 }
 
 async fn follow(id: CoreId, plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> {
-    let (catalog, reply_to) = receive_catalog(id, plan).await?;
-    let prepared = prepare(plan, &catalog, defers).await?;
+    let (catalog, files, reply_to) = receive_catalog(id, plan).await?;
+    let prepared = prepare(plan, &catalog, &files, defers).await?;
     reply_to.send(());
     let (view, early) = wait_for_serve(plan).await?;
     let (node, replay) = open(plan, prepared, catalog).await?;
@@ -141,11 +146,12 @@ fn followers(plan: &CorePlan) -> impl Iterator<Item = CoreId> + use<> {
 async fn send_catalog(
     plan: &CorePlan,
     catalog: &Arc<Catalog>,
+    files: &Arc<BlockListing>,
 ) -> Result<Vec<PendingReply<()>>, StartError> {
     let mut replies = Vec::new();
     for core in followers(plan) {
         let (reply_to, reply) = oneshot();
-        let message = NodeMessage::Catalog(Arc::clone(catalog), reply_to);
+        let message = NodeMessage::Prepare(Arc::clone(catalog), Arc::clone(files), reply_to);
         plan.port.send(core, message).await.map_err(|_| StartError::Closed)?;
         replies.push(reply);
     }
@@ -156,9 +162,9 @@ async fn send_catalog(
 async fn receive_catalog(
     id: CoreId,
     plan: &CorePlan,
-) -> Result<(Arc<Catalog>, ReplyTo<()>), StartError> {
+) -> Result<(Arc<Catalog>, Arc<BlockListing>, ReplyTo<()>), StartError> {
     match next(plan).await {
-        NodeMessage::Catalog(catalog, reply_to) => Ok((catalog, reply_to)),
+        NodeMessage::Prepare(catalog, files, reply_to) => Ok((catalog, files, reply_to)),
         NodeMessage::Close => Err(StartError::Closed),
         other => Err(StartError::UnexpectedMessage(id, other.name())),
     }
@@ -223,6 +229,7 @@ struct Prepared {
 /// Finds the block files and writes the core's register of them and of the logs.
 async fn find_files(
     plan: &CorePlan,
+    files: &BlockListing,
     mut store: CoreStore,
     objects: Option<Rc<ObjectStore>>,
     replay: Replay,
@@ -230,7 +237,7 @@ async fn find_files(
     let id = plan.port.core();
     let epoch = plan.listing.next_epoch();
     let last_epoch =
-        store.find_volumes().await.map_err(|error| StartError::ListBlocks(id, error))?;
+        store.find_volumes(files).await.map_err(|error| StartError::ListBlocks(id, error))?;
     bucket::check_stubs(&plan.shared.settings, &store).await?;
 
     // Above that of every block file, even if someone has removed the commit log.
@@ -250,7 +257,12 @@ async fn find_files(
 }
 
 /// Creates the core's store, and replays the commit log into it unless it `defers` that.
-async fn prepare(plan: &CorePlan, catalog: &Catalog, defers: bool) -> Result<Prepared, StartError> {
+async fn prepare(
+    plan: &CorePlan,
+    catalog: &Catalog,
+    files: &BlockListing,
+    defers: bool,
+) -> Result<Prepared, StartError> {
     let id = plan.port.core();
     let core = id;
     let mut store = CoreStore::new(core, plan.shared.storage.shards, plan.blocks_dir.clone());
@@ -291,7 +303,7 @@ async fn prepare(plan: &CorePlan, catalog: &Catalog, defers: bool) -> Result<Pre
     let unreadable = |error| StartError::Replay(id, error);
     if defers && !plan.listing.segments.is_empty() {
         replay::check_versions(&plan.log_dir, &plan.listing).await.map_err(unreadable)?;
-        return find_files(plan, store, objects, Replay::Pending(options)).await;
+        return find_files(plan, files, store, objects, Replay::Pending(options)).await;
     }
 
     let store = RefCell::new(store);
@@ -301,7 +313,7 @@ async fn prepare(plan: &CorePlan, catalog: &Catalog, defers: bool) -> Result<Pre
     }
 
     report(id, &stats, time::now().since(begun));
-    find_files(plan, store.into_inner(), objects, Replay::Done(stats)).await
+    find_files(plan, files, store.into_inner(), objects, Replay::Done(stats)).await
 }
 
 /// Opens the core's storage, with a log that accepts writes.

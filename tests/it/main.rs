@@ -65,6 +65,7 @@ mod misread_names;
 mod narrowing;
 mod otlp;
 mod overload;
+mod periods;
 mod powercut;
 mod prometheus;
 mod queries;

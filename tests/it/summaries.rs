@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 const CONFIG: &str = "coordinator: { query: { prometheus: { startTimestamps: true } } }
 retentionRules: [{selector: 'x_total{n=\"1\"}', keep: 100h}]
-
+blocks: {periodMax: 96h}
 ";
 const DAYS: i64 = 10;
 const SERIES: usize = 8;

@@ -22,8 +22,9 @@ fn acknowledged_is_readable_and_readable_was_sent() {
     if end - from >= SEEDS {
         let samples = [Event::SampleAcked, Event::SampleCompared];
         assert!(samples.iter().all(|event| total.count(*event) > 10_000), "{total:?}");
-        let ends = [Event::Kill, Event::PowerCut, Event::Stop, Event::FaultExit];
-        assert!(ends.iter().all(|event| total.count(*event) > 0), "{total:?}");
+        let events =
+            [Event::Kill, Event::PowerCut, Event::Stop, Event::FaultExit, Event::PeriodFile];
+        assert!(events.iter().all(|event| total.count(*event) > 0), "{total:?}");
     }
 }
 

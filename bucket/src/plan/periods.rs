@@ -4,17 +4,10 @@
 //! Replicas may choose different ones; overlapping periods then count as one.
 
 use crate::inventory::Inventory;
-use m3_metric::Span;
 use m3_shard::block::BlockName;
+pub(super) use m3_shard::periods::Period;
+use m3_shard::periods::{PERIOD_MAX, PeriodGrid};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The longest period, unless one block is longer.
-pub const PERIOD_MAX: Span = Span::from_s(14 * 24 * 3600);
-/// A period is at most 1/N of the retention, since it is freed as a whole.
-const RETENTION_PART: i64 = 10;
-
-/// The first and the last instant of a period.
-pub(super) type Period = (i64, i64);
 
 /// The periods that have stubs or local samples, in order. A new one is halved until no core has
 /// more than `bytes_max` bytes of it.
@@ -57,22 +50,13 @@ fn new_period(
     at_ns: i64,
     bytes_max: u64,
 ) -> Period {
-    let block_ns = inventory.block.0;
-    let longest_ns = PERIOD_MAX.0.min(inventory.retention.0 / RETENTION_PART);
-    let len_ns = (longest_ns / block_ns).max(1) * block_ns;
-    let into_ns = at_ns.rem_euclid(len_ns);
+    let grid = PeriodGrid::new(inventory.block, inventory.retention, PERIOD_MAX);
+    let (first_ns, last_ns) = grid.around(at_ns);
 
     let before = taken.range(..(at_ns, i64::MIN)).next_back().map_or(i64::MIN, |of| of.1 + 1);
     let after = taken.range((at_ns, i64::MIN)..).next().map_or(i64::MAX, |of| of.0 - 1);
-    let first_ns = at_ns.saturating_sub(into_ns).max(before);
-    let last_ns = at_ns.saturating_add(len_ns - 1 - into_ns).min(after);
-
-    let mut period = (first_ns, last_ns);
-    while period.1 - period.0 >= 2 * block_ns - 1 && largest_part(inventory, period) > bytes_max {
-        let middle_ns = period.0 + (period.1 - period.0 + 1) / block_ns / 2 * block_ns;
-        period = if at_ns < middle_ns { (period.0, middle_ns - 1) } else { (middle_ns, period.1) };
-    }
-    period
+    let free = (first_ns.max(before), last_ns.min(after));
+    grid.shorten(free, at_ns, |period| largest_part(inventory, period) > bytes_max)
 }
 
 /// The most bytes that the files of one part have in a period.

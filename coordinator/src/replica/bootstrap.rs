@@ -125,7 +125,10 @@ impl Replica {
         for core in cores {
             self.pull_backlog(&core, &backlog, Blocks::All).await?;
             // After the pull, whose reads may have found the corruption.
-            let blocks = self.call(&core, ListBlocks { with_hidden: true }).await?.corrupt;
+            let blocks = self
+                .call(&core, ListBlocks { with_hidden: true, divides_periods: true })
+                .await?
+                .corrupt;
             corrupt.push((core.node.id, blocks));
         }
         // A job recomputes the series of all cores, whichever core has recorded it.

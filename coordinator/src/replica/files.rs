@@ -20,7 +20,7 @@ use m3_io::{CoreId, Notify, Semaphore, spawn_join, time};
 use m3_metric::ShardSet;
 use m3_shard::block::PIECE_ALIGN;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -168,15 +168,25 @@ impl Replica {
             return Ok(new);
         }
 
-        // Both sides cache these digests, which the pull needs anyway.
-        let here =
-            DigestRange { period, shards: Arc::new(new), part: from.part, with_hidden: true };
-        let range = DigestRange { part: self.node.digests.part(), ..here.clone() };
-        let theirs = self.call(from, GetChecksums { range, with_hidden: true }).await?.by_shard;
-        let own = self.node.digests.by_shard(&here).await?;
-        for (shard, sum) in theirs.into_iter().filter(|(shard, _)| here.shards.contains(*shard)) {
-            let found = own.binary_search_by_key(&shard, |(shard, _)| *shard);
-            if found.map_or(0, |at| own[at].1.samples) < sum.samples.div_ceil(2) {
+        // Both sides cache the digests of each block, which the pull needs anyway.
+        let shards = Arc::new(new);
+        let mut samples: BTreeMap<u32, [u64; 2]> = BTreeMap::new();
+        for period in transfers.blocks_of(period) {
+            let shards = Arc::clone(&shards);
+            let here = DigestRange { period, shards, part: from.part, with_hidden: true };
+            let range = DigestRange { part: self.node.digests.part(), ..here.clone() };
+            let theirs = self.call(from, GetChecksums { range, with_hidden: true }).await?.by_shard;
+            let own = self.node.digests.by_shard(&here).await?;
+            for (side, sums) in [own, theirs].into_iter().enumerate() {
+                for (shard, sum) in sums {
+                    let count = &mut samples.entry(shard).or_default()[side];
+                    *count = count.saturating_add(sum.samples);
+                }
+            }
+        }
+
+        for (shard, [own, theirs]) in samples {
+            if shards.contains(shard) && own < theirs.div_ceil(2) {
                 lacking.insert(shard);
             }
         }
@@ -298,13 +308,15 @@ impl Replica {
         }
 
         let groups = self.list_groups(from).await?;
-        let mut blocks: BTreeSet<_> = groups.iter().map(|group| group.block).collect();
-        for group in &groups {
-            if !group.is_flushed || !transfers.has_received(source, group, &from.shards) {
-                blocks.remove(&group.block);
-            }
-        }
+        let (received, others): (Vec<&FileGroup>, Vec<&FileGroup>) =
+            groups.iter().partition(|group| {
+                group.is_flushed && transfers.has_received(source, group, &from.shards)
+            });
 
+        // A period and its late files are different groups with the same blocks.
+        let others: Vec<Period> = others.iter().map(|group| group.block).collect();
+        let blocks = received.iter().flat_map(|group| transfers.blocks_of(group.block));
+        let blocks = blocks.filter(|block| !block.touches(&others)).collect();
         Ok(blocks)
     }
 }

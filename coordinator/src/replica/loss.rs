@@ -58,7 +58,7 @@ impl Losses<'_> {
 impl Replica {
     /// The blocks of this core, and what it has lost.
     pub(super) fn list_blocks(&self, request: &ListBlocks) -> BlockList {
-        let mut list = self.node.files.blocks(request.with_hidden);
+        let mut list = self.node.files.blocks(request.with_hidden, request.divides_periods);
         if self.node.has_unrecovered_loss() || !self.cluster.is_complete(&self.cluster.me.id) {
             let namespaces = self.node.catalog().storage().into_iter();
             list.corrupt.extend(namespaces.map(|(id, _)| Period::all_of(id)));

@@ -62,7 +62,8 @@ impl Replica {
             true => self.received_blocks(from).await?,
             false => BTreeSet::new(),
         };
-        let held = self.call(from, ListBlocks { with_hidden: blocks == Blocks::All }).await?.held;
+        let list = ListBlocks { with_hidden: blocks == Blocks::All, divides_periods: true };
+        let held = self.call(from, list).await?.held;
 
         // A missed write may change a window that exists, and that has a rule hide the write.
         let downsamples =

@@ -103,7 +103,9 @@ impl Replica {
         let has_same_objects =
             self.adopt_objects(peer, &Backlog::default(), Blocks::Visible).await?;
 
-        for block in self.call(peer, ListBlocks { with_hidden: false }).await?.held {
+        for block in
+            self.call(peer, ListBlocks { with_hidden: false, divides_periods: true }).await?.held
+        {
             // The peer would send all that it is about to remove.
             if !has_same_objects && self.node.has_stubs(Some(block)) {
                 continue;

@@ -193,6 +193,9 @@ messages! {
     ListBlocks {
         /// Whether to list expired blocks and those of deleted namespaces too.
         with_hidden: bool = 1,
+        /// Whether to list the blocks of a period one by one. Release ce4b025 would take one of
+        /// them for received as soon as it has received a late file of it.
+        divides_periods: bool = 2,
     }
 
     /// Return the checksum of each shard in a range.
@@ -436,6 +439,8 @@ messages! {
         health: HealthReport = 9,
         /// By the number of each [`crate::polls::Subject`].
         digests: Vec<(u8, u64)> = 10,
+        /// Set by the releases after ce4b025. Old blocks are merged only if all nodes have it.
+        knows_periods: bool = 11,
     }
 
     /// What a node knows of its own faults.

@@ -111,6 +111,7 @@ fn shared() -> Shared {
         changes: CoreCounters::new(SHARDS.core_count),
         series_changes: Default::default(),
         corrupt_files: CoreCounters::new(SHARDS.core_count),
+        periods: m3_dbnode::periods::PeriodMerges::new(SHARDS.core_count, false, false),
     });
 
     Shared {

@@ -134,10 +134,20 @@ impl Cutoffs {
             return Ok(Postings::default());
         }
 
+        let mut groups = self.rows_by(table, rows, |from_ns| last_ns < from_ns)?;
+        Ok(groups.remove(&true).unwrap_or_default())
+    }
+
+    /// Groups the `rows` of a block file by a `key` of their cutoffs.
+    pub fn rows_by<K: Ord + Copy>(
+        &self,
+        table: &LabelTable,
+        rows: &Postings,
+        key: impl Fn(i64) -> K,
+    ) -> Result<BTreeMap<K, Postings>, IndexError> {
         let search = |matchers: &Matchers| table.search(matchers);
         let values = |name: &str, rows: &Postings| table.label_values(name, Some(rows));
-        let mut groups = self.group(rows.clone(), search, values, |from_ns| last_ns < from_ns)?;
-        Ok(groups.remove(&true).unwrap_or_default())
+        self.group(rows.clone(), search, values, key)
     }
 
     /// The series in memory that keep none of the blocks which they have in a range.

@@ -25,6 +25,8 @@ pub struct DiskUsage {
     pub other_bytes: u64,
     /// By how much the commit log grows during an import.
     pub log_growth_bytes: u64,
+    /// What is kept free for merging old blocks into periods.
+    pub merge_bytes: u64,
     /// The bucket's cache, which gets only the space that is left.
     pub cache_bytes: u64,
     /// The files of deleted namespaces, which go first.
@@ -100,6 +102,12 @@ pub struct SizePressure {
 }
 
 impl DiskUsage {
+    /// The largest block whose files are still being compacted.
+    #[must_use]
+    pub fn compacted_bytes(&self) -> u64 {
+        self.namespaces.iter().map(NamespaceUsage::compacted_bytes).max().unwrap_or(0)
+    }
+
     /// Hidden blocks go first, then those of raw samples, then aggregated ones; each oldest first.
     /// No visible block goes for `awaited_bytes`, which other means may yet free.
     #[must_use]
@@ -114,8 +122,7 @@ impl DiskUsage {
         }
         blocks.sort_unstable();
 
-        let compacted = self.namespaces.iter().map(NamespaceUsage::compacted_bytes).max();
-        let room = limit_bytes.saturating_sub(compacted.unwrap_or(0));
+        let room = limit_bytes.saturating_sub(self.compacted_bytes() + self.merge_bytes);
         let used_bytes = self.other_bytes
             + self.deleted_bytes
             + blocks.iter().map(|(.., bytes, _)| bytes).sum::<u64>();

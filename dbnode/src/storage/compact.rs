@@ -1,5 +1,7 @@
 //! Compaction: merges the files of a block into one, in the background.
 
+mod periods;
+
 use super::files::BlockFiles;
 use super::flush::FlushManager;
 use super::flush::{LATE_NS, QUERIES_EVERY, RETRY_AFTER};
@@ -13,7 +15,7 @@ use m3_io::{Semaphore, boxed, file, time};
 use m3_metric::{NamespaceId, SeriesOrdinal};
 use m3_shard::block::{BlockError, FinishedFile, Stub, stub};
 use m3_shard::compact::{self, MemoryCheck};
-use m3_shard::volumes::{VolumeFile, VolumeList, opening_bytes};
+use m3_shard::volumes::{VolumeFile, VolumeList, opening_bytes, span_of};
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::{Rc, Weak};
@@ -38,6 +40,8 @@ pub struct Compactor {
     pub(super) pinned: Cell<Option<Period>>,
     /// The blocks for whose compaction there was no memory, and when.
     deferred: RefCell<Vec<(NamespaceId, RangeNs, Monotonic)>>,
+    /// When the disk last lacked the space to merge a period.
+    periods_deferred_at: Cell<Option<Monotonic>>,
     /// Set while samples would otherwise be deleted for `retentionSize`.
     pub compacts_all: Cell<bool>,
     /// The inputs of the running compaction, which are on disk beside its output for a while.
@@ -59,6 +63,7 @@ impl Compactor {
             lock: Semaphore::new(1),
             pinned: Cell::new(None),
             deferred: RefCell::default(),
+            periods_deferred_at: Cell::new(None),
             compacts_all: Cell::new(false),
             merging_bytes: Cell::new(0),
         }
@@ -70,7 +75,7 @@ impl Compactor {
         loop {
             time::tick(self.flusher.look_every() * LOOKS_OF_FLUSHES).await;
             for namespace in self.state.namespaces() {
-                while self.compact(namespace).await {}
+                while self.compact(namespace).await || self.merge_period(namespace).await {}
             }
         }
     }
@@ -94,13 +99,18 @@ impl Compactor {
             (files, Rc::clone(volumes.dir()))
         };
 
-        let excluded = self.files.excluded();
         if !self.has_space(&dir, &files).await {
             time::sleep(RETRY_AFTER).await;
             return false;
         }
+        self.compact_files(namespace, files).await
+    }
 
-        let block = (files[0].name.start_ns, files[0].name.last_ns);
+    /// Merges `files` if there is memory, and deals with a failure. The caller holds the compaction
+    /// lock. Returns false if no other files should be tried now.
+    async fn compact_files(&self, namespace: NamespaceId, files: Vec<Rc<VolumeFile>>) -> bool {
+        let excluded = self.files.excluded();
+        let block = span_of(&files);
         // A strong reference would make the merge wait, as for a query that still lists the file.
         let inputs = Vec::from_iter(files.iter().map(Rc::downgrade));
         let has_room = self.memory_check();
@@ -200,7 +210,7 @@ impl Compactor {
         self.state.log.options().segment_bytes * 2
     }
 
-    /// Replaces files of one block with a single file that omits deleted samples, and the `expired`
+    /// Replaces files with a single file that omits deleted samples, and the `expired`
     /// rows of the first. The caller holds the compaction lock. Nothing has changed after an error.
     pub(super) async fn merge(
         &self,

@@ -69,9 +69,14 @@ impl Deleter {
             // Older files are removed as a whole.
             let ends = self.state.kept_from(namespace)..due.latest();
             let list = self.state.with(namespace, |of| of.volumes().list()).unwrap_or_default();
-            for name in list.iter().map(|file| file.name).filter(|of| ends.contains(&of.last_ns)) {
-                let block = Period { namespace, first_ns: name.start_ns, last_ns: name.last_ns };
-                let end = (name.last_ns, name.last_ns);
+            for name in list.iter().map(|file| file.name).filter(|of| of.last_ns < ends.end) {
+                let (first_ns, last_ns) = list.period_of(&name);
+                if !ends.contains(&last_ns) {
+                    continue;
+                }
+
+                let block = Period { namespace, first_ns, last_ns };
+                let end = (last_ns, last_ns);
                 let of_time = || due.signature(end).wrapping_add(overdue.signature(end));
                 let hash = blocks.entry(block).or_insert_with(of_time);
                 *hash = murmur3_32(*hash, name.file_name().as_bytes());
@@ -80,11 +85,12 @@ impl Deleter {
         blocks
     }
 
+    /// The files of a block, or those of a period with its late files.
     fn files_of(&self, block: Period) -> Vec<Rc<VolumeFile>> {
-        let files = self.state.with(block.namespace, |store| store.volumes().list().to_vec());
-        let mut files = files.unwrap_or_default();
-        files.retain(|of| (of.name.start_ns, of.name.last_ns) == (block.first_ns, block.last_ns));
-        files
+        let list = self.state.with(block.namespace, |of| of.volumes().list()).unwrap_or_default();
+        let span_ns = (block.first_ns, block.last_ns);
+        let near = list.iter().filter(|file| file.name.overlaps(span_ns.0, span_ns.1));
+        near.filter(|file| list.period_of(&file.name) == span_ns).cloned().collect()
     }
 
     /// Finds this core's expired series in the files of a block.

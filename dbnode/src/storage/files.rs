@@ -58,11 +58,19 @@ impl BlockFiles {
 
     /// The blocks that the core serves, and if `with_hidden` also those that it keeps for the grace
     /// period: expired ones, and those of deleted namespaces. Objects are not among them.
+    ///
+    /// A period counts as one block, unless it `divides_periods`. Replicas merge at different
+    /// times, so they compare and cache the digests of single blocks.
     #[must_use]
-    pub fn blocks(&self, with_hidden: bool) -> BlockList {
+    pub fn blocks(&self, with_hidden: bool, divides_periods: bool) -> BlockList {
         let mut held = self.state.blocks_in_memory();
         for store in self.state.store.borrow().namespaces() {
-            held.extend(store.volumes().local().map(|file| block_of(store.id(), &file.name)));
+            for whole in store.volumes().local().map(|file| block_of(store.id(), &file.name)) {
+                match divides_periods {
+                    true => held.extend(self.state.blocks_of(whole)),
+                    false => held.push(whole),
+                }
+            }
         }
         held.retain(|block| with_hidden || self.serves(*block));
         held.sort_unstable_by_key(|block| (Reverse(block.last_ns), *block));

@@ -1,5 +1,7 @@
 //! Finds the series of a query in memory and in block files.
 
+mod periods;
+
 use super::budget::{ObjectUse, ReadBudget, UNRESERVED_BYTES_MAX};
 use super::files::BlockFiles;
 use super::flush::FlushManager;
@@ -17,7 +19,7 @@ use m3_shard::block::{Content, DeletedSamples, Extract};
 use m3_shard::select::{SelectedFile, Selection};
 use m3_shard::volumes::{Summaries, VolumeFile, VolumeList};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -343,14 +345,24 @@ impl Scanner {
         if shards.is_some() || !volume.name.part.is_on_one_core(self.state.shared.shards) {
             rows = self.ours(&file, &rows, shards, budget).await?;
         }
-        if volume.name.is_stub() {
-            rows = Box::pin(self.in_blocks_of(search, &file, &rows, budget)).await?;
-        } else if let Some(cutoffs) = search.cutoffs {
-            rows =
-                rows.and_not(&cutoffs.expired_rows(file.labels(), &rows, volume.name.last_ns)?);
+        let deleted = volumes.deleted(volume, &file).await;
+        let rows = rows.and_not(deleted.whole());
+        if rows.is_empty() {
+            return Ok(None);
         }
 
-        let mut deleted = volumes.deleted(volume, &file).await;
+        let mut found = FileRows { file, rows, deleted, summaries: Rc::clone(&volume.summaries) };
+        let span_ns = (volume.name.start_ns, volume.name.last_ns);
+        let is_period =
+            self.state.with(search.namespace, |of| of.blocks_of(span_ns).nth(1).is_some());
+        if volume.name.is_stub() || is_period == Some(true) {
+            found.rows = Box::pin(self.in_blocks_of(search, &found, budget)).await?;
+        } else if let Some(cutoffs) = search.cutoffs {
+            let expired = cutoffs.expired_rows(found.file.labels(), &found.rows, span_ns.1)?;
+            found.rows = found.rows.and_not(&expired);
+        }
+
+        let FileRows { file, rows, mut deleted, summaries } = found;
         // A read of samples finds out by itself that a series has none left.
         while purpose == Purpose::Labels
             && let unresolved = deleted.unresolved(&rows)
@@ -368,58 +380,7 @@ impl Scanner {
         }
 
         let rows = rows.and_not(deleted.whole());
-        let summaries = Rc::clone(&volume.summaries);
         Ok((!rows.is_empty()).then_some(FileRows { file, rows, deleted, summaries }))
-    }
-
-    /// Filters the rows of a stub as the blocks of its period would: to the series that reach into
-    /// the blocks of the search, and that retention rules do not hide in all of them.
-    async fn in_blocks_of(
-        &self,
-        search: &FileSearch<'_>,
-        file: &BlockFile,
-        rows: &Postings,
-        budget: &mut ReadBudget<'_>,
-    ) -> Result<Postings, FetchError> {
-        let block_of = |ts_ns: i64| {
-            self.state
-                .with(search.namespace, |store| store.block_bounds(ts_ns))
-                .unwrap_or((ts_ns, ts_ns))
-        };
-        let summary = file.summary();
-        let from_ns = block_of(search.range_ns.0.max(summary.first_ns)).0;
-        let to_ns = block_of(search.range_ns.1.min(summary.last_ns)).1;
-
-        let mut by_last_block: BTreeMap<i64, Vec<SeriesOrdinal>> = BTreeMap::new();
-        let mut labels = Vec::new();
-        for (at, row) in rows.iter().enumerate() {
-            if at % LABELS_PER_LOOK == 0 {
-                budget.look().await?;
-            }
-            let Some((first_ns, last_ns)) = file.bounds(row.0) else { continue };
-            if first_ns > to_ns || last_ns < from_ns {
-                continue;
-            }
-
-            if let ObjectUse::Only(is_wanted) = budget.objects {
-                file.labels_of(row.0, &mut labels).map_err(|_| FetchError::Undecodable)?;
-                if !is_wanted(&labels) {
-                    continue;
-                }
-            }
-            let end_ns = search.cutoffs.map_or(0, |_| block_of(last_ns.min(to_ns)).1);
-            by_last_block.entry(end_ns).or_default().push(row);
-        }
-
-        let mut kept = Postings::default();
-        for (end_ns, rows) in by_last_block {
-            let mut rows: Postings = rows.into_iter().collect();
-            if let Some(cutoffs) = search.cutoffs {
-                rows = rows.and_not(&cutoffs.expired_rows(file.labels(), &rows, end_ns)?);
-            }
-            kept = kept.or(&rows);
-        }
-        Ok(kept)
     }
 
     /// Opens a block file; `None` if it has expired since the query started, or if the core that

@@ -67,6 +67,8 @@ pub struct FlushOptions {
     pub look_every: Duration,
     /// Number of files at which a block is compacted even though it still receives samples.
     pub files_per_block_max: usize,
+    /// The longest period into which old blocks are merged on the disk; zero for none.
+    pub period_max: m3_metric::Span,
     /// Number of tombstones in a namespace at which deleted samples are purged from disk.
     pub tombstones_max: usize,
     /// Minimum number of series without samples that makes an eviction worthwhile.

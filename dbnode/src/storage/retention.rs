@@ -8,12 +8,12 @@ use super::files::BlockFiles;
 use super::state::CoreState;
 use crate::catalog::aggregated_until_ms;
 use crate::snapshots;
-use m3_bucket::plan::PERIOD_MAX;
 use m3_io::budget::Share;
 use m3_io::file::{self, DiskSpace};
 use m3_io::{boxed, time};
 use m3_metric::{NamespaceId, Timestamp};
 use m3_shard::block::{self, BlockName};
+use m3_shard::periods::PERIOD_MAX;
 use m3_shard::register::NamespaceFile;
 use m3_shard::volumes::{HiddenFiles, VolumeFile};
 use std::cell::{Cell, RefCell};
@@ -249,8 +249,8 @@ impl Retention {
     }
 
     /// The instant before which samples are permanently deleted, or about to be. It is the start of
-    /// a block, because searches list the series of a block until all of it has expired. With a
-    /// bucket it is two periods earlier, since an object keeps its samples until its last one goes.
+    /// a block, because searches list the series of a block until all of it has expired. It is a
+    /// period earlier, since a file keeps its samples until its last one goes, and two with a bucket.
     #[must_use]
     pub fn gone_before(&self, namespace: NamespaceId) -> i64 {
         let store = self.state.store.borrow();
@@ -258,7 +258,7 @@ impl Retention {
         let kept_from = store.kept_from(time::wall_ns());
         let is_held = !self.state.shared.free_after.is_zero();
         let gone_ns = if is_held { store.extent().free_before().min(kept_from) } else { kept_from };
-        let periods_ns = self.state.objects.get().map_or(0, |_| 2 * PERIOD_MAX.0);
+        let periods_ns = PERIOD_MAX.0 * if self.state.objects.get().is_some() { 2 } else { 1 };
         store.block_bounds(gone_ns.saturating_sub(periods_ns)).0
     }
 

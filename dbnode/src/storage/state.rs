@@ -154,6 +154,14 @@ impl CoreState {
         (period.first_ns < cutoffs.latest()).then_some(cutoffs)
     }
 
+    /// The blocks of a file that spans `period`.
+    pub(super) fn blocks_of(&self, period: Period) -> Vec<Period> {
+        let store = self.store.borrow();
+        let Some(store) = store.namespace(period.namespace) else { return vec![period] };
+        let blocks = store.blocks_of((period.first_ns, period.last_ns));
+        blocks.map(|(first_ns, last_ns)| Period { first_ns, last_ns, ..period }).collect()
+    }
+
     /// The blocks that have had samples in memory since startup.
     pub(super) fn blocks_in_memory(&self) -> Vec<Period> {
         let store = self.store.borrow();

@@ -87,6 +87,12 @@ impl Transfers {
         ShardRange::of_core(self.state.core, self.state.shared.shards.core_count)
     }
 
+    /// The blocks of a group, which are several if its files are those of a period.
+    #[must_use]
+    pub fn blocks_of(&self, group: Period) -> Vec<Period> {
+        self.state.blocks_of(group)
+    }
+
     /// The blocks of which some samples may be in none of the core's files.
     pub fn unflushed_blocks(&self) -> Vec<Period> {
         let mut blocks = self.state.blocks_in_memory();

@@ -75,6 +75,7 @@ impl Core {
             changes: CoreCounters::new(shards.core_count),
             series_changes: Default::default(),
             corrupt_files: CoreCounters::new(shards.core_count),
+            periods: m3_dbnode::periods::PeriodMerges::new(shards.core_count, false, false),
         });
 
         let helper = |priority| Helper::start(0, priority).expect("a thread can be started");
@@ -90,6 +91,7 @@ impl Core {
             grown_log_bytes_max: u64::MAX,
             look_every: Duration::from_millis(10),
             files_per_block_max: 8,
+            period_max: m3_shard::periods::PERIOD_MAX,
             tombstones_max: 8,
             unused_series_min: u32::MAX,
         };

@@ -50,6 +50,8 @@ pub struct DeletedNamespace {
 pub enum NodeMessage {
     /// An admin request, to core 0, which keeps the KV.
     Admin(AdminRequest, ReplyTo<AdminReply>),
+    /// The first message to each core: the catalog, and the block files that the start has found.
+    Prepare(Arc<Catalog>, Arc<m3_shard::BlockListing>, ReplyTo<()>),
     /// Use this catalog of namespaces from now on. From core 0 to all.
     Catalog(Arc<Catalog>, ReplyTo<()>),
     /// Store metric metadata. To core 0.
@@ -212,6 +214,7 @@ impl NodeMessage {
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Admin(..) => "admin",
+            Self::Prepare(..) => "prepare",
             Self::Catalog(..) => "catalog",
             Self::Families(_) => "families",
             Self::Database(..) => "database",

@@ -157,6 +157,12 @@ impl Settings {
                 grown_log_bytes_max: log_bytes_max,
                 look_every: Duration::from_millis(100),
                 files_per_block_max: 8,
+                // With a bucket, the upload merges them.
+                period_max: m3_metric::Span::from_s(if config.bucket.url.is_empty() {
+                    config.period_max.as_secs() as i64
+                } else {
+                    0
+                }),
                 tombstones_max: 32,
                 unused_series_min: 10_000,
             },

@@ -112,7 +112,8 @@ impl DeletedSamples {
     }
 
     /// Whether a deletion may cover samples of series `row` in a range.
-    pub(crate) fn overlaps(&self, row: u32, (first_ns, last_ns): (i64, i64)) -> bool {
+    #[must_use]
+    pub fn overlaps(&self, row: u32, (first_ns, last_ns): (i64, i64)) -> bool {
         let parts = self.parts.iter().map(|(rows, range_ns)| (rows, *range_ns));
         let by_stamps = self.by_stamps.iter().map(|(rows, of)| (rows, (of.from_ns, of.to_ns)));
         parts.chain(by_stamps).any(|(rows, (from_ns, to_ns))| {

@@ -152,6 +152,12 @@ impl BlockFile {
         self.rows.place(row).map_or(0, |place| place.bytes.start)
     }
 
+    /// A number that series have in common only if their samples have the same times.
+    #[must_use]
+    pub fn timeline_of(&self, row: u32) -> Option<u32> {
+        self.rows.place(row).map(|place| place.timeline)
+    }
+
     /// The times of the first and the last sample of the series `row`; `None` if there is no such
     /// series.
     #[must_use]

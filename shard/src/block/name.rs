@@ -29,7 +29,7 @@ const STUB_MERGES: Range<u32> = 1_000_000_000..2_000_000_000;
 /// The identity of a block file within its namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlockName {
-    /// The first instant of the block, in nanoseconds since the epoch.
+    /// The first instant of the block, or of the first block of a period, in nanoseconds since the epoch.
     pub start_ns: i64,
     /// The last instant of the block.
     pub last_ns: i64,
@@ -146,6 +146,17 @@ impl BlockName {
     #[must_use]
     pub const fn overlaps(&self, from_ns: i64, to_ns: i64) -> bool {
         self.start_ns <= to_ns && self.last_ns >= from_ns
+    }
+
+    /// Whether both are local files, and this one has the time and some shards of `other`, as a
+    /// period has those of its blocks.
+    #[must_use]
+    pub fn encloses(&self, other: &Self) -> bool {
+        self.start_ns <= other.start_ns
+            && other.last_ns <= self.last_ns
+            && self.part.overlaps(other.part)
+            && !self.is_stub()
+            && !other.is_stub()
     }
 
     /// A number that differs between any two files of a node. Every page's checksum covers it, so a

@@ -41,7 +41,7 @@ async fn start(dir: &Path, last_epoch: u32) -> RefCell<CoreStore> {
     let options = StoreOptions { retention: Span::from_s(48 * 3600), block, window: None };
     let mut store = CoreStore::new(CoreId(0), SHARDS, dir.to_owned());
     store.set_namespaces(&[(NAMESPACE, options)]);
-    assert_eq!(store.find_volumes().await.unwrap(), last_epoch);
+    assert_eq!(find_volumes(&mut store).await, last_epoch);
     RefCell::new(store)
 }
 
@@ -201,6 +201,11 @@ async fn read_by(
         .await
         .unwrap();
     with(store, |store| decode(store, &selection, &loaded, range_ns))
+}
+
+async fn find_volumes(store: &mut CoreStore) -> u32 {
+    let listing = crate::BlockListing::read(store.blocks_dir(), &[NAMESPACE]).await.unwrap();
+    store.find_volumes(&listing).await.unwrap()
 }
 
 fn with<T>(store: &RefCell<CoreStore>, work: impl FnOnce(&mut NamespaceStore) -> T) -> T {

@@ -21,6 +21,9 @@ use crate::series::State;
 use crate::stamps::{Stamp, Stamps};
 use std::ops::Range;
 
+/// The most blocks that are merged into one file: 14 days of one hour each.
+pub const BLOCKS_PER_FILE_MAX: i64 = 336;
+
 /// Frozen samples of some series, copied out of the store, so that another thread can work on them.
 #[derive(Debug, Default)]
 pub struct FrozenBatch {
@@ -182,6 +185,23 @@ impl NamespaceStore {
     #[must_use]
     pub fn block_bounds(&self, ts_ns: i64) -> (i64, i64) {
         self.blocks.bounds(ts_ns)
+    }
+
+    /// The blocks of a file with this first and last instant. A file of another block size is one.
+    pub fn blocks_of(&self, span_ns: (i64, i64)) -> impl Iterator<Item = (i64, i64)> {
+        let count = self.block_count(span_ns);
+        let first = if count == 1 { span_ns } else { self.block_bounds(span_ns.0) };
+        let next = |block: &(i64, i64)| block.1.checked_add(1).map(|ns| self.block_bounds(ns));
+        std::iter::successors(Some(first), next).take(count as usize)
+    }
+
+    /// The number of [`Self::blocks_of`].
+    pub(super) fn block_count(&self, (first_ns, last_ns): (i64, i64)) -> i32 {
+        let count = self.blocks.number_of(last_ns) - self.blocks.number_of(first_ns) + 1;
+        let is_period = (2..=BLOCKS_PER_FILE_MAX).contains(&i64::from(count))
+            && self.block_bounds(first_ns).0 == first_ns
+            && self.block_bounds(last_ns).1 == last_ns;
+        if is_period { count } else { 1 }
     }
 
     /// The blocks by which the samples are divided into files.

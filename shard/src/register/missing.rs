@@ -9,6 +9,7 @@ use super::{LogId, NamespaceFile, NeededSegments, RegisterOwner, read_all};
 use crate::block::{self, BlockName};
 use crate::commitlog::segment::Listing;
 use crate::owner::ShardRange;
+use crate::periods::PERIOD_MAX;
 use crate::volumes::BLOCKS_DIR;
 use m3_io::file;
 use m3_io::{CoreId, boxed};
@@ -17,6 +18,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 /// The file in a data directory that has the last time at which a start found commit logs missing.
@@ -181,14 +183,18 @@ impl Checker<'_> {
         step.change.gone.iter().all(|source| self.has(source, history, at))
     }
 
-    /// The files of the same block and the same shards that no register names.
-    fn others(&self, (namespace, name): &NamespaceFile) -> impl Iterator<Item = BlockName> {
-        let first = (*namespace, BlockName { part: ShardRange { number: 0, of: 0 }, ..*name });
-        let same_block = self.found.files.range(first..);
-        let same_block = same_block.take_while(move |(other, found)| {
-            (*other, found.start_ns, found.last_ns) == (*namespace, name.start_ns, name.last_ns)
+    /// The files of the same shards that no register names, and that begin in `starts_ns`.
+    fn others(
+        &self,
+        (namespace, name): &NamespaceFile,
+        starts_ns: RangeInclusive<i64>,
+    ) -> impl Iterator<Item = BlockName> {
+        let first = BlockName { start_ns: *starts_ns.start(), last_ns: i64::MIN, ..*name };
+        let near = self.found.files.range((*namespace, first)..);
+        let near = near.take_while(move |(other, found)| {
+            other == namespace && starts_ns.contains(&found.start_ns)
         });
-        let others = same_block.filter(move |file| !self.named.contains(file));
+        let others = near.filter(move |file| !self.named.contains(file));
         others.map(|(_, found)| *found).filter(move |found| found.part == name.part)
     }
 
@@ -201,7 +207,9 @@ impl Checker<'_> {
                 && place(&other) >= place(&file.1)
                 && (place(&other) > place(&file.1) || other.volume.merges > file.1.volume.merges)
         };
-        self.others(file).any(is_later)
+        let start_ns = file.1.start_ns;
+        let mut others = self.others(file, start_ns.saturating_sub(PERIOD_MAX.0)..=start_ns);
+        others.any(|other| other.last_ns >= file.1.last_ns && is_later(other))
     }
 
     /// Whether the newest input of a compacted file exists.
@@ -211,7 +219,8 @@ impl Checker<'_> {
             (other.volume.epoch, other.volume.number) == (volume.epoch, volume.number)
                 && other.volume.merges < volume.merges
         };
-        self.others(file).any(is_source)
+        let mut others = self.others(file, file.1.start_ns..=file.1.last_ns);
+        others.any(|other| other.last_ns <= file.1.last_ns && is_source(other))
     }
 
     /// Whether the logs that held the samples of a flush exist.

@@ -16,6 +16,7 @@ use m3_shard::volumes::BLOCKS_DIR;
 use m3_shard::{ShardRange, StoreOptions};
 use m3_state::message::NodeMessage;
 use m3_state::settings::FLUSH_DISK_PART;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -133,6 +134,11 @@ impl SizeRetention {
             };
             usage.is_waiting |= is_downsampled && downsampled_ns < kept_ns;
             usage.namespaces.push(namespace);
+        }
+
+        if shared.settings.flush.period_max.0 > 0 {
+            let periods = &shared.storage.periods;
+            usage.merge_bytes = periods.room_within(limit_bytes, usage.compacted_bytes());
         }
 
         let cache_dir = data_dir.join(m3_bucket::CACHE_DIR);
@@ -253,15 +259,24 @@ fn entries_of(dir: &Path) -> io::Result<Vec<DirEntry>> {
 /// Lists the directory of a namespace during the run `epoch`. Blocks.
 fn files_in(dir: &Path, epoch: u32) -> io::Result<Files> {
     let mut files = Files::default();
+    let mut by_part: BTreeMap<ShardRange, Vec<(BlockName, DirEntry)>> = BTreeMap::new();
     for entry in entries_of(dir)? {
-        let Some(name) = BlockName::parse(&entry.name) else {
-            if BlockName::parse_unfinished(&entry.name).is_none() {
-                files.other_bytes += entry.len;
-            }
-            continue;
-        };
+        if let Some(name) = BlockName::parse(&entry.name) {
+            by_part.entry(name.part).or_default().push((name, entry));
+        } else if BlockName::parse_unfinished(&entry.name).is_none() {
+            files.other_bytes += entry.len;
+        }
+    }
 
-        let block = (name.last_ns, name.start_ns);
+    // A period comes before its late files, which are freed with it.
+    by_part
+        .values_mut()
+        .for_each(|all| all.sort_by_key(|(of, _)| (of.start_ns, Reverse(of.last_ns))));
+    let mut period: Option<BlockName> = None;
+    for (name, entry) in by_part.into_values().flatten() {
+        let enclosing = period.filter(|period| period.part == name.part && period.encloses(&name));
+        let freed_with = *period.insert(enclosing.unwrap_or(name));
+        let block = (freed_with.last_ns, freed_with.start_ns);
         *files.blocks.entry(block).or_default() += entry.len;
         if entry.links > 1 {
             *files.linked.entry(block).or_default() += entry.len;

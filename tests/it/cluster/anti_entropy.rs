@@ -6,6 +6,7 @@ use super::machines::{TestCluster, prepare};
 use crate::harness::{
     HOUR_MS, PATIENCE, Random, now_ms, numbered_body, parse_exposition, setting, until, wait_until,
 };
+use m3_shard::block::BlockName;
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::path::PathBuf;
@@ -23,13 +24,17 @@ struct Replicas {
     hour_ms: i64,
 }
 
+fn config(repair: &str, period_max: &str) -> String {
+    format!(
+        "db: {{client: {{writeTimeout: 1s}}, repair: {repair}}}\ncommitlog: {{flushBytes: 64KiB}}\n\
+         blocks: {{periodMax: {period_max}}}"
+    )
+}
+
 impl Replicas {
     fn start(repair: &str) -> Option<Self> {
         let (etcd, specs) = prepare()?;
-        let more = format!(
-            "db: {{client: {{writeTimeout: 1s}}, repair: {repair}}}\ncommitlog: {{flushBytes: 64KiB}}"
-        );
-        specs.iter().for_each(|spec| spec.configure(&more));
+        specs.iter().for_each(|spec| spec.configure(&config(repair, "0s")));
         let retention = json!({ "retentionPeriodDuration": "96h", "blockSizeDuration": "1h" });
         let three = TestCluster::start_with_retention(etcd, specs, 16, &retention);
         Some(Self { three, hour_ms: now_ms() / HOUR_MS * HOUR_MS })
@@ -302,4 +307,43 @@ fn a_deletion_makes_repair_read_only_the_blocks_with_a_match() {
     assert_eq!(read_blocks(&replicas), [0; 0]);
     delete(&replicas, "gone");
     assert_eq!(read_blocks(&replicas), [3]);
+}
+
+#[test]
+#[ignore = "system"]
+fn replicas_with_different_periods_agree_and_one_that_lost_its_disk_copies_their_files() {
+    const REPAIR: &str = "{enabled: true, checkInterval: 1s}";
+    let Some(mut replicas) = Replicas::start(REPAIR) else { return };
+    (12..22).for_each(|hours| replicas.write("kept", replicas.block_ms(hours)));
+    replicas.flush();
+
+    for (at, period_max) in [(0, "9h"), (1, "3h")] {
+        replicas.three.specs[at].configure(&config(REPAIR, period_max));
+        replicas.three.restart(&[at]);
+        replicas.three.wait_until_ready(at);
+    }
+    let hours_max = |replicas: &Replicas, at| {
+        let files = replicas.files(at, "blocks/00000000", ".block");
+        let names = files.iter().filter_map(|path| BlockName::parse(path.file_name()?.to_str()?));
+        names.map(|name| (name.last_ns - name.start_ns + 1) / 1_000_000 / HOUR_MS).max()
+    };
+    wait_until("they have merged", || {
+        hours_max(&replicas, 0) > Some(3) && hours_max(&replicas, 1) == Some(3)
+    });
+    assert_eq!(hours_max(&replicas, 2), Some(1));
+
+    // A late file lies within a period.
+    replicas.write("kept", replicas.block_ms(15) + 1000);
+    replicas.flush();
+    let before = replicas.wait_until_equal();
+
+    replicas.three.kill(2);
+    replicas.three.specs[2].wipe();
+    replicas.three.revive(2);
+    replicas.three.wait_until_ready(2);
+    assert_eq!(replicas.wait_until_equal(), before);
+    assert!(hours_max(&replicas, 2) >= Some(3), "it has copied samples instead of files");
+
+    replicas.three.kill(0);
+    assert_eq!(until("the others read it", PATIENCE, || replicas.count(2)), 11.0 * WRITTEN);
 }

@@ -264,8 +264,8 @@ fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     let later = crate::harness::numbered_body("later", 1, &[(now_ms(), 1.0)]);
     again.client.send("POST", "/api/v1/write", &crate::harness::REMOTE_WRITE, &later).expect(204);
     stop(&again);
-    fs::remove_dir_all(tsdb.join("wal")).unwrap();
-    fs::rename(again.dir.path().join("tsdb/wal"), tsdb.join("wal")).unwrap();
+    fs::remove_file(tsdb.join("wal/00000000")).unwrap();
+    fs::rename(again.dir.path().join("tsdb/wal/00000000"), tsdb.join("wal/00000001")).unwrap();
 
     // Prometheus skips such a block too.
     let corrupt = tsdb.join("01ARZ3NDEKTSV4RRFFQ69G5FAV");

@@ -9,6 +9,7 @@ use crate::ledger::{Ledger, SampleKey};
 use crate::{Event, Report, now_ms, seconds};
 use m3_formats::remote_read::{Query, decode_response, encode_request};
 use m3_formats::remote_write::WriteRequestWriter;
+use m3_io::sim::EPOCH_NS;
 use m3_io::sim::{Rng, World};
 use m3_io::time;
 use m3_metric::labels::iter_canonical;
@@ -55,6 +56,11 @@ const EDGE_QUERIES: [&str; 6] = [
     "query_range?query=simulated&start=9223372036854775807&end=-Inf&step=NaN",
     "series?match[]=simulated&start=-292273086-05-16T16:47:06Z&end=9223372036854775807",
 ];
+/// Times before the start of a run, in consecutive blocks of two hours, which are
+/// merged into periods.
+const HISTORY_AGES_MS: [i64; 2] = [23 * 3_600_000, 21 * 3_600_000];
+/// How far reads reach back.
+const READ_BACK_MS: i64 = 30 * 3_600_000;
 /// Milliseconds that the created namespaces keep samples.
 const OLD_MS: i64 = 48 * 3_600_000;
 /// The longest time that a write takes. On a full disk it is rejected; it does not wait for space.
@@ -64,7 +70,9 @@ const SNAPSHOTS: u32 = 400;
 /// The headers that select the second namespace.
 const POLICY: [(&str, &str); 2] =
     [("M3-Metrics-Type", "aggregated"), ("M3-Storage-Policy", "1m:48h")];
-const CREATE_RAW: &str = r#"{"type":"local","namespaceName":"raw","retentionTime":"48h"}"#;
+const CREATE_RAW: &str = r#"{"name":"raw","options":{"coldWritesEnabled":true,
+    "retentionOptions":{"retentionPeriodDuration":"48h","blockSizeDuration":"2h",
+        "bufferFutureDuration":"2m","bufferPastDuration":"10m"}}}"#;
 const CREATE_AGG: &str = r#"{"name":"agg","options":{"bootstrapEnabled":true,"flushEnabled":true,
     "writesToCommitLog":true,"cleanupEnabled":true,"snapshotEnabled":true,
     "retentionOptions":{"retentionPeriodDuration":"48h","blockSizeDuration":"2h",
@@ -308,7 +316,7 @@ pub(crate) async fn read_namespace(
     }
 
     let now = now_ms();
-    let query = Query { start_ms: now - 3_600_000, end_ms: now + 3_600_000, matchers };
+    let query = Query { start_ms: now - READ_BACK_MS, end_ms: now + 3_600_000, matchers };
     let mut headers =
         vec![("Content-Encoding", "snappy"), ("Content-Type", "application/x-protobuf")];
     if namespace == Namespace::Agg {
@@ -444,6 +452,10 @@ fn request(
         let ms = match actor.rng.below(20) {
             // One of the last few, some of which were written.
             0..2 => *newest - actor.rng.below(30) as i64,
+            2 if namespace == Namespace::Raw && actor.rng.chance(100) => {
+                let age_ms = HISTORY_AGES_MS[actor.rng.index(HISTORY_AGES_MS.len())];
+                EPOCH_NS / 1_000_000 - age_ms
+            }
             2 => *newest - actor.rng.below(300_000) as i64,
             _ => {
                 *newest += actor.rng.between(1, 20) as i64;
@@ -648,8 +660,7 @@ async fn administer(mut actor: Actor) {
     while !actor.is_last() {
         actor.pause(400).await;
         if !is_raw_created && actor.rng.chance(300) {
-            let response =
-                actor.client.post("/api/v1/database/create", CREATE_RAW.as_bytes()).await;
+            let response = actor.client.post(NAMESPACE, CREATE_RAW.as_bytes()).await;
             is_raw_created = matches!(response, Ok(Response { status: 200 | 409, .. }));
             actor.state.borrow_mut().counts.note(Event::NamespaceCreated, is_raw_created.into());
         } else if actor.state.borrow().is_agg_there {

@@ -29,6 +29,7 @@ use m3_config::Config;
 use m3_io::descriptors::DescriptorShares;
 use m3_io::sim::{Crash, Direct, End, Faults, NodeEnded, Rng, World};
 use m3_io::time;
+use m3_shard::block::BlockName;
 use m3_state::settings::Settings;
 use m3ring::node::{self, NodeError};
 pub use report::{Event, Report};
@@ -214,7 +215,10 @@ impl NodeRunner {
 
         self.last();
         while self.open_snapshot() {}
-        self.report.note(Event::BlockFile, block_files());
+        let files = block_files();
+        let is_period = |name: &&BlockName| name.last_ns - name.start_ns + 1 == PERIOD.0;
+        self.report.note(Event::BlockFile, files.len() as u64);
+        self.report.note(Event::PeriodFile, files.iter().filter(is_period).count() as u64);
         self.clients.add_counts(&mut self.report);
         Report { trace: self.world.trace(), polls: self.world.polls(), ..self.report }
     }
@@ -395,16 +399,19 @@ impl NodeRunner {
     }
 }
 
-/// The number of block files on the disk. Checks that none of them is the marker of a missing file,
+/// The period of a namespace that keeps blocks of two hours for two days.
+const PERIOD: m3_metric::Span = m3_metric::Span::from_s(4 * 3600);
+
+/// The block files on the disk. Checks that none of them is the marker of a missing file,
 /// because nobody has removed any.
-fn block_files() -> u64 {
+fn block_files() -> Vec<BlockName> {
     let list = |dir: &Path| m3_io::blocking::list_dir(dir).unwrap_or_default();
     let blocks = Path::new("/data/blocks");
     let files = list(blocks).into_iter().flat_map(|entry| list(&blocks.join(&entry.name)));
     let files: Vec<_> = files.collect();
     let mark = files.iter().find(|file| file.len == 0 && file.name.ends_with(".damaged"));
     assert!(mark.is_none(), "a start missed a file that was not needed: {mark:?}");
-    files.len() as u64
+    files.iter().filter_map(|file| BlockName::parse(&file.name)).collect()
 }
 
 /// Settings of a node with small segments, so that new ones begin often.

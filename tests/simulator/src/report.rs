@@ -87,6 +87,7 @@ pub enum Event {
     LateRequest,
     BucketOutage,
     BlockFile,
+    PeriodFile,
     Start,
     Kill,
     PowerCut,

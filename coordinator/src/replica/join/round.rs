@@ -85,7 +85,12 @@ impl Replica {
         self.pull_backlog(source, &backlog, Blocks::All).await?;
 
         // After the pull, whose reads may have found the corruption.
-        if !self.call(source, ListBlocks { with_hidden: true }).await?.corrupt.is_empty() {
+        if !self
+            .call(source, ListBlocks { with_hidden: true, divides_periods: true })
+            .await?
+            .corrupt
+            .is_empty()
+        {
             return Err(ReplicaError::Corrupt { node: Arc::clone(&source.node.id) });
         }
         Ok(end)

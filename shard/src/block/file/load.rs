@@ -1,6 +1,6 @@
 //! Reads the samples of selected series. Nearby ranges are joined, and all are read at once.
 //!
-//! A column in an object has up to 14 days. If a query needs a small part of it, the head of the
+//! A column of a period has up to 14 days. If a query needs a small part of it, the head of the
 //! column is read first, and then only the pages with those samples.
 
 use super::BlockFile;
@@ -23,6 +23,8 @@ const OBJECT_GAP_BYTES: u64 = PAGE_BYTES as u64;
 const SPANS_BYTES_MAX: u64 = 16 << 20;
 /// An excerpt takes a second read, so it has to save so many bytes.
 const EXCERPT_GAIN_BYTES_MIN: u64 = 12 << 10;
+/// The columns of a local file with a day of samples or less are read whole.
+const EXCERPTED_SPAN_NS_MIN: u64 = 24 * 3600 * 1_000_000_000;
 
 /// Where the samples of some series are.
 struct Wanted {
@@ -96,7 +98,10 @@ impl BlockFile {
         range_ns: (i64, i64),
     ) -> Result<LoadedRows, BlockError> {
         let mut wanted = self.locate(rows, range_ns)?;
-        let takes_excerpts = self.stub.is_some() && matches!(access, Access::Query(_));
+        let takes_excerpts = match self.stub {
+            Some(_) => matches!(access, Access::Query(_)),
+            None => self.summary.last_ns.abs_diff(self.summary.first_ns) > EXCERPTED_SPAN_NS_MIN,
+        };
         let heads = if takes_excerpts { self.keep_heads(&mut wanted, range_ns) } else { vec![] };
         let pieces = self.read_pieces(access, &wanted.ranges).await?;
 

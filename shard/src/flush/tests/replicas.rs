@@ -144,8 +144,7 @@ impl Replica {
         assert!(replay(&options, &listing, &store).await.unwrap().corruption.is_empty());
 
         let mut store = store.into_inner();
-        let volume =
-            Volume { epoch: store.find_volumes().await.unwrap() + 1, number: 0, merges: 0 };
+        let volume = Volume { epoch: find_volumes(&mut store).await + 1, number: 0, merges: 0 };
 
         let log = CommitLog::new(Options {
             dir: logs,

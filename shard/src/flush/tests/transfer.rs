@@ -92,7 +92,7 @@ fn some_shards_of_any_placement_arrive_and_every_core_finds_them() {
             let core = CoreId(shards.core_count - 1);
             let mut other = CoreStore::new(core, shards, there.path().to_owned());
             other.set_namespaces(&[(NAMESPACE, with(&store, |of| *of.options()))]);
-            assert_eq!(other.find_volumes().await.unwrap(), VOLUME.epoch);
+            assert_eq!(find_volumes(&mut other).await, VOLUME.epoch);
 
             let other = RefCell::new(other);
             assert_eq!(read(&other, &Matchers::compile(&[]).unwrap(), EVER).await, moved);

@@ -1,6 +1,6 @@
 //! Searches that the ledger validates, and deletions that leave a series without samples.
 
-use super::{Actor, Namespace, SERIES_MAX, delete_range};
+use super::{Actor, Namespace, READ_BACK_MS, SERIES_MAX, delete_range};
 use crate::{Event, now_ms, seconds};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ pub(super) async fn search(actor: &mut Actor, namespace: Namespace, writer: Opti
         return true;
     }
     let before = actor.state.borrow_mut().ledger(namespace).before();
-    let [start, end] = [now_ms() - 3_600_000, now_ms() + 3_600_000].map(seconds);
+    let [start, end] = [now_ms() - READ_BACK_MS, now_ms() + 3_600_000].map(seconds);
     let endpoint = match writer {
         Some(writer) => format!("label/number/values?match[]=simulated{{writer=\"{writer}\"}}"),
         None => "series?match[]=simulated".to_owned(),

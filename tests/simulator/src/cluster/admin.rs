@@ -5,7 +5,6 @@
 
 use super::etcd::Behavior;
 use super::machine::{Machine, NAMESPACE, NODE_PORT, name_of};
-use super::plan::Moves;
 use super::{Event, Simulation, until};
 use serde_json::{Value, json};
 use std::rc::Rc;
@@ -24,9 +23,9 @@ pub(super) async fn create(sim: &Simulation) {
         // An attempt without a response may have done it.
         let known = node.get(NAMESPACES).await?;
         if known["registry"]["namespaces"][NAMESPACE].is_null() {
-            match sim.plan.moves {
-                Moves::None => create_database(sim, node).await?,
-                _ => create_with_cold_writes(sim, node).await?,
+            match sim.plan.accepts_old_samples() {
+                false => create_database(sim, node).await?,
+                true => create_with_cold_writes(sim, node).await?,
             }
         }
         Ok(())

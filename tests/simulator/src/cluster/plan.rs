@@ -535,6 +535,11 @@ impl Plan {
         node.0 > self.nodes
     }
 
+    /// Whether the namespace has cold writes.
+    pub(super) fn accepts_old_samples(&self) -> bool {
+        self.moves != Moves::None || self.has_corrections && !self.has_windows
+    }
+
     pub(super) fn node_hosts(&self) -> impl Iterator<Item = HostId> + use<> {
         (1..=self.nodes + self.aggregators()).map(HostId)
     }

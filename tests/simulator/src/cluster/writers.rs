@@ -2,7 +2,6 @@
 
 use super::ledger::{Ledger, SampleRange};
 use super::machine::Machine;
-use super::plan::Moves;
 use super::readers::{self, Level};
 use super::{EPOCH_MS, Event, Simulation, now_ms, seconds, until};
 use crate::client::{Client, NoResponse, Response};
@@ -25,9 +24,10 @@ const SERIES_AT_ONCE: u64 = 4;
 pub(super) const LATE_MS: i64 = EPOCH_MS - 400_000;
 /// Out-of-order samples have so few timestamps that they often correct each other.
 const LATE_TIMES: u64 = 3;
-/// The time of the first sample in runs that move shards, and of one in a later block. Queries that
-/// count samples do not reach back to them.
+/// The time of the first sample in runs with a history, of one in the next block, with which it is
+/// merged into a period, and of a later one. Queries that count samples do not reach back to them.
 pub(super) const OLDEST_MS: i64 = EPOCH_MS - 7 * 3_600_000;
+const OLDER_MS: i64 = EPOCH_MS - 5 * 3_600_000;
 const OLD_MS: i64 = EPOCH_MS - 3 * 3_600_000;
 
 type Samples = BTreeMap<SampleKey, u64>;
@@ -62,11 +62,11 @@ pub(super) async fn write(sim: Rc<Simulation>, node: Rc<Machine>) {
     }
 }
 
-/// Fills blocks that have ended, which move as files. With windows of seconds, a joiner would
+/// Fills blocks that have ended, which are merged and move as files. With windows of seconds, a joiner would
 /// recompute those of all the hours since.
 pub(super) async fn write_history(sim: &Simulation) {
-    if sim.plan.moves != Moves::None && !sim.plan.has_windows {
-        for ms in [OLDEST_MS, OLD_MS] {
+    if sim.plan.accepts_old_samples() && !sim.plan.has_windows {
+        for ms in [OLDEST_MS, OLDER_MS, OLD_MS] {
             let write = async || write_all_series(sim, sim.any_node(), ms).await;
             until("a new cluster takes no old samples", write).await;
         }

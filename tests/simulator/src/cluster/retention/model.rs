@@ -13,8 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(in crate::cluster) const HOUR_MS: i64 = 3_600_000;
 pub(super) const SERIES: u32 = 12;
-/// The ages of samples in hours. Each sample is alone in its window of an hour.
-pub(super) const AGES: [i64; 7] = [1, 5, 15, 16, 30, 40, 70];
+/// The ages of samples in hours. Each sample is alone in its window of an hour. The blocks of 13
+/// and 15 are merged into a period, and so are those of 30 and 32.
+pub(super) const AGES: [i64; 9] = [1, 5, 13, 15, 16, 30, 32, 40, 70];
 const NAMESPACE_HOURS: i64 = 48;
 const KEEP_HOURS: [i64; 3] = [10, 22, 90];
 /// The retention of the aggregated namespace.

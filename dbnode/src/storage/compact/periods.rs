@@ -1,0 +1,97 @@
+//! Merges the blocks of periods that have ended, so that a long range has few files
+//! (decision 0087).
+
+use super::{Compactor, DEFERRED_FOR};
+use crate::snapshots;
+use crate::storage::retention::wanted_bytes;
+use m3_io::{boxed, file, time};
+use m3_metric::{NamespaceId, Span, Timestamp};
+use m3_shard::periods::PeriodGrid;
+use m3_shard::volumes::{PeriodRules, VolumeFile, span_of};
+use m3_shard::{BLOCKS_PER_FILE_MAX, StoreOptions};
+use std::rc::Rc;
+
+/// A merge frees no input that a snapshot links. So with snapshots it leaves 1/N of the disk free.
+const SNAPSHOTS_FREE_PART: u64 = 4;
+
+impl Compactor {
+    /// Merges one period if that is due. Returns whether another one should be tried now.
+    #[boxed]
+    pub(super) async fn merge_period(&self, namespace: NamespaceId) -> bool {
+        if self.due_period(namespace).is_none() {
+            return false;
+        }
+        let Some(_turn) = self.state.shared.periods.take_turn() else { return false };
+
+        let begun = time::now();
+        let goes_on = {
+            let _lock = self.lock.acquire(1).await;
+            let Some(files) = self.due_period(namespace) else { return false };
+            if !self.has_space_for_period(&files).await {
+                tracing::warn!(
+                    namespace = namespace.0,
+                    retry_after_s = DEFERRED_FOR.as_secs(),
+                    "old blocks are not merged, since the disk has too little free space: long \
+                     queries stay slower"
+                );
+                self.periods_deferred_at.set(Some(time::now()));
+                return false;
+            }
+
+            let [from, to] = <[_; 2]>::from(span_of(&files)).map(|ns| Timestamp(ns).second());
+            tracing::debug!(namespace = namespace.0, files = files.len(), %from, %to, "merging a period");
+            self.compact_files(namespace, files).await
+        };
+
+        // Half of the time is left to flushes, deletions and queries.
+        time::sleep(time::now().since(begun)).await;
+        goes_on
+    }
+
+    fn due_period(&self, namespace: NamespaceId) -> Option<Vec<Rc<VolumeFile>>> {
+        let bytes_max = self.state.shared.periods.bytes_max();
+        let is_deferred = |at| time::now().since(at) < DEFERRED_FOR;
+        if bytes_max == 0
+            || self.periods_deferred_at.get().is_some_and(is_deferred)
+            || self.state.catalog.borrow().is_deleted(namespace)
+        {
+            return None;
+        }
+
+        let stores = self.state.store.borrow();
+        let store = stores.namespace(namespace)?;
+        let StoreOptions { block, retention, .. } = *store.options();
+        let longest = Span(block.0.saturating_mul(BLOCKS_PER_FILE_MAX));
+        let grid = PeriodGrid::new(block, retention, longest.min(self.flusher.options.period_max));
+        if !grid.joins_blocks() {
+            return None;
+        }
+
+        // The block after a period still brings late samples and downsampled windows for it.
+        let now_ns = time::wall_ns();
+        let ends_ns = (store.kept_from(now_ns), now_ns.saturating_sub(block.0));
+        let left_alone = self.left_alone(namespace);
+        let is_busy = |range: (i64, i64)| {
+            store.has_unflushed(range, self.flusher.is_writing())
+                || left_alone.iter().any(|other| other.0 <= range.1 && range.0 <= other.1)
+        };
+
+        let rules = PeriodRules { grid, bytes_max, ends_ns };
+        let files = store.volumes().period_to_merge(self.state.shared.shards, &rules, is_busy)?;
+        debug_assert!(span_of(&files).1 <= ends_ns.1, "the period has ended");
+        Some(files)
+    }
+
+    /// Whether disk space does not become short, also if other cores merge as much meanwhile.
+    async fn has_space_for_period(&self, files: &[Rc<VolumeFile>]) -> bool {
+        let shared = &self.state.shared;
+        let Ok(space) = file::disk_space(&shared.data_dir).await else { return true };
+        let has_snapshots =
+            snapshots::names(&shared.data_dir).await.is_ok_and(|names| !names.is_empty());
+
+        let for_snapshots = if has_snapshots { space.total / SNAPSHOTS_FREE_PART } else { 0 };
+        let kept = self.reserve_bytes().max(wanted_bytes(space)).max(for_snapshots);
+        let bytes: u64 = files.iter().map(|file| file.bytes).sum();
+        space.available >= kept + bytes * u64::from(shared.periods.running_max())
+    }
+}

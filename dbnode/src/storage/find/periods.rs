@@ -1,0 +1,135 @@
+//! Searches a file with several blocks as if each block had a file of its own.
+
+use super::{FileRows, FileSearch, LABELS_PER_LOOK, Purpose, Scanner, failed_load};
+use crate::error::FetchError;
+use crate::storage::budget::{ObjectUse, ReadBudget};
+use m3_index::Postings;
+use m3_metric::{SeriesOrdinal, Span};
+use m3_shard::runs::Runs;
+use std::collections::BTreeMap;
+
+/// Series whose samples are loaded at a time, to find out whether they have any.
+const PROBED_AT_ONCE: usize = 32;
+/// Most series have a sample in this time at the start of a range, which saves reading the rest.
+const FIRST_PROBE: Span = Span::from_s(3600);
+
+impl Scanner {
+    /// Those of the matches that reach into the blocks of the search, and that retention rules do
+    /// not hide in all of them.
+    pub(super) async fn in_blocks_of(
+        &self,
+        search: &FileSearch<'_>,
+        found: &FileRows,
+        budget: &mut ReadBudget<'_>,
+    ) -> Result<Postings, FetchError> {
+        let block_of = |ts_ns: i64| {
+            let bounds = self.state.with(search.namespace, |store| store.block_bounds(ts_ns));
+            bounds.unwrap_or((ts_ns, ts_ns))
+        };
+        let summary = found.file.summary();
+        let from_ns = search.range_ns.0.max(summary.first_ns);
+        let to_ns = block_of(search.range_ns.1.min(summary.last_ns)).1;
+
+        let start_of = |cutoff_ns: i64| block_of(cutoff_ns.max(from_ns)).0;
+        let by_start = match search.cutoffs.filter(|cutoffs| cutoffs.latest() > from_ns) {
+            Some(cutoffs) => cutoffs.rows_by(found.file.labels(), &found.rows, start_of)?,
+            None => BTreeMap::from([(start_of(from_ns), found.rows.clone())]),
+        };
+
+        let mut kept = Postings::default();
+        for (start_ns, rows) in by_start.into_iter().filter(|(start_ns, _)| *start_ns <= to_ns) {
+            let is_whole = start_ns <= summary.first_ns && summary.last_ns <= to_ns;
+            let range_ns = (start_ns, to_ns);
+            let rows = match is_whole {
+                true => rows,
+                false => reaching(found, &rows, range_ns, search.purpose, budget).await?,
+            };
+            kept = kept.or(&rows);
+        }
+
+        match budget.objects {
+            ObjectUse::Only(is_wanted) if found.file.stub().is_some() => {
+                accepted(found, &kept, is_wanted, budget).await
+            }
+            _ => Ok(kept),
+        }
+    }
+}
+
+/// Those of `rows` that have samples in a range.
+///
+/// The directory has only the first and the last sample of a series. If those enclose the range, a
+/// search for labels reads samples, unless they are in the bucket. One series stands for all that
+/// have the same times.
+async fn reaching(
+    found: &FileRows,
+    rows: &Postings,
+    (from_ns, to_ns): (i64, i64),
+    purpose: Purpose,
+    budget: &mut ReadBudget<'_>,
+) -> Result<Postings, FetchError> {
+    let FileRows { file, deleted, .. } = found;
+    let is_exact = purpose == Purpose::Labels && file.stub().is_none();
+    let mut kept = Vec::new();
+    let mut of_timeline = BTreeMap::new();
+    let mut in_doubt: BTreeMap<u32, Vec<SeriesOrdinal>> = BTreeMap::new();
+
+    for (at, row) in rows.iter().enumerate() {
+        if at % LABELS_PER_LOOK == 0 {
+            budget.look().await?;
+        }
+        let Some((first_ns, last_ns)) = file.bounds(row.0) else { continue };
+        if first_ns > to_ns || last_ns < from_ns {
+            continue;
+        }
+
+        if is_exact && deleted.overlaps(row.0, (from_ns, to_ns)) {
+            in_doubt.insert(row.0, vec![row]);
+        } else if is_exact && first_ns < from_ns && to_ns < last_ns {
+            let probed = *of_timeline.entry(file.timeline_of(row.0)).or_insert(row.0);
+            in_doubt.entry(probed).or_default().push(row);
+        } else {
+            kept.push(row);
+        }
+    }
+
+    let mut runs = Runs::default();
+    for until_ns in [from_ns.saturating_add(FIRST_PROBE.0).min(to_ns), to_ns] {
+        let probed: Vec<u32> = in_doubt.keys().copied().collect();
+        for some in probed.chunks(PROBED_AT_ONCE) {
+            let loaded = budget.wait(file.load(some, (from_ns, until_ns))).await?;
+            let loaded = loaded.map_err(|error| failed_load(&error))?.without(deleted);
+
+            for row in some {
+                runs.clear();
+                loaded.read(*row, &mut runs).map_err(|error| failed_load(&error))?;
+                if !runs.times().is_empty() {
+                    kept.extend(in_doubt.remove(row).unwrap_or_default());
+                }
+                budget.pause(runs.times().len()).await?;
+            }
+        }
+    }
+
+    kept.sort_unstable();
+    Ok(kept.into_iter().collect())
+}
+
+/// Those of `rows` whose labels are wanted.
+async fn accepted(
+    found: &FileRows,
+    rows: &Postings,
+    is_wanted: &dyn Fn(&[u8]) -> bool,
+    budget: &mut ReadBudget<'_>,
+) -> Result<Postings, FetchError> {
+    let mut kept = Vec::new();
+    let mut labels = Vec::new();
+    for (at, row) in rows.iter().enumerate() {
+        if at % LABELS_PER_LOOK == 0 {
+            budget.look().await?;
+        }
+        found.file.labels_of(row.0, &mut labels).map_err(|_| FetchError::Undecodable)?;
+        kept.extend(is_wanted(&labels).then_some(row));
+    }
+    Ok(kept.into_iter().collect())
+}

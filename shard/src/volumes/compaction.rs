@@ -1,0 +1,198 @@
+//! Chooses the files that are compacted: those of one block, or those of the blocks of a period.
+//!
+//! The output takes the place of its newest input in the write order. So on a standalone node,
+//! where the later file wins, no other file with the same times may lie between the inputs.
+
+use super::{VolumeFile, Volumes};
+use crate::block::BlockName;
+use crate::owner::ShardMap;
+use crate::periods::{Period, PeriodGrid};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Out-of-order files are compacted with older ones once they reach this fraction of their size.
+const LATE_PART: u64 = 8;
+
+/// The inputs of a compaction, the oldest first.
+type Files = Vec<Rc<VolumeFile>>;
+
+/// Which periods are merged.
+#[derive(Clone, Copy, Debug)]
+pub struct PeriodRules {
+    pub grid: PeriodGrid,
+    /// A period with more bytes on this core is halved.
+    pub bytes_max: u64,
+    /// Only files that end in this range are merged, and only periods that have ended by its end.
+    pub ends_ns: (i64, i64),
+}
+
+/// The first and the last instant of the blocks of some files.
+#[must_use]
+pub fn span_of(files: &[Rc<VolumeFile>]) -> Period {
+    let widen = |span: Period, file: &Rc<VolumeFile>| {
+        (span.0.min(file.name.start_ns), span.1.max(file.name.last_ns))
+    };
+    files.iter().fold((i64::MAX, i64::MIN), widen)
+}
+
+const fn is_within(name: &BlockName, (first_ns, last_ns): Period) -> bool {
+    first_ns <= name.start_ns && name.last_ns <= last_ns
+}
+
+/// Whether the other files are worth a rewrite of the largest one.
+fn has_enough_late(files: &[Rc<VolumeFile>]) -> bool {
+    let largest = files.iter().map(|file| file.bytes).max().unwrap_or_default();
+    let others = files.iter().map(|file| file.bytes).sum::<u64>() - largest;
+    others >= largest / LATE_PART
+}
+
+impl Volumes {
+    /// The files of one block that should be compacted, the oldest first; `None` if there is
+    /// nothing to do. `files_max` files are compacted whatever their sizes. `has_ended` tells
+    /// whether a block that ends at a time gets few further samples. Files in the ranges `pinned`
+    /// are left alone.
+    ///
+    /// A finished block becomes one file. While samples still arrive, a few files are cheaper than
+    /// rewriting old samples repeatedly. The same holds for out-of-order samples, until they are a
+    /// good part of the block.
+    #[must_use]
+    pub fn to_merge(
+        &self,
+        shards: ShardMap,
+        files_max: usize,
+        has_ended: impl Fn(i64) -> bool,
+        pinned: &[Period],
+    ) -> Option<Files> {
+        let due = self.due_for_merge(shards, files_max, has_ended, pinned);
+        due.into_iter().min_by_key(|files| Reverse(files.len()))
+    }
+
+    /// The files of each block that [`Self::to_merge`] chooses from.
+    #[must_use]
+    pub fn due_for_merge(
+        &self,
+        shards: ShardMap,
+        files_max: usize,
+        has_ended: impl Fn(i64) -> bool,
+        pinned: &[Period],
+    ) -> Vec<Files> {
+        let mut by_block: BTreeMap<Period, Files> = BTreeMap::new();
+        for file in self.own_files(shards) {
+            let block = (file.name.start_ns, file.name.last_ns);
+            by_block.entry(block).or_default().push(Rc::clone(file));
+        }
+
+        let is_due = |(block, files): &(&Period, &Files)| {
+            let (first_ns, last_ns) = **block;
+            let has_many = files.len() >= files_max.max(2);
+            (has_many || files.len() > 1 && has_ended(last_ns) && has_enough_late(files))
+                && pinned.iter().all(|range| range.1 < first_ns || last_ns < range.0)
+                && self.keeps_order(files)
+        };
+        by_block.iter().filter(is_due).map(|(_, files)| files.clone()).collect()
+    }
+
+    /// The files of consecutive blocks that should become one, of the newest period that has any.
+    /// `is_busy` tells whether a range has to be left alone.
+    ///
+    /// A file thus has samples in each of its blocks, and a block without any stays recognizable.
+    #[must_use]
+    pub fn period_to_merge(
+        &self,
+        shards: ShardMap,
+        rules: &PeriodRules,
+        is_busy: impl Fn(Period) -> bool,
+    ) -> Option<Files> {
+        let PeriodRules { grid, bytes_max, ends_ns } = *rules;
+        let own = self.own_files(shards).filter(|file| file.name.last_ns >= ends_ns.0);
+        let mut own: Vec<_> = own.collect();
+        own.sort_by_key(|file| file.name);
+
+        let within = |period: Period| {
+            let begin = own.partition_point(|file| file.name.start_ns < period.0);
+            let starting = own[begin..].iter().take_while(move |of| of.name.start_ns <= period.1);
+            starting.filter(move |file| is_within(&file.name, period)).copied()
+        };
+        let is_too_large = |period| within(period).map(|file| file.bytes).sum::<u64>() > bytes_max;
+
+        let mut done_from_ns = i64::MAX;
+        for at_ns in own.iter().rev().map(|file| file.name.start_ns) {
+            if at_ns >= done_from_ns {
+                continue;
+            }
+            let period = grid.shorten(grid.around(at_ns), at_ns, is_too_large);
+            done_from_ns = period.0;
+            if period.1 > ends_ns.1 {
+                continue;
+            }
+
+            let is_due = |files: &Files| {
+                is_worth_merging(files, grid)
+                    && !is_busy(span_of(files))
+                    && !self.awaits_samples(span_of(files))
+                    && self.keeps_order(files)
+            };
+            if let Some(files) = consecutive(within(period)).into_iter().find(is_due) {
+                return Some(files);
+            }
+        }
+        None
+    }
+
+    /// The local files that no other core reads, in write order.
+    fn own_files(&self, shards: ShardMap) -> impl Iterator<Item = &Rc<VolumeFile>> {
+        self.visible.iter().filter(move |of| !of.name.is_stub() && of.name.part.is_of(shards))
+    }
+
+    /// Whether further files of a range are about to be listed, or may come with a repair.
+    fn awaits_samples(&self, (first_ns, last_ns): Period) -> bool {
+        let mut names = self.recent.iter().map(|file| &file.name).chain(&self.corrupt);
+        names.any(|name| name.overlaps(first_ns, last_ns))
+    }
+
+    /// Whether the same samples win once `files` are merged. Other files may have their times: a
+    /// period, a stub, a block of another size, or one of a run with another number of cores.
+    fn keeps_order(&self, files: &[Rc<VolumeFile>]) -> bool {
+        let (first_ns, last_ns) = span_of(files);
+        let oldest = files[0].name.volume;
+        let newest = files[files.len() - 1].name.volume;
+        let is_between = |other: &Rc<VolumeFile>| {
+            let volume = other.name.volume;
+            // The stub of an upload replaces all older files, and must stay after their samples.
+            let is_passed = (volume.epoch, volume.number) <= (newest.epoch, newest.number);
+            other.name.overlaps(first_ns, last_ns)
+                && volume >= oldest
+                && (is_passed || other.name.is_stub())
+                && files.iter().all(|input| input.name != other.name)
+        };
+        self.is_replica() || !self.visible.iter().any(is_between)
+    }
+}
+
+/// Divides files, which are in the order of their names, wherever a block has none.
+fn consecutive<'a>(files: impl Iterator<Item = &'a Rc<VolumeFile>>) -> Vec<Files> {
+    let mut groups: Vec<Files> = Vec::new();
+    let mut last_ns = i64::MIN;
+    for file in files {
+        match groups.last_mut().filter(|_| file.name.start_ns <= last_ns.saturating_add(1)) {
+            Some(group) => group.push(Rc::clone(file)),
+            None => groups.push(vec![Rc::clone(file)]),
+        }
+        last_ns = last_ns.max(file.name.last_ns);
+    }
+
+    groups.iter_mut().for_each(|files| files.sort_by_key(|file| (file.name.volume, file.name)));
+    groups
+}
+
+/// Blocks are merged once, and again only for a good part of late samples. Inputs that a crash has
+/// left beside their output are the oldest files, and go at once.
+fn is_worth_merging(files: &[Rc<VolumeFile>], grid: PeriodGrid) -> bool {
+    let is_long = |(first_ns, last_ns): Period| last_ns.saturating_sub(first_ns) >= grid.block().0;
+    let is_merged = |file: &Rc<VolumeFile>| is_long((file.name.start_ns, file.name.last_ns));
+    files.len() > 1 && is_long(span_of(files)) && (!is_merged(&files[0]) || has_enough_late(files))
+}
+
+#[cfg(test)]
+mod tests;
