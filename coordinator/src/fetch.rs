@@ -42,6 +42,8 @@ pub(crate) struct ReadContext<'a> {
     /// The memory of the results.
     pub memory: Arc<QueryMemory>,
     pub is_traced: bool,
+    /// Whether the query has one step. No result of it is cached, so any replica may evaluate it.
+    pub is_instant: bool,
     /// How the fragments of a query are read.
     pub reads: Reads,
     /// For each fragment that was read, whether that happened as planned after all.
@@ -136,6 +138,7 @@ impl Fetcher {
             deadline,
             memory,
             is_traced: false,
+            is_instant: false,
             reads: Reads::default(),
             is_whole: RefCell::default(),
             is_serial: false,
@@ -198,6 +201,7 @@ impl Fetcher {
             shared: Arc::clone(&self.shared),
             cluster,
             layout: None,
+            small: None,
         }
     }
 

@@ -13,6 +13,7 @@ mod trace;
 use crate::CoordinatorError;
 use crate::compute::Cores;
 use crate::fetch::{Fetcher, ReadContext, ReadKind};
+use crate::read::small::SmallSelectors;
 use crate::read_permit::ReadPermit;
 use crate::remote::fan_out::SiteFanOut;
 use crate::remote::wire::{FragmentsRequest, FragmentsResponse};
@@ -66,13 +67,21 @@ pub struct QueryEngine {
     stats: Rc<RefCell<CallStats>>,
     /// The metrics that were read since core 0 last collected them.
     uses: RefCell<Uses>,
+    small: SmallSelectors,
 }
 
 impl QueryEngine {
     pub(crate) fn new(fetcher: Rc<Fetcher>, stats: Rc<RefCell<CallStats>>) -> Self {
         let node = Rc::clone(&fetcher.node);
         let shared = Arc::clone(&fetcher.shared);
-        Self { node, shared, fetcher, stats, uses: RefCell::default() }
+        Self {
+            node,
+            shared,
+            fetcher,
+            stats,
+            uses: RefCell::default(),
+            small: SmallSelectors::default(),
+        }
     }
 
     /// The metrics that were read since the last call.
@@ -178,6 +187,7 @@ impl QueryEngine {
         notes.limited.extend(range_max_ms.map(|_| Limited::Range));
         let mut context = self.fetcher.context(fetch, permit);
         context.is_traced = request.is_traced;
+        context.is_instant = request.step_ms.is_none();
         context.is_serial = strategy.is_serial;
         context.sources = sources;
         let _reserved = self.reserve_steps(&plan, &context)?;

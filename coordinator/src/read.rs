@@ -7,6 +7,7 @@
 
 pub(crate) mod merge;
 pub(crate) mod owners;
+pub(crate) mod small;
 
 use crate::CoordinatorError;
 use crate::cluster::Cluster;
@@ -30,6 +31,7 @@ use m3_io::time;
 use m3_io::{CoreId, Gone};
 use m3_metric::ShardSet;
 use m3_query::QueryError;
+use small::SmallRead;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -207,6 +209,8 @@ pub(crate) struct Reader {
     /// In a cluster: the layout that the read was planned with. All nodes that take part must have
     /// its epoch.
     pub layout: Option<Rc<Layout>>,
+    /// Set for an instant query that is expected to read few samples.
+    pub small: Option<Rc<SmallRead>>,
 }
 
 impl Reader {
@@ -217,6 +221,7 @@ impl Reader {
             shared: Arc::clone(&cluster.shared),
             cluster: Some(Rc::clone(cluster)),
             layout,
+            small: None,
         }
     }
 
@@ -352,7 +357,7 @@ impl Reader {
             }
 
             if !second.is_empty() || !other_side.is_empty() {
-                let digests = Self::read_digests(planned, second, &request, limits, &mut changes);
+                let digests = self.read_digests(planned, second, &request, limits, &mut changes);
                 let (mut series, to_merge) = digests.await?;
                 series.append(&mut other_side);
 
@@ -435,6 +440,7 @@ impl Reader {
     /// Returns the deletions of the second replicas that have no more samples than this one, and
     /// the other replicas. Adds the last changes that the former know.
     async fn read_digests<R: Sharded>(
+        &self,
         (cluster, layout): (&Cluster, &Layout),
         second: Vec<Arc<str>>,
         request: &R,
@@ -444,10 +450,19 @@ impl Reader {
         let mut series = Vec::new();
         let mut to_merge = BTreeSet::new();
         for node in second {
-            if let Some(periods) = request.digest_periods()
-                && !cluster.levels().always_merges
-                && let Some(digest) = cluster.has_all_of((layout, &node), &periods, limits).await?
-            {
+            let read = async |periods: &[Period]| {
+                cluster.has_all_of((layout, &node), periods, limits).await
+            };
+            let periods = request.digest_periods().filter(|_| !cluster.levels().always_merges);
+            let digest = match (periods, &self.small) {
+                (None, _) => None,
+                (Some(periods), None) => read(&periods).await?,
+                (Some(periods), Some(small)) => {
+                    Box::pin(small.digest(&node, periods, read)).await?
+                }
+            };
+
+            if let Some(digest) = digest {
                 changes.extend(digest.changes);
                 series.push(RawSeries { deletions: digest.deletions, ..RawSeries::default() });
             } else {

@@ -3,7 +3,7 @@
 //!
 //! The shard number picks the primary among the reachable replicas, sorted by id. So a query uses
 //! all nodes, and every coordinator picks the same ones, whose caches are warm. A shard stays on
-//! the coordinator's node only if that node can serve it by itself.
+//! the coordinator's node only if that node can serve it by itself, or if the read is small.
 //!
 //! [`read_plan_with`] replans some shards when a node fails, and avoids replicas that are up but
 //! impaired wherever the level leaves a choice.
@@ -80,6 +80,8 @@ pub struct PlanOptions<'a> {
     pub only: Option<&'a ShardSet>,
     /// Each shard gets the replicas with the lowest sum. `None` is zero for all.
     pub penalty: Option<Penalty<'a>>,
+    /// Whether the read gets as few parts as possible, with this node as their primary if it can be.
+    pub is_small: bool,
 }
 
 /// The primary's number first, then those of the seconds.
@@ -91,7 +93,7 @@ pub fn read_plan_with(
     level: ReadLevel,
     local: &str,
     is_up: &dyn Fn(&str) -> bool,
-    PlanOptions { only, penalty }: PlanOptions<'_>,
+    PlanOptions { only, penalty, is_small }: PlanOptions<'_>,
 ) -> Result<ReadPlan, ConsistencyError> {
     let nodes = topology.nodes();
     let up: Vec<bool> = nodes.iter().map(|node| is_up(&node.id)).collect();
@@ -121,7 +123,12 @@ pub fn read_plan_with(
             continue;
         }
 
-        let choices = choices(&reached, level.wanted(group.owners), local, penalty);
+        let mut choices = choices(&reached, level.wanted(group.owners), local, penalty);
+        if is_small {
+            choices.sort_by_key(|asked| asked.first() != local.as_ref());
+            choices.truncate(1);
+        }
+
         let is_met = count >= level.wanted(group.owners);
         for shard in wanted {
             not_met += u32::from(!is_met);

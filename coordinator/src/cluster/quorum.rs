@@ -296,7 +296,7 @@ impl Cluster {
     /// Whether enough replicas of every shard are usable for a read.
     pub fn check_read_quorum(&self) -> Result<(), CoordinatorError> {
         let layout = self.placed_layout_of(Side::Storage)?;
-        self.plan(&layout, self.levels.get().read, &BTreeSet::new(), None).map(drop)
+        self.plan(&layout, self.levels.get().read, &BTreeSet::new(), Default::default()).map(drop)
     }
 
     /// Whether this node's clock agrees with most others.

@@ -19,7 +19,6 @@ use m3_cluster::topology::{ConsistencyError, PlanOptions, ReadLevel, ReadPlan, r
 use m3_dbnode::error::FetchError;
 use m3_io::time::Monotonic;
 use m3_io::{Gone, time};
-use m3_metric::ShardSet;
 use m3_peer::To;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,17 +52,18 @@ impl Cluster {
         self.hedges.counts()
     }
 
-    /// Plans a read of all shards or `only` some, without the `failed` nodes.
+    /// Plans a read without the `failed` nodes.
     pub(crate) fn plan(
         &self,
         layout: &Layout,
         level: ReadLevel,
         failed: &BTreeSet<Arc<str>>,
-        only: Option<&ShardSet>,
+        options: PlanOptions<'_>,
     ) -> Result<ReadPlan, CoordinatorError> {
         let is_up =
             |node: &str| !failed.contains(node) && self.is_complete(node) && self.is_usable(node);
-        let plan = |is_read: &dyn Fn(&str) -> bool| self.plan_among(layout, level, is_read, only);
+        let plan =
+            |is_read: &dyn Fn(&str) -> bool| self.plan_among(layout, level, is_read, options);
 
         // A read of one replica avoids those that are catching up, if there is a choice.
         if matches!(level, ReadLevel::One | ReadLevel::None)
@@ -82,10 +82,10 @@ impl Cluster {
         layout: &Layout,
         level: ReadLevel,
         is_read: &dyn Fn(&str) -> bool,
-        only: Option<&ShardSet>,
+        options: PlanOptions<'_>,
     ) -> Result<ReadPlan, ConsistencyError> {
         self.shared.health.with_penalty(time::now(), |penalty| {
-            let options = PlanOptions { only, penalty };
+            let options = PlanOptions { penalty, ..options };
             read_plan_with(&layout.topology, level, &self.me.id, is_read, options)
         })
     }

@@ -9,6 +9,7 @@ use crate::message::windows::WindowsError;
 use crate::read::{Reader, Sharded};
 use crate::request::FetchOptions;
 use crate::rpc::ReadError;
+use m3_cluster::topology::PlanOptions;
 use m3_cluster::topology::ReadPart;
 use m3_dbnode::error::FetchError;
 use m3_dbnode::request::Request;
@@ -178,7 +179,8 @@ impl<'a> LeaderTurn<'a> {
             is_well && self.poll.may_read(node, until_ns)
         };
         let level = layout.window_level();
-        let plan = cluster.plan_among(&layout, level, &is_fit, Some(shards));
+        let options = PlanOptions { only: Some(shards), ..PlanOptions::default() };
+        let plan = cluster.plan_among(&layout, level, &is_fit, options);
         let plan = plan.map_err(|not_met| WindowsError::NoMajority {
             shards: not_met.shards,
             unusable: not_met.unreachable.join(", "),

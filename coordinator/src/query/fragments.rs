@@ -17,6 +17,7 @@ use m3_metric::fetch::{FetchStats, MetricStats};
 use m3_query::Reads;
 use m3_query::{Fragment, Partial};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// The fragments of one query that are in progress. Each takes turns and slots of links.
@@ -42,7 +43,12 @@ impl QueryEngine {
         let ReadContext { fetch, memory, .. } = context;
         let mut earlier_bytes = None;
 
-        let fetched = self.fetcher.reader(fetch).with_owners(fetch, async |owners| {
+        let mut reader = self.fetcher.reader(fetch);
+        if self.may_be_small(context) {
+            reader.small = self.small.read_of(fragments).map(Rc::new);
+        }
+
+        let fetched = reader.with_owners(fetch, async |owners| {
             // What was fetched before a node failed is gone.
             let earlier_bytes = *earlier_bytes.get_or_insert(memory.left_bytes());
             memory.free_left(memory.left_bytes().saturating_sub(earlier_bytes));
@@ -67,6 +73,10 @@ impl QueryEngine {
         let ((mut response, changes), unmet) = fetched.await?;
         response.notes.add_unmet(unmet);
         Ok((response, changes))
+    }
+
+    fn may_be_small(&self, context: &ReadContext<'_>) -> bool {
+        context.is_instant && self.fetcher.cluster.get().is_some()
     }
 
     /// The namespaces that serve each fragment.
@@ -144,6 +154,9 @@ impl QueryEngine {
                 add_stats(&mut stats, &mut metrics, response);
             }
 
+            if self.may_be_small(context) {
+                self.small.note(&fragments[at], responses.iter().map(|one| one.bytes).sum());
+            }
             if let Some(range_ms) = fragments[at].range_ms() {
                 let resolutions = responses.iter().flat_map(|response| &response.resolutions_ms);
                 warn_of_resolution(&mut notes, range_ms, resolutions.copied());

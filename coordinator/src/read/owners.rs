@@ -10,7 +10,7 @@ use crate::health::ReadFault;
 use crate::request::{FetchOptions, Limited, Notes};
 use crate::result_cache::Change;
 use crate::rpc::{Cause, ReadError, ReadRpc};
-use m3_cluster::topology::{ReadLevel, ReadPart};
+use m3_cluster::topology::{PlanOptions, ReadLevel, ReadPart};
 use m3_io::{Either, Gate, oneshot, race, spawn, time};
 use m3_metric::ShardSet;
 use std::cell::RefCell;
@@ -38,6 +38,10 @@ impl Notes {
 }
 
 impl Reader {
+    fn plan_options<'a>(&self, only: Option<&'a ShardSet>) -> PlanOptions<'a> {
+        PlanOptions { only, penalty: None, is_small: self.small.is_some() }
+    }
+
     /// As [`Self::with_owners_on`], with the storage nodes.
     pub(crate) fn with_owners<T>(
         self,
@@ -72,7 +76,7 @@ impl Reader {
 
         loop {
             let layout = cluster.placed_layout_of(side)?;
-            let plan = cluster.plan(&layout, level, &failed, None);
+            let plan = cluster.plan(&layout, level, &failed, self.plan_options(None));
             // A replica that rejected the read may be about to adopt the same settings or epoch.
             if !plan.as_ref().is_ok_and(|plan| plan.not_met == 0)
                 && (!failed.is_empty() || cluster.is_settling())
@@ -91,7 +95,8 @@ impl Reader {
 
             let unmet = (plan.not_met > 0).then_some(UnmetLevel { level, shards: plan.not_met });
             let epoch = layout.topology.epoch();
-            let reader = Self { layout: Some(layout), ..self.clone() };
+            let small = self.small.as_ref().map(|small| Rc::new(small.restarted()));
+            let reader = Self { layout: Some(layout), small, ..self.clone() };
             let parts = plan.parts.into();
             let namespaces = cluster.node.catalog().namespaces_digest;
 
@@ -219,7 +224,9 @@ impl Owners {
     /// Plans the read without the `slow` nodes; `None` if that would not meet its level.
     fn plan_without(&self, slow: &Nodes, only: Option<&ShardSet>) -> Option<Vec<ReadPart>> {
         let (cluster, layout) = self.reader.planned()?;
-        let plan = cluster.plan(layout, self.level, &(&self.failed | slow), only).ok()?;
+        let plan = cluster
+            .plan(layout, self.level, &(&self.failed | slow), self.reader.plan_options(only))
+            .ok()?;
         (plan.not_met == 0).then_some(plan.parts)
     }
 }
@@ -318,6 +325,10 @@ impl<R: Sharded> Hedged for ByShards<R> {
 
     fn note_slow(&self, slow: &Nodes) {
         self.owners.avoid(slow);
+    }
+
+    fn is_small(&self) -> bool {
+        self.owners.reader.small.is_some()
     }
 
     fn substitutes(&self, late: &[ReadPart], slow: &Nodes) -> Option<Vec<ReadPart>> {

@@ -218,6 +218,7 @@ messages! {
         metrics: Vec<String> = 7,
     }
 
+    #[derive(Clone)]
     JournalDigest {
         /// One list for each cursor.
         batches: Vec<Vec<BatchId>> = 1,

@@ -28,6 +28,20 @@ fn a_majority_read_uses_all_nodes_in_pairs() {
 }
 
 #[test]
+fn a_small_read_has_one_part_on_its_own_node_unless_that_is_impaired() {
+    let nodes_of = |local: &str, impaired: &str| {
+        let penalty = |_: &str, replica: &str| u32::from(replica == impaired);
+        let options = PlanOptions { only: None, penalty: Some(&penalty), is_small: true };
+        let plan = read_plan_with(&three_nodes(), ReadLevel::Majority, local, &|_| true, options);
+        let [part] = <[_; 1]>::try_from(plan.unwrap().parts).unwrap();
+        assert!(part.shards.is_all());
+        format!("{}{}", part.primary, part.second.concat())
+    };
+    assert_eq!(["a", "b", "c", "other"].map(|local| nodes_of(local, "")), ["ab", "bc", "ca", "ab"]);
+    assert_eq!(["a", "b"].map(|impaired| nodes_of("a", impaired)), ["bc", "ac"]);
+}
+
+#[test]
 fn single_replica_reads_stay_local() {
     for level in [ReadLevel::None, ReadLevel::One] {
         let plan = read_plan(&three_nodes(), level, "b", &|_| true).unwrap();
@@ -55,7 +69,7 @@ fn an_unreachable_node_is_planned_around() {
         ReadLevel::UnstrictMajority,
         "a",
         &|node| node != "b",
-        PlanOptions { only: Some(&lost.shards), penalty: None },
+        PlanOptions { only: Some(&lost.shards), ..PlanOptions::default() },
     );
     assert_eq!(shown(&again.unwrap()), ["a+c: [4, 10]", "c+a: [1, 7]"]);
 }
@@ -63,7 +77,7 @@ fn an_unreachable_node_is_planned_around() {
 #[test]
 fn a_replica_with_a_penalty_is_read_only_if_the_level_needs_it() {
     let plan = |level, down: &str, penalty: Penalty<'_>| {
-        let options = PlanOptions { only: None, penalty: Some(penalty) };
+        let options = PlanOptions { penalty: Some(penalty), ..PlanOptions::default() };
         let plan = read_plan_with(&three_nodes(), level, "c", &|id| id != down, options).unwrap();
         assert_eq!(plan.not_met, 0);
         Vec::from_iter(

@@ -64,6 +64,11 @@ pub(crate) trait Hedged {
 
     /// Notes that a hedge has won against these nodes.
     fn note_slow(&self, slow: &Nodes);
+
+    /// Whether it is known to be quick, so that a part can be late before another has finished.
+    fn is_small(&self) -> bool {
+        false
+    }
 }
 
 /// Results, each at the index of its part.
@@ -141,7 +146,8 @@ impl Hedges {
         patience_max: Duration,
     ) -> Result<Option<Hedge>, ReadError> {
         let begun = time::now();
-        let mut patience = patience_max;
+        let known = read.is_small().then(|| self.patience(Duration::ZERO));
+        let mut patience = known.unwrap_or(patience_max).min(patience_max);
         let mut was_late = false;
 
         while flight.is_open() {
