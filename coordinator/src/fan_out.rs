@@ -3,6 +3,8 @@
 //! In a cluster other nodes own data, too ([`crate::read`]). Each fans out to its own
 //! cores here.
 
+pub(crate) mod outbox;
+
 use crate::message::Message;
 use crate::result_cache::Change;
 use m3_dbnode::error::FetchError;
@@ -10,14 +12,15 @@ use m3_dbnode::query_memory::QueryMemory;
 use m3_dbnode::replica::Period;
 use m3_dbnode::replica_merge::SecondReplica;
 use m3_dbnode::request::{
-    CoreRequest, EvaluateFragment, FindExemplars, ReadRaw, ReadSeries, Request, SearchLabels,
-    StoreExemplars,
+    CoreRequest, EvaluateFragment, FindExemplars, FragmentResponse, ReadRaw, ReadSeries, Request,
+    SearchLabels, StoreExemplars,
 };
 use m3_dbnode::storage::range_ns;
 use m3_dbnode::tenant::QueryOwner;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
-use m3_io::{CoreId, Gone, all_settled, oneshot};
+use m3_io::{CoreId, Gone, PendingReply, all_settled, oneshot};
+use outbox::FragmentOutbox;
 use std::sync::Arc;
 
 /// A request to the cores that own data.
@@ -38,7 +41,7 @@ pub(crate) trait ToOwner: Request {
 
 impl ToOwner for EvaluateFragment {
     fn into_message(core_request: CoreRequest<Self>) -> Message {
-        Message::Fragment(Box::new(core_request))
+        Message::Fragments(vec![core_request])
     }
 
     fn error_of(response: &Self::Response) -> Option<&FetchError> {
@@ -148,15 +151,42 @@ pub(crate) async fn send_each<R: ToOwner>(
 ) -> Result<Vec<R::Response>, Gone> {
     let mut replies = Vec::new();
     for (owner, request) in requests {
-        let (reply, pending) = oneshot();
-        let time_left = limits.deadline.since(time::now());
-        let budget = limits.budget.clone();
-        let second = second.cloned();
-        let core_request = CoreRequest { request, time_left, budget, second, reply };
+        let (core_request, pending) = for_core(request, limits, second);
         port.send(owner, R::into_message(core_request)).await?;
         replies.push(pending);
     }
+    receive_all(replies).await
+}
 
+/// As [`send_each`], in messages that the requests share with those of other fragments.
+pub(crate) async fn send_each_shared(
+    (port, outbox): (&Port<Message>, &FragmentOutbox),
+    requests: Vec<(CoreId, EvaluateFragment)>,
+    limits: &RequestLimits,
+    second: Option<&Arc<SecondReplica>>,
+) -> Result<Vec<FragmentResponse>, Gone> {
+    let with_reply = |(owner, request)| {
+        let (core_request, pending) = for_core(request, limits, second);
+        ((owner, core_request), pending)
+    };
+    let (requests, replies) = requests.into_iter().map(with_reply).unzip();
+
+    outbox.send(port, requests).await?;
+    receive_all(replies).await
+}
+
+fn for_core<R: Request>(
+    request: R,
+    limits: &RequestLimits,
+    second: Option<&Arc<SecondReplica>>,
+) -> (CoreRequest<R>, PendingReply<R::Response>) {
+    let (reply, pending) = oneshot();
+    let time_left = limits.deadline.since(time::now());
+    let budget = limits.budget.clone();
+    (CoreRequest { request, time_left, budget, second: second.cloned(), reply }, pending)
+}
+
+async fn receive_all<T>(replies: Vec<PendingReply<T>>) -> Result<Vec<T>, Gone> {
     if replies.len() > 1 {
         all_settled(&replies).await;
     }

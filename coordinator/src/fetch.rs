@@ -3,6 +3,7 @@
 use crate::CoordinatorError;
 use crate::cluster::ClusterCell;
 use crate::fan_out::RequestLimits;
+use crate::fan_out::outbox::FragmentOutbox;
 use crate::message::Message;
 use crate::read::Reader;
 use crate::read_permit::ReadPermit;
@@ -97,6 +98,7 @@ pub(crate) struct Fetcher {
     pub shared: Arc<Shared>,
     pub cluster: ClusterCell,
     pub remotes: OnceCell<Remotes>,
+    pub outbox: Rc<FragmentOutbox>,
 }
 
 /// The namespace that a restriction names; the unaggregated one without a restriction.
@@ -202,6 +204,7 @@ impl Fetcher {
             cluster,
             layout: None,
             small: None,
+            outbox: Some(Rc::clone(&self.outbox)),
         }
     }
 

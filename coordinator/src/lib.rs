@@ -129,6 +129,7 @@ impl Coordinator {
             shared: shared.clone(),
             cluster: cluster.clone(),
             remotes: OnceCell::new(),
+            outbox: Rc::default(),
         });
 
         let writer = Writer::new(

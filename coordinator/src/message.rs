@@ -50,8 +50,8 @@ pub enum Message {
     WriteExemplars(CoreRequest<StoreExemplars>),
     /// Find exemplars.
     Exemplars(CoreRequest<FindExemplars>),
-    /// Evaluate a fragment of a query over this core's series.
-    Fragment(Box<CoreRequest<EvaluateFragment>>),
+    /// Evaluate fragments of queries over this core's series.
+    Fragments(Vec<CoreRequest<EvaluateFragment>>),
     /// Do a part of a query's evaluation that needs no storage.
     Compute(ComputeRequest),
     /// Search labels or series.

@@ -13,7 +13,8 @@ use crate::CoordinatorError;
 use crate::cluster::Cluster;
 use crate::cluster::layout::{Layout, Side};
 use crate::cluster::read::hedge::{part_per_node, read_all};
-use crate::fan_out::{NodeResults, RequestLimits, ToOwner, send_each};
+use crate::fan_out::outbox::FragmentOutbox;
+use crate::fan_out::{NodeResults, RequestLimits, ToOwner, send_each, send_each_shared};
 use crate::message::Message;
 use crate::request::FetchOptions;
 use crate::result_cache::Change;
@@ -141,7 +142,12 @@ sharded!(
         if requests[0].1.is_serial && requests.len() > 1 {
             return Box::pin(merge::read_serially(requests, reader, limits, second)).await;
         }
-        send_each(&reader.port, requests, limits, second).await
+        match reader.outbox.as_deref().filter(|_| requests.len() > 1) {
+            Some(outbox) => {
+                send_each_shared((&reader.port, outbox), requests, limits, second).await
+            }
+            None => send_each(&reader.port, requests, limits, second).await,
+        }
     },
     async fn merge(
         responses: &mut [Self::Response],
@@ -211,6 +217,8 @@ pub(crate) struct Reader {
     pub layout: Option<Rc<Layout>>,
     /// Set for an instant query that is expected to read few samples.
     pub small: Option<Rc<SmallRead>>,
+    /// `None` for the requests of peers, which arrive one by one.
+    pub outbox: Option<Rc<FragmentOutbox>>,
 }
 
 impl Reader {
@@ -222,6 +230,7 @@ impl Reader {
             cluster: Some(Rc::clone(cluster)),
             layout,
             small: None,
+            outbox: None,
         }
     }
 

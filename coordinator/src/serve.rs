@@ -77,7 +77,12 @@ impl Coordinator {
                 job.reply.send(node.exemplars.write(job.request).await);
             }),
             Message::Exemplars(job) => spawn(async move { node.exemplars.query(job).await }),
-            Message::Fragment(job) => spawn(async move { node.reads.fragment(job).await }),
+            Message::Fragments(jobs) => {
+                for job in jobs.into_iter().map(Box::new) {
+                    let node = Rc::clone(&node);
+                    spawn(async move { node.reads.fragment(job).await });
+                }
+            }
             Message::Compute(job) => {
                 spawn(async move { job.serve(&node, &coordinator.shared.storage.memory).await })
             }

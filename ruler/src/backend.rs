@@ -69,6 +69,15 @@ pub trait Backend {
         false
     }
 
+    /// Runs `queries` at the same time if it can, and returns their results in order.
+    async fn concurrently<F: Future>(&self, queries: Vec<F>) -> Vec<F::Output> {
+        let mut results = Vec::new();
+        for query in queries {
+            results.push(query.await);
+        }
+        results
+    }
+
     /// Lets other work run, if that is due. Templates can take long and never wait.
     async fn pause(&self) {}
 

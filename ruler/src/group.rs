@@ -34,6 +34,7 @@ use turn::{Mode, Turn};
 
 mod alert;
 mod backlog;
+mod batch;
 mod evaluator;
 mod gaps;
 mod lags;

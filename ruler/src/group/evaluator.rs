@@ -56,6 +56,8 @@ pub(super) struct Evaluator<'a, B> {
     expanded_bytes: usize,
     /// After one template query is unavailable the others fail at once, or each alert would wait.
     outage: Option<RuleError>,
+    /// The result of the rule's expression, if that has run ahead of the rule.
+    prepared: Option<Vec<Element>>,
 }
 
 impl<'a, B: Backend> Evaluator<'a, B> {
@@ -74,6 +76,7 @@ impl<'a, B: Backend> Evaluator<'a, B> {
             cached_series: 0,
             expanded_bytes: 0,
             outage: None,
+            prepared: None,
         }
     }
 
@@ -127,8 +130,19 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         }
     }
 
+    /// Runs the rule's expression, and keeps its result for [`Self::result`].
+    pub(super) async fn prepare(mut self, rule: &ActiveRule) -> Result<Self, RuleError> {
+        self.prepared = Some(self.result(rule).await?);
+        Ok(self)
+    }
+
     /// The result of the rule's expression.
     pub(super) async fn result(&mut self, rule: &ActiveRule) -> Result<Vec<Element>, RuleError> {
+        if let Some(elements) = self.prepared.take() {
+            self.group.check_loaded()?;
+            return Ok(elements);
+        }
+
         let time_ms = self.time_ms - self.group.offset_ms;
         let reach_ms =
             rule.inputs.windows.iter().map(|of| of.offset_ms.saturating_add(of.reach_ms)).max();

@@ -38,6 +38,8 @@ struct World {
     replaced_until_ms: Option<i64>,
     /// `q`, `w` and `n` for each query, write and notification.
     calls: RefCell<String>,
+    /// The numbers of the queries that have run together.
+    batches: RefCell<Vec<usize>>,
 }
 
 async fn yield_now() {
@@ -87,6 +89,11 @@ impl Backend for World {
     fn notify(&self, notifications: Vec<Notification>) {
         self.calls.borrow_mut().push('n');
         self.memory.notify(notifications);
+    }
+
+    async fn concurrently<F: Future>(&self, queries: Vec<F>) -> Vec<F::Output> {
+        self.batches.borrow_mut().push(queries.len());
+        self.memory.concurrently(queries).await
     }
 
     fn sent_identity(&self, labels: &Labels) -> Option<u64> {

@@ -11,6 +11,7 @@ use std::ops::Range;
 use m3_metric::{Labels, is_stale};
 
 use super::alert::{Doubt, Status};
+use super::batch::{Batches, Prepared};
 use super::evaluator::Evaluator;
 use super::gaps::{Doubts, Gaps};
 use super::namesakes::send_resolved;
@@ -105,6 +106,8 @@ impl<'a, B: Backend> Turn<'a, B> {
 
     pub(super) async fn evaluate(mut self) -> Counts {
         let last = self.group.rules.iter().rposition(|rule| rule.is_recording());
+        let mut batches = Batches::new(self.group, self.time_ms, self.backend);
+
         for (index, rule) in self.group.rules.iter().enumerate() {
             if self.mode == Mode::PartialFill && rule.state.borrow().failures > 0 {
                 self.unavailable.insert(&rule.source.name);
@@ -122,7 +125,9 @@ impl<'a, B: Backend> Turn<'a, B> {
 
             if rule.is_recording() || self.is_live() {
                 self.backend.pause().await;
-                self.run(rule).await;
+                let rest = &self.group.rules[index..];
+                let prepared = batches.take_first(rest, |rule| self.is_ready(rule)).await;
+                self.run(rule, prepared).await;
             }
         }
         self.flush().await;
@@ -164,6 +169,14 @@ impl<'a, B: Backend> Turn<'a, B> {
         });
         own.chain(of_others)
             .reduce(|worst, one| if one.1.is_worse_than(worst.1) { one } else { worst })
+    }
+
+    /// Whether the inputs of a rule are known to be complete, so that its query may run early.
+    fn is_ready(&self, rule: &'a ActiveRule) -> bool {
+        self.is_live()
+            && self.gaps.is_none()
+            && self.late_input(rule).is_none()
+            && self.awaits_replacement(rule).is_none()
     }
 
     /// Skips a rule whose `input` has a gap. That is no failure, and its alerts stay as they are.
@@ -229,7 +242,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         state.unrecorded_ms = state.unrecorded_ms.max(Some(self.time_ms));
     }
 
-    async fn run(&mut self, rule: &'a ActiveRule) {
+    async fn run(&mut self, rule: &'a ActiveRule, prepared: Option<Prepared<'a, B>>) {
         if let Some((input, Lag::Gap(_))) = self.late_input(rule) {
             return self.postpone(rule, input).await;
         }
@@ -257,8 +270,12 @@ impl<'a, B: Backend> Turn<'a, B> {
             self.flush().await;
         }
 
-        let started_ms = self.backend.now_ms();
-        let output = self.output(rule, &doubts).await;
+        let (evaluator, earlier_ms) = match prepared {
+            Some(prepared) => (prepared.evaluator, prepared.duration_ms),
+            None => (Evaluator::new(self.group, self.time_ms, self.backend), 0),
+        };
+        let started_ms = self.backend.now_ms() - earlier_ms;
+        let output = self.output(rule, &doubts, evaluator).await;
         if self.is_live() {
             rule.state.borrow_mut().duration_ms = (self.backend.now_ms() - started_ms).max(0);
         }
@@ -274,6 +291,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         &mut self,
         rule: &'a ActiveRule,
         doubts: &Doubts,
+        mut evaluator: Evaluator<'a, B>,
     ) -> Result<Output<'a>, RuleError> {
         let (outdated, hops) = match self.late_input(rule) {
             Some((name, Lag::Outdated(hops))) => (Some(name), Some(hops)),
@@ -292,7 +310,6 @@ impl<'a, B: Backend> Turn<'a, B> {
             return Err(RuleError::OutdatedInput(name.to_owned()));
         }
 
-        let mut evaluator = Evaluator::new(self.group, self.time_ms, self.backend);
         let is_unscraped =
             |sample: &Sample| rule.is_recording() && doubts.of(&sample.labels) == Doubt::Unscraped;
         let mut samples = if rule.is_recording() {

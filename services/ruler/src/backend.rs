@@ -14,7 +14,7 @@ use m3_io::background::Tasks;
 use m3_io::budget::Budget;
 use m3_io::mesh::Port;
 use m3_io::time::{self, Monotonic};
-use m3_io::{Gate, Semaphore, boxed, panics, run_blocking, yield_now};
+use m3_io::{Gate, Semaphore, boxed, join_all, panics, run_blocking, yield_now};
 use m3_metric::fetch::{QuerySource, TagRestriction};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::Value;
@@ -496,6 +496,10 @@ impl Backend for GroupBackend<'_> {
 
     fn may_be_replaced(&self, turn_ms: i64) -> bool {
         self.env.outages.may_be_replaced(turn_ms - self.start_ms)
+    }
+
+    async fn concurrently<F: Future>(&self, queries: Vec<F>) -> Vec<F::Output> {
+        join_all(queries).await
     }
 
     async fn pause(&self) {

@@ -24,6 +24,28 @@ fn chains_work_with_few_writes() {
 }
 
 #[test]
+fn rules_run_together_unless_they_read_their_group_or_have_failed() {
+    let world = World::new(&["x 1 2 3 4 5 6"]);
+    let group = group(
+        "rules: [{record: a, expr: x}, {record: b, expr: x * 10}, {alert: A, expr: x > 2}, \
+         {record: c, expr: a + b}, {record: d, expr: count(ALERTS)}, \
+         {record: e, expr: x + 1}, {record: f, expr: x + 2}]",
+    );
+    assert_eq!(world.run(&group, 0..3), "2+A");
+    assert_eq!(world.batches.take(), [3, 2, 3, 2]);
+
+    world.failing.set(Some("x * 10"));
+    world.run(&group, 3..5);
+    assert_eq!(world.batches.take(), [3, 2]);
+    assert_eq!(health(&group)[..3], [Health::Ok, Health::Err, Health::Ok]);
+
+    assert_eq!(world.values("c", &group, 0..3), "11 22 33");
+    assert_eq!(world.values("d", &group, 0..3), "_ _ 1");
+    assert_eq!(world.values("a", &group, 0..5), "1 2 3 4 5");
+    assert_eq!(world.values("f", &group, 0..5), "3 4 5 6 7");
+}
+
+#[test]
 fn alerts_wait_keep_firing_and_resolve() {
     let world = World::new(&["x 1 0 1 1 1 0 1 0x30"]);
     let group = group("rules: [{alert: A, expr: x > 0, for: 2m, keep_firing_for: 2m}]");
