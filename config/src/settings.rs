@@ -179,8 +179,8 @@ pub static SETTINGS: &[Setting] = settings! {
     "retentionSize", flag "retention.size" => Space(retention_size);
     /// The newest samples, which are never deleted because of retentionSize.
     "retentionSizeKeep" => Duration(retention_size_keep, MINUTE, CENTURY);
-    /// The data directory of a stopped Prometheus that this node replaces. The node imports it
-    /// once, without changing it, and each rule waits for the history in its range.
+    /// The data directory of a stopped Prometheus that this node replaces. The node imports
+    /// what is new in it, without changing it, and each rule waits for the history in its range.
     "import.prometheus", flag "import.prometheus" => File(import_prometheus);
     /// What the node does about the remote_write of a prometheus.yml: report it as a problem,
     /// ignore it, or forward all stored samples to its URLs.
@@ -233,7 +233,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// at once.
     "blocks.freeAfter", flag "blocks.freeAfter" => Duration(free_after, Duration::ZERO, EVER);
     /// The longest period into which old blocks are merged on the disk, which makes long queries
-    /// faster. A period is at most a tenth of the retention, and is freed as a whole. 0s merges none.
+    /// faster. A period is at most a tenth of the retention, and is freed as a whole.
+    /// 0s merges none.
     "blocks.periodMax", flag "blocks.periodMax" =>
         Duration(period_max, Duration::ZERO, crate::PERIOD_MAX);
     /// Object storage for old blocks: s3://BUCKET/PREFIX, with endpoint and credentials found as

@@ -24,6 +24,8 @@ const KEYS_PER_WORD: usize = 4;
 const BITS_PER_KEY: u32 = 4;
 /// A matcher with more combinations of metric name and value is not looked up.
 const KEYS_PER_MATCHER_MAX: usize = 64;
+/// Series of old files are added only up to this many keys, which leaves the last level to new ones.
+const OLD_KEYS_MAX: usize = 600_000;
 
 /// The hash of a metric name and a label.
 #[derive(Clone, Copy, Debug)]
@@ -92,8 +94,10 @@ pub struct SeriesFilter {
     key_count: AtomicUsize,
     /// The keys of the metrics that have had native histograms, with any number of cores.
     histograms: OnceLock<Box<[AtomicU64]>>,
-    /// Up to this instant, block files may have series that were never in memory.
+    /// Up to this instant, block files may have series that were not added.
     unknown_until_ns: AtomicI64,
+    /// Up to this instant, any metric of a file that was added may have native histograms.
+    any_histograms_until_ns: AtomicI64,
 }
 
 impl Default for SeriesFilter {
@@ -103,6 +107,7 @@ impl Default for SeriesFilter {
             histograms: OnceLock::new(),
             key_count: AtomicUsize::new(0),
             unknown_until_ns: AtomicI64::new(i64::MIN),
+            any_histograms_until_ns: AtomicI64::new(i64::MIN),
         }
     }
 }
@@ -128,16 +133,27 @@ impl SeriesFilter {
         key.word(words).fetch_or(key.bits(), Ordering::Release);
     }
 
-    /// False if a metric has only floats at the times that the filter [knows](Self::knows).
+    /// Notes that any metric may have native histograms until `last_ns`.
+    pub(crate) fn add_any_histograms(&self, last_ns: i64) {
+        self.any_histograms_until_ns.fetch_max(last_ns, Ordering::Release);
+    }
+
+    /// False if a metric has only floats from `from_ns` on, at the times that the filter
+    /// [knows](Self::knows).
     #[must_use]
-    pub fn may_have_histograms(&self, metric: &str) -> bool {
+    pub fn may_have_histograms(&self, metric: &str, from_ns: i64) -> bool {
+        let any_until_ns = self.any_histograms_until_ns.load(Ordering::Acquire);
+        if any_until_ns > i64::MIN && from_ns <= any_until_ns {
+            return true;
+        }
+
         let key = Key::of_metric(metric.as_bytes());
         self.histograms
             .get()
             .is_some_and(|words| key.word(words).load(Ordering::Acquire) & key.bits() == key.bits())
     }
 
-    /// Whether all samples from `from_ns` on have been in memory.
+    /// Whether the series of all samples from `from_ns` on have been added.
     #[must_use]
     pub fn knows(&self, from_ns: i64) -> bool {
         from_ns > self.unknown_until_ns.load(Ordering::Acquire)
@@ -146,6 +162,16 @@ impl SeriesFilter {
     /// Notes that samples until `last_ns` may belong to series that were not added.
     pub(crate) fn add_unknown(&self, last_ns: i64) {
         self.unknown_until_ns.fetch_max(last_ns, Ordering::Release);
+    }
+
+    /// Notes that all series with samples after `last_ns` have been added.
+    pub(crate) fn reduce_unknown(&self, last_ns: i64) {
+        self.unknown_until_ns.fetch_min(last_ns, Ordering::Release);
+    }
+
+    /// Whether so many series of an old file may be added, each with about one new key.
+    pub(crate) fn has_room_for_old(&self, series: u32) -> bool {
+        self.key_count.load(Ordering::Relaxed) + series as usize <= OLD_KEYS_MAX
     }
 
     /// False if no series that matches has a sample from `from_ns` on.

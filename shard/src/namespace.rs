@@ -330,7 +330,9 @@ impl NamespaceStore {
         self.extent = Arc::clone(extent);
     }
 
-    const fn is_filtered(&self) -> bool {
+    /// Whether the node has enough cores for their filters to be used.
+    #[must_use]
+    pub const fn is_filtered(&self) -> bool {
         self.shards.core_count >= FILTERED_FROM_CORES
     }
 

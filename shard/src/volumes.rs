@@ -6,10 +6,12 @@
 
 mod compaction;
 mod file;
+mod filtering;
 mod summaries;
 
 pub use compaction::{PeriodRules, span_of};
 pub use file::{ExtractKey, VolumeFile, opening_bytes};
+pub use filtering::{Filtered, Unfiltered};
 pub use summaries::Summaries;
 pub(crate) use summaries::{DayContent, DayKey};
 
@@ -323,6 +325,7 @@ impl Volumes {
             opening: m3_io::Semaphore::new(1),
             outline: Cell::new(None),
             has_deltas: Cell::new(None),
+            is_filtered: Cell::new(false),
             used: Cell::default(),
             summaries: Rc::new(Summaries::new(Rc::clone(&self.summary_bytes), Rc::clone(&uses))),
             uses,
@@ -388,6 +391,7 @@ impl Volumes {
     pub fn written(&mut self, files: Vec<FinishedFile>) {
         debug_assert!(self.recent.is_empty(), "the files of the flush before are published");
         self.recent = files.into_iter().map(|name| self.file(name)).collect();
+        self.recent.iter().for_each(|file| file.is_filtered.set(true));
     }
 
     /// Publishes the files that [`Self::written`] added. Returns the queries that began before: the
@@ -489,8 +493,11 @@ impl Volumes {
     pub fn replace(&mut self, merged: &[Rc<VolumeFile>], by: Option<FinishedFile>, purged: u64) {
         let is_merged = |file: &Rc<VolumeFile>| merged.iter().any(|m| m.name == file.name);
         let by = by.map(|by| self.file(by));
-        // The object of a stub still has its deleted samples.
-        by.iter().filter(|file| !file.name.is_stub()).for_each(|file| file.purged.set(purged));
+        // The object of a stub still has its deleted samples, and may have further series.
+        if let Some(by) = by.as_ref().filter(|file| !file.name.is_stub()) {
+            by.purged.set(purged);
+            by.is_filtered.set(merged.iter().all(|file| file.is_filtered.get()));
+        }
         if self.recent.iter().any(is_merged) {
             debug_assert_eq!(merged.len(), 1, "a recent file is rewritten alone");
             // The file's samples are still read from memory. Such a file is never compacted with

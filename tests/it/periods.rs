@@ -96,6 +96,14 @@ impl Twins {
                 let get = |node: &Node| -> Json { node.client().get(&path).expect(200).json() };
                 assert_eq!(get(&self.merging), get(&self.reference), "{path}");
             }
+
+            // A series that has no sample in these blocks does not count against a limit.
+            let path = format!("/api/v1/query_range?query=count(x)&step=1h&nocache=1&{range}");
+            let limit = (1 + self.random.below(SERIES)).to_string();
+            let headers =
+                [("M3-Limit-Max-Series", &*limit), ("M3-Limit-Require-Exhaustive", "true")];
+            let status = |node: &Node| node.client().send("GET", &path, &headers, b"").status;
+            assert!(status(&self.merging) <= status(&self.reference), "{path} with {limit} series");
         }
     }
 }

@@ -4,12 +4,13 @@
 //! decodes all samples.
 
 use crate::blocks::{FLUSH, write_until_flushed};
+use crate::cluster::machines::{TestCluster, prepare};
 use crate::harness::{Client, DAY_MS, HOUR_MS, MINUTE_MS, Node, now_ms, numbered_body, wait_until};
 use crate::limits::start_with;
 use m3_formats::remote_write2::Request2Writer;
 use m3_metric::{Histogram, STALE_NAN_BITS};
 use m3_testing::Random;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 
 const CONFIG: &str = "coordinator: { query: { prometheus: { startTimestamps: true } } }
@@ -93,35 +94,78 @@ fn compare(client: &mut Client, random: &mut Random, today_ms: i64) {
     }
 }
 
+/// Writes the days before yesterday, and returns the start of that day.
+fn write_history(client: &mut Client, random: &mut Random) -> i64 {
+    let today_ms = now_ms() / DAY_MS * DAY_MS - DAY_MS;
+    let range_ms = (today_ms - DAYS * DAY_MS, today_ms + 9 * HOUR_MS);
+    (0..SERIES).for_each(|n| write(client, random, n, range_ms));
+    today_ms
+}
+
+/// Replaces, adds or deletes some samples of a series, or has the node flush.
+fn change(node: &Node, random: &mut Random, today_ms: i64) {
+    let client = &mut node.client();
+    let n = random.below(SERIES);
+    let from_ms = today_ms - DAYS * DAY_MS + random.below(DAYS * 24 - 30) * HOUR_MS;
+    let to_ms = from_ms + random.of(&[0, 3, 30]) * HOUR_MS;
+
+    match random.below(8) {
+        0..3 => write(client, random, n, (from_ms, to_ms)),
+        3 | 4 => write(client, random, n, (from_ms + STEP_MS, to_ms + STEP_MS)),
+        5 | 6 => {
+            let [start, end] = [from_ms, to_ms].map(|ms| (ms / 1000).to_string());
+            let selector = format!("x_total{{n='{n}'}}");
+            let form = [("match[]", &*selector), ("start", &start), ("end", &end)];
+            client.post_form("/api/v1/admin/tsdb/delete_series", &form).expect(204);
+        }
+        _ => drop(write_until_flushed(node, &[0], 2.0)),
+    }
+}
+
 #[test]
 #[ignore = "system"]
 fn results_are_those_of_all_samples_under_late_writes_and_deletions() {
     let mut random = Random::new("results_are_those_of_all_samples");
-    let args = [&["--io.workers", "2"][..], &FLUSH].concat();
-    let node = start_with(CONFIG, &args);
-    let client = &mut node.client();
-    let today_ms = now_ms() / DAY_MS * DAY_MS - DAY_MS;
-    let first_ms = today_ms - DAYS * DAY_MS;
-    (0..SERIES).for_each(|n| write(client, &mut random, n, (first_ms, today_ms + 9 * HOUR_MS)));
-    write_until_flushed(&node, &[0], 4.0);
+    for dialect in ["prometheus", "m3"] {
+        let args = [&["--io.workers", "2", "--query.dialect", dialect][..], &FLUSH].concat();
+        let node = start_with(CONFIG, &args);
+        let client = &mut node.client();
+        let today_ms = write_history(client, &mut random);
+        write_until_flushed(&node, &[0], 4.0);
 
-    for _ in 0..24 {
-        let n = random.below(SERIES);
-        let from_ms = first_ms + random.below(DAYS * 24 - 30) * HOUR_MS;
-        let to_ms = from_ms + random.of(&[0, 3, 30]) * HOUR_MS;
-
-        match random.below(8) {
-            0..3 => write(client, &mut random, n, (from_ms, to_ms)),
-            3 | 4 => write(client, &mut random, n, (from_ms + STEP_MS, to_ms + STEP_MS)),
-            5 | 6 => {
-                let [start, end] = [from_ms, to_ms].map(|ms| (ms / 1000).to_string());
-                let selector = format!("x_total{{n='{n}'}}");
-                let form = [("match[]", &*selector), ("start", &start), ("end", &end)];
-                client.post_form("/api/v1/admin/tsdb/delete_series", &form).expect(204);
-            }
-            _ => drop(write_until_flushed(&node, &[0], 2.0)),
+        for _ in 0..16 {
+            change(&node, &mut random, today_ms);
+            (0..8).for_each(|_| compare(client, &mut random, today_ms));
         }
-        (0..8).for_each(|_| compare(client, &mut random, today_ms));
+    }
+}
+
+#[test]
+#[ignore = "system"]
+fn results_are_those_of_all_samples_on_replicas_that_differ() {
+    let mut random = Random::new("results_are_those_of_all_samples_on_replicas");
+    let Some((etcd, specs)) = prepare() else { return };
+    for (spec, period) in specs.iter().zip(["96h", "48h", "0s"]) {
+        spec.configure(&format!(
+            "blocks: {{periodMax: {period}}}\ncommitlog: {{flushBytes: 64KiB}}"
+        ));
+    }
+    let retention = json!({ "retentionPeriodDuration": "1000h", "blockSizeDuration": "24h" });
+    let mut three = TestCluster::start_with_retention(etcd, specs, 8, &retention);
+    let today_ms = write_history(&mut three.client(0), &mut random);
+    write_until_flushed(three.node(0), &[0], 4.0);
+
+    for behind in [0, 1, 2] {
+        let other = (behind + 1) % 3;
+        three.kill(behind);
+        (0..4).for_each(|_| change(three.node(other), &mut random, today_ms));
+
+        // The node catches up during the first queries.
+        three.revive(behind);
+        (0..8).for_each(|_| compare(&mut three.client(other), &mut random, today_ms));
+        three.wait_until_ready(behind);
+        three.wait_until_linked_at(&[0, 1, 2]);
+        (0..8).for_each(|_| compare(&mut three.client(behind), &mut random, today_ms));
     }
 }
 

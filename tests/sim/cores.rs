@@ -204,8 +204,13 @@ fn a_query_skips_the_cores_that_have_none_of_its_series() {
 
         // Now only block files have the series.
         session.run(CORES, |mut client| async move {
+            assert_eq!(query_pod(&mut client, 0).await, ("1".to_owned(), CORES));
+
+            // The query has opened the files, whose series are then added to the filters.
+            time::sleep(Duration::from_secs(10)).await;
             for pod in 0..20 {
-                assert_eq!(query_pod(&mut client, pod).await, ("1".to_owned(), CORES), "pod {pod}");
+                let (count, cores) = query_pod(&mut client, pod).await;
+                assert!(count == "1" && (1..=2).contains(&cores), "pod {pod}: {count}, {cores}");
             }
         });
     });

@@ -80,7 +80,7 @@ pub struct PlanOptions<'a> {
     pub only: Option<&'a ShardSet>,
     /// Each shard gets the replicas with the lowest sum. `None` is zero for all.
     pub penalty: Option<Penalty<'a>>,
-    /// Whether the read gets as few parts as possible, with this node as their primary if it can be.
+    /// Whether the read gets as few parts as possible, preferably with this node as their primary.
     pub is_small: bool,
 }
 

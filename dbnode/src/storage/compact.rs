@@ -13,6 +13,7 @@ use m3_io::idle::Helper;
 use m3_io::time::Monotonic;
 use m3_io::{Semaphore, boxed, file, time};
 use m3_metric::{NamespaceId, SeriesOrdinal};
+use m3_shard::NamespaceStore;
 use m3_shard::block::{BlockError, FinishedFile, Stub, stub};
 use m3_shard::compact::{self, MemoryCheck};
 use m3_shard::volumes::{VolumeFile, VolumeList, opening_bytes, span_of};
@@ -75,8 +76,22 @@ impl Compactor {
         loop {
             time::tick(self.flusher.look_every() * LOOKS_OF_FLUSHES).await;
             for namespace in self.state.namespaces() {
+                self.filter_open_files(namespace).await;
                 while self.compact(namespace).await || self.merge_period(namespace).await {}
             }
+        }
+    }
+
+    /// Adds the series of files that the core has not written to its filter.
+    #[boxed]
+    async fn filter_open_files(&self, namespace: NamespaceId) {
+        let next = |store: &mut NamespaceStore| {
+            store.is_filtered().then(|| store.volumes().next_to_filter()).flatten()
+        };
+        while let Some(file) = self.state.with(namespace, next).flatten()
+            && let Some(filtered) = file.add_series().await
+        {
+            self.state.with(namespace, |store| store.volumes().note_filtered(&filtered));
         }
     }
 

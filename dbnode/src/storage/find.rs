@@ -294,7 +294,7 @@ impl Scanner {
             (Arc::clone(store.volumes().filter()), store.volumes().list())
         });
         let Some((filter, volumes)) = known else { return Ok(true) };
-        if filter.may_have_histograms(metric) {
+        if filter.may_have_histograms(metric, from_ns) {
             return Ok(false);
         }
 
@@ -309,7 +309,9 @@ impl Scanner {
                 return Ok(false);
             }
         }
-        Ok(true)
+
+        // A file may have been added to the filter meanwhile.
+        Ok(!filter.may_have_histograms(metric, from_ns))
     }
 
     /// The memory that further open files of a namespace may take. Twice their limit is allowed

@@ -49,10 +49,12 @@ impl Reads {
         let fragment = &request.fragment;
         let matchers = &fragment.selection.matchers;
         let metric = fragment.selection.metric().filter(|_| request.checks_floats);
+        let reach = ReadRange::of(fragment);
         let has_only_floats = |core, source: &Source| {
             let store = self.state.store.borrow();
             let filter = store.namespace(source.namespace).and_then(|of| of.extent().filter(core));
-            filter.zip(metric).is_some_and(|(filter, metric)| !filter.may_have_histograms(metric))
+            let (from_ns, _) = reach.for_deltas().at(source.resolution_ms, i64::MIN);
+            filter.zip(metric).is_some_and(|(of, metric)| !of.may_have_histograms(metric, from_ns))
         };
 
         let empty = |core, change| FragmentResponse {
@@ -60,7 +62,7 @@ impl Reads {
                 && request.sources.iter().all(|source| has_only_floats(core, source)),
             ..FragmentResponse::new(change, Ok(FragmentEval::new(fragment).finish()))
         };
-        self.empty_responses(&request.sources, matchers, ReadRange::of(fragment), second, empty)
+        self.empty_responses(&request.sources, matchers, reach, second, empty)
     }
 
     /// The responses of the other cores that have no series for a read of whole series.

@@ -250,7 +250,8 @@ impl Retention {
 
     /// The instant before which samples are permanently deleted, or about to be. It is the start of
     /// a block, because searches list the series of a block until all of it has expired. It is a
-    /// period earlier, since a file keeps its samples until its last one goes, and two with a bucket.
+    /// period earlier, since a file keeps its samples until its last one goes, and two with a
+    /// bucket.
     #[must_use]
     pub fn gone_before(&self, namespace: NamespaceId) -> i64 {
         let store = self.state.store.borrow();

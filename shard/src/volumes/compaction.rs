@@ -13,6 +13,10 @@ use std::rc::Rc;
 
 /// Out-of-order files are compacted with older ones once they reach this fraction of their size.
 const LATE_PART: u64 = 8;
+/// A period has at most 1/N of a core's bytes, since a size limit that is set later deletes it whole.
+const HISTORY_PART: u64 = 8;
+/// A shorter period than this would consist mostly of its labels and padding.
+const HALVED_BYTES_MIN: u64 = 64 << 10;
 
 /// The inputs of a compaction, the oldest first.
 type Files = Vec<Rc<VolumeFile>>;
@@ -108,6 +112,8 @@ impl Volumes {
         let own = self.own_files(shards).filter(|file| file.name.last_ns >= ends_ns.0);
         let mut own: Vec<_> = own.collect();
         own.sort_by_key(|file| file.name);
+        let history_bytes: u64 = own.iter().map(|file| file.bytes).sum();
+        let bytes_max = bytes_max.min(HALVED_BYTES_MIN.max(history_bytes / HISTORY_PART));
 
         let within = |period: Period| {
             let begin = own.partition_point(|file| file.name.start_ns < period.0);

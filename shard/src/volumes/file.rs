@@ -50,6 +50,8 @@ pub struct VolumeFile {
     pub(super) opening: Semaphore,
     pub(super) outline: Cell<Option<Outline>>,
     pub(super) has_deltas: Cell<Option<bool>>,
+    /// Whether the core's filter has all its series.
+    pub(super) is_filtered: Cell<bool>,
     /// The last use, by a counter that all files of the namespace share.
     pub(super) used: Cell<u64>,
     pub(super) uses: Rc<Cell<u64>>,

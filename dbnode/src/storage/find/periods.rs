@@ -22,9 +22,13 @@ impl Scanner {
         found: &FileRows,
         budget: &mut ReadBudget<'_>,
     ) -> Result<Postings, FetchError> {
+        // A read of samples skips the file of a block that has none in its range.
+        let is_by_block = search.purpose != Purpose::Samples || found.file.stub().is_some();
+        let limits_ns = if is_by_block { (i64::MIN, i64::MAX) } else { search.range_ns };
         let block_of = |ts_ns: i64| {
             let bounds = self.state.with(search.namespace, |store| store.block_bounds(ts_ns));
-            bounds.unwrap_or((ts_ns, ts_ns))
+            let (first_ns, last_ns) = bounds.unwrap_or((ts_ns, ts_ns));
+            (first_ns.max(limits_ns.0), last_ns.min(limits_ns.1))
         };
         let summary = found.file.summary();
         let from_ns = search.range_ns.0.max(summary.first_ns);
@@ -58,9 +62,9 @@ impl Scanner {
 
 /// Those of `rows` that have samples in a range.
 ///
-/// The directory has only the first and the last sample of a series. If those enclose the range, a
-/// search for labels reads samples, unless they are in the bucket. One series stands for all that
-/// have the same times.
+/// The directory has only the first and the last sample of a series. If those enclose the range,
+/// samples are read, unless they are in the bucket: a series without any must not be listed, nor
+/// count against a limit. One series stands for all that have the same times.
 async fn reaching(
     found: &FileRows,
     rows: &Postings,
@@ -69,7 +73,7 @@ async fn reaching(
     budget: &mut ReadBudget<'_>,
 ) -> Result<Postings, FetchError> {
     let FileRows { file, deleted, .. } = found;
-    let is_exact = purpose == Purpose::Labels && file.stub().is_none();
+    let is_exact = purpose != Purpose::Replication && file.stub().is_none();
     let mut kept = Vec::new();
     let mut of_timeline = BTreeMap::new();
     let mut in_doubt: BTreeMap<u32, Vec<SeriesOrdinal>> = BTreeMap::new();

@@ -59,6 +59,20 @@ fn a_large_period_is_halved() {
 }
 
 #[test]
+fn periods_grow_with_the_history() {
+    let large = |blocks: RangeInclusive<i64>| {
+        Vec::from_iter(blocks.map(|block| file(block..=block, block as u32, 1 << 20)))
+    };
+    let mut volumes = volumes(large(0..=14));
+    assert_eq!(merges(&mut volumes, u64::MAX, 39), []);
+
+    volumes.found(large(15..=15));
+    assert_eq!(merges(&mut volumes, u64::MAX, 39), [(20, 39), (0, 19)]);
+    volumes.found(large(16..=31));
+    assert_eq!(merges(&mut volumes, u64::MAX, 39), [(0, 39)]);
+}
+
+#[test]
 fn late_files_are_compacted_by_block_until_they_are_an_eighth_of_their_period() {
     let mut volumes = volumes(vec![file(0..=3, 4, 800), file(1..=1, 5, 40), file(1..=1, 6, 40)]);
     assert_eq!(merges(&mut volumes, u64::MAX, 100), []);
