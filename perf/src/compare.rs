@@ -127,12 +127,36 @@ const CORES: &[Query] = &[
 ];
 
 /// Section `year`: few series beside many others.
-const YEAR: &[Query] = &[(
-    "few series, 364 d",
-    r#"max_over_time(go_threads{namespace="team-1"}[1d])"#,
-    364 * DAY_S,
-    DAY_S,
-)];
+const YEAR: &[Query] = &[
+    (
+        "few series, 364 d",
+        r#"max_over_time(go_threads{namespace="team-1"}[1d])"#,
+        364 * DAY_S,
+        DAY_S,
+    ),
+    ("sum of a metric, 364 d", "sum(last_over_time(go_threads[1d]))", 364 * DAY_S, DAY_S),
+];
+
+/// Section `windows`: the rules of an SLO.
+const WINDOWS: &[Query] = &[
+    ("increase(30d)", "sum by (job) (increase(http_requests_total[30d]))", 0, 0),
+    ("sum_over_time(30d)", "sum by (job) (sum_over_time(http_requests_total[30d]))", 0, 0),
+    ("rate(3d)", "sum by (job) (rate(http_requests_total[3d]))", 0, 0),
+];
+
+/// Section `small`: the queries of alerting rules.
+const SMALL: &[Query] = &[
+    ("one series", r#"go_threads{namespace="team-3",container="catalog"}"#, 0, 0),
+    ("a pattern", r#"go_threads{pod=~".*worker.*"}"#, 0, 0),
+    ("a threshold", "count(go_threads > 0)", 0, 0),
+    (
+        "an error ratio",
+        r#"sum(rate(http_requests_total{namespace="team-1",code=~"5.."}[5m]))
+           / sum(rate(http_requests_total{namespace="team-1"}[5m]))"#,
+        0,
+        0,
+    ),
+];
 
 /// Section `capture`: dashboards of node_exporter, etcd and Prometheus.
 const CAPTURE: &[Query] = &[
@@ -164,6 +188,8 @@ fn queries_of(section: &str) -> &'static [Query] {
         "wide" => WIDE,
         "cores" => CORES,
         "year" => YEAR,
+        "windows" => WINDOWS,
+        "small" => SMALL,
         "capture" => CAPTURE,
         _ => DAY,
     }
