@@ -29,6 +29,7 @@ use crate::status::{GroupStatus, NEVER, rfc3339, seconds};
 use alert::{Alerts, Doubt, Instance, Status};
 pub use lags::{Progress, late_inputs};
 use namesakes::may_be_moving;
+use origin::Origin;
 use rule::{ActiveRule, RuleState};
 use turn::{Mode, Turn};
 
@@ -39,6 +40,7 @@ mod evaluator;
 mod gaps;
 mod lags;
 mod namesakes;
+mod origin;
 mod removal;
 mod restore;
 mod rule;
@@ -78,6 +80,12 @@ impl Settings {
 
     fn offset_of(&self, group: &Group) -> i64 {
         group.query_offset_ms.unwrap_or(self.query_offset_ms)
+    }
+
+    /// The offset in a Prometheus with the same files, whose default is zero.
+    fn prometheus_offset_of(&self, group: &Group) -> i64 {
+        let is_default = self.query_offset_ms == Self::default().query_offset_ms;
+        group.query_offset_ms.unwrap_or(if is_default { 0 } else { self.query_offset_ms })
     }
 }
 
@@ -184,6 +192,8 @@ struct Definition {
     /// With `eval_offset`, other groups are likely to run at the same times.
     shares_grid: bool,
     offset_ms: i64,
+    /// The query offset that Prometheus has for the group.
+    prometheus_offset_ms: i64,
     limit: usize,
     allows_partial_data: bool,
     rules: Vec<ActiveRule>,
@@ -204,6 +214,7 @@ impl Definition {
             grid: settings.grid_of(group, hash),
             shares_grid: group.eval_offset_ms.is_some(),
             offset_ms: settings.offset_of(group),
+            prometheus_offset_ms: settings.prometheus_offset_of(group),
             limit: group.limit,
             allows_partial_data: group.allows_partial_data,
             rules: rules.iter().map(|rule| ActiveRule::new(rule, &accounts.results)).collect(),
@@ -565,7 +576,10 @@ impl GroupState {
             let summary = format!("Rules of the group {} are failing.", group.name);
             let annotations =
                 BTreeMap::from([("summary".into(), summary), ("description".into(), description)]);
-            (series::with_labels(&Labels::default(), labels), Instance::new(annotations, 1.0))
+            (
+                series::with_labels(&Labels::default(), labels),
+                Instance::new(annotations, 1.0, Origin::default()),
+            )
         });
 
         let mut failing = self.failing.borrow_mut();

@@ -78,7 +78,7 @@ impl Record {
     /// Begins again if Prometheus has run since, as after a way back to it.
     async fn renewed(self) -> Self {
         let versions = self.version.zip(read_version(&self.dir).await);
-        if versions.is_none_or(|(then, now)| then == now) {
+        if versions.is_none_or(|(then, now)| then == now && now != reader::IN_USE) {
             return self;
         }
         let first_ms = if self.passes == PASSES { Some(self.begun_ms) } else { self.first_ms };

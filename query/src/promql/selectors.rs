@@ -1,6 +1,6 @@
 //! The selectors of an expression.
 
-use super::{DurationExpr, Expr, ExprKind, VectorSelector};
+use super::{BinaryOp, Cardinality, DurationExpr, Expr, ExprKind, Operation, VectorSelector};
 
 /// A selector with what is around it.
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +17,8 @@ pub struct SelectorUse<'a> {
     pub combined: Combined,
 }
 
-/// Whether an aggregation around a selector combines series that differ in these labels.
+/// Whether an element of the result may depend on series of a selector that have other values of
+/// these labels, because of an aggregation, a join or a function that sets them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Combined {
     pub jobs: bool,
@@ -32,9 +33,30 @@ impl Combined {
         Self { jobs: is_dropped("job"), instances: is_dropped("instance") }
     }
 
+    /// For a label that is replaced.
+    #[must_use]
+    pub fn setting(label: &str) -> Self {
+        Self { jobs: label == "job", instances: label == "instance" }
+    }
+
     #[must_use]
     pub const fn or(self, other: Self) -> Self {
         Self { jobs: self.jobs || other.jobs, instances: self.instances || other.instances }
+    }
+}
+
+/// What a join combines of its left and its right side. The result has the labels of the other.
+fn joined_sides(operation: &Operation) -> [Combined; 2] {
+    let none = Combined::default();
+    let Some(matching) = &operation.matching else { return [none; 2] };
+    let joined = Combined::by(&matching.labels, !matching.on);
+    let included =
+        matching.include.iter().fold(none, |all, label| all.or(Combined::setting(label)));
+
+    match matching.card {
+        _ if operation.op == BinaryOp::Or => [joined; 2],
+        Cardinality::OneToMany => [joined, included],
+        _ => [included, joined],
     }
 }
 
@@ -78,7 +100,13 @@ impl Expr {
                 }
                 ExprKind::Unary { expr, .. } | ExprKind::Paren(expr) => open.push(inner(expr)),
                 ExprKind::Call { name, args, .. } => {
-                    let combined = if *name == "scalar" { Combined::ALL } else { combined };
+                    let combined = match (*name, args.get(1).map(|arg| &arg.kind)) {
+                        ("scalar", _) => Combined::ALL,
+                        ("label_replace" | "label_join", Some(ExprKind::String(label))) => {
+                            combined.or(Combined::setting(label.as_str().unwrap_or_default()))
+                        }
+                        _ => combined,
+                    };
                     open.extend(args.iter().rev().map(|arg| (arg, outer_ms, *name, combined)));
                 }
                 ExprKind::Aggregate { expr, param, grouping, without, .. } => {
@@ -87,8 +115,14 @@ impl Expr {
                     open.extend(param.as_deref().map(inner));
                 }
                 ExprKind::Binary { first, rest } => {
-                    open.extend(rest.iter().rev().map(|operation| inner(&operation.operand)));
-                    open.push(inner(first));
+                    // From the right, since `group_right` concerns the operand before it.
+                    let mut of_left = Combined::default();
+                    for operation in rest.iter().rev() {
+                        let [left, right] = joined_sides(operation);
+                        let own = right.or(std::mem::replace(&mut of_left, left));
+                        open.push((&operation.operand, outer_ms, function, combined.or(own)));
+                    }
+                    open.push((first, outer_ms, function, combined.or(of_left)));
                 }
             }
         }

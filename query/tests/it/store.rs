@@ -281,7 +281,7 @@ impl Store {
     }
 }
 
-/// Replaces the `floats` of each time of `length_ms` by their summary, where the fragment allows it.
+/// Replaces the `floats` of each time of `length_ms` by their summary, if the fragment allows it.
 fn take_summaries(
     fragment: &Fragment,
     floats: &mut Vec<(i64, f64)>,

@@ -8,6 +8,7 @@ use std::ops::Bound;
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 
+use super::origin::Origin;
 use super::series::with_labels;
 use super::{Definition, Notification, Sample};
 use crate::compiled::{ALERTS, ALERTS_FOR_STATE};
@@ -30,11 +31,12 @@ pub(super) struct Instance {
     annotations: BTreeMap<String, String>,
     annotations_bytes: usize,
     value: f64,
+    origin: Origin,
 }
 
 impl Instance {
-    pub(super) fn new(annotations: BTreeMap<String, String>, value: f64) -> Self {
-        Self { annotations_bytes: map_bytes(&annotations), annotations, value }
+    pub(super) fn new(annotations: BTreeMap<String, String>, value: f64, origin: Origin) -> Self {
+        Self { annotations_bytes: map_bytes(&annotations), annotations, value, origin }
     }
 }
 
@@ -224,9 +226,9 @@ impl Alerts {
         for_ms: i64,
         keep_ms: i64,
         time_ms: i64,
-        doubt_of: impl Fn(&Labels) -> Doubt,
+        doubt_of: impl Fn(Origin) -> Doubt,
     ) {
-        result.retain(|labels, _| doubt_of(labels) != Doubt::Unscraped);
+        result.retain(|_, instance| doubt_of(instance.origin) != Doubt::Unscraped);
         self.confirmed_ms = time_ms;
         self.is_restored = false;
 
@@ -244,7 +246,7 @@ impl Alerts {
                 return false;
             }
 
-            let doubt = doubt_of(labels);
+            let doubt = doubt_of(alert.instance.origin);
             if doubt == Doubt::Unscraped || doubt == Doubt::Incomplete && alert.is_firing() {
                 alert.is_unconfirmed = true;
                 return false;
@@ -265,9 +267,10 @@ impl Alerts {
             (labels, Alert::new(instance, time_ms, None))
         });
         self.active.append(&mut begun.collect());
-        for (labels, alert) in self.active.iter_mut().filter(|(_, alert)| !alert.is_firing()) {
+        for alert in self.active.values_mut().filter(|alert| !alert.is_firing()) {
             let is_due = time_ms - alert.active_ms >= for_ms;
-            alert.fired_ms = (is_due && doubt_of(labels) != Doubt::Unscraped).then_some(time_ms);
+            let is_scraped = doubt_of(alert.instance.origin) != Doubt::Unscraped;
+            alert.fired_ms = (is_due && is_scraped).then_some(time_ms);
         }
     }
 

@@ -11,6 +11,7 @@ use m3_metric::labels::{TEMPORALITY, is_delta};
 use m3_metric::value::{Element, Series, Value};
 
 use super::alert::{ALERT_BYTES, Instance};
+use super::origin::Origin;
 use super::rule::ActiveRule;
 use super::series::with_labels;
 use super::{Backend, BackendError, Definition, RuleError, Sample, Settings};
@@ -241,7 +242,7 @@ impl<'a, B: Backend> Evaluator<'a, B> {
             if !self.missing.is_empty() {
                 self.insert(&mut annotations, "partial_data", self.missing.join("; "))?;
             }
-            instances.push(Instance::new(annotations, element.value));
+            instances.push(Instance::new(annotations, element.value, Origin::of(&element.labels)));
         }
         Ok(instances)
     }

@@ -19,11 +19,12 @@ use std::sync::Arc;
 
 use m3_metric::go_regex::Budget;
 use m3_metric::value::Element;
-use m3_metric::{Labels, MatchOp, Matcher};
+use m3_metric::{MatchOp, Matcher};
 use m3_query::promql::Combined;
 
 use super::alert::Doubt;
 use super::evaluator::Evaluator;
+use super::origin::Origin;
 use super::series::selector_text;
 use super::sources::{Source, sources};
 use super::{Backend, Definition, RuleError};
@@ -47,15 +48,20 @@ const SLICE_TARGETS: usize = 512;
 type ByTarget = Rc<BTreeMap<u64, f64>>;
 
 /// The doubts about the series of one selector.
-#[derive(Default)]
 struct SeriesDoubts {
     /// By the keys of the targets, and by those of only a job or only an instance.
     by_key: BTreeMap<u64, Doubt>,
     worst: Doubt,
+    /// About a target that has no series so far.
+    of_others: Doubt,
     combined: Combined,
 }
 
 impl SeriesDoubts {
+    const fn new(of_others: Doubt, combined: Combined) -> Self {
+        Self { by_key: BTreeMap::new(), worst: of_others, of_others, combined }
+    }
+
     fn raise(&mut self, key: u64, doubt: Doubt) {
         let known = self.by_key.entry(key).or_default();
         *known = doubt.max(*known);
@@ -86,12 +92,13 @@ impl Doubts {
 
     /// An alert or series that names its target or job depends on no other one of a selector,
     /// unless that is aggregated, as the divisor of `x / on (job) group_left sum by (job) (x)` is.
-    pub(super) fn of(&self, labels: &Labels) -> Doubt {
-        let [job, instance] = job_and_instance(labels);
+    pub(super) fn of(&self, origin: Origin) -> Doubt {
         let of_selector = |one: &SeriesDoubts| {
-            let job = if one.combined.jobs { "" } else { job };
-            let instance = if one.combined.instances { "" } else { instance };
-            one.by_key.get(&key(job, instance)).copied().unwrap_or(one.worst)
+            let known = |key: u64| one.by_key.get(&key).copied();
+            match origin.target(one.combined) {
+                Some(target) => known(target).unwrap_or(one.of_others),
+                None => origin.job_or_instance(one.combined).and_then(known).unwrap_or(one.worst),
+            }
         };
         self.of_selectors.iter().map(of_selector).max().unwrap_or_default()
     }
@@ -151,6 +158,7 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let both_ms = edited_ms.zip(self.scraping.changed_ms).map(|(rule, jobs)| rule.min(jobs));
         both_ms.is_some_and(|ms| self.turn_ms - self.group.offset_ms < self.scraped_after_ms(ms))
             && source.offset_ms == 0
+            && !source.is_recorded
     }
 
     /// When scraping should have resumed for the targets of a job that runs since this uptime.
@@ -192,11 +200,9 @@ impl<'a, B: Backend> Gaps<'a, B> {
             }
 
             let lookback_ms = self.group.settings.lookback_ms;
-            if self.may_precede_input(rule, &source)
-                && self.series(&source, lookback_ms, source.time_ms).await?.is_empty()
-            {
-                let worst = Doubt::Unscraped;
-                doubts.of_selectors.push(SeriesDoubts { worst, ..SeriesDoubts::default() });
+            let is_edited = self.may_precede_input(rule, &source);
+            if is_edited && self.series(&source, lookback_ms, source.time_ms).await?.is_empty() {
+                doubts.of_selectors.push(SeriesDoubts::new(Doubt::Unscraped, source.combined));
                 continue;
             }
 
@@ -212,7 +218,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
             let mut lacking = self.lacking(&source, reach_ms).await?;
             let edited_ms = self.edited_ms(rule);
             lacking.unknown.retain(|target| self.is_awaited(target, &source, edited_ms));
-            let lacks_first_scrape = self.may_lack_series(&source, &lacking.unknown).await?;
+            let lacks_first_scrape =
+                self.may_lack_series(&source, &lacking.unknown, is_edited).await?;
             if lacks_first_scrape || !lacking.by_key.is_empty() {
                 let of_series = self.of_series(&source, &lacking, lacks_first_scrape).await?;
                 doubts.of_selectors.push(of_series);
@@ -253,8 +260,17 @@ impl<'a, B: Backend> Gaps<'a, B> {
             let complete_by_ms = first_by_ms + reach_ms.min(INCOMPLETE_MS_MAX);
             let time_of = |times: &ByTarget| times.get(key).map(|s| (s * 1000.0).round() as i64);
 
+            let former_key = job_key(&target.labels);
             let Some(last_ms) = time_of(&last_ms) else {
                 lacking.unknown.extend((time_ms < first_by_ms).then_some(target));
+
+                // It may be a former target of its job, with another address.
+                let former_ms = last_ms.get(&former_key).map(|s| (s * 1000.0).round() as i64);
+                let age_ms = former_ms.filter(|ms| *ms < resumed_ms).map_or(0, |ms| time_ms - ms);
+                if age_ms > interval_ms + interval_ms / LATE_PART && time_ms < first_by_ms {
+                    lacking.add(former_key, target, Doubt::Unscraped, age_ms);
+                }
+
                 // Without its `up`, only the time and the selector's own series can tell.
                 let needs_two = window.growth_range_ms > 0;
                 let scraped_by_ms = if needs_two { second_by_ms } else { first_by_ms };
@@ -277,10 +293,16 @@ impl<'a, B: Backend> Gaps<'a, B> {
             let age_ms = time_ms - last_ms;
             let due_ms = interval_at(last_ms) + interval_ms / LATE_PART;
 
-            let lacks_last = age_ms > due_ms && last_ms < resumed_ms && time_ms < first_by_ms;
-            let lacks_twin = twins > 1
-                && time_ms < first_by_ms
-                && count(&self.count_scrapes(due_ms, time_ms).await?) == 0;
+            // For `x offset 1m`, the last sample before the gap is as good as any.
+            let is_past_value =
+                source.offset_ms > 0 && source.reach_ms + source.recorded_every_ms == 0;
+            let valid_ms = if is_past_value { self.group.settings.lookback_ms - 1 } else { 0 };
+            let lacks_last =
+                age_ms > due_ms.max(valid_ms) && last_ms < resumed_ms && time_ms < first_by_ms;
+            let lacks_twin = twins > 1 && time_ms < first_by_ms && {
+                let range_ms = due_ms.max(valid_ms);
+                count(&self.of_up(["count", "count_over_time"], range_ms, time_ms).await?) == 0
+            };
             let lacks_second = count(&in_range) < 2
                 && window.growth_range_ms >= 2 * interval_at(time_ms - window.growth_range_ms)
                 && time_ms < second_by_ms;
@@ -291,7 +313,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
             let late_ms = time_of(&first).map_or(0, |ms| ms - start_ms - interval_at(start_ms));
             let is_incomplete = (expected - count(&in_reach)) * INCOMPLETE_PART > expected
                 || late_ms > (reach_ms / INCOMPLETE_PART).max(interval_ms / LATE_PART);
-            let lacks_many = is_incomplete && before.contains_key(key) && time_ms < complete_by_ms;
+            let was_scraped = before.contains_key(key) || before.contains_key(&former_key);
+            let lacks_many = is_incomplete && was_scraped && time_ms < complete_by_ms;
 
             if lacks_last || lacks_twin || lacks_second {
                 lacking.add(*key, target, Doubt::Unscraped, age_ms);
@@ -307,16 +330,19 @@ impl<'a, B: Backend> Gaps<'a, B> {
     fn is_awaited(&self, target: &Target, source: &Source, edited_ms: Option<i64>) -> bool {
         let is_named =
             ["job", "instance"].iter().any(|of| value_of(source.selector(), of).is_some());
-        let has_run_without = edited_ms.is_some_and(|ms| ms + EMPTY_WAIT_MS_MAX < target.since_ms);
+        let has_run_without = edited_ms.is_some_and(|ms| ms + EMPTY_WAIT_MS_MAX < target.since_ms)
+            && self.scraping.resumed_ms < target.since_ms;
         let is_recent = source.time_ms < self.resumed_ms(target.since_ms) + EMPTY_WAIT_MS_MAX;
-        source.offset_ms == 0 && (is_named || is_recent && !has_run_without)
+        source.offset_ms == 0 && !source.is_recorded && (is_named || is_recent && !has_run_without)
     }
 
     /// Whether one of the `unknown` targets may be the first to deliver a series for the selector.
+    /// A rule that `is_edited` may count on such a target, even if others have series.
     async fn may_lack_series(
         &self,
         source: &Source,
         unknown: &[&Target],
+        is_edited: bool,
     ) -> Result<bool, RuleError> {
         let of_tenant = |(name, value)| Matcher::new(MatchOp::Equal, name, value);
         let mut matchers = source.selector().to_vec();
@@ -340,7 +366,7 @@ impl<'a, B: Backend> Gaps<'a, B> {
                 let time_ms = source.time_ms.min(if is_new { begun_ms } else { resumed_ms });
 
                 let range_ms = self.group.settings.lookback_ms;
-                return Ok(self.series(source, range_ms, time_ms).await?.is_empty());
+                return Ok(is_edited || self.series(source, range_ms, time_ms).await?.is_empty());
             }
         }
         Ok(false)
@@ -365,20 +391,21 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let current = BTreeSet::from_iter(current.iter().map(|one| key_of(&one.labels)));
 
         let of_unknown = if lacks_first_scrape { Doubt::Unscraped } else { Doubt::None };
-        let combined = source.combined;
-        let mut doubts = SeriesDoubts { worst: of_unknown, combined, by_key: BTreeMap::new() };
+        let mut doubts = SeriesDoubts::new(of_unknown, source.combined);
         for some in all.chunks(SLICE_TARGETS) {
             self.backend.pause().await;
             for Element { labels, .. } in some {
                 let own = key_of(labels);
                 // Without their `instance`, the series of several targets have the same key.
                 let of_job = lacking.of_renaming_job.get(&own).copied();
+                let of_former = lacking.by_key.get(&job_key(labels)).copied().unwrap_or_default();
                 let doubt = match targets.find(labels) {
                     Some(key) => lacking.by_key.get(&key).copied().unwrap_or_default(),
+                    None if source.is_recorded => continue,
                     None if current.contains(&own) => {
                         of_job.unwrap_or(lacking.of_renaming.min(Doubt::Incomplete))
                     }
-                    None => lacking.of_renaming,
+                    None => lacking.of_renaming.max(of_former),
                 };
 
                 let [job, instance] = job_and_instance(labels);
@@ -421,7 +448,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
         }
     }
 
-    /// A target has several series if a reload has changed its other labels.
+    /// A target has several series if a reload has changed its other labels. The former targets of
+    /// a job have its key.
     async fn of_up(
         &mut self,
         [aggregation, function]: [&str; 2],
@@ -437,7 +465,9 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let elements = self.read(&query.0, time_ms).await?;
         let mut values = BTreeMap::new();
         for Element { labels, value, .. } in &elements {
-            if let Some(key) = self.scraping.targets.find(labels) {
+            let targets = &self.scraping.targets;
+            let of_former = || targets.has_job_of(labels).then(|| job_key(labels));
+            if let Some(key) = targets.find(labels).or_else(of_former) {
                 values.entry(key).and_modify(|known| *known = value.max(*known)).or_insert(*value);
             }
         }

@@ -12,6 +12,7 @@ use m3_metric::labels::METRIC_NAME;
 use super::alert::{Doubt, Status};
 use super::evaluator::Evaluator;
 use super::gaps::{Doubts, Gaps};
+use super::origin::Origin;
 use super::rule::ActiveRule;
 use super::series::{matchers, times};
 use super::{Backend, Definition, RuleError, Sample};
@@ -178,7 +179,7 @@ async fn check_other_groups(
             };
             // The alerts of a failing rule keep firing too, and so do those that lack scrapes.
             results.as_ref().is_none_or(gives)
-                || doubts.of(labels) != Doubt::None
+                || doubts.of(Origin::of(labels)) != Doubt::None
                 || keep_ms > 0 && *last_ms >= current_ms
         });
 

@@ -31,6 +31,8 @@ pub(super) struct Source {
     pub(super) combined: Combined,
     /// The longest interval of the recording rules in between; zero if there is none.
     pub(super) recorded_every_ms: i64,
+    /// Whether rules record its metric. Targets may expose that too.
+    pub(super) is_recorded: bool,
 }
 
 /// What the rules that read a recorded metric add to its sources.
@@ -77,21 +79,21 @@ pub(super) fn sources(
             let selector = &reader.inputs.selectors[position];
             let recorders = index.recorders(&group.tenant, selector);
 
-            // A pattern may match scraped metrics too.
-            if recorders.is_empty() || value_of(selector, METRIC_NAME).is_none() {
-                found.push(Source {
-                    rule: Arc::clone(&reader),
-                    position,
-                    time_ms,
-                    offset_ms,
-                    reach_ms,
-                    averaged_ms,
-                    combined,
-                    recorded_every_ms: later.recorded_every_ms,
-                });
-            }
+            found.push(Source {
+                rule: Arc::clone(&reader),
+                position,
+                time_ms,
+                offset_ms,
+                reach_ms,
+                averaged_ms,
+                combined,
+                recorded_every_ms: later.recorded_every_ms,
+                is_recorded: !recorders.is_empty() && value_of(selector, METRIC_NAME).is_some(),
+            });
 
             for recorder in recorders.into_iter().take(visits_left) {
+                let labels = recorder.rule().source.labels.keys();
+                let combined = labels.fold(combined, |all, name| all.or(Combined::setting(name)));
                 let known = visited.entry(Arc::as_ptr(recorder.rule())).or_insert((-1, combined));
                 let both = (known.0.max(reach_ms), known.1.or(combined));
                 if std::mem::replace(known, both) != both {

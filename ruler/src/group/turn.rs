@@ -15,6 +15,7 @@ use super::batch::{Batches, Prepared};
 use super::evaluator::Evaluator;
 use super::gaps::{Doubts, Gaps};
 use super::namesakes::send_resolved;
+use super::origin::Origin;
 use super::restore::restore_added;
 use super::rule::ActiveRule;
 use super::series::{matchers, times};
@@ -203,7 +204,9 @@ impl<'a, B: Backend> Turn<'a, B> {
         let lookback_ms = self.group.settings.lookback_ms;
         let all = || sources(self.group, &rule.compiled, sample_ms, &self.backend.rules());
 
-        if let Some(replaced_ms) = self.backend.replaced_until_ms() {
+        if let Some(stopped_ms) = self.backend.replaced_until_ms() {
+            let replaced_ms = stopped_ms - self.group.prometheus_offset_ms;
+
             // An earlier turn runs only if the clock was set back, and must not wait for that long.
             if (sample_ms + 1..=self.time_ms + self.group.grid.interval_ms()).contains(&replaced_ms)
             {
@@ -310,8 +313,9 @@ impl<'a, B: Backend> Turn<'a, B> {
             return Err(RuleError::OutdatedInput(name.to_owned()));
         }
 
-        let is_unscraped =
-            |sample: &Sample| rule.is_recording() && doubts.of(&sample.labels) == Doubt::Unscraped;
+        let is_unscraped = |sample: &Sample| {
+            rule.is_recording() && doubts.of(Origin::of(&sample.labels)) == Doubt::Unscraped
+        };
         let mut samples = if rule.is_recording() {
             let mut samples = evaluator.record(rule).await?;
             samples.retain(|sample| !is_unscraped(sample));
@@ -416,7 +420,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         if self.backend.may_be_replaced(rule.state.borrow().alerts.next_turn_ms(self.group)) {
             rule.state.borrow_mut().alerts.mark_unsent();
         }
-        let doubt_of = |labels: &Labels| doubts.of(labels);
+        let doubt_of = |origin| doubts.of(origin);
         let for_ms = rule.source.for_ms;
         rule.state.borrow_mut().alerts.advance(result, for_ms, keep_ms, self.time_ms, doubt_of);
 

@@ -55,12 +55,14 @@ pub(super) fn read(dir: &Path, pass: &Pass, sender: flume::Sender<Message>) -> R
     if later == parts { Ok(()) } else { Err(RUNNING.to_owned()) }
 }
 
-/// A hash that changes when Prometheus writes to its directory. `None` while it runs, and if the
-/// directory cannot be read.
+/// The version of a directory in which Prometheus is running.
+pub(super) const IN_USE: u32 = 0;
+
+/// A hash that changes when Prometheus writes to its directory. `None` if that cannot be read.
 pub(super) fn version(dir: &Path) -> Option<u32> {
     let mut source = PrometheusSource::new(dir).skipping_unreadable_blocks();
     if source.is_in_use() {
-        return None;
+        return Some(IN_USE);
     }
 
     let times_ms = i64::MIN..=i64::MAX;
@@ -70,7 +72,7 @@ pub(super) fn version(dir: &Path) -> Option<u32> {
 
     let parts = source.parts(&selection, &mut sink).ok()?;
     let versions = parts.into_iter().filter_map(|part| part.version);
-    Some(versions.fold(0, |hash, version| murmur3_32(hash, version.as_bytes())))
+    Some(versions.fold(IN_USE + 1, |hash, version| murmur3_32(hash, version.as_bytes())))
 }
 
 struct Batches<'a> {

@@ -252,7 +252,21 @@ fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     assert_eq!(active_at(&mut node.client()), began);
     assert!(contents(&tsdb) == files, "the files of Prometheus have changed");
 
+    node.terminate();
+    node.restart(&args);
+    wait_for_current_rules(&node);
+
+    // The flag may stay after the directory has gone.
+    node.terminate();
+    let elsewhere = old.dir.path().join("elsewhere");
+    fs::rename(&tsdb, &elsewhere).unwrap();
+    node.restart(&args);
+    wait_for_current_rules(&node);
+    around.assert_has_only_fired(&["Down"]);
+    assert_eq!(data(&mut node.client(), "/api/v1/status/node")["problems"], json!([]));
+
     // After a way back to Prometheus, the next start imports what that has stored meanwhile.
+    fs::rename(&elsewhere, &tsdb).unwrap();
     node.terminate();
     let mut again = Prometheus::run_in(
         TempDir::new("prometheus"),
@@ -274,17 +288,6 @@ fn a_node_that_replaces_a_prometheus_continues_its_alerts_and_pages_nobody() {
     node.restart(&args);
     wait_for(&mut node.client(), "last_over_time(later[1h])");
     node.wait_for_log("skipped a block");
-
-    node.terminate();
-    fs::remove_dir_all(&corrupt).unwrap();
-    node.restart(&args);
-    wait_for_current_rules(&node);
-
-    // The flag may stay after the directory has gone.
-    node.terminate();
-    fs::remove_dir_all(&tsdb).unwrap();
-    node.restart(&args);
     wait_for_current_rules(&node);
     around.assert_has_only_fired(&["Down"]);
-    assert_eq!(data(&mut node.client(), "/api/v1/status/node")["problems"], json!([]));
 }

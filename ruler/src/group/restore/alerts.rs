@@ -17,6 +17,7 @@ use crate::compiled::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE};
 use crate::file::RuleKind;
 use crate::group::alert::{Alert, Instance, state_series};
 use crate::group::evaluator::elements_bytes;
+use crate::group::origin::Origin;
 use crate::group::rule::ActiveRule;
 use crate::group::{Backend, RuleError};
 
@@ -153,7 +154,8 @@ impl<B: Backend> Restorer<'_, B> {
             |_: &ActiveRule, alert: &Stored| Some(alert.sample_ms + self.group.offset_ms);
         let now = |_: &ActiveRule, _: &Stored| Some(self.time_ms);
         let first_turn = |rule: &ActiveRule, alert: &Stored| {
-            (rule.source.keep_firing_for_ms > 0).then_some(alert.active_ms)
+            (rule.source.keep_firing_for_ms > 0)
+                .then(|| alert.active_ms + self.added_offset_ms(alert))
         };
 
         let mut unavailable = Vec::new();
@@ -236,11 +238,24 @@ impl<B: Backend> Restorer<'_, B> {
             let mut instances = evaluator.instances(rule, &elements).await.into_iter().flatten();
             for (element, alert) in elements.into_iter().zip(alerts) {
                 self.backend.pause().await;
-                let instance = instances.next().unwrap_or(Instance::new(BTreeMap::new(), value));
+                let empty = || Instance::new(BTreeMap::new(), value, Origin::of(&element.labels));
+                let instance = instances.next().unwrap_or_else(empty);
                 self.adopt(rule, element.labels.clone(), &element.labels, alert, instance);
             }
             rule.state.borrow_mut().settle();
         }
+    }
+
+    /// When the Prometheus that the node replaces was stopped, if that has written the alert.
+    fn stopped_ms(&self, alert: &Stored) -> Option<i64> {
+        let has_written = |ms: &i64| alert.sample_ms <= ms - self.group.prometheus_offset_ms;
+        self.backend.replaced_until_ms().filter(has_written)
+    }
+
+    /// Prometheus has no query offset by default. An alert that it saw begin at 100 s would have
+    /// begun here in the turn at 130 s.
+    fn added_offset_ms(&self, alert: &Stored) -> i64 {
+        self.stopped_ms(alert).map_or(0, |_| self.group.offset_ms - self.group.prometheus_offset_ms)
     }
 
     /// `before` are the labels with which the alert is stored.
@@ -258,12 +273,11 @@ impl<B: Backend> Restorer<'_, B> {
             let fired_ms = grid.after(stored.active_ms + rule.source.for_ms - 1).min(turn_ms);
             Alert::new(instance, stored.active_ms, Some(fired_ms))
         } else {
-            // Prometheus has no query offset by default. An alert that it saw begin at 100 s would
-            // have begun here in the turn at 130 s, and no turn reads a time before its stop.
-            let replaced_ms = self.backend.replaced_until_ms().filter(|ms| stored.sample_ms <= *ms);
-            let offset_ms = replaced_ms.map_or(0, |_| self.group.offset_ms);
-            let resumed_ms =
-                replaced_ms.map_or(self.time_ms, |ms| self.time_ms.max(ms + offset_ms));
+            // No turn reads a time that Prometheus has evaluated.
+            let offset_ms = self.added_offset_ms(&stored);
+            let resumed_ms = self
+                .stopped_ms(&stored)
+                .map_or(self.time_ms, |ms| self.time_ms.max(ms + offset_ms));
 
             // Nobody saw whether the condition held during the gap.
             let gap_ms = grid.after(resumed_ms - 1) - turn_ms;

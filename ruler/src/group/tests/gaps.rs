@@ -394,3 +394,111 @@ fn series_without_an_instance_wait_for_all_targets_of_their_job() {
     set_targets(&mut world, ["a", "b"].map(|of| Target { may_rename: true, ..target(of) }));
     assert_eq!(world.run(&aligned("{alert: A, expr: 'sum(g) < 2'}"), 3..14), "");
 }
+
+#[test]
+fn a_target_with_another_address_has_the_gap_of_the_former_one() {
+    let old = [of("up", "old", "1x3"), of("errors", "old", "600+60x3")];
+    let new = [of("up", "new", "_x11 1x20"), of("errors", "new", "_x11 1260+60x20")];
+    let mut world = scraped(&[&old[0], &old[1], &new[0], &new[1]], 0);
+    let group = aligned("{alert: E, expr: 'sum(rate(errors[3m])) > 0.9'}");
+    set_targets(&mut world, [target("old")]);
+    assert_eq!(world.run(&group, 3..4), "3+E");
+
+    world.scraping.as_mut().unwrap().resumed_ms = START_MS + 11 * MINUTE - 40_000;
+    set_targets(&mut world, [target("new")]);
+    let firing = Vec::from_iter((4..18).map(|turn| format!("{turn}+E")));
+    assert_eq!(world.run(&group, 4..18), firing.join(" "));
+}
+
+#[test]
+fn a_target_that_has_died_in_a_short_gap_is_compared_with_its_last_sample() {
+    let world = scraped(&[&of("up", "a", "1x3 _x3 0x9"), &of("up", "b", "1x3 _x3 1x9")], 7);
+    let group = aligned("{alert: D, expr: 'up == 0 and up offset 2m == 1'}");
+    assert_eq!(world.run(&group, 3..8), "7+Da");
+}
+
+#[test]
+fn a_rule_that_is_edited_for_a_new_target_waits_for_it() {
+    let mut world = scraped(&[&of("up", "a", "1x30"), &of("up", "b", "_x21 1x9")], 0);
+    let since_ms = START_MS + 20 * MINUTE - 10_000;
+    world.scraping.as_mut().unwrap().changed_ms = Some(since_ms);
+    set_targets(&mut world, ["a", "b"].map(|of| Target { since_ms, ..target(of) }));
+
+    let keys = "eval_offset: 0s, rules: [{alert: A, expr: 'sum(up) < 2'}]";
+    let group = indexed(&mut world, keys, since_ms);
+    assert_eq!(world.run(&group, 20..23), "");
+}
+
+#[test]
+fn an_alert_waits_for_the_targets_that_its_element_depends_on() {
+    let up = [of("up", "a", "1x3 _x7 0x9"), of("up", "b", "1x3 _x8 1x9")];
+    let probe = of("probe_success", "b", "1x3 _x8 1x9");
+    for (rule, first) in [
+        ("expr: 'up == 0 or probe_success == 0'", 11),
+        ("expr: 'up == 0', labels: {instance: 'host-{{ $labels.instance }}'}", 11),
+        ("expr: 'up == 0 unless on (job) probe_success == 0'", 12),
+        ("expr: 'up == 0 unless on (job) up == 2'", 12),
+        ("expr: 'up == 0 unless label_replace(up == 2, \"instance\", \"a\", \"\", \"\")'", 12),
+    ] {
+        let world = scraped(&[&up[0], &up[1], &probe], 11);
+        let sent = world.run(&aligned(&format!("{{alert: D, {rule}}}")), 3..13);
+        assert!(sent.starts_with(&format!("{first}+Da")), "{rule}: {sent}");
+    }
+}
+
+#[test]
+fn a_metric_that_is_both_scraped_and_recorded_has_the_gap() {
+    let keys = "eval_offset: 0s, rules: [{record: errors, expr: old_errors}, \
+                {alert: E, expr: 'rate(errors[4m]) > 0.9'}]";
+    let mut world = after_downtime(&[of("errors", "a", "600+60x3 _x7 1260+60x9")]);
+    let group = indexed(&mut world, keys, 0);
+    let firing = Vec::from_iter((3..18).map(|turn| format!("{turn}+Ea")));
+    assert_eq!(world.run(&group, 3..18), firing.join(" "));
+}
+
+#[test]
+fn a_long_pause_is_a_gap_also_after_an_edit_of_the_job() {
+    let mut world = scraped(&[&of("up", "a", "_x101 1x9"), &of("x", "a", "_x101 1x9")], 100);
+    set_targets(&mut world, [Target { since_ms: START_MS, ..target("a") }]);
+    let group = indexed(&mut world, "eval_offset: 0s, rules: [{alert: A, expr: absent(x)}]", 0);
+    assert_eq!(world.run(&group, 99..103), "");
+}
+
+#[test]
+fn the_scrapes_of_a_fast_target_do_not_count_for_another_with_its_labels() {
+    let mut world = scraped(&["up{job='j', instance='a', module='slow'} 1x3 _x8 1x9"], 11);
+    for (turn, values) in [(0, "1x12"), (11, "1x40")] {
+        let line = format!("up{{job='j', instance='a', module='fast'}} {values}");
+        world.memory.load(&line, START_MS + turn * MINUTE - 50_000, 15_000).unwrap();
+    }
+    set_targets(&mut world, [target("a"), Target { interval_ms: 15_000, ..target("a") }]);
+    assert_eq!(world.run(&aligned("{alert: A, expr: 'count(up) < 2'}"), 3..14), "");
+}
+
+#[test]
+fn a_query_offset_that_prometheus_has_too_leaves_nothing_out_and_delays_nothing() {
+    let world = after_replacement(&[]);
+    let begun_s = START_MS / 1000;
+    let state = format!("ALERTS_FOR_STATE{{alertname='P'}} {begun_s}x2");
+    for line in [&state, "ALERTS{alertname='P', alertstate='pending'} 1x2", "x 1x20"] {
+        world.memory.load(line, START_MS - 5 * MINUTE, MINUTE).unwrap();
+    }
+
+    let rules = "rules: [{alert: A, expr: x}, {alert: P, expr: x, for: 4m}]";
+    let group = group(&format!("eval_offset: 0s, query_offset: 5m, {rules}"));
+    block_on(group.restore(at(&group, 3), &world)).unwrap();
+    assert_eq!(world.run(&group, 3..5), "3+A 4+A 4+P");
+}
+
+#[test]
+fn an_alert_that_prometheus_keeps_firing_without_its_condition_continues() {
+    let world = after_replacement(&[]);
+    let state = format!("ALERTS_FOR_STATE{{alertname='A'}} {}x2", START_MS / 1000 + 7);
+    for line in [&state, "ALERTS{alertname='A', alertstate='firing'} 1x2", "x 1 0x9"] {
+        world.memory.load(line, START_MS + 7_000, MINUTE).unwrap();
+    }
+
+    let group = aligned("{alert: A, expr: x > 0, keep_firing_for: 10m}");
+    block_on(group.restore(at(&group, 3), &world)).unwrap();
+    assert_eq!(world.run(&group, 4..5), "4+A");
+}
