@@ -24,7 +24,7 @@ const KEYS_PER_WORD: usize = 4;
 const BITS_PER_KEY: u32 = 4;
 /// A matcher with more combinations of metric name and value is not looked up.
 const KEYS_PER_MATCHER_MAX: usize = 64;
-/// Series of old files are added only up to this many keys, which leaves the last level to new ones.
+/// Series of old files are added only up to so many keys, which leaves the last level to new ones.
 const OLD_KEYS_MAX: usize = 600_000;
 
 /// The hash of a metric name and a label.

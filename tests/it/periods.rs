@@ -149,6 +149,34 @@ fn searches_and_queries_are_the_same_before_during_and_after_merges() {
 
 #[test]
 #[ignore = "system"]
+fn deleted_samples_leave_the_disk_when_their_period_begins_to_expire() {
+    let args = ["--io.workers", "1"];
+    let mut node = Node::start(&args);
+    let today = now_ms() / DAY_MS;
+    let first_ms = (today / 14 - 3) * 14 * DAY_MS;
+    let days = |count: i64| Vec::from_iter((0..count).map(|day| (first_ms + day * DAY_MS, 1.0)));
+    node.client().remote_write(&numbered_body("secret", 1, &days(3))).expect(200);
+    node.client().remote_write(&numbered_body("kept", 1, &days(14))).expect(200);
+    flush_and_restart(&mut node, &args);
+    wait_until("the days are merged", || days_of_files(&node).contains(&14));
+
+    let is_on_disk = |node: &Node| {
+        let mut contents = block_files(node).into_iter().flat_map(std::fs::read);
+        contents.any(|bytes| bytes.windows(6).any(|text| text == b"secret"))
+    };
+    node.client().post_form("/api/v1/admin/tsdb/delete_series?match[]=secret", &[]).expect(204);
+    assert!(is_on_disk(&node));
+
+    let retention = format!("{}d", today - first_ms / DAY_MS - 7);
+    flush_and_restart(&mut node, &["--io.workers", "1", "--retention", &retention]);
+    wait_until("the period is rewritten", || !is_on_disk(&node));
+    assert_eq!(node.client().number("count_over_time(kept[99d])", now_ms()), 6.0);
+    let lowest_s = node.metric("prometheus_tsdb_lowest_timestamp_seconds");
+    assert_eq!(lowest_s, ((first_ms + 7 * DAY_MS) / 1000) as f64);
+}
+
+#[test]
+#[ignore = "system"]
 fn a_size_limit_shortens_the_periods_and_holds() {
     const LIMIT_BYTES: u64 = 2 << 20;
     let limit = LIMIT_BYTES.to_string();

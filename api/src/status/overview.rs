@@ -90,9 +90,9 @@ async fn oldest_sample_ns(data_dir: &Path, id: NamespaceId, cores: &[CoreStats])
     for stats in cores.iter().flat_map(|core| &core.namespaces).filter(|stats| stats.id == id) {
         candidates.extend(stats.oldest_in_memory_ns);
         for name in &stats.oldest_files {
-            // A compaction may have removed the file meanwhile.
+            // A compaction may have removed the file meanwhile. Its first blocks may have expired.
             let first_ns = BlockFile::read_first_ns(&dir, id, name).await;
-            candidates.push(first_ns.unwrap_or(name.start_ns));
+            candidates.extend(Some(first_ns.unwrap_or(name.start_ns)).max(stats.first_ns));
         }
     }
 

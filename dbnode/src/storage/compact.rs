@@ -77,6 +77,7 @@ impl Compactor {
             time::tick(self.flusher.look_every() * LOOKS_OF_FLUSHES).await;
             for namespace in self.state.namespaces() {
                 self.filter_open_files(namespace).await;
+                self.purge_expiring_period(namespace).await;
                 while self.compact(namespace).await || self.merge_period(namespace).await {}
             }
         }

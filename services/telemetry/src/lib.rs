@@ -286,6 +286,8 @@ impl CoreStats {
             let kept_from_ns = store.kept_from(time::wall_ns());
             let kept = || store.volumes().all().filter(|name| name.last_ns >= kept_from_ns);
             let start_ns = kept().map(|name| name.start_ns).min();
+            // A period may begin with blocks that have expired.
+            let visible_ns = start_ns.map(|ns| ns.max(store.block_bounds(kept_from_ns.max(ns)).0));
             let head_start_ns = store.head().range_ns.map(|(first, _)| first);
 
             NamespaceStats {
@@ -296,7 +298,7 @@ impl CoreStats {
                 open_file_bytes: store.volumes().memory_bytes(),
                 files: store.volumes().all().count() as u64,
                 file_bytes: store.volumes().disk_bytes(),
-                first_ns: start_ns.into_iter().chain(head_start_ns).min(),
+                first_ns: visible_ns.into_iter().chain(head_start_ns).min(),
                 oldest_in_memory_ns: store.oldest_in_memory_ns(),
                 oldest_files: kept().filter(|n| Some(n.start_ns) == start_ns).copied().collect(),
                 hidden: node.retention.hidden(store.id()),

@@ -29,7 +29,7 @@ const STUB_MERGES: Range<u32> = 1_000_000_000..2_000_000_000;
 /// The identity of a block file within its namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlockName {
-    /// The first instant of the block, or of the first block of a period, in nanoseconds since the epoch.
+    /// The first instant of the block or period, in nanoseconds since the epoch.
     pub start_ns: i64,
     /// The last instant of the block.
     pub last_ns: i64,

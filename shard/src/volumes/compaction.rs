@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 /// Out-of-order files are compacted with older ones once they reach this fraction of their size.
 const LATE_PART: u64 = 8;
-/// A period has at most 1/N of a core's bytes, since a size limit that is set later deletes it whole.
+/// A period has at most 1/N of a core's bytes, since a later size limit deletes it whole.
 const HISTORY_PART: u64 = 8;
 /// A shorter period than this would consist mostly of its labels and padding.
 const HALVED_BYTES_MIN: u64 = 64 << 10;

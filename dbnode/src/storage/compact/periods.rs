@@ -6,9 +6,10 @@ use crate::snapshots;
 use crate::storage::retention::wanted_bytes;
 use m3_io::{boxed, file, time};
 use m3_metric::{NamespaceId, Span, Timestamp};
+use m3_shard::block::BlockName;
 use m3_shard::periods::PeriodGrid;
 use m3_shard::volumes::{PeriodRules, VolumeFile, span_of};
-use m3_shard::{BLOCKS_PER_FILE_MAX, StoreOptions};
+use m3_shard::{BLOCKS_PER_FILE_MAX, NamespaceStore, StoreOptions};
 use std::rc::Rc;
 
 /// A merge frees no input that a snapshot links. So with snapshots it leaves 1/N of the disk free.
@@ -46,6 +47,35 @@ impl Compactor {
         // Half of the time is left to flushes, deletions and queries.
         time::sleep(time::now().since(begun)).await;
         goes_on
+    }
+
+    /// Rewrites a period that has begun to expire without its deleted samples. As single blocks,
+    /// those would leave the disk now.
+    #[boxed]
+    pub(super) async fn purge_expiring_period(&self, namespace: NamespaceId) {
+        let due = || self.state.with(namespace, |store| self.expiring_period(store)).flatten();
+        if due().is_none() {
+            return;
+        }
+
+        let _lock = self.lock.acquire(1).await;
+        let Some(files) = due().map(|file| vec![file]) else { return };
+        if self.has_space(&self.state.shared.data_dir, &files).await {
+            self.compact_files(namespace, files).await;
+        }
+    }
+
+    fn expiring_period(&self, store: &NamespaceStore) -> Option<Rc<VolumeFile>> {
+        let kept_from_ns = store.kept_from(time::wall_ns());
+        let left_alone = self.left_alone(store.id());
+        let is_due = |name: &BlockName| {
+            let first_block_ns = store.block_bounds(name.start_ns).1;
+            first_block_ns < kept_from_ns.min(name.last_ns)
+                && !name.is_stub()
+                && name.part.is_of(self.state.shared.shards)
+                && !left_alone.iter().any(|range| name.overlaps(range.0, range.1))
+        };
+        store.volumes().to_purge().into_iter().find(|file| is_due(&file.name))
     }
 
     fn due_period(&self, namespace: NamespaceId) -> Option<Vec<Rc<VolumeFile>>> {

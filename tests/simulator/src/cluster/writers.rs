@@ -62,8 +62,8 @@ pub(super) async fn write(sim: Rc<Simulation>, node: Rc<Machine>) {
     }
 }
 
-/// Fills blocks that have ended, which are merged and move as files. With windows of seconds, a joiner would
-/// recompute those of all the hours since.
+/// Fills blocks that have ended, which are merged and move as files. With windows of seconds, a
+/// joiner would recompute those of all the hours since.
 pub(super) async fn write_history(sim: &Simulation) {
     if sim.plan.accepts_old_samples() && !sim.plan.has_windows {
         for ms in [OLDEST_MS, OLDER_MS, OLD_MS] {
