@@ -41,7 +41,7 @@ struct Examined {
     freed_bytes: u64,
     /// Changes with the block's files, and when more series expire.
     signature: u32,
-    /// Expired bytes that are too few for a rewrite.
+    /// Expired bytes that are too few for a rewrite, or wait for the rest of their period.
     postponed_bytes: u64,
     /// Expired bytes whose windows are missing.
     waiting_bytes: u64,
@@ -139,10 +139,11 @@ impl Deleter {
         let bytes: u64 = cores.iter().map(|core| core.bytes).sum();
         let file_bytes: u64 = cores.iter().map(|core| core.file_bytes).sum();
         let waiting_bytes = cores.iter().map(|core| core.waiting_bytes).sum();
-        let examined = Examined { waiting_bytes, ..Examined::default() };
+        let postponed_bytes = cores.iter().map(|core| core.later_bytes).sum();
+        let examined = Examined { waiting_bytes, postponed_bytes, ..Examined::default() };
         let too_few_bytes = if is_urgent { 0 } else { file_bytes / FREED_PART };
         if bytes <= too_few_bytes && !cores.iter().any(|core| core.is_overdue) {
-            return Ok(Examined { postponed_bytes: bytes, ..examined });
+            return Ok(Examined { postponed_bytes: postponed_bytes + bytes, ..examined });
         }
 
         // In the order in which they were written.

@@ -16,7 +16,7 @@ use m3_index::Postings;
 use m3_io::{boxed, time};
 use m3_metric::murmur3::murmur3_32;
 use m3_metric::{SeriesOrdinal, Span};
-use m3_shard::block::{BlockError, BlockName};
+use m3_shard::block::{BlockError, BlockFile, BlockName};
 use m3_shard::volumes::VolumeFile;
 use std::collections::{BTreeMap, HashSet};
 use std::io::ErrorKind;
@@ -53,6 +53,8 @@ pub struct ExpiredRows {
     pub file_bytes: u64,
     /// The size of the expired series that stay because windows are missing.
     pub waiting_bytes: u64,
+    /// The size of the expired samples that stay until their series has expired in all of a period.
+    pub later_bytes: u64,
     /// Whether some of the rows must be freed even if they are few.
     pub is_overdue: bool,
 }
@@ -69,15 +71,19 @@ impl Deleter {
             // Older files are removed as a whole.
             let ends = self.state.kept_from(namespace)..due.latest();
             let list = self.state.with(namespace, |of| of.volumes().list()).unwrap_or_default();
-            for name in list.iter().map(|file| file.name).filter(|of| of.last_ns < ends.end) {
+            for name in list.iter().map(|file| file.name).filter(|of| of.start_ns < ends.end) {
                 let (first_ns, last_ns) = list.period_of(&name);
-                if !ends.contains(&last_ns) {
+                let block = Period { namespace, first_ns, last_ns };
+                let parts = self.state.blocks_of(block);
+                if last_ns < ends.start || parts.iter().all(|part| part.last_ns >= ends.end) {
                     continue;
                 }
 
-                let block = Period { namespace, first_ns, last_ns };
-                let end = (last_ns, last_ns);
-                let of_time = || due.signature(end).wrapping_add(overdue.signature(end));
+                let of_part = |hash: u32, part: &Period| {
+                    let end = (part.last_ns, part.last_ns);
+                    hash.wrapping_add(due.signature(end)).wrapping_add(overdue.signature(end))
+                };
+                let of_time = || parts.iter().fold(0, of_part);
                 let hash = blocks.entry(block).or_insert_with(of_time);
                 *hash = murmur3_32(*hash, name.file_name().as_bytes());
             }
@@ -113,7 +119,10 @@ impl Deleter {
         let regardless = due.clone().without_windows();
         // Listed first, so that the windows are checked for all their samples.
         let files = self.files_of(block);
-        let downsampled = self.safely_downsampled(&due, block).await?;
+        let downsampled = match block.last_ns < due.latest() {
+            true => self.safely_downsampled(&due, block).await?,
+            false => HashSet::new(),
+        };
 
         let scanner = &self.windows.scanner;
         let mut budget = scanner.read_budget(time::now().plus(SCAN_WITHIN)).await;
@@ -128,6 +137,10 @@ impl Deleter {
                 file.stub().iter().flat_map(|stub| &stub.omitted).copied().map(SeriesOrdinal),
             );
             let mut rows = due.expired_rows(table, &all, block.last_ns)?;
+            if self.state.store.borrow().keeps(&volume.name) {
+                let others = all.and_not(&rows);
+                found.later_bytes += self.partly_expired_bytes(&due, block, &file, &others)?;
+            }
             if !volume.name.part.is_on_one_core(self.state.shared.shards) {
                 rows = scanner.ours(&file, &rows, None, &mut budget).await?;
             }
@@ -156,6 +169,31 @@ impl Deleter {
             budget.look().await?;
         }
         Ok(found)
+    }
+
+    /// About how much of the `rows` of a period's file has expired.
+    fn partly_expired_bytes(
+        &self,
+        cutoffs: &Cutoffs,
+        period: Period,
+        file: &BlockFile,
+        rows: &Postings,
+    ) -> Result<u64, FetchError> {
+        let blocks = self.state.blocks_of(period);
+        let expired_blocks = |cutoff_ns| blocks.partition_point(|block| block.last_ns < cutoff_ns);
+        let bytes_of = row_bytes(file);
+
+        let mut bytes = 0.0;
+        for (count, rows) in cutoffs.rows_by(file.labels(), rows, expired_blocks)? {
+            let Some(block) = blocks.get(count).filter(|_| count > 0) else { continue };
+            for SeriesOrdinal(row) in rows.iter() {
+                let Some((first_ns, last_ns)) = file.bounds(row) else { continue };
+                let length = last_ns.abs_diff(first_ns) as f64 + 1.0;
+                let share = block.last_ns.saturating_sub(first_ns) as f64 / length;
+                bytes += (bytes_of(row) as f64 * share.clamp(0.0, 1.0)).ceil();
+            }
+        }
+        Ok(bytes as u64)
     }
 
     /// The expired series whose windows in a block are all stored, durable and up to date.
@@ -194,8 +232,10 @@ impl Deleter {
         }
 
         let _turn = self.compactor.lock.acquire(1).await;
-        let mut files = self.files_of(block);
-        files.retain(|file| file.name == name);
+        // If several cores read the file, it may lie in a period of only some of them.
+        let list = self.state.with(block.namespace, |of| of.volumes().list()).unwrap_or_default();
+        let files = Vec::from_iter(list.iter().filter(|file| file.name == name).cloned());
+        drop(list);
         if files.is_empty() || self.state.catalog().namespaces_digest != expiry.namespaces_digest {
             return Ok(PurgeResult { is_clean: false, ..purged });
         }

@@ -367,7 +367,7 @@ fn retention_rules(text: &mut Exposition, s: &Scrape<'_>) {
     let is_pending = s.catalog.wanted_retention.is_some();
     text.gauge("m3ring_retention_change_pending", help, f64::from(is_pending));
 
-    let help = "Bytes past a retention rule and blocks.freeAfter that are too few for a rewrite.";
+    let help = "Bytes past a retention rule and blocks.freeAfter that are not worth a rewrite yet.";
     text.gauge("m3ring_retention_postponed_bytes", help, s.sum(|c| c.postponed_bytes) as f64);
     let help = "Bytes past a retention rule and blocks.freeAfter that are not downsampled yet.";
     text.gauge("m3ring_retention_waiting_bytes", help, s.sum(|c| c.waiting_bytes) as f64);

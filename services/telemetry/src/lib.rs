@@ -186,7 +186,7 @@ pub struct CoreStats {
     pub panics: u64,
     /// Bytes that retention has freed.
     pub expired_bytes: u64,
-    /// Bytes past a retention rule that are too few for a rewrite.
+    /// Bytes past a retention rule that are not worth a rewrite yet.
     pub postponed_bytes: u64,
     /// Bytes past a retention rule whose windows are missing.
     pub waiting_bytes: u64,
