@@ -21,8 +21,10 @@ const OWN: u64 = 16;
 const OWN_PER_CORE: u64 = 16 + connection_limit::REJECTED_MAX as u64;
 /// The descriptors per core that are reserved for storage before connections get any more.
 const STORAGE_PER_CORE: u64 = 512;
-/// Of a high limit, block files get 1/N, so that a query over years does not open them again.
+/// Block files get 1/N of what a core has beyond [`HIGH_PER_CORE`], so that a query over years does
+/// not open them again. The default number of connections fits into that.
 const FILES_PART: u64 = 16;
+const HIGH_PER_CORE: u64 = 10_000;
 const FILES_MAX: u64 = 8192;
 /// With fewer files than this, a core mostly opens and closes them.
 const FILES_MIN: u64 = 4;
@@ -44,7 +46,8 @@ impl DescriptorShares {
         let cores = cores.max(1) as u64;
         let each = open_files.saturating_sub(OWN + OWN_PER_CORE * cores) / cores;
         let most = STORAGE_PER_CORE - OWN_PER_CORE - OWN.div_ceil(cores);
-        let files = (each / 4).min(most).max((each / FILES_PART).clamp(FILES_MIN, FILES_MAX));
+        let of_high_limit = each.saturating_sub(HIGH_PER_CORE) / FILES_PART;
+        let files = (each / 4).min(most).max(of_high_limit.clamp(FILES_MIN, FILES_MAX));
         let connections = each.saturating_sub(files).max(CONNECTIONS_MIN);
         let number = |count: u64| usize::try_from(count).unwrap_or(usize::MAX / 4);
         Self { files: number(files), connections: number(connections).min(usize::MAX / 4) }
@@ -53,7 +56,8 @@ impl DescriptorShares {
     /// The limit on open files with which each of `cores` cores may have `connections` connections.
     pub fn wanted(connections: u64, cores: usize) -> u64 {
         let cores = cores.max(1) as u64;
-        let of_high_limit = connections.div_ceil(FILES_PART - 1) + (OWN + OWN_PER_CORE + 1) * cores;
+        let beyond = connections.saturating_sub(HIGH_PER_CORE * cores);
+        let of_high_limit = beyond.div_ceil(FILES_PART - 1) + (OWN + OWN_PER_CORE + 1) * cores;
         connections.saturating_add(of_high_limit.max(STORAGE_PER_CORE * cores))
     }
 
@@ -118,7 +122,7 @@ mod tests {
     #[test]
     fn the_recommended_limit_is_sufficient() {
         for cores in [1, 2, 16, 64] {
-            for connections in [100, 10_000] {
+            for connections in [100, 10_000, 17_500, 100_000] {
                 let wanted = DescriptorShares::wanted(connections * cores as u64, cores);
                 let shares = DescriptorShares::new(wanted, cores);
                 assert!(shares.connections as u64 >= connections, "{shares:?} of {wanted}");

@@ -80,8 +80,12 @@ const TABLE: [(Share, Definition); 27] = {
         (ReadBatches, row("read_batches", 12, "Samples that queries have loaded from files")),
         (
             OpenFiles,
-            row("open_files", 16, "Labels of a namespace's open block files; never above 1/8")
-                .at_least(64 * MIB),
+            row(
+                "open_files",
+                16,
+                "Labels of a namespace's open block files and summaries of days; never above 1/8",
+            )
+            .at_least(64 * MIB),
         ),
         (BucketResponses, row("bucket_responses", 16, "Responses that are not in the cache yet")),
         (
