@@ -41,6 +41,11 @@ pub fn mean<const N: usize>(
     response["data"]["result"][0]["value"][1].as_str().unwrap().parse().unwrap()
 }
 
+/// A selector for all series of a metric that is not known to be small, so that all nodes read it.
+fn new_selector(name: &str) -> String {
+    format!("{name}{{n!='{}'}}", now_ms())
+}
+
 fn admin(three: &TestCluster, at: usize, route: &str) -> Response {
     three.client(at).send("POST", &format!("/api/v1/admin/tsdb/{route}"), &[], b"")
 }
@@ -236,7 +241,7 @@ fn a_replica_at_its_series_limit_stores_what_the_others_have_room_for() {
     write(&three, 0, "first", now, 7.0);
     write(&three, 0, "second", now, 3.0);
     wait_until("journals make merging needless", || {
-        assert_eq!(mean(&three, 0, "majority", "second", now), 3.0);
+        assert_eq!(mean(&three, 0, "majority", &new_selector("second"), now), 3.0);
         reads(&three, 0, "witnessed") > 0.0 && reads(&three, 2, "witnessed") > 0.0
     });
     assert_eq!(reads(&three, 1, "witnessed"), 0.0);
@@ -285,7 +290,7 @@ fn series_beyond_the_limit_reach_no_replica_and_digest_reads_go_on() {
     let witnessed = || [0, 1, 2].map(|at| reads(&three, at, "witnessed"));
     let before = witnessed();
     wait_until("every node makes digest reads", || {
-        assert_eq!(mean(&three, 0, "majority", "second", now), 1.0);
+        assert_eq!(mean(&three, 0, "majority", &new_selector("second"), now), 1.0);
         witnessed().iter().zip(before).all(|(now, before)| *now > before)
     });
 }
