@@ -148,9 +148,14 @@ fn a_year_that_is_imported_twice_compacts_to_the_size_of_one_that_was_written_li
         write_until_flushed(node, &[0], 3.0);
     }
 
-    wait_until("each imported day is one file", || files_before(&imported, end_ms).0 == 365);
-    let [(_, live_bytes), (_, bytes)] = [&live, &imported].map(|node| files_before(node, end_ms));
-    assert!(bytes <= live_bytes + live_bytes / 100, "{bytes} and {live_bytes}");
+    // A year touches at most 28 periods of 14 days, and the days of the last one may stay single.
+    for node in [&live, &imported] {
+        wait_until("the days are merged into periods", || files_before(node, end_ms).0 <= 28 + 14);
+    }
+    wait_until("the imported year takes as much space as the other", || {
+        let [live_bytes, bytes] = [&live, &imported].map(|node| files_before(node, end_ms).1);
+        bytes <= live_bytes + live_bytes / 100
+    });
     assert_eq!(total(&imported, "count", "a"), (SERIES * samples.len()) as f64);
 }
 

@@ -31,9 +31,9 @@ pub(super) async fn use_all(load: &Load, nodes: &[Rc<Machine>], seconds: u32) ->
         load.write(node).await;
         // With three nodes up, a replica may still be storing that write, which delays a query.
         time::sleep(SECOND / 50).await;
-        match load.query(node, 1).await {
-            Outcome::Served(took) => times.push(took),
-            other => panic!("a query at {node:?}: {other:?}"),
+        match (load.divided_query(node).await, load.query(node, 1).await) {
+            (Outcome::Served(divided), Outcome::Served(small)) => times.push(divided.max(small)),
+            other => panic!("the queries at {node:?}: {other:?}"),
         }
 
         let samples = readers::samples(sim, node, Level::Majority, Some(node)).await;
@@ -86,7 +86,7 @@ pub(super) async fn cannot_call_out(load: &Load) {
     healthy.iter().for_each(|node| sim.world.refuse(broken.id, node.id));
 
     // No heartbeat has reported the fault yet.
-    let outcome = load.query(&healthy[0], 1).await;
+    let outcome = load.divided_query(&healthy[0]).await;
     assert!(outcome.is_served_within(SECOND / 10), "the first query: {outcome:?}");
 
     // The other owners of StatsD metrics wait no longer than for one that is silent.

@@ -4,6 +4,7 @@ use crate::client::{NoResponse, Response};
 use crate::cluster::machine::Machine;
 use crate::cluster::{Event, Simulation, now_ms, ruler, writers};
 use m3_io::{JoinHandle, spawn_join, time};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -25,12 +26,14 @@ impl Outcome {
 
 pub(super) struct Load {
     pub sim: Rc<Simulation>,
+    /// How many times [`Self::divided_query`] was called.
+    divided_count: Cell<u64>,
 }
 
 impl Load {
     /// Writes the series that the queries count.
     pub(super) async fn prepare(sim: &Rc<Simulation>) -> Self {
-        let load = Self { sim: Rc::clone(sim) };
+        let load = Self { sim: Rc::clone(sim), divided_count: Cell::new(0) };
         for node in &sim.machines {
             load.write(node).await;
         }
@@ -64,12 +67,28 @@ impl Load {
         node: &Machine,
         selectors: u64,
     ) -> impl Future<Output = Outcome> + use<> {
+        self.query_longer_by(node, selectors, 0)
+    }
+
+    /// A query that all nodes take part in. A node keeps only those queries to itself whose
+    /// selectors it knows to be small, so each of these has a window of another length.
+    pub(super) fn divided_query(&self, node: &Machine) -> impl Future<Output = Outcome> + use<> {
+        self.divided_count.update(|count| count + 1);
+        self.query_longer_by(node, 1, self.divided_count.get())
+    }
+
+    fn query_longer_by(
+        &self,
+        node: &Machine,
+        selectors: u64,
+        extra_ms: u64,
+    ) -> impl Future<Output = Outcome> + use<> {
         let sim = Rc::clone(&self.sim);
         let mut client = node.client();
         // Only old samples are in the bucket. With windows, so long a range would read those.
         let minutes = if sim.plan.has_bucket { 540 } else { 10 };
         let counts = (0..selectors)
-            .map(|at| format!("count(count_over_time(simulated[{}m]))", minutes + at));
+            .map(|at| format!("count(count_over_time(simulated[{}m{extra_ms}ms]))", minutes + at));
         let path = format!("/api/v1/query?query={}", Vec::from_iter(counts).join("%2B"));
         let wanted = selectors * writers::SERIES * sim.machines.len() as u64;
 
