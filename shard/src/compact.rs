@@ -28,8 +28,8 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-/// Merges `files` of `namespace` in `dir`, the oldest first. Leaves out
-/// what the tombstones of `list` cover. Returns nothing if no sample is left.
+/// Merges `files` of `namespace` in `dir`, the oldest first. Leaves out what the tombstones of
+/// `list` cover. Returns nothing if no sample is left.
 ///
 /// # Errors
 /// If a file cannot be read or written, or `has_room` says no. Then nothing has changed.

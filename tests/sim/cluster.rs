@@ -49,6 +49,13 @@ fn queries_over_both_sites_are_compared_with_a_node_that_has_all_samples() {
 
 #[test]
 #[ignore = "system"]
+fn replicas_merge_old_blocks_among_the_faults() {
+    let report_of = |seed| run(seed).unwrap_or_else(|failure| panic!("{failure}"));
+    assert!((0..24).map(report_of).any(|report| report.count(Event::PeriodFile) > 0));
+}
+
+#[test]
+#[ignore = "system"]
 fn requests_between_nodes_do_not_grow_with_the_cores() {
     let of_one_core = count_requests(3, 1);
     println!("{of_one_core:?}");

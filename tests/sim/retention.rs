@@ -21,6 +21,7 @@ fn retention_rules_hold_among_deletions_moves_restores_and_wrong_clocks() {
         Event::MoveWhileHidden,
         Event::RestoredBackup,
         Event::WrongClock,
+        Event::PeriodFile,
     ] {
         assert!(report.count(event) > 0, "no {event:?}: {report:?}");
     }
@@ -34,8 +35,13 @@ fn deltas_count_once_with_downsampling_moves_a_bucket_and_another_site() {
         panic!("{failure}");
     }
 
-    for event in [Event::TotalCompared, Event::MoveWhileHidden, Event::LostDisk, Event::SiteOutage]
-    {
+    for event in [
+        Event::TotalCompared,
+        Event::MoveWhileHidden,
+        Event::LostDisk,
+        Event::SiteOutage,
+        Event::PeriodFile,
+    ] {
         assert!(report.count(event) > 0, "no {event:?}: {report:?}");
     }
 }

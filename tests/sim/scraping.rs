@@ -1,13 +1,14 @@
 //! A few seeds with scrape targets. More are run by `m3-sim --scraping --seeds COUNT`.
 
 use m3_sim::cluster::run_scraping;
-use m3_sim::{Summary, run_seeds};
+use m3_sim::{Event, Summary, run_seeds};
 
 #[test]
 #[ignore = "system"]
 fn no_fault_of_a_cluster_shows_in_the_series_of_its_targets() {
-    let Summary { failure, .. } = run_seeds(0..6, 2, run_scraping);
+    let Summary { report, failure, .. } = run_seeds(0..6, 2, run_scraping);
     if let Some(failure) = failure {
         panic!("{failure}");
     }
+    assert!(report.count(Event::PeriodFile) > 0, "no blocks were merged: {report:?}");
 }

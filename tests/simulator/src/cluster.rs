@@ -49,7 +49,7 @@ mod tier;
 mod windows;
 mod writers;
 
-use crate::{Event, Failure, Report, catch_failure, now_ms, seconds};
+use crate::{Event, Failure, Report, catch_failure, now_ms, periods, seconds};
 pub use counts::{Requests, catch_up_after_idling, count_requests};
 use etcd::Etcd;
 use ledger::Ledger;
@@ -155,6 +155,11 @@ fn run_seed(
             let played = spawn_join(Rc::clone(&sim).play());
             world.run(|| !played.is_finished());
             assert_eq!(m3_io::panics::caught(), caught_before, "the work of requests panicked");
+
+            for node in &sim.machines {
+                let files = world.on(node.id, periods::block_files);
+                sim.count(Event::PeriodFile, periods::count_periods(&files));
+            }
             Report { trace: world.trace(), polls: world.polls(), ..sim.report.take() }
         })
     })
@@ -244,8 +249,10 @@ impl Simulation {
         if self.plan.moves == Moves::Scripted(plan::Scenario::Scraping) {
             return Box::pin(scraping::play(&self)).await;
         }
-        if let Moves::Scripted(plan::Scenario::Pages { are_inputs_scraped }) = self.plan.moves {
-            return Box::pin(ruler::pages::play(&self, are_inputs_scraped)).await;
+        if let Moves::Scripted(plan::Scenario::Pages { are_inputs_scraped, has_history }) =
+            self.plan.moves
+        {
+            return Box::pin(ruler::pages::play(&self, are_inputs_scraped, has_history)).await;
         }
         if self.plan.is_standalone() {
             Box::pin(ruler::prepare(&self)).await;

@@ -20,6 +20,7 @@ mod clients;
 pub mod cluster;
 pub mod ledger;
 pub mod log;
+mod periods;
 mod report;
 pub mod session;
 pub mod windows;
@@ -29,7 +30,6 @@ use m3_config::Config;
 use m3_io::descriptors::DescriptorShares;
 use m3_io::sim::{Crash, Direct, End, Faults, NodeEnded, Rng, World};
 use m3_io::time;
-use m3_shard::block::BlockName;
 use m3_state::settings::Settings;
 use m3ring::node::{self, NodeError};
 pub use report::{Event, Report};
@@ -215,10 +215,14 @@ impl NodeRunner {
 
         self.last();
         while self.open_snapshot() {}
-        let files = block_files();
-        let is_period = |name: &&BlockName| name.last_ns - name.start_ns + 1 == PERIOD.0;
+
+        // Nobody has removed a file, so none may be marked as missing.
+        let files = periods::block_files();
+        let mark = files.iter().find(|file| file.len == 0 && file.name.ends_with(".damaged"));
+        assert!(mark.is_none(), "a start missed a file that was not needed: {mark:?}");
+
         self.report.note(Event::BlockFile, files.len() as u64);
-        self.report.note(Event::PeriodFile, files.iter().filter(is_period).count() as u64);
+        self.report.note(Event::PeriodFile, periods::count_periods(&files));
         self.clients.add_counts(&mut self.report);
         Report { trace: self.world.trace(), polls: self.world.polls(), ..self.report }
     }
@@ -397,21 +401,6 @@ impl NodeRunner {
         assert!(self.clients.has_compared(), "the last incarnation ended before it was compared");
         assert_eq!(m3_io::panics::caught(), self.caught_before, "the work of requests panicked");
     }
-}
-
-/// The period of a namespace that keeps blocks of two hours for two days.
-const PERIOD: m3_metric::Span = m3_metric::Span::from_s(4 * 3600);
-
-/// The block files on the disk. Checks that none of them is the marker of a missing file,
-/// because nobody has removed any.
-fn block_files() -> Vec<BlockName> {
-    let list = |dir: &Path| m3_io::blocking::list_dir(dir).unwrap_or_default();
-    let blocks = Path::new("/data/blocks");
-    let files = list(blocks).into_iter().flat_map(|entry| list(&blocks.join(&entry.name)));
-    let files: Vec<_> = files.collect();
-    let mark = files.iter().find(|file| file.len == 0 && file.name.ends_with(".damaged"));
-    assert!(mark.is_none(), "a start missed a file that was not needed: {mark:?}");
-    files.iter().filter_map(|file| BlockName::parse(&file.name)).collect()
 }
 
 /// Settings of a node with small segments, so that new ones begin often.

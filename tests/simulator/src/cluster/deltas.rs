@@ -21,8 +21,9 @@ const STEPS: usize = 10;
 const SERIES: u64 = 6;
 /// The rule's cutoff is in the middle of a window, which has points on both sides.
 const KEEP_MINUTES: i64 = 570;
-/// A point of 60 minutes is at the end of a window.
-const AGES_MINUTES: &[i64] = &[60, 125, 545, 595];
+/// A point of 60 minutes is at the end of a window. The blocks of 305 and 425 are merged into a
+/// period.
+const AGES_MINUTES: &[i64] = &[60, 125, 305, 425, 545, 595];
 /// Points of these ages are freed as soon as their windows exist.
 const EXPIRED_MINUTES: &[i64] = &[900, 1800];
 /// No window is computed until the hour before the run has closed.

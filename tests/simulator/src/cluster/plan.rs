@@ -66,6 +66,7 @@ pub(super) enum Scenario {
     Ruler(RulerScenario),
     Pages {
         are_inputs_scraped: bool,
+        has_history: bool,
     },
     Progress(ProgressScenario),
     RetentionRules,
@@ -206,9 +207,13 @@ impl Plan {
     }
 
     /// Every fourth seed has a cluster, which takes much longer to run. Every third one scrapes.
+    /// Every other cluster has old blocks to merge.
     pub(super) fn for_pages(seed: u64, rng: &mut Rng) -> Self {
         let nodes = if seed.is_multiple_of(4) { 3 } else { 1 };
-        let scenario = Scenario::Pages { are_inputs_scraped: seed.is_multiple_of(3) };
+        let scenario = Scenario::Pages {
+            are_inputs_scraped: seed.is_multiple_of(3),
+            has_history: seed.is_multiple_of(8),
+        };
         Self { nodes, has_ruler: true, ..Self::scripted((scenario, &[nodes]), rng) }
     }
 
@@ -660,7 +665,7 @@ impl Plan {
         if self.has_ruler {
             file["ruler"] = ruler::settings(self);
         }
-        if let Moves::Scripted(Scenario::Pages { are_inputs_scraped }) = self.moves {
+        if let Moves::Scripted(Scenario::Pages { are_inputs_scraped, .. }) = self.moves {
             ruler::pages::configure(&mut file, are_inputs_scraped);
         }
         if self.has_windows {

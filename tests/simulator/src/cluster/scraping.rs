@@ -7,7 +7,7 @@
 use super::deltas::{self, any_member};
 use super::network::{Cuts, shift_clock};
 use super::readers::{Level, list};
-use super::{Event, Simulation, admin, now_ms, seconds, until};
+use super::{Event, Simulation, admin, now_ms, seconds, until, writers};
 use crate::client::read_message;
 use m3_io::net::{Options, TcpListener, TcpStream};
 use m3_io::sim::HostId;
@@ -108,6 +108,7 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     let exporters = Rc::new(Exporters::default());
     spawn(Rc::clone(&exporters).listen());
     admin::create(sim).await;
+    writers::write_history(sim).await;
     wait_intervals(2).await;
 
     let begun_ms = now_ms();
@@ -127,6 +128,7 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     wait_intervals(4).await;
     let left = query(sim, "{writer='healthy'}").await;
     assert!(left.is_empty(), "these series have no stale marker: {left:?}");
+    writers::check_history(sim).await;
 
     sim.is_calm.set(true);
     for node in &sim.machines {

@@ -73,6 +73,15 @@ pub(super) async fn write_history(sim: &Simulation) {
     }
 }
 
+/// Fails the run unless every node reads all acknowledged samples, for runs that end without
+/// comparing their replicas.
+pub(super) async fn check_history(sim: &Simulation) {
+    for node in sim.members() {
+        let read = async || readers::samples(sim, &node, Level::Majority, None).await;
+        until("old samples are not read", read).await;
+    }
+}
+
 /// Writes one sample of every series of the writer at `node`.
 pub(super) async fn write_all_series(
     sim: &Simulation,

@@ -12,7 +12,7 @@ use super::sender::{Sender, TARGETS};
 use super::{CONFIG, RECOVERY_TIMEOUT, alertmanager, exporters, groups, parse_time_ms};
 use crate::cluster::network::Cuts;
 use crate::cluster::readers::list;
-use crate::cluster::{Event, Simulation, admin, now_ms, until, within};
+use crate::cluster::{Event, Simulation, admin, now_ms, until, within, writers};
 use m3_io::sim::{Crash, HostId};
 use m3_io::{join_all, race, spawn};
 use serde_json::{Value, json};
@@ -92,7 +92,11 @@ struct Run<'a> {
     changes: [Cell<usize>; TARGETS],
 }
 
-pub(in crate::cluster) async fn play(sim: &Rc<Simulation>, are_inputs_scraped: bool) {
+pub(in crate::cluster) async fn play(
+    sim: &Rc<Simulation>,
+    are_inputs_scraped: bool,
+    has_history: bool,
+) {
     let sender = Rc::new(Sender::default());
     spawn(exporters::listen(Rc::clone(&sender)));
     spawn(alertmanager::listen(Rc::clone(sim)));
@@ -100,6 +104,9 @@ pub(in crate::cluster) async fn play(sim: &Rc<Simulation>, are_inputs_scraped: b
         admin::create(sim).await;
     }
     until("the node is not ready", async || sim.machines[0].ready().await).await;
+    if has_history {
+        writers::write_history(sim).await;
+    }
 
     let places =
         RefCell::new(rules(are_inputs_scraped).iter().map(|_| sim.below(GROUPS)).collect());
@@ -113,6 +120,9 @@ pub(in crate::cluster) async fn play(sim: &Rc<Simulation>, are_inputs_scraped: b
         std::future::pending::<()>().await;
     };
     race(race(send, run.watch()), Box::pin(run.steps())).await;
+    if has_history {
+        writers::check_history(sim).await;
+    }
 
     for node in &sim.machines {
         sim.end(node, None).await;
