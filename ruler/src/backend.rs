@@ -69,13 +69,14 @@ pub trait Backend {
         false
     }
 
-    /// Runs `queries` at the same time if it can, and returns their results in order.
-    async fn concurrently<F: Future>(&self, queries: Vec<F>) -> Vec<F::Output> {
+    /// Runs `queries` at the same time if it can, and returns their results in order. Cancels them
+    /// and returns `None` if they take longer than the milliseconds given.
+    async fn concurrently<F: Future>(&self, queries: Vec<F>, _: i64) -> Option<Vec<F::Output>> {
         let mut results = Vec::new();
         for query in queries {
             results.push(query.await);
         }
-        results
+        Some(results)
     }
 
     /// Lets other work run, if that is due. Templates can take long and never wait.

@@ -14,8 +14,15 @@ use crate::status::Health;
 
 /// The rules of one batch, whose results are in memory together.
 const RULES_MAX: usize = 32;
-/// A rule that has taken longer gains nothing, and would take the cores from other groups.
-const DURATION_MS_MAX: i64 = 10;
+/// The time that the rules of a batch took together the last time. Slower ones gain nothing, and
+/// would take the cores from other groups.
+const EXPECTED_MS_MAX: i64 = 100;
+/// After this time a batch is canceled, so that an alert does not wait for rules that have become
+/// slow.
+const WAIT_MS_MAX: i64 = 250;
+/// The results of a batch take at most 1/N of the tenant's memory. The rest is for the samples and
+/// alerts that are made of them.
+const MEMORY_PART: usize = 64;
 
 /// A rule whose query has run.
 pub(super) struct Prepared<'a, B> {
@@ -33,7 +40,7 @@ pub(super) struct Batches<'a, B> {
     time_ms: i64,
     written: BTreeSet<&'a str>,
     prepared: VecDeque<Prepared<'a, B>>,
-    /// After an error the rules run alone, since it may be due to their running together.
+    /// After a failure the rules run alone, since it may be due to their running together.
     has_failed: bool,
 }
 
@@ -53,7 +60,7 @@ impl<'a, B: Backend> Batches<'a, B> {
         is_ready: impl Fn(&'a ActiveRule) -> bool,
     ) -> Option<Prepared<'a, B>> {
         if self.prepared.is_empty() && !self.has_failed {
-            let fitting = rules.iter().take(RULES_MAX);
+            let fitting = rules.iter().take(self.fitting_count(rules));
             let count = fitting.take_while(|rule| self.may_join(rule) && is_ready(rule)).count();
             if count > 1 {
                 Box::pin(self.run(&rules[..count])).await;
@@ -65,28 +72,57 @@ impl<'a, B: Backend> Batches<'a, B> {
         Some(first)
     }
 
+    /// How many of the first `rules` fit into a batch, judging by their last evaluations.
+    fn fitting_count(&self, rules: &[ActiveRule]) -> usize {
+        let mut total_ms = 0;
+        let mut total_bytes = 0;
+        let fits = |rule: &&ActiveRule| {
+            let state = rule.state.borrow();
+            total_ms += state.duration_ms;
+            total_bytes += state.result_bytes;
+            total_ms <= EXPECTED_MS_MAX && total_bytes <= self.bytes_max()
+        };
+        rules.iter().take(RULES_MAX).take_while(fits).count()
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.group.account().bytes_max() / MEMORY_PART
+    }
+
     fn may_join(&self, rule: &ActiveRule) -> bool {
-        let state = rule.state.borrow();
-        state.health == Health::Ok
-            && state.duration_ms <= DURATION_MS_MAX
+        rule.state.borrow().health == Health::Ok
             && !rule.inputs.is_open
             && !rule.inputs.names().any(|name| self.written.contains(name))
     }
 
     async fn run(&mut self, rules: &'a [ActiveRule]) {
-        let started_ms = self.backend.now_ms();
-        let prepare = |rule| Evaluator::new(self.group, self.time_ms, self.backend).prepare(rule);
-        let results = self.backend.concurrently(rules.iter().map(prepare).collect()).await;
-        let duration_ms = (self.backend.now_ms() - started_ms).max(0) / rules.len() as i64;
+        let prepared = self.prepare(rules).await;
+        self.has_failed = prepared.is_none();
+        self.prepared = prepared.unwrap_or_default();
+    }
 
-        self.has_failed = results.iter().any(Result::is_err);
-        if !self.has_failed {
-            let each = rules.iter().zip(results.into_iter().flatten());
-            self.prepared.extend(each.map(|(rule, evaluator)| Prepared {
-                rule,
-                evaluator,
-                duration_ms,
-            }));
+    /// `None` if a query fails, or if all together take too long or too much memory.
+    async fn prepare(&self, rules: &'a [ActiveRule]) -> Option<VecDeque<Prepared<'a, B>>> {
+        let Self { group, backend, time_ms, .. } = *self;
+        let started_ms = backend.now_ms();
+        let prepare = async |rule: &'a ActiveRule| {
+            let evaluator = Evaluator::new(group, time_ms, backend).prepare(rule).await.ok()?;
+            Some(Prepared { rule, evaluator, duration_ms: (backend.now_ms() - started_ms).max(0) })
+        };
+        let results =
+            backend.concurrently(rules.iter().map(prepare).collect(), WAIT_MS_MAX).await?;
+        let mut all: VecDeque<_> = results.into_iter().collect::<Option<_>>()?;
+
+        // The rules share the time until half of them had finished. A later one has its delay too,
+        // so that a slow rule shows in the API, and leaves the batch.
+        let mut ends_ms = Vec::from_iter(all.iter().map(|one| one.duration_ms));
+        ends_ms.sort_unstable();
+        let usual_ms = ends_ms[(ends_ms.len() - 1) / 2];
+        for one in &mut all {
+            one.duration_ms = usual_ms / rules.len() as i64 + (one.duration_ms - usual_ms).max(0);
         }
+
+        let bytes: usize = all.iter().map(|one| one.evaluator.memory.bytes()).sum();
+        (bytes <= self.bytes_max()).then_some(all)
     }
 }

@@ -39,7 +39,8 @@ const ALERT_LABEL_COPIES: usize = 7;
 
 type Texts = BTreeMap<String, String>;
 
-/// Runs the queries and templates of a rule. It changes no state.
+/// Runs the queries and templates of a rule. Of the rule's state it changes only the size of the
+/// last result.
 pub(super) struct Evaluator<'a, B> {
     group: &'a Definition,
     backend: &'a B,
@@ -155,7 +156,9 @@ impl<'a, B: Backend> Evaluator<'a, B> {
 
         let elements = self.vector(&rule.source.expr, time_ms).await?;
         self.check_limit(rule, elements.len())?;
-        self.memory.grow(elements_bytes(&elements))?;
+        let bytes = elements_bytes(&elements);
+        rule.state.borrow_mut().result_bytes = bytes;
+        self.memory.grow(bytes)?;
         Ok(elements)
     }
 

@@ -47,6 +47,8 @@ pub(super) struct RuleState {
     pub(super) failures: u32,
     pub(super) last_turn_ms: Option<i64>,
     pub(super) duration_ms: i64,
+    /// The memory of the last result of its query.
+    pub(super) result_bytes: usize,
     /// The memory of the rule's definition, once its group no longer has it.
     pub(super) removed_bytes: usize,
     memory: Charge,
@@ -128,6 +130,7 @@ impl ActiveRule {
             failures: 0,
             last_turn_ms: None,
             duration_ms: 0,
+            result_bytes: 0,
             removed_bytes: 0,
             memory: account.charge(),
         };

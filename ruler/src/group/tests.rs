@@ -27,6 +27,8 @@ struct World {
     memory: MemoryBackend,
     /// Queries that contain this fail.
     failing: Cell<Option<&'static str>>,
+    /// Queries that contain this take so many milliseconds.
+    slow: Cell<Option<(&'static str, i64)>>,
     is_partial: Cell<bool>,
     are_writes_down: Cell<bool>,
     clock_ms: Cell<i64>,
@@ -60,6 +62,9 @@ impl Backend for World {
     async fn query(&self, expr: &str, time_ms: i64) -> Result<QueryResult, BackendError> {
         self.calls.borrow_mut().push('q');
         yield_now().await;
+        if let Some((_, ms)) = self.slow.get().filter(|(part, _)| expr.contains(part)) {
+            self.clock_ms.update(|now_ms| now_ms + ms);
+        }
         if self.failing.get().is_some_and(|part| expr.contains(part)) {
             return Err(BackendError::Unavailable("no quorum".into()));
         }
@@ -91,9 +96,15 @@ impl Backend for World {
         self.memory.notify(notifications);
     }
 
-    async fn concurrently<F: Future>(&self, queries: Vec<F>) -> Vec<F::Output> {
+    async fn concurrently<F: Future>(
+        &self,
+        queries: Vec<F>,
+        within_ms: i64,
+    ) -> Option<Vec<F::Output>> {
         self.batches.borrow_mut().push(queries.len());
-        self.memory.concurrently(queries).await
+        let end_ms = self.clock_ms.get() + within_ms;
+        let results = self.memory.concurrently(queries, within_ms).await;
+        results.filter(|_| self.clock_ms.get() <= end_ms)
     }
 
     fn sent_identity(&self, labels: &Labels) -> Option<u64> {

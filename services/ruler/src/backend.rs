@@ -498,8 +498,13 @@ impl Backend for GroupBackend<'_> {
         self.env.outages.may_be_replaced(turn_ms - self.start_ms)
     }
 
-    async fn concurrently<F: Future>(&self, queries: Vec<F>) -> Vec<F::Output> {
-        join_all(queries).await
+    async fn concurrently<F: Future>(
+        &self,
+        queries: Vec<F>,
+        within_ms: i64,
+    ) -> Option<Vec<F::Output>> {
+        let limit = Duration::from_millis(within_ms.unsigned_abs());
+        time::timeout(limit, join_all(queries)).await.ok()
     }
 
     async fn pause(&self) {

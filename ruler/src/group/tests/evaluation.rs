@@ -46,6 +46,44 @@ fn rules_run_together_unless_they_read_their_group_or_have_failed() {
 }
 
 #[test]
+fn a_rule_that_becomes_slow_has_its_own_time_and_leaves_its_batch() {
+    // The first time lets the batch finish, and the second cancels it.
+    for slow_ms in [200, 2000] {
+        let world = World::new(&["x 1 2 3 4"]);
+        let group = group(
+            "rules: [{record: a, expr: x}, {record: b, expr: x + 1}, {record: c, expr: x * 10}]",
+        );
+        world.run(&group, 0..2);
+        world.slow.set(Some(("x * 10", slow_ms)));
+        world.run(&group, 2..3);
+
+        let times = Vec::from_iter(group.status().rules.iter().map(|rule| rule.evaluation_time));
+        assert_eq!(times, [0.0, 0.0, slow_ms as f64 / 1000.0]);
+        world.run(&group, 3..4);
+        assert_eq!(world.batches.take(), [3, 3, 2]);
+        assert_eq!(world.values("c", &group, 0..4), "10 20 30 40");
+    }
+}
+
+#[test]
+fn rules_with_large_results_run_alone() {
+    let series = Vec::from_iter((0..100).map(|n| format!("x{{n=\"{n}\"}} _ _ 1 1")));
+    let series = Vec::from_iter(series.iter().map(String::as_str).chain(["x 1 1 1 1"]));
+    let world = World::new(&series);
+    let pool = crate::memory::Pool::new("results", 1 << 20, |_| true);
+    let group =
+        super::memory::group_in(&pool, "rules: [{record: a, expr: x}, {record: b, expr: x}]");
+
+    // The third turn finds out that the results have grown, and repeats their queries.
+    for (turn, queries) in [(0, 2), (1, 2), (2, 4), (3, 2)] {
+        world.run(&group, turn..turn + 1);
+        assert_eq!(world.calls.take().matches('q').count(), queries, "turn {turn}");
+    }
+    assert_eq!(world.batches.take(), [2, 2]);
+    assert_eq!(health(&group), [Health::Ok; 2]);
+}
+
+#[test]
 fn alerts_wait_keep_firing_and_resolve() {
     let world = World::new(&["x 1 0 1 1 1 0 1 0x30"]);
     let group = group("rules: [{alert: A, expr: x > 0, for: 2m, keep_firing_for: 2m}]");

@@ -82,7 +82,7 @@ fn pool() -> Arc<Pool> {
 }
 
 /// The group of a new tenant of `results`.
-fn group_in(results: &Arc<Pool>, keys: &str) -> GroupState {
+pub(super) fn group_in(results: &Arc<Pool>, keys: &str) -> GroupState {
     let accounts = Accounts {
         results: results.open_account(Owner::Tenant),
         listed_alerts: pool().open_account(Owner::Tenant),
