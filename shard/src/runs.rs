@@ -73,6 +73,12 @@ impl Runs {
         self.begin = 0;
     }
 
+    /// Makes room for the `samples` of further files, and for a sixteenth more from memory.
+    pub(crate) fn reserve(&mut self, samples: usize) {
+        self.times.reserve(samples + samples / 16);
+        self.values.reserve(samples + samples / 16);
+    }
+
     /// The times, in nanoseconds since the epoch.
     #[must_use]
     pub fn times(&self) -> &[i64] {

@@ -31,6 +31,9 @@ pub use union::Union;
 
 /// The file number that refers to other replicas.
 const REPLICAS: u32 = u32::MAX;
+/// Once a series has so many samples, its buffers get their final size, since each doubling would
+/// copy them.
+const LONG_SERIES: usize = 8192;
 /// Local files that are read at a time.
 const FILES_AT_ONCE: usize = 4;
 /// Files that are read at a time if some are objects, whose reads mostly wait.
@@ -421,8 +424,14 @@ impl Selection {
         }
 
         out.runs.clear();
-        for (_, file, row) in self.rows_of(at..at + 1) {
+        let rows = self.rows_of(at..at + 1);
+        for (number, (_, file, row)) in rows.iter().enumerate() {
+            let was_short = out.runs.times().len() < LONG_SERIES;
             loaded.gather(store, (*file, *row), range_ns, out)?;
+            if was_short && out.runs.times().len() >= LONG_SERIES {
+                let later = rows[number + 1..].iter();
+                out.runs.reserve(later.map(|(_, file, row)| loaded.count(*file, *row)).sum());
+            }
         }
         self.gather_memory(store, at, range_ns, out)
     }
@@ -450,15 +459,20 @@ impl Selection {
 pub struct LoadedSamples(Vec<(u32, LoadedRows)>);
 
 impl LoadedSamples {
-    /// Bytes that were read.
+    /// See [`LoadedRows::bytes_of_blocks`].
     #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.0.iter().map(|(_, rows)| rows.bytes()).sum()
+    pub fn bytes_of_blocks(&self, block: m3_metric::Span) -> u64 {
+        self.0.iter().map(|(_, rows)| rows.bytes_of_blocks(block)).sum()
     }
 
     fn of_file(&self, number: u32) -> Option<&LoadedRows> {
         let found = self.0.binary_search_by_key(&number, |(file, _)| *file);
         found.ok().map(|found| &self.0[found].1)
+    }
+
+    /// The number of samples that were loaded of one file's series.
+    fn count(&self, file: u32, row: u32) -> usize {
+        self.of_file(file).map_or(0, |rows| rows.count(row))
     }
 
     /// Adds the samples of one file's series to the runs of `out`.

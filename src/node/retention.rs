@@ -166,8 +166,9 @@ impl Retention {
                 let left = duration_text(Span::from_s(hidden.left.as_secs() as i64));
                 format!(
                     "a change of retention hides {}. Those samples are freed in {left} \
-                     (blocks.freeAfter). If that is a mistake, restore the previous retention, rules \
-                     or overrides before then, and they come back",
+                     (blocks.freeAfter), or in a merged period when all of it has expired. If that \
+                     is a mistake, restore the previous retention, rules or overrides before then, \
+                     and they come back",
                     hidden.losses.join(", ")
                 )
             });

@@ -149,6 +149,32 @@ fn searches_and_queries_are_the_same_before_during_and_after_merges() {
 
 #[test]
 #[ignore = "system"]
+fn a_short_read_of_a_period_counts_against_the_disk_limit_as_one_of_its_blocks() {
+    let config =
+        "db: {limits: {maxRecentlyQueriedSeriesDiskBytesRead: {value: 20KiB, lookback: 5m}}}";
+    let mut node = Node::start(&["--io.workers", "1"]);
+    let first_ms = (now_ms() / DAY_MS / 14 - 3) * 14 * DAY_MS;
+
+    // A day takes about 200 bytes, and the period 2,700.
+    let times = (first_ms..first_ms + 14 * DAY_MS).step_by(HOUR_MS as usize);
+    let samples = Vec::from_iter(times.map(|ms| (ms, (ms as f64).sqrt().sin())));
+    node.client().remote_write(&numbered_body("m", 1, &samples)).expect(200);
+
+    let file = node.dir().path().join("limits.yml");
+    std::fs::write(&file, config).unwrap();
+    flush_and_restart(&mut node, &["-f", file.to_str().unwrap(), "--io.workers", "1"]);
+    wait_until("the days are merged", || days_of_files(&node).contains(&14));
+
+    let is_served = |turn: &i64| {
+        let time_s = (first_ms + 3 * DAY_MS + HOUR_MS) / 1000 + turn;
+        node.client().get(&format!("/api/v1/query?query=m&time={time_s}")).status == 200
+    };
+    let served = (0..200).take_while(is_served).count();
+    assert!((70..140).contains(&served), "{served} queries were served");
+}
+
+#[test]
+#[ignore = "system"]
 fn deleted_samples_leave_the_disk_when_their_period_begins_to_expire() {
     let args = ["--io.workers", "1"];
     let mut node = Node::start(&args);

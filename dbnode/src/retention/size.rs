@@ -17,6 +17,8 @@ use std::collections::BTreeMap;
 
 /// A deletion that frees less than 1/N of its blocks is not worth their samples.
 const FREED_PART: u64 = 16;
+/// A new limit deletes 1/N of the visible bytes beyond its need only after a confirmation.
+const NEEDLESS_PART: u64 = 8;
 
 #[derive(Debug, Default)]
 pub struct DiskUsage {
@@ -40,6 +42,7 @@ pub struct NamespaceUsage {
     pub id: NamespaceId,
     pub is_aggregated: bool,
     pub retention: Span,
+    pub block: Span,
     pub now_ns: i64,
     /// The oldest instant that is served.
     pub kept_from_ns: i64,
@@ -67,13 +70,16 @@ pub struct SizeReport {
     pub excess_bytes: u64,
     /// About how long raw samples can be kept; `None` until a block has ended and is flushed.
     pub effective_seconds: Option<u64>,
+    /// Whether a long period goes as a whole, although a small part of it would be enough.
+    #[serde(skip)]
+    pub deletes_far_more: bool,
 }
 
 impl SizeReport {
     /// Whether a new limit with this effect has to be confirmed.
     #[must_use]
     pub const fn needs_force(&self) -> bool {
-        self.deleted_percent > 50
+        self.deleted_percent > 50 || self.deletes_far_more
     }
 }
 
@@ -117,7 +123,8 @@ impl DiskUsage {
             for (block @ (last_ns, _), bytes) in &namespace.blocks {
                 let is_visible = *last_ns >= namespace.kept_from_ns;
                 let linked = namespace.linked.get(block).copied().unwrap_or(0);
-                blocks.push((is_visible, namespace.is_aggregated, *last_ns, index, *bytes, linked));
+                let order = (is_visible, namespace.is_aggregated, *block, index);
+                blocks.push((order, *bytes, linked));
             }
         }
         blocks.sort_unstable();
@@ -136,7 +143,8 @@ impl DiskUsage {
         let mut cut_off = 0;
         let mut freed = 0;
         let mut deletable = 0;
-        for (is_visible, is_aggregated, last_ns, index, bytes, linked) in blocks {
+        let mut ends_with_period = false;
+        for ((is_visible, is_aggregated, block @ (last_ns, _), index), bytes, linked) in blocks {
             let namespace = &self.namespaces[index];
             visible += bytes * u64::from(is_visible);
             let is_spared = is_visible && is_aggregated && self.is_waiting;
@@ -153,6 +161,7 @@ impl DiskUsage {
             left -= bytes;
             cut_off += bytes;
             freed += bytes - linked;
+            ends_with_period = is_visible && namespace.blocks_in(block) > 1;
         }
         plan.over_bytes = (left + plan.lost_bytes).saturating_sub(room);
         plan.frees_nothing = freed < cut_off / FREED_PART;
@@ -170,6 +179,8 @@ impl DiskUsage {
             deleted_percent: (100 * plan.lost_bytes).div_ceil(visible.max(1)),
             excess_bytes: (left - deletable).saturating_sub(room),
             effective_seconds: raw.and_then(effective),
+            deletes_far_more: ends_with_period
+                && room.saturating_sub(left) > visible / NEEDLESS_PART,
         };
         plan
     }
@@ -189,11 +200,18 @@ impl NamespaceUsage {
     }
 
     /// The largest block whose files are still being compacted: the newest, the one that ends where
-    /// that begins, and those from the future.
+    /// that begins, and those from the future. A period counts as one of its blocks, since merges
+    /// have room of their own.
     fn compacted_bytes(&self) -> u64 {
         let mut begun = self.blocks.keys().rev().filter(|(_, first_ns)| *first_ns <= self.now_ns);
         let from_ns = begun.next().map_or(i64::MIN, |(_, first_ns)| first_ns.saturating_sub(1));
-        self.blocks.range((from_ns, i64::MIN)..).map(|(_, bytes)| *bytes).max().unwrap_or(0)
+        let newest = self.blocks.range((from_ns, i64::MIN)..);
+        newest.map(|(block, bytes)| bytes / self.blocks_in(*block)).max().unwrap_or(0)
+    }
+
+    /// How many blocks a key of [`Self::blocks`] stands for: several if it is a period.
+    fn blocks_in(&self, (last_ns, first_ns): (i64, i64)) -> u64 {
+        (last_ns.abs_diff(first_ns).saturating_add(1) / self.block.0.unsigned_abs()).max(1)
     }
 
     /// Extrapolates the complete blocks that stay to the space of all that stay, and to the
@@ -228,6 +246,7 @@ mod tests {
             id: NamespaceId(id),
             is_aggregated: id > 0,
             retention: Span::from_s(30),
+            block: Span::from_s(1),
             now_ns: 10 * NS_PER_S,
             linked: BTreeMap::new(),
             kept_from_ns: hidden_blocks * NS_PER_S,
@@ -246,6 +265,29 @@ mod tests {
         let usage = DiskUsage { namespaces: vec![raw], ..DiskUsage::default() };
         assert_eq!(usage.plan_awaiting(120, 0).lost_bytes, 0);
         assert_eq!(usage.plan_awaiting(119, 0).lost_bytes, 100);
+    }
+
+    /// The ten blocks, with some of them merged.
+    fn with_period(blocks: std::ops::Range<i64>) -> DiskUsage {
+        let mut raw = namespace(0, 0);
+        raw.blocks.retain(|(_, first_ns), _| !blocks.contains(&(first_ns / NS_PER_S)));
+        let period = (blocks.end * NS_PER_S - 1, blocks.start * NS_PER_S);
+        raw.blocks.insert(period, 10 * blocks.count() as u64);
+        DiskUsage { namespaces: vec![raw], ..DiskUsage::default() }
+    }
+
+    #[test]
+    fn a_period_needs_no_more_room_for_compactions_than_its_blocks() {
+        assert_eq!(with_period(6..10).plan_awaiting(110, 0).lost_bytes, 0);
+        assert_eq!(with_period(6..10).plan_awaiting(109, 0).lost_bytes, 10);
+    }
+
+    #[test]
+    fn a_new_limit_needs_a_confirmation_to_delete_a_period_for_a_few_bytes() {
+        for (limit, needs_force) in [(110, false), (109, true), (90, true), (80, false)] {
+            let report = with_period(0..4).plan_awaiting(limit, 0).report;
+            assert_eq!(report.needs_force(), needs_force, "{report:?}");
+        }
     }
 
     #[test]

@@ -192,7 +192,8 @@ impl NamespaceReader<'_> {
         };
 
         let loaded = loaded.map_err(|error| failed_load(&error))?;
-        self.disk_bytes += loaded.bytes();
+        let block = self.state.with(self.namespace, |store| store.options().block);
+        self.disk_bytes += block.map_or(0, |block| loaded.bytes_of_blocks(block));
         self.loaded = (series, loaded);
         Ok(())
     }

@@ -263,10 +263,10 @@ pub fn decode(
         _ => return Err(CorruptColumn),
     };
 
+    let mut numbers = [0; PAGE_LEN];
     for page in range.start / PAGE_LEN..range.end.div_ceil(PAGE_LEN) {
         let start = page * PAGE_LEN;
         let mut source = Source(page_from(source.0, count, page)?);
-        let mut numbers = [0; PAGE_LEN];
         let numbers = &mut numbers[..PAGE_LEN.min(count - start)];
         sequence::decode(&mut source, numbers)?;
 

@@ -54,6 +54,9 @@ impl SizeProblems {
         if let Some(text) = self.deleted_backfill(measured, plan) {
             core.problems.note(Topic::Retention, "size: backfill", text);
         }
+        if let Some(text) = deleted_period(measured, plan) {
+            core.problems.note(Topic::Retention, "size: period", text);
+        }
         if let Some(text) = self.unfreed_deletion(measured, plan) {
             core.problems.note(Topic::Retention, "size: not freed", text);
         }
@@ -162,6 +165,22 @@ fn short_history(core: &Core, report: &SizeReport) -> Option<String> {
         format!(
             "retentionSize has room for about {fitting} of samples, but the retention is \
              {wanted}: raise the size, or shorten the retention"
+        )
+    })
+}
+
+/// Reports a deletion of raw samples that [`short_history`] does not, since the retention fits.
+fn deleted_period(measured: &Measured, plan: &SizePlan) -> Option<String> {
+    let raw = measured.usage.namespaces.iter().find(|namespace| !namespace.is_aggregated)?;
+    let cutoff_ns = *plan.cutoffs_ns.get(&raw.id)?;
+    let fits = Span::from_s(plan.report.effective_seconds?.cast_signed() + 1) >= raw.retention;
+
+    (fits && cutoff_ns > raw.kept_from_ns).then(|| {
+        format!(
+            "retentionSize has deleted the samples before {}, although some had not expired: old \
+             blocks are merged into periods, which go as a whole. The history will grow to the \
+             retention again. Raise the size if this repeats",
+            Timestamp(cutoff_ns).second()
         )
     })
 }

@@ -240,6 +240,7 @@ fn usage_of(
         id,
         is_aggregated: catalog.namespaces.iter().any(|of| of.id == id && of.resolution.is_some()),
         retention: options.retention,
+        block: options.block,
         now_ns,
         kept_from_ns: catalog.extents[&id].kept_from(now_ns, options.retention),
         needed_from_ns: i64::MIN,

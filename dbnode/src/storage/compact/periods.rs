@@ -33,7 +33,7 @@ impl Compactor {
                     namespace = namespace.0,
                     retry_after_s = DEFERRED_FOR.as_secs(),
                     "old blocks are not merged, since the disk has too little free space: long \
-                     queries stay slower"
+                     queries stay slower. With a snapshot, a quarter of the disk must stay free"
                 );
                 self.periods_deferred_at.set(Some(time::now()));
                 return false;

@@ -12,6 +12,7 @@ use crate::block::rows::{Row, Timeline};
 use crate::block::source::{Access, BucketUsage};
 use crate::column::{self, excerpt};
 use crate::runs::Runs;
+use m3_metric::Span;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -107,14 +108,30 @@ impl BlockFile {
 
         let mut timelines = Vec::with_capacity(wanted.timelines.len());
         for (at, number) in (wanted.places.len()..).zip(wanted.timelines) {
-            let count = self.timelines[number as usize].count as usize;
+            let Timeline { count, first_ns, last_ns, ref bytes } = self.timelines[number as usize];
+            let count = count as usize;
             let mut times = Vec::new();
             let skipped = column::times::decode_within(pieces.get(at), count, range_ns, &mut times)
                 .map_err(|_| BlockError::Unknown("times that cannot be decoded"))?;
             if !times.is_sorted_by(|a, b| a < b) {
                 return Err(BlockError::Unknown("times that do not ascend"));
             }
-            timelines.push(LoadedTimeline { number, count, skipped, times });
+
+            let bounds_ns = (first_ns, last_ns);
+            let column_bytes = bytes.end - bytes.start;
+            timelines.push(LoadedTimeline {
+                number,
+                count,
+                skipped,
+                bounds_ns,
+                column_bytes,
+                times,
+            });
+        }
+
+        for (_, Row { bytes, timeline }) in &wanted.places {
+            let at = timelines.partition_point(|one| one.number < *timeline);
+            timelines[at].column_bytes += bytes.end - bytes.start;
         }
 
         let deleted = Arc::default();
@@ -256,6 +273,10 @@ struct LoadedTimeline {
     count: usize,
     /// The position of the first of `times` among them.
     skipped: usize,
+    /// The first and the last of all its times.
+    bounds_ns: (i64, i64),
+    /// The bytes of its whole column, and of those of the loaded series that have it.
+    column_bytes: u64,
     times: Vec<i64>,
 }
 
@@ -290,9 +311,31 @@ impl LoadedRows {
         self.pieces.bytes.len() as u64
     }
 
+    /// The part of [`Self::bytes`] that is of the blocks in the range. So a read of a period counts
+    /// against a limit as it did before its blocks were merged.
+    #[must_use]
+    pub fn bytes_of_blocks(&self, block: Span) -> u64 {
+        let blocks = |first_ns: i64, last_ns: i64| {
+            last_ns.div_euclid(block.0).abs_diff(first_ns.div_euclid(block.0)) as f64 + 1.0
+        };
+        let of_timeline = |timeline: &LoadedTimeline| {
+            let (first_ns, last_ns) = timeline.bounds_ns;
+            let read = blocks(first_ns.max(self.range_ns.0), last_ns.min(self.range_ns.1));
+            (timeline.column_bytes as f64 * read / blocks(first_ns, last_ns)).ceil() as u64
+        };
+        self.bytes().min(self.timelines.iter().map(of_timeline).sum())
+    }
+
     fn timeline(&self, number: u32) -> &LoadedTimeline {
         let find = self.timelines.binary_search_by_key(&number, |one| one.number);
         &self.timelines[find.expect("loaded with its series")]
+    }
+
+    /// The number of samples of series `row` in the range, with deleted ones.
+    #[must_use]
+    pub fn count(&self, row: u32) -> usize {
+        let Ok(at) = self.places.binary_search_by_key(&row, |(row, _)| *row) else { return 0 };
+        self.timeline(self.places[at].1.timeline).within(self.range_ns).len()
     }
 
     /// Hides the samples that are `deleted`.

@@ -10,6 +10,8 @@ use super::{CorruptColumn, PAGE_LEN};
 
 /// Flag in the byte with a layer's width: the layer has exceptions.
 const HAS_EXCEPTIONS: u8 = 0x80;
+/// Most pages have no more exceptions than this.
+const FEW_EXCEPTIONS: usize = 64;
 /// What a layer and its exceptions cost besides packed bits: a width, and a count with the Rice
 /// code's parameter; half a byte is lost at the end of each.
 const LAYER_BITS: usize = 12;
@@ -184,19 +186,33 @@ const fn gaps_bits(count: usize, exceptions: usize) -> usize {
 
 /// Reads as many numbers as `into` has room for, at most [`PAGE_LEN`].
 pub(super) fn read(source: &mut Source, into: &mut [i64]) -> Result<(), CorruptColumn> {
-    let (mut bits, mut exceptions) = head(source, into.len())?;
+    let (bits, exceptions) = head(source, into.len())?;
     unpack(source, bits, into)?;
-    if exceptions.is_none() {
-        return Ok(());
-    }
 
+    // Clearing a buffer for a whole page takes longer than reading a few exceptions.
+    match exceptions {
+        None => Ok(()),
+        Some((..=FEW_EXCEPTIONS, _)) => {
+            read_higher(source, (bits, exceptions), &mut [0; FEW_EXCEPTIONS], into)
+        }
+        Some(_) => read_higher(source, (bits, exceptions), &mut [0; PAGE_LEN], into),
+    }
+}
+
+/// Adds the layers above the first one, whose [`head`] is given. `higher` has room for its
+/// exceptions, and so for those of each further layer.
+fn read_higher(
+    source: &mut Source,
+    (mut bits, mut exceptions): (usize, Option<(usize, usize)>),
+    higher: &mut [i64],
+    into: &mut [i64],
+) -> Result<(), CorruptColumn> {
     // Where in `into` the numbers of the current layer belong.
     let mut places = [0_u16; PAGE_LEN];
     places.iter_mut().zip(0..).for_each(|(place, index)| *place = index);
 
     let mut count = into.len();
     let mut below = bits;
-    let mut higher = [0; PAGE_LEN];
 
     while let Some((more, rice)) = exceptions {
         read_gaps(source, rice, &mut places[..count], more)?;
@@ -207,7 +223,7 @@ pub(super) fn read(source: &mut Source, into: &mut [i64]) -> Result<(), CorruptC
             return Err(CorruptColumn);
         }
 
-        for (&place, &number) in places[..count].iter().zip(&higher) {
+        for (&place, &number) in places[..count].iter().zip(&*higher) {
             into[usize::from(place)] |= number << below;
         }
 
