@@ -21,7 +21,8 @@ pub(crate) struct NamespaceListing {
 pub struct BlockListing(pub(crate) BTreeMap<NamespaceId, NamespaceListing>);
 
 impl BlockListing {
-    /// Lists the directories of `namespaces` below `blocks`.
+    /// Lists the directories of `namespaces` below `blocks`, and removes the files that are
+    /// replaced.
     pub async fn read(blocks: &Path, namespaces: &[NamespaceId]) -> io::Result<Self> {
         let mut all = BTreeMap::new();
         for namespace in namespaces {
@@ -37,8 +38,32 @@ impl BlockListing {
                 found.corrupt.extend(BlockName::parse_corrupt(&entry.name));
                 found.unfinished.extend(BlockName::parse_unfinished(&entry.name));
             }
+
+            remove_replaced(&dir, &mut found.finished).await?;
             all.insert(*namespace, found);
         }
         Ok(Self(all))
     }
+}
+
+/// Removes the files that a power failure has left beside their rewrites. Such a file has series
+/// that were freed, which would show again until its next rewrite. Stubs are left to the bucket's
+/// plan, since a claim may name them.
+async fn remove_replaced(dir: &Path, files: &mut Vec<FinishedFile>) -> io::Result<()> {
+    files.sort_unstable_by_key(|file| file.name);
+    let is_replaced = |pair: &&[FinishedFile]| {
+        pair[1].name.is_made_of(&pair[0].name) && pair.iter().all(|file| !file.name.is_stub())
+    };
+    let replaced = Vec::from_iter(files.windows(2).filter(is_replaced).map(|pair| pair[0].name));
+    if replaced.is_empty() {
+        return Ok(());
+    }
+
+    // The process may have ended before the name of a rewrite was durable.
+    file::sync_dir(dir).await?;
+    for name in &replaced {
+        file::remove(dir.join(name.file_name())).await?;
+    }
+    files.retain(|file| replaced.binary_search(&file.name).is_err());
+    Ok(())
 }

@@ -29,6 +29,14 @@ fn retention_rules_hold_among_deletions_moves_restores_and_wrong_clocks() {
 
 #[test]
 #[ignore = "system"]
+fn freed_series_do_not_return_with_a_power_failure() {
+    for seed in [162, 411] {
+        run_retention(seed).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+#[test]
+#[ignore = "system"]
 fn deltas_count_once_with_downsampling_moves_a_bucket_and_another_site() {
     let Summary { report, failure, .. } = run_seeds(5..13, 2, run_deltas);
     if let Some(failure) = failure {
