@@ -507,9 +507,10 @@ mod tests {
 
     #[test]
     fn all_queries_are_promql() {
-        for (name, query, ..) in ["queries", "month", "wide", "cores", "year", "capture"]
-            .into_iter()
-            .flat_map(queries_of)
+        for (name, query, ..) in
+            ["queries", "month", "wide", "cores", "year", "windows", "small", "capture"]
+                .into_iter()
+                .flat_map(queries_of)
         {
             m3_query::promql::parse(query).unwrap_or_else(|e| panic!("{name}: {e:?}"));
         }
