@@ -128,19 +128,34 @@ pub(super) async fn slow_network(load: &Load) {
     network::end_latency(sim);
 }
 
-async fn wait_for_cold_reads(load: &Load, node: &Machine) {
-    until("queries do not need the bucket", async || {
-        let before = metric(node, "m3ring_bucket_cache_misses_total").await;
-        load.query(node, 1).await;
-        let after = metric(node, "m3ring_bucket_cache_misses_total").await;
-        (after > before).then_some(()).ok_or_else(String::new)
-    })
-    .await;
+/// Like [`choose`], once the node reads the bucket for divided queries. With few shards, some node
+/// takes no part in them.
+async fn choose_cold_reader(load: &Load) -> (Rc<Machine>, Vec<Rc<Machine>>) {
+    let mut healthy = load.sim.shuffled();
+    let find = async || {
+        for (at, node) in healthy.iter().enumerate() {
+            // The first read may be one that checks a new object.
+            if needs_bucket(load, node).await && needs_bucket(load, node).await {
+                return Ok(at);
+            }
+        }
+        Err(String::new())
+    };
+    let at = until("queries do not need the bucket", find).await;
+
+    let broken = healthy.remove(at);
+    load.sim.log_fault(Event::HalfBrokenNode, &broken);
+    (broken, healthy)
+}
+
+async fn needs_bucket(load: &Load, node: &Machine) -> bool {
+    let before = metric(node, "m3ring_bucket_cache_misses_total").await;
+    load.divided_query(node).await;
+    metric(node, "m3ring_bucket_cache_misses_total").await > before
 }
 
 pub(super) async fn cannot_reach_bucket(load: &Load) {
-    let (broken, healthy) = choose(load);
-    wait_for_cold_reads(load, &broken).await;
+    let (broken, healthy) = choose_cold_reader(load).await;
 
     load.sim.world.refuse(broken.id, HostId::FIRST);
     expect_unharmed(load, &healthy, 18, &format!("reads avoid node {broken:?}")).await;
@@ -148,8 +163,7 @@ pub(super) async fn cannot_reach_bucket(load: &Load) {
 
 /// Results have a warning until the node's heartbeats have reported the loss.
 pub(super) async fn lacks_objects(load: &Load) {
-    let (broken, healthy) = choose(load);
-    wait_for_cold_reads(load, &broken).await;
+    let (broken, healthy) = choose_cold_reader(load).await;
 
     load.sim.bucket.hides_objects_from.set(Some(broken.id));
     load.query(&broken, 1).await;
