@@ -118,7 +118,7 @@ pub(crate) async fn last_scrape_ms(
 /// After an owner's first scrape, writes stale markers for the series that only the one before had.
 pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>, time: Timestamp) {
     let before = (time.to_ms() - env.config().query.lookback_ms(), time.to_ms() - 1);
-    let scrapes_ms = match scrapes_ms(&env, &target, before).await {
+    let mut scrapes_ms = match scrapes_ms(&env, &target, before).await {
         Ok(scrapes_ms) => scrapes_ms,
         Err(error) => return log_failure(&target, &error),
     };
@@ -136,9 +136,13 @@ pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>
         }
     }
 
-    let is_own = |ms: &i64| timetable.is_due_at(*ms) && last_ms - ms <= timetable.interval_ms;
-    let own_ms = scrapes_ms.into_iter().filter(is_own).max().unwrap_or(last_ms);
-    end_series_of(&env, &target, &[own_ms, last_ms], time).await;
+    // A late scrape is not on its timetable, so any of the last round may be this twin's own.
+    let may_be_own = |ms: &i64| match of_twins {
+        Some(round) => last_ms - ms <= round.as_millis() as i64,
+        None => timetable.is_due_at(*ms) && last_ms - ms <= timetable.interval_ms,
+    };
+    scrapes_ms.retain(|ms| *ms == last_ms || may_be_own(ms));
+    end_series_of(&env, &target, &scrapes_ms, time).await;
 }
 
 /// Writes stale markers at `time` for the series whose last samples are from one of `scrapes_ms`.
