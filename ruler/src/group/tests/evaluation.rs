@@ -71,8 +71,7 @@ fn rules_with_large_results_run_alone() {
     let series = Vec::from_iter(series.iter().map(String::as_str).chain(["x 1 1 1 1"]));
     let world = World::new(&series);
     let pool = crate::memory::Pool::new("results", 1 << 20, |_| true);
-    let group =
-        super::memory::group_in(&pool, "rules: [{record: a, expr: x}, {record: b, expr: x}]");
+    let group = memory::group_in(&pool, "rules: [{record: a, expr: x}, {record: b, expr: x}]");
 
     // The third turn finds out that the results have grown, and repeats their queries.
     for (turn, queries) in [(0, 2), (1, 2), (2, 4), (3, 2)] {
