@@ -136,12 +136,14 @@ pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>
         }
     }
 
-    // A late scrape is not on its timetable, so any of the last round may be this twin's own.
-    let may_be_own = |ms: &i64| match of_twins {
-        Some(round) => last_ms - ms <= round.as_millis() as i64,
-        None => timetable.is_due_at(*ms) && last_ms - ms <= timetable.interval_ms,
-    };
-    scrapes_ms.retain(|ms| *ms == last_ms || may_be_own(ms));
+    if let Some(round) = of_twins {
+        // A late scrape is not on its timetable, so any of the last round may be this twin's own.
+        scrapes_ms.retain(|ms| last_ms - ms <= round.as_millis() as i64);
+    } else {
+        let is_own = |ms: &i64| timetable.is_due_at(*ms) && last_ms - ms <= timetable.interval_ms;
+        let own_ms = scrapes_ms.into_iter().filter(is_own).max().unwrap_or(last_ms);
+        scrapes_ms = vec![own_ms, last_ms];
+    }
     end_series_of(&env, &target, &scrapes_ms, time).await;
 }
 
