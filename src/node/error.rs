@@ -2,7 +2,6 @@
 
 use super::complete_marker::MarkerError;
 use super::control_plane::ControlError;
-use super::member::JoinError;
 use crate::data_dir::DataDirError;
 use m3_io::{CoreId, IoError};
 use m3_listeners::ListenError;
@@ -60,8 +59,6 @@ pub(super) enum StartError {
     Control(#[from] ControlError),
     #[error(transparent)]
     Marker(#[from] MarkerError),
-    #[error(transparent)]
-    Join(#[from] JoinError),
     #[error(transparent)]
     Listen(#[from] ListenError),
     #[error(transparent)]

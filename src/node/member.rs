@@ -15,7 +15,7 @@ use m3_coordinator::rpc::{
 };
 use m3_io::net::tls::CurrentTls;
 use m3_io::net::{Options as SocketOptions, TcpListener};
-use m3_io::{CoreId, spawn, time};
+use m3_io::{CoreId, IoError, spawn, time};
 use m3_peer::{ClusterId, LinkCounts, Links, ListenerCounts, NodeIdentity, PeerListener};
 use m3_state::message::NodeMessage;
 use m3_status::ClusterView;
@@ -27,15 +27,6 @@ use std::time::Duration;
 
 /// How long a start waits for a node that does not respond.
 const LINKED_WITHIN: Duration = Duration::from_secs(1);
-
-/// Why a core cannot join its cluster.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum JoinError {
-    #[error(transparent)]
-    Listen(#[from] m3_io::IoError),
-    #[error("the core is closing")]
-    Closing,
-}
 
 /// One core's part in a cluster.
 pub(super) struct Member {
@@ -72,7 +63,7 @@ fn levels(config: &ClientConfig, view: &ClusterView) -> Levels {
 
 impl Worker {
     /// Uses this view of the cluster from now on. With the first one, the core joins the cluster.
-    pub(super) fn adopt_view(self: &Rc<Self>, view: &ClusterView) -> Result<(), JoinError> {
+    pub(super) fn adopt_view(self: &Rc<Self>, view: &ClusterView) -> Result<(), IoError> {
         let config = &self.core.shared.settings.config;
         let levels = levels(&config.client, view);
         let member = match self.member.get() {
@@ -120,7 +111,7 @@ impl Worker {
         self: &Rc<Self>,
         view: &ClusterView,
         levels: Levels,
-    ) -> Result<Member, JoinError> {
+    ) -> Result<Member, IoError> {
         let node: Arc<str> = self.core.shared.settings.config.host.id.as_str().into();
         let me = NodeIdentity {
             cluster: ClusterId::from(view.id.to_string().as_str()),
@@ -196,10 +187,11 @@ impl Worker {
         &self,
         listener: &Rc<PeerListener>,
         addr: SocketAddr,
-    ) -> Result<(), JoinError> {
+    ) -> Result<(), IoError> {
         let reused = SocketOptions { reuse_port: true, ..SocketOptions::default() };
         let socket = TcpListener::bind(addr, reused)?;
-        let pass = self.core.served.enter().ok_or(JoinError::Closing)?;
+        // The first placement may arrive while the node stops.
+        let Some(pass) = self.core.served.enter() else { return Ok(()) };
         let serving = Rc::clone(listener);
         let stop = self.core.stop.clone();
         let drain = self.core.shared.settings.config.http.drain_timeout;
