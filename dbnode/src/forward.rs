@@ -227,7 +227,15 @@ impl LateSamples {
 
     /// Closes the windows that end by `until_ns`. Those after `now_ns` are open, since progress
     /// that is ahead of the clock is discarded.
+    ///
+    /// A clock that is set back opens windows that may have been sent. If it reaches their end
+    /// before a job has replaced the progress, that counts again. So all their samples are noted.
     pub(crate) fn close(&mut self, until_ns: i64, now_ns: i64) {
+        if now_ns < self.closed_ns && self.closed_ns != i64::MAX {
+            let reopened = (now_ns, self.closed_ns.min(now_ns.saturating_add(HOUR_NS)));
+            let spans = Vec::from_iter(self.targets.keys().map(|id| (*id, reopened)));
+            self.restore(&spans, (i64::MIN, i64::MAX));
+        }
         self.closed_ns = self.closed_ns.max(until_ns).min(now_ns);
     }
 
@@ -375,6 +383,18 @@ mod tests {
         let of_series = sets.iter().flat_map(|set| &set.series).filter(|one| one.0 == hash);
         let mut all = of_series.map(|one| one.1).chain(sets.iter().filter_map(|set| set.every));
         all.any(|(first_ns, last_ns)| (first_ns..=last_ns).contains(&ts_ns))
+    }
+
+    #[test]
+    fn windows_that_a_corrected_clock_opens_again_are_noted() {
+        let mut late = opened();
+        late.close(NOW, NOW + 20 * SECOND);
+        late.close(NOW + 20 * SECOND, NOW + 21 * SECOND);
+        assert_eq!(late.take(7, 1, i64::MAX), []);
+
+        late.close(NOW, NOW + SECOND);
+        assert_eq!(late.closed_ns(), Some(NOW + SECOND));
+        assert!(includes(&late.take(7, 2, i64::MAX), (1, NOW + 17 * SECOND)));
     }
 
     #[test]
