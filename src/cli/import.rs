@@ -46,7 +46,8 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
     let mut source = open(invocation, name)?;
     let node = client::node(&invocation.config()?)?;
     let mut target = Target::open(node, invocation.flag("namespace"), &extra_labels(&replacing))?;
-    target.labels = AddedLabels { replacing, external };
+    let dropped = invocation.values("drop-label").map(str::to_owned).collect();
+    target.labels = AddedLabels { replacing, external, dropped };
     if let Some(step_ms) = target.graphite_step_ms {
         source.set_graphite_step(step_ms);
     }

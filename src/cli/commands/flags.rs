@@ -43,6 +43,12 @@ pub(in crate::cli) static FLAGS: &[Flag] = &[
         commands: &["import"],
     },
     Flag {
+        name: "drop-label",
+        value: "NAME",
+        about: "Remove this label from every series. May be repeated.",
+        commands: &["import"],
+    },
+    Flag {
         name: "external-label",
         value: "NAME=VALUE",
         about: "Add this label to the series that lack it, as Prometheus does. May be repeated.",

@@ -175,6 +175,20 @@ fn a_label_merges_no_series_and_an_external_one_keeps_their_own() {
 }
 
 #[test]
+fn a_dropped_label_merges_no_series() {
+    let node = Node::start(&["--cores", "0"]);
+    save(&node, "a", 2, &[(now_ms() - HOUR_MS, 1.0)]);
+    let import = ["import", "jsonl", "a", "--drop-label", "n"];
+
+    let (code, text) = run(&node, &[&import[..], &["--dry-run"]].concat());
+    assert_contains(&text, &["--drop-label would merge it with another series"]);
+    assert_eq!(code, Some(1));
+
+    assert_eq!(run(&node, &[&import[..], &["--match", "{n='1'}"]].concat()).0, Some(0));
+    assert_eq!([total(&node, "count", "a"), total(&node, "count", "a{n=''}")], [1.0; 2]);
+}
+
+#[test]
 fn imported_buckets_have_the_bounds_of_scraped_ones() {
     let node = Node::start(&["--cores", "0"]);
     let time_s = now_ms() / 1000 - 60;

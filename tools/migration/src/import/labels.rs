@@ -1,4 +1,4 @@
-//! The labels that an import adds to its series, and the check that they merge none.
+//! The labels that an import adds or removes, and the check that they merge none.
 
 use super::Observer;
 use crate::MigrationError;
@@ -12,6 +12,8 @@ pub struct AddedLabels {
     pub replacing: Vec<(String, String)>,
     /// These are added to the series that lack them, as Prometheus' external labels are.
     pub external: Vec<(String, String)>,
+    /// The names of those that are removed first.
+    pub dropped: Vec<String>,
 }
 
 /// Adds the labels, and remembers what each series becomes.
@@ -25,6 +27,8 @@ pub(super) struct Labeler<'a> {
 #[derive(Clone, Copy)]
 struct Hashes {
     /// As the source has them.
+    whole: u64,
+    /// Without the dropped labels.
     own: u64,
     /// With the external labels.
     sent: u64,
@@ -43,12 +47,13 @@ impl<'a> Labeler<'a> {
         canonical: &[u8],
         observer: &mut dyn Observer,
     ) -> Result<Option<Labels>, MigrationError> {
-        let AddedLabels { replacing, external } = self.added;
-        if replacing.is_empty() && external.is_empty() {
+        let AddedLabels { replacing, external, dropped } = self.added;
+        if replacing.is_empty() && external.is_empty() && dropped.is_empty() {
             return Ok(None);
         }
 
-        let own = Labels::from_canonical(canonical);
+        let whole = Labels::from_canonical(canonical);
+        let own = whole.filtered(|name| !dropped.iter().any(|known| known == name));
         let mut sent = own.to_builder();
         for (name, value) in external.iter().filter(|(name, _)| own.get(name).is_none()) {
             sent.set(name, value);
@@ -59,7 +64,11 @@ impl<'a> Labeler<'a> {
         let stored = sent.filtered(|name| !is_replaced(name));
         let hasher = self.sources.hasher();
         let stored = hasher.hash_one(&stored);
-        let hashes = Hashes { own: hasher.hash_one(&own), sent: hasher.hash_one(&sent) };
+        let hashes = Hashes {
+            whole: hasher.hash_one(&whole),
+            own: hasher.hash_one(&own),
+            sent: hasher.hash_one(&sent),
+        };
         let first = *self.sources.entry(stored).or_insert(hashes);
 
         if first.sent != hashes.sent {
@@ -70,6 +79,14 @@ impl<'a> Labeler<'a> {
                     .to_owned(),
             });
         }
+        if first.own == hashes.own && first.whole != hashes.whole {
+            return Err(MigrationError::Unsuitable {
+                name: whole.quoted_id(),
+                why: "--drop-label would merge it with another series, which differs only in that \
+                      label. Choose one of them with --match"
+                    .to_owned(),
+            });
+        }
         if first.own != hashes.own {
             observer.warn(&format!(
                 "--external-label merges {} with a series that differs only in having that label. \
@@ -77,6 +94,6 @@ impl<'a> Labeler<'a> {
                 own.quoted_id()
             ));
         }
-        Ok((!external.is_empty()).then_some(sent))
+        Ok((!external.is_empty() || !dropped.is_empty()).then_some(sent))
     }
 }
