@@ -140,7 +140,7 @@ fn text(announcement: &Announcement) -> String {
         return out;
     }
 
-    if settings.config.scrape.jobs.is_configured {
+    if settings.config.scrape.jobs.is_configured || settings.config.operator.file.is_some() {
         line(format!("next: see the targets at {http}://{url}/?view=targets"));
     } else {
         line("next: in prometheus.yml".to_owned());

@@ -21,6 +21,7 @@ mod graphite;
 mod ha;
 mod lines;
 mod m3msg;
+pub mod operator;
 mod otlp;
 pub mod prometheus;
 mod proposal;
@@ -223,6 +224,7 @@ pub struct Config {
     pub tenants: tenants::TenantsConfig,
     pub ruler: ruler::RulerConfig,
     pub scrape: scrape::ScrapeConfig,
+    pub operator: operator::OperatorConfig,
     /// Where the other nodes of a cluster reach this one.
     pub node_listen: SocketAddr,
     /// Configured keys that have no meaning here: pools and tuning of M3's runtime.
@@ -384,6 +386,7 @@ impl Default for Config {
             tenants: tenants::TenantsConfig::default(),
             ruler: ruler::RulerConfig::default(),
             scrape: scrape::ScrapeConfig::default(),
+            operator: operator::OperatorConfig::default(),
             // Whoever reaches this port can read and write everything.
             node_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9000)),
             ignored_keys: Vec::new(),
@@ -662,7 +665,8 @@ impl Config {
         jobs: &scrape::Jobs,
     ) -> impl Iterator<Item = (&String, &String)> {
         // Senders have added their own labels, and the series of other sites are not this one's.
-        let is_prometheus = jobs.is_configured && self.sites.remotes.is_empty();
+        let scrapes = jobs.is_configured || self.operator.file.is_some();
+        let is_prometheus = scrapes && self.sites.remotes.is_empty();
         let mode = self.federation_labels.as_str();
         let adds = mode == "always" || mode == "auto" && is_prometheus;
         self.external_labels

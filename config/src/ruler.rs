@@ -80,13 +80,17 @@ pub(super) fn read_rule_files(
     key: &str,
     tree: &Tree,
 ) -> Result<(), ConfigError> {
+    config.ruler.rule_files = rule_patterns(key, tree)?;
+    Ok(())
+}
+
+pub(super) fn rule_patterns(key: &str, tree: &Tree) -> Result<Vec<PathBuf>, ConfigError> {
     let pattern = |item: &Tree| match item.text() {
         None => Err(bad_value(item, key, "a path, as in rules/*.yml")),
         Some(text) => Ok(item.directory().join(text)),
     };
     let filled = items(key, tree)?.iter().filter(|item| item.text() != Some(""));
-    config.ruler.rule_files = filled.map(pattern).collect::<Result<_, _>>()?;
-    Ok(())
+    filled.map(pattern).collect()
 }
 
 /// Rejects the settings with which Alertmanager would reject every alert.

@@ -5,11 +5,13 @@
 pub(crate) mod client;
 pub(crate) mod discovery;
 mod job;
+pub mod kubernetes;
 #[cfg(test)]
 mod tests;
 
 pub use client::{Assertion, HttpClient, OAuth2};
 pub use discovery::{Discovery, DnsConfig, DnsKind, TargetGroup};
+pub(crate) use job::check_globals;
 pub use job::{Job, Limits, is_legacy_name};
 
 use crate::globs::expand_glob;
@@ -90,7 +92,7 @@ impl Jobs {
             |key: &'static str| trees.iter().rev().filter_map(move |tree| tree.child(&[key]));
         let globals = newest_first("global").map(|tree| Fields::new("global".to_owned(), tree));
         let globals = globals.collect::<Result<Vec<_>, _>>()?;
-        job::check_globals(&globals, config)?;
+        check_globals(&globals, config)?;
 
         let mut lists = Vec::from_iter(newest_first(JOBS).next().cloned());
         let patterns = newest_first(JOB_FILES).next();
@@ -229,7 +231,7 @@ pub(super) fn document(key: &str, tree: &Tree) -> Json {
         }
         Node::Scalar(text) if text.is_empty() => Json::from(""),
         Node::Scalar(_) if SECRETS.contains(&key) => HIDDEN.into(),
-        Node::Scalar(text) if key.ends_with("url") => {
+        Node::Scalar(text) if key.ends_with("url") || key == "api_server" && text.contains('@') => {
             Url::of_proxy(text).map_or(Json::Null, |url| url.to_string().into())
         }
         Node::Scalar(text) if key == "files" || key.ends_with("_file") => {

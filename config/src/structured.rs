@@ -146,9 +146,9 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: scrape::JOBS,
-        about: "The jobs to scrape, with static, file, DNS or HTTP discovery. As in Prometheus, \
-                global has their defaults, such as scrape_interval. A change takes effect within \
-                seconds.",
+        about: "The jobs to scrape, with static, file, DNS, HTTP or Kubernetes discovery. As in \
+                Prometheus, global has their defaults, such as scrape_interval. A change takes \
+                effect within seconds.",
         expected: "a list of jobs in Prometheus' format",
         // Jobs are read after all files, since any of those may have their defaults.
         read: |_, _, _| Ok(()),
@@ -191,8 +191,9 @@ pub static STRUCTURED: &[Structured] = &[
         about: "The Alertmanagers, each of which gets all alerts. An entry has the discoveries and \
                 the client settings of a scrape job, but does not follow redirects.",
         expected: "a list of {static_configs, file_sd_configs, dns_sd_configs, http_sd_configs, \
-                   relabel_configs, scheme, path_prefix, timeout, basic_auth, authorization, \
-                   oauth2, tls_config, proxy_url, http_headers, headers, alert_relabel_configs}",
+                   kubernetes_sd_configs, relabel_configs, scheme, path_prefix, timeout, \
+                   basic_auth, authorization, oauth2, tls_config, proxy_url, http_headers, \
+                   headers, alert_relabel_configs}",
         // They are read after all files, since their proxies may be in the environment.
         read: |_, _, _| Ok(()),
         print: ruler::print_alertmanagers,
@@ -259,7 +260,7 @@ pub static STRUCTURED: &[Structured] = &[
 const MATCHER_KINDS: [&str; 6] =
     ["EQUAL", "NOTEQUAL", "REGEXP", "NOTREGEXP", "EXISTS", "NOTEXISTS"];
 
-fn read_labels(key: &str, tree: &Tree) -> Result<BTreeMap<String, String>, ConfigError> {
+pub(super) fn read_labels(key: &str, tree: &Tree) -> Result<BTreeMap<String, String>, ConfigError> {
     let entries = match &tree.node {
         Node::Null => return Ok(BTreeMap::new()),
         Node::Map(entries) => entries,

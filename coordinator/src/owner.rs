@@ -42,6 +42,12 @@ impl Work<'_> {
         candidates.iter().max_by_key(|node| (self.rank(node), Reverse(*node)))
     }
 
+    /// Whether `node` would be the owner rather than `other`.
+    #[must_use]
+    pub fn prefers(self, node: &Arc<str>, other: &Arc<str>) -> bool {
+        (self.rank(node), Reverse(node)) > (self.rank(other), Reverse(other))
+    }
+
     /// Whether this node is the owner, among the storage nodes that are up.
     #[must_use]
     pub fn is_owned_in(self, cluster: &Cluster) -> bool {

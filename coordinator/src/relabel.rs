@@ -244,6 +244,36 @@ impl Rules {
         self.draft_of(labels)?.as_ref().map(Draft::to_raw).transpose()
     }
 
+    /// Whether the rules drop all targets of a group, which is much cheaper than applying them to
+    /// each. `shared` gives the value of a label if all targets have the same one.
+    pub fn drops_all<'a>(&self, shared: impl Fn(&str) -> Option<&'a str>) -> bool {
+        let budget = Budget::default();
+        for (at, Rule { config, action, pattern }) in self.rules.iter().enumerate() {
+            let sets_any_label = config.target_label.contains('$');
+            match action {
+                Action::Keep | Action::Drop => {}
+                Action::LabelMap { .. } | Action::LabelDrop | Action::LabelKeep => return false,
+                _ if sets_any_label => return false,
+                _ => continue,
+            }
+
+            let is_unchanged =
+                |name: &str| self.rules[..at].iter().all(|rule| rule.config.target_label != name);
+            let values = config.source_labels.iter();
+            let values = values.map(|name| shared(name).filter(|_| is_unchanged(name)));
+            let Some(values) = values.collect::<Option<Vec<_>>>() else { continue };
+
+            let bytes = values.iter().map(|value| value.len() + config.separator.len()).sum();
+            let drops_matches = matches!(action, Action::Drop);
+            if within_limit(bytes).is_ok()
+                && pattern.is_match(&values.join(&config.separator), &budget) == Ok(drops_matches)
+            {
+                return true;
+            }
+        }
+        false
+    }
+
     /// The labels of a target after each rule; `None` from the one that drops it.
     pub fn steps<'a>(
         &'a self,

@@ -7,7 +7,7 @@ use m3_metric::Labels;
 
 use crate::compiled::hash;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Target {
     pub labels: Labels,
     pub interval_ms: i64,
@@ -23,7 +23,8 @@ pub struct Target {
 }
 
 /// Identifies a target by its `job` and `instance`. A missing label counts as empty.
-pub(crate) fn key_of(labels: &Labels) -> u64 {
+#[must_use]
+pub fn key_of(labels: &Labels) -> u64 {
     let [job, instance] = job_and_instance(labels);
     key(job, instance)
 }
@@ -41,14 +42,14 @@ pub(crate) fn key(job: &str, instance: &str) -> u64 {
     hash(&(job, instance))
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Targets {
     /// Of several with one key, that with the longest interval.
     pub(crate) by_key: BTreeMap<u64, Target>,
-    /// For the keys that several targets share, such as the modules of a probe, their number.
-    pub(crate) twins: BTreeMap<u64, i64>,
-    /// The keys of their jobs, without an instance.
-    jobs: BTreeSet<u64>,
+    /// For the keys that several targets share, such as the modules of a probe, the other ones.
+    pub(crate) twins: BTreeMap<u64, Vec<Target>>,
+    /// For the key of each job, without an instance, its number of entries in `by_key`.
+    jobs: BTreeMap<u64, usize>,
     /// The greatest values of any target.
     pub(crate) interval_ms: i64,
     pub(crate) timeout_ms: i64,
@@ -65,27 +66,46 @@ impl Targets {
 
     /// Whether a series has the `job` of some target.
     pub(crate) fn has_job_of(&self, labels: &Labels) -> bool {
-        self.jobs.contains(&job_key(labels))
+        self.jobs.contains_key(&job_key(labels))
+    }
+
+    /// Removes the targets with the given `keys`, and then adds `targets`.
+    pub fn replace(&mut self, keys: &BTreeSet<u64>, targets: impl IntoIterator<Item = Target>) {
+        for key in keys {
+            self.twins.remove(key);
+            if let Some(old) = self.by_key.remove(key) {
+                self.jobs.entry(job_key(&old.labels)).and_modify(|count| *count -= 1);
+            }
+        }
+
+        for mut target in targets {
+            let key = key_of(&target.labels);
+            let Some(longest) = self.by_key.get_mut(&key) else {
+                *self.jobs.entry(job_key(&target.labels)).or_default() += 1;
+                self.by_key.insert(key, target);
+                continue;
+            };
+
+            if longest.interval_ms < target.interval_ms {
+                std::mem::swap(longest, &mut target);
+            }
+            self.twins.entry(key).or_default().push(target);
+        }
+        self.jobs.retain(|_, count| *count > 0);
+
+        (self.interval_ms, self.timeout_ms, self.since_ms) = (0, 0, 0);
+        for target in self.by_key.values().chain(self.twins.values().flatten()) {
+            self.interval_ms = self.interval_ms.max(target.interval_ms);
+            self.timeout_ms = self.timeout_ms.max(target.timeout_ms);
+            self.since_ms = self.since_ms.max(target.since_ms);
+        }
     }
 }
 
 impl FromIterator<Target> for Targets {
     fn from_iter<I: IntoIterator<Item = Target>>(targets: I) -> Self {
         let mut all = Self::default();
-        for target in targets {
-            all.interval_ms = all.interval_ms.max(target.interval_ms);
-            all.timeout_ms = all.timeout_ms.max(target.timeout_ms);
-            all.since_ms = all.since_ms.max(target.since_ms);
-
-            all.jobs.insert(job_key(&target.labels));
-            let key = key_of(&target.labels);
-            if all.by_key.contains_key(&key) {
-                *all.twins.entry(key).or_insert(1) += 1;
-            }
-            if all.by_key.get(&key).is_none_or(|other| other.interval_ms < target.interval_ms) {
-                all.by_key.insert(key, target);
-            }
-        }
+        all.replace(&BTreeSet::new(), targets);
         all
     }
 }

@@ -12,6 +12,7 @@ use super::node::{StartError, check_cpus};
 use super::{Outcome, show, warn};
 use crate::node::{OverridesError, check_import, check_overrides};
 use crate::{data_dir, start_warnings};
+use m3_config::scrape::kubernetes::ApiServer;
 use m3_config::scrape::{Discovery, OAuth2};
 use m3_config::{Config, Connection};
 use m3_io::{external, log};
@@ -30,6 +31,8 @@ enum FileError {
     Credentials(String, m3_remotes::CredentialsError),
     #[error("{0}: {1}")]
     Targets(String, String),
+    #[error("operator.configFile: {0}")]
+    Operator(String),
     #[error(transparent)]
     Overrides(OverridesError),
 }
@@ -52,14 +55,20 @@ impl Findings {
 
     fn check_discoveries(&mut self, owner: &str, discoveries: &[Discovery]) {
         for discovery in discoveries {
-            let Discovery::Files(pattern) = discovery else { continue };
-            match m3_scrape::check_files(pattern) {
-                Ok(true) => {}
-                Ok(false) => {
-                    self.notes.push(format!("{owner}: no file matches {}", pattern.display()));
-                }
-                Err(why) => self.errors.push(FileError::Targets(owner.to_owned(), why)),
-            }
+            let checked = match discovery {
+                Discovery::Files(pattern) => m3_scrape::check_files(pattern).map(|has_files| {
+                    let note = || format!("{owner}: no file matches {}", pattern.display());
+                    self.notes.extend((!has_files).then(note));
+                }),
+                Discovery::Kubernetes(config) => match &config.server {
+                    ApiServer::Kubeconfig(path) => {
+                        m3_scrape::check_kubeconfig(path).map_err(|why| why.to_string())
+                    }
+                    ApiServer::InCluster | ApiServer::Given(_) => Ok(()),
+                },
+                Discovery::Static(_) | Discovery::Dns(_) | Discovery::Http { .. } => Ok(()),
+            };
+            self.errors.extend(checked.err().map(|why| FileError::Targets(owner.to_owned(), why)));
         }
     }
 }
@@ -138,6 +147,14 @@ fn check_files(config: &Config) -> Findings {
         let owner = format!("forwarding target {}", target.name);
         findings.check_credentials(&owner, &target.connection, None);
     }
+
+    let mut loaded = config.clone();
+    let fault = match loaded.load_operator_file(&|name| std::env::var(name).ok()) {
+        Ok(()) => m3_scrape::summary_of(&loaded.operator.at_start.faults),
+        Err(error) => Some(error.to_string()),
+    };
+    findings.errors.extend(fault.map(FileError::Operator));
+    findings.notes.extend(loaded.operator.at_start.ignored_keys_line());
 
     match check_overrides(config) {
         Ok(note) => findings.notes.extend(note),

@@ -21,7 +21,6 @@ pub(super) struct Ruler {
     scheduler: Rc<Scheduler>,
     /// On core 0.
     pub(super) manager: Option<Rc<Manager>>,
-    discoverer: Rc<Discoverer>,
 }
 
 struct RulerNode {
@@ -68,17 +67,16 @@ impl Ruler {
         let manager = control_plane.map(|control_plane| {
             let node =
                 Box::new(RulerNode { control_plane, membership: Rc::clone(&core.membership) });
-            Rc::new(Manager::new(&scheduler, node))
+            Rc::new(Manager::new(&scheduler, node, Discoverer::new(&scraper.scheduler)))
         });
-        Self { scheduler, manager, discoverer: Rc::new(Discoverer::new(&scraper.scheduler)) }
+        Self { scheduler, manager }
     }
 
     /// Begins to evaluate rules. All samples must be in memory.
     pub(super) fn start(&self, tasks: &Tasks) {
         tasks.spawn("rule-scheduler", &self.scheduler, async |scheduler| scheduler.run().await);
         if let Some(manager) = &self.manager {
-            let discoverer = Rc::clone(&self.discoverer);
-            tasks.spawn("rule-manager", manager, async move |this| this.start(&discoverer).await);
+            tasks.spawn("rule-manager", manager, async |this| this.start().await);
         }
     }
 

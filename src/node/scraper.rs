@@ -71,6 +71,7 @@ impl Scraper {
             ScrapeMessage::Assign(assignment) => self.scheduler.assign(assignment),
             ScrapeMessage::Status(back) => back.send(self.scheduler.status()),
             ScrapeMessage::Jobs(back) => back.send(manager().jobs()),
+            ScrapeMessage::Operator(back) => back.send(manager().operator.output()),
             ScrapeMessage::Reload(back) => respond(back, manager(), async |of| of.reload().await),
             ScrapeMessage::Lost(count, back) => {
                 let losses = self.losses.as_ref().expect("this is sent to core 0");

@@ -53,7 +53,7 @@ pub(super) fn stop_all(port: Rc<Port<NodeMessage>>, node: Rc<DbNode>) {
 /// On SIGHUP, reads the scrape jobs and the rule files again. Other settings are read only at the
 /// start, and a terminal that closes must not stop the node.
 pub(super) fn reload_on_hangups(port: Rc<Port<NodeMessage>>, config: &Config) {
-    let has_rules = !config.ruler.files().is_empty();
+    let has_rules = !config.ruler.files().is_empty() || config.operator.file.is_some();
     let mut hangups = match m3_io::signal::Hangups::new() {
         Ok(hangups) => hangups,
         Err(error) => return tracing::error!(%error, "cannot ignore SIGHUP: it ends the node"),

@@ -9,6 +9,8 @@ mod command_line;
 mod discovery;
 mod downtime;
 mod failures;
+mod kubernetes;
+mod operator;
 mod other_features;
 mod relabeling;
 mod requests;

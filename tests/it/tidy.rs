@@ -37,11 +37,12 @@ const SERVICES: &[(&str, &[&str])] = &[
     ("status", &[]),
     ("ha", &[]),
     ("access", &[]),
+    ("kubernetes", &[]),
     ("remotes", &["status"]),
     ("telemetry", &["status", "ha", "access"]),
     ("state", &["status", "ha", "access", "remotes", "telemetry"]),
     ("listeners", &["status", "telemetry", "state"]),
-    ("scrape", &["status", "ha", "remotes", "telemetry", "state"]),
+    ("scrape", &["status", "ha", "kubernetes", "remotes", "telemetry", "state"]),
     ("ruler", &["status", "remotes", "telemetry", "state", "scrape"]),
 ];
 

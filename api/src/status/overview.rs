@@ -12,6 +12,7 @@ use m3_metric::{Caller, NamespaceId};
 use m3_shard::block::{BlockFile, directory};
 use m3_shard::volumes::BLOCKS_DIR;
 use m3_state::message::{DeletedNamespace, NodeMessage};
+use m3_state::scrape::ScrapeMessage;
 use m3_telemetry::{CoreStats, NamespaceStats, problems_of};
 use serde_json::json;
 use std::path::Path;
@@ -25,6 +26,7 @@ impl StatusHandler {
         check_sees_all(caller)?;
         let cores = self.core.core_stats().await?;
         let deleted = self.core.call_first_core(NodeMessage::Deleted).await?;
+        let operator = self.core.call_first_core(|to| ScrapeMessage::Operator(to).into()).await?;
         let space = self.core.coordinator.disk_space().await;
         let catalog = self.core.coordinator.catalog();
         let data_dir = &self.core.shared.settings.config.data_dir;
@@ -50,6 +52,11 @@ impl StatusHandler {
             push_namespace(out, namespace, *oldest_ns, &cores);
         });
         object.plain("retentionRules", json!(catalog.retention_policy().rules));
+        if config.operator.file.is_some() {
+            let summary =
+                json!({ "jobs": operator.jobs.len(), "ignoredKeys": operator.ignored_keys });
+            object.plain("operator", summary);
+        }
 
         let data: u64 = cores.iter().flat_map(|core| &core.namespaces).map(|n| n.file_bytes).sum();
         let mut disk = Object::begin(object.key("disk"));

@@ -92,7 +92,7 @@ fn a_mistake_names_its_line() {
     for (right, wrong, line) in [
         ("'a:9093'", "'http://a:9093'", 11),
         (", port: 9093", "", 12),
-        ("dns_sd_configs", "kubernetes_sd_configs", 12),
+        ("dns_sd_configs", "consul_sd_configs", 12),
         ("(.+)", "(.+", 5),
     ] {
         let error = load(&PROMETHEUS.replace(right, wrong)).unwrap_err().to_string();

@@ -9,6 +9,7 @@ use crate::sites::connection::{PROMETHEUS, RESERVED_HEADERS, is_token};
 use crate::sites::fields::Fields;
 use crate::{ConfigError, Connection};
 use m3_http::client::Url;
+use std::path::Path;
 
 pub(crate) const KEYS: &[&str] = &[
     "authorization",
@@ -39,9 +40,43 @@ pub struct HttpClient {
     https_proxy: Option<Url>,
     /// The hosts that are reached directly, besides this machine. With `None`, not even that is.
     no_proxy: Option<String>,
+    has_proxy_from_environment: bool,
 }
 
 impl HttpClient {
+    /// A client without a proxy and without OAuth 2.0.
+    pub(super) const fn direct(connection: Connection) -> Self {
+        Self {
+            connection,
+            follows_redirects: true,
+            oauth2: None,
+            http_proxy: None,
+            https_proxy: None,
+            no_proxy: None,
+            has_proxy_from_environment: false,
+        }
+    }
+
+    pub(super) fn set_proxy(&mut self, proxy: Url) {
+        self.http_proxy = Some(proxy.clone());
+        self.https_proxy = Some(proxy);
+    }
+
+    /// All files that it reads.
+    pub(crate) fn paths(&self) -> Vec<&Path> {
+        let mut paths = self.connection.paths();
+        if let Some(oauth2) = &self.oauth2 {
+            paths.extend(oauth2.client.paths());
+            paths.extend(oauth2.assertion.iter().filter_map(|assertion| assertion.key.path()));
+        }
+        paths
+    }
+
+    pub(crate) fn reads_environment(&self) -> bool {
+        self.has_proxy_from_environment
+            || self.oauth2.as_ref().is_some_and(|oauth2| oauth2.client.reads_environment())
+    }
+
     #[must_use]
     pub fn proxy_of(&self, url: &Url) -> Option<&Url> {
         let proxy = if url.is_tls { &self.https_proxy } else { &self.http_proxy };
@@ -84,13 +119,14 @@ impl HttpClient {
         let proxy = proxy.map_err(|why| fields.error("proxy_url", why.to_string()))?;
         let oauth2 = fields.section("oauth2", oauth2::KEYS)?;
         let mut client = Self {
-            connection,
             follows_redirects: flag_or_true(fields, "follow_redirects")?,
             oauth2: oauth2.map(|fields| OAuth2::read(&fields, env).map(Box::new)).transpose()?,
-            http_proxy: proxy.clone(),
-            https_proxy: proxy,
             no_proxy: fields.text("no_proxy")?.map(str::to_owned),
+            ..Self::direct(connection)
         };
+        if let Some(proxy) = proxy {
+            client.set_proxy(proxy);
+        }
         if client.no_proxy.is_some() && client.http_proxy.is_none() {
             return Err(fields.error("no_proxy", "it needs a proxy_url"));
         }
@@ -100,7 +136,7 @@ impl HttpClient {
         Ok(client)
     }
 
-    fn read_proxy_variables(
+    pub(super) fn read_proxy_variables(
         &mut self,
         fields: &Fields<'_>,
         env: m3_s3::Env<'_>,
@@ -123,6 +159,7 @@ impl HttpClient {
                 })?);
         }
         self.no_proxy = Some(variable("NO_PROXY").unwrap_or_default());
+        self.has_proxy_from_environment = true;
         Ok(())
     }
 }

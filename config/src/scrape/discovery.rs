@@ -1,6 +1,7 @@
 //! Reads where a job finds its targets, and where the node finds its Alertmanagers.
 
 use super::client::{self, HttpClient};
+use super::kubernetes::{self, KubernetesConfig};
 use super::{duration, pairs};
 use crate::ConfigError;
 use crate::findings::bad_value;
@@ -13,8 +14,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub(crate) const KEYS: &[&str] =
-    &["static_configs", "file_sd_configs", "dns_sd_configs", "http_sd_configs"];
+pub(crate) const KEYS: &[&str] = &[
+    "static_configs",
+    "file_sd_configs",
+    "dns_sd_configs",
+    "http_sd_configs",
+    "kubernetes_sd_configs",
+];
 /// Prometheus' default.
 const HTTP_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Prometheus' default.
@@ -44,6 +50,7 @@ pub enum Discovery {
         refresh_interval: Duration,
         client: Box<HttpClient>,
     },
+    Kubernetes(KubernetesConfig),
 }
 
 /// One name of `dns_sd_configs`.
@@ -115,8 +122,8 @@ pub(crate) fn read_all(
         |entry: &&Entry| entry.key.ends_with("_sd_configs") && !KEYS.contains(&&*entry.key);
     if let Some(other) = job.entries().iter().find(is_other) {
         let words = format!(
-            "this discovery is not supported. Use static_configs, file_sd_configs, dns_sd_configs \
-             or http_sd_configs, or {alternative}"
+            "this discovery is not supported. Use static_configs, file_sd_configs, \
+             dns_sd_configs, http_sd_configs or kubernetes_sd_configs, or {alternative}"
         );
         return Err(job.error(&other.key, words));
     }
@@ -150,6 +157,9 @@ pub(crate) fn read_all(
                 .unwrap_or(HTTP_REFRESH_INTERVAL),
             client: Box::new(HttpClient::read(&fields, env)?),
         });
+    }
+    for fields in job.items("kubernetes_sd_configs")? {
+        all.extend(kubernetes::read(&fields, env)?.into_iter().map(Discovery::Kubernetes));
     }
     Ok(all)
 }

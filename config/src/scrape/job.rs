@@ -72,6 +72,8 @@ pub struct Job {
     pub tracks_timestamps: bool,
     pub has_extra_metrics: bool,
     pub needs_legacy_names: bool,
+    /// Whether its targets may be Unix sockets, which are files of the node.
+    pub may_use_sockets: bool,
     pub limits: Limits,
     pub discoveries: Vec<Discovery>,
     /// Valid rules, like the next.
@@ -259,7 +261,7 @@ pub fn is_legacy_name(name: &str, extra: &str) -> bool {
 }
 
 /// Validates the defaults, which no job may use.
-pub(super) fn check_globals(globals: &[Fields<'_>], config: &Config) -> Result<(), ConfigError> {
+pub(crate) fn check_globals(globals: &[Fields<'_>], config: &Config) -> Result<(), ConfigError> {
     let Some((own, globals)) = globals.split_first() else { return Ok(()) };
     let all = Inherited { own, globals };
     all.interval_and_timeout()?;
@@ -276,7 +278,7 @@ pub(super) fn check_globals(globals: &[Fields<'_>], config: &Config) -> Result<(
 }
 
 impl Job {
-    pub(super) fn read(
+    pub(crate) fn read(
         own: &Fields<'_>,
         globals: &[Fields<'_>],
         env: m3_s3::Env<'_>,
@@ -318,6 +320,7 @@ impl Job {
             tracks_timestamps: own.flag("track_timestamps_staleness")?,
             has_extra_metrics: all.flag("extra_scrape_metrics")?,
             needs_legacy_names: all.needs_legacy_names()?,
+            may_use_sockets: true,
             limits: all.limits()?,
             discoveries,
             target_relabeling: all.relabeling("relabel_configs")?,

@@ -174,6 +174,26 @@ impl Connection {
         Ok(Self { headers, login, tls, is_of_prometheus, ..Self::default() })
     }
 
+    /// The files that it names.
+    #[must_use]
+    pub fn paths(&self) -> Vec<&Path> {
+        let mut secrets = match &self.login {
+            Some(Login::Basic { username, password }) => vec![username, password],
+            Some(
+                Login::Bearer(secret)
+                | Login::Other { credentials: secret, .. }
+                | Login::OAuth2Client { secret, .. },
+            ) => vec![secret],
+            None => Vec::new(),
+        };
+        let ClientTls { ca, identity, .. } = &self.tls;
+        secrets.extend(ca);
+        secrets.extend(identity.iter().flat_map(|(certificate, key)| [certificate, key]));
+
+        let headers = self.header_files.iter().map(|(_, path)| path.as_path());
+        secrets.into_iter().filter_map(Secret::path).chain(headers).collect()
+    }
+
     /// The settings for a server that must get neither the login nor the headers.
     #[must_use]
     pub fn without_credentials(&self) -> Self {

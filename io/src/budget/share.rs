@@ -19,6 +19,7 @@ pub enum Share {
     RejectedSeries,
     ScrapeGrowth,
     ScrapeQueues,
+    KubernetesObjects,
     RuleGroups,
     RuleFiles,
     RuleResults,
@@ -65,7 +66,7 @@ impl Definition {
 }
 
 /// In the order of the variants.
-const TABLE: [(Share, Definition); 27] = {
+const TABLE: [(Share, Definition); 28] = {
     use Share::*;
 
     [
@@ -96,6 +97,7 @@ const TABLE: [(Share, Definition); 27] = {
         (RejectedSeries, row("rejected_series", 32, "Routes of series beyond a tenant's limits")),
         (ScrapeGrowth, row("scrape_growth", 4, "What scrapes take beyond their usual size")),
         (ScrapeQueues, row("scrape_queues", 8, "Scrapes that wait, while memory is scarce")),
+        (KubernetesObjects, row("kubernetes_objects", 10, "Objects that discovery watches")),
         (RuleGroups, row("rule_groups", 8, "Groups of the configuration API")),
         (RuleFiles, row("rule_files", 8, "Groups of rule files")),
         (RuleResults, row("rule_results", 4, "Alerts and results of rules")),

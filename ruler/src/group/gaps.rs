@@ -288,7 +288,7 @@ impl<'a, B: Backend> Gaps<'a, B> {
                 true => interval_ms.max(target.previous_interval_ms).max(1),
                 false => interval_ms.max(1),
             };
-            let twins = scraping.targets.twins.get(key).copied().unwrap_or(1);
+            let twins = scraping.targets.twins.get(key).map_or(1, |all| 1 + all.len() as i64);
             let count = |counts: &ByTarget| counts.get(key).map_or(0, |sum| *sum as i64) / twins;
             let age_ms = time_ms - last_ms;
             let due_ms = interval_at(last_ms) + interval_ms / LATE_PART;

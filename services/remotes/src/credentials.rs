@@ -132,7 +132,7 @@ impl CredentialsCache {
     /// Loads what other clients have read of the files, if they have read all.
     fn adopt_last_contents(&self) -> Option<Rc<Credentials>> {
         let mut files = Files::default();
-        for path in paths(&self.connection) {
+        for path in self.connection.paths() {
             files.contents.insert(path.to_owned(), external::last_contents(path)?);
         }
         if self.is_tls && uses_system_ca(&self.connection.tls) {
@@ -167,7 +167,7 @@ impl CredentialsCache {
 
     async fn read_files(&self) -> Result<Files, CredentialsError> {
         let mut files = Files::default();
-        for path in paths(&self.connection) {
+        for path in self.connection.paths() {
             let read = external::read_and_keep(path, FILE_BYTES_MAX).await;
             files.contents.insert(path.into(), read.map_err(|reason| unreadable(path, reason))?);
         }
@@ -196,7 +196,7 @@ pub async fn read_secret(secret: &Secret) -> Result<String, CredentialsError> {
 /// Reads the files of `connection` ahead of a request, which can then do without them.
 pub async fn prepare(connection: &Connection) -> Result<(), CredentialsError> {
     let mut result = Ok(());
-    for path in paths(connection) {
+    for path in connection.paths() {
         let read = external::read_and_keep(path, FILE_BYTES_MAX).await;
         result = result.and(read.map(drop).map_err(|reason| unreadable(path, reason)));
     }
@@ -206,7 +206,7 @@ pub async fn prepare(connection: &Connection) -> Result<(), CredentialsError> {
 /// Validates the files that `connection` names, before the cores start.
 pub fn check(connection: &Connection) -> Result<(), CredentialsError> {
     let mut files = Files::default();
-    for path in paths(connection) {
+    for path in connection.paths() {
         let read = blocking::read_file(path, FILE_BYTES_MAX);
         files.contents.insert(path.into(), read.map_err(|reason| unreadable(path, reason))?);
     }
@@ -221,31 +221,12 @@ const fn uses_system_ca(tls: &ClientTls) -> bool {
     tls.ca.is_none() && !tls.skips_verification
 }
 
-/// The files that `connection` names.
-fn paths(connection: &Connection) -> Vec<&Path> {
-    let mut secrets = match &connection.login {
-        Some(Login::Basic { username, password }) => vec![username, password],
-        Some(
-            Login::Bearer(secret)
-            | Login::Other { credentials: secret, .. }
-            | Login::OAuth2Client { secret, .. },
-        ) => vec![secret],
-        None => Vec::new(),
-    };
-    let ClientTls { ca, identity, .. } = &connection.tls;
-    secrets.extend(ca);
-    secrets.extend(identity.iter().flat_map(|(certificate, key)| [certificate, key]));
-
-    let headers = connection.header_files.iter().map(|(_, path)| path.as_path());
-    secrets.into_iter().filter_map(Secret::path).chain(headers).collect()
-}
-
 /// The value of `Authorization` for `user:password`.
 pub(super) fn basic(login: &str) -> String {
     format!("Basic {}", STANDARD.encode(login))
 }
 
-/// Builds the credentials. `files` has all [`paths`] of `connection`.
+/// Builds the credentials. `files` has all files of `connection`.
 fn load(
     connection: &Connection,
     is_tls: bool,

@@ -1,11 +1,12 @@
 //! Makes Alertmanagers of what discoveries find, and relabels them as Prometheus does.
 
 use m3_config::ruler::{AlertmanagerConfig, alerts_url};
-use m3_config::scrape::TargetGroup;
-use m3_coordinator::relabel::{RelabelError, Rules, raw_labels};
+use m3_coordinator::relabel::{RelabelError, Rules};
 use m3_http::client::{Url, UrlError};
 use m3_metric::Labels;
+use m3_scrape::Group;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 /// The Alertmanagers of one entry, and its dropped ones that are listed. Each has a queue.
 const PER_ENTRY_MAX: usize = 256;
@@ -38,22 +39,27 @@ impl Found {
     /// Takes long.
     pub(crate) fn new<'a>(
         config: &AlertmanagerConfig,
-        groups: impl Iterator<Item = &'a TargetGroup>,
+        groups: impl Iterator<Item = &'a Group>,
     ) -> Self {
         let rules = Rules::of_valid(&config.target_relabeling);
         let mut found = Self { active: Vec::from_iter(config.url.clone()), ..Self::default() };
 
-        for group in groups {
-            for address in &group.addresses {
-                let mut labels = BTreeMap::from([(SCHEME, config.scheme), (PATH, &config.path)]);
-                labels.extend(group.labels.iter().map(|(name, value)| (&**name, &**value)));
-                labels.insert(ADDRESS, address);
+        let defaults = [(SCHEME, config.scheme), (PATH, &config.path)];
+        let defaults = BTreeMap::from(defaults.map(|(name, value)| (name.into(), value.into())));
 
-                if let Err(why) = found.add(&rules, labels) {
-                    let shown = format!("{address:.100}");
+        for group in groups.map(Group::expand) {
+            if found.dropped.len() == PER_ENTRY_MAX && group.is_dropped_by(&rules) {
+                continue;
+            }
+
+            group.for_each_target(&mut |own| {
+                let own = own();
+                if let Err(why) = found.add(&rules, group.labels_of(&own, &defaults)) {
+                    let shown = format!("{:.100}", own[ADDRESS]);
                     found.invalid.get_or_insert_with(|| format!("{shown:?}: {why}"));
                 }
-            }
+                ControlFlow::Continue(())
+            });
         }
         found
     }
@@ -61,9 +67,9 @@ impl Found {
     fn add(
         &mut self,
         rules: &Rules,
-        labels: BTreeMap<&str, &str>,
+        discovered: Result<Labels, RelabelError>,
     ) -> Result<(), InvalidAlertmanager> {
-        let discovered = raw_labels(labels)?;
+        let discovered = discovered?;
         let Some(relabeled) = rules.apply_to_target(&discovered)? else {
             let has_room = self.dropped.len() < PER_ENTRY_MAX;
             self.dropped.extend(url_of(&discovered).ok().filter(|_| has_room));

@@ -28,14 +28,19 @@ impl Manager {
     pub(crate) async fn load_first_files(&self) {
         let _turn = self.editing.acquire(1).await;
         self.files.borrow_mut().are_fallback = self.node.shared_store().is_none();
-        if !self.env.config().ruler.files().is_empty() {
-            let texts = Arc::clone(&self.env.core.shared.settings.rule_files);
-            self.adopt_files(texts).await.expect("the start has validated them");
+        let config = self.env.config();
+        if !config.ruler.files().is_empty() || config.operator.file.is_some() {
+            let own = &self.env.core.shared.settings.rule_files;
+            // The next reload reports an error.
+            let of_operator = self.read_operator_files().await.unwrap_or_default();
+            let texts = own.iter().cloned().chain(of_operator).collect();
+            self.adopt_files(texts).await.expect("all files have been validated");
         }
     }
 
     pub(crate) async fn watch_files(&self) {
-        if let Some(first) = self.env.config().ruler.files().first() {
+        let config = self.env.config();
+        if let Some(first) = config.ruler.files().first().or(config.operator.file.as_ref()) {
             poll_file(first, &self.env.core.stop, async || self.reload().await, async |_| {}).await;
         }
     }
@@ -44,8 +49,9 @@ impl Manager {
     pub(crate) async fn reload(&self) -> Result<(), String> {
         let _turn = self.reloading.acquire(1).await;
         let read = async || {
-            let texts = self.access_files(read_files).await;
-            texts.map(Arc::from).map_err(|error| error.to_string())
+            let mut texts = self.access_files(read_files).await.map_err(|why| why.to_string())?;
+            texts.extend(self.read_operator_files().await.map_err(|why| why.to_string())?);
+            Ok(Arc::from(texts))
         };
 
         let apply = async |texts: &Arc<[Namespace]>| {
@@ -95,7 +101,9 @@ impl Manager {
         tracing::info!(files = texts.len(), groups = loaded.groups.len(), "read the rule files");
         let patterns = self.env.config().ruler.files();
         let problem = || format!("node {} has no rule file that matches {patterns:?}", self.me());
-        self.set_problem("patterns", texts.is_empty().then(problem));
+        let of_operator = self.operator_files.borrow().valid.len();
+        let has_no_match = !patterns.is_empty() && texts.len() == of_operator;
+        self.set_problem("patterns", has_no_match.then(problem));
 
         let mut files = self.files.borrow_mut();
         files.texts = texts;

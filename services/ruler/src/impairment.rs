@@ -62,7 +62,7 @@ impl Manager {
 
     /// Looks for a peer that reaches all that this node does, and more.
     async fn compare_alertmanagers(&self) -> Option<Impairment> {
-        let configured = self.env.config().ruler.alertmanagers().len();
+        let configured = self.entries.borrow().len();
         let own = self.env.notifier.probe(PROBE_WITHIN).await;
         if own.len() == configured {
             return None;

@@ -25,6 +25,7 @@ mod load;
 mod manager;
 mod memory;
 mod notifier;
+mod operator_files;
 mod outages;
 mod runner;
 mod scheduler;

@@ -8,10 +8,12 @@ use crate::candidacy::Candidacy;
 use crate::forwarding::warn_if_unlabeled;
 use crate::load::{Documents, Loaded, Loader, room_for};
 use crate::memory::{Pools, bytes_of};
+use crate::operator_files::OperatorFiles;
 use crate::scheduler::Scheduler;
 use crate::store::{self, Document, FILES, StoreError};
 use m3_cluster::Kv;
 use m3_cluster::kv::cache::CachedKv;
+use m3_config::ruler::AlertmanagerConfig;
 use m3_config::watch::WatchedFile;
 use m3_coordinator::owner::Work;
 use m3_coordinator::polls::Subject;
@@ -85,7 +87,11 @@ pub struct Manager {
     pub(crate) is_impaired: Cell<bool>,
     /// When another node last said that the groups are led without this one.
     pub(crate) relieved_at: Cell<Option<Monotonic>>,
-    /// For each entry of the configuration.
+    pub(crate) discoverer: Discoverer,
+    pub(crate) operator_files: RefCell<Arc<OperatorFiles>>,
+    /// See [`Assignment::entries`].
+    pub(crate) entries: RefCell<Arc<[AlertmanagerConfig]>>,
+    /// For each of the `entries`.
     pub(crate) alertmanagers: RefCell<Vec<Found>>,
     /// Notified when something has changed that the assignment depends on.
     pub(crate) changed: Notify,
@@ -100,7 +106,7 @@ pub struct Manager {
 
 impl Manager {
     #[must_use]
-    pub fn new(scheduler: &Scheduler, node: Box<dyn Node>) -> Self {
+    pub fn new(scheduler: &Scheduler, node: Box<dyn Node>, discoverer: Discoverer) -> Self {
         let candidacy_changed = Rc::new(Notify::new());
         Self {
             env: Rc::clone(&scheduler.env),
@@ -117,6 +123,9 @@ impl Manager {
             peers_backlog: Cell::default(),
             is_impaired: Cell::new(false),
             relieved_at: Cell::new(None),
+            discoverer,
+            operator_files: RefCell::default(),
+            entries: RefCell::default(),
             alertmanagers: RefCell::default(),
             changed: Notify::new(),
             reloading: Semaphore::new(1),
@@ -128,7 +137,7 @@ impl Manager {
 
     /// Starts the manager's tasks, once all cores have replayed their logs.
     #[boxed]
-    pub async fn start(self: Rc<Self>, discoverer: &Discoverer) {
+    pub async fn start(self: Rc<Self>) {
         let tasks = &self.env.core.tasks;
         self.load_first_files().await;
         self.downtime_ms.set(self.read_downtime_ms().await);
@@ -147,7 +156,7 @@ impl Manager {
         tasks.spawn_until_stop("ruler-peers", &self, async |this| this.poll_candidates().await);
         tasks.spawn_until_stop("ruler-health", &self, async |this| this.watch_impairment().await);
 
-        self.find_alertmanagers(discoverer).await;
+        self.find_alertmanagers().await;
         tasks.spawn_until_stop("rule-owners", &self, async |this| this.send_assignments().await);
     }
 
@@ -361,6 +370,7 @@ impl Manager {
             groups,
             index,
             by_core,
+            entries: Arc::clone(&self.entries.borrow()),
             alertmanagers: self.active_alertmanagers(),
             downtime_ms: self.downtime_ms.get(),
             peers: self.peers_backlog.get(),
@@ -407,8 +417,8 @@ impl Manager {
         }
     }
 
-    fn check_alertmanagers(&self, Assignment { groups, by_core, .. }: &Assignment) {
-        let is_silent = self.env.config().ruler.alertmanagers().is_empty()
+    fn check_alertmanagers(&self, Assignment { groups, by_core, entries, .. }: &Assignment) {
+        let is_silent = entries.is_empty()
             && by_core.iter().flatten().any(|id| groups[id].has_rules_of(RuleKind::Alerting));
         let text = format!(
             "node {} evaluates alerting rules, but has no Alertmanager to send their alerts to: \

@@ -68,9 +68,9 @@ fn hash(labels: &Labels) -> u64 {
 pub(crate) struct Notifier {
     outages: Rc<Outages>,
     /// Whether relabeling may change labels, and whether `alertname` is among them.
-    is_rewriting: bool,
-    is_renaming: bool,
-    configs: Vec<AlertmanagerConfig>,
+    is_rewriting: Cell<bool>,
+    is_renaming: Cell<bool>,
+    entries: RefCell<Arc<[AlertmanagerConfig]>>,
     external_labels: Labels,
     relabeling: Rules,
     problems: Rc<Problems>,
@@ -107,18 +107,11 @@ impl Notifier {
     pub(crate) fn new(shared: &Shared, problems: Rc<Problems>, outages: Rc<Outages>) -> Self {
         let config = &shared.settings.config;
         let budget = Arc::clone(shared.storage.memory.budget());
-        let configs = config.ruler.alertmanagers();
-        let of_entries = configs.iter().flat_map(|entry| &entry.alert_relabeling);
-        let rules = Vec::from_iter(config.ruler.alert_relabeling.iter().chain(of_entries));
-        let is_filter = |rule: &&RuleConfig| matches!(&*rule.action, "keep" | "drop");
-        let may_rename =
-            |rule: &&RuleConfig| rule.target_label == ALERT_NAME || rule.target_label.contains('$');
-
-        Self {
+        let notifier = Self {
             outages,
-            is_rewriting: !rules.iter().all(is_filter),
-            is_renaming: rules.iter().any(may_rename),
-            configs,
+            is_rewriting: Cell::new(false),
+            is_renaming: Cell::new(false),
+            entries: RefCell::default(),
             external_labels: to_labels(&config.external_labels),
             relabeling: Rules::of_valid(&config.ruler.alert_relabeling),
             problems,
@@ -128,20 +121,36 @@ impl Notifier {
             bytes_max: bytes_of(Share::Notifications, &budget)
                 / usize::from(shared.storage.shards.core_count),
             budget,
-        }
+        };
+        notifier.set_alertmanagers(&config.ruler.alertmanagers().into(), &[]);
+        notifier
     }
 
-    /// Alertmanagers that stay keep their queues.
-    pub(crate) fn set_alertmanagers(&self, wanted: &[(usize, Url)]) {
+    /// Alertmanagers that stay keep their queues, unless their entry has changed.
+    pub(crate) fn set_alertmanagers(
+        &self,
+        entries: &Arc<[AlertmanagerConfig]>,
+        wanted: &[(usize, Url)],
+    ) {
+        let of_entries = entries.iter().flat_map(|entry| &entry.alert_relabeling);
+        let rules = Vec::from_iter(self.relabeling.configs().chain(of_entries));
+        let is_filter = |rule: &&RuleConfig| matches!(&*rule.action, "keep" | "drop");
+        let may_rename =
+            |rule: &&RuleConfig| rule.target_label == ALERT_NAME || rule.target_label.contains('$');
+        self.is_rewriting.set(!rules.iter().all(is_filter));
+        self.is_renaming.set(rules.iter().any(may_rename));
+
+        let before = self.entries.replace(Arc::clone(entries));
+        let stays = |id: &(usize, Url)| wanted.contains(id) && before[id.0] == entries[id.0];
         let mut all = self.alertmanagers.borrow_mut();
-        for gone in all.extract_if(.., |one| !wanted.contains(&one.id)) {
+        for gone in all.extract_if(.., |one| !stays(&one.id)) {
             gone.removed.close();
             self.problems.clear(Topic::Rules, &gone.subject());
         }
 
         for id in wanted {
             if all.iter().all(|one| one.id != *id) {
-                let new = Rc::new(Alertmanager::new(id.clone(), &self.configs[id.0]));
+                let new = Rc::new(Alertmanager::new(id.clone(), &entries[id.0]));
                 let problems = Rc::clone(&self.problems);
                 let has_failed = Arc::clone(&self.has_failed);
                 let outages = Rc::clone(&self.outages);
@@ -155,7 +164,7 @@ impl Notifier {
 
     /// Selects the firing alerts that Alertmanager might not tell from one with these labels.
     pub(crate) fn selector_of_equals(&self, labels: &Labels) -> Option<String> {
-        let name = match labels.get(ALERT_NAME).filter(|_| !self.is_renaming) {
+        let name = match labels.get(ALERT_NAME).filter(|_| !self.is_renaming.get()) {
             Some(name) => format!(",{ALERT_NAME}={}", quote(name)),
             None => String::new(),
         };
@@ -163,7 +172,7 @@ impl Notifier {
     }
 
     fn may_merge(&self) -> bool {
-        self.is_rewriting || !self.external_labels.is_empty()
+        self.is_rewriting.get() || !self.external_labels.is_empty()
     }
 
     /// See [`m3_ruler::backend::Backend::sent_identity`].
@@ -213,7 +222,7 @@ impl Notifier {
 
         // Another node may have discovered the Alertmanagers that this one lacks.
         let is_found = |entry| alertmanagers.iter().any(|to| to.id.0 == entry);
-        if !alerts.is_empty() && !(0..self.configs.len()).all(is_found) {
+        if !alerts.is_empty() && !(0..self.entries.borrow().len()).all(is_found) {
             self.has_failed.store(true, Relaxed);
         }
 

@@ -69,7 +69,7 @@ impl Scheduler {
         // The next leader repeats what is cut off here.
         let _ = time::timeout(DRAIN, drained).await;
         self.abandoned.close();
-        self.env.notifier.set_alertmanagers(&[]);
+        self.env.notifier.set_alertmanagers(&Arc::default(), &[]);
     }
 
     async fn follow(&self) {
@@ -92,9 +92,9 @@ impl Scheduler {
     }
 
     async fn apply(&self, assignment: &Assignment) {
-        let Assignment { groups, by_core, index, alertmanagers, .. } = assignment;
+        let Assignment { groups, by_core, index, entries, alertmanagers, .. } = assignment;
         let own = &by_core[self.core.index()];
-        self.env.notifier.set_alertmanagers(alertmanagers);
+        self.env.notifier.set_alertmanagers(entries, alertmanagers);
         self.env.outages.assign(assignment);
         self.env.index.replace(Arc::clone(index));
         if let Some(metrics) = self.env.core.coordinator.rule_metrics() {

@@ -6,9 +6,8 @@
 //! A node that does not know the request, as one of an earlier release, is not compared.
 
 use crate::environment::Environment;
+use crate::job_targets::Targets;
 use crate::owners::{Division, PeerRequest, is_loopback};
-use crate::targets::Targets;
-use m3_config::scrape::Job;
 use m3_io::join_all;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
@@ -47,9 +46,9 @@ enum Difference {
 
 impl JobSummary {
     /// With `is_distributed`, a loopback address is another machine for each node.
-    fn new(job: &Job, targets: &Targets, is_distributed: bool) -> Self {
-        let mut summary = Self { digest: job.digest(), targets: BTreeMap::new() };
-        for target in &targets.active {
+    fn new(targets: &Targets, is_distributed: bool) -> Self {
+        let mut summary = Self { digest: targets.pool.job.digest(), targets: BTreeMap::new() };
+        for target in targets.active.values().map(|active| &active.target) {
             if !is_distributed || !target.url.as_ref().is_ok_and(|url| is_loopback(url.address())) {
                 let url = XxHash64::oneshot(0, target.url_text.as_bytes());
                 let ids = summary.targets.entry(url).or_default();
@@ -94,11 +93,12 @@ impl Agreement {
         Self { env: Rc::clone(env), own: RefCell::default(), differing: RefCell::default() }
     }
 
-    pub(crate) async fn set_jobs(&self, jobs: Vec<(Arc<Job>, Arc<Targets>)>, is_distributed: bool) {
+    pub(crate) async fn set_jobs(&self, jobs: Vec<Arc<Targets>>, is_distributed: bool) {
         let summarize = move || {
             let mut summary = Summary::default();
-            for (job, targets) in &jobs {
-                summary.0.insert(job.name.clone(), JobSummary::new(job, targets, is_distributed));
+            for targets in &jobs {
+                let name = targets.pool.job.name.clone();
+                summary.0.insert(name, JobSummary::new(targets, is_distributed));
             }
             let hash = XxHash64::oneshot(0, &summary.encode());
             (Arc::new(summary), hash)

@@ -1,22 +1,27 @@
-//! Finds targets and Alertmanagers in files, in DNS and by HTTP. Equal discoveries of several jobs
-//! run once.
+//! Finds targets and Alertmanagers in files, in DNS, by HTTP and in Kubernetes. Equal discoveries
+//! of several jobs run once.
 //!
 //! Always holds: a source that fails keeps the targets that it had.
 
 use crate::client::{Client, Connections, Request};
 use crate::environment::Environment;
 use crate::error::ScrapeError;
+use crate::group::{Found, Group, Key};
+use crate::kubernetes;
+use crate::operator::OperatorFile;
 use crate::scheduler::Scheduler;
 use m3_config::expand_glob;
 use m3_config::scrape::{Discovery, DnsConfig, DnsKind, TargetGroup};
 use m3_config::watch::{Rejection, WatchedFile};
 use m3_http::client::Url;
 use m3_io::external::{self, FILE_TIMEOUT};
-use m3_io::{Gate, Notify, blocking, race, spawn, time};
+use m3_io::time::{self, Monotonic};
+use m3_io::{Gate, Notify, blocking, race, spawn};
+use m3_remotes::CredentialsError;
 use m3_remotes::dns::{DnsError, look_up};
 use m3_status::problems::Topic;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
@@ -25,12 +30,14 @@ use std::time::Duration;
 
 /// The bytes of a list of targets.
 const LIST_BYTES_MAX: usize = 16 << 20;
+/// The targets of one list, with those that relabeling drops.
+const LISTED_TARGETS_MAX: usize = 500_000;
 const FILES_READ_EVERY: Duration = Duration::from_secs(2);
 /// The longest pause after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(15);
 
 #[derive(Debug, thiserror::Error)]
-enum DiscoveryError {
+pub(crate) enum DiscoveryError {
     #[error(transparent)]
     Request(#[from] ScrapeError),
     #[error("the Content-Type is {0:?}, expected application/json")]
@@ -41,10 +48,14 @@ enum DiscoveryError {
     Dns(#[from] DnsError),
     #[error("{0}")]
     Files(String),
+    #[error("a list can have {LISTED_TARGETS_MAX} targets: split it")]
+    TooMany,
+    #[error("own_namespace: {0}")]
+    OwnNamespace(CredentialsError),
 }
 
-/// Groups by the file that has them. Other discoveries have one entry.
-type Found = BTreeMap<PathBuf, Arc<[TargetGroup]>>;
+/// The last valid targets of each file.
+type ByFile = BTreeMap<PathBuf, Arc<[Group]>>;
 /// The contents of files, or why they cannot be read.
 type Contents = Arc<BTreeMap<PathBuf, Result<Vec<u8>, String>>>;
 
@@ -58,27 +69,42 @@ pub enum Sought {
 /// Starts the discoveries of a node.
 pub struct Discoverer {
     env: Rc<Environment>,
+    pub operator: Rc<OperatorFile>,
     /// How many it has started.
     count: Cell<u64>,
 }
 
-/// A running discovery.
+/// A running discovery. One task takes its changes.
 pub struct Source {
-    pub(crate) config: Discovery,
+    pub config: Discovery,
+    /// Two discoveries may differ in nothing but a secret, so this tells them apart.
+    pub(crate) number: u64,
     sought: Sought,
-    /// Of its problem. Two discoveries may differ in nothing but a secret, so it has a number.
-    subject: String,
-    found: RefCell<Found>,
-    /// Grows whenever `found` changes. It is zero until the discovery has succeeded once.
-    pub version: Cell<u64>,
-    /// Closed when no job has the discovery any more.
-    pub(crate) stop: Gate,
+    /// `None` until the discovery has succeeded once.
+    found: RefCell<Option<Arc<Found>>>,
+    /// The targets of all groups in `found`.
+    count: Cell<usize>,
+    /// The groups that have come, gone or changed since the changes were last taken.
+    changed_keys: RefCell<Option<BTreeSet<Key>>>,
+    /// Since when it has not failed.
+    current_since: Cell<Option<Monotonic>>,
+    stop: Gate,
+}
+
+/// All groups of a discovery, and which ones differ from the last time.
+pub struct Changes {
+    pub found: Arc<Found>,
+    pub(crate) keys: BTreeSet<Key>,
 }
 
 impl Discoverer {
     #[must_use]
     pub fn new(scheduler: &Scheduler) -> Self {
-        Self { env: Rc::clone(&scheduler.env), count: Cell::new(0) }
+        Self {
+            env: Rc::clone(&scheduler.env),
+            operator: Rc::clone(&scheduler.operator),
+            count: Cell::new(0),
+        }
     }
 
     /// Runs a discovery until it or the node is stopped. It notifies `changed` of its news.
@@ -86,80 +112,152 @@ impl Discoverer {
         self.count.update(|count| count + 1);
         let source = Rc::new(Source {
             config: config.clone(),
+            number: self.count.get(),
             sought,
-            subject: format!("discovery {} of {}", self.count.get(), self.env.config().host.id),
             found: RefCell::default(),
-            version: Cell::new(0),
+            count: Cell::new(0),
+            changed_keys: RefCell::default(),
+            current_since: Cell::new(None),
             stop: Gate::new(),
         });
-        let (name, interval) = match config {
-            Discovery::Static(groups) => {
-                source.set_groups(groups.clone());
-                return source;
-            }
-            Discovery::Files(pattern) => (pattern.display().to_string(), FILES_READ_EVERY),
-            Discovery::Dns(dns) => (dns.name.clone(), dns.refresh_interval),
-            Discovery::Http { url, refresh_interval, .. } => (url.to_string(), *refresh_interval),
-        };
+        if let Discovery::Static(list) = config {
+            let found = Group::by_contents(&Group::of_list(list.clone()));
+            source.update(found.into_iter().map(|(key, group)| (key, Some(group))).collect());
+            source.set_current(true);
+            return source;
+        }
 
         let this = Rc::clone(&source);
         let env = Rc::clone(&self.env);
         let changed = Rc::clone(changed);
         spawn(async move {
             let stopped = race(this.stop.closed(), env.core.stop.closed());
-            race(stopped, Box::pin(this.run(&env, &name, interval, &changed))).await;
-            this.report(&env, &name, None);
+            race(stopped, Box::pin(this.run(&env, &changed))).await;
+            this.report(&env, None);
         });
         source
     }
 }
 
 impl Source {
-    /// The lists of groups that it has found.
-    #[must_use]
-    pub fn lists(&self) -> Vec<Arc<[TargetGroup]>> {
-        self.found.borrow().values().cloned().collect()
+    pub fn stop(&self) {
+        self.stop.close();
     }
 
-    fn report(&self, env: &Environment, name: &str, error: Option<DiscoveryError>) {
+    #[must_use]
+    pub fn has_succeeded(&self) -> bool {
+        self.found.borrow().is_some()
+    }
+
+    /// The first success is a change, even without groups.
+    #[must_use]
+    pub fn has_changes(&self) -> bool {
+        self.changed_keys.borrow().is_some()
+    }
+
+    pub fn take_changes(&self) -> Changes {
+        Changes { found: self.found(), keys: self.changed_keys.take().unwrap_or_default() }
+    }
+
+    pub(crate) fn found(&self) -> Arc<Found> {
+        self.found.borrow().clone().unwrap_or_default()
+    }
+
+    /// The number of its targets.
+    pub(crate) fn count(&self) -> usize {
+        self.count.get()
+    }
+
+    pub(crate) fn is_current(&self) -> bool {
+        self.current_since.get().is_some()
+    }
+
+    pub(crate) fn has_been_current_for(&self, span: Duration) -> bool {
+        self.current_since.get().is_some_and(|since| time::now().since(since) >= span)
+    }
+
+    pub(crate) fn set_current(&self, is_current: bool) {
+        self.current_since.update(|since| is_current.then(|| since.unwrap_or_else(time::now)));
+    }
+
+    /// Records a success. A key without a group is removed.
+    pub(crate) fn update(&self, groups: Vec<(Key, Option<Group>)>) {
+        if groups.is_empty() && self.has_succeeded() {
+            return;
+        }
+
+        let mut found = self.found.borrow_mut();
+        let found = Arc::make_mut(found.get_or_insert_default());
+        let mut keys = self.changed_keys.borrow_mut();
+        keys.get_or_insert_default().extend(groups.iter().map(|(key, _)| Arc::clone(key)));
+        for (key, group) in groups {
+            let added = group.as_ref().map_or(0, Group::count);
+            let old = match group {
+                Some(group) => found.insert(key, group),
+                None => found.remove(&key),
+            };
+            self.count.update(|count| count + added - old.map_or(0, |old| old.count()));
+        }
+    }
+
+    pub(crate) fn report(&self, env: &Environment, error: Option<DiscoveryError>) {
         let (topic, words) = match self.sought {
             Sought::Targets => (Topic::Scraping, "keeps the last targets"),
             Sought::Alertmanagers => (Topic::Rules, "cannot look up the Alertmanagers"),
         };
+        let name = || match &self.config {
+            Discovery::Static(_) => unreachable!("it has no task"),
+            Discovery::Files(pattern) => pattern.display().to_string(),
+            Discovery::Dns(dns) => dns.name.clone(),
+            Discovery::Http { url, .. } => url.to_string(),
+            Discovery::Kubernetes(config) => config.server.to_string(),
+        };
+
         let node = &env.config().host.id;
-        let text =
-            error.map(|why| format!("node {node} {words} of {name}: {:.500}", why.to_string()));
-        env.core.problems.set(topic, &self.subject, text);
+        let text = |why: String| format!("node {node} {words} of {}: {why:.500}", name());
+        let subject = format!("discovery {} of {node}", self.number);
+        env.core.problems.set(topic, &subject, error.map(|why| text(why.to_string())));
     }
 
-    async fn run(&self, env: &Environment, name: &str, interval: Duration, changed: &Notify) {
+    async fn run(&self, env: &Rc<Environment>, changed: &Notify) {
         let watched = WatchedFile::default();
+        let mut by_file = ByFile::new();
         let mut client = None;
         loop {
-            let version = self.version.get();
-            let refreshed = match &self.config {
+            let (refreshed, interval) = match &self.config {
                 Discovery::Static(_) => return,
-                Discovery::Files(pattern) => self.read_files(env, pattern, &watched).await,
-                Discovery::Dns(dns) => self.look_up(dns).await,
-                Discovery::Http { url, client: config, .. } => {
+                Discovery::Files(pattern) => {
+                    (self.read_files(env, pattern, &watched, &mut by_file).await, FILES_READ_EVERY)
+                }
+                Discovery::Dns(dns) => (self.look_up(env, dns).await, dns.refresh_interval),
+                Discovery::Http { url, refresh_interval, client: config } => {
                     let client = client.get_or_insert_with(|| Client::new(config));
-                    of_http(env, client, url, interval).await.map(|groups| self.set_groups(groups))
+                    let refresh = async {
+                        let list = of_http(env, client, url, *refresh_interval).await?;
+                        self.set_listed(env, move || groups_of(list)).await
+                    };
+                    (refresh.await, *refresh_interval)
+                }
+                Discovery::Kubernetes(config) => {
+                    let error = Box::pin(kubernetes::follow(self, env, config, changed)).await;
+                    (Err(DiscoveryError::OwnNamespace(error)), RETRY_AFTER)
                 }
             };
-            if self.version.get() != version {
+            if self.has_changes() {
                 changed.notify_waiters();
             }
 
             let pause = if refreshed.is_ok() { interval } else { interval.min(RETRY_AFTER) };
-            self.report(env, name, refreshed.err());
+            self.set_current(refreshed.is_ok());
+            self.report(env, refreshed.err());
             time::sleep(pause).await;
         }
     }
 
-    async fn look_up(&self, config: &DnsConfig) -> Result<(), DiscoveryError> {
-        let groups = of_dns(config).await?;
-        let is_empty = groups.is_empty();
-        self.set_groups(groups);
+    async fn look_up(&self, env: &Environment, config: &DnsConfig) -> Result<(), DiscoveryError> {
+        let list = of_dns(config).await?;
+        let is_empty = list.is_empty();
+        self.set_listed(env, move || groups_of(list)).await?;
 
         // A job may be without targets for a while, but alerts would be lost.
         if is_empty && self.sought == Sought::Alertmanagers {
@@ -168,15 +266,23 @@ impl Source {
         Ok(())
     }
 
-    fn set_groups(&self, groups: Vec<TargetGroup>) {
-        self.set(Found::from([(PathBuf::new(), groups.into())]));
-    }
-
-    fn set(&self, found: Found) {
-        if self.version.get() == 0 || found != *self.found.borrow() {
-            self.found.replace(found);
-            self.version.update(|version| version + 1);
-        }
+    /// Replaces all groups by the result of `make`, which runs on a helper thread.
+    async fn set_listed(
+        &self,
+        env: &Environment,
+        make: impl FnOnce() -> Result<Vec<Group>, DiscoveryError> + Send + 'static,
+    ) -> Result<(), DiscoveryError> {
+        let before = self.found();
+        let compare = move || {
+            let now = Group::by_contents(&make()?);
+            let gone = before.keys().filter(|key| !now.contains_key(*key));
+            let mut groups = Vec::from_iter(gone.map(|key| (Arc::clone(key), None)));
+            let new = now.into_iter().filter(|(key, _)| !before.contains_key(key));
+            groups.extend(new.map(|(key, group)| (key, Some(group))));
+            Ok::<_, DiscoveryError>(groups)
+        };
+        self.update(env.offload(compare).await?);
+        Ok(())
     }
 
     async fn read_files(
@@ -184,6 +290,7 @@ impl Source {
         env: &Environment,
         pattern: &Path,
         watched: &WatchedFile<Contents>,
+        by_file: &mut ByFile,
     ) -> Result<(), DiscoveryError> {
         let read = async || {
             let subject = pattern.display().to_string();
@@ -193,19 +300,28 @@ impl Source {
         };
         let apply = async |contents: &Contents| {
             let contents = Arc::clone(contents);
-            let before = self.found.borrow().clone();
-            let (found, error) = env.offload(move || parse_files(&contents, before)).await;
-            self.set(found);
+            let before = std::mem::take(by_file);
+            let error;
+            (*by_file, error) = env.offload(move || parse_files(&contents, before)).await;
+
+            let lists = Vec::from_iter(by_file.values().cloned());
+            let set = self.set_listed(env, move || Ok(lists.concat())).await;
+            let error = error.or(set.err().map(|why| why.to_string()));
             error.map_or(Ok(()), |why| Err(Rejection::Invalid(why)))
         };
         watched.reload(read, apply).await.map_err(DiscoveryError::Files)
     }
 }
 
+fn groups_of(list: Vec<TargetGroup>) -> Result<Vec<Group>, DiscoveryError> {
+    let count: usize = list.iter().map(|group| group.addresses.len()).sum();
+    if count > LISTED_TARGETS_MAX { Err(DiscoveryError::TooMany) } else { Ok(Group::of_list(list)) }
+}
+
 /// Validates the files of a discovery, and returns whether there are any. Blocks.
 pub fn check_files(pattern: &Path) -> Result<bool, String> {
     let contents = read_contents(pattern).map_err(|error| error.to_string())?;
-    let (_, error) = parse_files(&contents, Found::new());
+    let (_, error) = parse_files(&contents, ByFile::new());
     error.map_or(Ok(!contents.is_empty()), Err)
 }
 
@@ -219,7 +335,7 @@ fn read_contents(pattern: &Path) -> io::Result<Contents> {
 }
 
 /// Updates what was `found`, and returns the last error too.
-fn parse_files(contents: &Contents, mut found: Found) -> (Found, Option<String>) {
+fn parse_files(contents: &Contents, mut found: ByFile) -> (ByFile, Option<String>) {
     let mut error = None;
     found.retain(|path, _| contents.contains_key(path));
 
@@ -237,12 +353,13 @@ fn parse_files(contents: &Contents, mut found: Found) -> (Found, Option<String>)
                 Err(_) => Err(format!("{} is not UTF-8", path.display())),
             });
 
+        let groups = groups.and_then(|list| {
+            let groups = groups_of(with_label(list, "__meta_filepath", &clean(path)));
+            groups.map_err(|why| format!("{}: {why}", path.display()))
+        });
         match groups {
             Ok(groups) => {
-                found.insert(
-                    path.clone(),
-                    with_label(groups, "__meta_filepath", &clean(path)).into(),
-                );
+                found.insert(path.clone(), groups.into());
             }
             Err(why) => error = Some(why),
         }

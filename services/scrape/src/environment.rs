@@ -1,6 +1,7 @@
 //! What the targets of one core share.
 
 use crate::client::Client;
+use crate::kubernetes::Watches;
 use crate::memory::{Allowance, growth_budget};
 use m3_config::Config;
 use m3_coordinator::Coordinator;
@@ -25,7 +26,7 @@ use m3_status::others::OtherNodes;
 use m3_status::problems::{Problems, Topic};
 use m3_telemetry::PoolStats;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -87,6 +88,7 @@ pub(crate) struct Environment {
     pub reads: Semaphore,
     /// Held by offloaded work. The core's other helper threads stay free for the disk.
     helper: Semaphore,
+    pub watches: Watches,
     pub buffered_bytes: Cell<usize>,
     /// The scrapes that the queues have given up when the node stopped.
     pub lost_at_stop: Cell<u64>,
@@ -103,16 +105,19 @@ pub(crate) struct Environment {
 
 impl Environment {
     pub(crate) fn new(core: Context) -> Self {
+        let config = &core.shared.settings.config;
         let assignment = Assignment {
             jobs: Default::default(),
             targets: Arc::default(),
+            changed: BTreeSet::new(),
             twins: Arc::default(),
             by_core: core.port.peers().map(|_| Default::default()).collect(),
             of_peers: BTreeMap::new(),
             growth: growth_budget(core.shared.storage.memory.budget()),
             replaced_ms: BTreeMap::new(),
             scraping: Scraping {
-                is_discovering: !core.shared.settings.config.scrape.jobs.all.is_empty(),
+                is_discovering: !config.scrape.jobs.all.is_empty()
+                    || config.operator.file.is_some(),
                 ..Scraping::default()
             },
         };
@@ -124,6 +129,7 @@ impl Environment {
             labeled_writes: Semaphore::new(LABELED_WRITES_MAX),
             reads: Semaphore::new(2),
             helper: Semaphore::new(1),
+            watches: Watches::default(),
             buffered_bytes: Cell::new(0),
             lost_at_stop: Cell::new(0),
             writing: Gate::new(),

@@ -1,7 +1,9 @@
 //! Scrapes the targets of Prometheus' `scrape_configs` (decision 0075).
 //!
-//! Core 0 has the [`Manager`]. It follows the jobs (`reload`) and their `discovery`, relabels the
-//! `targets`, divides them among the nodes (`owners`), and serves the endpoints (`listing`).
+//! Core 0 has the [`Manager`]. It follows the `jobs` of the node's files (`reload`) and of the
+//! `operator`. Their `discovery` finds each `group`, in lists or in `kubernetes`. The manager
+//! relabels those (`job_targets`, `targets`), collects `all_targets`, divides them among the nodes
+//! (`owners`, `removals`), and serves the endpoints (`listing`).
 //!
 //! The [`Scheduler`] of each core has a `runner` for each of its targets. That gets a response
 //! (`fetch`, `client`), compares its `series` with those of the last one, gives the new ones their
@@ -11,22 +13,29 @@
 //! the same timestamps. A change of the owner makes no series stale (`handover`).
 
 mod agreement;
+mod all_targets;
 mod client;
 mod discovery;
 mod environment;
 mod error;
 mod fetch;
+mod group;
 mod handover;
+mod job_targets;
+mod jobs;
+mod kubernetes;
 mod labeler;
 mod listing;
 mod manager;
 mod memory;
 mod oauth2;
+mod operator;
 mod owners;
 mod queue;
 mod redirects;
 mod relabel_steps;
 mod reload;
+mod removals;
 mod runner;
 mod samples;
 mod scheduler;
@@ -40,7 +49,10 @@ mod write;
 pub use discovery::{Discoverer, Sought, Source, check_files};
 pub use environment::Context;
 pub use error::TokenError;
+pub use group::{Found, Group};
+pub use kubernetes::check_kubeconfig;
 pub use manager::Manager;
+pub use operator::{OperatorFile, summary_of};
 pub use redirects::{REDIRECTS_MAX, Redirects};
 pub use scheduler::Scheduler;
 pub use token::Token;

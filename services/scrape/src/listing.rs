@@ -1,18 +1,21 @@
 //! The responses of `/api/v1/targets`, its metadata and `/api/v1/scrape_pools`, in Prometheus'
 //! format. Each node lists the targets that it owns. All of this runs on a helper thread.
 
+use crate::group::Found;
+use crate::job_targets::{Outcome, Targets};
 use crate::owners::Division;
-use crate::targets::{Targets, duration_text};
+use crate::targets::duration_text;
 use m3_http::api::ApiError;
 use m3_http::api::scrape::ScrapeCall;
 use m3_http::client::Url;
 use m3_index::Matchers;
 use m3_metric::Labels;
 use m3_query::promql::parse_any_selector;
-use m3_state::scrape::{Target, TargetStatus};
+use m3_state::scrape::{Pool, Target, TargetStatus};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// The bytes that one node contributes to a response.
@@ -23,12 +26,22 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 /// What one node knows.
 pub(crate) struct Snapshot {
     pub jobs: BTreeSet<String>,
-    pub targets: BTreeMap<String, Arc<Targets>>,
+    /// Of the jobs that run already.
+    pub targets: BTreeMap<String, JobSnapshot>,
+    /// The targets that it leaves out, since its peers have removed them.
+    pub withheld: BTreeSet<u64>,
     /// Of the targets that it owns.
     pub statuses: BTreeMap<u64, Arc<TargetStatus>>,
     pub division: Division,
     /// The name under which browsers reach this machine.
     pub host: String,
+}
+
+pub(crate) struct JobSnapshot {
+    pub targets: Arc<Targets>,
+    /// The groups of each of its discoveries.
+    pub found: Vec<Arc<Found>>,
+    pub dropped_count: usize,
 }
 
 /// One node's part of a response. The entries are JSON.
@@ -63,9 +76,14 @@ fn global_url(target: &Target, host: &str) -> String {
     format!("{scheme}://{host}:{}{}", url.port(), url.path_and_query())
 }
 
-fn target_entry(target: &Target, status: &TargetStatus, owner: Option<&str>, host: &str) -> Json {
+fn target_entry(
+    (target, discovered): (&Target, &Labels),
+    status: &TargetStatus,
+    owner: Option<&str>,
+    host: &str,
+) -> Json {
     json!({
-        "discoveredLabels": labels_json(&target.discovered),
+        "discoveredLabels": labels_json(discovered),
         "labels": labels_json(&target.labels),
         "scrapePool": target.pool.job.name,
         "scrapeUrl": target.url_text,
@@ -112,57 +130,121 @@ impl Listing {
         }
 
         let mut listing = Self::default();
-        let mut listed = 0;
         for job in &snapshot.jobs {
-            let targets = snapshot.targets.get(job).cloned().unwrap_or_default();
-            let mut pool =
-                PoolListing { dropped_count: targets.dropped_count, ..PoolListing::default() };
-            let is_wanted =
-                !matches!(call, ScrapeCall::Targets { pool: Some(name), .. } if name != job);
+            let dropped_count = snapshot.targets.get(job).map_or(0, |of| of.dropped_count);
+            listing.pools.insert(job.clone(), PoolListing { dropped_count, ..Default::default() });
+        }
+        let jobs = || snapshot.targets.iter().filter(|(name, _)| snapshot.jobs.contains(*name));
 
-            for target in targets.active.iter().filter(|_| is_wanted) {
-                let entries = match (call, snapshot.statuses.get(&target.id)) {
-                    (ScrapeCall::Targets { lists_active: true, .. }, Some(status)) => listing
-                        .encode([target_entry(
-                            target,
-                            status,
-                            Some(&snapshot.division.me),
-                            &snapshot.host,
-                        )]),
-                    (ScrapeCall::Targets { lists_active: true, .. }, None) if has_unowned => {
-                        let owner = snapshot.division.owner_of(target.id);
-                        listing.encode([target_entry(
-                            target,
-                            &TargetStatus::default(),
-                            owner.as_deref(),
-                            &snapshot.host,
-                        )])
-                    }
-                    (ScrapeCall::Metadata { metric, targets_max, .. }, Some(status))
-                        if targets_max.is_none_or(|most| listed < most)
-                            && matchers
-                                .as_ref()
-                                .is_none_or(|all| all.matches(target.labels.as_bytes())) =>
-                    {
-                        listing.encode(metadata_entries(target, status, metric.as_deref()))
-                    }
-                    _ => continue,
-                };
-
-                if !entries.is_empty() {
-                    pool.active.insert(format!("{} {}", target.url_text, target.id), entries);
-                    listed += 1;
+        match call {
+            ScrapeCall::Targets { pool, lists_active, lists_dropped } => {
+                let wanted =
+                    || jobs().filter(|(name, _)| pool.as_ref().is_none_or(|pool| pool == *name));
+                // If the list must be cut, dropped targets go first. They may be millions.
+                for (_, job) in wanted().filter(|_| *lists_active) {
+                    listing.add_active(&job.targets, snapshot, has_unowned);
+                }
+                for (_, job) in wanted().filter(|_| *lists_dropped) {
+                    listing.add_dropped(job);
                 }
             }
-
-            if is_wanted && matches!(call, ScrapeCall::Targets { lists_dropped: true, .. }) {
-                let entry =
-                    |labels| json!({ "discoveredLabels": labels_json(labels), "scrapePool": job });
-                pool.dropped = listing.encode(targets.dropped.iter().map(entry));
+            ScrapeCall::Metadata { metric, targets_max, .. } => {
+                let mut left = targets_max.unwrap_or(usize::MAX);
+                for active in jobs().flat_map(|(_, job)| job.targets.active.values()) {
+                    let target = &active.target;
+                    let labels = target.labels.as_bytes();
+                    if let Some(status) = snapshot.statuses.get(&target.id)
+                        && left > 0
+                        && matchers.as_ref().is_none_or(|all| all.matches(labels))
+                    {
+                        let entries = metadata_entries(target, status, metric.as_deref());
+                        left -= usize::from(listing.add_entries(target, entries));
+                    }
+                }
             }
-            listing.pools.insert(job.clone(), pool);
+            ScrapeCall::Pools | ScrapeCall::RelabelSteps { .. } => {}
         }
         Ok(listing)
+    }
+
+    /// Returns whether it has added any.
+    fn add_entries(&mut self, target: &Target, entries: impl IntoIterator<Item = Json>) -> bool {
+        let entries = self.encode(entries);
+        let has_entries = !entries.is_empty();
+        if has_entries {
+            let pool = self.pools.entry(target.pool.job.name.clone()).or_default();
+            pool.active.insert(format!("{} {}", target.url_text, target.id), entries);
+        }
+        has_entries
+    }
+
+    fn add_active(&mut self, targets: &Targets, snapshot: &Snapshot, has_unowned: bool) {
+        let Snapshot { statuses, division, withheld, host, .. } = snapshot;
+        let mut seen = BTreeSet::new();
+
+        for Outcome { group, kept, .. } in targets.outcomes.values() {
+            let is_listed = |(_, target): &&(usize, Arc<Target>)| {
+                let is_unowned = has_unowned && !withheld.contains(&target.id);
+                (statuses.contains_key(&target.id) || is_unowned) && seen.insert(target.id)
+            };
+            let listed = kept.iter().filter(is_listed).map(|(index, target)| (*index, target.id));
+            let listed = BTreeMap::from_iter(listed);
+            if listed.is_empty() || self.bytes > BYTES_MAX {
+                continue;
+            }
+
+            let expanded = group.expand();
+            let mut indexes = 0..;
+            expanded.for_each_target(&mut |own| {
+                if let Some(id) = indexes.next().and_then(|index| listed.get(&index)) {
+                    let target = &*targets.active[id].target;
+                    let labels = expanded.labels_of(&own(), &targets.pool.default_labels);
+                    let labels = labels.expect("relabeling has accepted them");
+                    let (status, owner) = match statuses.get(id) {
+                        Some(status) => (&**status, Some(Arc::clone(&division.me))),
+                        None => (&TargetStatus::default(), division.owner_of(*id)),
+                    };
+                    let entry = target_entry((target, &labels), status, owner.as_deref(), host);
+                    self.add_entries(target, [entry]);
+                }
+                if self.bytes > BYTES_MAX {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            });
+        }
+    }
+
+    /// Nothing is kept of dropped targets, so this relabels the job's groups again.
+    fn add_dropped(&mut self, JobSnapshot { targets, found, dropped_count }: &JobSnapshot) {
+        let Pool { job, default_labels, target_rules, .. } = &*targets.pool;
+        let wanted = job.limits.dropped_targets.unwrap_or(usize::MAX).min(*dropped_count);
+        let mut dropped = Vec::new();
+
+        for group in found.iter().flat_map(|groups| groups.values()) {
+            if dropped.len() >= wanted || self.bytes > BYTES_MAX {
+                break;
+            }
+
+            let expanded = group.expand();
+            expanded.for_each_target(&mut |own| {
+                if let Ok(labels) = expanded.labels_of(&own(), default_labels)
+                    && target_rules.apply_to_target(&labels) == Ok(None)
+                {
+                    let rule = target_rules.steps(&labels).position(|step| step == Ok(None));
+                    dropped.extend(self.encode([json!({
+                        "discoveredLabels": labels_json(&labels),
+                        "scrapePool": job.name,
+                        "droppedByRule": rule.map(|index| index + 1),
+                    })]));
+                }
+
+                let is_full = dropped.len() >= wanted || self.bytes > BYTES_MAX;
+                if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
+        }
+        self.pools.entry(job.name.clone()).or_default().dropped = dropped;
     }
 
     /// The entries that fit.

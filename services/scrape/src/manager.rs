@@ -1,27 +1,26 @@
 //! What core 0 knows of all targets, and the assignments that it sends to the cores.
 
 use crate::agreement::{Agreement, COMPARED_EVERY};
-use crate::discovery::{Discoverer, Sought, Source};
+use crate::all_targets::{AllTargets, Update};
+use crate::discovery::Discoverer;
 use crate::environment::Environment;
-use crate::handover::find_twins;
-use crate::listing::{self, Snapshot};
+use crate::jobs::{News, RunningJob, RunningJobs};
+use crate::listing::{self, JobSnapshot, Snapshot};
+use crate::operator::OperatorFile;
 use crate::owners::{Division, Owners, PeerRequest};
 use crate::relabel_steps;
 use crate::reload::JobFiles;
 use crate::scheduler::Scheduler;
 use crate::standby::Standby;
-use crate::targets::{Targets, compile};
-use m3_config::scrape::{Job, Jobs};
+use m3_config::scrape::Jobs;
 use m3_coordinator::polls::Subject;
-use m3_coordinator::relabel::RuleConfig;
 use m3_coordinator::rpc::{CallScraper, Document, RpcError};
 use m3_http::api::ApiError;
 use m3_http::api::scrape::ScrapeCall;
 use m3_http::client::Url;
 use m3_io::{Notify, Semaphore, boxed, race, time};
-use m3_metric::Labels;
-use m3_ruler::scraped::{self, Scraping};
-use m3_state::scrape::{Assignment, Pool, ScrapeMessage, Target};
+use m3_ruler::scraped::Scraping;
+use m3_state::scrape::{Assignment, ScrapeMessage, Target};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -30,66 +29,25 @@ use std::time::Duration;
 
 /// How often a node of a cluster looks which peers are up.
 const DIVIDE_EVERY: Duration = Duration::from_millis(500);
-/// How long rules wait for the first targets of a discovery, as while the network comes up.
-const DISCOVERED_WITHIN: Duration = Duration::from_secs(120);
+/// The pause after a change of targets. The changes of many discoveries then share one assignment.
+const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(250);
 /// The calls that a node handles at a time. Each may list all targets.
 const CALLS_MAX: usize = 2;
-
-/// A job that is in force.
-struct RunningJob {
-    pool: Arc<Pool>,
-    sources: Vec<Rc<Source>>,
-    /// The sum of the versions of `sources` when the targets were made.
-    version: Option<u64>,
-    /// The uptime at which it has begun, or at which a source has last had its first success.
-    since_ms: i64,
-    /// The number of sources that have had one.
-    succeeded: usize,
-    /// The interval before its last change, or zero.
-    previous_interval_ms: i64,
-    /// See [`Assignment::replaced_ms`].
-    replaced_ms: Option<i64>,
-}
-
-impl RunningJob {
-    /// Stands for the targets that a discovery has yet to find, so that rules see their gaps.
-    fn undiscovered_target(&self) -> Option<scraped::Target> {
-        let job = &self.pool.job;
-        Some(scraped::Target {
-            labels: Labels::from_pairs([("job", job.name.as_str())]).ok()?,
-            interval_ms: job.interval.as_millis() as i64,
-            timeout_ms: (DISCOVERED_WITHIN + job.timeout).as_millis() as i64,
-            since_ms: self.since_ms,
-            previous_interval_ms: 0,
-            may_rename: may_rename(job),
-            may_lack_up: false,
-        })
-    }
-}
-
-/// All targets of the node.
-#[derive(Clone)]
-struct AllTargets {
-    by_id: Arc<BTreeMap<u64, Arc<Target>>>,
-    twins: Arc<BTreeMap<u64, Duration>>,
-    for_rules: Arc<scraped::Targets>,
-    is_discovering: bool,
-    replaced_ms: BTreeMap<String, i64>,
-}
 
 pub struct Manager {
     env: Rc<Environment>,
     files: Rc<JobFiles>,
-    discoverer: Discoverer,
+    pub operator: Rc<OperatorFile>,
+    running: Rc<RunningJobs>,
     owners: Rc<Owners>,
     standby: Rc<Standby>,
     agreement: Rc<Agreement>,
-    /// By the names of their jobs.
-    targets: RefCell<BTreeMap<String, Arc<Targets>>>,
+    /// Whether the agreement's summary lacks a change of jobs or targets.
+    is_summary_old: Rc<Cell<bool>>,
+    /// See [`crate::removals`].
+    withheld: RefCell<BTreeMap<u64, Arc<Target>>>,
     /// Notified when the jobs, their targets or the candidates have changed.
     changed: Rc<Notify>,
-    /// See [`Scraping::changed_ms`].
-    changed_ms: Cell<Option<i64>>,
     calls: Semaphore,
 }
 
@@ -100,83 +58,96 @@ impl Manager {
         let changed = Rc::new(Notify::new());
         Self {
             files: Rc::new(JobFiles::new(&env, &changed)),
-            discoverer: Discoverer::new(scheduler),
+            operator: Rc::clone(&scheduler.operator),
+            running: Rc::new(RunningJobs::new(&env, Discoverer::new(scheduler), &changed)),
             owners: Rc::new(Owners::new(&env, &changed)),
             standby: Rc::default(),
             agreement: Rc::new(Agreement::new(&env)),
-            targets: RefCell::default(),
-            changed_ms: Cell::new(None),
+            is_summary_old: Rc::default(),
+            withheld: RefCell::default(),
             calls: Semaphore::new(CALLS_MAX),
             env,
             changed,
         }
     }
 
+    /// The node's own jobs, and those of the operator that have other names.
     #[must_use]
     pub fn jobs(&self) -> Jobs {
-        self.files.jobs.borrow().clone()
+        let mut jobs = self.files.jobs.borrow().clone();
+        let own = BTreeSet::from_iter(jobs.all.iter().map(|job| job.name.clone()));
+        let output = self.operator.output();
+        jobs.all.extend(output.jobs.iter().filter(|job| !own.contains(&job.name)).cloned());
+        jobs.is_configured = self.is_configured();
+        jobs
+    }
+
+    fn is_configured(&self) -> bool {
+        self.files.jobs.borrow().is_configured || self.env.config().operator.file.is_some()
     }
 
     #[must_use]
     pub fn is_file_bad(&self) -> bool {
-        self.files.is_bad.get()
+        self.files.is_bad.get() || self.operator.is_bad.get()
     }
 
     /// Reads the jobs again, and returns whether any file configures them.
     #[boxed]
     pub async fn reload(&self) -> Result<bool, String> {
-        self.files.reload().await.map(|()| self.files.jobs.borrow().is_configured)
+        let own = self.files.reload().await;
+        own.and(self.operator.reload().await).map(|()| self.is_configured())
     }
 
     /// Keeps the assignments of the cores current. Without jobs it does nothing.
     #[boxed]
     pub async fn run(&self) {
-        let core = &self.env.core;
-        while !self.files.jobs.borrow().is_configured {
+        while !self.is_configured() {
             self.changed.notified().await;
         }
-        core.tasks.spawn("scrape-files", &self.files, async |files| files.watch().await);
-        core.tasks.spawn("scrape-standby", &self.standby, async |standby| standby.run().await);
-        if self.env.config().discovery.is_cluster() {
-            let owners = Rc::clone(&self.owners);
-            core.tasks.spawn_until_stop("scrape-agreement", &self.agreement, async move |jobs| {
-                loop {
-                    time::tick(COMPARED_EVERY).await;
-                    jobs.compare(&owners.known_division()).await;
-                }
-            });
-        }
+        self.start_tasks();
 
-        let mut running = BTreeMap::new();
-        let mut targets = None;
-        let mut division = None;
-        let mut candidates = Vec::new();
+        let mut all = AllTargets::default();
+        let mut output = self.operator.output();
+        let mut discoveries = BTreeSet::new();
+        let mut division: Option<Division> = None;
         let mut moved_ms = 0;
         loop {
-            let changed = self.changed.notified();
-            let has_other_jobs = self.follow_jobs(&mut running).await;
-            let has_other_targets = self.follow_sources(&mut running).await;
-            let all = match targets.take().filter(|_| !has_other_jobs && !has_other_targets) {
-                Some(all) => all,
-                None => {
-                    division = None;
-                    self.publish_targets(&running).await
-                }
-            };
+            let changed = race(self.changed.notified(), self.operator.changed.notified());
+            let mut news = News::default();
+            let last_output = std::mem::replace(&mut output, self.operator.output());
+            if self.files.are_new.take() || !Arc::ptr_eq(&last_output, &output) {
+                self.report_hidden_jobs();
+                self.running.set_jobs(&self.jobs().all, &mut news).await;
+            }
+
+            // Read first, so that no discovery is called current before its targets are.
+            let current = self.running.current_discoveries();
+            self.running.follow_sources(&mut news).await;
+            self.follow_removals(&mut news);
+
+            let has_news = news.has_other_jobs || !news.touched.is_empty();
+            let changed_ids = BTreeSet::from_iter(news.touched.iter().map(|target| target.id));
+            if has_news {
+                all = self.update_targets(all, news).await;
+            }
+            if has_news || current != discoveries {
+                discoveries = current;
+                self.owners.set_targets(all.by_id.keys().chain(&discoveries).copied().collect());
+                self.env.core.coordinator.polls.add(Subject::ScrapeCandidacy, &self.owners);
+            }
 
             let next = self.owners.division().await;
-            if candidates != next.candidates {
-                candidates.clone_from(&next.candidates);
+            if division.as_ref().map_or(&[][..], |last| &last.candidates) != next.candidates {
                 moved_ms = self.env.uptime_ms();
             }
-            if division.as_ref() != Some(&next) {
-                if division.as_ref().is_none_or(|last| last.is_distributed != next.is_distributed) {
-                    self.summarize(&running, next.is_distributed).await;
-                }
-                self.assign(all.clone(), division.insert(next).clone(), moved_ms).await;
+            if has_news || division.as_ref() != Some(&next) {
+                self.is_summary_old.set(true);
+                self.assign(&all, changed_ids, division.insert(next).clone(), moved_ms).await;
             }
-            targets = Some(all);
 
+            if has_news {
+                time::sleep(PAUSE_AFTER_CHANGE).await;
+            }
             if self.env.config().discovery.is_cluster() {
                 race(changed, time::tick(DIVIDE_EVERY)).await;
             } else {
@@ -185,197 +156,122 @@ impl Manager {
         }
     }
 
-    /// Starts and stops jobs and their discoveries. Returns whether a job has gone.
-    async fn follow_jobs(&self, running: &mut BTreeMap<String, RunningJob>) -> bool {
-        if !self.files.are_new.take() {
-            return false;
+    fn start_tasks(&self) {
+        let tasks = &self.env.core.tasks;
+        tasks.spawn("scrape-files", &self.files, async |files| files.watch().await);
+        tasks.spawn("operator-file", &self.operator, async |file| file.watch().await);
+        tasks.spawn("scrape-standby", &self.standby, async |standby| standby.run().await);
+        if !self.env.config().discovery.is_cluster() {
+            return;
         }
 
-        let mut before = std::mem::take(running);
-        let mut sources = Vec::from_iter(before.values().flat_map(|job| job.sources.clone()));
-        for job in self.jobs().all {
-            let name = job.name.clone();
-            let old = before.remove(&name);
-            let previous_interval_ms =
-                old.as_ref().map_or(0, |old| old.pool.job.interval.as_millis() as i64);
-            if let Some(same) = old.filter(|old| old.pool.job == job) {
-                running.insert(name, same);
-                continue;
+        let owners = Rc::clone(&self.owners);
+        let running = Rc::clone(&self.running);
+        let is_summary_old = Rc::clone(&self.is_summary_old);
+        tasks.spawn_until_stop("scrape-agreement", &self.agreement, async move |agreement| {
+            loop {
+                time::tick(COMPARED_EVERY).await;
+                let division = owners.known_division();
+                if is_summary_old.take() {
+                    let jobs = running.all().values().map(|job| Arc::clone(&job.targets)).collect();
+                    agreement.set_jobs(jobs, division.is_distributed).await;
+                }
+                agreement.compare(&division).await;
             }
-
-            if previous_interval_ms > 0 {
-                self.changed_ms.set(Some(self.env.uptime_ms()));
-            }
-
-            let mut own = Vec::new();
-            for config in &job.discoveries {
-                let known = sources.iter().find(|source| source.config == *config).cloned();
-                let start = || self.discoverer.start(config, Sought::Targets, &self.changed);
-                own.push(known.unwrap_or_else(start));
-            }
-            sources.extend_from_slice(&own);
-            let pool = self.env.offload(move || compile(&job)).await;
-            running.insert(
-                name,
-                RunningJob {
-                    pool,
-                    sources: own,
-                    version: None,
-                    since_ms: self.env.uptime_ms(),
-                    succeeded: 0,
-                    previous_interval_ms,
-                    replaced_ms: None,
-                },
-            );
-        }
-
-        let used =
-            BTreeSet::from_iter(running.values().flat_map(|job| &job.sources).map(Rc::as_ptr));
-        sources
-            .iter()
-            .filter(|source| !used.contains(&Rc::as_ptr(source)))
-            .for_each(|source| source.stop.close());
-        for name in before.keys() {
-            self.targets.borrow_mut().remove(name);
-            self.env.set_problem(&format!("job {name}"), None);
-        }
-        !before.is_empty()
+        });
     }
 
-    /// Makes the targets of the jobs whose discoveries have news. Returns whether there were any.
-    async fn follow_sources(&self, running: &mut BTreeMap<String, RunningJob>) -> bool {
-        let mut has_changed = false;
-        for (name, job) in running {
-            let version = job.sources.iter().map(|source| source.version.get()).sum();
-            if job.version.replace(version) == Some(version) {
-                continue;
-            }
-
-            let succeeded = job.sources.iter().filter(|source| source.version.get() > 0).count();
-            if std::mem::replace(&mut job.succeeded, succeeded) != succeeded {
-                job.since_ms = self.env.uptime_ms();
-            } else if succeeded > 0 {
-                self.changed_ms.set(Some(self.env.uptime_ms()));
-            }
-
-            let lists = Vec::from_iter(job.sources.iter().flat_map(|source| source.lists()));
-            let pool = Arc::clone(&job.pool);
-            let before = self.targets.borrow().get(name).cloned();
-            let relabel = move || {
-                let targets = Targets::new(&pool, lists.iter().flat_map(|list| list.iter()));
-                let are_replaced = before.is_some_and(|before| replaces_all(&targets, &before));
-                (targets, are_replaced)
-            };
-            let (targets, are_replaced) = self.env.offload(relabel).await;
-            if are_replaced {
-                job.replaced_ms = Some(self.env.uptime_ms());
-            }
-
-            self.env.set_problem(&format!("job {name}"), targets.problem.clone());
-            self.targets.borrow_mut().insert(name.clone(), Arc::new(targets));
-            has_changed = true;
-        }
-        has_changed
+    fn report_hidden_jobs(&self) {
+        let own = self.files.jobs.borrow();
+        let output = self.operator.output();
+        let hidden = output.jobs.iter().find(|job| own.all.iter().any(|of| of.name == job.name));
+        let problem = hidden.map(|job| {
+            format!("the operator's job {:?} is left out: one of the node's has its name", job.name)
+        });
+        self.env.set_problem("names of jobs", problem);
     }
 
-    /// Collects the targets of all jobs, and tells the peers which ones this node has.
-    async fn publish_targets(&self, running: &BTreeMap<String, RunningJob>) -> AllTargets {
-        let with_history = |(name, targets): (&String, &Arc<Targets>)| {
-            let job = &running[name];
-            (Arc::clone(targets), job.since_ms, job.previous_interval_ms)
-        };
-        let by_job = Vec::from_iter(self.targets.borrow().iter().map(with_history));
-        let relabels_writes = self.env.config().relabel_config_file.is_some();
-        let undiscovered = running.values().filter(|job| job.succeeded < job.sources.len());
-        let undiscovered = Vec::from_iter(undiscovered.filter_map(RunningJob::undiscovered_target));
-        let is_discovering = !undiscovered.is_empty();
-        let replaced =
-            running.iter().filter_map(|(name, job)| Some((name.clone(), job.replaced_ms?)));
-        let replaced_ms = replaced.collect();
+    /// Adds the targets that the node begins or ceases to withhold.
+    fn follow_removals(&self, news: &mut News) {
+        let before = self.withheld.replace(self.owners.removals.withheld(&self.running));
+        let now = self.withheld.borrow();
+        let begun = now.iter().filter(|(id, _)| !before.contains_key(id));
+        let ended = before.iter().filter(|(id, _)| !now.contains_key(id));
+        news.touched.extend(begun.chain(ended).map(|(_, target)| Arc::clone(target)));
+    }
 
-        let collect = move || {
-            let all = by_job.iter().flat_map(|(targets, ..)| &targets.active);
-            let twins = Arc::new(find_twins(all.clone()));
-            let by_id = all.map(|target| (target.id, Arc::clone(target)));
-            let for_rules =
-                by_job.iter().flat_map(|&(ref targets, since_ms, previous_interval_ms)| {
-                    targets.active.iter().map(move |target| scraped::Target {
-                        labels: target.labels.clone(),
-                        interval_ms: target.interval.as_millis() as i64,
-                        timeout_ms: target.timeout.as_millis() as i64,
-                        since_ms,
-                        previous_interval_ms,
-                        may_rename: relabels_writes || may_rename(&target.pool.job),
-                        may_lack_up: relabels_writes,
-                    })
-                });
-            AllTargets {
-                by_id: Arc::new(by_id.collect()),
-                twins,
-                for_rules: Arc::new(for_rules.chain(undiscovered).collect()),
-                is_discovering,
-                replaced_ms,
+    async fn update_targets(&self, mut all: AllTargets, news: News) -> AllTargets {
+        let mut update = Update {
+            targets: BTreeMap::new(),
+            histories: BTreeMap::new(),
+            undiscovered: Vec::new(),
+            relabels_writes: self.env.config().relabel_config_file.is_some(),
+        };
+        let mut jobs = BTreeMap::new();
+        for (name, job) in self.running.all().iter() {
+            jobs.insert(name.clone(), Arc::clone(&job.targets));
+            update.histories.insert(name.clone(), job.history);
+            if job.is_discovering() {
+                update.undiscovered.extend(job.undiscovered_target());
             }
-        };
-        let all = self.env.offload(collect).await;
+        }
 
-        self.owners.set_targets(all.by_id.keys().copied().collect());
-        self.env.core.coordinator.polls.add(Subject::ScrapeCandidacy, &self.owners);
+        let withheld = self.withheld.borrow().clone();
+        let apply = move || {
+            for old in news.touched {
+                let active = jobs.get(&old.pool.job.name).and_then(|job| job.active.get(&old.id));
+                let target = active.filter(|_| !withheld.contains_key(&old.id));
+                update.targets.insert(old.id, target.map(|active| Arc::clone(&active.target)));
+            }
+            all.apply(update);
+            all
+        };
+        let all = self.env.offload(apply).await;
+
         if self.env.config().discovery.is_cluster() {
             self.standby.set_targets(Arc::clone(&all.by_id));
         }
         all
     }
 
-    /// Prepares the comparison with the jobs of other nodes.
-    async fn summarize(&self, running: &BTreeMap<String, RunningJob>, is_distributed: bool) {
-        if !self.env.config().discovery.is_cluster() {
-            return;
-        }
-
-        let with_job = |(name, targets): (&String, &Arc<Targets>)| {
-            (Arc::clone(&running[name].pool.job), Arc::clone(targets))
-        };
-        let jobs = Vec::from_iter(self.targets.borrow().iter().map(with_job));
-        self.agreement.set_jobs(jobs, is_distributed).await;
-    }
-
-    /// `moved_ms` is the uptime at which the nodes that scrape have last changed.
-    async fn assign(&self, all: AllTargets, division: Division, moved_ms: i64) {
-        let AllTargets { by_id: targets, twins, for_rules, is_discovering, replaced_ms } = all;
-        let scraping = Scraping {
-            targets: for_rules,
-            resumed_ms: moved_ms,
-            changed_ms: self.changed_ms.get(),
-            is_discovering,
-        };
+    /// `changed` has the ids of the targets that differ from the last assignment's. `moved_ms` is
+    /// the uptime at which the nodes that scrape have last changed.
+    async fn assign(
+        &self,
+        all: &AllTargets,
+        changed: BTreeSet<u64>,
+        division: Division,
+        moved_ms: i64,
+    ) {
         let port = &self.env.core.port;
-        let growth = Arc::clone(&self.env.assignment.borrow().growth);
-        let jobs = self.targets.borrow().keys().cloned().collect();
-        let mut by_core = vec![BTreeSet::new(); port.peers().len()];
+        let replaced = |(name, job): (&String, &RunningJob)| Some((name.clone(), job.replaced_ms?));
+        let mut assignment = Assignment {
+            jobs: self.running.all().keys().cloned().collect(),
+            targets: Arc::clone(&all.by_id),
+            changed,
+            twins: Arc::clone(&all.twins),
+            by_core: Vec::new(),
+            of_peers: division.of_peers.clone(),
+            growth: Arc::clone(&self.env.assignment.borrow().growth),
+            replaced_ms: self.running.all().iter().filter_map(replaced).collect(),
+            scraping: Scraping {
+                targets: Arc::clone(&all.for_rules),
+                resumed_ms: moved_ms,
+                changed_ms: self.running.changed_ms.get(),
+                is_discovering: self.running.all().values().any(RunningJob::is_discovering),
+            },
+        };
+
+        let core_count = port.peers().len();
         let divide = move || {
-            for id in
-                targets.keys().filter(|id| division.owner_of(**id).as_ref() == Some(&division.me))
-            {
+            let mut by_core = vec![Vec::new(); core_count];
+            for id in assignment.targets.keys().filter(|id| division.owns(**id)) {
                 // The low bits decide when a target is due.
-                let core = (id >> 32) as usize % by_core.len();
-                by_core[core].insert(*id);
+                by_core[(id >> 32) as usize % core_count].push(*id);
             }
-            let problem = division.problem_with(targets.values());
-            let of_peers = division.of_peers;
-            (
-                Arc::new(Assignment {
-                    jobs,
-                    targets,
-                    twins,
-                    by_core,
-                    of_peers,
-                    growth,
-                    replaced_ms,
-                    scraping,
-                }),
-                problem,
-            )
+            assignment.by_core = by_core.into_iter().map(BTreeSet::from_iter).collect();
+            let problem = division.problem_with(assignment.targets.values());
+            (Arc::new(assignment), problem)
         };
 
         let (assignment, problem) = self.env.offload(divide).await;
@@ -389,9 +285,20 @@ impl Manager {
     async fn snapshot(&self) -> Snapshot {
         let statuses =
             self.env.core.port.call_all(|reply| ScrapeMessage::Status(reply).into()).await;
+        let of_job = |job: &RunningJob| {
+            let count: usize = job.sources.iter().map(|source| source.count()).sum();
+            JobSnapshot {
+                targets: Arc::clone(&job.targets),
+                found: job.sources.iter().map(|source| source.found()).collect(),
+                dropped_count: count.saturating_sub(job.targets.undropped_count()),
+            }
+        };
+
+        let running = self.running.all();
         Snapshot {
             jobs: self.jobs().all.iter().map(|job| job.name.clone()).collect(),
-            targets: self.targets.borrow().clone(),
+            targets: running.iter().map(|(name, job)| (name.clone(), of_job(job))).collect(),
+            withheld: self.withheld.borrow().keys().copied().collect(),
             statuses: statuses.into_iter().flatten().flatten().collect(),
             division: self.owners.known_division(),
             host: self.external_host(),
@@ -462,21 +369,4 @@ impl Manager {
         };
         Ok(Document { bytes })
     }
-}
-
-/// Whether a job has targets, and none of them is one that it had `before`.
-fn replaces_all(targets: &Targets, before: &Targets) -> bool {
-    let old = BTreeSet::from_iter(before.active.iter().map(|target| target.id));
-    !targets.active.is_empty() && !targets.active.iter().any(|target| old.contains(&target.id))
-}
-
-/// Whether the series of a job may have another `job` or `instance` than their target.
-fn may_rename(job: &Job) -> bool {
-    let changes_them = |rule: &RuleConfig| {
-        let target = rule.target_label.as_str();
-        rule.action.starts_with("label")
-            || matches!(target, "job" | "instance")
-            || target.contains('$')
-    };
-    job.honors_labels || job.metric_relabeling.iter().any(changes_them)
 }

@@ -5,6 +5,7 @@
 //! cut off takes all of its targets, since it may be the last one.
 
 use crate::environment::Environment;
+use crate::removals::Removals;
 use m3_coordinator::owner::Work;
 use m3_coordinator::polls::Polled;
 use m3_coordinator::rpc::CallScraper;
@@ -45,6 +46,8 @@ impl PeerRequest {
 #[derive(Clone, Default)]
 struct Candidacy {
     can_scrape: bool,
+    /// The ids of its targets, and of its discoveries that are current. An earlier release takes
+    /// the latter for targets that it does not have.
     targets: Arc<BTreeSet<u64>>,
     /// Of the ids, which are hashes.
     sum: u64,
@@ -87,15 +90,30 @@ impl Division {
             .cloned()
     }
 
+    /// Whether this node owns a target that it has.
+    pub(crate) fn owns(&self, id: u64) -> bool {
+        // A peer that it would lose the target to matters only if that has the target.
+        let loses_to = |node: &Arc<str>| {
+            *node != self.me
+                && Work::Target(id).prefers(node, &self.me)
+                && self.of_peers[node].contains(&id)
+        };
+        self.candidates.contains(&self.me) && !self.candidates.iter().any(loses_to)
+    }
+
     /// Describes a target that cannot work in this cluster.
     pub(crate) fn problem_with<'a>(
         &self,
         mut targets: impl Iterator<Item = &'a Arc<Target>>,
     ) -> Option<String> {
+        if self.has_storage_role && !self.is_distributed {
+            return None;
+        }
+
         targets.find_map(|target| {
             let url = target.url.as_ref().ok()?;
-            let is_shared = self.of_peers.values().any(|ids| ids.contains(&target.id));
-            if !self.has_storage_role && !is_shared {
+            let is_shared = || self.of_peers.values().any(|ids| ids.contains(&target.id));
+            if !self.has_storage_role && !is_shared() {
                 return Some(format!(
                     "nobody scrapes {url}, since only storage nodes scrape: add its job to their \
                      files"
@@ -104,8 +122,8 @@ impl Division {
 
             // With relabeling it may be an exporter on each node that probes the real target.
             let is_ambiguous = self.is_distributed
-                && is_shared
-                && target.labels.get("instance").is_some_and(is_loopback);
+                && target.labels.get("instance").is_some_and(is_loopback)
+                && is_shared();
             is_ambiguous.then(|| {
                 format!(
                     "several nodes have the target {url}, which is another machine for each, but \
@@ -125,6 +143,7 @@ pub(crate) struct Owners {
     env: Rc<Environment>,
     own: RefCell<Candidacy>,
     peers: Candidates<Candidacy>,
+    pub removals: Removals,
     /// Until when the node scrapes only with a quorum; `None` before its first division.
     starting_until: Cell<Option<Monotonic>>,
 }
@@ -144,6 +163,11 @@ impl Polled for Owners {
             let response = others.call(peer, PeerRequest::Poll.encode()).await.result.ok();
             let decoded = response.and_then(|json| serde_json::from_slice(&json.bytes).ok());
             let candidacy = decoded.map(|(can_scrape, ids)| Candidacy::new(can_scrape, ids));
+            let before = self.peers.last_known().into_iter().find(|(node, _)| node == peer);
+            if let Some(((_, before), now)) = before.zip(candidacy.as_ref()) {
+                let own = &self.env.assignment.borrow().targets;
+                self.removals.compare(peer, [&before.targets, &now.targets], own);
+            }
             self.peers.record(peer, candidacy);
         })
     }
@@ -159,6 +183,7 @@ impl Owners {
             env: Rc::clone(env),
             own: RefCell::default(),
             peers: Candidates::new(changed),
+            removals: Removals::default(),
             starting_until: Cell::new(None),
         }
     }
@@ -257,6 +282,7 @@ mod tests {
         for id in 0..100 {
             let owner = of_a.owner_of(id);
             assert_eq!(of_b.owner_of(id), owner);
+            assert_eq!(of_a.owns(id), owner.as_deref() == Some("a"));
             assert!(owner.as_deref() == Some("c") || without_c.owner_of(id) == owner);
         }
     }

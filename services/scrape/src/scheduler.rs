@@ -3,6 +3,7 @@
 use crate::environment::{Context, Environment};
 use crate::error::ScrapeError;
 use crate::fetch::Fetcher;
+use crate::operator::OperatorFile;
 use crate::queue::Queue;
 use crate::runner::{Handle, Runner};
 use m3_coordinator::rpc::{FetchTarget, FetchedTarget, RpcError};
@@ -12,12 +13,14 @@ use m3_ruler::scraped::Scraping;
 use m3_state::scrape::{Assignment, ScrapeMessage, Target, TargetStatus};
 use m3_telemetry::ScrapingStats;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 pub struct Scheduler {
     pub(crate) env: Rc<Environment>,
+    /// Only core 0 follows it.
+    pub(crate) operator: Rc<OperatorFile>,
     /// By the ids of their targets. Some have lost theirs, and are about to end.
     runners: RefCell<BTreeMap<u64, Rc<Handle>>>,
 }
@@ -25,7 +28,8 @@ pub struct Scheduler {
 impl Scheduler {
     #[must_use]
     pub fn new(core: Context) -> Self {
-        Self { env: Rc::new(Environment::new(core)), runners: RefCell::default() }
+        let env = Rc::new(Environment::new(core));
+        Self { operator: Rc::new(OperatorFile::new(&env)), env, runners: RefCell::default() }
     }
 
     pub fn assign(self: &Rc<Self>, assignment: Arc<Assignment>) {
@@ -34,11 +38,9 @@ impl Scheduler {
         let this = Rc::clone(self);
 
         let apply = async move {
-            let mut jobs = BTreeSet::new();
             let each = |id: &u64| {
                 let old = before.by_core[core].contains(id).then(|| before.targets[id].interval);
                 let target = this.env.owned(*id);
-                jobs.extend(assignment.targets.get(id).map(|target| &target.pool.job.name));
 
                 let handle = this.runners.borrow().get(id).cloned();
                 match (handle, target) {
@@ -49,14 +51,14 @@ impl Scheduler {
                     _ => {}
                 }
             };
-            slices::for_each(before.by_core[core].union(&assignment.by_core[core]), each).await;
+            let moved = before.by_core[core].symmetric_difference(&assignment.by_core[core]);
+            slices::for_each(moved.chain(&assignment.changed), each).await;
 
             if Arc::ptr_eq(&assignment, &this.env.assignment.borrow()) {
                 // Runners hold the counters of their job.
-                this.env
-                    .pools
-                    .borrow_mut()
-                    .retain(|name, pool| jobs.contains(name) || Rc::strong_count(&pool.stats) > 1);
+                this.env.pools.borrow_mut().retain(|name, pool| {
+                    assignment.jobs.contains(name) || Rc::strong_count(&pool.stats) > 1
+                });
             }
         };
         spawn(in_slices(apply));
@@ -129,6 +131,7 @@ impl Scheduler {
             pools,
             buffered_bytes: self.env.buffered_bytes.get() as u64,
             growth_bytes: self.env.assignment.borrow().growth.used(),
+            kubernetes_bytes: self.env.watches.bytes.get() as u64,
             is_file_bad: false,
         }
     }

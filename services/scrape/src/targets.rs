@@ -1,7 +1,8 @@
-//! Makes the targets of a job from what its discoveries have found, as Prometheus does.
+//! Makes one target of its labels after relabeling, as Prometheus does.
 
-use m3_config::scrape::{Job, TargetGroup};
-use m3_coordinator::relabel::{RelabelError, Rules, raw_labels};
+use crate::group::ADDRESS;
+use m3_config::scrape::Job;
+use m3_coordinator::relabel::{RelabelError, Rules};
 use m3_formats::scrape::Options;
 use m3_http::client::{Url, escape};
 use m3_metric::labels::METRIC_NAME;
@@ -13,12 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use twox_hash::XxHash64;
 
-/// The targets of one job, with the dropped ones.
-const TARGETS_MAX: usize = 50_000;
-/// The bytes of their labels.
-const LABEL_BYTES_MAX: usize = 64 << 20;
+/// The targets of one job, without the dropped ones.
+pub(crate) const TARGETS_MAX: usize = 50_000;
+/// The bytes of their labels and URLs.
+pub(crate) const LABEL_BYTES_MAX: usize = 64 << 20;
 
-const ADDRESS: &str = "__address__";
 const SOCKET: &str = "__unix_socket__";
 const SCHEME: &str = "__scheme__";
 const PATH: &str = "__metrics_path__";
@@ -30,7 +30,7 @@ const CLASSIC: &str = "__always_scrape_classic_histograms__";
 const CONVERTED: &str = "__convert_classic_histograms_to_nhcb__";
 
 #[derive(Debug, thiserror::Error)]
-enum TargetError {
+pub(crate) enum TargetError {
     #[error("{label} is {value:?}, expected {expected}")]
     Label { label: &'static str, value: String, expected: &'static str },
     #[error("relabel_configs: {0}")]
@@ -41,19 +41,10 @@ enum TargetError {
     TooMany,
 }
 
-#[derive(Default)]
-pub(crate) struct Targets {
-    pub active: Vec<Arc<Target>>,
-    /// The labels of those that relabeling drops, up to `keep_dropped_targets`.
-    pub dropped: Vec<Labels>,
-    pub dropped_count: usize,
-    /// Describes those that are invalid.
-    pub problem: Option<String>,
-}
-
 pub(crate) fn compile(job: &Arc<Job>) -> Arc<Pool> {
     Arc::new(Pool {
         job: Arc::clone(job),
+        default_labels: default_labels(job),
         target_rules: Rules::of_valid(&job.target_relabeling),
         metric_rules: Rules::of_valid(&job.metric_relabeling),
     })
@@ -63,70 +54,7 @@ pub(crate) fn duration_text(duration: Duration) -> String {
     std::fmt::from_fn(|f| write_ms(f, duration.as_millis() as i64)).to_string()
 }
 
-impl Targets {
-    /// Takes long.
-    pub(crate) fn new<'a>(pool: &Arc<Pool>, groups: impl Iterator<Item = &'a TargetGroup>) -> Self {
-        let job = &pool.job;
-        let mut all = Self::default();
-        let mut active = BTreeMap::new();
-        let mut invalid = 0;
-        let mut example = None;
-        let mut bytes = 0;
-
-        let found =
-            groups.flat_map(|group| group.addresses.iter().map(move |address| (address, group)));
-        for (count, (address, group)) in found.enumerate() {
-            let mut add = || {
-                if count >= TARGETS_MAX || bytes > LABEL_BYTES_MAX {
-                    return Err(TargetError::TooMany);
-                }
-                bytes += group
-                    .labels
-                    .iter()
-                    .map(|(name, value)| name.len() + value.len())
-                    .sum::<usize>();
-
-                let discovered = discovered_labels(job, address, group)?;
-                if let Some(relabeled) = pool.target_rules.apply_to_target(&discovered)? {
-                    let target = target_of(pool, discovered, &relabeled)?;
-                    bytes += relabeled.as_bytes().len();
-                    active.entry(target.id).or_insert(target);
-                } else {
-                    all.dropped_count += 1;
-                    all.dropped.push(discovered);
-                }
-                Ok(())
-            };
-
-            if let Err(error) = add() {
-                invalid += 1;
-                example.get_or_insert_with(|| {
-                    format!("{:?}: {:.300}", format!("{address:.100}"), error.to_string())
-                });
-            }
-        }
-
-        let count = active.len();
-        if let Some(limit) = job.limits.targets.filter(|limit| count > *limit) {
-            let error =
-                format!("target_limit exceeded (number of targets: {count}, limit: {limit})");
-            active.values_mut().for_each(|target| target.url = Err(error.clone()));
-        }
-
-        all.dropped.truncate(job.limits.dropped_targets.unwrap_or(usize::MAX));
-        all.active = active.into_values().map(Arc::new).collect();
-        all.problem = example.map(|one| {
-            format!("job {:?} leaves out {invalid} of its targets, such as {one}", job.name)
-        });
-        all
-    }
-}
-
-fn discovered_labels(
-    job: &Job,
-    address: &str,
-    group: &TargetGroup,
-) -> Result<Labels, RelabelError> {
+fn default_labels(job: &Job) -> BTreeMap<String, String> {
     let defaults = [
         ("job", job.name.clone()),
         (SCHEME, job.scheme.to_owned()),
@@ -143,15 +71,13 @@ fn discovered_labels(
             .iter()
             .filter_map(|(name, values)| Some((format!("{PARAM}{name}"), values.first()?.clone()))),
     );
-    all.extend(group.labels.clone().into_iter().filter(|(_, value)| !value.is_empty()));
-    all.insert(ADDRESS.to_owned(), address.to_owned());
-
-    raw_labels(all.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+    all
 }
 
-fn target_of(
+/// `discovery` is the index of the one that has found it.
+pub(crate) fn target_of(
     pool: &Arc<Pool>,
-    discovered: Labels,
+    discovery: usize,
     relabeled: &Labels,
 ) -> Result<Target, TargetError> {
     let job = &pool.job;
@@ -176,6 +102,9 @@ fn target_of(
     }
     if address.is_empty() || address.contains(['/', '?', '#']) {
         return Err(invalid(ADDRESS, "HOST:PORT"));
+    }
+    if !job.may_use_sockets && !value(SOCKET).is_empty() {
+        return Err(invalid(SOCKET, "none outside operator.trustedNamespaces"));
     }
     if duration(TIMEOUT)? > duration(INTERVAL)? {
         return Err(invalid(TIMEOUT, "at most the interval"));
@@ -203,7 +132,7 @@ fn target_of(
     Ok(Target {
         id: parts.fold(0, XxHash64::oneshot),
         pool: Arc::clone(pool),
-        discovered,
+        discovery,
         labels,
         url_text,
         url,

@@ -1,5 +1,6 @@
 //! What cores tell each other about recording and alerting rules.
 
+use m3_config::ruler::AlertmanagerConfig;
 use m3_http::api::ApiError;
 use m3_http::api::ruler::RulerCall;
 use m3_http::client::Url;
@@ -42,7 +43,9 @@ pub struct Assignment {
     pub index: Arc<RuleIndex>,
     /// For each core, the groups that it evaluates.
     pub by_core: Vec<BTreeSet<GroupId>>,
-    /// Their endpoints for alerts, each with the index of its entry in the configuration.
+    /// The configured entries of Alertmanagers: the node's own, and then the operator's.
+    pub entries: Arc<[AlertmanagerConfig]>,
+    /// Their endpoints for alerts, each with the index of its entry.
     pub alertmanagers: Vec<(usize, Url)>,
     /// For how long the node was down before it started, if it has had rules before.
     pub downtime_ms: Option<i64>,

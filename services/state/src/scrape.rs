@@ -1,5 +1,6 @@
 //! What cores tell each other about scraping.
 
+use m3_config::operator::Output;
 use m3_config::scrape::{Job, Jobs};
 use m3_coordinator::relabel::Rules;
 use m3_formats::scrape::Options;
@@ -26,6 +27,8 @@ pub enum ScrapeMessage {
     Reload(ReplyTo<Result<bool, String>>),
     /// Return the jobs that are in force.
     Jobs(ReplyTo<Jobs>),
+    /// Return what the node takes from `operator.configFile`.
+    Operator(ReplyTo<Arc<Output>>),
     /// Record that the stop of the node loses so many scrapes.
     Lost(u64, ReplyTo<()>),
 }
@@ -34,17 +37,19 @@ pub enum ScrapeMessage {
 #[derive(Debug)]
 pub struct Pool {
     pub job: Arc<Job>,
+    /// The labels that a target has unless its discovery sets them.
+    pub default_labels: BTreeMap<String, String>,
     pub target_rules: Rules,
     pub metric_rules: Rules,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Target {
     /// A hash of the job's name, the labels and the URL, on which all nodes agree.
     pub id: u64,
     pub pool: Arc<Pool>,
-    /// The labels before relabeling.
-    pub discovered: Labels,
+    /// The index of the job's discovery that has found it.
+    pub discovery: usize,
     /// The labels that its series get.
     pub labels: Labels,
     pub url_text: String,
@@ -62,6 +67,8 @@ pub struct Assignment {
     pub jobs: BTreeSet<String>,
     /// All that it has discovered, whichever node owns them.
     pub targets: Arc<BTreeMap<u64, Arc<Target>>>,
+    /// The ids of those that differ from the previous assignment's.
+    pub changed: BTreeSet<u64>,
     /// The targets whose labels another one has too, each with the time within which all of those
     /// are scraped.
     pub twins: Arc<BTreeMap<u64, Duration>>,
@@ -71,7 +78,7 @@ pub struct Assignment {
     pub of_peers: BTreeMap<Arc<str>, Arc<BTreeSet<u64>>>,
     /// The node's memory for responses that are larger than their targets' previous ones.
     pub growth: Arc<Budget>,
-    /// By job, the uptime at which all its targets were last replaced by others.
+    /// By job, the uptime of the last change after which all its targets were new.
     pub replaced_ms: BTreeMap<String, i64>,
     /// What rules need to know.
     pub scraping: Scraping,

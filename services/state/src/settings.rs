@@ -114,6 +114,7 @@ impl Settings {
             let check = move || m3_backup::check_destination(&data_dir, &to);
             external::run_and_wait(BACKUP_CHECK_WAIT_MAX, check).transpose()?;
         }
+        let config = &with_operator_file(config);
         m3_remotes::check_files(config)?;
         let seed = RandomState::new().hash_one(());
         // Nodes with few workers must not all take the first CPUs of their machine.
@@ -192,6 +193,22 @@ fn log_bytes_max(config: &Config, cores: usize) -> u64 {
 }
 
 /// Nodes without shards ignore the key, so that all nodes of a cluster can share one file.
+/// A mistake in the operator's file must not keep the database from starting. The running node
+/// reads the file again, and reports it.
+fn with_operator_file(config: &Config) -> Config {
+    let mut copy = config.clone();
+    let load = move || {
+        let loaded = copy.load_operator_file(&|name| std::env::var(name).ok());
+        loaded.is_ok().then_some(copy)
+    };
+    let loaded = config
+        .operator
+        .file
+        .as_ref()
+        .and_then(|_| external::run_and_wait(external::FILE_TIMEOUT, load));
+    loaded.flatten().unwrap_or_else(|| config.clone())
+}
+
 fn bucket(config: &Config) -> Result<Option<Arc<BucketSetup>>, BucketError> {
     if config.bucket.url.is_empty() || !config.role.has_shards() {
         return Ok(None);

@@ -37,6 +37,7 @@ pub(super) fn used_bytes(share: Share, s: &Scrape<'_>) -> Option<u64> {
         Share::RejectedSeries => s.node.rejected_series_bytes,
         Share::ScrapeGrowth => s.cores.first().map_or(0, |core| core.scraping.growth_bytes),
         Share::ScrapeQueues => s.sum(|core| core.scraping.buffered_bytes),
+        Share::KubernetesObjects => s.sum(|core| core.scraping.kubernetes_bytes),
         Share::RuleGroups => s.sum(|core| core.ruler.memory.group_bytes),
         Share::RuleFiles => s.sum(|core| core.ruler.memory.file_bytes),
         Share::RuleResults => s.sum(|core| core.ruler.memory.result_bytes),

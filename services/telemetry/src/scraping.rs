@@ -12,6 +12,8 @@ pub struct ScrapingStats {
     pub buffered_bytes: u64,
     /// What the scrapes on all cores take beyond their usual size.
     pub growth_bytes: u64,
+    /// The objects that discovery watches; core 0 has them.
+    pub kubernetes_bytes: u64,
     /// Whether the last reload of the jobs failed; core 0 has it.
     pub is_file_bad: bool,
 }

@@ -154,3 +154,44 @@ fn a_new_pair_holds_back_no_other_series_while_etcd_is_down() {
     let is_reported = |at| problems(&mut cluster.client(at)).concat().contains("of an HA pair");
     assert!((0..3).any(is_reported));
 }
+
+#[test]
+#[ignore = "system"]
+fn a_node_whose_discovery_fails_leaves_out_what_its_peers_have_removed() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let are_removed = Arc::new(AtomicBool::new(false));
+    let removal = Arc::clone(&are_removed);
+    let exporter = Exporter::start(move |request| {
+        let is_first = request.head.contains(&format!("Bearer {}", IDS[0]));
+        let address = request.stream.local_addr().unwrap();
+        let group = |n| json!({ "targets": [address], "labels": { "n": format!("{n}") } });
+        let count = if removal.load(SeqCst) { 10 } else { 20 };
+        let list = Vec::from_iter((0..count).map(group));
+        match request.path.as_str() {
+            "/list" if is_first && removal.load(SeqCst) => request.send("500 Broken", ""),
+            "/list" => {
+                request.send("200 OK\r\nContent-Type: application/json", &json!(list).to_string())
+            }
+            _ => request.send_text("a 1\n"),
+        }
+    });
+
+    let url = format!("http://{}/list", exporter.addr);
+    let discovery = json!({ "url": url, "refresh_interval": "1s", "bearer_token_file": "token" });
+    let config = config(&[json!({ "job_name": "j", "http_sd_configs": [discovery] })]);
+    for spec in &specs {
+        spec.configure(&config.to_string());
+        write(&spec.dir, "token", spec.id);
+    }
+    let cluster = TestCluster::start_some(etcd, specs, 3, 3, 4);
+    let client = &mut cluster.client(0);
+    wait_until("all nodes scrape", || {
+        let all = targets(client, "");
+        IDS[..3].iter().all(|id| all.iter().any(|one| one["owner"] == *id && one["health"] == "up"))
+    });
+    wait_for(client, "count(a) == 20");
+
+    are_removed.store(true, SeqCst);
+    wait_for(client, "count(up) == 10 and count(a) == 10");
+    assert_eq!(targets(client, "").len(), 10);
+}

@@ -7,9 +7,10 @@ use crate::alertmanagers::Found;
 use m3_config::ruler::AlertmanagerConfig;
 use m3_config::scrape::Discovery;
 use m3_http::client::Url;
-use m3_io::{Notify, run_blocking, time};
-use m3_scrape::{Discoverer, Sought, Source};
+use m3_io::{Notify, race, run_blocking, time};
+use m3_scrape::{Sought, Source};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the first evaluations wait for the discoveries. An alert that finds no Alertmanager is
@@ -24,7 +25,7 @@ struct Entry {
 
 impl Entry {
     fn has_all_results(&self) -> bool {
-        self.sources.iter().all(|source| source.version.get() > 0)
+        self.sources.iter().all(|source| source.has_succeeded())
     }
 
     /// What is wrong with its Alertmanagers. A static list may be empty on purpose.
@@ -43,18 +44,47 @@ impl Entry {
 }
 
 impl Manager {
-    /// Starts the discoveries, and waits a moment for their first results.
-    pub(super) async fn find_alertmanagers(self: &Rc<Self>, discoverer: &Discoverer) {
-        let changed = Rc::new(Notify::new());
-        let start = |config: AlertmanagerConfig| {
-            let start = |one| discoverer.start(one, Sought::Alertmanagers, &changed);
-            Entry { sources: config.discoveries.iter().map(start).collect(), config }
-        };
-        let entries =
-            Vec::from_iter(self.env.config().ruler.alertmanagers().into_iter().map(start));
-        if entries.is_empty() {
+    /// Finds the first Alertmanagers, and then follows their discoveries and the operator's file.
+    pub(super) async fn find_alertmanagers(self: &Rc<Self>) {
+        let config = self.env.config();
+        if config.ruler.alertmanagers().is_empty() && config.operator.file.is_none() {
             return;
         }
+
+        let changed = Rc::new(Notify::new());
+        let mut entries = Vec::new();
+        self.follow_entries(&mut entries, &changed).await;
+        self.env.core.tasks.spawn_until_stop("alertmanagers", self, async move |this| {
+            loop {
+                let news = race(changed.notified(), this.discoverer.operator.changed.notified());
+                this.follow_entries(&mut entries, &changed).await;
+                news.await;
+            }
+        });
+    }
+
+    /// Starts the discoveries of new entries, and adopts what has changed.
+    async fn follow_entries(&self, entries: &mut Vec<Entry>, changed: &Rc<Notify>) {
+        let mut configs = self.env.config().ruler.alertmanagers();
+        configs.extend_from_slice(&self.discoverer.operator.output().alertmanagers);
+        if configs.iter().eq(entries.iter().map(|entry| &entry.config)) {
+            if entries.iter().flat_map(|entry| &entry.sources).any(|one| one.has_changes()) {
+                self.adopt_alertmanagers(entries).await;
+            }
+            return;
+        }
+
+        let mut unused = Vec::from_iter(entries.iter().flat_map(|entry| entry.sources.clone()));
+        let mut source_of =
+            |config: &Discovery| match unused.iter().position(|source| source.config == *config) {
+                Some(at) => unused.swap_remove(at),
+                None => self.discoverer.start(config, Sought::Alertmanagers, changed),
+            };
+        let start = |config: AlertmanagerConfig| Entry {
+            sources: config.discoveries.iter().map(&mut source_of).collect(),
+            config,
+        };
+        let before = std::mem::replace(entries, configs.into_iter().map(start).collect());
 
         let all_results = async {
             while !entries.iter().all(Entry::has_all_results) {
@@ -64,26 +94,19 @@ impl Manager {
         // A discovery that fails reports that itself.
         let _ = time::timeout(FIRST_RESULTS_WITHIN, all_results).await;
 
-        let mut adopted = self.adopt_alertmanagers(&entries).await;
-        self.env.core.tasks.spawn_until_stop("alertmanagers", self, async move |this| {
-            loop {
-                while version_of(&entries) == adopted {
-                    changed.notified().await;
-                }
-                adopted = this.adopt_alertmanagers(&entries).await;
-            }
-        });
+        self.adopt_alertmanagers(entries).await;
+        unused.iter().for_each(|source| source.stop());
+        for number in entries.len() + 1..=before.len() {
+            self.set_problem(&format!("entry {number}"), None);
+        }
     }
 
-    /// Returns the version of the results that it has used.
-    async fn adopt_alertmanagers(&self, entries: &[Entry]) -> u64 {
-        let version = version_of(entries);
+    async fn adopt_alertmanagers(&self, entries: &[Entry]) {
         let mut all = Vec::new();
-
         for (entry, number) in entries.iter().zip(1..) {
             let config = entry.config.clone();
-            let lists = Vec::from_iter(entry.sources.iter().flat_map(|source| source.lists()));
-            let relabel = move || Found::new(&config, lists.iter().flat_map(|list| list.iter()));
+            let found = Vec::from_iter(entry.sources.iter().map(|one| one.take_changes().found));
+            let relabel = move || Found::new(&config, found.iter().flat_map(|of| of.values()));
             let found = run_blocking(relabel).await;
 
             let me = self.me();
@@ -94,8 +117,8 @@ impl Manager {
         }
 
         self.alertmanagers.replace(all);
+        self.entries.replace(Arc::from_iter(entries.iter().map(|entry| entry.config.clone())));
         self.changed.notify_waiters();
-        version
     }
 
     /// See [`m3_state::ruler::Assignment::alertmanagers`].
@@ -104,9 +127,4 @@ impl Manager {
         let entries = all.iter().enumerate();
         entries.flat_map(|(at, of)| of.active.iter().map(move |url| (at, url.clone()))).collect()
     }
-}
-
-/// Grows whenever a discovery has news.
-fn version_of(entries: &[Entry]) -> u64 {
-    entries.iter().flat_map(|entry| &entry.sources).map(|source| source.version.get()).sum()
 }

@@ -1,8 +1,10 @@
 //! Random schedules against scraping: crashes, lost disks, moves, partitions, wrong clocks and an
-//! etcd that is down, beside a tenant over its limit.
+//! etcd that is down, beside a tenant over its limit. Faults of Kubernetes' API server follow.
 //!
 //! Always holds: `up` says what the target does, no series is stale while its target exposes it,
 //! and no two scrapes in a row are missing. A series that ends gets its marker, whoever scraped it.
+
+mod kubernetes;
 
 use super::deltas::{self, any_member};
 use super::network::{Cuts, shift_clock};
@@ -38,7 +40,8 @@ fn address() -> SocketAddr {
 pub(super) fn configure(file: &mut Value) {
     let discovery =
         json!({ "url": format!("http://{}/list", address()), "refresh_interval": "5s" });
-    file["scrape_configs"] = json!([{ "job_name": "j", "http_sd_configs": [discovery] }]);
+    file["scrape_configs"] =
+        json!([{ "job_name": "j", "http_sd_configs": [discovery] }, kubernetes::job()]);
     file["global"] = json!({ "scrape_interval": format!("{INTERVAL_MS}ms") });
     file["tenants"]["header"] = false.into();
     file["coordinator"]["query"] = json!({ "dialect": "prometheus" });
@@ -107,6 +110,7 @@ async fn wait_intervals(count: u64) {
 pub(super) async fn play(sim: &Rc<Simulation>) {
     let exporters = Rc::new(Exporters::default());
     spawn(Rc::clone(&exporters).listen());
+    let pods = kubernetes::Cluster::start();
     admin::create(sim).await;
     writers::write_history(sim).await;
     wait_intervals(2).await;
@@ -128,6 +132,7 @@ pub(super) async fn play(sim: &Rc<Simulation>) {
     wait_intervals(4).await;
     let left = query(sim, "{writer='healthy'}").await;
     assert!(left.is_empty(), "these series have no stale marker: {left:?}");
+    pods.play(sim, begun_ms).await;
     writers::check_history(sim).await;
 
     sim.is_calm.set(true);

@@ -1,0 +1,286 @@
+//! Reads the configuration that the Prometheus operator writes for a `Prometheus` object.
+//!
+//! Its jobs come from the objects of many teams, so it is read differently from the node's files.
+//! Variables are not replaced, and `trust` limits what a job may name.
+//!
+//! Always holds: a mistake in one job affects no other job.
+
+mod trust;
+
+use crate::relabel::read_list;
+use crate::ruler::{AlertmanagerConfig, read_alertmanagers, rule_patterns};
+use crate::scrape::{GLOBAL_KEYS, JOBS, Job, check_globals};
+use crate::sites::fields::Fields;
+use crate::structured::read_labels;
+use crate::yaml::{self, Node, Tree};
+use crate::{Config, ConfigError, prometheus};
+use flate2::read::GzDecoder;
+use m3_io::blocking;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The bytes of the file, before and after decompression.
+const TEXT_BYTES_MAX: u64 = 32 << 20;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// The operator leaves it to each Prometheus pod to fill in these.
+const SHARD: &str = "$(SHARD)";
+const POD_NAME: &str = "$(POD_NAME)";
+
+const SECTIONS: [&str; 4] = ["global", "alerting", "rule_files", JOBS];
+const OWN_GLOBALS: [&str; 3] = ["evaluation_interval", "external_labels", "rule_query_offset"];
+/// The ignored sections on which data depend, each with what takes its place.
+const DATA_SECTIONS: [(&str, &str); 2] = [
+    ("remote_write", "put it into the node's own configuration"),
+    ("remote_read", "use coordinator.rpc.remotes"),
+];
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct OperatorConfig {
+    pub file: Option<PathBuf>,
+    /// Separated by commas.
+    pub trusted_namespaces: String,
+    /// What the file had when the node started.
+    pub at_start: Arc<Output>,
+}
+
+/// What the node takes from the operator's file.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Output {
+    pub jobs: Vec<Arc<Job>>,
+    pub rule_files: Vec<PathBuf>,
+    /// The defaults of the groups in `rule_files`.
+    pub evaluation_interval: Option<Duration>,
+    pub query_offset: Option<Duration>,
+    /// Each has the file's `alert_relabel_configs` before its own.
+    pub alertmanagers: Vec<AlertmanagerConfig>,
+    pub external_labels: BTreeMap<String, String>,
+    /// The keys that have no effect.
+    pub ignored_keys: Vec<String>,
+    /// What is not followed although it matters, such as a job with a mistake.
+    pub faults: Vec<String>,
+}
+
+/// An item of `scrape_configs`.
+struct JobItem {
+    name: String,
+    tree: Result<Tree, ConfigError>,
+}
+
+/// The text of the operator's file, which may be compressed. Blocks.
+pub fn read_text(path: &Path) -> Result<String, ConfigError> {
+    let read = || {
+        let mut bytes = blocking::read_file(path, TEXT_BYTES_MAX)?;
+        if bytes.starts_with(&GZIP_MAGIC) {
+            let packed = std::mem::take(&mut bytes);
+            GzDecoder::new(&packed[..]).take(TEXT_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        }
+
+        if bytes.len() as u64 > TEXT_BYTES_MAX {
+            return Err(io::Error::other(format!("it has over {} MiB", TEXT_BYTES_MAX >> 20)));
+        }
+        if bytes.trim_ascii().is_empty() {
+            return Err(io::Error::other("it is empty"));
+        }
+        String::from_utf8(bytes).map_err(io::Error::other)
+    };
+    read().map_err(|reason| ConfigError::Read { file: path.to_owned(), reason })
+}
+
+impl Config {
+    /// Reads `operator.configFile`, and adds its external labels to the node's. Blocks.
+    pub fn load_operator_file(&mut self, env: m3_s3::Env<'_>) -> Result<(), ConfigError> {
+        let Some(path) = &self.operator.file else { return Ok(()) };
+        let output = self.operator.parse(&read_text(path)?, &Output::default(), env)?;
+
+        for (name, value) in &output.external_labels {
+            self.external_labels.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+        self.operator.at_start = Arc::new(output);
+        Ok(())
+    }
+}
+
+impl OperatorConfig {
+    /// Parses the text of the file. A job with a mistake keeps the version that it had `before`.
+    pub fn parse(
+        &self,
+        text: &str,
+        before: &Output,
+        env: m3_s3::Env<'_>,
+    ) -> Result<Output, ConfigError> {
+        let path = self.file.as_deref().expect("the text is that of the file");
+        let (tree, items) = parse_yaml(path, text)?;
+        let file = Fields::new("operator.configFile".to_owned(), &tree)?;
+        let globals = Vec::from_iter(file.map("global")?);
+        check_globals(&globals, &Config::default())?;
+
+        let mut output = Output::default();
+        output.read_rules(&file, &tree, env)?;
+        output.note_ignored(&file, &globals);
+
+        let mut names = BTreeSet::new();
+        for JobItem { name, tree } in items {
+            if !names.insert(name.clone()) {
+                output.faults.push(format!("a second job named {name:?} is left out"));
+                continue;
+            }
+
+            let old = before.jobs.iter().find(|job| job.name == name);
+            match tree.and_then(|tree| self.read_job(tree, &globals, env)) {
+                Ok(job) => {
+                    let same = old.filter(|old| ***old == job).cloned();
+                    output.jobs.push(same.unwrap_or_else(|| Arc::new(job)));
+                }
+                Err(error) => {
+                    let fate = if old.is_some() { "keeps its last version" } else { "is left out" };
+                    let why = error.to_string();
+                    output.faults.push(format!("the job {name:?} {fate}: {why:.500}"));
+                    output.jobs.extend(old.cloned());
+                }
+            }
+        }
+        Ok(output)
+    }
+
+    fn read_job(
+        &self,
+        mut tree: Tree,
+        globals: &[Fields<'_>],
+        env: m3_s3::Env<'_>,
+    ) -> Result<Job, ConfigError> {
+        check_one_shard(&Fields::new(JOBS.to_owned(), &tree)?)?;
+        fill_in_shard(&mut tree);
+
+        let fields = Fields::new(JOBS.to_owned(), &tree)?.with_paths_from(tree.directory());
+        let mut job = Job::read(&fields, globals, env)?;
+        trust::restrict(&mut job, self).map_err(|why| fields.error("", why.to_string()))?;
+        Ok(job)
+    }
+}
+
+impl Output {
+    /// A line that lists the keys which have no effect, if there are any.
+    #[must_use]
+    pub fn ignored_keys_line(&self) -> Option<String> {
+        crate::list_keys("the node ignores these keys of the operator's file", &self.ignored_keys)
+    }
+
+    fn read_rules(
+        &mut self,
+        file: &Fields<'_>,
+        tree: &Tree,
+        env: m3_s3::Env<'_>,
+    ) -> Result<(), ConfigError> {
+        if let Some(list) = file.get("rule_files") {
+            self.rule_files = rule_patterns("rule_files", list)?;
+        }
+
+        if let Some(global) = file.map("global")? {
+            self.evaluation_interval = prometheus::duration(&global, "evaluation_interval")?;
+            self.query_offset = prometheus::duration(&global, "rule_query_offset")?;
+            if let Some(labels) = global.get("external_labels") {
+                self.external_labels = read_labels("global.external_labels", labels)?;
+            }
+            // With the name of its pod, each node would send other alerts.
+            self.external_labels.retain(|_, value| !value.contains(POD_NAME));
+            self.external_labels.values_mut().for_each(|text| *text = text.replace(SHARD, "0"));
+        }
+
+        let Some(alerting) = file.map("alerting")? else { return Ok(()) };
+        let common = read_list(alerting.list("alert_relabel_configs")?)?;
+        self.alertmanagers = read_alertmanagers(std::slice::from_ref(tree), env)?;
+        for entry in &mut self.alertmanagers {
+            entry.alert_relabeling.splice(..0, common.iter().cloned());
+        }
+        Ok(())
+    }
+
+    fn note_ignored(&mut self, file: &Fields<'_>, globals: &[Fields<'_>]) {
+        let sections = file.entries().iter().map(|entry| entry.key.clone());
+        self.ignored_keys.extend(sections.filter(|key| !SECTIONS.contains(&key.as_str())));
+
+        for entry in globals.iter().flat_map(Fields::entries) {
+            let key = format!("global.{}", entry.key);
+            if !GLOBAL_KEYS.contains(&key.as_str()) && !OWN_GLOBALS.contains(&entry.key.as_str()) {
+                self.ignored_keys.push(key);
+            }
+        }
+
+        for (key, advice) in DATA_SECTIONS {
+            if file.list(key).is_ok_and(|items| !items.is_empty()) {
+                self.faults.push(format!("{key} is ignored: {advice}"));
+            }
+        }
+    }
+}
+
+/// Parses the file, and returns its jobs too.
+///
+/// One object can make the whole file unreadable, as by a password that is not UTF-8. Then each job
+/// is parsed by itself. The operator begins each one with a dash in the first column.
+fn parse_yaml(path: &Path, text: &str) -> Result<(Tree, Vec<JobItem>), ConfigError> {
+    let mut texts: Vec<String> = Vec::new();
+    let tree = yaml::parse_any_length(path, text).or_else(|_| {
+        let mut rest = String::new();
+        let mut is_in_jobs = false;
+        for line in text.split_inclusive('\n') {
+            if line.starts_with(|first: char| first.is_ascii_alphabetic()) {
+                is_in_jobs = line.trim_end().strip_suffix(':') == Some(JOBS);
+            } else if is_in_jobs && line.starts_with("- ") {
+                texts.push(String::new());
+            }
+
+            match texts.last_mut().filter(|_| is_in_jobs) {
+                Some(job) => job.push_str(line),
+                None => rest.push_str(line),
+            }
+        }
+        yaml::parse_any_length(path, &rest)
+    })?;
+
+    let of_tree = |tree: &Tree| {
+        let name = tree.child(&["job_name"]).and_then(Tree::text).unwrap_or_default();
+        JobItem { name: name.to_owned(), tree: Ok(tree.clone()) }
+    };
+    let list = tree.child(&[JOBS]).map_or(Ok(&[][..]), |list| crate::rules::items(JOBS, list))?;
+    let mut items = Vec::from_iter(list.iter().map(of_tree));
+
+    for text in texts {
+        match yaml::parse_any_length(path, &text) {
+            Ok(list) => items.extend(crate::rules::items(JOBS, &list)?.iter().map(of_tree)),
+            Err(error) => {
+                let name = text.lines().find_map(|line| line.get(2..)?.strip_prefix("job_name: "));
+                items.push(JobItem { name: name.unwrap_or_default().into(), tree: Err(error) });
+            }
+        }
+    }
+    Ok((tree, items))
+}
+
+/// With several shards, the operator hashes each target and keeps those of the pod's shard. Each
+/// node would take itself for the first one.
+fn check_one_shard(job: &Fields<'_>) -> Result<(), ConfigError> {
+    for pair in job.items("relabel_configs")?.windows(2) {
+        let keeps_shard = pair[1].text("regex")?.is_some_and(|regex| regex.contains("SHARD)"));
+        if keeps_shard && pair[0].text("modulus")?.is_some_and(|modulus| modulus != "1") {
+            let words = "set shards: 1 in the Prometheus object; the nodes divide the targets";
+            return Err(pair[0].error("modulus", words));
+        }
+    }
+    Ok(())
+}
+
+fn fill_in_shard(tree: &mut Tree) {
+    match &mut tree.node {
+        Node::Scalar(text) if text.contains(SHARD) => *text = text.replace(SHARD, "0").into(),
+        Node::List(items) => Rc::make_mut(items).iter_mut().for_each(fill_in_shard),
+        Node::Map(entries) => {
+            Rc::make_mut(entries).iter_mut().for_each(|entry| fill_in_shard(&mut entry.value));
+        }
+        Node::Scalar(_) | Node::Null => {}
+    }
+}

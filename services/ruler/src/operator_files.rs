@@ -1,0 +1,157 @@
+//! Reads the rule files that the Prometheus operator makes of PrometheusRule objects.
+//!
+//! Always holds: a file with a mistake keeps its last version, and affects no other file.
+
+use crate::manager::Manager;
+use m3_config::expand_glob;
+use m3_config::operator::Output;
+use m3_io::external::{self, FILE_TIMEOUT};
+use m3_io::{blocking, run_blocking};
+use m3_ruler::file::{parse_file, write_file};
+use m3_ruler::limits::FILE_BYTES_MAX;
+use m3_scrape::summary_of;
+use m3_state::settings::rule_files::Namespace;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The operator names so many ConfigMaps even if it needs only the first one.
+const RESERVED_DIRECTORIES: usize = 3;
+/// The characters of a UID, as in `0a1b2c3d-0a1b-0a1b-0a1b-0a1b2c3d4e5f`.
+const UID_CHARS: usize = 36;
+
+#[derive(Default)]
+pub(crate) struct OperatorFiles {
+    /// What the others were made of.
+    output: Arc<Output>,
+    contents: Contents,
+    pub valid: Vec<Namespace>,
+    faults: Vec<String>,
+}
+
+#[derive(Default, PartialEq)]
+struct Contents {
+    /// The texts, or why they cannot be read. The paths lack the directory of the ConfigMap, since
+    /// a file moves to another one when others grow.
+    files: BTreeMap<PathBuf, Result<String, String>>,
+    missing_directories: Vec<PathBuf>,
+}
+
+impl Manager {
+    /// The valid rule files of the operator. An error concerns all of them.
+    pub(crate) async fn read_operator_files(&self) -> io::Result<Vec<Namespace>> {
+        let output = self.discoverer.operator.output();
+        let mut contents = Contents::default();
+        if !output.rule_files.is_empty() {
+            let patterns = output.rule_files.clone();
+            let subject = external::subject_of(&patterns);
+            contents = external::run(&subject, FILE_TIMEOUT, move || read(&patterns)).await??;
+        }
+
+        let mut files = Arc::clone(&self.operator_files.borrow());
+        if contents != files.contents || defaults_of(&output) != defaults_of(&files.output) {
+            files = Arc::new(run_blocking(move || files.updated(output, contents)).await);
+            self.operator_files.replace(Arc::clone(&files));
+
+            let problem = |faults| format!("of the operator's rules on {}, {faults}", self.me());
+            self.set_problem("operator", summary_of(&files.faults).map(problem));
+        }
+        Ok(files.valid.clone())
+    }
+}
+
+const fn defaults_of(output: &Output) -> [Option<Duration>; 2] {
+    [output.evaluation_interval, output.query_offset]
+}
+
+/// Blocks.
+fn read(patterns: &[PathBuf]) -> io::Result<Contents> {
+    let mut contents = Contents::default();
+    let mut bytes_left = FILE_BYTES_MAX;
+
+    for (index, pattern) in patterns.iter().enumerate() {
+        let directory = pattern.parent().unwrap_or(pattern);
+        let paths = expand_glob(pattern)?;
+        let is_reserved = (1..RESERVED_DIRECTORIES).contains(&index);
+        if paths.is_empty() && !is_reserved && !directory.try_exists()? {
+            contents.missing_directories.push(directory.to_owned());
+        }
+
+        for path in paths {
+            let text = match blocking::read_file(&path, bytes_left as u64) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                Err(error) => Err(error.to_string()),
+                Ok(bytes) => String::from_utf8(bytes).map_err(|_| "it is not UTF-8".to_owned()),
+            };
+            bytes_left -= text.as_ref().map_or(0, String::len);
+
+            let root = path.parent().and_then(Path::parent).unwrap_or(directory);
+            contents.files.insert(root.join(path.file_name().unwrap_or_default()), text);
+        }
+    }
+    Ok(contents)
+}
+
+/// The operator names a file `NAMESPACE-NAME-UID.yaml`. Without the UID, an object that is deleted
+/// and created again has the same groups, and keeps their alerts.
+fn without_uid(path: &str) -> Option<String> {
+    let stem = path.strip_suffix(".yaml")?;
+    let (object, uid) = stem.split_at_checked(stem.len().checked_sub(UID_CHARS)?)?;
+    let is_uid = uid.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    Some(format!("{}.yaml", object.strip_suffix('-').filter(|_| is_uid)?))
+}
+
+impl OperatorFiles {
+    /// Takes long.
+    fn updated(&self, output: Arc<Output>, contents: Contents) -> Self {
+        let mut valid = Vec::new();
+        let mut faults = Vec::from_iter(contents.missing_directories.iter().map(|directory| {
+            format!("those in {} are missing: mount that ConfigMap", directory.display())
+        }));
+
+        // The objects a-b/c and a/b-c differ only in their UIDs.
+        let mut by_name = BTreeMap::<_, Vec<_>>::new();
+        for (path, text) in &contents.files {
+            let path = path.display().to_string();
+            by_name
+                .entry(without_uid(&path).unwrap_or(path.clone()))
+                .or_default()
+                .push((path, text));
+        }
+
+        for (short, files) in by_name {
+            let is_unique = files.len() == 1;
+            for (path, text) in files {
+                let name = if is_unique { short.clone() } else { path };
+                match text.clone().and_then(|text| with_defaults(&text, &output)) {
+                    Ok(yaml) => valid.push(Namespace { name, yaml }),
+                    Err(why) => {
+                        let old = self.valid.iter().find(|old| old.name == name);
+                        let fate = old.map_or("is left out", |_| "keeps its last version");
+                        faults.push(format!("{name} {fate}: {why:.500}"));
+                        valid.extend(old.cloned());
+                    }
+                }
+            }
+        }
+        Self { output, contents, valid, faults }
+    }
+}
+
+/// Validates a file, and writes the operator's defaults into its groups. The node's own defaults
+/// are for its own files.
+fn with_defaults(text: &str, output: &Output) -> Result<String, String> {
+    let [interval_ms, offset_ms] = defaults_of(output).map(|span| Some(span?.as_millis() as i64));
+    let mut groups = parse_file(text).map_err(|why| why.to_string())?.value;
+    for group in &mut groups {
+        group.interval_ms = group.interval_ms.or(interval_ms);
+        group.query_offset_ms = group.query_offset_ms.or(offset_ms);
+    }
+
+    // The defaults may conflict with other keys, and the result may be larger.
+    let written = write_file(&groups);
+    parse_file(&written).map_err(|why| why.to_string())?;
+    Ok(written)
+}

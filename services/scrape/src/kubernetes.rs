@@ -1,0 +1,125 @@
+//! Keeps the groups of a Kubernetes discovery current. `watch` has the objects, which it gets from
+//! the `api` server.
+//!
+//! Always holds: nothing is published before all kinds of the discovery are listed. Otherwise
+//! endpoints would first lack the labels of their pods, and then become other series.
+
+mod api;
+mod watch;
+
+pub use api::check_kubeconfig;
+pub(crate) use watch::Watches;
+
+use crate::discovery::Source;
+use crate::environment::Environment;
+use crate::group::Group;
+use m3_config::Secret;
+use m3_config::scrape::kubernetes::{KubernetesConfig, Namespace, SERVICE_ACCOUNT};
+use m3_io::{Notify, in_slices, time};
+use m3_kubernetes::{Kind, Name};
+use m3_metric::slices;
+use m3_remotes::CredentialsError;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use watch::{Inbox, Resource, Subscription};
+
+/// A rollout changes many objects, whose groups are then made once.
+const REGROUP_EVERY: Duration = Duration::from_millis(500);
+
+/// Returns only if the node cannot tell its own namespace.
+pub(crate) async fn follow(
+    source: &Source,
+    env: &Rc<Environment>,
+    config: &KubernetesConfig,
+    changed: &Notify,
+) -> CredentialsError {
+    let namespace = match namespace_of(config).await {
+        Ok(namespace) => namespace,
+        Err(error) => return error,
+    };
+    source.report(env, None);
+
+    let inbox = Rc::new(Inbox::default());
+    let subscribe = |(kind, selector): (Kind, _)| {
+        let namespace = namespace.clone().filter(|_| kind.is_namespaced());
+        let resource = Resource { server: config.server.clone(), kind, namespace, selector };
+        Subscription::new(env, resource, &inbox)
+    };
+    let watches = Vec::from_iter(Kind::needed_by(config).into_iter().map(subscribe));
+    let follower = Follower { source, config, watches };
+
+    while !follower.watches.iter().all(|watch| watch.is_listed()) {
+        inbox.notify.notified().await;
+        inbox.changed.take();
+    }
+
+    let mut outdated = follower.watch_of(Kind::of_role(config.role)).names();
+    loop {
+        let news = inbox.notify.notified();
+        let is_current = follower.watches.iter().all(|watch| watch.is_current());
+        in_slices(follower.regroup(std::mem::take(&mut outdated), inbox.changed.take())).await;
+        source.set_current(is_current);
+        changed.notify_waiters();
+
+        time::sleep(REGROUP_EVERY).await;
+        news.await;
+    }
+}
+
+/// `None` stands for all namespaces.
+async fn namespace_of(config: &KubernetesConfig) -> Result<Option<String>, CredentialsError> {
+    match &config.namespace {
+        Namespace::All => Ok(None),
+        Namespace::Named(name) => Ok(Some(name.clone())),
+        Namespace::Own => {
+            let path = Path::new(SERVICE_ACCOUNT).join("namespace");
+            let name = m3_remotes::read_secret(&Secret::File(path.clone())).await?;
+            if name.is_empty() { Err(CredentialsError::NotALine(path)) } else { Ok(Some(name)) }
+        }
+    }
+}
+
+struct Follower<'a> {
+    source: &'a Source,
+    config: &'a KubernetesConfig,
+    /// One for each kind that the discovery needs.
+    watches: Vec<Subscription>,
+}
+
+impl Follower<'_> {
+    fn watch_of(&self, kind: Kind) -> &Subscription {
+        self.watches.iter().find(|watch| watch.kind() == kind).expect("the role needs this kind")
+    }
+
+    /// Makes the `outdated` groups again, and those that depend on the `changed` objects.
+    async fn regroup(&self, mut outdated: Vec<Name>, mut changed: BTreeSet<(Kind, Name)>) {
+        let own_kind = Kind::of_role(self.config.role);
+        let own = changed.extract_if(.., |(kind, _)| *kind == own_kind);
+        outdated.extend(own.map(|(_, name)| name));
+
+        if !changed.is_empty() {
+            let found = self.source.found();
+            let check = |(name, group): (&Name, &Group)| {
+                if matches!(group, Group::Kubernetes(group) if group.depends_on(&changed)) {
+                    outdated.push(Arc::clone(name));
+                }
+            };
+            slices::for_each(found.iter(), check).await;
+        }
+        outdated.sort_unstable();
+        outdated.dedup();
+
+        let find = |kind, name: &str| self.watch_of(kind).get(name);
+        let mut groups = Vec::new();
+        for name in outdated {
+            let object = find(own_kind, &name);
+            let group = object.map(|of| m3_kubernetes::Group::new(of, self.config.attached, &find));
+            groups.push((name, group.map(|group| Group::Kubernetes(Arc::new(group)))));
+            slices::pause().await;
+        }
+        self.source.update(groups);
+    }
+}

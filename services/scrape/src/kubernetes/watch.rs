@@ -1,0 +1,509 @@
+//! Keeps a copy of the objects of one kind: it lists them, and then watches for changes. All
+//! discoveries that need the same objects share one watch.
+//!
+//! Always holds: a failure keeps the objects, and a list replaces them only after its last page.
+
+use super::api::{Api, ApiError, Body, REQUEST_TIMEOUT};
+use crate::environment::Environment;
+use m3_config::scrape::kubernetes::{ApiServer, Selector};
+use m3_http::client::escape;
+use m3_io::budget::Share;
+use m3_io::time::{self, Monotonic};
+use m3_io::{Backoff, Either, Gate, Notify, in_slices, race, spawn};
+use m3_kubernetes::{Kind, Name, Object, Page, Reader};
+use m3_metric::slices;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PAGE_OBJECTS: usize = 500;
+/// The bytes of a list that are parsed at once.
+const PIECE_BYTES: usize = 256 << 10;
+/// The limits of a list with all its pages.
+const PAGES_MAX: (usize, &str) = (10_000, "10,000 pages");
+const LIST_BYTES_MAX: (usize, &str) = (4 << 30, "4 GiB");
+/// The server ends a watch after 40 to 50 seconds, so a longer silence is a lost connection.
+const WATCH_SECONDS: (u64, u64) = (40, 10);
+/// A watch that has lasted this long has worked.
+const WORKING_AFTER: Duration = Duration::from_secs(1);
+/// A server that is restored from a backup may not tell its watches. The time varies by a quarter.
+const RELIST_EVERY: Backoff = Backoff::new(Duration::from_secs(1800), Duration::from_secs(3600));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(500), RETRY_MAX);
+const RETRY_MAX: Duration = Duration::from_secs(15);
+/// A transient failure is a problem only after this time.
+const REPORTED_AFTER: Duration = Duration::from_secs(30);
+/// The failures that the problem names. A lost server fails hundreds of watches.
+const NAMED_FAILURES_MAX: usize = 5;
+
+/// Which objects a watch has.
+#[derive(PartialEq)]
+pub(super) struct Resource {
+    pub server: ApiServer,
+    pub kind: Kind,
+    /// `None` stands for all.
+    pub namespace: Option<String>,
+    pub selector: Selector,
+}
+
+/// What the watches of one discovery have to tell it.
+#[derive(Default)]
+pub(super) struct Inbox {
+    pub changed: RefCell<BTreeSet<(Kind, Name)>>,
+    /// Also notified when a watch begins or ceases to be current.
+    pub notify: Notify,
+}
+
+/// All watches of the node, on core 0.
+#[derive(Default)]
+pub(crate) struct Watches {
+    all: RefCell<Vec<Rc<Watch>>>,
+    /// The memory of their objects.
+    pub bytes: Cell<usize>,
+}
+
+struct Watch {
+    resource: Resource,
+    /// `None` until the first list is complete.
+    objects: RefCell<Option<Objects>>,
+    /// Since when its requests fail.
+    failing_since: Cell<Option<Monotonic>>,
+    /// Whether the reported failure is transient, and its text.
+    problem: RefCell<Option<(bool, String)>>,
+    inboxes: RefCell<Vec<Rc<Inbox>>>,
+    /// Closed with its last subscription.
+    stop: Gate,
+}
+
+type Objects = BTreeMap<Name, Arc<Object>>;
+
+/// A discovery's use of a watch.
+pub(super) struct Subscription {
+    watch: Rc<Watch>,
+    inbox: Rc<Inbox>,
+}
+
+impl Subscription {
+    pub(super) fn new(env: &Rc<Environment>, resource: Resource, inbox: &Rc<Inbox>) -> Self {
+        let mut all = env.watches.all.borrow_mut();
+        let known = all.iter().find(|watch| watch.resource == resource && !watch.stop.is_closed());
+        let watch = known.cloned().unwrap_or_else(|| {
+            let watch = Watch::start(env, resource);
+            all.push(Rc::clone(&watch));
+            watch
+        });
+
+        watch.inboxes.borrow_mut().push(Rc::clone(inbox));
+        Self { watch, inbox: Rc::clone(inbox) }
+    }
+
+    pub(super) fn kind(&self) -> Kind {
+        self.watch.resource.kind
+    }
+
+    pub(super) fn is_listed(&self) -> bool {
+        self.watch.objects.borrow().is_some()
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        self.is_listed() && self.watch.failing_since.get().is_none()
+    }
+
+    pub(super) fn names(&self) -> Vec<Name> {
+        self.watch.objects.borrow().iter().flat_map(Objects::keys).cloned().collect()
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<Arc<Object>> {
+        self.watch.get(name)
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut inboxes = self.watch.inboxes.borrow_mut();
+        inboxes.retain(|inbox| !Rc::ptr_eq(inbox, &self.inbox));
+        if inboxes.is_empty() {
+            self.watch.stop.close();
+        }
+    }
+}
+
+impl Resource {
+    /// The path of its list, with the selectors. More parameters can be appended.
+    fn path(&self) -> String {
+        let (group, resource) = self.kind.resource();
+        let mut path =
+            if group.is_empty() { "/api/v1".into() } else { format!("/apis/{group}/v1") };
+        if let Some(namespace) = &self.namespace {
+            path += &format!("/namespaces/{}", escape(namespace));
+        }
+
+        path += &format!("/{resource}?");
+        for (key, text) in [("label", &self.selector.label), ("field", &self.selector.field)] {
+            if !text.is_empty() {
+                path += &format!("{key}Selector={}&", escape(text));
+            }
+        }
+        path
+    }
+
+    fn describe_failure(&self, verb: &str, error: &ApiError) -> String {
+        let Self { server, kind, namespace, .. } = self;
+        let (group, resource) = kind.resource();
+        let place = match namespace {
+            Some(namespace) => format!("in the namespace {namespace:.100}"),
+            None => "in the whole cluster".to_owned(),
+        };
+
+        match error.status() {
+            Some(403) => format!(
+                "it lacks the permission to {verb} {resource} (API group {group:?}) {place}, on \
+                 {server}: {error}"
+            ),
+            _ => format!("it cannot {verb} {resource} {place}, on {server}: {error}"),
+        }
+    }
+}
+
+impl Watches {
+    fn report(&self, env: &Environment) {
+        let all = self.all.borrow();
+        let mut failures = Vec::from_iter(all.iter().filter_map(|of| of.problem.borrow().clone()));
+        failures.sort_unstable();
+
+        let named = failures.iter().take(NAMED_FAILURES_MAX).map(|(_, text)| text.as_str());
+        let mut text = Vec::from_iter(named).join("; ");
+        if failures.len() > NAMED_FAILURES_MAX {
+            text += &format!("; and {} more watches fail", failures.len() - NAMED_FAILURES_MAX);
+        }
+
+        let node = &env.config().host.id;
+        let problem = || format!("node {node} keeps its last Kubernetes targets, since {text}");
+        env.set_problem(&format!("Kubernetes on {node}"), (!failures.is_empty()).then(problem));
+    }
+}
+
+impl Watch {
+    fn start(env: &Rc<Environment>, resource: Resource) -> Rc<Self> {
+        let watch = Rc::new(Self {
+            resource,
+            objects: RefCell::default(),
+            failing_since: Cell::new(None),
+            problem: RefCell::default(),
+            inboxes: RefCell::default(),
+            stop: Gate::new(),
+        });
+
+        let this = Rc::clone(&watch);
+        let env = Rc::clone(env);
+        spawn(async move {
+            let stopped = race(this.stop.closed(), env.core.stop.closed());
+            race(stopped, Box::pin(Session::new(&this, &env).run())).await;
+            env.watches.all.borrow_mut().retain(|other| !Rc::ptr_eq(other, &this));
+            this.set_problem(&env, None);
+        });
+        watch
+    }
+
+    fn get(&self, name: &str) -> Option<Arc<Object>> {
+        self.objects.borrow().as_ref()?.get(name).cloned()
+    }
+
+    fn announce(&self, name: Option<&Name>) {
+        for inbox in self.inboxes.borrow().iter() {
+            inbox.changed.borrow_mut().extend(name.map(|name| (self.resource.kind, name.clone())));
+            inbox.notify.notify_waiters();
+        }
+    }
+
+    fn set_problem(&self, env: &Environment, problem: Option<(bool, String)>) {
+        if self.problem.replace(problem.clone()) != problem {
+            env.watches.report(env);
+        }
+    }
+
+    fn set_failing_since(&self, since: Option<Monotonic>) {
+        if self.failing_since.replace(since) != since {
+            self.announce(None);
+        }
+    }
+}
+
+/// A part of the memory for all objects.
+struct Charge<'a> {
+    env: &'a Environment,
+    bytes: usize,
+}
+
+impl Charge<'_> {
+    fn resize(&mut self, bytes: usize) -> Result<(), ApiError> {
+        let total = self.env.watches.bytes.get() - self.bytes + bytes;
+        let limit = Share::KubernetesObjects.of_or_unlimited(self.env.budget().limit()) as usize;
+        if bytes > self.bytes && total > limit {
+            return Err(ApiError::NoMemory(limit));
+        }
+
+        self.env.watches.bytes.set(total);
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+impl Drop for Charge<'_> {
+    fn drop(&mut self) {
+        self.env.watches.bytes.update(|total| total - self.bytes);
+    }
+}
+
+/// The task of a watch.
+struct Session<'a> {
+    watch: &'a Watch,
+    env: &'a Environment,
+    /// For the watch's objects.
+    charge: Charge<'a>,
+    /// The resource version that the objects have; `None` if they must be listed.
+    version: Option<String>,
+    relist_at: Monotonic,
+    /// Whether the last watch has ended before its time, as when the server stops.
+    was_interrupted: bool,
+    /// The watches in a row that have ended in silence.
+    silent_count: u32,
+    /// Of the current request, for errors.
+    verb: &'static str,
+    backoff: Backoff,
+}
+
+impl<'a> Session<'a> {
+    fn new(watch: &'a Watch, env: &'a Environment) -> Self {
+        Self {
+            watch,
+            env,
+            charge: Charge { env, bytes: 0 },
+            version: None,
+            relist_at: time::now(),
+            was_interrupted: false,
+            silent_count: 0,
+            verb: "list",
+            backoff: RETRY,
+        }
+    }
+
+    async fn run(mut self) {
+        loop {
+            let mut begun = time::now();
+            let Err(error) = self.connect_and_follow(&mut begun).await;
+            if self.watch.failing_since.get().is_none() {
+                self.backoff.reset();
+            }
+
+            let is_transient = error.is_transient();
+            if !is_transient || error.status() == Some(410) || self.silent_count > 1 {
+                self.version = None;
+            }
+
+            // One silent watch may have worked until a moment ago.
+            let is_first_silence = self.verb == "watch" && self.silent_count <= 1;
+            let since = if is_first_silence { time::now() } else { begun };
+            let since = self.watch.failing_since.get().unwrap_or(since);
+            self.watch.set_failing_since(Some(since));
+            if !is_transient || time::now().since(since) >= REPORTED_AFTER {
+                let text = self.watch.resource.describe_failure(self.verb, &error);
+                self.watch.set_problem(self.env, Some((is_transient, text)));
+            }
+
+            let pause = match error {
+                ApiError::Rejected { retry_after, .. } if is_transient => {
+                    retry_after.max(self.backoff.next_pause())
+                }
+                _ if is_transient => self.backoff.next_pause(),
+                _ => RETRY_MAX,
+            };
+            time::sleep(pause).await;
+        }
+    }
+
+    /// Uses one connection until a request fails. `begun` gets the time of that request.
+    async fn connect_and_follow(&mut self, begun: &mut Monotonic) -> Result<Infallible, ApiError> {
+        self.verb = "list";
+        let api = Api::new(&self.watch.resource.server).await?;
+
+        loop {
+            *begun = time::now();
+            self.verb = "list";
+            let is_listed = self.version.is_some() && *begun < self.relist_at;
+            if !is_listed || self.was_interrupted && self.is_server_behind(&api).await? {
+                self.version = None;
+                self.list(&api).await?;
+            }
+
+            *begun = time::now();
+            self.verb = "watch";
+            self.was_interrupted = true;
+            let Ok(watched) = time::timeout(REQUEST_TIMEOUT, self.follow(&api)).await else {
+                self.silent_count += 1;
+                return Err(ApiError::Timeout);
+            };
+
+            self.silent_count = 0;
+            let lasted = time::now().since(*begun);
+            if !watched? && lasted < WORKING_AFTER {
+                return Err(ApiError::Ended);
+            }
+            self.was_interrupted = lasted.as_secs() + 1 < WATCH_SECONDS.0;
+            note_success(self.watch, self.env);
+            time::sleep(WORKING_AFTER.saturating_sub(lasted)).await;
+        }
+    }
+
+    /// Whether the server has lost changes that the objects have, as after a restore of its etcd.
+    /// A watch from a version that the server has not reached yet would be silent.
+    async fn is_server_behind(&self, api: &Api) -> Result<bool, ApiError> {
+        let (page, _) = self.read_page(api, "limit=1", |_, _| Ok(())).await?;
+        let number = |version: &str| version.parse::<u64>().ok();
+        let own = self.version.as_deref().and_then(number);
+        Ok(number(&page.resource_version).zip(own).is_none_or(|(theirs, own)| theirs < own))
+    }
+
+    /// Passes the objects of one page to `add`. Returns its metadata and its bytes.
+    async fn read_page(
+        &self,
+        api: &Api,
+        parameters: &str,
+        mut add: impl FnMut(Name, Arc<Object>) -> Result<(), ApiError>,
+    ) -> Result<(Page, usize), ApiError> {
+        let read = async {
+            let response = api.get(&(self.watch.resource.path() + parameters)).await?;
+            let mut body = Body::new(response, Reader::new(self.watch.resource.kind, false));
+            while let Some(batch) = body.next(self.env, PIECE_BYTES).await? {
+                for (name, object) in batch.objects {
+                    add(name, object.expect("a list has no deleted objects"))?;
+                }
+            }
+
+            let bytes = body.bytes_read;
+            Ok((body.into_reader().finish()?, bytes))
+        };
+        time::timeout(REQUEST_TIMEOUT, Box::pin(read)).await.unwrap_or(Err(ApiError::Timeout))
+    }
+
+    async fn list(&mut self, api: &Api) -> Result<(), ApiError> {
+        let mut objects = Objects::new();
+        let mut bytes = 0;
+        // Unchanged objects are shared with the old list, so only the growth needs more memory.
+        let mut growth = Charge { env: self.env, bytes: 0 };
+        let mut add = |name: Name, object: Arc<Object>| {
+            bytes += object.bytes();
+            let same = self.watch.get(&name).filter(|old| *old == object);
+            let repeated = objects.insert(name, same.unwrap_or(object));
+            bytes -= repeated.map_or(0, |object| object.bytes());
+            growth.resize(bytes.saturating_sub(self.charge.bytes))
+        };
+
+        let mut page = Page::default();
+        let mut bytes_read = 0;
+        for number in 1.. {
+            let token = if number == 1 { "" } else { "&continue=" };
+            let parameters = format!("limit={PAGE_OBJECTS}{token}{}", escape(&page.next));
+            let (next, page_bytes) = self.read_page(api, &parameters, &mut add).await?;
+            page = next;
+            bytes_read += page_bytes;
+            if page.next.is_empty() {
+                break;
+            }
+
+            for (count, (limit, words)) in [(number, PAGES_MAX), (bytes_read, LIST_BYTES_MAX)] {
+                if count >= limit {
+                    return Err(ApiError::Endless(words));
+                }
+            }
+        }
+
+        drop(growth);
+        self.charge.resize(bytes)?;
+        in_slices(self.replace_objects(objects)).await;
+        self.version = Some(page.resource_version);
+        self.relist_at = time::now().plus(RELIST_EVERY.pause_after(0));
+        Ok(())
+    }
+
+    async fn replace_objects(&self, objects: Objects) {
+        let added = Vec::from_iter(objects.keys().cloned());
+        let before = self.watch.objects.replace(Some(objects));
+        self.watch.announce(None);
+        let Some(mut before) = before else { return };
+
+        let compare = |name: Name| {
+            let old = before.remove(&name).as_ref().map(Arc::as_ptr);
+            if old != self.watch.get(&name).as_ref().map(Arc::as_ptr) {
+                self.watch.announce(Some(&name));
+            }
+        };
+        slices::for_each(added, compare).await;
+        slices::for_each(before, |(name, _)| self.watch.announce(Some(&name))).await;
+    }
+
+    /// Applies events until the server ends the watch. Returns whether there were any.
+    async fn follow(&mut self, api: &Api) -> Result<bool, ApiError> {
+        let Self { watch, env, .. } = *self;
+        let (shortest, spread) = WATCH_SECONDS;
+        let seconds = shortest + (time::wall_ns().unsigned_abs() >> 10) % spread;
+        let path = format!(
+            "{}watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&resourceVersion={}",
+            watch.resource.path(),
+            escape(self.version.as_deref().expect("a list comes first")),
+        );
+        let mut body = Body::new(api.get(&path).await?, Reader::new(watch.resource.kind, true));
+
+        // Something on the way may accept every watch, and pass on nothing.
+        let is_trusted = self.silent_count <= 1;
+        let confirm = async {
+            time::sleep(WORKING_AFTER).await;
+            if is_trusted {
+                note_success(watch, env);
+            }
+            pending().await
+        };
+
+        let apply = async {
+            let mut has_events = false;
+            while let Some(batch) = body.next(env, 1).await? {
+                for (name, object) in batch.objects {
+                    self.apply(name, object)?;
+                }
+                has_events |= batch.version.is_some();
+                self.version = batch.version.or(self.version.take());
+            }
+            Ok(has_events)
+        };
+        match race(Box::pin(apply), confirm).await {
+            Either::Left(result) | Either::Right(result) => result,
+        }
+    }
+
+    fn apply(&mut self, name: Name, object: Option<Arc<Object>>) -> Result<(), ApiError> {
+        let old = self.watch.get(&name);
+        if old == object {
+            return Ok(());
+        }
+
+        let bytes_of = |object: &Option<Arc<Object>>| object.as_deref().map_or(0, Object::bytes);
+        self.charge.resize(self.charge.bytes + bytes_of(&object) - bytes_of(&old))?;
+        self.watch.announce(Some(&name));
+
+        let mut objects = self.watch.objects.borrow_mut();
+        let objects = objects.as_mut().expect("a list comes first");
+        match object {
+            Some(object) => objects.insert(name, object),
+            None => objects.remove(&name),
+        };
+        Ok(())
+    }
+}
+
+fn note_success(watch: &Watch, env: &Environment) {
+    watch.set_failing_since(None);
+    watch.set_problem(env, None);
+}

@@ -1,0 +1,214 @@
+//! The files that the Prometheus operator writes, with objects of our own.
+
+use super::{Exporter, data, problems, targets, wait_for, wait_for_problem, write};
+use crate::harness::{Client, Node, TempDir, assert_contains, gzip, wait_until};
+use serde_json::{Value as Json, json};
+use std::fs;
+use std::sync::Arc;
+
+const FILE: &str = "config/prometheus.yaml.gz";
+const UID: &str = "0a1b2c3d-0a1b-0a1b-0a1b-0a1b2c3d4e5f";
+
+fn directories() -> Arc<TempDir> {
+    let dir = Arc::new(TempDir::new("operator"));
+    for name in ["config", "certs", "rules/k8s-rulefiles-0", "rules/k8s-rulefiles-1"] {
+        fs::create_dir_all(dir.path().join(name)).unwrap();
+    }
+    dir
+}
+
+/// Writes the file in the operator's layout. `jobs` are YAML, and `more` has other sections.
+fn configure(dir: &TempDir, jobs: &[String], more: &str) {
+    let global = "global:\n  scrape_interval: 1s\n  evaluation_interval: 1s\n  external_labels:\n    \
+                  prometheus: monitoring/k8s\n    prometheus_replica: $(POD_NAME)\n";
+    let jobs = String::from_iter(jobs.iter().map(|job| format!("- {job}\n")));
+    let text = format!("{global}scrape_configs:\n{jobs}{more}");
+
+    let unfinished = dir.path().join("unfinished.gz");
+    fs::write(&unfinished, gzip(text.as_bytes())).unwrap();
+    fs::rename(unfinished, dir.path().join(FILE)).unwrap();
+}
+
+fn start(dir: &Arc<TempDir>) -> Node {
+    let operator = json!({
+        "configFile": dir.path().join(FILE),
+        "trustedNamespaces": ["monitoring"],
+    });
+    let config = json!({ "operator": operator, "ruler": { "resendDelay": "1s" } });
+    write(dir, "m3ring.yml", &config.to_string());
+    Node::start_in(dir, &["--io.workers", "2", "-f", "m3ring.yml"])
+}
+
+fn sharding(shards: u32) -> Json {
+    json!({ "relabel_configs": [
+        { "source_labels": ["__address__"], "target_label": "__tmp_hash", "modulus": shards, "action": "hashmod" },
+        { "source_labels": ["__tmp_hash", "__tmp_disable_sharding"], "regex": "$(SHARD);|.+;.+", "action": "keep" },
+    ] })
+}
+
+fn scraped_jobs(client: &mut Client) -> Vec<Json> {
+    targets(client, "").iter().map(|target| target["scrapePool"].clone()).collect()
+}
+
+#[test]
+fn one_bad_object_stops_no_other_and_keeps_its_last_version() {
+    let exporter = Exporter::start(|request| request.send_text("a 1\n"));
+    let job =
+        |name: &str, more| exporter.job(&format!("podMonitor/shop/{name}/0"), more).to_string();
+    let not_utf8 = "job_name: probe/shop/binary\n  basic_auth:\n    password: !!binary /w==";
+    let storage =
+        "storage:\n  tsdb:\n    retention:\n      time: 24h\nremote_write:\n- url: http://a\n";
+
+    let dir = directories();
+    let jobs = [
+        job("good", sharding(1)),
+        job("cloud", json!({ "ec2_sd_configs": [{ "region": "a" }] })),
+        not_utf8.to_owned(),
+        job("sharded", sharding(2)),
+    ];
+    configure(&dir, &jobs, storage);
+    let node = start(&dir);
+    let client = &mut node.client();
+
+    wait_for(client, "a{job='podMonitor/shop/good/0'}");
+    wait_for_problem(client, "shop/cloud");
+    let expected = ["probe/shop/binary", "shards: 1", "remote_write is ignored"];
+    assert_contains(&problems(client).concat(), &expected);
+    let ignored = data(client, "/api/v1/status/node")["operator"]["ignoredKeys"].take();
+    assert_eq!(ignored, json!(["storage", "remote_write"]));
+    assert_eq!(data(client, "/api/v1/status/runtimeinfo")["storageRetention"], "100y");
+
+    configure(&dir, &[job("good", json!({ "scheme": "ftp" })), job("cloud", json!({}))], "");
+    wait_for(client, "a{job='podMonitor/shop/cloud/0'}");
+    wait_for_problem(client, "keeps its last version");
+    assert_eq!(scraped_jobs(client), ["podMonitor/shop/good/0", "podMonitor/shop/cloud/0"]);
+
+    fs::remove_file(dir.path().join(FILE)).unwrap();
+    wait_for_problem(client, "keeps what the operator had configured");
+    assert_eq!(scraped_jobs(client).len(), 2);
+}
+
+/// Starts a node with the jobs of an object in each namespace, and returns the names of those that
+/// it scrapes. It expects a problem about each of the others.
+fn accepted(dir: &Arc<TempDir>, exporter: &Exporter, jobs: &[(&str, Json)]) -> Vec<String> {
+    let name =
+        |(at, (namespace, _)): (usize, &(&str, Json))| format!("scrapeConfig/{namespace}/j{at}.");
+    let names = Vec::from_iter(jobs.iter().enumerate().map(name));
+    let text =
+        |(name, (_, more)): (&String, &(&str, Json))| exporter.job(name, more.clone()).to_string();
+    configure(dir, &Vec::from_iter(names.iter().zip(jobs).map(text)), "");
+
+    let node = start(dir);
+    let client = &mut node.client();
+    wait_until("each job is scraped or reported", || {
+        let reported = problems(client).concat();
+        names.iter().all(|name| exporter.has_seen(name) || reported.contains(name))
+    });
+    names.into_iter().filter(|name| exporter.has_seen(name)).collect()
+}
+
+#[test]
+fn an_object_cannot_read_the_files_of_the_node() {
+    let exporter = Exporter::start(|request| request.send_text("a 1\n"));
+    let dir = directories();
+    write(&dir, "token", "of-the-node");
+    let token = dir.path().join("token");
+    let url = format!("http://{}/stolen", exporter.addr);
+
+    let socket = json!([{ "target_label": "__unix_socket__", "replacement": token }]);
+    let oauth2 = json!({ "client_id": "i", "token_url": url, "client_secret_file": token });
+    let by_kubernetes = json!({ "role": "pod", "api_server": url, "bearer_token_file": token });
+    let attempts = [
+        json!({ "bearer_token_file": token }),
+        json!({ "authorization": { "credentials_file": "../token" } }),
+        json!({ "basic_auth": { "username_file": token } }),
+        json!({ "tls_config": { "cert_file": token, "key_file": token } }),
+        json!({ "http_headers": { "labels": { "files": [token] } } }),
+        json!({ "oauth2": oauth2 }),
+        json!({ "file_sd_configs": [{ "files": ["/etc/*.json"] }] }),
+        json!({ "http_sd_configs": [{ "url": url, "bearer_token_file": token }] }),
+        json!({ "kubernetes_sd_configs": [by_kubernetes] }),
+        json!({ "kubernetes_sd_configs": [{ "role": "pod", "kubeconfig_file": token }] }),
+        json!({ "relabel_configs": socket }),
+    ];
+    let trusted = ("monitoring", attempts[0].clone());
+    let jobs = Vec::from_iter([trusted].into_iter().chain(attempts.map(|job| ("shop", job))));
+
+    assert_eq!(accepted(&dir, &exporter, &jobs), ["scrapeConfig/monitoring/j0."]);
+    assert!(exporter.has_seen("Bearer of-the-node") && !exporter.has_seen("stolen"));
+}
+
+#[test]
+fn an_object_cannot_read_the_environment_of_the_node() {
+    let exporter = Exporter::start(|request| request.send_text("a 1\n"));
+    let rules = json!([{ "target_label": "__param_copy", "replacement": "<${PATH}>" }]);
+    let copying = json!({ "relabel_configs": rules, "bearer_token": "${PATH}$(PATH)${" });
+    let jobs = [("shop", copying), ("shop", json!({ "proxy_from_environment": true }))];
+
+    assert_eq!(accepted(&directories(), &exporter, &jobs), ["scrapeConfig/shop/j0."]);
+    assert!(exporter.has_seen("?copy=%3C%3E ") && exporter.has_seen("Bearer ${PATH}$(PATH)${"));
+}
+
+#[test]
+fn an_object_cannot_read_the_secrets_of_another_namespace() {
+    let exporter = Exporter::start(|request| request.send_text("a 1\n"));
+    let dir = directories();
+    write(&dir, "certs/0_shop_tls_key", "of-the-shop");
+    write(&dir, "certs/0_bank_shop_key", "of-the-bank");
+
+    let reading = |name: &str| json!({ "bearer_token_file": dir.path().join("certs").join(name) });
+    let jobs = [
+        ("shop", reading("0_shop_tls_key")),
+        ("shop", reading("0_bank_shop_key")),
+        ("shop", reading("0_shop_tls_key/../0_bank_shop_key")),
+        ("shop", reading("../rules/0_shop_tls_key")),
+        ("sho", reading("0_shop_tls_key")),
+    ];
+    assert_eq!(accepted(&dir, &exporter, &jobs), ["scrapeConfig/shop/j0."]);
+    assert!(exporter.has_seen("of-the-shop") && !exporter.has_seen("of-the-bank"));
+}
+
+#[test]
+fn rules_and_alertmanagers_follow_the_operator_and_an_object_made_again_keeps_its_alerts() {
+    let bodies = Arc::new(std::sync::Mutex::new(String::new()));
+    let received = Arc::clone(&bodies);
+    let pager = Exporter::start(move |request| {
+        received.lock().unwrap().push_str(&request.body);
+        request.send("200 OK", "");
+    });
+
+    let dir = directories();
+    let rules = "groups: [{name: g, rules: [{alert: Always, expr: vector(1)}]}]";
+    let first = format!("rules/k8s-rulefiles-0/shop-good-{UID}.yaml");
+    write(&dir, &first, rules);
+    write(&dir, &format!("rules/k8s-rulefiles-0/shop-bad-{UID}.yaml"), "groups: [{rules: 1}]");
+    let patterns = (0..3).map(|n| dir.path().join(format!("rules/k8s-rulefiles-{n}/*.yaml")));
+    let files = format!("rule_files: {}\n", json!(Vec::from_iter(patterns)));
+    configure(&dir, &[], &files);
+    let node = start(&dir);
+    let client = &mut node.client();
+
+    wait_for_problem(client, "shop-bad.yaml is left out");
+    let group = |client: &mut Client| data(client, "/api/v1/rules")["groups"][0].take();
+    wait_until("the alert fires", || group(client)["rules"][0]["state"] == "firing");
+    let before = group(client);
+    assert_eq!(before["interval"], 1);
+
+    let alerting = json!({
+        "alert_relabel_configs": [{ "target_label": "added", "replacement": "yes" }],
+        "alertmanagers": [{ "static_configs": [{ "targets": [pager.addr] }] }],
+    });
+    configure(&dir, &[], &format!("{files}alerting: {alerting}\n"));
+    wait_until("the alert arrives", || bodies.lock().unwrap().contains("Always"));
+    let body = bodies.lock().unwrap().clone();
+    assert_contains(&body, &["\"prometheus\":\"monitoring/k8s\"", "\"added\":\"yes\""]);
+    assert!(!body.contains("prometheus_replica"), "{body}");
+
+    let second = first.replace("files-0", "files-1").replace("0a1b", "ffff");
+    fs::rename(dir.path().join(&first), dir.path().join(&second)).unwrap();
+    write(&dir, &second, "groups: [");
+    wait_for_problem(client, "shop-good.yaml keeps its last version");
+    let after = group(client);
+    let active_at = |group: &Json| group["rules"][0]["alerts"][0]["activeAt"].clone();
+    assert_eq!((&after["file"], active_at(&after)), (&before["file"], active_at(&before)));
+}
