@@ -43,12 +43,16 @@ chart_renders() {
   ok "the chart renders earlier values as before, and applies those for pods, roles and access"
   chart_mounts_rules
   ok "the chart gives rule files to the storage nodes, and an edit restarts no pod"
+  chart_discovers
+  chart_follows_the_operator
+  ok "the chart gives a token and permissions only to storage nodes that discover, and mounts the operator's files"
   chart_mounts_limits
   ok "the chart gives tenants and retention rules to every role, and an edit of limits restarts no pod"
   chart_names_a_bucket
   ok "the chart gives the bucket and its credentials to the storage nodes only"
   chart_configures_pods
   chart_takes_usual_values
+  chart_exposes_and_labels
   chart_takes_no_class
   chart_has_complete_claims
   chart_quotes_values
@@ -112,6 +116,10 @@ chart_rejects_values() {
   done <<'END'
 cluster.etcd.endpoints=[],etcd.image.repository="" a cluster needs an etcd
 cluster.etcd.endpoints=[],cluster.etcd.caSecret="s" are for an external etcd
+scrapeConfigs=[{"job_name":"j","kubernetes_sd_configs":[{"role":"pod"}]}] set kubernetes.discovery.enabled
+operator.prometheus="k8s",serviceAccount.name="default" other pods would get the permissions
+service.nodePort=30001 service.nodePort needs service.type NodePort or LoadBalancer
+service.type="NodePort",service.loadBalancerSourceRanges=["192.0.2.0/24"] needs service.type LoadBalancer
 cluster.etcd.clientSecret="s" needs cluster.etcd.caSecret
 cluster.etcd.username="u" set both cluster.etcd.username and cluster.etcd.passwordSecret
 cluster.replicas=2 replicationFactor 3 needs at least as many pods (cluster.replicas), not 2
@@ -277,6 +285,58 @@ END
   objects "${release[@]}" --set-json 'ruler.files.rules\.yml.groups=[]' --set-file 'ruler.files.added\.yml=deploy/alerts/m3ring.yml' >"$work/edited.json"
   jq -j '.[].data["added.yml"] | values' "$work/edited.json" | cmp - deploy/alerts/m3ring.yml || fail "the chart alters a rule file"
   diff <(jq "$others" "$work/rules.json") <(jq "$others" "$work/edited.json") || fail "an edit of rules changes more than their ConfigMap"
+}
+
+chart_discovers() {
+  local roles=cluster.enabled=true,coordinator.replicas=1
+  objects deploy/helm/m3ring --set $roles >"$work/without-discovery.json"
+  all_true "$work/without-discovery.json" <<'END'
+all(.kind | test("Role|Account") | not) and ([.[].spec.template.spec | values | .automountServiceAccountToken] | unique == [false])
+END
+
+  objects deploy/helm/m3ring -n shop --set $roles,kubernetes.discovery.enabled=true >"$work/discovery.json"
+  jq -r '.[].data["kubernetes.yml"] | values' "$work/discovery.json" | tee "$work/jobs.yml" |
+    yq 'del(.scrape_configs[] | .authorization, .tls_config.ca_file)' >"$work/plain-jobs.yml"
+  "$program" --check -f "$work/plain-jobs.yml" >/dev/null || fail "the chart's default jobs"
+  [ "$(yq -c '[.scrape_configs[] | has("authorization")]' "$work/jobs.yml")" = '[true,true,true,false,false]' ] ||
+    fail "other default jobs than those of the control plane send the token"
+  all_true "$work/discovery.json" <<'END'
+[.[] | select(.spec.template.spec.automountServiceAccountToken) | [.metadata.name, .spec.template.spec.serviceAccountName]] == [["one-m3ring", "one-m3ring"]]
+kind("ClusterRoleBinding")[0].subjects == [{kind: "ServiceAccount", name: kind("ServiceAccount")[0].metadata.name, namespace: "shop"}]
+kind("ClusterRole")[0].rules | all(.verbs == ["list", "watch"] or .verbs == ["get"] and (.nonResourceURLs or .resources == ["nodes/metrics"]))
+[kind("ClusterRole")[0].rules[].resources[]?] | sort == ["endpoints", "endpointslices", "ingresses", "namespaces", "nodes", "nodes/metrics", "pods", "services"]
+END
+
+  objects deploy/helm/m3ring --set 'kubernetes.discovery.enabled=true,kubernetes.discovery.namespaces={a,b}' >"$work/namespaces.json"
+  all_true "$work/namespaces.json" <<'END'
+kind("ClusterRole") == [] and [(kind("Role"), kind("RoleBinding"))[].metadata.namespace] == ["a", "b", "a", "b"]
+kind("ConfigMap")[0].data["kubernetes.yml"] | contains("names: [\"a\",\"b\"]") and (contains("token") | not)
+END
+}
+
+chart_follows_the_operator() {
+  objects deploy/helm/m3ring -n monitoring --set cluster.enabled=true,coordinator.replicas=1,operator.prometheus=k8s >"$work/operator.json"
+  all_true "$work/operator.json" <<'END'
+[kind("ConfigMap")[].data["m3dbnode.yml"] | values | select(contains("operator:")) | contains("- monitoring") and (contains("scrape_config_files") | not)] == [true]
+[pod("one-m3ring").spec.containers[0].volumeMounts[].mountPath | ltrimstr("/etc/prometheus/")][2:] == ["config", "certs", "rules/prometheus-k8s-rulefiles-" + ("0", "1", "2")]
+[pod("one-m3ring").spec.volumes[].secret.secretName | values] == ["prometheus-k8s", "prometheus-k8s-tls-assets-0"]
+pod("one-m3ring").spec.automountServiceAccountToken and (pod("one-m3ring-coordinator") | tojson | contains("prometheus-k8s") | not)
+[kind("ClusterRole")[0].rules[].resources[]?] | index("nodes/metrics") and (index("secrets") | not)
+END
+}
+
+chart_exposes_and_labels() {
+  local service='service.type=LoadBalancer,service.port=80,service.nodePort=30001,service.externalTrafficPolicy=Local'
+  objects deploy/helm/m3ring --set "$service,service.loadBalancerSourceRanges={192.0.2.0/24},persistence.enabled=false" \
+    --set cluster.enabled=true,cluster.rollout.enabled=true,commonLabels.team=7,dashboards.enabled=true,dashboards.annotations.folder=a >"$work/exposed.json"
+  all_true "$work/exposed.json" <<'END'
+kind("Service") | any(.spec | .externalTrafficPolicy == "Local" and .loadBalancerSourceRanges == ["192.0.2.0/24"] and (.ports[0] | .port == 80 and .nodePort == 30001))
+all(.metadata.labels.team == "7") and all(.[].spec.template | values; .metadata.labels.team == "7")
+kind("ConfigMap") | any(.metadata.annotations.folder == "a")
+kind("StatefulSet") | map(select(.spec.volumeClaimTemplates).metadata.name) == ["one-m3ring-etcd"]
+any(pod("one-m3ring").spec.volumes[]; . == {name: "data", emptyDir: {}})
+kind("Job") | any(.metadata.annotations["argocd.argoproj.io/sync-options"] == "Force=true,Replace=true")
+END
 }
 
 chart_mounts_limits() {

@@ -14,6 +14,8 @@ imagePullSecrets: []
 # Objects are named RELEASE-m3ring. These replace "m3ring", or the whole name. With another name, pods get new, empty volumes.
 nameOverride: ""
 fullnameOverride: ""
+# Labels of all objects and pods. A change restarts the pods.
+commonLabels: {}
 
 # How long samples are kept, as in 90d or 1y. If it is empty, one node keeps them forever, and a cluster for
 # `cluster.init.retention`. A cluster takes it only at installation: docs/retention.md says how to change it later.
@@ -95,11 +97,38 @@ ha:
 # Rules for all writes, as in Prometheus' metric_relabel_configs. Only adding the first or removing the last restarts the pods.
 relabeling: []
 
-# Prometheus' scrape_configs, with static, DNS or HTTP discovery; `config.global` has their defaults. A cluster divides the
-# targets. Editing them restarts no pod; adding the first or removing the last does.
+# Prometheus' scrape_configs, with static, DNS, HTTP or Kubernetes discovery; `config.global` has their defaults. A cluster
+# divides the targets. Editing them restarts no pod; adding the first or removing the last does.
 # They are in a ConfigMap, so mount secrets as files, with `extraVolumes`.
 #   - {job_name: node, dns_sd_configs: [{names: [_metrics._tcp.node-exporter.monitoring.svc]}]}
 scrapeConfigs: []
+
+kubernetes:
+  discovery:
+    # Gives the storage nodes a token, the permission to list and watch, and the default jobs.
+    enabled: false
+    # With names, the permissions and the default jobs are only for these namespaces. This also applies to `operator`.
+    namespaces: []
+    # The default jobs. The first three get the token, and are off with `namespaces`. The others scrape the pods, and the
+    # endpoints of the services, that have the annotation prometheus.io/scrape: "true".
+    jobs: {apiServer: true, kubelet: true, cadvisor: true, pods: true, services: true}
+    # Kubelets usually sign their own certificates. With true, those must be signed by the cluster.
+    verifyKubelets: false
+    # With false, the chart grants no permissions, and you bind roles of your own to the service account.
+    createRoles: true
+    # More rules for the whole cluster, as for attach_metadata's deployment:
+    #   - {apiGroups: [apps], resources: [replicasets], verbs: [list, watch]}
+    extraRules: []
+
+# Takes the place of a Prometheus of the Prometheus operator: see docs/kubernetes.md.
+operator:
+  # The name of a Prometheus object in the release's namespace. The nodes get its monitors, rules and Alertmanagers, and the
+  # token and permissions of `kubernetes.discovery`, without the default jobs.
+  prometheus: ""
+  # Namespaces besides the release's whose monitors may name the node's files, such as its token.
+  trustedNamespaces: []
+  # The operator puts 512 KiB of rules into each ConfigMap. The nodes report a problem if it has more than these.
+  ruleConfigMaps: 3
 
 # Recording and alerting rules. Editing them restarts no pod; adding the first of `files` or removing the last does.
 ruler:
@@ -223,6 +252,8 @@ extraVolumeMounts: []
 
 # Kubernetes rejects an upgrade that changes the claims of a StatefulSet. README.md says how to enlarge a volume.
 persistence:
+  # With false, the storage nodes have an emptyDir, and lose their samples with their pod. That is only for a trial.
+  enabled: true
   # 100,000 series at 15 seconds take some 10 GB in 30 days.
   size: 50Gi
   # Empty is the cluster's default, and "-" is no class. It should be a local or a block disk, not a network file system.
@@ -262,11 +293,20 @@ serviceAccount:
   name: ""
   # As in {eks.amazonaws.com/role-arn: ROLE}, for `bucket` and for backups to S3.
   annotations: {}
-  # The node does not use the Kubernetes API.
+  # With `kubernetes.discovery` or `operator`, the storage nodes get an account and its token in any case.
   automountServiceAccountToken: false
 
 service:
+  # Set `auth.users` before you choose NodePort or LoadBalancer.
   type: ClusterIP
+  # The port of the API, and for those two types its port on each machine; 0 lets Kubernetes choose that.
+  port: 7201
+  nodePort: 0
+  # As in a Service.
+  externalTrafficPolicy: ""
+  loadBalancerSourceRanges: []
+  loadBalancerIP: ""
+  loadBalancerClass: ""
   # Another port for OTLP over gRPC, usually 4317; 0 for none. It leads to the whole API, like 7201.
   otlpPort: 0
   # For listeners that `config` opens, as in [{name: statsd, port: 8125, protocol: UDP}]. `networkPolicy.apiFrom` applies to them.
@@ -309,6 +349,8 @@ alerts:
 dashboards:
   enabled: false
   labels: {grafana_dashboard: "1"}
+  # As in {grafana_folder: m3ring}.
+  annotations: {}
 
 # The time that a start may take to replay the commit log before Kubernetes restarts the node.
 startSeconds: 1800

@@ -15,6 +15,10 @@
   {{- end }}
 {{- end }}
 {{- include "m3ring.checkService" . }}
+{{- include "m3ring.checkDiscovery" . }}
+{{- if and .Values.persistence.existingClaim (not (dig "enabled" true .Values.persistence)) }}
+  {{- fail "persistence.existingClaim needs persistence.enabled" }}
+{{- end }}
 {{- include "m3ring.checkCpus" . }}
 {{- include "m3ring.checkOverrides" . }}
 {{- include "m3ring.checkBucket" . }}
@@ -49,13 +53,19 @@
 {{- if contains "." $name }}
   {{- fail (printf "the name %s has a dot, which a Service's name cannot have: choose another name for the release, or set fullnameOverride" $name) }}
 {{- end }}
-{{- $ports := dict "api" 7201 "metrics" 7203 }}
+{{- range $key, $types := dict "nodePort" "NodePort or LoadBalancer" "externalTrafficPolicy" "NodePort or LoadBalancer" "loadBalancerSourceRanges" "LoadBalancer" "loadBalancerIP" "LoadBalancer" "loadBalancerClass" "LoadBalancer" }}
+  {{- if and (get $.Values.service $key) (not (has $.Values.service.type (splitList " or " $types))) }}
+    {{- fail (printf "service.%s needs service.type %s" $key $types) }}
+  {{- end }}
+{{- end }}
+{{- $ports := dict "api" (int (.Values.service.port | default 7201)) "metrics" 7203 }}
+{{- if eq $ports.api $ports.metrics }}{{ fail "service.port is 7203, which the port metrics already uses: choose another" }}{{ end }}
 {{- range .Values.service.extraPorts }}
   {{- if eq (.protocol | default "TCP") "TCP" }}{{ $_ := set $ports .name (int .port) }}{{ end }}
 {{- end }}
 {{- range $other, $port := $ports }}
   {{- if eq $port (int $.Values.service.otlpPort) }}
-    {{- fail (printf "service.otlpPort is %d, which the port %s already uses: choose another, or 0, since 7201 takes OTLP too" $port $other) }}
+    {{- fail (printf "service.otlpPort is %d, which the port %s already uses: choose another, or 0, since %d takes OTLP too" $port $other $ports.api) }}
   {{- end }}
 {{- end }}
 {{- end }}
@@ -77,7 +87,7 @@
 
 {{- /* `config` and `args` would override these values without a word. */ -}}
 {{- define "m3ring.checkOverrides" -}}
-{{- $values := dict "retention" "retention" "retentionSize" "retentionSize" "scrape_config_files" "scrapeConfigs" "web" "auth or tls" "relabel" "relabeling" "backup" "backup" "blocks" "bucket" "ha" "ha" "ruler" "ruler" "tenants" "tenants" "retentionRules" "retentionRules" }}
+{{- $values := dict "retention" "retention" "retentionSize" "retentionSize" "scrape_config_files" "scrapeConfigs or kubernetes.discovery" "operator" "operator" "web" "auth or tls" "relabel" "relabeling" "backup" "backup" "blocks" "bucket" "ha" "ha" "ruler" "ruler" "tenants" "tenants" "retentionRules" "retentionRules" }}
 {{- $flags := dict "web.configFile" "web.config.file" "relabel.configFile" "relabel.config.file" "ruler.files" "rules" "ruler.alertmanagers" "alertmanager" "blocks.bucket" "(bucket|blocks.bucket.[a-zA-Z]+)" }}
 {{- range $section, $settings := include "m3ring.features" . | fromYaml }}
   {{- $own := get ($.Values.config | default dict) $section }}

@@ -8,7 +8,7 @@
 {{- end }}
 {{- $config = mustMergeOverwrite (include "m3ring.defaults" . | fromYaml) $config (deepCopy ($values.config | default dict)) }}
 {{- if ne .role "storage" }}
-  {{- $config = mustMergeOverwrite (omit $config "backup" "ruler" "scrape_config_files") (deepCopy ((get $values .role).config | default dict)) (dict "role" .role) }}
+  {{- $config = mustMergeOverwrite (omit $config "backup" "ruler" "scrape_config_files" "operator") (deepCopy ((get $values .role).config | default dict)) (dict "role" .role) }}
 {{- end }}
 {{- toYaml $config }}
 {{- end }}
@@ -82,9 +82,17 @@ retention: {{ .Values.retention }}
 {{- with .Values.retentionSize }}
 retentionSize: {{ quote . }}
 {{- end }}
-{{- /* A file of their own, so that editing the jobs restarts no pod. */}}
-{{- if .Values.scrapeConfigs }}
-scrape_config_files: [/etc/m3dbnode/scrape.yml]
+{{- /* Files of their own, so that editing the jobs restarts no pod. */}}
+{{- $jobFiles := list }}
+{{- if .Values.scrapeConfigs }}{{ $jobFiles = list "/etc/m3dbnode/scrape.yml" }}{{ end }}
+{{- if include "m3ring.defaultJobNames" . | fromJsonArray }}{{ $jobFiles = append $jobFiles "/etc/m3dbnode/kubernetes.yml" }}{{ end }}
+{{- with $jobFiles }}
+scrape_config_files: {{ toJson . }}
+{{- end }}
+{{- if (.Values.operator).prometheus }}
+operator:
+  configFile: /etc/prometheus/config/prometheus.yaml.gz
+  trustedNamespaces: {{ prepend (.Values.operator.trustedNamespaces | default list) .Release.Namespace | uniq | toJson }}
 {{- end }}
 {{- with .Values.retentionRules }}
 retentionRules: {{ toJson . }}
@@ -210,6 +218,10 @@ data:
   {{- if and .root.Values.scrapeConfigs (eq .role "storage") }}
   scrape.yml: |
     {{- dict "scrape_configs" .root.Values.scrapeConfigs | toYaml | nindent 4 }}
+  {{- end }}
+  {{- if and (include "m3ring.defaultJobNames" .root | fromJsonArray) (eq .role "storage") }}
+  kubernetes.yml: |
+    {{- include "m3ring.defaultJobs" .root | nindent 4 }}
   {{- end }}
   {{- with .root.Values.relabeling }}
   relabel.yml: |

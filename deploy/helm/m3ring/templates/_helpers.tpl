@@ -25,6 +25,14 @@ app.kubernetes.io/instance: {{ toYaml .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." }}
+{{- with omit (.Values.commonLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/version" "app.kubernetes.io/managed-by" "helm.sh/chart" }}
+{{ include "m3ring.strings" . }}
+{{- end }}
+{{- end }}
+
+{{- /* The user's labels for the pod of a job. */ -}}
+{{- define "m3ring.jobPodLabels" -}}
+{{ merge dict (.Values.podLabels | default dict) (.Values.commonLabels | default dict) | include "m3ring.strings" }}
 {{- end }}
 
 {{- /* Roles differ in the name, because the selector of the storage nodes has no other label and cannot be changed. */ -}}

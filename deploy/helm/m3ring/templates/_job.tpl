@@ -33,7 +33,7 @@ metadata:
   labels:
     app.kubernetes.io/name: m3ring-init
     app.kubernetes.io/instance: {{ toYaml .Release.Name }}
-    {{- with omit (.Values.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
+    {{- with omit (include "m3ring.jobPodLabels" . | fromYaml) "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
   {{- with $init.podAnnotations }}

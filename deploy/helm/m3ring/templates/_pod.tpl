@@ -20,10 +20,11 @@ metadata:
     {{- include "m3ring.strings" . | nindent 4 }}
     {{- end }}
 spec:
-  {{- with include "m3ring.serviceAccount" $root }}
+  {{- $discovers := and (eq .role "storage") (not (empty (include "m3ring.discovers" $root))) }}
+  {{- with include (ternary "m3ring.discoveryAccount" "m3ring.serviceAccount" $discovers) $root }}
   serviceAccountName: {{ quote . }}
   {{- end }}
-  automountServiceAccountToken: {{ ($values.serviceAccount).automountServiceAccountToken | default false }}
+  automountServiceAccountToken: {{ ($values.serviceAccount).automountServiceAccountToken | default $discovers }}
   terminationGracePeriodSeconds: {{ add ($values.stopSeconds | default 30) (((include "m3ring.lifecycle" $pod | fromJson).preStop).sleep).seconds }}
   {{- with $values.imagePullSecrets }}
   imagePullSecrets:
@@ -143,6 +144,9 @@ spec:
     {{- range $index, $name := include "m3ring.ruleConfigMaps" .root | fromJsonArray }}
     - {name: m3ring-rules-{{ $index }}, mountPath: /etc/m3ring-rules/{{ $name }}, readOnly: true}
     {{- end }}
+    {{- range include "m3ring.operatorVolumes" .root | fromJsonArray }}
+    - {name: operator-{{ .name }}, mountPath: /etc/prometheus/{{ .path }}, readOnly: true}
+    {{- end }}
     {{- end }}
     {{- with $values.extraVolumeMounts }}
     {{- toYaml . | nindent 4 }}
@@ -192,7 +196,7 @@ spec:
 {{- $cluster := ternary $values.cluster nil (default false ($values.cluster).enabled) -}}
 - name: config
   configMap: {name: {{ include "m3ring.configMapName" . }}}
-{{- if eq .role "coordinator" }}
+{{- if or (eq .role "coordinator") (and (eq .role "storage") (not (dig "enabled" true .root.Values.persistence))) }}
 - {name: data, emptyDir: {}}
 {{- else if .root.Values.persistence.existingClaim }}
 - {name: data, persistentVolumeClaim: {claimName: {{ quote .root.Values.persistence.existingClaim }}}}
@@ -228,6 +232,9 @@ spec:
 {{- if eq .role "storage" }}
 {{- range $index, $name := include "m3ring.ruleConfigMaps" .root | fromJsonArray }}
 - {name: m3ring-rules-{{ $index }}, configMap: {name: {{ quote $name }}}}
+{{- end }}
+{{- range include "m3ring.operatorVolumes" .root | fromJsonArray }}
+- {{ set .source "name" (print "operator-" .name) | toJson }}
 {{- end }}
 {{- end }}
 {{- with $values.extraVolumes }}

@@ -48,7 +48,7 @@ zones a pod. Only outdated pods are deleted, so the job can start over at any st
 {{- $containers := list }}
 {{- range include "m3ring.rolloutSteps" . | fromJsonArray }}{{ $containers = append $containers (merge . $common) }}{{ end -}}
 metadata:
-  labels: {{ merge (include "m3ring.roleSelector" (dict "root" . "role" "rollout") | fromYaml) (.Values.podLabels | default dict) | toJson }}
+  labels: {{ merge (include "m3ring.roleSelector" (dict "root" . "role" "rollout") | fromYaml) (include "m3ring.jobPodLabels" . | fromYaml) | toJson }}
   {{- with $rollout.podAnnotations }}
   annotations: {{ include "m3ring.strings" . | fromYaml | toJson }}
   {{- end }}

@@ -64,6 +64,10 @@ metadata:
   name: {{ include "m3ring.name" . }}-dashboards
   labels:
     {{- merge (include "m3ring.strings" .Values.dashboards.labels | fromYaml) (include "m3ring.labels" . | fromYaml) | toYaml | nindent 4 }}
+  {{- with .Values.dashboards.annotations }}
+  annotations:
+    {{- include "m3ring.strings" . | nindent 4 }}
+  {{- end }}
 data:
   {{- range $path, $bytes := .Files.Glob "files/grafana/*.json" }}
   m3ring-{{ base $path }}: |

@@ -43,6 +43,9 @@ metadata:
   name: {{ include "m3ring.name" . }}-roll-{{ sha256sum $pod | trunc 8 }}
   labels:
     {{- include "m3ring.roleLabels" $role | nindent 4 }}
+  annotations:
+    # A reverted change renders the name of an earlier job, which Argo CD keeps unless it prunes. This runs it again.
+    argocd.argoproj.io/sync-options: Force=true,Replace=true
 spec:
   backoffLimit: 20
   template:

@@ -33,7 +33,7 @@ spec:
       {{- end }}
   template:
     {{- include "m3ring.pod" (dict "root" . "role" "storage" "zone" $set.zone) | nindent 4 }}
-  {{- if not .Values.persistence.existingClaim }}
+  {{- if and (dig "enabled" true .Values.persistence) (not .Values.persistence.existingClaim) }}
   {{- $class := get (.Values.persistence.zoneStorageClasses | default dict) ($set.zone | default "") }}
   volumeClaimTemplates:
     {{- include "m3ring.claim" (dict "root" . "size" .Values.persistence.size "class" $class) | nindent 4 }}
