@@ -41,7 +41,7 @@ pub use error::{Location, ParseError};
 pub use matcher::LabelMatcher;
 pub use parser::{parse, parse_any_selector, parse_selector, parse_with_notation};
 pub use planner::plan;
-pub use pretty::pretty;
+pub use pretty::{pretty, sort_matchers};
 pub use quote::quote;
 
 /// An expression and its position in the text.

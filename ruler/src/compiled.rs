@@ -185,7 +185,8 @@ pub struct CompiledRule {
 impl CompiledRule {
     fn new(source: Rule, shares_name: bool, tenant: &Labels) -> Self {
         // The backend reports an invalid expression at each turn.
-        let expr = promql::parse(&source.expr).ok();
+        let mut expr = promql::parse(&source.expr).ok();
+        expr.iter_mut().for_each(promql::sort_matchers);
         let mut query = expr.as_ref().map_or_else(|| source.expr.clone(), Expr::to_string);
         query.shrink_to_fit();
         // Patterns are not kept. Counting them bounds the time that a start spends on one tenant.

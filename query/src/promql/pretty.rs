@@ -25,7 +25,8 @@ pub fn pretty(mut expr: Expr) -> String {
     out
 }
 
-fn sort_matchers(expr: &mut Expr) {
+/// Sorts the matchers of each selector, as Prometheus does when it prints an expression.
+pub fn sort_matchers(expr: &mut Expr) {
     let sort = |selector: &mut VectorSelector| {
         let mut matchers = std::mem::take(&mut selector.matchers);
         matchers.sort_by_cached_key(|one| (!is_name(selector, one), one.to_string()));

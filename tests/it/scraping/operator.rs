@@ -178,7 +178,8 @@ fn rules_and_alertmanagers_follow_the_operator_and_an_object_made_again_keeps_it
     });
 
     let dir = directories();
-    let rules = "groups: [{name: g, rules: [{alert: Always, expr: vector(1)}]}]";
+    let rules =
+        "groups: [{name: g, rules: [{alert: Always, expr: 'vector(1) or x{b=\"1\",a=\"2\"}'}]}]";
     let first = format!("rules/k8s-rulefiles-0/shop-good-{UID}.yaml");
     write(&dir, &first, rules);
     write(&dir, &format!("rules/k8s-rulefiles-0/shop-bad-{UID}.yaml"), "groups: [{rules: 1}]");
@@ -193,6 +194,7 @@ fn rules_and_alertmanagers_follow_the_operator_and_an_object_made_again_keeps_it
     wait_until("the alert fires", || group(client)["rules"][0]["state"] == "firing");
     let before = group(client);
     assert_eq!(before["interval"], 1);
+    assert_eq!(before["rules"][0]["query"], r#"vector(1) or x{a="2",b="1"}"#, "as in Prometheus");
 
     let alerting = json!({
         "alert_relabel_configs": [{ "target_label": "added", "replacement": "yes" }],
