@@ -8,7 +8,7 @@
 mod trust;
 
 use crate::relabel::read_list;
-use crate::ruler::{AlertmanagerConfig, read_alertmanagers, rule_patterns};
+use crate::ruler::{ALERTMANAGERS, AlertmanagerConfig, rule_patterns};
 use crate::scrape::{GLOBAL_KEYS, JOBS, Job, check_globals};
 use crate::sites::fields::Fields;
 use crate::structured::read_labels;
@@ -28,6 +28,7 @@ const TEXT_BYTES_MAX: u64 = 32 << 20;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// The operator leaves it to each Prometheus pod to fill in these.
 const SHARD: &str = "$(SHARD)";
+const SHARD_IN_ZONE: &str = "$(INZONE_SHARD)";
 const POD_NAME: &str = "$(POD_NAME)";
 
 const SECTIONS: [&str; 4] = ["global", "alerting", "rule_files", JOBS];
@@ -50,6 +51,8 @@ pub struct OperatorConfig {
 /// What the node takes from the operator's file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Output {
+    /// Whether the file has been read. Until then the other fields are empty.
+    pub is_loaded: bool,
     pub jobs: Vec<Arc<Job>>,
     pub rule_files: Vec<PathBuf>,
     /// The defaults of the groups in `rule_files`.
@@ -90,6 +93,13 @@ pub fn read_text(path: &Path) -> Result<String, ConfigError> {
     read().map_err(|reason| ConfigError::Read { file: path.to_owned(), reason })
 }
 
+/// Go takes the Unicode separators of lines and paragraphs for line breaks, and writes them as such.
+/// For our parser they are text, so one of them in a value would change the rest of the file.
+#[must_use]
+pub fn with_plain_line_breaks(text: &str) -> String {
+    text.replace(['\u{2028}', '\u{2029}'], "\n")
+}
+
 impl Config {
     /// Reads `operator.configFile`, and adds its external labels to the node's. Blocks.
     pub fn load_operator_file(&mut self, env: m3_s3::Env<'_>) -> Result<(), ConfigError> {
@@ -113,13 +123,19 @@ impl OperatorConfig {
         env: m3_s3::Env<'_>,
     ) -> Result<Output, ConfigError> {
         let path = self.file.as_deref().expect("the text is that of the file");
-        let (tree, items) = parse_yaml(path, text)?;
+        let (tree, items) = parse_yaml(path, &with_plain_line_breaks(text))?;
         let file = Fields::new("operator.configFile".to_owned(), &tree)?;
         let globals = Vec::from_iter(file.map("global")?);
         check_globals(&globals, &Config::default())?;
 
-        let mut output = Output::default();
-        output.read_rules(&file, &tree, env)?;
+        if !file.entries().iter().any(|entry| SECTIONS.contains(&entry.key.as_str())) {
+            return Err(file.error("", format!("expected the keys {}", SECTIONS.join(", "))));
+        }
+
+        let mut output = Output { is_loaded: true, ..Output::default() };
+        output.read_rules(&file)?;
+        output.read_external_labels(&globals, env)?;
+        output.read_alertmanagers(&file, before, env)?;
         output.note_ignored(&file, &globals);
 
         let mut names = BTreeSet::new();
@@ -136,9 +152,7 @@ impl OperatorConfig {
                     output.jobs.push(same.unwrap_or_else(|| Arc::new(job)));
                 }
                 Err(error) => {
-                    let fate = if old.is_some() { "keeps its last version" } else { "is left out" };
-                    let why = error.to_string();
-                    output.faults.push(format!("the job {name:?} {fate}: {why:.500}"));
+                    output.note_fault(&format!("the job {name:?}"), old.is_some(), &error);
                     output.jobs.extend(old.cloned());
                 }
             }
@@ -154,6 +168,7 @@ impl OperatorConfig {
     ) -> Result<Job, ConfigError> {
         check_one_shard(&Fields::new(JOBS.to_owned(), &tree)?)?;
         fill_in_shard(&mut tree);
+        rename_old_key(&mut tree);
 
         let fields = Fields::new(JOBS.to_owned(), &tree)?.with_paths_from(tree.directory());
         let mut job = Job::read(&fields, globals, env)?;
@@ -169,34 +184,70 @@ impl Output {
         crate::list_keys("the node ignores these keys of the operator's file", &self.ignored_keys)
     }
 
-    fn read_rules(
-        &mut self,
-        file: &Fields<'_>,
-        tree: &Tree,
-        env: m3_s3::Env<'_>,
-    ) -> Result<(), ConfigError> {
+    fn read_rules(&mut self, file: &Fields<'_>) -> Result<(), ConfigError> {
         if let Some(list) = file.get("rule_files") {
             self.rule_files = rule_patterns("rule_files", list)?;
         }
-
         if let Some(global) = file.map("global")? {
             self.evaluation_interval = prometheus::duration(&global, "evaluation_interval")?;
             self.query_offset = prometheus::duration(&global, "rule_query_offset")?;
-            if let Some(labels) = global.get("external_labels") {
-                self.external_labels = read_labels("global.external_labels", labels)?;
-            }
-            // With the name of its pod, each node would send other alerts.
-            self.external_labels.retain(|_, value| !value.contains(POD_NAME));
-            self.external_labels.values_mut().for_each(|text| *text = text.replace(SHARD, "0"));
-        }
-
-        let Some(alerting) = file.map("alerting")? else { return Ok(()) };
-        let common = read_list(alerting.list("alert_relabel_configs")?)?;
-        self.alertmanagers = read_alertmanagers(std::slice::from_ref(tree), env)?;
-        for entry in &mut self.alertmanagers {
-            entry.alert_relabeling.splice(..0, common.iter().cloned());
         }
         Ok(())
+    }
+
+    /// They are the administrator's, so `$(NAME)` is replaced as it is for a Prometheus pod.
+    fn read_external_labels(
+        &mut self,
+        globals: &[Fields<'_>],
+        env: m3_s3::Env<'_>,
+    ) -> Result<(), ConfigError> {
+        let Some(labels) = globals.first().and_then(|global| global.get("external_labels")) else {
+            return Ok(());
+        };
+
+        for (name, value) in read_labels("global.external_labels", labels)? {
+            // With the name of its pod, each node would send other alerts.
+            if value.contains(POD_NAME) {
+                continue;
+            }
+            match expand(&value.replace(SHARD, "0"), env) {
+                Ok(value) => drop(self.external_labels.insert(name, value)),
+                Err(variable) => self.faults.push(format!(
+                    "the external label {name:?} is left out: the node has no variable {variable}"
+                )),
+            }
+        }
+        Ok(())
+    }
+
+    fn read_alertmanagers(
+        &mut self,
+        file: &Fields<'_>,
+        before: &Self,
+        env: m3_s3::Env<'_>,
+    ) -> Result<(), ConfigError> {
+        let Some(alerting) = file.map("alerting")? else { return Ok(()) };
+        let common = read_list(alerting.list("alert_relabel_configs")?)?;
+
+        for (index, item) in alerting.list("alertmanagers")?.iter().enumerate() {
+            match AlertmanagerConfig::read(ALERTMANAGERS, item, env) {
+                Ok(mut entry) => {
+                    entry.alert_relabeling.splice(..0, common.iter().cloned());
+                    self.alertmanagers.push(entry);
+                }
+                Err(error) => {
+                    let old = before.alertmanagers.get(index);
+                    self.note_fault(&format!("Alertmanager {}", index + 1), old.is_some(), &error);
+                    self.alertmanagers.extend(old.cloned());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn note_fault(&mut self, subject: &str, has_last_version: bool, error: &ConfigError) {
+        let fate = if has_last_version { "keeps its last version" } else { "is left out" };
+        self.faults.push(format!("{subject} {fate}: {:.500}", error.to_string()));
     }
 
     fn note_ignored(&mut self, file: &Fields<'_>, globals: &[Fields<'_>]) {
@@ -265,13 +316,36 @@ fn parse_yaml(path: &Path, text: &str) -> Result<(Tree, Vec<JobItem>), ConfigErr
 /// node would take itself for the first one.
 fn check_one_shard(job: &Fields<'_>) -> Result<(), ConfigError> {
     for pair in job.items("relabel_configs")?.windows(2) {
-        let keeps_shard = pair[1].text("regex")?.is_some_and(|regex| regex.contains("SHARD)"));
-        if keeps_shard && pair[0].text("modulus")?.is_some_and(|modulus| modulus != "1") {
+        let regex = pair[1].text("regex")?.unwrap_or_default();
+        let is_divided = pair[0].text("modulus")?.is_some_and(|modulus| modulus != "1");
+        if regex.contains(SHARD_IN_ZONE) || regex.contains(SHARD) && is_divided {
             let words = "set shards: 1 in the Prometheus object; the nodes divide the targets";
             return Err(pair[0].error("modulus", words));
         }
     }
     Ok(())
+}
+
+/// Replaces each `$(NAME)`. Fails with the name of a variable that is not set.
+fn expand(mut rest: &str, env: m3_s3::Env<'_>) -> Result<String, String> {
+    let mut expanded = String::new();
+    while let Some((before, after)) = rest.split_once("$(")
+        && let Some((name, after)) = after.split_once(')')
+    {
+        expanded.extend([before, &env(name).ok_or(name)?]);
+        rest = after;
+    }
+    Ok(expanded + rest)
+}
+
+/// The operator writes this key if the object names a version of Prometheus 2.
+fn rename_old_key(job: &mut Tree) {
+    let Node::Map(entries) = &mut job.node else { return };
+    for entry in Rc::make_mut(entries) {
+        if entry.key == "scrape_classic_histograms" {
+            entry.key.insert_str(0, "always_");
+        }
+    }
 }
 
 fn fill_in_shard(tree: &mut Tree) {

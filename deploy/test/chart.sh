@@ -315,11 +315,18 @@ END
 }
 
 chart_follows_the_operator() {
+  objects deploy/helm/m3ring -n monitoring --set 'operator.prometheus=k8s,kubernetes.discovery.namespaces={shop}' \
+    --set 'kubernetes.discovery.enabled=true,scrapeConfigs[0].job_name=kubernetes-pods' >"$work/narrow.json"
+  all_true "$work/narrow.json" <<'END'
+[kind("Role")[].metadata.namespace] == ["shop", "monitoring"]
+kind("ConfigMap")[0].data["kubernetes.yml"] | contains("kubernetes-service-endpoints") and (contains("kubernetes-pods") | not)
+END
+
   objects deploy/helm/m3ring -n monitoring --set cluster.enabled=true,coordinator.replicas=1,operator.prometheus=k8s >"$work/operator.json"
   all_true "$work/operator.json" <<'END'
 [kind("ConfigMap")[].data["m3dbnode.yml"] | values | select(contains("operator:")) | contains("- monitoring") and (contains("scrape_config_files") | not)] == [true]
 [pod("one-m3ring").spec.containers[0].volumeMounts[].mountPath | ltrimstr("/etc/prometheus/")][2:] == ["config", "certs", "rules/prometheus-k8s-rulefiles-" + ("0", "1", "2")]
-[pod("one-m3ring").spec.volumes[].secret.secretName | values] == ["prometheus-k8s", "prometheus-k8s-tls-assets-0"]
+[pod("one-m3ring").spec.volumes[] | .secret.secretName, .projected.sources[]?.secret.name | values][:2] == ["prometheus-k8s", "prometheus-k8s-tls-assets-0"]
 pod("one-m3ring").spec.automountServiceAccountToken and (pod("one-m3ring-coordinator") | tojson | contains("prometheus-k8s") | not)
 [kind("ClusterRole")[0].rules[].resources[]?] | index("nodes/metrics") and (index("secrets") | not)
 END

@@ -201,10 +201,10 @@ installs() {
   page=$(page_of shop)
   quietly kubectl rollout restart deployment shop
   quietly kubectl rollout status --timeout 120s deployment shop
+  within 120 holds 'count(up{job="shop"}) == 2 and count(count_over_time(alive{job="shop"}[1h])) == 4'
   quietly kubectl delete pod m3ring-1
   within 180 kubectl wait --for condition=Ready --timeout 0 pod m3ring-1
   is_undisturbed shop "$page" 'alive{job=~"shop|kubernetes-pods"}'
-  within 60 holds 'count(up{job="shop"}) == 2 and count(count_over_time(alive{job="shop"}[1h])) == 4'
   ok "a rolling update of the application and a deleted node cause no false page"
   remove_release
 }

@@ -46,8 +46,11 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
     let mut source = open(invocation, name)?;
     let node = client::node(&invocation.config()?)?;
     let mut target = Target::open(node, invocation.flag("namespace"), &extra_labels(&replacing))?;
-    let dropped = invocation.values("drop-label").map(str::to_owned).collect();
-    target.labels = AddedLabels { replacing, external, dropped };
+    let dropped = invocation.values("drop-label").map(|given| match given.split_once('=') {
+        Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+        None => (given.to_owned(), None),
+    });
+    target.labels = AddedLabels { replacing, external, dropped: dropped.collect() };
     if let Some(step_ms) = target.graphite_step_ms {
         source.set_graphite_step(step_ms);
     }

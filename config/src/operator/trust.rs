@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 /// The operator names the job of an object `KIND/NAMESPACE/NAME`, sometimes with a number after it.
 const KINDS: [&str; 4] = ["serviceMonitor", "podMonitor", "probe", "scrapeConfig"];
+/// Each namespace of a Kubernetes discovery counts as one, since it needs connections of its own.
+const DISCOVERIES_MAX: usize = 100;
 /// Where the operator expects the certificates and keys of all namespaces.
 const CERTIFICATES: &str = "/etc/prometheus/certs";
 
@@ -24,6 +26,11 @@ pub(super) enum Forbidden {
          it to operator.trustedNamespaces"
     )]
     Environment(String),
+    #[error(
+        "objects of the namespace {0} can have {DISCOVERIES_MAX} discoveries or namespaces: select \
+         all namespaces, or add it to operator.trustedNamespaces"
+    )]
+    TooMany(String),
 }
 
 /// Checks the job of an object in a namespace that is not trusted. Other jobs are those of
@@ -35,6 +42,11 @@ pub(super) fn restrict(job: &mut Job, config: &OperatorConfig) -> Result<(), For
     };
     if config.trusted_namespaces.split(',').any(|name| [namespace, "*"].contains(&name.trim())) {
         return Ok(());
+    }
+
+    // The first discovery is the static one.
+    if job.discoveries.len() > 1 + DISCOVERIES_MAX {
+        return Err(Forbidden::TooMany(namespace.to_owned()));
     }
 
     let forbidden =
@@ -63,6 +75,12 @@ pub(super) fn restrict(job: &mut Job, config: &OperatorConfig) -> Result<(), For
     }
 
     job.may_use_sockets = false;
+    for discovery in &mut job.discoveries {
+        if let Discovery::Kubernetes(kubernetes) = discovery {
+            kubernetes.is_untrusted =
+                kubernetes.server != ApiServer::InCluster || !kubernetes.selectors.is_empty();
+        }
+    }
     Ok(())
 }
 

@@ -110,7 +110,7 @@ impl AlertmanagerConfig {
         self.client.as_ref()?.oauth2.as_deref()
     }
 
-    fn read(key: &str, tree: &Tree, env: m3_s3::Env<'_>) -> Result<Self, ConfigError> {
+    pub(crate) fn read(key: &str, tree: &Tree, env: m3_s3::Env<'_>) -> Result<Self, ConfigError> {
         let fields = Fields::new(key.to_owned(), tree)?.with_paths_from(tree.directory());
         let discoveries = discovery::read_all(&fields, &HINTS, env)?;
         fields.check_keys(&[KEYS, client::KEYS, discovery::KEYS].concat(), false)?;

@@ -28,6 +28,9 @@ pub struct KubernetesConfig {
     pub namespace: Namespace,
     pub selectors: BTreeMap<Role, Selector>,
     pub attached: Attached,
+    /// Whether an object outside the trusted namespaces has chosen its server or its selectors. It
+    /// then needs copies of objects that no other discovery shares.
+    pub is_untrusted: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -167,6 +170,7 @@ pub(super) fn read(
         namespace,
         selectors: selectors.clone(),
         attached,
+        is_untrusted: false,
     };
     Ok(namespaces.into_iter().map(config).collect())
 }

@@ -107,10 +107,12 @@ kubernetes:
   discovery:
     # Gives the storage nodes a token, the permission to list and watch, and the default jobs.
     enabled: false
-    # With names, the permissions and the default jobs are only for these namespaces. This also applies to `operator`.
+    # With names, the permissions and the default jobs are only for these namespaces. With `operator`, the permissions are for
+    # the release's too; its monitors of the control plane then need kube-system and default here, and `extraRules`.
     namespaces: []
     # The default jobs. The first three get the token, and are off with `namespaces`. The others scrape the pods, and the
-    # endpoints of the services, that have the annotation prometheus.io/scrape: "true".
+    # endpoints of the services, that have the annotation prometheus.io/scrape: "true". A job in `scrapeConfigs` replaces
+    # the default job with its name.
     jobs: {apiServer: true, kubelet: true, cadvisor: true, pods: true, services: true}
     # Kubelets usually sign their own certificates. With true, those must be signed by the cluster.
     verifyKubelets: false

@@ -147,6 +147,15 @@ impl Group {
         objects.iter().any(|key| self.related.binary_search_by(|one| one.key.cmp(key)).is_ok())
     }
 
+    /// The versions that it has of these objects.
+    pub fn related_among<'a>(
+        &'a self,
+        objects: &'a BTreeSet<(Kind, Name)>,
+    ) -> impl Iterator<Item = (&'a Name, &'a Arc<Object>)> {
+        let among = self.related.iter().filter(|related| objects.contains(&related.key));
+        among.filter_map(|related| Some((&related.key.1, related.object.as_ref()?)))
+    }
+
     /// The number of its targets.
     #[must_use]
     pub fn count(&self) -> usize {

@@ -188,6 +188,12 @@ impl Reader {
         Ok(())
     }
 
+    /// Ends a watch.
+    pub fn finish_watch(self) -> Result<(), ResponseError> {
+        let cut = ResponseError::Malformed("it ends within an event");
+        if self.object.is_empty() { Ok(()) } else { Err(cut) }
+    }
+
     /// Ends the page of a list.
     pub fn finish(self) -> Result<Page, ResponseError> {
         #[derive(Deserialize)]

@@ -23,6 +23,8 @@ use std::time::Duration;
 const SHARE_EVERY: Duration = Duration::from_secs(1);
 /// How long the cluster keeps files of which no node has an entry.
 const UNCLAIMED_KEPT_FOR: Duration = Duration::from_secs(30);
+/// How long a kubelet may take to update a mounted ConfigMap.
+const KUBELET_DELAY_MAX: Duration = Duration::from_secs(120);
 
 impl Manager {
     pub(crate) async fn load_first_files(&self) {
@@ -32,9 +34,11 @@ impl Manager {
         if !config.ruler.files().is_empty() || config.operator.file.is_some() {
             let own = &self.env.core.shared.settings.rule_files;
             // The next reload reports an error.
-            let of_operator = self.read_operator_files().await.unwrap_or_default();
-            let texts = own.iter().cloned().chain(of_operator).collect();
+            let of_operator = self.read_operator_files().await.ok();
+            let are_incomplete = of_operator.is_none();
+            let texts = own.iter().cloned().chain(of_operator.into_iter().flatten()).collect();
             self.adopt_files(texts).await.expect("all files have been validated");
+            self.files.borrow_mut().may_be_outdated = are_incomplete;
         }
     }
 
@@ -105,7 +109,16 @@ impl Manager {
         let has_no_match = !patterns.is_empty() && texts.len() == of_operator;
         self.set_problem("patterns", has_no_match.then(problem));
 
+        // Kubelets update the operator's files at different times. A node that did not have the
+        // cluster's version may now have an older one, so it gives its kubelet time to catch up.
         let mut files = self.files.borrow_mut();
+        let is_behind = self.env.config().operator.file.is_some()
+            && self
+                .digest_of(FILES)
+                .is_some_and(|digest| digest != files.loaded.digest && digest != loaded.digest);
+        let held_until = files.held_until.unwrap_or(time::now().plus(KUBELET_DELAY_MAX));
+        files.held_until = is_behind.then_some(held_until);
+
         files.texts = texts;
         files.loaded = Arc::new(loaded);
         files.are_published = false;
@@ -159,6 +172,11 @@ impl Manager {
     /// Writes the node's files to etcd, unless the cluster knows them.
     pub(crate) async fn publish_files(&self) -> Result<(), StoreError> {
         let _turn = self.editing.acquire(1).await;
+        self.files.borrow_mut().held_until.take_if(|until| *until <= time::now());
+        if self.files.borrow().held_until.is_some() {
+            return Ok(());
+        }
+
         let has_files = !self.files.borrow().texts.is_empty();
         let is_missing = has_files && self.digest_of(FILES).is_none();
 
@@ -203,6 +221,7 @@ impl Manager {
             node: if others.view.needs_shards { self.me().to_owned() } else { String::new() },
             placed: others.view.addresses.keys().cloned().collect(),
             files: Arc::clone(&files.texts),
+            invalid: self.operator_files.borrow().invalid.clone(),
             may_be_outdated: files.may_be_outdated,
         })
     }
@@ -216,6 +235,9 @@ struct Offer {
     /// The nodes of the placement.
     placed: BTreeSet<Arc<str>>,
     files: Arc<[Namespace]>,
+    /// The names of the operator's files of which the node has no valid version. The cluster keeps
+    /// the one that it has.
+    invalid: Vec<String>,
     may_be_outdated: bool,
 }
 
@@ -249,12 +271,32 @@ impl Offer {
                 file.name.clone_from(&old.name);
             }
         }
+        document
+            .namespaces
+            .extend(before.into_iter().filter(|old| self.invalid.contains(&old.name)));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_starts_with_an_invalid_file_leaves_the_cluster_its_last_version() {
+        let file = |name: &str, yaml: &str| Namespace { name: name.into(), yaml: yaml.into() };
+        let mut document =
+            Document { namespaces: vec![file("/a", "1"), file("/b", "1")], ..Document::default() };
+        let offer = Offer {
+            node: "n".to_owned(),
+            placed: ["n".into()].into(),
+            files: [file("/a", "2")].into(),
+            invalid: vec!["/b".to_owned()],
+            may_be_outdated: false,
+        };
+
+        offer.apply(&mut document);
+        assert_eq!(document.namespaces, [file("/a", "2"), file("/b", "1")]);
+    }
 
     #[test]
     fn the_files_that_changed_last_are_in_force_while_any_node_has_some() {
@@ -275,6 +317,7 @@ mod tests {
                 node: node.to_owned(),
                 placed: ["a", "b", "c"].map(Arc::from).into(),
                 files: own.map(|yaml| file(node, yaml)).into_iter().collect(),
+                invalid: Vec::new(),
                 may_be_outdated: node == "added",
             };
 

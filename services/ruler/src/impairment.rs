@@ -13,6 +13,8 @@ enum Impairment {
     /// With the entries that a peer has reached.
     #[error("cannot reach an Alertmanager that other nodes reach")]
     Alertmanagers(Entries),
+    #[error("has started without the operator's Alertmanagers and external labels")]
+    Operator,
 }
 
 impl Manager {
@@ -30,6 +32,7 @@ impl Manager {
             impairment = match impairment {
                 _ if !self.is_placed() => None,
                 Some(known) => self.lasts(&known).await.then_some(known),
+                None if self.lacks_operator_file() => Some(Impairment::Operator),
                 None if stays_full => Some(Impairment::Memory),
                 None if self.env.notifier.take_failure() => self.compare_alertmanagers().await,
                 None => None,
@@ -48,12 +51,21 @@ impl Manager {
         self.env.core.shared.storage.memory.is_nearly_full()
     }
 
+    /// Its alerts would reach nobody, or have other labels than those of the other nodes.
+    fn lacks_operator_file(&self) -> bool {
+        let operator = &self.env.config().operator;
+        let output = self.discoverer.operator.output();
+        let lacks_labels = !operator.at_start.is_loaded && !output.external_labels.is_empty();
+        operator.file.is_some() && (!output.is_loaded || lacks_labels)
+    }
+
     async fn lasts(&self, impairment: &Impairment) -> bool {
         let budget = self.env.budget();
         match impairment {
             Impairment::Memory => {
                 self.is_memory_full() || !budget.has_room(budget.share(Share::RulesResume))
             }
+            Impairment::Operator => self.lacks_operator_file(),
             Impairment::Alertmanagers(wanted) => {
                 !self.env.notifier.probe(PROBE_WITHIN).await.is_superset(wanted)
             }

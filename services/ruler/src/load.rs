@@ -124,7 +124,11 @@ pub(crate) struct Loader {
 impl Loader {
     pub(crate) fn load_files(&self, document: &Document) -> Result<Loaded, StoreError> {
         let mut loaded = Loaded::new(document, self.bytes_max);
-        for file in &document.namespaces {
+        // If not all fit, the largest fail. The operator's files are those of many teams.
+        let mut files = Vec::from_iter(&document.namespaces);
+        files.sort_by_key(|file| file.yaml.len());
+
+        for file in files {
             let parsed = file.parse()?;
             loaded
                 .warnings

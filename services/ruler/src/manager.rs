@@ -59,8 +59,11 @@ pub(crate) struct OwnFiles {
     pub(crate) are_fallback: bool,
     /// Whether the cluster knows of them.
     pub(crate) are_published: bool,
-    /// Whether the node has published them, or has been outside the placement since it read them.
+    /// Whether the node has published them, has been outside the placement since it read them, or
+    /// could not read the operator's.
     pub(crate) may_be_outdated: bool,
+    /// Until when the node does not offer them: see `Manager::adopt_files`.
+    pub(crate) held_until: Option<Monotonic>,
     /// Why the last reload failed.
     pub(crate) error: Option<String>,
 }

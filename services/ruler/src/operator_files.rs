@@ -4,7 +4,7 @@
 
 use crate::manager::Manager;
 use m3_config::expand_glob;
-use m3_config::operator::Output;
+use m3_config::operator::{Output, with_plain_line_breaks};
 use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{blocking, run_blocking};
 use m3_ruler::file::{parse_file, write_file};
@@ -28,6 +28,8 @@ pub(crate) struct OperatorFiles {
     output: Arc<Output>,
     contents: Contents,
     pub valid: Vec<Namespace>,
+    /// The names of the files that have never been valid while this node has run.
+    pub invalid: Vec<String>,
     faults: Vec<String>,
 }
 
@@ -43,6 +45,10 @@ impl Manager {
     /// The valid rule files of the operator. An error concerns all of them.
     pub(crate) async fn read_operator_files(&self) -> io::Result<Vec<Namespace>> {
         let output = self.discoverer.operator.output();
+        if self.env.config().operator.file.is_some() && !output.is_loaded {
+            return Err(io::Error::other("operator.configFile has not been read yet"));
+        }
+
         let mut contents = Contents::default();
         if !output.rule_files.is_empty() {
             let patterns = output.rule_files.clone();
@@ -76,6 +82,10 @@ fn read(patterns: &[PathBuf]) -> io::Result<Contents> {
         let paths = expand_glob(pattern)?;
         let is_reserved = (1..RESERVED_DIRECTORIES).contains(&index);
         if paths.is_empty() && !is_reserved && !directory.try_exists()? {
+            // The operator always writes the first one, so all rules would be taken for deleted.
+            if index == 0 {
+                return Err(io::Error::other(format!("{} is not mounted", directory.display())));
+            }
             contents.missing_directories.push(directory.to_owned());
         }
 
@@ -107,6 +117,7 @@ impl OperatorFiles {
     /// Takes long.
     fn updated(&self, output: Arc<Output>, contents: Contents) -> Self {
         let mut valid = Vec::new();
+        let mut invalid = Vec::new();
         let mut faults = Vec::from_iter(contents.missing_directories.iter().map(|directory| {
             format!("those in {} are missing: mount that ConfigMap", directory.display())
         }));
@@ -132,11 +143,12 @@ impl OperatorFiles {
                         let fate = old.map_or("is left out", |_| "keeps its last version");
                         faults.push(format!("{name} {fate}: {why:.500}"));
                         valid.extend(old.cloned());
+                        invalid.extend(old.is_none().then_some(name));
                     }
                 }
             }
         }
-        Self { output, contents, valid, faults }
+        Self { output, contents, valid, invalid, faults }
     }
 }
 
@@ -144,7 +156,8 @@ impl OperatorFiles {
 /// are for its own files.
 fn with_defaults(text: &str, output: &Output) -> Result<String, String> {
     let [interval_ms, offset_ms] = defaults_of(output).map(|span| Some(span?.as_millis() as i64));
-    let mut groups = parse_file(text).map_err(|why| why.to_string())?.value;
+    let mut groups =
+        parse_file(&with_plain_line_breaks(text)).map_err(|why| why.to_string())?.value;
     for group in &mut groups {
         group.interval_ms = group.interval_ms.or(interval_ms);
         group.query_offset_ms = group.query_offset_ms.or(offset_ms);

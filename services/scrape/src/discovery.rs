@@ -88,6 +88,11 @@ pub struct Source {
     changed_keys: RefCell<Option<BTreeSet<Key>>>,
     /// Since when it has not failed.
     current_since: Cell<Option<Monotonic>>,
+    /// For Kubernetes: all changes before this time are in `found`, even if its watches are silent.
+    pub(crate) listed_at: Cell<Option<Monotonic>>,
+    /// See [`Self::doubt`].
+    pub(crate) is_doubted: Cell<bool>,
+    pub(crate) doubted: Notify,
     stop: Gate,
 }
 
@@ -118,6 +123,9 @@ impl Discoverer {
             count: Cell::new(0),
             changed_keys: RefCell::default(),
             current_since: Cell::new(None),
+            listed_at: Cell::new(None),
+            is_doubted: Cell::new(false),
+            doubted: Notify::new(),
             stop: Gate::new(),
         });
         if let Discovery::Static(list) = config {
@@ -174,6 +182,12 @@ impl Source {
 
     pub(crate) fn has_been_current_for(&self, span: Duration) -> bool {
         self.current_since.get().is_some_and(|since| time::now().since(since) >= span)
+    }
+
+    /// Asks a discovery in Kubernetes to list its objects again.
+    pub(crate) fn doubt(&self) {
+        self.is_doubted.set(true);
+        self.doubted.notify_waiters();
     }
 
     pub(crate) fn set_current(&self, is_current: bool) {

@@ -39,7 +39,9 @@ pub struct Expanded<'a> {
 impl Group {
     pub(crate) fn of_list(list: Vec<TargetGroup>) -> Vec<Self> {
         let mut groups = Vec::new();
-        for TargetGroup { addresses, labels } in list {
+        for TargetGroup { addresses, mut labels } in list {
+            // The address of each target replaces it, even an empty one.
+            labels.remove(ADDRESS);
             let texts = labels.iter().flat_map(|(name, value)| [name, value]);
             let labels_hash = texts.map(String::as_bytes).fold(0, XxHash64::oneshot);
             let labels = Arc::new(labels);
@@ -51,15 +53,16 @@ impl Group {
         groups
     }
 
-    /// Gives the targets of lists keys that follow from their contents.
+    /// Gives the targets of lists keys that follow from their contents. Those with one address
+    /// keep their order, since the first of equal targets is scraped.
     pub(crate) fn by_contents<'a>(groups: impl IntoIterator<Item = &'a Self>) -> Found {
         let mut repetitions = BTreeMap::new();
         let with_key = |group: &'a Self| {
             let Self::Listed(target) = group else { unreachable!("objects have names") };
             let ListedTarget { address, labels_hash, .. } = &**target;
-            let count = repetitions.entry((address, labels_hash)).or_insert(0_usize);
+            let count = repetitions.entry(address).or_insert(0_usize);
             *count += 1;
-            (format!("{address} {labels_hash:x} {count}").into(), group.clone())
+            (format!("{address} {count:06} {labels_hash:x}").into(), group.clone())
         };
         groups.into_iter().map(with_key).collect()
     }

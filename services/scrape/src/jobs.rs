@@ -9,13 +9,12 @@ use m3_coordinator::relabel::RuleConfig;
 use m3_io::{Notify, time};
 use m3_metric::Labels;
 use m3_ruler::scraped;
-use m3_state::scrape::Target;
+use m3_state::scrape::{Pool, Target};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use twox_hash::XxHash64;
 
 /// How long rules wait for the first targets of a discovery, as while the network comes up.
 const DISCOVERED_WITHIN: Duration = Duration::from_secs(120);
@@ -63,14 +62,14 @@ impl RunningJob {
         self.succeeded < self.sources.len()
     }
 
-    fn all_targets(&self) -> impl Iterator<Item = Arc<Target>> {
+    pub(crate) fn all_targets(&self) -> impl Iterator<Item = Arc<Target>> {
         self.targets.active.values().map(|active| Arc::clone(&active.target))
     }
 }
 
-/// Identifies one discovery of a job on all nodes, in the way that an id identifies a target.
-pub(crate) fn discovery_id(job: &str, discovery: usize) -> u64 {
-    XxHash64::oneshot(!(discovery as u64), job.as_bytes())
+/// Identifies one discovery of one version of a job on all nodes, as an id identifies a target.
+pub(crate) const fn discovery_id(pool: &Pool, discovery: usize) -> u64 {
+    pool.digest.wrapping_add(discovery as u64)
 }
 
 /// Whether the series of a job may have another `job` or `instance` than their target.
@@ -133,9 +132,9 @@ impl RunningJobs {
     /// The ids of the discoveries whose targets are up to date.
     pub(crate) fn current_discoveries(&self) -> BTreeSet<u64> {
         let mut ids = BTreeSet::new();
-        for (name, job) in self.all().iter() {
+        for job in self.all().values() {
             let current = job.sources.iter().enumerate().filter(|(_, of)| of.is_current());
-            ids.extend(current.map(|(index, _)| discovery_id(name, index)));
+            ids.extend(current.map(|(index, _)| discovery_id(&job.targets.pool, index)));
         }
         ids
     }

@@ -14,12 +14,15 @@ use crate::discovery::Source;
 use crate::environment::Environment;
 use crate::group::Group;
 use m3_config::Secret;
-use m3_config::scrape::kubernetes::{KubernetesConfig, Namespace, SERVICE_ACCOUNT};
-use m3_io::{Notify, in_slices, time};
-use m3_kubernetes::{Kind, Name};
+use m3_config::scrape::kubernetes::{
+    ApiServer, KubernetesConfig, Namespace, SERVICE_ACCOUNT, Selector,
+};
+use m3_io::time::{self, Monotonic};
+use m3_io::{Notify, in_slices, race};
+use m3_kubernetes::{Kind, Name, Object};
 use m3_metric::slices;
 use m3_remotes::CredentialsError;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,6 +31,9 @@ use watch::{Inbox, Resource, Subscription};
 
 /// A rollout changes many objects, whose groups are then made once.
 const REGROUP_EVERY: Duration = Duration::from_millis(500);
+/// A pod is deleted a moment before the endpoints that name it change. Without its labels, their
+/// targets would become other series, so it still counts for this long.
+const DELETED_POD_KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// Returns only if the node cannot tell its own namespace.
 pub(crate) async fn follow(
@@ -45,11 +51,14 @@ pub(crate) async fn follow(
     let inbox = Rc::new(Inbox::default());
     let subscribe = |(kind, selector): (Kind, _)| {
         let namespace = namespace.clone().filter(|_| kind.is_namespaced());
-        let resource = Resource { server: config.server.clone(), kind, namespace, selector };
+        let server = config.server.clone();
+        let is_shared = server == ApiServer::InCluster && selector == Selector::default();
+        let is_untrusted = config.is_untrusted && !is_shared;
+        let resource = Resource { server, kind, namespace, selector, is_untrusted };
         Subscription::new(env, resource, &inbox)
     };
     let watches = Vec::from_iter(Kind::needed_by(config).into_iter().map(subscribe));
-    let follower = Follower { source, config, watches };
+    let mut follower = Follower { source, config, watches, deleted_pods: BTreeMap::new() };
 
     while !follower.watches.iter().all(|watch| watch.is_listed()) {
         inbox.notify.notified().await;
@@ -60,12 +69,19 @@ pub(crate) async fn follow(
     loop {
         let news = inbox.notify.notified();
         let is_current = follower.watches.iter().all(|watch| watch.is_current());
+        let listed_at = follower.watches.iter().map(Subscription::listed_at).min();
         in_slices(follower.regroup(std::mem::take(&mut outdated), inbox.changed.take())).await;
         source.set_current(is_current);
+        source.listed_at.set(listed_at);
         changed.notify_waiters();
 
         time::sleep(REGROUP_EVERY).await;
-        news.await;
+        if follower.deleted_pods.is_empty() && !source.is_doubted.get() {
+            race(news, source.doubted.notified()).await;
+        }
+        if source.is_doubted.take() {
+            follower.watches.iter().for_each(Subscription::doubt);
+        }
     }
 }
 
@@ -87,6 +103,8 @@ struct Follower<'a> {
     config: &'a KubernetesConfig,
     /// One for each kind that the discovery needs.
     watches: Vec<Subscription>,
+    /// Each with the time at which it is forgotten.
+    deleted_pods: BTreeMap<Name, (Arc<Object>, Monotonic)>,
 }
 
 impl Follower<'_> {
@@ -95,16 +113,31 @@ impl Follower<'_> {
     }
 
     /// Makes the `outdated` groups again, and those that depend on the `changed` objects.
-    async fn regroup(&self, mut outdated: Vec<Name>, mut changed: BTreeSet<(Kind, Name)>) {
+    async fn regroup(&mut self, mut outdated: Vec<Name>, mut changed: BTreeSet<(Kind, Name)>) {
         let own_kind = Kind::of_role(self.config.role);
         let own = changed.extract_if(.., |(kind, _)| *kind == own_kind);
         outdated.extend(own.map(|(_, name)| name));
 
+        let is_deleted = |(kind, name): &&(Kind, Name)| {
+            *kind == Kind::Pod && self.watch_of(Kind::Pod).get(name).is_none()
+        };
+        let deleted = BTreeSet::from_iter(changed.iter().filter(is_deleted).cloned());
+        let now = time::now();
+        let expired = self.deleted_pods.extract_if(.., |_, (_, until)| *until <= now);
+        changed.extend(expired.map(|(name, _)| (Kind::Pod, name)));
+
         if !changed.is_empty() {
             let found = self.source.found();
             let check = |(name, group): (&Name, &Group)| {
-                if matches!(group, Group::Kubernetes(group) if group.depends_on(&changed)) {
-                    outdated.push(Arc::clone(name));
+                let Group::Kubernetes(group) = group else { unreachable!("it has no lists") };
+                if !group.depends_on(&changed) {
+                    return;
+                }
+
+                outdated.push(Arc::clone(name));
+                for (pod_name, pod) in group.related_among(&deleted) {
+                    let kept = (Arc::clone(pod), now.plus(DELETED_POD_KEPT_FOR));
+                    self.deleted_pods.insert(Arc::clone(pod_name), kept);
                 }
             };
             slices::for_each(found.iter(), check).await;
@@ -112,7 +145,10 @@ impl Follower<'_> {
         outdated.sort_unstable();
         outdated.dedup();
 
-        let find = |kind, name: &str| self.watch_of(kind).get(name);
+        let find = |kind, name: &str| {
+            let deleted = || self.deleted_pods.get(name).filter(|_| kind == Kind::Pod);
+            self.watch_of(kind).get(name).or_else(|| Some(Arc::clone(&deleted()?.0)))
+        };
         let mut groups = Vec::new();
         for name in outdated {
             let object = find(own_kind, &name);

@@ -193,7 +193,7 @@ impl Manager {
 
     /// Adds the targets that the node begins or ceases to withhold.
     fn follow_removals(&self, news: &mut News) {
-        let before = self.withheld.replace(self.owners.removals.withheld(&self.running));
+        let before = self.withheld.replace(self.owners.withheld(&self.running));
         let now = self.withheld.borrow();
         let begun = now.iter().filter(|(id, _)| !before.contains_key(id));
         let ended = before.iter().filter(|(id, _)| !now.contains_key(id));

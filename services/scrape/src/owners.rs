@@ -5,6 +5,7 @@
 //! cut off takes all of its targets, since it may be the last one.
 
 use crate::environment::Environment;
+use crate::jobs::RunningJobs;
 use crate::removals::Removals;
 use m3_coordinator::owner::Work;
 use m3_coordinator::polls::Polled;
@@ -143,7 +144,7 @@ pub(crate) struct Owners {
     env: Rc<Environment>,
     own: RefCell<Candidacy>,
     peers: Candidates<Candidacy>,
-    pub removals: Removals,
+    removals: Removals,
     /// Until when the node scrapes only with a quorum; `None` before its first division.
     starting_until: Cell<Option<Monotonic>>,
 }
@@ -191,6 +192,12 @@ impl Owners {
     pub(crate) fn set_targets(&self, targets: BTreeSet<u64>) {
         let can_scrape = self.own.borrow().can_scrape;
         self.own.replace(Candidacy::new(can_scrape, targets));
+    }
+
+    /// See [`Removals::withheld`].
+    pub(crate) fn withheld(&self, jobs: &RunningJobs) -> BTreeMap<u64, Arc<Target>> {
+        let of_peers = self.peers.responding().into_iter().map(|(_, peer)| peer.targets);
+        self.removals.withheld(jobs, &Vec::from_iter(of_peers))
     }
 
     pub(crate) fn encode_candidacy(&self) -> Vec<u8> {

@@ -2,8 +2,10 @@
 //!
 //! Otherwise it would be the only node that has them, take them over, and report them as down.
 //!
-//! A removal counts only if the peer's discovery is current, so a peer that restarts removes
-//! nothing. A target that no peer has ever had is not affected.
+//! A removal counts only if the peer has the same version of the job, and its discovery is current.
+//! So a peer that restarts removes nothing. Files may differ between nodes, so a target that no peer
+//! has ever had stays. In Kubernetes all nodes see the same objects, which allows more: a silent
+//! watch looks healthy, so a peer's removal counts until the node has listed the objects again.
 
 use crate::jobs::{RunningJobs, discovery_id};
 use m3_config::scrape::Discovery;
@@ -14,11 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a discovery that has recovered may take to learn what it has missed.
+/// How long a healthy discovery may be behind that of a peer, also after it has recovered.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
-/// How long a watch may be silent before the node notices. All nodes watch the same objects, so the
-/// first one that sees a removal is right.
-const SILENCE_NOTICED_WITHIN: Duration = Duration::from_secs(90);
 
 /// The targets of this node that a peer has had, and has no more.
 #[derive(Default)]
@@ -43,7 +42,7 @@ impl Removals {
         own: &BTreeMap<u64, Arc<Target>>,
     ) {
         let is_current =
-            |target: &Target| now.contains(&discovery_id(&target.pool.job.name, target.discovery));
+            |target: &Target| now.contains(&discovery_id(&target.pool, target.discovery));
         let mut all = self.by_id.borrow_mut();
         for id in now.difference(before) {
             all.remove(id);
@@ -62,18 +61,57 @@ impl Removals {
         }
     }
 
-    /// The targets that this node must leave out for now, by their ids.
-    pub(crate) fn withheld(&self, jobs: &RunningJobs) -> BTreeMap<u64, Arc<Target>> {
-        let mut all = self.by_id.borrow_mut();
-        all.retain(|_, removal| jobs.current(&removal.target).is_some());
+    /// The targets that this node must leave out for now, by their ids. `of_peers` has the last
+    /// responses of the peers that are up.
+    pub(crate) fn withheld(
+        &self,
+        jobs: &RunningJobs,
+        of_peers: &[Arc<BTreeSet<u64>>],
+    ) -> BTreeMap<u64, Arc<Target>> {
+        let mut withheld = lacking_in_kubernetes(jobs, of_peers);
 
-        let is_withheld = |Removal { target, confirmed_at, .. }: &Removal| {
-            let (confirmed_at, source) = confirmed_at.zip(jobs.source_of(target))?;
-            let may_be_silent = matches!(source.config, Discovery::Kubernetes(_))
-                && time::now().since(confirmed_at) < SILENCE_NOTICED_WITHIN;
-            let is_outdated = !source.has_been_current_for(CAUGHT_UP_WITHIN);
-            (may_be_silent || is_outdated).then(|| (target.id, Arc::clone(target)))
-        };
-        all.values().filter_map(is_withheld).collect()
+        self.by_id.borrow_mut().retain(|id, Removal { target, confirmed_at, .. }| {
+            let Some(source) = jobs.current(target).and_then(|own| jobs.source_of(&own)) else {
+                return false;
+            };
+            let Some(confirmed_at) = *confirmed_at else { return true };
+
+            let is_watched = matches!(source.config, Discovery::Kubernetes(_));
+            if source.listed_at.get() > Some(confirmed_at) && !source.has_changes() {
+                // A later list has the target, so the peer is the one that is behind.
+                return false;
+            }
+            if is_watched && time::now().since(confirmed_at) >= CAUGHT_UP_WITHIN {
+                source.doubt();
+            }
+            if is_watched || !source.has_been_current_for(CAUGHT_UP_WITHIN) {
+                withheld.insert(*id, Arc::clone(target));
+            }
+            true
+        });
+        withheld
     }
+}
+
+/// The targets of failing discoveries in Kubernetes that a peer with a current one lacks. It may
+/// never have had them, since an edit of a job makes new targets of outdated objects.
+fn lacking_in_kubernetes(
+    jobs: &RunningJobs,
+    of_peers: &[Arc<BTreeSet<u64>>],
+) -> BTreeMap<u64, Arc<Target>> {
+    let mut lacking = BTreeMap::new();
+    for job in jobs.all().values() {
+        for (index, source) in job.sources.iter().enumerate() {
+            if !matches!(source.config, Discovery::Kubernetes(_)) || source.is_current() {
+                continue;
+            }
+
+            let id = discovery_id(&job.targets.pool, index);
+            for ids in of_peers.iter().filter(|ids| ids.contains(&id)) {
+                let own = job.all_targets().filter(|target| target.discovery == index);
+                lacking.extend(own.filter(|one| !ids.contains(&one.id)).map(|one| (one.id, one)));
+            }
+        }
+    }
+    lacking
 }

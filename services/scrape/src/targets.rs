@@ -44,6 +44,7 @@ pub(crate) enum TargetError {
 pub(crate) fn compile(job: &Arc<Job>) -> Arc<Pool> {
     Arc::new(Pool {
         job: Arc::clone(job),
+        digest: XxHash64::oneshot(job.digest().into(), job.name.as_bytes()),
         default_labels: default_labels(job),
         target_rules: Rules::of_valid(&job.target_relabeling),
         metric_rules: Rules::of_valid(&job.metric_relabeling),

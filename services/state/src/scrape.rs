@@ -37,6 +37,8 @@ pub enum ScrapeMessage {
 #[derive(Debug)]
 pub struct Pool {
     pub job: Arc<Job>,
+    /// A hash of the job's name and definition, on which the nodes with the same job agree.
+    pub digest: u64,
     /// The labels that a target has unless its discovery sets them.
     pub default_labels: BTreeMap<String, String>,
     pub target_rules: Rules,

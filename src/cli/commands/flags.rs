@@ -44,8 +44,8 @@ pub(in crate::cli) static FLAGS: &[Flag] = &[
     },
     Flag {
         name: "drop-label",
-        value: "NAME",
-        about: "Remove this label from every series. May be repeated.",
+        value: "NAME[=VALUE]",
+        about: "Remove this label, or only this value of it, from every series. May be repeated.",
         commands: &["import"],
     },
     Flag {

@@ -184,8 +184,8 @@ fn a_dropped_label_merges_no_series() {
     assert_contains(&text, &["--drop-label would merge it with another series"]);
     assert_eq!(code, Some(1));
 
-    assert_eq!(run(&node, &[&import[..], &["--match", "{n='1'}"]].concat()).0, Some(0));
-    assert_eq!([total(&node, "count", "a"), total(&node, "count", "a{n=''}")], [1.0; 2]);
+    assert_eq!(run(&node, &["import", "jsonl", "a", "--drop-label", "n=1"]).0, Some(0));
+    assert_eq!([total(&node, "count", "a{n='0'}"), total(&node, "count", "a{n=''}")], [1.0; 2]);
 }
 
 #[test]

@@ -123,3 +123,14 @@ fn a_reload_applies_good_files_and_names_what_needs_a_restart() {
     node.wait_for_log("needs a restart to follow the change of global.external_labels");
     wait_until("the file is good", || node.metric("m3ring_scrape_config_is_good") == 1.0);
 }
+
+#[test]
+fn of_equal_targets_the_first_is_scraped() {
+    let group = |interval| json!({ "targets": ["127.0.0.1:1"], "labels": { "__scrape_interval__": interval } });
+    let job = |first, second| json!({ "job_name": first, "static_configs": [group(first), group(second)] });
+    let node = start(&config(&[job("2h", "3h"), job("3h", "2h")]));
+    let client = &mut node.client();
+
+    wait_until("both jobs have a target", || targets(client, "").len() == 2);
+    assert!(targets(client, "").iter().all(|one| one["scrapeInterval"] == one["scrapePool"]));
+}

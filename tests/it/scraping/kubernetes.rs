@@ -143,6 +143,8 @@ fn jobs_share_one_watch_and_follow_their_pods() {
     server.record("MODIFIED", "pods", server.pod("web-1", "db"));
     server.record("DELETED", "pods", server.pod("db-1", "db"));
     wait_for(client, "a{job='db', pod='web-1'} and on () count(a) == 1");
+    // Its endpoints have kept the labels of the deleted pod, for their controller to catch up.
+    wait_for(client, "count_over_time(a{job='slices'}[1h]) >= 5");
 
     let counts = data(client, "/api/v1/targets")["droppedTargetCounts"].take();
     assert_eq!(counts, json!({ "web": 1, "db": 0, "slices": 1 }));

@@ -1,7 +1,8 @@
 //! The files that the Prometheus operator writes, with objects of our own.
 
 use super::{Exporter, data, problems, targets, wait_for, wait_for_problem, write};
-use crate::harness::{Client, Node, TempDir, assert_contains, gzip, wait_until};
+use crate::cluster::machines::{TestCluster, prepare};
+use crate::harness::{Client, Node, TempDir, assert_contains, gzip, now_ms, wait_until};
 use serde_json::{Value as Json, json};
 use std::fs;
 use std::sync::Arc;
@@ -59,20 +60,34 @@ fn one_bad_object_stops_no_other_and_keeps_its_last_version() {
     let storage =
         "storage:\n  tsdb:\n    retention:\n      time: 24h\nremote_write:\n- url: http://a\n";
 
+    let zone_rule = json!({ "regex": "$(INZONE_SHARD);|.+;.+", "action": "keep" });
+    let alerting = "alerting:\n  alertmanagers:\n  - sigv4: {region: a}\n";
+
     let dir = directories();
     let jobs = [
         job("good", sharding(1)),
         job("cloud", json!({ "ec2_sd_configs": [{ "region": "a" }] })),
         not_utf8.to_owned(),
+        "job_name: probe/shop/lines\n  params:\n    a:\n    - |-\n      b\n\u{2028}      c:"
+            .to_owned(),
+        job("zones", json!({ "relabel_configs": [{ "action": "keep" }, zone_rule] })),
+        job("old", json!({ "scrape_classic_histograms": true })),
         job("sharded", sharding(2)),
     ];
-    configure(&dir, &jobs, storage);
+    configure(&dir, &jobs, &[storage, alerting].concat());
     let node = start(&dir);
     let client = &mut node.client();
 
-    wait_for(client, "a{job='podMonitor/shop/good/0'}");
+    wait_for(client, "count(a{job=~'podMonitor/shop/(good|old)/0'}) == 2");
     wait_for_problem(client, "shop/cloud");
-    let expected = ["probe/shop/binary", "shards: 1", "remote_write is ignored"];
+    let expected = [
+        "shop/binary",
+        "shop/sharded",
+        "shop/zones",
+        "shards: 1",
+        "Alertmanager 1 is left out",
+        "remote_write is ignored",
+    ];
     assert_contains(&problems(client).concat(), &expected);
     let ignored = data(client, "/api/v1/status/node")["operator"]["ignoredKeys"].take();
     assert_eq!(ignored, json!(["storage", "remote_write"]));
@@ -81,7 +96,7 @@ fn one_bad_object_stops_no_other_and_keeps_its_last_version() {
     configure(&dir, &[job("good", json!({ "scheme": "ftp" })), job("cloud", json!({}))], "");
     wait_for(client, "a{job='podMonitor/shop/cloud/0'}");
     wait_for_problem(client, "keeps its last version");
-    assert_eq!(scraped_jobs(client), ["podMonitor/shop/good/0", "podMonitor/shop/cloud/0"]);
+    assert_eq!(scraped_jobs(client), ["podMonitor/shop/cloud/0", "podMonitor/shop/good/0"]);
 
     fs::remove_file(dir.path().join(FILE)).unwrap();
     wait_for_problem(client, "keeps what the operator had configured");
@@ -130,6 +145,7 @@ fn an_object_cannot_read_the_files_of_the_node() {
         json!({ "kubernetes_sd_configs": [by_kubernetes] }),
         json!({ "kubernetes_sd_configs": [{ "role": "pod", "kubeconfig_file": token }] }),
         json!({ "relabel_configs": socket }),
+        json!({ "kubernetes_sd_configs": vec![json!({ "role": "pod", "api_server": url }); 101] }),
     ];
     let trusted = ("monitoring", attempts[0].clone());
     let jobs = Vec::from_iter([trusted].into_iter().chain(attempts.map(|job| ("shop", job))));
@@ -213,4 +229,44 @@ fn rules_and_alertmanagers_follow_the_operator_and_an_object_made_again_keeps_it
     let after = group(client);
     let active_at = |group: &Json| group["rules"][0]["alerts"][0]["activeAt"].clone();
     assert_eq!((&after["file"], active_at(&after)), (&before["file"], active_at(&before)));
+}
+
+#[test]
+#[ignore = "system"]
+fn a_node_that_starts_without_the_operators_file_leaves_the_rules_to_the_others() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let group = |n| json!({ "name": format!("g{n}"), "rules": [{ "record": format!("r{n}"), "expr": "1" }] });
+    let rules = json!({ "groups": Vec::from_iter((0..9).map(group)) });
+    for spec in &specs {
+        let dir = spec.dir.path();
+        ["config", "rules/0"].iter().for_each(|name| fs::create_dir_all(dir.join(name)).unwrap());
+        write(&spec.dir, &format!("rules/0/shop-all-{UID}.yaml"), &rules.to_string());
+        write(&spec.dir, "own.yml", "groups: [{name: own, rules: [{record: own, expr: '1'}]}]");
+        configure(
+            &spec.dir,
+            &[],
+            &format!("rule_files: {}\n", json!([dir.join("rules/0/*.yaml")])),
+        );
+
+        let operator = json!({ "configFile": dir.join(FILE) });
+        spec.configure(
+            &json!({ "operator": operator, "rule_files": [dir.join("own.yml")] }).to_string(),
+        );
+    }
+    let file = specs[2].dir.path().join(FILE);
+    let mut cluster = TestCluster::start_some(etcd, specs, 3, 3, 4);
+    let client = &mut cluster.client(0);
+    let count =
+        |client: &mut Client| data(client, "/api/v1/rules")["groups"].as_array().unwrap().len();
+    wait_until("the cluster has all groups", || count(client) == 10);
+
+    cluster.kill(2);
+    fs::write(file, "[").unwrap();
+    cluster.revive(2);
+    wait_for_problem(&mut cluster.client(2), "has started without the operator's Alertmanagers");
+
+    // The turns after the start, which are evaluated 30 s in the past.
+    let since_s = now_ms() / 1000 - 27;
+    wait_for(client, &format!("timestamp(r0) > {since_s}"));
+    assert_eq!(count(client), 10);
 }

@@ -10,12 +10,16 @@
 {{ include "m3ring.serviceAccount" . | default (include "m3ring.name" .) }}
 {{- end }}
 
-{{- /* The default jobs that are on, as a JSON list. Those of the control plane need permissions for the whole cluster. */ -}}
+{{- /* The default jobs that are on, as a JSON list. Those of the control plane need permissions for the whole cluster.
+A job in `scrapeConfigs` replaces the default job with its name. */ -}}
 {{- define "m3ring.defaultJobNames" -}}
 {{- $discovery := (.Values.kubernetes).discovery | default dict }}
+{{- $jobNames := dict "apiServer" "apiservers" "kubelet" "nodes" "cadvisor" "nodes-cadvisor" "pods" "pods" "services" "service-endpoints" }}
+{{- $own := list }}
+{{- range .Values.scrapeConfigs }}{{ $own = append $own .job_name }}{{ end }}
 {{- $names := list }}
 {{- range concat (ternary (list "apiServer" "kubelet" "cadvisor") list (empty $discovery.namespaces)) (list "pods" "services") }}
-  {{- if and $discovery.enabled (dig "jobs" . true $discovery) }}{{ $names = append $names . }}{{ end }}
+  {{- if and $discovery.enabled (dig "jobs" . true $discovery) (not (has (print "kubernetes-" (get $jobNames .)) $own)) }}{{ $names = append $names . }}{{ end }}
 {{- end }}
 {{- toJson $names }}
 {{- end }}
@@ -57,7 +61,7 @@ scrape_configs:
       - {source_labels: [{{ $annotation }}scrape], regex: "true", action: keep}
       # Another pod may have the address of a finished one.
       - {source_labels: [__meta_kubernetes_pod_phase], regex: Pending|Succeeded|Failed, action: drop}
-      - {source_labels: [{{ $annotation }}scheme], regex: (https?), target_label: __scheme__}
+      - {source_labels: [{{ $annotation }}scheme], regex: "(https?)", target_label: __scheme__}
       - {source_labels: [{{ $annotation }}path], regex: (.+), target_label: __metrics_path__}
       - {source_labels: [__address__], regex: '([^\[]*:.*:.*)', replacement: '[$1]', target_label: __address__}
       - source_labels: [__address__, {{ $annotation }}port]
@@ -77,9 +81,12 @@ scrape_configs:
 {{- $volumes := list }}
 {{- with (.Values.operator).prometheus }}
   {{- $name := printf "prometheus-%s" . }}
+  {{- /* The operator begins another secret for each megabyte of certificates. */}}
+  {{- $assets := list }}
+  {{- range until 4 }}{{ $assets = append $assets (dict "secret" (dict "name" (printf "%s-tls-assets-%d" $name .) "optional" true)) }}{{ end }}
   {{- $volumes = list
     (dict "name" "config" "path" "config" "source" (dict "secret" (dict "secretName" $name)))
-    (dict "name" "certs" "path" "certs" "source" (dict "secret" (dict "secretName" (print $name "-tls-assets-0") "optional" true))) }}
+    (dict "name" "certs" "path" "certs" "source" (dict "projected" (dict "sources" $assets))) }}
   {{- range until (int ($.Values.operator.ruleConfigMaps | default 3)) }}
     {{- $map := printf "%s-rulefiles-%d" $name . }}
     {{- $source := dict "configMap" (dict "name" $map "optional" true) }}

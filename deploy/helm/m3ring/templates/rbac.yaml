@@ -1,6 +1,8 @@
 {{- $discovery := (.Values.kubernetes).discovery | default dict }}
 {{- if and (include "m3ring.discovers" .) (dig "createRoles" true $discovery) }}
+{{- /* The jobs of the operator and of `scrapeConfigs` may scrape the control plane in place of the default ones. */}}
 {{- $jobs := include "m3ring.defaultJobNames" . | fromJsonArray }}
+{{- $hasOtherJobs := or (.Values.operator).prometheus (contains "kubernetes_sd_configs" (toJson .Values.scrapeConfigs)) }}
 {{- $reading := list "list" "watch" }}
 {{- $rules := list
   (dict "apiGroups" (list "") "resources" (list "pods" "services" "endpoints") "verbs" $reading)
@@ -11,16 +13,19 @@
 {{- if not $discovery.namespaces }}
   {{- $clusterRules = append $rules (dict "apiGroups" (list "") "resources" (list "nodes" "namespaces") "verbs" $reading) }}
   {{- /* Never nodes/proxy, which also allows commands in any pod. */}}
-  {{- if or (.Values.operator).prometheus (has "kubelet" $jobs) (has "cadvisor" $jobs) }}
+  {{- if or $hasOtherJobs (has "kubelet" $jobs) (has "cadvisor" $jobs) }}
     {{- $clusterRules = append $clusterRules (dict "apiGroups" (list "") "resources" (list "nodes/metrics") "verbs" (list "get")) }}
   {{- end }}
-  {{- if or (.Values.operator).prometheus (has "apiServer" $jobs) }}
+  {{- if or $hasOtherJobs (has "apiServer" $jobs) }}
     {{- $clusterRules = append $clusterRules (dict "nonResourceURLs" (list "/metrics" "/metrics/slis") "verbs" (list "get")) }}
   {{- end }}
 {{- end }}
 
 {{- $roles := list }}
-{{- range $discovery.namespaces }}{{ $roles = append $roles (dict "kind" "Role" "namespace" . "rules" $rules) }}{{ end }}
+{{- $namespaces := $discovery.namespaces | default list }}
+{{- /* The operator's Alertmanagers are usually there. */}}
+{{- if and $namespaces (.Values.operator).prometheus }}{{ $namespaces = append $namespaces .Release.Namespace | uniq }}{{ end }}
+{{- range $namespaces }}{{ $roles = append $roles (dict "kind" "Role" "namespace" . "rules" $rules) }}{{ end }}
 {{- with concat $clusterRules ($discovery.extraRules | default list) }}
   {{- $roles = append $roles (dict "kind" "ClusterRole" "rules" .) }}
 {{- end }}

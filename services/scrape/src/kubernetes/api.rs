@@ -1,5 +1,6 @@
 //! The requests of one watch to its API server.
 
+use super::watch::{LIST_TIMEOUT, PAGES_MAX, WATCHES_MAX};
 use crate::environment::Environment;
 use crate::error::TokenError;
 use crate::token::Token;
@@ -39,13 +40,20 @@ pub(super) enum ApiError {
     Timeout,
     #[error("the server has ended the watch at once")]
     Ended,
-    #[error("the list does not end within {0}")]
-    Endless(&'static str),
+    #[error("the list does not end within {PAGES_MAX} pages and {LIST_TIMEOUT:?}")]
+    Endless,
     #[error(
         "the objects need more than {} MiB, which is a tenth of memory.limit: raise that, or \
          narrow the discoveries with namespaces and selectors", .0 >> 20
     )]
     NoMemory(usize),
+    #[error(
+        "the discoveries with selectors or servers of their own outside operator.trustedNamespaces \
+         need more than {} MiB: raise memory.limit, or narrow them", .0 >> 20
+    )]
+    NoMemoryForUntrusted(usize),
+    #[error("the node has {WATCHES_MAX} watches: let the jobs discover in all namespaces at once")]
+    TooManyWatches,
 }
 
 impl From<ResponseError> for ApiError {
@@ -166,12 +174,11 @@ pub(super) struct Body<'a> {
     response: ClientResponse<'a>,
     /// `None` while the helper thread has it.
     reader: Option<Reader>,
-    pub bytes_read: usize,
 }
 
 impl<'a> Body<'a> {
     pub(super) const fn new(response: ClientResponse<'a>, reader: Reader) -> Self {
-        Self { response, reader: Some(reader), bytes_read: 0 }
+        Self { response, reader: Some(reader) }
     }
 
     /// Waits for at least `bytes_min` more bytes, or for the end. Returns `None` after the end.
@@ -187,7 +194,6 @@ impl<'a> Body<'a> {
         if bytes.is_empty() {
             return Ok(None);
         }
-        self.bytes_read += bytes.len();
 
         let mut reader = self.reader.take().expect("no call was interrupted");
         let (batch, reader) = env.offload(move || (reader.read(&bytes), reader)).await;

@@ -14,7 +14,6 @@ use m3_kubernetes::{Kind, Name, Object, Page, Reader};
 use m3_metric::slices;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,9 +22,11 @@ use std::time::Duration;
 const PAGE_OBJECTS: usize = 500;
 /// The bytes of a list that are parsed at once.
 const PIECE_BYTES: usize = 256 << 10;
-/// The limits of a list with all its pages.
-const PAGES_MAX: (usize, &str) = (10_000, "10,000 pages");
-const LIST_BYTES_MAX: (usize, &str) = (4 << 30, "4 GiB");
+/// The limits of a list with all its pages. The server forgets a list after about five minutes.
+pub(super) const PAGES_MAX: usize = 10_000;
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(300);
+/// The least time between two lists, if the second is only to confirm the objects.
+const CONFIRMED_EVERY: Duration = Duration::from_secs(15);
 /// The server ends a watch after 40 to 50 seconds, so a longer silence is a lost connection.
 const WATCH_SECONDS: (u64, u64) = (40, 10);
 /// A watch that has lasted this long has worked.
@@ -36,6 +37,10 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(500), RETRY_MAX);
 const RETRY_MAX: Duration = Duration::from_secs(15);
 /// A transient failure is a problem only after this time.
 const REPORTED_AFTER: Duration = Duration::from_secs(30);
+/// Untrusted resources together get 1/N of the memory for objects.
+const UNTRUSTED_PART: usize = 4;
+/// Each watch has a connection. Further ones fail until others have ended.
+pub(super) const WATCHES_MAX: usize = 2000;
 /// The failures that the problem names. A lost server fails hundreds of watches.
 const NAMED_FAILURES_MAX: usize = 5;
 
@@ -47,6 +52,8 @@ pub(super) struct Resource {
     /// `None` stands for all.
     pub namespace: Option<String>,
     pub selector: Selector,
+    /// Whether an object outside the trusted namespaces has asked for it.
+    pub is_untrusted: bool,
 }
 
 /// What the watches of one discovery have to tell it.
@@ -63,12 +70,18 @@ pub(crate) struct Watches {
     all: RefCell<Vec<Rc<Watch>>>,
     /// The memory of their objects.
     pub bytes: Cell<usize>,
+    /// The part of it that belongs to untrusted resources.
+    untrusted_bytes: Cell<usize>,
 }
 
 struct Watch {
     resource: Resource,
     /// `None` until the first list is complete.
     objects: RefCell<Option<Objects>>,
+    /// When the request for the last complete list was sent.
+    listed_at: Cell<Monotonic>,
+    /// Ends the present request to watch, and has the objects listed again.
+    doubted: Notify,
     /// Since when its requests fail.
     failing_since: Cell<Option<Monotonic>>,
     /// Whether the reported failure is transient, and its text.
@@ -110,6 +123,17 @@ impl Subscription {
 
     pub(super) fn is_current(&self) -> bool {
         self.is_listed() && self.watch.failing_since.get().is_none()
+    }
+
+    pub(super) fn listed_at(&self) -> Monotonic {
+        self.watch.listed_at.get()
+    }
+
+    /// Lists the objects again, since a silent connection may have hidden changes.
+    pub(super) fn doubt(&self) {
+        if time::now().since(self.listed_at()) >= CONFIRMED_EVERY {
+            self.watch.doubted.notify_waiters();
+        }
     }
 
     pub(super) fn names(&self) -> Vec<Name> {
@@ -169,6 +193,11 @@ impl Resource {
 }
 
 impl Watches {
+    /// The oldest watches are those within the limit.
+    fn is_beyond_limit(&self, watch: &Watch) -> bool {
+        self.all.borrow().iter().skip(WATCHES_MAX).any(|other| std::ptr::eq(&**other, watch))
+    }
+
     fn report(&self, env: &Environment) {
         let all = self.all.borrow();
         let mut failures = Vec::from_iter(all.iter().filter_map(|of| of.problem.borrow().clone()));
@@ -191,6 +220,8 @@ impl Watch {
         let watch = Rc::new(Self {
             resource,
             objects: RefCell::default(),
+            listed_at: Cell::new(time::now()),
+            doubted: Notify::new(),
             failing_since: Cell::new(None),
             problem: RefCell::default(),
             inboxes: RefCell::default(),
@@ -235,18 +266,32 @@ impl Watch {
 /// A part of the memory for all objects.
 struct Charge<'a> {
     env: &'a Environment,
+    is_untrusted: bool,
     bytes: usize,
 }
 
-impl Charge<'_> {
+impl<'a> Charge<'a> {
+    const fn new(env: &'a Environment, watch: &Watch) -> Self {
+        Self { env, is_untrusted: watch.resource.is_untrusted, bytes: 0 }
+    }
+
     fn resize(&mut self, bytes: usize) -> Result<(), ApiError> {
-        let total = self.env.watches.bytes.get() - self.bytes + bytes;
+        let Watches { bytes: total, untrusted_bytes, .. } = &self.env.watches;
         let limit = Share::KubernetesObjects.of_or_unlimited(self.env.budget().limit()) as usize;
-        if bytes > self.bytes && total > limit {
+        let growth = bytes.saturating_sub(self.bytes);
+        if growth > 0 && total.get() + growth > limit {
             return Err(ApiError::NoMemory(limit));
         }
+        if growth > 0
+            && self.is_untrusted
+            && untrusted_bytes.get() + growth > limit / UNTRUSTED_PART
+        {
+            return Err(ApiError::NoMemoryForUntrusted(limit / UNTRUSTED_PART));
+        }
 
-        self.env.watches.bytes.set(total);
+        for sum in [total].into_iter().chain(self.is_untrusted.then_some(untrusted_bytes)) {
+            sum.update(|sum| sum + bytes - self.bytes);
+        }
         self.bytes = bytes;
         Ok(())
     }
@@ -254,7 +299,7 @@ impl Charge<'_> {
 
 impl Drop for Charge<'_> {
     fn drop(&mut self) {
-        self.env.watches.bytes.update(|total| total - self.bytes);
+        self.resize(0).expect("only growth fails");
     }
 }
 
@@ -281,7 +326,7 @@ impl<'a> Session<'a> {
         Self {
             watch,
             env,
-            charge: Charge { env, bytes: 0 },
+            charge: Charge::new(env, watch),
             version: None,
             relist_at: time::now(),
             was_interrupted: false,
@@ -294,7 +339,7 @@ impl<'a> Session<'a> {
     async fn run(mut self) {
         loop {
             let mut begun = time::now();
-            let Err(error) = self.connect_and_follow(&mut begun).await;
+            let Err(error) = self.connect_and_follow(&mut begun).await else { continue };
             if self.watch.failing_since.get().is_none() {
                 self.backoff.reset();
             }
@@ -325,9 +370,13 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Uses one connection until a request fails. `begun` gets the time of that request.
-    async fn connect_and_follow(&mut self, begun: &mut Monotonic) -> Result<Infallible, ApiError> {
+    /// Uses one connection until it is doubted or a request fails. `begun` gets the time of the
+    /// last request.
+    async fn connect_and_follow(&mut self, begun: &mut Monotonic) -> Result<(), ApiError> {
         self.verb = "list";
+        if self.env.watches.is_beyond_limit(self.watch) {
+            return Err(ApiError::TooManyWatches);
+        }
         let api = Api::new(&self.watch.resource.server).await?;
 
         loop {
@@ -342,7 +391,14 @@ impl<'a> Session<'a> {
             *begun = time::now();
             self.verb = "watch";
             self.was_interrupted = true;
-            let Ok(watched) = time::timeout(REQUEST_TIMEOUT, self.follow(&api)).await else {
+            let doubted = self.watch.doubted.notified();
+            let watching = time::timeout(REQUEST_TIMEOUT, self.follow(&api));
+            let Either::Left(watched) = race(watching, doubted).await else {
+                // The list needs a new connection.
+                self.version = None;
+                return Ok(());
+            };
+            let Ok(watched) = watched else {
                 self.silent_count += 1;
                 return Err(ApiError::Timeout);
             };
@@ -361,19 +417,19 @@ impl<'a> Session<'a> {
     /// Whether the server has lost changes that the objects have, as after a restore of its etcd.
     /// A watch from a version that the server has not reached yet would be silent.
     async fn is_server_behind(&self, api: &Api) -> Result<bool, ApiError> {
-        let (page, _) = self.read_page(api, "limit=1", |_, _| Ok(())).await?;
+        let page = self.read_page(api, "limit=1", |_, _| Ok(())).await?;
         let number = |version: &str| version.parse::<u64>().ok();
         let own = self.version.as_deref().and_then(number);
         Ok(number(&page.resource_version).zip(own).is_none_or(|(theirs, own)| theirs < own))
     }
 
-    /// Passes the objects of one page to `add`. Returns its metadata and its bytes.
+    /// Passes the objects of one page to `add`. Returns its metadata.
     async fn read_page(
         &self,
         api: &Api,
         parameters: &str,
         mut add: impl FnMut(Name, Arc<Object>) -> Result<(), ApiError>,
-    ) -> Result<(Page, usize), ApiError> {
+    ) -> Result<Page, ApiError> {
         let read = async {
             let response = api.get(&(self.watch.resource.path() + parameters)).await?;
             let mut body = Body::new(response, Reader::new(self.watch.resource.kind, false));
@@ -382,9 +438,7 @@ impl<'a> Session<'a> {
                     add(name, object.expect("a list has no deleted objects"))?;
                 }
             }
-
-            let bytes = body.bytes_read;
-            Ok((body.into_reader().finish()?, bytes))
+            Ok(body.into_reader().finish()?)
         };
         time::timeout(REQUEST_TIMEOUT, Box::pin(read)).await.unwrap_or(Err(ApiError::Timeout))
     }
@@ -393,7 +447,7 @@ impl<'a> Session<'a> {
         let mut objects = Objects::new();
         let mut bytes = 0;
         // Unchanged objects are shared with the old list, so only the growth needs more memory.
-        let mut growth = Charge { env: self.env, bytes: 0 };
+        let mut growth = Charge::new(self.env, self.watch);
         let mut add = |name: Name, object: Arc<Object>| {
             bytes += object.bytes();
             let same = self.watch.get(&name).filter(|old| *old == object);
@@ -403,27 +457,25 @@ impl<'a> Session<'a> {
         };
 
         let mut page = Page::default();
-        let mut bytes_read = 0;
+        let begun = time::now();
         for number in 1.. {
             let token = if number == 1 { "" } else { "&continue=" };
             let parameters = format!("limit={PAGE_OBJECTS}{token}{}", escape(&page.next));
-            let (next, page_bytes) = self.read_page(api, &parameters, &mut add).await?;
-            page = next;
-            bytes_read += page_bytes;
+            page = self.read_page(api, &parameters, &mut add).await?;
             if page.next.is_empty() {
                 break;
             }
-
-            for (count, (limit, words)) in [(number, PAGES_MAX), (bytes_read, LIST_BYTES_MAX)] {
-                if count >= limit {
-                    return Err(ApiError::Endless(words));
-                }
+            if number >= PAGES_MAX || time::now().since(begun) >= LIST_TIMEOUT {
+                return Err(ApiError::Endless);
             }
         }
 
         drop(growth);
         self.charge.resize(bytes)?;
         in_slices(self.replace_objects(objects)).await;
+        self.watch.listed_at.set(begun);
+        self.watch.announce(None);
+
         self.version = Some(page.resource_version);
         self.relist_at = time::now().plus(RELIST_EVERY.pause_after(0));
         Ok(())
@@ -432,7 +484,6 @@ impl<'a> Session<'a> {
     async fn replace_objects(&self, objects: Objects) {
         let added = Vec::from_iter(objects.keys().cloned());
         let before = self.watch.objects.replace(Some(objects));
-        self.watch.announce(None);
         let Some(mut before) = before else { return };
 
         let compare = |name: Name| {
@@ -476,6 +527,7 @@ impl<'a> Session<'a> {
                 has_events |= batch.version.is_some();
                 self.version = batch.version.or(self.version.take());
             }
+            body.into_reader().finish_watch()?;
             Ok(has_events)
         };
         match race(Box::pin(apply), confirm).await {

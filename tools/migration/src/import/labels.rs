@@ -12,8 +12,8 @@ pub struct AddedLabels {
     pub replacing: Vec<(String, String)>,
     /// These are added to the series that lack them, as Prometheus' external labels are.
     pub external: Vec<(String, String)>,
-    /// The names of those that are removed first.
-    pub dropped: Vec<String>,
+    /// These are removed first: with any value, or only with the given one.
+    pub dropped: Vec<(String, Option<String>)>,
 }
 
 /// Adds the labels, and remembers what each series becomes.
@@ -53,7 +53,11 @@ impl<'a> Labeler<'a> {
         }
 
         let whole = Labels::from_canonical(canonical);
-        let own = whole.filtered(|name| !dropped.iter().any(|known| known == name));
+        let is_dropped = |name: &str| {
+            let has = |value: &String| whole.get(name) == Some(value);
+            dropped.iter().any(|(known, value)| known == name && value.as_ref().is_none_or(has))
+        };
+        let own = whole.filtered(|name| !is_dropped(name));
         let mut sent = own.to_builder();
         for (name, value) in external.iter().filter(|(name, _)| own.get(name).is_none()) {
             sent.set(name, value);
@@ -83,7 +87,7 @@ impl<'a> Labeler<'a> {
             return Err(MigrationError::Unsuitable {
                 name: whole.quoted_id(),
                 why: "--drop-label would merge it with another series, which differs only in that \
-                      label. Choose one of them with --match"
+                      label. Drop only one value, with NAME=VALUE, or choose a series with --match"
                     .to_owned(),
             });
         }
