@@ -7,6 +7,7 @@ pub mod compiled;
 pub mod expiry;
 pub mod file;
 pub mod group;
+pub mod hash_tree;
 pub mod id;
 pub mod index;
 pub mod inputs;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use m3_metric::Labels;
 
 use crate::compiled::hash;
+use crate::hash_tree::HashTree;
 
 #[derive(Clone, Debug)]
 pub struct Target {
@@ -45,7 +46,7 @@ pub(crate) fn key(job: &str, instance: &str) -> u64 {
 #[derive(Clone, Debug, Default)]
 pub struct Targets {
     /// Of several with one key, that with the longest interval.
-    pub(crate) by_key: BTreeMap<u64, Target>,
+    pub(crate) by_key: HashTree<Target>,
     /// For the keys that several targets share, such as the modules of a probe, the other ones.
     pub(crate) twins: BTreeMap<u64, Vec<Target>>,
     /// For the key of each job, without an instance, its number of entries in `by_key`.
@@ -78,18 +79,17 @@ impl Targets {
             }
         }
 
-        for mut target in targets {
+        for target in targets {
             let key = key_of(&target.labels);
-            let Some(longest) = self.by_key.get_mut(&key) else {
+            let Some(known) = self.by_key.get(&key) else {
                 *self.jobs.entry(job_key(&target.labels)).or_default() += 1;
                 self.by_key.insert(key, target);
                 continue;
             };
 
-            if longest.interval_ms < target.interval_ms {
-                std::mem::swap(longest, &mut target);
-            }
-            self.twins.entry(key).or_default().push(target);
+            let is_longest = known.interval_ms < target.interval_ms;
+            let twin = if is_longest { self.by_key.insert(key, target) } else { Some(target) };
+            self.twins.entry(key).or_default().extend(twin);
         }
         self.jobs.retain(|_, count| *count > 0);
 

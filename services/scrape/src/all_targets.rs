@@ -3,6 +3,7 @@
 
 use crate::handover::find_twins;
 use crate::jobs::{History, may_rename};
+use m3_ruler::hash_tree::HashTree;
 use m3_ruler::scraped::{self, key_of};
 use m3_state::scrape::Target;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 #[derive(Default)]
 pub(crate) struct AllTargets {
-    pub by_id: Arc<BTreeMap<u64, Arc<Target>>>,
+    pub by_id: Arc<HashTree<Arc<Target>>>,
     /// See [`m3_state::scrape::Assignment::twins`].
     pub twins: Arc<BTreeMap<u64, Duration>>,
     pub for_rules: Arc<scraped::Targets>,
@@ -33,7 +34,7 @@ pub(crate) struct Update {
 }
 
 impl AllTargets {
-    /// Takes long, since it copies the maps that the cores still have.
+    /// Takes long if many targets have changed.
     pub(crate) fn apply(&mut self, update: Update) {
         let Update { targets, histories, undiscovered, relabels_writes } = update;
         let by_id = Arc::make_mut(&mut self.by_id);

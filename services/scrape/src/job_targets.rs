@@ -4,13 +4,15 @@
 //! Always holds: a dropped target takes no memory. A target that has not changed keeps its `Arc`.
 
 use crate::discovery::Changes;
-use crate::group::{ADDRESS, Expanded, Group, Key};
+use crate::group::{ADDRESS, Group, Key};
 use crate::targets::{LABEL_BYTES_MAX, TARGETS_MAX, TargetError, target_of};
-use m3_kubernetes::LabelMap;
+use m3_coordinator::relabel::RelabelError;
+use m3_metric::Labels;
 use m3_state::scrape::{Pool, Target};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use twox_hash::XxHash64;
 
 #[derive(Clone)]
 pub(crate) struct Targets {
@@ -39,11 +41,19 @@ pub(crate) struct Active {
 #[derive(Clone)]
 pub(crate) struct Outcome {
     pub group: Group,
-    /// Each with its index in the group.
-    pub kept: Vec<(usize, Arc<Target>)>,
+    pub kept: Vec<Kept>,
     invalid: usize,
     /// The first invalid target, and why it is so.
     example: Option<Arc<str>>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Kept {
+    /// Its position in its group.
+    pub index: usize,
+    /// Of its labels before relabeling. One changed pod leaves those of the other endpoints alone.
+    hash: u64,
+    pub target: Arc<Target>,
 }
 
 /// A job's use of a discovery.
@@ -68,67 +78,67 @@ pub(crate) struct Difference {
 /// [finished](Targets::finish).
 pub(crate) fn apply(changes: &Changes, uses: &[Use], jobs: &mut [Arc<Targets>]) {
     let (new, old): (Vec<_>, Vec<_>) = uses.iter().partition(|one| one.needs_all);
-    if !new.is_empty() {
-        changes.found.iter().for_each(|(key, group)| relabel(key, group, &new, jobs));
+    for (key, group) in changes.found.iter().filter(|_| !new.is_empty()) {
+        relabel(key, group, &new, jobs);
     }
 
     for key in changes.keys.iter().filter(|_| !old.is_empty()) {
-        for one in &old {
-            let place = (one.discovery, Arc::clone(key));
-            if jobs[one.job].outcomes.contains_key(&place) {
-                Arc::make_mut(&mut jobs[one.job]).remove(&place);
-            }
-        }
-        if let Some(group) = changes.found.get(key) {
-            relabel(key, group, &old, jobs);
+        match changes.found.get(key) {
+            Some(group) => relabel(key, group, &old, jobs),
+            None => old.iter().for_each(|one| drop(take_outcome(key, one, jobs))),
         }
     }
 }
 
-fn relabel(key: &Key, group: &Group, uses: &[&Use], jobs: &mut [Arc<Targets>]) {
-    if group.count() == 0 {
-        return;
+/// Removes what a job has made of a group. Returns its targets by their [`Kept::hash`].
+fn take_outcome(key: &Key, one: &Use, jobs: &mut [Arc<Targets>]) -> BTreeMap<u64, Arc<Target>> {
+    let place = (one.discovery, Arc::clone(key));
+    if !jobs[one.job].outcomes.contains_key(&place) {
+        return BTreeMap::new();
     }
 
+    let job = Arc::make_mut(&mut jobs[one.job]);
+    let outcome = job.outcomes.remove(&place).expect("it was there above");
+    job.count -= outcome.count();
+    job.bytes -= outcome.kept.iter().map(|kept| bytes_of(&kept.target)).sum::<usize>();
+    outcome.kept.into_iter().map(|kept| (kept.hash, kept.target)).collect()
+}
+
+fn relabel(key: &Key, group: &Group, uses: &[&Use], jobs: &mut [Arc<Targets>]) {
     let expanded = group.expand();
-    let is_wanted = |one: &&&Use| !expanded.is_dropped_by(&jobs[one.job].pool.target_rules);
-    let mut outcomes = Vec::from_iter(uses.iter().filter(is_wanted).map(|one| {
-        (one, Outcome { group: group.clone(), kept: Vec::new(), invalid: 0, example: None })
-    }));
-    if outcomes.is_empty() {
+    let mut wanting = Vec::new();
+    for one in uses {
+        let before = if one.needs_all { BTreeMap::new() } else { take_outcome(key, one, jobs) };
+        if group.count() > 0 && !expanded.is_dropped_by(&jobs[one.job].pool.target_rules) {
+            let empty =
+                Outcome { group: group.clone(), kept: Vec::new(), invalid: 0, example: None };
+            wanting.push((one, before, empty));
+        }
+    }
+    if wanting.is_empty() {
         return;
     }
 
     let mut index = 0;
     expanded.for_each_target(&mut |own| {
         let own = own();
-        for (one, outcome) in &mut outcomes {
+        for (one, before, outcome) in &mut wanting {
             let job = &mut jobs[one.job];
-            if let Some(made) = make_target(&job.pool, one.discovery, &expanded, &own).transpose() {
-                Arc::make_mut(job).add(outcome, index, &own, made);
+            let discovered = expanded.labels_of(&own, &job.pool.default_labels);
+            let made = job.make_target(one.discovery, index, discovered, before);
+            if let Some(made) = made.transpose() {
+                Arc::make_mut(job).add(outcome, &own[ADDRESS], made);
             }
         }
         index += 1;
         ControlFlow::Continue(())
     });
 
-    for (one, mut outcome) in outcomes.into_iter().filter(|(_, outcome)| outcome.count() > 0) {
+    for (one, _, mut outcome) in wanting.into_iter().filter(|(.., outcome)| outcome.count() > 0) {
         outcome.kept.shrink_to_fit();
         let job = Arc::make_mut(&mut jobs[one.job]);
         job.outcomes.insert((one.discovery, Arc::clone(key)), outcome);
     }
-}
-
-/// `None` if the rules drop it.
-fn make_target(
-    pool: &Arc<Pool>,
-    discovery: usize,
-    group: &Expanded<'_>,
-    own: &LabelMap,
-) -> Result<Option<Target>, TargetError> {
-    let discovered = group.labels_of(own, &pool.default_labels)?;
-    let relabeled = pool.target_rules.apply_to_target(&discovered)?;
-    relabeled.map(|labels| target_of(pool, discovery, &labels)).transpose()
 }
 
 fn bytes_of(target: &Target) -> usize {
@@ -173,20 +183,31 @@ impl Targets {
         self.beyond_limits > 0
     }
 
-    fn remove(&mut self, place: &(usize, Key)) {
-        let Some(outcome) = self.outcomes.remove(place) else { return };
-        self.count -= outcome.count();
-        self.bytes -= outcome.kept.iter().map(|(_, target)| bytes_of(target)).sum::<usize>();
+    /// Makes the target at `index` of a group, unless it was there `before`. `None` if the rules
+    /// drop it.
+    fn make_target(
+        &self,
+        discovery: usize,
+        index: usize,
+        discovered: Result<Labels, RelabelError>,
+        before: &BTreeMap<u64, Arc<Target>>,
+    ) -> Result<Option<Kept>, TargetError> {
+        let discovered = discovered?;
+        let hash = XxHash64::oneshot(0, discovered.as_bytes());
+        if let Some(target) = before.get(&hash) {
+            return Ok(Some(Kept { index, hash, target: Arc::clone(target) }));
+        }
+
+        let Some(relabeled) = self.pool.target_rules.apply_to_target(&discovered)? else {
+            return Ok(None);
+        };
+        let target = target_of(&self.pool, discovery, &relabeled)?;
+        let known = self.active.get(&target.id).map(|active| &active.target);
+        let same = known.filter(|known| is_same(known, &target)).cloned();
+        Ok(Some(Kept { index, hash, target: same.unwrap_or_else(|| Arc::new(target)) }))
     }
 
-    /// Adds the target at `index` of a group, whose labels begin with its `own`.
-    fn add(
-        &mut self,
-        outcome: &mut Outcome,
-        index: usize,
-        own: &LabelMap,
-        made: Result<Target, TargetError>,
-    ) {
+    fn add(&mut self, outcome: &mut Outcome, address: &str, made: Result<Kept, TargetError>) {
         if self.count >= TARGETS_MAX || self.bytes > LABEL_BYTES_MAX {
             self.beyond_limits += 1;
             return;
@@ -194,16 +215,14 @@ impl Targets {
 
         self.count += 1;
         match made {
-            Ok(target) => {
-                self.bytes += bytes_of(&target);
-                let known = self.active.get(&target.id).map(|active| &active.target);
-                let same = known.filter(|known| is_same(known, &target)).cloned();
-                outcome.kept.push((index, same.unwrap_or_else(|| Arc::new(target))));
+            Ok(kept) => {
+                self.bytes += bytes_of(&kept.target);
+                outcome.kept.push(kept);
             }
             Err(error) => {
                 outcome.invalid += 1;
                 outcome.example.get_or_insert_with(|| {
-                    let address = format!("{:.100}", own[ADDRESS]);
+                    let address = format!("{address:.100}");
                     format!("{address:?}: {:.300}", error.to_string()).into()
                 });
             }
@@ -213,7 +232,7 @@ impl Targets {
     /// Makes the active targets follow the outcomes.
     pub(crate) fn finish(&mut self, uptime_ms: i64) -> Difference {
         let kept = self.outcomes.values().flat_map(|outcome| &outcome.kept);
-        let mut targets = Vec::from_iter(kept.map(|(_, target)| (target.id, Arc::clone(target))));
+        let mut targets = Vec::from_iter(kept.map(|one| (one.target.id, Arc::clone(&one.target))));
         targets.sort_by_key(|(id, _)| *id);
         targets.dedup_by_key(|(id, _)| *id);
 

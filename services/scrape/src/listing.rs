@@ -2,7 +2,7 @@
 //! format. Each node lists the targets that it owns. All of this runs on a helper thread.
 
 use crate::group::Found;
-use crate::job_targets::{Outcome, Targets};
+use crate::job_targets::{Kept, Outcome, Targets};
 use crate::owners::Division;
 use crate::targets::duration_text;
 use m3_http::api::ApiError;
@@ -183,11 +183,11 @@ impl Listing {
         let mut seen = BTreeSet::new();
 
         for Outcome { group, kept, .. } in targets.outcomes.values() {
-            let is_listed = |(_, target): &&(usize, Arc<Target>)| {
+            let is_listed = |Kept { target, .. }: &&Kept| {
                 let is_unowned = has_unowned && !withheld.contains(&target.id);
                 (statuses.contains_key(&target.id) || is_unowned) && seen.insert(target.id)
             };
-            let listed = kept.iter().filter(is_listed).map(|(index, target)| (*index, target.id));
+            let listed = kept.iter().filter(is_listed).map(|one| (one.index, one.target.id));
             let listed = BTreeMap::from_iter(listed);
             if listed.is_empty() || self.bytes > BYTES_MAX {
                 continue;

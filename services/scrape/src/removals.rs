@@ -10,6 +10,7 @@
 use crate::jobs::{RunningJobs, discovery_id};
 use m3_config::scrape::Discovery;
 use m3_io::time::{self, Monotonic};
+use m3_ruler::hash_tree::HashTree;
 use m3_state::scrape::Target;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +40,7 @@ impl Removals {
         &self,
         peer: &Arc<str>,
         [before, now]: [&BTreeSet<u64>; 2],
-        own: &BTreeMap<u64, Arc<Target>>,
+        own: &HashTree<Arc<Target>>,
     ) {
         let is_current =
             |target: &Target| now.contains(&discovery_id(&target.pool, target.discovery));

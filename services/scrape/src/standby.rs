@@ -5,6 +5,7 @@
 
 use m3_io::net::dns;
 use m3_io::{Notify, join_all, race, time, yield_now};
+use m3_ruler::hash_tree::HashTree;
 use m3_state::scrape::Target;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +18,13 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct Standby {
-    targets: RefCell<Arc<BTreeMap<u64, Arc<Target>>>>,
+    targets: RefCell<Arc<HashTree<Arc<Target>>>>,
     are_new: Cell<bool>,
     changed: Notify,
 }
 
 impl Standby {
-    pub(crate) fn set_targets(&self, targets: Arc<BTreeMap<u64, Arc<Target>>>) {
+    pub(crate) fn set_targets(&self, targets: Arc<HashTree<Arc<Target>>>) {
         self.targets.replace(targets);
         self.are_new.set(true);
         self.changed.notify_waiters();

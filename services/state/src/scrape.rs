@@ -11,6 +11,7 @@ use m3_io::ReplyTo;
 use m3_io::budget::Budget;
 use m3_metric::family::FamilyMetadata;
 use m3_metric::{Labels, Timestamp};
+use m3_ruler::hash_tree::HashTree;
 use m3_ruler::scraped::Scraping;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,7 +69,7 @@ pub struct Assignment {
     /// The names of its jobs, with targets or without.
     pub jobs: BTreeSet<String>,
     /// All that it has discovered, whichever node owns them.
-    pub targets: Arc<BTreeMap<u64, Arc<Target>>>,
+    pub targets: Arc<HashTree<Arc<Target>>>,
     /// The ids of those that differ from the previous assignment's.
     pub changed: BTreeSet<u64>,
     /// The targets whose labels another one has too, each with the time within which all of those
