@@ -192,17 +192,22 @@ fn raw_samples_stay_until_a_backfill_has_computed_their_windows() {
     assert_eq!(node.client().value("sum_over_time(load{n='0'}[9d])", now_ms()), "596");
 
     // The windows between two deletions are recomputed too, although their samples are freed.
-    for ms in [start_ms + 5, start_ms + 5 * HOUR_MS] {
-        node.client().remote_write(&numbered_body("load", 1, &[(ms, 59.0)])).expect(200);
-        let range = format!("start={}&end={}", ms / 1000, ms / 1000 + 1);
-        let path = format!("/api/v1/admin/tsdb/delete_series?match[]=load&{range}");
-        node.client().post_json(&path, "").expect(204);
-    }
-    wait_until("they are recomputed", || node.metric("m3ring_downsample_waiting_windows") == 0.0);
-    assert_eq!(
-        node.client().value("sum_over_time(load{n='0'}[4h])", start_ms + 4 * HOUR_MS),
-        "596"
-    );
+    let sum_after_deletions = |node: &Node, offset_ms: i64| {
+        for ms in [start_ms + offset_ms, start_ms + offset_ms + 5 * HOUR_MS] {
+            node.client().remote_write(&numbered_body("load", 1, &[(ms, 59.0)])).expect(200);
+            let range = format!("start={}&end={}", ms / 1000, ms / 1000 + 1);
+            let path = format!("/api/v1/admin/tsdb/delete_series?match[]=load&{range}");
+            node.client().post_json(&path, "").expect(204);
+        }
+        let waiting = || node.metric("m3ring_downsample_waiting_windows");
+        wait_until("they are recomputed", || waiting() == 0.0);
+        node.client().value("sum_over_time(load{n='0'}[4h])", start_ms + 4 * HOUR_MS)
+    };
+    assert_eq!(sum_after_deletions(&node, 5), "596");
+
+    // A longer rule does not bring those samples back, so their windows must stay.
+    apply(&mut node, &rule.replace("1d", "9d"), &format!("{AT_ONCE}\nretention: 2d"));
+    assert_eq!(sum_after_deletions(&node, 5005), "596");
 }
 
 #[test]

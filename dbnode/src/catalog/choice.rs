@@ -111,7 +111,7 @@ impl Catalog {
     }
 
     /// The instant before which a former retention may have freed these tenants' samples.
-    fn freed_ns(&self, namespace: &Namespace, tenants: &[&str]) -> Option<i64> {
+    pub(crate) fn freed_ns(&self, namespace: &Namespace, tenants: &[&str]) -> Option<i64> {
         let by_policy =
             namespace.resolution.is_none().then(|| self.freed_until.of_tenants(tenants));
         self.freed_until.of_namespace(namespace.id).max(by_policy.flatten())

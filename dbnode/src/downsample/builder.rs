@@ -22,6 +22,8 @@ pub struct WindowBuilder<'a> {
     pub look: Lookback,
     /// In a recomputation, what retention rules may have freed.
     pub cutoffs: Option<Cutoffs>,
+    /// The instant before which a retention that was raised since may have freed samples.
+    pub freed_until_ns: Option<i64>,
     /// Whether samples may have been freed since their windows were stored. This node's cutoffs do
     /// not tell: they may be behind those of another replica, or of an earlier rule.
     may_lack_samples: bool,
@@ -76,6 +78,7 @@ impl Downsampler {
             level: self.level_of(job.resolution)? as u8,
             look: Lookback::Near,
             cutoffs: None,
+            freed_until_ns: None,
             may_lack_samples: job.is_recompute
                 && self.config.retentions.as_ref().is_some_and(|all| all.downsamples()),
             version: self.version,
@@ -264,7 +267,8 @@ impl WindowBuilder<'_> {
         let level = self.level;
         let kept_ns = if series.is_dropped { self.job.inputs_first_ns } else { i64::MIN };
         let cutoffs = self.cutoffs.as_ref().filter(|_| changed.is_some());
-        let from = (kept_ns, cutoffs.map_or(i64::MIN, |cutoffs| cutoffs.of(series.labels)));
+        let cutoff_ns = cutoffs.map(|cutoffs| cutoffs.of(series.labels)).max(self.freed_until_ns);
+        let from = (kept_ns, cutoff_ns.unwrap_or(i64::MIN));
 
         for output in series.outputs.iter().filter(|output| output.level == level) {
             match &output.to {

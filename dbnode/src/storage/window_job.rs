@@ -69,6 +69,8 @@ impl WindowManager {
         let config = &catalog.downsampling;
         let builder = self.downsampler.borrow_mut().begin_job(window_job);
         let mut builder = builder.filter(|_| config.digest == *rules).ok_or_else(other_rules)?;
+        builder.freed_until_ns = catalog.freed_ns(catalog.unaggregated(), &[]);
+
         let shards = read.shards.as_ref();
         let second = pending.second.as_deref();
         let is_alone = *look == Lookback::Both && !second.is_some_and(SecondReplica::has_samples);
