@@ -93,7 +93,7 @@ pub fn read_text(path: &Path) -> Result<String, ConfigError> {
     read().map_err(|reason| ConfigError::Read { file: path.to_owned(), reason })
 }
 
-/// Go takes the Unicode separators of lines and paragraphs for line breaks, and writes them as such.
+/// Go takes the Unicode separators of lines and paragraphs for line breaks, and writes them so.
 /// For our parser they are text, so one of them in a value would change the rest of the file.
 #[must_use]
 pub fn with_plain_line_breaks(text: &str) -> String {

@@ -87,7 +87,8 @@ mod tests {
         let mut map = BTreeMap::new();
 
         for value in 0..2000 {
-            let (earlier_tree, earlier_map) = (tree.clone(), map.clone());
+            let earlier_tree = tree.clone();
+            let earlier_map = map.clone();
             let key = (u64::from(random.below(4_u32)) << 62) + u64::from(random.below(3_u32));
             match random.below(2_u32) {
                 0 => assert_eq!(tree.insert(key, value), map.insert(key, value)),

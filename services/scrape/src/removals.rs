@@ -3,9 +3,9 @@
 //! Otherwise it would be the only node that has them, take them over, and report them as down.
 //!
 //! A removal counts only if the peer has the same version of the job, and its discovery is current.
-//! So a peer that restarts removes nothing. Files may differ between nodes, so a target that no peer
-//! has ever had stays. In Kubernetes all nodes see the same objects, which allows more: a silent
-//! watch looks healthy, so a peer's removal counts until the node has listed the objects again.
+//! So a peer that restarts removes nothing. Files may differ between nodes, so a target that no
+//! peer has ever had stays. In Kubernetes all nodes see the same objects, which allows more: a
+//! silent watch looks healthy, so a peer's removal counts until the node has listed them again.
 
 use crate::jobs::{RunningJobs, discovery_id};
 use m3_config::scrape::Discovery;
