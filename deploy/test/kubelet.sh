@@ -176,7 +176,7 @@ is_undisturbed() {
   # Rules read the past, and an alert may be pending.
   sleep $((30 + 2 * interval))
   ! holds 'count_over_time(ALERTS{alertname!="Expected", alertstate="firing"}[1h])' >"$work/output" || fail "a false page: $(cat "$work/output")"
-  [ "$(page_of "$1")" = "$2" ] || fail "the alert of $1 was resolved, or has paged again"
+  [ "$(page_of "$1")" = "$2" ] || fail "the alert of $1 from $2 was resolved, or has paged again: $(curl -fs "http://$gateway:9093/api/v2/alerts")"
 
   gap=$(api query --data-urlencode "query=$3[1h]" | jq -e '[.data.result[].values | map(.[0]) | [.[1:], .[:-1]] | transpose[] | .[0] - .[1]] | max | round')
   [ "$gap" -lt $((3 * interval)) ] || fail "$3 has a gap of $gap s"
@@ -218,10 +218,16 @@ upgrades() {
   within 180 page_of dns
 
   page=$(page_of dns)
-  release $chart --reuse-values --set image.tag=new,kubernetes.discovery.enabled=true,operator.prometheus=k8s
+  release $chart --reuse-values --set image.tag=new,kubernetes.discovery.enabled=true
+  within 120 holds 'alive{job="kubernetes-pods"}'
+  is_undisturbed dns "$page" 'alive{job=~"dns|kubernetes-pods"}'
+  ok "an upgrade from the released chart turns on discovery, and causes no false page"
+
+  # The operator's external label makes a new alert of the one that has paged, so the ServiceMonitor's is compared.
+  release $chart --reuse-values --set operator.prometheus=k8s
   scrapes_everything
-  is_undisturbed dns "$page" 'alive{job=~"dns|shop|kubernetes-pods"}'
-  ok "an upgrade from the released chart turns on discovery and the operator's files, and causes no false page"
+  is_undisturbed shop "$(page_of shop)" 'alive{job=~"dns|shop|kubernetes-pods"}'
+  ok "another upgrade turns on the operator's files"
   remove_release
 }
 
