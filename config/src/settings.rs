@@ -389,8 +389,8 @@ pub static SETTINGS: &[Setting] = settings! {
     /// The file prometheus.yaml.gz that the Prometheus operator writes. Its jobs, rule files and
     /// Alertmanagers are added to the node's. A change takes effect within seconds.
     "operator.configFile", flag "operator.config.file" => File(operator.file);
-    /// The namespaces whose ServiceMonitors and other objects may name the node's files, such as
-    /// its token. * stands for all.
+    /// The namespaces whose ServiceMonitors and other objects may name the node's token and its
+    /// other files. * stands for all.
     "operator.trustedNamespaces" => Names(operator.trusted_namespaces);
     /// The interval of rule groups that have none, and the step of subqueries that have none.
     "global.evaluation_interval" => Duration(query.evaluation_interval, SECOND, DAY);
