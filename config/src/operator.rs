@@ -5,6 +5,8 @@
 //!
 //! Always holds: a mistake in one job affects no other job.
 
+#[cfg(test)]
+mod tests;
 mod trust;
 
 use crate::relabel::read_list;
@@ -29,7 +31,7 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// The operator leaves it to each Prometheus pod to fill in these.
 const SHARD: &str = "$(SHARD)";
 const SHARD_IN_ZONE: &str = "$(INZONE_SHARD)";
-const POD_NAME: &str = "$(POD_NAME)";
+const OF_POD: [&str; 2] = ["$(POD_NAME)", "$(STATEFULSET_ORDINAL_NUMBER)"];
 
 const SECTIONS: [&str; 4] = ["global", "alerting", "rule_files", JOBS];
 const OWN_GLOBALS: [&str; 3] = ["evaluation_interval", "external_labels", "rule_query_offset"];
@@ -60,6 +62,8 @@ pub struct Output {
     pub query_offset: Option<Duration>,
     /// Each has the file's `alert_relabel_configs` before its own.
     pub alertmanagers: Vec<AlertmanagerConfig>,
+    /// Whether no entry is left out, so that each has the position that it has in the file.
+    pub has_all_alertmanagers: bool,
     pub external_labels: BTreeMap<String, String>,
     /// The keys that have no effect.
     pub ignored_keys: Vec<String>,
@@ -136,6 +140,7 @@ impl OperatorConfig {
         output.read_rules(&file)?;
         output.read_external_labels(&globals, env)?;
         output.read_alertmanagers(&file, before, env)?;
+        output.note_variables("alerting", file.get("alerting"));
         output.note_ignored(&file, &globals);
 
         let mut names = BTreeSet::new();
@@ -145,6 +150,9 @@ impl OperatorConfig {
                 continue;
             }
 
+            let subject = format!("the job {name:?}");
+            output.note_variables(&subject, tree.as_ref().ok());
+
             let old = before.jobs.iter().find(|job| job.name == name);
             match tree.and_then(|tree| self.read_job(tree, &globals, env)) {
                 Ok(job) => {
@@ -152,7 +160,7 @@ impl OperatorConfig {
                     output.jobs.push(same.unwrap_or_else(|| Arc::new(job)));
                 }
                 Err(error) => {
-                    output.note_fault(&format!("the job {name:?}"), old.is_some(), &error);
+                    output.note_fault(&subject, old.is_some(), &error);
                     output.jobs.extend(old.cloned());
                 }
             }
@@ -206,16 +214,24 @@ impl Output {
         };
 
         for (name, value) in read_labels("global.external_labels", labels)? {
-            // With the name of its pod, each node would send other alerts.
-            if value.contains(POD_NAME) {
+            // With the name or the number of its pod, each node would send other alerts.
+            if OF_POD.contains(&value.as_str()) {
                 continue;
             }
-            match expand(&value.replace(SHARD, "0"), env) {
-                Ok(value) => drop(self.external_labels.insert(name, value)),
-                Err(variable) => self.faults.push(format!(
-                    "the external label {name:?} is left out: the node has no variable {variable}"
-                )),
-            }
+
+            let is_of_pod = OF_POD.iter().any(|variable| value.contains(variable));
+            let fault = match expand(&value.replace(SHARD, "0"), env) {
+                _ if is_of_pod => "is left out: it differs between nodes".to_owned(),
+                Err(variable) => format!("is left out: the node has no variable {variable}"),
+                Ok(expanded) => {
+                    self.external_labels.insert(name.clone(), expanded);
+                    if !value.replace("$(", "").contains('$') {
+                        continue;
+                    }
+                    "has a $ that stays text: only $(NAME) is replaced".to_owned()
+                }
+            };
+            self.faults.push(format!("the external label {name:?} {fault}"));
         }
         Ok(())
     }
@@ -229,20 +245,34 @@ impl Output {
         let Some(alerting) = file.map("alerting")? else { return Ok(()) };
         let common = read_list(alerting.list("alert_relabel_configs")?)?;
 
-        for (index, item) in alerting.list("alertmanagers")?.iter().enumerate() {
+        // An entry has no name, so only its position tells which was its last version.
+        let items = alerting.list("alertmanagers")?;
+        let is_aligned = before.has_all_alertmanagers && before.alertmanagers.len() == items.len();
+
+        for (index, item) in items.iter().enumerate() {
             match AlertmanagerConfig::read(ALERTMANAGERS, item, env) {
                 Ok(mut entry) => {
                     entry.alert_relabeling.splice(..0, common.iter().cloned());
                     self.alertmanagers.push(entry);
                 }
                 Err(error) => {
-                    let old = before.alertmanagers.get(index);
+                    let old = before.alertmanagers.get(index).filter(|_| is_aligned);
                     self.note_fault(&format!("Alertmanager {}", index + 1), old.is_some(), &error);
                     self.alertmanagers.extend(old.cloned());
                 }
             }
         }
+
+        self.has_all_alertmanagers = self.alertmanagers.len() == items.len();
         Ok(())
+    }
+
+    /// The operator's sidecar would replace variables in all parts of the file.
+    fn note_variables(&mut self, subject: &str, tree: Option<&Tree>) {
+        if tree.is_some_and(has_variable) {
+            let words = "has a variable of the form $(NAME), which stays text: write its value";
+            self.faults.push(format!("{subject} {words}"));
+        }
     }
 
     fn note_fault(&mut self, subject: &str, has_last_version: bool, error: &ConfigError) {
@@ -345,6 +375,21 @@ fn rename_old_key(job: &mut Tree) {
         if entry.key == "scrape_classic_histograms" {
             entry.key.insert_str(0, "always_");
         }
+    }
+}
+
+/// Whether any value has a `$(NAME)` other than the shard.
+fn has_variable(tree: &Tree) -> bool {
+    let is_name = |name: &str| {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
+    match &tree.node {
+        Node::Scalar(text) => text.split("$(").skip(1).any(|after| {
+            after.split_once(')').is_some_and(|(name, _)| is_name(name) && name != "SHARD")
+        }),
+        Node::List(items) => items.iter().any(has_variable),
+        Node::Map(entries) => entries.iter().any(|entry| has_variable(&entry.value)),
+        Node::Null => false,
     }
 }
 

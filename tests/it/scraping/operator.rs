@@ -117,7 +117,8 @@ fn accepted(dir: &Arc<TempDir>, exporter: &Exporter, jobs: &[(&str, Json)]) -> V
     let client = &mut node.client();
     wait_until("each job is scraped or reported", || {
         let reported = problems(client).concat();
-        names.iter().all(|name| exporter.has_seen(name) || reported.contains(name))
+        let is_left_out = |name: &String| reported.contains(&format!("{name:?} is left out"));
+        names.iter().all(|name| exporter.has_seen(name) || is_left_out(name))
     });
     names.into_iter().filter(|name| exporter.has_seen(name)).collect()
 }

@@ -101,7 +101,7 @@ scrape_configs:
   {{- range $job := .Values.scrapeConfigs }}
     {{- range .kubernetes_sd_configs }}
       {{- if not (or .api_server .kubeconfig_file) }}
-        {{- fail (printf "the job %s has kubernetes_sd_configs: set kubernetes.discovery.enabled, which gives the nodes a token and permissions" $job.job_name) }}
+        {{- fail (printf "the job %s has kubernetes_sd_configs: set kubernetes.discovery.enabled, which gives the nodes a token and permissions. It also adds default jobs, which kubernetes.discovery.jobs turns off" $job.job_name) }}
       {{- end }}
     {{- end }}
   {{- end }}
