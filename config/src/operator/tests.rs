@@ -1,3 +1,5 @@
+//! What the node takes from a file that it cannot follow in full.
+
 use super::*;
 
 fn parse(text: &str, before: &Output) -> Output {

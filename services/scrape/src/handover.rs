@@ -13,7 +13,7 @@ use m3_io::panics::catch_future;
 use m3_io::{boxed, in_slices, race, time};
 use m3_metric::labels::METRIC_NAME;
 use m3_metric::value::{Series, Value};
-use m3_metric::{MatchOp, Matcher, STALE_NAN_BITS, Timestamp, WriteBatch, slices};
+use m3_metric::{MatchOp, Matcher, STALE_NAN_BITS, Span, Timestamp, WriteBatch, slices};
 use m3_remotes::selector_text;
 use m3_state::scrape::Target;
 use std::collections::BTreeMap;
@@ -147,6 +147,65 @@ pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>
     end_series_of(&env, &target, &scrapes_ms, time).await;
 }
 
+/// Whether this node or one that is up has the target.
+pub(crate) fn is_wanted(env: &Environment, target: &Target) -> bool {
+    env.assignment.borrow().targets.contains_key(&target.id)
+        || !env.peers_with(target.id).is_empty()
+}
+
+/// The time of the stale markers of a target that was removed at the uptime `lost_ms`.
+pub(crate) fn end_of(
+    env: &Environment,
+    target: &Target,
+    last_scrape: Timestamp,
+    lost_ms: i64,
+) -> Timestamp {
+    // The successors have their first scrapes up to an interval later, and a rule that read the
+    // time in between would find the whole job absent.
+    let interval_ms = target.interval.as_millis() as i64;
+    let replaced_ms = env.assignment.borrow().replaced_ms.get(&target.pool.job.name).copied();
+    let is_replaced = replaced_ms.is_some_and(|ms| ms >= lost_ms - interval_ms);
+    last_scrape + Span::from_ms(interval_ms * (1 + i64::from(is_replaced)))
+}
+
+/// Ends the series of a target that was just removed, if its owner may not have lived to do that.
+/// A machine that fails or is drained takes a node and its neighboring targets away together.
+pub(crate) async fn end_series_of_removed(env: Rc<Environment>, target: Arc<Target>) {
+    let lost_ms = env.uptime_ms();
+    let wait = 2 * duration_max(&env) + round_of(&target);
+    race(env.core.stop.closed(), time::sleep(wait)).await;
+
+    let moved_ms = env.assignment.borrow().scraping.resumed_ms;
+    let has_job = env.assignment.borrow().jobs.contains(&target.pool.job.name);
+    let may_lack_owner = moved_ms >= lost_ms - wait.as_millis() as i64;
+    if !may_lack_owner || !has_job || is_wanted(&env, &target) || env.core.stop.is_closed() {
+        return;
+    }
+
+    // Each node gets here. They all write the same markers, and so has an owner that is alive.
+    let write = async {
+        let now_ms = env.now().to_ms();
+        let range_ms = (now_ms - env.config().query.lookback_ms(), now_ms);
+        let last_ms = last_scrape_ms(&env, &target, range_ms).await?;
+        // A scrape at another time is that of a twin, which goes on.
+        let Some(last_ms) = last_ms.filter(|ms| Timetable::of(&target).is_due_at(*ms)) else {
+            return Ok(());
+        };
+        let time = end_of(&env, &target, Timestamp::from_ms_saturating(last_ms), lost_ms);
+        write_markers(&env, &target, &[last_ms], time, Up::Ends).await
+    };
+    if let Err(error) = Box::pin(write).await {
+        log_failure(&target, &error);
+    }
+}
+
+/// What becomes of a target's `up` when other series of it end.
+#[derive(Clone, Copy, PartialEq)]
+enum Up {
+    Continues,
+    Ends,
+}
+
 /// Writes stale markers at `time` for the series whose last samples are from one of `scrapes_ms`.
 pub(crate) async fn end_series_of(
     env: &Environment,
@@ -154,7 +213,7 @@ pub(crate) async fn end_series_of(
     scrapes_ms: &[i64],
     time: Timestamp,
 ) {
-    if let Err(error) = write_markers(env, target, scrapes_ms, time).await {
+    if let Err(error) = write_markers(env, target, scrapes_ms, time, Up::Continues).await {
         log_failure(target, &error);
     }
 }
@@ -168,22 +227,25 @@ async fn write_markers(
     target: &Target,
     scrapes_ms: &[i64],
     time: Timestamp,
+    up: Up,
 ) -> Result<(), CoordinatorError> {
     let Some(from_ms) = scrapes_ms.iter().copied().min() else { return Ok(()) };
     let all = read(env, target, false, (from_ms, env.now().max(time).to_ms())).await?;
 
     // The exact time tells the target's series from others with its labels, such as recorded ones.
     let mut batch = WriteBatch::default();
-    let mut is_of_other_target = false;
+    let mut up_count = 0;
     let mark = |series: Series| {
         if last_ms(&series).is_some_and(|ms| scrapes_ms.contains(&ms))
             && let Some(ended) = batch.series(&series.labels)
         {
-            is_of_other_target |= series.labels.get(METRIC_NAME) == Some("up");
+            up_count += usize::from(series.labels.get(METRIC_NAME) == Some("up"));
             batch.append(ended, time, f64::from_bits(STALE_NAN_BITS));
         }
     };
     in_slices(slices::for_each(all, mark)).await;
+
+    let is_of_other_target = up_count > usize::from(up == Up::Ends);
     if batch.samples.is_empty() || is_of_other_target {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use crate::operator::OperatorFile;
 use crate::owners::{Division, Owners, PeerRequest};
 use crate::relabel_steps;
 use crate::reload::JobFiles;
-use crate::scheduler::Scheduler;
+use crate::scheduler::{Scheduler, core_of};
 use crate::standby::Standby;
 use m3_config::scrape::Jobs;
 use m3_coordinator::polls::Subject;
@@ -266,8 +266,7 @@ impl Manager {
         let divide = move || {
             let mut by_core = vec![Vec::new(); core_count];
             for id in assignment.targets.keys().filter(|id| division.owns(**id)) {
-                // The low bits decide when a target is due.
-                by_core[(id >> 32) as usize % core_count].push(*id);
+                by_core[core_of(*id, core_count)].push(*id);
             }
             assignment.by_core = by_core.into_iter().map(BTreeSet::from_iter).collect();
             let problem = division.problem_with(assignment.targets.values());

@@ -208,8 +208,7 @@ impl Runner {
         // After the lookback a marker changes no result.
         let until = time::now().plus(env.config().query.lookback);
         while time::now() < until && env.assignment.borrow().jobs.contains(&target.pool.job.name) {
-            let is_wanted = env.assignment.borrow().targets.contains_key(&target.id)
-                || !env.peers_with(target.id).is_empty();
+            let is_wanted = handover::is_wanted(env, target);
             let last_ms = last_scrape_ms(env, target, (stored.to_ms(), env.now().to_ms())).await;
             match last_ms {
                 Ok(Some(last_ms)) if last_ms > stored.to_ms() => {
@@ -220,13 +219,7 @@ impl Runner {
                     return;
                 }
                 Ok(_) if !is_wanted => {
-                    // The successors have their first scrapes up to an interval later, and a rule
-                    // that read the time in between would find the whole job absent.
-                    let interval_ms = Self::interval_ms(target);
-                    let replaced =
-                        env.assignment.borrow().replaced_ms.get(&target.pool.job.name).copied();
-                    let is_replaced = replaced.is_some_and(|ms| ms >= lost_ms - interval_ms);
-                    let ended = stored + Span::from_ms(interval_ms * (1 + i64::from(is_replaced)));
+                    let ended = handover::end_of(env, target, stored, lost_ms);
                     let entry = Entry {
                         scrape: self.sampler.end(ended),
                         target: Arc::clone(target),

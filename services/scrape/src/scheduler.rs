@@ -3,6 +3,7 @@
 use crate::environment::{Context, Environment};
 use crate::error::ScrapeError;
 use crate::fetch::Fetcher;
+use crate::handover;
 use crate::operator::OperatorFile;
 use crate::queue::Queue;
 use crate::runner::{Handle, Runner};
@@ -16,6 +17,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+
+/// The core of a target. The low bits of its id decide when it is due.
+pub(crate) const fn core_of(id: u64, core_count: usize) -> usize {
+    (id >> 32) as usize % core_count
+}
 
 pub struct Scheduler {
     pub(crate) env: Rc<Environment>,
@@ -53,6 +59,18 @@ impl Scheduler {
             };
             let moved = before.by_core[core].symmetric_difference(&assignment.by_core[core]);
             slices::for_each(moved.chain(&assignment.changed), each).await;
+
+            let is_cluster = this.env.config().discovery.is_cluster();
+            let is_removed = |id: &&u64| {
+                is_cluster
+                    && core_of(**id, assignment.by_core.len()) == core
+                    && !assignment.targets.contains_key(id)
+            };
+            let removed = assignment.changed.iter().filter(is_removed);
+            let end = |target: &Arc<Target>| {
+                spawn(handover::end_series_of_removed(Rc::clone(&this.env), Arc::clone(target)));
+            };
+            slices::for_each(removed.filter_map(|id| before.targets.get(id)), end).await;
 
             if Arc::ptr_eq(&assignment, &this.env.assignment.borrow()) {
                 // Runners hold the counters of their job.

@@ -195,3 +195,34 @@ fn a_node_whose_discovery_fails_leaves_out_what_its_peers_have_removed() {
     wait_for(client, "count(up) == 10 and count(a) == 10");
     assert_eq!(targets(client, "").len(), 10);
 }
+
+#[test]
+#[ignore = "system"]
+fn targets_that_are_removed_as_their_owner_dies_get_stale_markers() {
+    let Some((etcd, specs)) = prepare() else { return };
+    let exporter = Exporter::start(|request| request.send_text("a 1\n"));
+    let group = |n| json!({ "targets": [exporter.addr], "labels": { "n": format!("{n}") } });
+    let list = |count| json!(Vec::from_iter((0..count).map(group))).to_string();
+    let discovery = json!({ "files": ["targets.json"], "refresh_interval": "1s" });
+    let config = config(&[json!({ "job_name": "j", "file_sd_configs": [discovery] })]);
+    for spec in &specs {
+        spec.configure(&config.to_string());
+        write(&spec.dir, "targets.json", &list(30));
+    }
+
+    let mut cluster = TestCluster::start_at(etcd, specs, 3);
+    let client = &mut cluster.client(0);
+    wait_until("the last node scrapes", || {
+        let all = targets(client, "");
+        all.iter().filter(|one| one["owner"] == IDS[2] && one["health"] == "up").count() > 2
+    });
+    wait_for(client, "count(a) == 30");
+
+    for spec in &cluster.specs {
+        write(&spec.dir, "targets.json", &list(2));
+    }
+    // An owner waits some seconds for a successor before it writes markers.
+    wait_until("all nodes have the new list", || targets(client, "").len() == 2);
+    cluster.kill(2);
+    wait_for(client, "count(up) == 2 and count(a) == 2");
+}

@@ -117,8 +117,11 @@ fn accepted(dir: &Arc<TempDir>, exporter: &Exporter, jobs: &[(&str, Json)]) -> V
     let client = &mut node.client();
     wait_until("each job is scraped or reported", || {
         let reported = problems(client).concat();
-        let is_left_out = |name: &String| reported.contains(&format!("{name:?} is left out"));
-        names.iter().all(|name| exporter.has_seen(name) || is_left_out(name))
+        // A job with a variable is reported and scraped too.
+        let is_rejected = |name: &String| {
+            reported.contains(name) && !reported.contains(&format!(r#"{name}\" has a variable"#))
+        };
+        names.iter().all(|name| exporter.has_seen(name) || is_rejected(name))
     });
     names.into_iter().filter(|name| exporter.has_seen(name)).collect()
 }

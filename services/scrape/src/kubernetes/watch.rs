@@ -461,11 +461,13 @@ impl<'a> Session<'a> {
         for number in 1.. {
             let token = if number == 1 { "" } else { "&continue=" };
             let parameters = format!("limit={PAGE_OBJECTS}{token}{}", escape(&page.next));
+            let last_token = std::mem::take(&mut page.next);
             page = self.read_page(api, &parameters, &mut add).await?;
             if page.next.is_empty() {
                 break;
             }
-            if number >= PAGES_MAX || time::now().since(begun) >= LIST_TIMEOUT {
+            let is_repeated = page.next == last_token;
+            if is_repeated || number >= PAGES_MAX || time::now().since(begun) >= LIST_TIMEOUT {
                 return Err(ApiError::Endless);
             }
         }
