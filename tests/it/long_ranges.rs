@@ -6,7 +6,8 @@ const DAYS: i64 = 60;
 
 #[test]
 fn one_series_is_read_without_the_labels_of_other_metrics() {
-    let args = ["--io.workers", "1"];
+    // Merging would read all labels, whenever it begins.
+    let args = ["--io.workers", "1", "--blocks.periodMax", "0s"];
     let mut node = Node::start(&args);
     let now = now_ms();
     let samples = Vec::from_iter((1..=DAYS).rev().map(|day| (now - day * 86_400_000, 1.0)));

@@ -3,10 +3,15 @@
 //! A group remembers what it has looked for, even in vain. So it is made again when, for example,
 //! a pod arrives after the endpoints that name it.
 
+mod labels;
+mod targets;
+
+pub use labels::LabelMap;
+pub use targets::Visit;
+
 use crate::kind::Kind;
-use crate::labels::{LabelMap, PREFIX};
 use crate::objects::{Body, Metadata, Name, Object, Pod, Reference, Service, name_of};
-use crate::targets::Visit;
+use labels::PREFIX;
 use m3_config::scrape::kubernetes::Attached;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -8,17 +8,13 @@
 
 mod group;
 mod kind;
-mod labels;
 mod objects;
 mod pairs;
 mod response;
-mod targets;
 #[cfg(test)]
 mod tests;
 
-pub use group::Group;
+pub use group::{Group, LabelMap, Visit};
 pub use kind::Kind;
-pub use labels::LabelMap;
 pub use objects::{Name, Object};
 pub use response::{Batch, Page, Reader, ResponseError, Status};
-pub use targets::Visit;

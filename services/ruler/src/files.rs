@@ -13,8 +13,10 @@ use m3_config::watch::{Rejection, poll_file};
 use m3_io::budget::Share;
 use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{race, run_blocking, time};
+use m3_scrape::summary_of;
 use m3_state::settings::rule_files::{Namespace, RuleFilesError, check_complete, read_files};
 use std::collections::BTreeSet;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +29,22 @@ const UNCLAIMED_KEPT_FOR: Duration = Duration::from_secs(30);
 const KUBELET_DELAY_MAX: Duration = Duration::from_secs(120);
 
 impl Manager {
+    /// The valid rule files of the operator. An error concerns all of them.
+    async fn read_operator_files(&self) -> io::Result<Vec<Namespace>> {
+        let output = self.discoverer.operator.output();
+        if self.env.config().operator.file.is_some() && !output.is_loaded {
+            return Err(io::Error::other("operator.configFile has not been read yet"));
+        }
+
+        let before = Arc::clone(&self.operator_files.borrow());
+        if let Some(files) = before.read_again(output).await? {
+            let problem = |faults| format!("of the operator's rules on {}, {faults}", self.me());
+            self.set_problem("operator", summary_of(&files.faults).map(problem));
+            self.operator_files.replace(Arc::new(files));
+        }
+        Ok(self.operator_files.borrow().valid.clone())
+    }
+
     pub(crate) async fn load_first_files(&self) {
         let _turn = self.editing.acquire(1).await;
         self.files.borrow_mut().are_fallback = self.node.shared_store().is_none();
@@ -93,7 +111,7 @@ impl Manager {
         let patterns = self.env.config().ruler.files();
         let subject = external::subject_of(&patterns);
         let done = external::run(&subject, FILE_TIMEOUT, move || work(&patterns)).await;
-        done.map_err(std::io::Error::from)?
+        done.map_err(io::Error::from)?
     }
 
     async fn adopt_files(&self, texts: Arc<[Namespace]>) -> Result<(), StoreError> {

@@ -2,14 +2,12 @@
 //!
 //! Always holds: a file with a mistake keeps its last version, and affects no other file.
 
-use crate::manager::Manager;
 use m3_config::expand_glob;
 use m3_config::operator::{Output, with_plain_line_breaks};
 use m3_io::external::{self, FILE_TIMEOUT};
 use m3_io::{blocking, run_blocking};
 use m3_ruler::file::{parse_file, write_file};
 use m3_ruler::limits::FILE_BYTES_MAX;
-use m3_scrape::summary_of;
 use m3_state::settings::rule_files::Namespace;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -30,7 +28,7 @@ pub(crate) struct OperatorFiles {
     pub valid: Vec<Namespace>,
     /// The names of the files that have never been valid while this node has run.
     pub invalid: Vec<String>,
-    faults: Vec<String>,
+    pub faults: Vec<String>,
 }
 
 #[derive(Default, PartialEq)]
@@ -41,14 +39,12 @@ struct Contents {
     missing_directories: Vec<PathBuf>,
 }
 
-impl Manager {
-    /// The valid rule files of the operator. An error concerns all of them.
-    pub(crate) async fn read_operator_files(&self) -> io::Result<Vec<Namespace>> {
-        let output = self.discoverer.operator.output();
-        if self.env.config().operator.file.is_some() && !output.is_loaded {
-            return Err(io::Error::other("operator.configFile has not been read yet"));
-        }
-
+impl OperatorFiles {
+    /// Reads the files that `output` names. Returns `None` if nothing has changed.
+    pub(crate) async fn read_again(
+        self: Arc<Self>,
+        output: Arc<Output>,
+    ) -> io::Result<Option<Self>> {
         let mut contents = Contents::default();
         if !output.rule_files.is_empty() {
             let patterns = output.rule_files.clone();
@@ -56,15 +52,10 @@ impl Manager {
             contents = external::run(&subject, FILE_TIMEOUT, move || read(&patterns)).await??;
         }
 
-        let mut files = Arc::clone(&self.operator_files.borrow());
-        if contents != files.contents || defaults_of(&output) != defaults_of(&files.output) {
-            files = Arc::new(run_blocking(move || files.updated(output, contents)).await);
-            self.operator_files.replace(Arc::clone(&files));
-
-            let problem = |faults| format!("of the operator's rules on {}, {faults}", self.me());
-            self.set_problem("operator", summary_of(&files.faults).map(problem));
+        if contents == self.contents && defaults_of(&output) == defaults_of(&self.output) {
+            return Ok(None);
         }
-        Ok(files.valid.clone())
+        Ok(Some(run_blocking(move || self.updated(output, contents)).await))
     }
 }
 

@@ -3,11 +3,12 @@
 //!
 //! Always holds: a source that fails keeps the targets that it had.
 
+pub(crate) mod kubernetes;
+
 use crate::client::{Client, Connections, Request};
 use crate::environment::Environment;
 use crate::error::ScrapeError;
 use crate::group::{Found, Group, Key};
-use crate::kubernetes;
 use crate::operator::OperatorFile;
 use crate::scheduler::Scheduler;
 use m3_config::expand_glob;

@@ -1,8 +1,8 @@
 //! What the targets of one core share.
 
 use crate::client::Client;
-use crate::kubernetes::Watches;
 use crate::memory::{Allowance, growth_budget};
+use crate::watches::Watches;
 use m3_config::Config;
 use m3_coordinator::Coordinator;
 use m3_coordinator::metadata::ForwardedMetadata;

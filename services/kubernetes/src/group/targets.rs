@@ -1,8 +1,8 @@
 //! The targets of each role, with the labels in which they differ from the others of their group.
 
-use crate::group::Group;
+use super::Group;
+use super::labels::{Builder, LabelMap};
 use crate::kind::Kind;
-use crate::labels::{Builder, LabelMap};
 use crate::objects::{
     Body, Container, EndpointSlice, Endpoints, Ingress, Node, Pod, Port, Reference, Service,
 };

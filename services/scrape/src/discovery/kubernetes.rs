@@ -8,11 +8,11 @@ mod api;
 mod watch;
 
 pub use api::check_kubeconfig;
-pub(crate) use watch::Watches;
 
-use crate::discovery::Source;
+use super::Source;
 use crate::environment::Environment;
 use crate::group::Group;
+use crate::watches::{Inbox, Resource};
 use m3_config::Secret;
 use m3_config::scrape::kubernetes::{
     ApiServer, KubernetesConfig, Namespace, SERVICE_ACCOUNT, Selector,
@@ -27,7 +27,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use watch::{Inbox, Resource, Subscription};
+use watch::Subscription;
 
 /// A rollout changes many objects, whose groups are then made once.
 const REGROUP_EVERY: Duration = Duration::from_millis(500);

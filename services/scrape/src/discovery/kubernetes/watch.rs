@@ -5,7 +5,7 @@
 
 use super::api::{Api, ApiError, Body, REQUEST_TIMEOUT};
 use crate::environment::Environment;
-use m3_config::scrape::kubernetes::{ApiServer, Selector};
+use crate::watches::{Inbox, Objects, Resource, Watch, Watches};
 use m3_http::client::escape;
 use m3_io::budget::Share;
 use m3_io::time::{self, Monotonic};
@@ -13,7 +13,6 @@ use m3_io::{Backoff, Either, Gate, Notify, in_slices, race, spawn};
 use m3_kubernetes::{Kind, Name, Object, Page, Reader};
 use m3_metric::slices;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -43,55 +42,6 @@ const UNTRUSTED_PART: usize = 4;
 pub(super) const WATCHES_MAX: usize = 2000;
 /// The failures that the problem names. A lost server fails hundreds of watches.
 const NAMED_FAILURES_MAX: usize = 5;
-
-/// Which objects a watch has.
-#[derive(PartialEq)]
-pub(super) struct Resource {
-    pub server: ApiServer,
-    pub kind: Kind,
-    /// `None` stands for all.
-    pub namespace: Option<String>,
-    pub selector: Selector,
-    /// Whether an object outside the trusted namespaces has asked for it.
-    pub is_untrusted: bool,
-}
-
-/// What the watches of one discovery have to tell it.
-#[derive(Default)]
-pub(super) struct Inbox {
-    pub changed: RefCell<BTreeSet<(Kind, Name)>>,
-    /// Also notified when a watch begins or ceases to be current.
-    pub notify: Notify,
-}
-
-/// All watches of the node, on core 0.
-#[derive(Default)]
-pub(crate) struct Watches {
-    all: RefCell<Vec<Rc<Watch>>>,
-    /// The memory of their objects.
-    pub bytes: Cell<usize>,
-    /// The part of it that belongs to untrusted resources.
-    untrusted_bytes: Cell<usize>,
-}
-
-struct Watch {
-    resource: Resource,
-    /// `None` until the first list is complete.
-    objects: RefCell<Option<Objects>>,
-    /// When the request for the last complete list was sent.
-    listed_at: Cell<Monotonic>,
-    /// Ends the present request to watch, and has the objects listed again.
-    doubted: Notify,
-    /// Since when its requests fail.
-    failing_since: Cell<Option<Monotonic>>,
-    /// Whether the reported failure is transient, and its text.
-    problem: RefCell<Option<(bool, String)>>,
-    inboxes: RefCell<Vec<Rc<Inbox>>>,
-    /// Closed with its last subscription.
-    stop: Gate,
-}
-
-type Objects = BTreeMap<Name, Arc<Object>>;
 
 /// A discovery's use of a watch.
 pub(super) struct Subscription {

@@ -1,6 +1,6 @@
 //! The labels that describe whole objects, under the names that Prometheus gives them.
 
-use crate::group::Group;
+use super::Group;
 use crate::kind::Kind;
 use crate::objects::{Body, Metadata, Pod};
 use crate::pairs::Pairs;
