@@ -1,7 +1,7 @@
 //! The targets of one object, as a function of it and of the objects that it refers to.
 //!
-//! A group remembers what it has looked for, even in vain. So it is made again when, for example,
-//! a pod arrives after the endpoints that name it.
+//! A group records the objects that it refers to, including missing ones. So it is rebuilt when,
+//! for example, a pod arrives after the endpoints that name it.
 
 mod labels;
 mod targets;

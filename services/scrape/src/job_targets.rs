@@ -61,7 +61,7 @@ pub(crate) struct Use {
     /// The index of the job in the slice that is updated, and of the discovery in the job.
     pub job: usize,
     pub discovery: usize,
-    /// Whether the job starts anew, and so needs the unchanged groups too.
+    /// Whether all the job's targets are rebuilt, so that it needs the unchanged groups too.
     pub needs_all: bool,
 }
 
@@ -178,7 +178,7 @@ impl Targets {
         self.count + self.beyond_limits
     }
 
-    /// Such a job does not know which targets it has left out, so any change makes it start anew.
+    /// Such a job does not know which targets it has left out, so any change rebuilds them all.
     pub(crate) const fn is_beyond_limits(&self) -> bool {
         self.beyond_limits > 0
     }

@@ -304,7 +304,7 @@ struct Plan {
     /// See [`RunningJob::succeeded`].
     succeeded: Vec<usize>,
     targets: Vec<Arc<Targets>>,
-    /// The indexes of the jobs that start anew.
+    /// The indexes of the jobs whose targets are all rebuilt.
     restarted: Vec<usize>,
     changes: Vec<(Changes, Vec<Use>)>,
 }

@@ -62,7 +62,7 @@ impl Removals {
         }
     }
 
-    /// The targets that this node must leave out for now, by their ids. `of_peers` has the last
+    /// The targets that this node must not scrape, by their ids. `of_peers` has the last
     /// responses of the peers that are up.
     pub(crate) fn withheld(
         &self,
