@@ -260,7 +260,7 @@ impl WriteHandler {
         for part in body.chunks(COPIED_AT_ONCE) {
             m3_io::yield_now().await;
             copy.extend_from_slice(part);
-            reservation.settle(part.len() as u64);
+            reservation.release(part.len() as u64);
         }
 
         let request = Arc::new((call.clone(), copy));

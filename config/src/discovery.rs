@@ -119,7 +119,7 @@ impl DiscoveryConfig {
 
     /// Converts the loaded keys into the short form and validates them. Returns whether M3 would
     /// embed etcd in several nodes, which this version does not do.
-    pub(super) fn settle(&mut self) -> Result<bool, ConfigError> {
+    pub(super) fn normalize(&mut self) -> Result<bool, ConfigError> {
         let clusters = std::mem::take(&mut self.clusters);
         let seeds = std::mem::take(&mut self.seeds);
 

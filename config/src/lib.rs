@@ -583,21 +583,21 @@ impl Config {
             }
         }
 
-        if config.discovery.settle()? {
+        if config.discovery.normalize()? {
             config.unsupported_keys.push("db.discovery.config.seedNodes".to_owned());
         }
         if config.m3msg.tls_mode == "enforced" && config.m3msg.listen.take().is_some() {
             config.unsupported_keys.push("coordinator.ingest.m3msg.server.tls.mode".to_owned());
         }
 
-        sections.settle(&mut config)?;
+        sections.choose_role(&mut config)?;
         if sources.needed.is_none() {
-            prometheus::remotes::settle(&trees, &mut config)?;
+            prometheus::remotes::apply(&trees, &mut config)?;
         }
-        config.sites.settle();
+        config.sites.apply_defaults();
         config.sites.choose_proxies(env)?;
 
-        config.settle_listeners()?;
+        config.merge_listeners()?;
         if config.discovery.is_cluster() {
             config.check_for_cluster()?;
         }
@@ -610,7 +610,7 @@ impl Config {
     }
 
     /// Removes the listeners whose work those of the API do.
-    fn settle_listeners(&mut self) -> Result<(), ConfigError> {
+    fn merge_listeners(&mut self) -> Result<(), ConfigError> {
         // Of addresses that overlap, the last one applies, as for any repeated flag.
         let mut api = vec![self.http_listen];
         for addr in self.more_http_listen.iter().rev() {

@@ -145,7 +145,7 @@ impl Sections {
     }
 
     /// Decides the role, once it is known whether there is a cluster.
-    pub(super) fn settle(&self, config: &mut Config) -> Result<(), ConfigError> {
+    pub(super) fn choose_role(&self, config: &mut Config) -> Result<(), ConfigError> {
         let role = &mut config.role;
         if !config.discovery.is_cluster() {
             if role.is_by_clusters {

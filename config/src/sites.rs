@@ -195,7 +195,7 @@ impl SitesConfig {
     }
 
     /// Applies the keys that concern all remotes, and the defaults that zero stands for.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn apply_defaults(&mut self) {
         self.remotes.splice(..0, self.unnamed.take());
         make_unique(self.remotes.iter_mut().map(|remote| &mut remote.name));
         for remote in &mut self.remotes {

@@ -23,7 +23,7 @@ mod tests;
 
 /// How far back a step must lie to be settled. Older samples count as changes when they arrive.
 /// VictoriaMetrics uses the same offset.
-pub const SETTLED_AFTER: Span = Span::from_s(300);
+pub const CACHEABLE_AFTER: Span = Span::from_s(300);
 
 /// Bytes of a series beside its labels and samples, and of an entry, estimated.
 const OVERHEAD_BYTES: u64 = 128;

@@ -353,7 +353,7 @@ impl Memory {
     /// Reserves `bytes` for reading an admin document. A small document is always admitted, because
     /// it may free memory.
     pub fn admit_document(&self, bytes: u64) -> Result<MemoryReservation, NoMemory> {
-        let mut reservation = self.budget.nothing();
+        let mut reservation = self.budget.empty_reservation();
         if bytes <= DOCUMENT_BYTES_SURE || reservation.extend(bytes) {
             return Ok(reservation);
         }
@@ -418,13 +418,13 @@ mod tests {
         assert!(ready(memory.admit_write()).is_err(), "nothing has been freed so far");
 
         run(async {
-            let relief = memory.budget.relief();
+            let pending_release = memory.budget.announce_release();
             let mut first = pin!(memory.admit_write());
             assert!(waits(first.as_mut()).await);
-            drop(relief);
+            drop(pending_release);
 
             let mut second = pin!(memory.admit_write());
-            let mut body = memory.budget.nothing();
+            let mut body = memory.budget.empty_reservation();
             let mut third = pin!(body.extend_soon(1));
             assert!(waits(first.as_mut()).await, "it began before the release ended");
             assert!(waits(second.as_mut()).await, "it began just after that");
@@ -444,9 +444,9 @@ mod tests {
         let mut held = memory.budget.reserve(2 * GIB).unwrap();
         assert!(ready(memory.admit_write()).is_err());
 
-        held.settle(GIB / 2);
+        held.release(GIB / 2);
         run(async {
-            let _relief = memory.budget.relief();
+            let _pending_release = memory.budget.announce_release();
             let mut write = pin!(memory.admit_write());
             assert!(waits(write.as_mut()).await);
             drop(held);
@@ -458,8 +458,8 @@ mod tests {
     fn memory_is_scarce_while_a_large_body_waits() {
         let memory = Memory::within(Budget::reading(3200, || 1600));
         run(async {
-            let _relief = memory.budget.relief();
-            let mut body = memory.budget.nothing();
+            let _pending_release = memory.budget.announce_release();
+            let mut body = memory.budget.empty_reservation();
             let mut write = pin!(body.extend_soon(2000));
             assert!(!memory.is_scarce());
             assert!(waits(write.as_mut()).await && memory.is_scarce());

@@ -40,7 +40,7 @@ pub struct Budget {
     reserved: AtomicU64,
     rejected: AtomicU64,
     /// The number of pending releases.
-    relieving: AtomicU64,
+    pending_releases: AtomicU64,
     /// When the last release ended, in microseconds since `begun`; 0 if none has.
     released_at: AtomicU64,
     /// The number of writes in [`Self::delay_write`].
@@ -67,7 +67,7 @@ impl Budget {
             resident: AtomicU64::new(if limit > 0 { read() } else { 0 }),
             reserved: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
-            relieving: AtomicU64::new(0),
+            pending_releases: AtomicU64::new(0),
             released_at: AtomicU64::new(0),
             waiting_writes: AtomicU64::new(0),
             rejected_writes: AtomicU64::new(0),
@@ -116,12 +116,12 @@ impl Budget {
     /// Reserves `bytes`, if they are within the limit.
     #[must_use]
     pub fn reserve(self: &Arc<Self>, bytes: u64) -> Option<MemoryReservation> {
-        let mut reservation = self.nothing();
+        let mut reservation = self.empty_reservation();
         reservation.extend(bytes).then_some(reservation)
     }
 
     /// An empty reservation to extend later; available even when the limit is reached.
-    pub fn nothing(self: &Arc<Self>) -> MemoryReservation {
+    pub fn empty_reservation(self: &Arc<Self>) -> MemoryReservation {
         MemoryReservation { budget: Arc::clone(self), bytes: 0, headroom: 0 }
     }
 
@@ -133,14 +133,14 @@ impl Budget {
     }
 
     /// Announces that memory is freed as soon as it is scarce, until the result is dropped.
-    pub fn relief(self: &Arc<Self>) -> PendingRelease {
-        self.relieving.fetch_add(1, Ordering::Relaxed);
+    pub fn announce_release(self: &Arc<Self>) -> PendingRelease {
+        self.pending_releases.fetch_add(1, Ordering::Relaxed);
         PendingRelease(Arc::clone(self))
     }
 
     /// Whether memory is about to become free.
     fn is_release_pending(&self) -> bool {
-        self.relieving.load(Ordering::Acquire) > 0
+        self.pending_releases.load(Ordering::Acquire) > 0
     }
 
     /// Pauses briefly if memory is about to be freed and `until` has not passed. Returns whether it
@@ -247,7 +247,7 @@ impl Drop for PendingRelease {
     fn drop(&mut self) {
         self.0.released_at.fetch_max(self.0.micros_since_begun().max(1), Ordering::Relaxed);
         // Whoever sees no pending release also sees when the last one ended.
-        self.0.relieving.fetch_sub(1, Ordering::Release);
+        self.0.pending_releases.fetch_sub(1, Ordering::Release);
     }
 }
 
@@ -303,7 +303,7 @@ impl MemoryReservation {
     }
 
     /// Releases `bytes` of the reservation, which are now resident or no longer needed.
-    pub fn settle(&mut self, bytes: u64) {
+    pub fn release(&mut self, bytes: u64) {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
         self.budget.reserved.fetch_sub(bytes, Ordering::Relaxed);
@@ -312,6 +312,6 @@ impl MemoryReservation {
 
 impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.settle(u64::MAX);
+        self.release(u64::MAX);
     }
 }

@@ -48,7 +48,7 @@ impl<T> ReplyTo<T> {
     /// Sends the reply. The requester wakes on its own core.
     pub fn send(mut self, value: T) {
         if let Some(shared) = self.shared.take() {
-            settle(&shared, Slot::Full(value));
+            complete(&shared, Slot::Full(value));
         }
     }
 
@@ -61,7 +61,7 @@ impl<T> ReplyTo<T> {
 impl<T> Drop for ReplyTo<T> {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.take() {
-            settle(&shared, Slot::Closed);
+            complete(&shared, Slot::Closed);
         }
     }
 }
@@ -72,7 +72,7 @@ impl<T> std::fmt::Debug for ReplyTo<T> {
     }
 }
 
-fn settle<T>(shared: &Shared<T>, with: Slot<T>) {
+fn complete<T>(shared: &Shared<T>, with: Slot<T>) {
     let before = std::mem::replace(&mut *lock(shared), with);
     if let Slot::Open(Some(waker)) = before {
         waker.wake();

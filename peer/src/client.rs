@@ -201,14 +201,14 @@ impl ClientLink {
 
     /// Receives responses until the link ends.
     pub(crate) async fn run(&self, incoming: Incoming) -> EndReason {
-        let end = self.connection.run(incoming, |message| self.settle(message)).await;
+        let end = self.connection.run(incoming, |message| self.complete_request(message)).await;
         // Their callers fail at once.
         drop(std::mem::take(&mut *self.waiting.borrow_mut()));
         end
     }
 
     /// Completes the request that a response or rejection is for.
-    fn settle(&self, message: Message) -> Result<(), FrameError> {
+    fn complete_request(&self, message: Message) -> Result<(), FrameError> {
         let result = match message.kind {
             Kind::RESPONSE => Ok(message.body),
             Kind::REJECTION if message.body.is_empty() => Err(CallError::TooLate),

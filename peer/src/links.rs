@@ -138,7 +138,7 @@ impl Link {
     }
 
     /// Waits while it is being connected.
-    async fn settled(&self) -> Result<Rc<ClientLink>, Arc<str>> {
+    async fn connection_attempted(&self) -> Result<Rc<ClientLink>, Arc<str>> {
         loop {
             let changed = self.changed.notified();
             match self.state() {
@@ -240,10 +240,10 @@ impl Links {
     }
 
     /// Waits until each node was reached, or could not be. Until then it counts as down.
-    pub async fn settled(&self) {
+    pub async fn connection_attempted(&self) {
         let nodes: Vec<_> = self.nodes.borrow().values().cloned().collect();
         for node in nodes {
-            let _ = node.main.settled().await;
+            let _ = node.main.connection_attempted().await;
         }
     }
 
@@ -379,7 +379,8 @@ impl Node {
 
     /// The link to a core or to the node as a whole, when it is up.
     async fn link(self: &Rc<Self>, core: Option<u16>) -> Result<Rc<ClientLink>, LinkError> {
-        let main = self.main.settled().await.map_err(|why| self.down(&self.main, why))?;
+        let main =
+            self.main.connection_attempted().await.map_err(|why| self.down(&self.main, why))?;
         let Some(core) = core else { return Ok(main) };
         let known = self.cores.borrow().get(&core).cloned();
         let link = known.unwrap_or_else(|| {
@@ -388,7 +389,7 @@ impl Node {
             spawn(Rc::clone(self).keep_core(core, Rc::clone(&link)));
             link
         });
-        link.settled().await.map_err(|why| self.down(&link, why))
+        link.connection_attempted().await.map_err(|why| self.down(&link, why))
     }
 
     /// Keeps the main link up.

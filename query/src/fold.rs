@@ -411,7 +411,7 @@ impl Fold {
     /// One row per group, in order of first series. `pos` is that of what is aggregated.
     pub(crate) async fn finish(mut self, pos: Pos, cx: &mut Context) -> Vec<Row> {
         while self.unsettled() > 0 {
-            cx.spend(self.settle_one() + ROW_CELLS).await;
+            cx.spend(self.finish_one_histogram() + ROW_CELLS).await;
         }
 
         let op = self.op;

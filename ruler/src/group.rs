@@ -480,7 +480,7 @@ impl GroupState {
         for rule in &left {
             let mut state = rule.state.borrow_mut();
             state.removed_bytes = rule.bytes;
-            state.settle();
+            state.update_memory();
         }
 
         self.removed.replace(left.into_iter().cloned().map(Rc::new).collect());

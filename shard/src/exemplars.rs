@@ -2,7 +2,7 @@
 //!
 //! When the storage is full, the tenant that uses most of it loses the exemplar that arrived first.
 //! Each has a sequence number, by which its series refers to it. The commit log has every exemplar.
-//! Replay collects them first and inserts them at the end ([`Exemplars::settle`]), because the log
+//! Replay collects them first and inserts them at the end ([`Exemplars::finish_replay`]), because the log
 //! may have duplicates, and older ones after newer ones.
 //!
 //! An out-of-order exemplar is accepted if its write allows that. It never evicts a newer one of
@@ -333,7 +333,7 @@ impl Exemplars {
     }
 
     /// Inserts the exemplars that replay collected, in order with those written meanwhile.
-    pub fn settle(&mut self) {
+    pub fn finish_replay(&mut self) {
         let written = self.take_all();
         self.collected.extend(written);
         self.sort_collected();

@@ -69,7 +69,7 @@ impl BlockSet {
 }
 
 /// Sorts samples by time, and keeps the last of equal times.
-fn settle(samples: &mut Vec<(i64, u64)>) {
+fn sort_and_dedup(samples: &mut Vec<(i64, u64)>) {
     if samples.is_sorted_by(|a, b| a.0 < b.0) {
         return;
     }
@@ -106,7 +106,7 @@ impl PendingSamples {
     }
 
     fn sort(&mut self) {
-        settle(&mut self.samples);
+        sort_and_dedup(&mut self.samples);
         self.sorted = self.samples.len() as u32;
         self.scanned = 0;
     }
@@ -168,7 +168,7 @@ impl OutOfOrder {
         let Some(PendingSamples { samples, .. }) = self.by_series.get(series) else { return };
         let within = samples.iter().filter(|(ts, _)| *ts >= from_ns && *ts <= to_ns);
         let mut within: Vec<_> = within.copied().collect();
-        settle(&mut within);
+        sort_and_dedup(&mut within);
         within.iter().for_each(|(ts_ns, bits)| out.push(*ts_ns, *bits));
     }
 

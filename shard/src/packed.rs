@@ -187,7 +187,7 @@ impl<'a> PackedEntry<'a> {
         histograms::read(of_histograms, (from_ns, to_ns), |ts_ns, histogram| {
             out.push_histogram(ts_ns, histogram.clone());
         })?;
-        out.settle();
+        out.finalize();
         Ok(())
     }
 }

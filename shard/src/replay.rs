@@ -147,7 +147,7 @@ pub async fn replay(
         reader.read(log).await?;
     }
 
-    store.borrow_mut().exemplars_mut().settle();
+    store.borrow_mut().exemplars_mut().finish_replay();
     Ok(stats)
 }
 

@@ -7,7 +7,7 @@
 //! file and memory are read separately, and then merged by [`Runs::unite`].
 //!
 //! Native histograms are added beside their placeholder samples ([`crate::histograms`]). Which of
-//! them apply is known after the last run ([`Runs::settle`]).
+//! them apply is known after the last run ([`Runs::finalize`]).
 
 use crate::codec::{ColumnDecoder, CorruptStream, Start};
 use crate::details::{self, DetailRun};
@@ -183,21 +183,21 @@ impl Runs {
     /// Keeps the histograms that apply, in time order, and assigns details to samples. Call this
     /// after the last run.
     #[inline]
-    pub fn settle(&mut self) {
+    pub fn finalize(&mut self) {
         if !self.histograms.is_empty() {
-            self.settle_histograms();
+            self.select_histograms();
         }
         if !self.detail_runs.is_empty() {
             details::assign(&self.detail_runs, &self.times, &mut self.details);
             self.detail_runs.clear();
         }
         if !self.stamps.is_empty() {
-            self.settle_stamps();
+            self.assign_stamps();
         }
     }
 
     #[cold]
-    fn settle_histograms(&mut self) {
+    fn select_histograms(&mut self) {
         let Self { times, values, histograms, .. } = self;
         if !histograms.is_sorted_by(|a, b| a.0 < b.0) {
             histograms.sort_by_key(|(ts, _)| *ts);
@@ -335,7 +335,7 @@ mod tests {
         }
 
         runs.end();
-        runs.settle();
+        runs.finalize();
         runs
     }
 

@@ -209,7 +209,7 @@ impl Worker {
     /// would find all other nodes down.
     pub(super) async fn wait_for_links(&self) {
         if let Some(member) = self.member.get() {
-            let _ = time::timeout(LINKED_WITHIN, member.links.settled()).await;
+            let _ = time::timeout(LINKED_WITHIN, member.links.connection_attempted()).await;
         }
     }
 

@@ -177,7 +177,7 @@ impl HttpHandler {
             tally.notes.warnings.extend_from_slice(rows.take_notes());
 
             if rows.is_full() || state == State::End {
-                buffers.settle(BUFFER_BYTES);
+                buffers.release(BUFFER_BYTES);
                 tally.size.admit(&self.calls.core, call.options.storage.as_ref(), &rows).await?;
                 for piece in rows.remote_writes(piece_bytes) {
                     self.store_piece(&call, piece, request, tally).await?;
@@ -203,7 +203,7 @@ impl HttpHandler {
 
     async fn reserve(&self, bytes: u64) -> Result<MemoryReservation, ApiError> {
         let budget = self.calls.core.shared.storage.memory.budget();
-        let mut reservation = budget.nothing();
+        let mut reservation = budget.empty_reservation();
         if reservation.extend_soon(bytes).await {
             return Ok(reservation);
         }

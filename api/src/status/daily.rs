@@ -65,7 +65,7 @@ impl StatusHandler {
         }
 
         let budget = self.core.shared.storage.memory.budget();
-        let mut reserved = budget.nothing();
+        let mut reserved = budget.empty_reservation();
         let mut counts = Counts::new();
         let mut all = Cardinality::default();
 

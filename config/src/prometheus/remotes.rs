@@ -44,7 +44,7 @@ const TUNING_KEYS: &[&str] = &[
 ];
 
 /// Follows or reports both keys, once all other settings are known.
-pub(crate) fn settle(trees: &[Tree], config: &mut Config) -> Result<(), ConfigError> {
+pub(crate) fn apply(trees: &[Tree], config: &mut Config) -> Result<(), ConfigError> {
     let entries = |key| match trees.iter().rev().find_map(|tree| tree.child(&[key])) {
         Some(list) => items(key, list),
         None => Ok(&[][..]),

@@ -9,7 +9,7 @@ use crate::CoordinatorError;
 use crate::cluster::layout::Side;
 use crate::read_permit::ReadPermit;
 use crate::request::{FetchOptions, Notes, QueryCost, QueryOutput, QueryRequest};
-use crate::result_cache::{CachedResult, Key, Origin, SETTLED_AFTER, joined};
+use crate::result_cache::{CACHEABLE_AFTER, CachedResult, Key, Origin, joined};
 use crate::usage::names_of_stats;
 use m3_dbnode::catalog::Source;
 use m3_dbnode::read_range::ReadRange;
@@ -37,8 +37,8 @@ impl QueryEngine {
         };
 
         // Read before the query, since samples may arrive while it runs.
-        let settled_ms = self.settled_ms();
-        let refresh = Refresh { request, key: &key, last_ms, settled_ms, permit };
+        let cacheable_ms = self.cacheable_ms();
+        let refresh = Refresh { request, key: &key, last_ms, cacheable_ms, permit };
         if let Some(kept) = cache.find(&key, request.start_ms)
             && let Some(output) = self.refresh(refresh, kept).await?
         {
@@ -55,14 +55,14 @@ impl QueryEngine {
     /// Caches the settled steps of a whole result.
     fn keep(
         &self,
-        Refresh { request, key, last_ms, settled_ms, .. }: Refresh<'_>,
+        Refresh { request, key, last_ms, cacheable_ms, .. }: Refresh<'_>,
         output: &QueryOutput,
     ) {
         let start_ms = request.start_ms;
-        let settled_ms = settled_ms.min(self.settled_ms());
+        let cacheable_ms = cacheable_ms.min(self.cacheable_ms());
         if let Value::Matrix(series) = &output.value
             && let Some(end_ms) =
-                settled_until(output, (start_ms, last_ms, key.step_ms), settled_ms)
+                last_cacheable_step(output, (start_ms, last_ms, key.step_ms), cacheable_ms)
             && self.shared.results.has_room(series)
             && self.sources_like(request, &output.cost.origin).is_some()
         {
@@ -73,7 +73,7 @@ impl QueryEngine {
                 infos: output.notes.infos.clone(),
                 fetched: output.notes.fetched.clone(),
                 changes: output.cost.changes.clone(),
-                settled_ms,
+                cacheable_ms,
                 metrics: output.cost.metrics.clone(),
                 origin: output.cost.origin.clone(),
             };
@@ -111,11 +111,11 @@ impl QueryEngine {
         })
     }
 
-    /// The time up to which samples are settled. It is read again after a query, since the
+    /// The time up to which results may be cached. It is read again after a query, since the
     /// heartbeats that the query waited for may have shown that this node's clock is ahead.
-    fn settled_ms(&self) -> i64 {
+    fn cacheable_ms(&self) -> i64 {
         let now_ms = Timestamp(self.node.cluster_time().earliest_ns()).to_ms();
-        now_ms.saturating_sub(SETTLED_AFTER.to_ms())
+        now_ms.saturating_sub(CACHEABLE_AFTER.to_ms())
     }
 
     /// Evaluates the steps after `known_ms`. If there are none, it only asks for changes.
@@ -162,7 +162,7 @@ impl QueryEngine {
         refresh: Refresh<'_>,
         kept: Arc<CachedResult>,
     ) -> Result<Option<QueryOutput>, CoordinatorError> {
-        let Refresh { request, key, last_ms, settled_ms, .. } = refresh;
+        let Refresh { request, key, last_ms, cacheable_ms, .. } = refresh;
         let cache = &self.shared.results;
         let Some(sources) = self.sources_like(request, &kept.origin) else { return Ok(None) };
 
@@ -193,9 +193,12 @@ impl QueryEngine {
             return Ok(None);
         }
 
-        let settled_ms = settled_ms.min(self.settled_ms());
-        let end_ms =
-            settled_until(&output, (known_ms + key.step_ms, last_ms, key.step_ms), settled_ms);
+        let cacheable_ms = cacheable_ms.min(self.cacheable_ms());
+        let end_ms = last_cacheable_step(
+            &output,
+            (known_ms + key.step_ms, last_ms, key.step_ms),
+            cacheable_ms,
+        );
         let Value::Matrix(series) = &mut output.value else { return Ok(Some(output)) };
         let new = std::mem::take(series);
         *series = joined(&kept.series, (request.start_ms, known_ms.min(last_ms)), &new);
@@ -215,7 +218,7 @@ impl QueryEngine {
             // Another core may have been faster.
             if kept.end_ms == known_ms {
                 kept.extend(&new, request.start_ms, end_ms);
-                kept.settled_ms = settled_ms;
+                kept.cacheable_ms = cacheable_ms;
                 kept.infos.clone_from(&output.notes.infos);
                 kept.origin.clone_from(&output.cost.origin);
             }
@@ -243,21 +246,21 @@ struct Refresh<'a> {
     /// The query's last step.
     last_ms: i64,
     /// Steps up to here are settled.
-    settled_ms: i64,
+    cacheable_ms: i64,
     permit: ReadPermit,
 }
 
 /// The last cacheable step of a result with the steps `start_ms..=last_ms`, if there is one.
-fn settled_until(
+fn last_cacheable_step(
     output: &QueryOutput,
     (start_ms, last_ms, step_ms): (i64, i64, i64),
-    settled_ms: i64,
+    cacheable_ms: i64,
 ) -> Option<i64> {
     let QueryOutput { notes, cost, .. } = output;
     let has_all_infos = notes.infos.len() <= ANNOTATIONS_MAX;
     let is_whole = notes.warnings.is_empty() && notes.limited.is_empty() && has_all_infos;
     let looks_ahead = cost.fetched_until_ms.is_some_and(|until_ms| until_ms > last_ms);
-    let until_ms = cost.origin.stable_until_ms(settled_ms.min(last_ms));
+    let until_ms = cost.origin.stable_until_ms(cacheable_ms.min(last_ms));
     if !is_whole || cost.has_other_sites || looks_ahead || until_ms < start_ms {
         return None;
     }
@@ -362,7 +365,7 @@ mod tests {
             cost: QueryCost { fetched_until_ms, ..QueryCost::default() },
         };
         let steps = (0, 7_200_000, 3_600_000);
-        let until = |output, settled_ms| settled_until(&output, steps, settled_ms);
+        let until = |output, cacheable_ms| last_cacheable_step(&output, steps, cacheable_ms);
         assert_eq!(until(output(None), i64::MAX), Some(7_200_000));
         assert_eq!(until(output(Some(7_200_000)), 7_199_999), Some(3_600_000));
         assert_eq!(until(output(Some(7_200_000)), -1), None);

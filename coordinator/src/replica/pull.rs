@@ -29,7 +29,7 @@ const SLICE_BYTES: u64 = 8 << 20;
 /// Most slices of one shard in one block.
 const SLICES_MAX: u64 = 4095;
 /// Younger samples are still arriving, so replicas differ in them all the time.
-pub(super) const SETTLED_AFTER: Span = Span::from_s(60);
+pub(super) const CACHEABLE_AFTER: Span = Span::from_s(60);
 
 /// Which blocks of a peer a pull covers. Under retention rules, that differs between series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Replica {
         // before and after. A failure waits, so that recent samples do not depend on the bucket.
         let adopted = self.adopt_objects(from, backlog, blocks).await;
 
-        let settled_ns = self.node.now_ns().saturating_sub(SETTLED_AFTER.0);
+        let settled_ns = self.node.now_ns().saturating_sub(CACHEABLE_AFTER.0);
         let received = match backlog.is_everything {
             true => self.received_blocks(from).await?,
             false => BTreeSet::new(),

@@ -5,7 +5,7 @@
 //! read is paced by the time that it takes.
 
 use super::Replica;
-use super::pull::{Blocks, SETTLED_AFTER};
+use super::pull::{Blocks, CACHEABLE_AFTER};
 use crate::cluster::peers::{Backlog, PeerCore};
 use crate::message::replica::ReplicaError;
 use crate::rpc::ListBlocks;
@@ -97,7 +97,7 @@ impl Replica {
 
     async fn sweep_with(&self, peer: &PeerCore, sweep: &mut Sweep) -> Result<(), ReplicaError> {
         self.cluster.take_deletions(&peer.node.id).await?;
-        let settled_ns = self.node.now_ns().saturating_sub(SETTLED_AFTER.0);
+        let settled_ns = self.node.now_ns().saturating_sub(CACHEABLE_AFTER.0);
 
         // The node adopts objects by itself, so this only asks whether the peer has all of them.
         let has_same_objects =
@@ -116,7 +116,7 @@ impl Replica {
             };
 
             // Each replica cuts the oldest block by its own clock.
-            let kept_ns = self.node.kept_from(block.namespace).saturating_add(SETTLED_AFTER.0);
+            let kept_ns = self.node.kept_from(block.namespace).saturating_add(CACHEABLE_AFTER.0);
             if block.first_ns < kept_ns || (period != block && sweep.open_took.is_none()) {
                 continue;
             }

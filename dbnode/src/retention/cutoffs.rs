@@ -104,7 +104,7 @@ impl Cutoffs {
 
     /// Removes the hidden samples of a series.
     pub fn hide(&self, labels: &[u8], runs: &mut Runs) {
-        runs.settle();
+        runs.finalize();
         if runs.times().first().is_some_and(|first_ns| *first_ns < self.latest()) {
             let to_ns = self.of(labels).saturating_sub(1);
             runs.hide(DeletionScope { from_ns: i64::MIN, to_ns, stamp_ms: i64::MAX });

@@ -195,12 +195,12 @@ impl Compactor {
     /// before. A small one runs even at the limit.
     fn memory_check(&self) -> MemoryCheck {
         let flusher = Rc::clone(&self.flusher);
-        let reservation = RefCell::new(self.state.shared.memory.budget().nothing());
+        let reservation = RefCell::new(self.state.shared.memory.budget().empty_reservation());
 
         Box::new(move |bytes| {
             let memory = &flusher.state.shared.memory;
             let mut reservation = reservation.borrow_mut();
-            reservation.settle(u64::MAX);
+            reservation.release(u64::MAX);
             if bytes <= flusher.few_series_bytes() {
                 return true;
             }

@@ -113,7 +113,7 @@ impl Digests {
                 break;
             }
 
-            reader.buffer.runs.settle();
+            reader.buffer.runs.finalize();
             let store = self.state.store.borrow();
             let Some(store) = store.namespace(namespace) else { break };
             let hash = reader.selection.hash(store, at).map_err(|_| FetchError::Undecodable)?;

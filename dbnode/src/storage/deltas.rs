@@ -87,7 +87,7 @@ impl Scanner {
 
 /// Copies the points of a series of deltas before [`finish`] adds them up.
 pub(super) fn copy_points(buffer: &mut ReadBuffer, points: &mut Vec<DeltaPoint>) {
-    buffer.runs.settle();
+    buffer.runs.finalize();
     let runs = &buffer.runs;
     let mut histograms = runs.histograms().iter().peekable();
 
@@ -162,7 +162,7 @@ fn finish_histograms(buffer: &mut ReadBuffer) {
         let sums = sum(copy).into_iter().chain(sum(own));
         Some((Timestamp(group[0].0).to_ms(), sums.max_by(|a, b| a.count.total_cmp(&b.count))?))
     };
-    buffer.runs.settle();
+    buffer.runs.finalize();
     let groups = buffer.runs.histograms().chunk_by(|a, b| is_same_ms(a.0, b.0));
     let sums: Vec<_> = groups.filter(|group| group.len() > 1).filter_map(of_group).collect();
 

@@ -96,7 +96,7 @@ impl FlushManager {
     fn reserve_to_move(&self, bytes: u64) -> Option<MemoryReservation> {
         let memory = &self.state.shared.memory;
         if bytes <= self.few_series_bytes() {
-            return Some(memory.budget().nothing());
+            return Some(memory.budget().empty_reservation());
         }
         memory.has_room_after_flushes(bytes).then(|| memory.budget().reserve(bytes)).flatten()
     }
@@ -111,7 +111,7 @@ impl FlushManager {
     ) -> Option<()> {
         self.state.with(namespace, NamespaceStore::begin_eviction)?;
         while self.state.with(namespace, |store| store.collect(SERIES_AT_ONCE))? {
-            reservation.settle(step_bytes);
+            reservation.release(step_bytes);
             yield_now().await;
         }
 

@@ -130,7 +130,7 @@ pub struct FlushManager {
     cleanups: Cell<(u64, u64)>,
     pub(super) reclaimer: Reclaimer,
     /// Held while this core can free memory.
-    relief: RefCell<Option<PendingRelease>>,
+    pending_release: RefCell<Option<PendingRelease>>,
     /// Held while samples are deleted from memory, to keep a flush from starting.
     pub(super) freezing: Semaphore,
 }
@@ -198,7 +198,7 @@ impl FlushManager {
             has_written: Cell::new(false),
             cleanups: Cell::default(),
             reclaimer: Reclaimer::default(),
-            relief: RefCell::new(None),
+            pending_release: RefCell::new(None),
             freezing: Semaphore::new(1),
         }
     }
@@ -333,7 +333,7 @@ impl FlushManager {
                 self.free_flushed().await;
                 self.note_release();
             }
-            self.update_relief();
+            self.update_pending_release();
         }
     }
 
@@ -408,7 +408,7 @@ impl FlushManager {
     /// Delays a query while memory is short and a flush is about to free some, at most
     /// until `until`. Returns whether the memory limit is still reached.
     pub async fn wait_for_memory(&self, until: Monotonic) -> bool {
-        self.update_relief();
+        self.update_pending_release();
         self.state.shared.memory.wait(until).await
     }
 
@@ -416,7 +416,7 @@ impl FlushManager {
     /// worth it, memory holds flushed samples, or series are about to be evicted. It must not
     /// depend on whether memory is scarce now, because another core can fill it before the next
     /// update.
-    pub fn update_relief(&self) {
+    pub fn update_pending_release(&self) {
         let memory = &self.state.shared.memory;
         if memory.limit() == 0 {
             return;
@@ -426,9 +426,9 @@ impl FlushManager {
             || self.has_written.get()
             || self.is_flush_worth_it()
             || self.is_reclaiming();
-        let mut relief = self.relief.borrow_mut();
-        if is_near != relief.is_some() {
-            *relief = is_near.then(|| memory.budget().relief());
+        let mut pending_release = self.pending_release.borrow_mut();
+        if is_near != pending_release.is_some() {
+            *pending_release = is_near.then(|| memory.budget().announce_release());
         }
         self.publish_flush_bytes();
     }
@@ -573,7 +573,7 @@ impl FlushManager {
 
         let mut written = Vec::new();
         self.is_writing.set(true);
-        self.update_relief();
+        self.update_pending_release();
         for namespace in self.state.namespaces() {
             written.push((namespace, self.write_until_done(namespace).await));
         }

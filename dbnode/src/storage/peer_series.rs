@@ -72,7 +72,7 @@ impl<'a> PeerSeries<'a> {
             let place = &self.series[number as usize];
             let Some(one) = self.second.and_then(|second| second.at(place)) else { continue };
             one.read(range_ns, &mut self.runs).map_err(|_| FetchError::Undecodable)?;
-            samples.settle();
+            samples.finalize();
             samples.unite(&self.runs);
         }
         Ok(())

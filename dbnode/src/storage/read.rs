@@ -376,7 +376,7 @@ impl Reads {
                     break;
                 }
 
-                reader.buffer.runs.settle();
+                reader.buffer.runs.finalize();
                 let store = self.state.store.borrow();
                 let Some(store) = store.namespace(source.namespace) else { break };
                 let hash = reader.selection.hash(store, at).map_err(|_| FetchError::Undecodable)?;

@@ -115,7 +115,7 @@ impl NamespaceReader<'_> {
         if let Some(tombstones) = &self.tombstones
             && let Some(store) = self.state.store.borrow().namespace(self.namespace)
         {
-            self.buffer.runs.settle();
+            self.buffer.runs.finalize();
             let labels = self.selection.labels(store, at);
             let covers = tombstones.covers(&labels, self.range_ns);
             covers.for_each(|cover| self.buffer.runs.hide(cover));

@@ -276,7 +276,7 @@ fn raw_series(random: &mut Random) -> RawSeries {
             let end = random.below(100);
             (0..=end).for_each(|n| runs.push(n * 15_000_000_000, n.cast_unsigned() / 7));
             runs.end();
-            runs.settle();
+            runs.finalize();
             series.push(random.next() as u32, labels(random).as_bytes(), &runs).unwrap();
         }
 

@@ -524,7 +524,7 @@ impl BodyReader {
             return Err(too_large_for_core());
         }
 
-        let mut reservation = self.settings.budget.nothing();
+        let mut reservation = self.settings.budget.empty_reservation();
         let bytes = map.bytes_for(batch).min(2 * self.limits.decoded_bytes as u64);
         if !reservation.extend(bytes) {
             return Err(self.no_memory(batch.buffer.len()));
@@ -553,9 +553,13 @@ impl BodyReader {
         let wanted = (buffer + content + samples) as u64;
 
         let budget = &self.settings.budget;
-        let mut memory = if large.is_some() { budget.for_large_write() } else { budget.nothing() };
+        let mut memory =
+            if large.is_some() { budget.for_large_write() } else { budget.empty_reservation() };
         if wanted == 0 || memory.extend(wanted) {
-            return Ok(Reserved { _memory: memory, _release: large.map(|_| budget.relief()) });
+            return Ok(Reserved {
+                _memory: memory,
+                _release: large.map(|_| budget.announce_release()),
+            });
         }
 
         Err(self.no_memory(declared))

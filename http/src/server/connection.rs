@@ -286,7 +286,7 @@ impl<H: Handler> Connection<'_, H> {
         let limits = self.shared.limits;
         let mut scanner = Scanner::default();
         let mut deadline: Option<Monotonic> = None;
-        let mut reservation = self.shared.budget.nothing();
+        let mut reservation = self.shared.budget.empty_reservation();
 
         loop {
             let waiting = &self.inbound[self.start..];
@@ -322,7 +322,7 @@ impl<H: Handler> Connection<'_, H> {
                 this.too_slow(&begun, why)
             })
             .await?;
-            reservation.settle((self.inbound.len() - before) as u64);
+            reservation.release((self.inbound.len() - before) as u64);
         }
     }
 
@@ -419,7 +419,7 @@ impl<H: Handler> Connection<'_, H> {
         body.extend_from_slice(&self.inbound[self.start..self.start + here]);
         self.start += here;
 
-        let mut reservation = self.shared.budget.nothing();
+        let mut reservation = self.shared.budget.empty_reservation();
         while body.len() < len {
             let room = body.len().max(BODY_READ_BYTES).min(len - body.len());
             begun = begun.plus(
@@ -434,7 +434,7 @@ impl<H: Handler> Connection<'_, H> {
             match result {
                 Ok(0) | Err(_) => return Err(CloseReason::Silent),
                 Ok(read) => {
-                    reservation.settle(read as u64);
+                    reservation.release(read as u64);
                     self.shared.stats.note_in(read);
                 }
             }
@@ -456,7 +456,7 @@ impl<H: Handler> Connection<'_, H> {
         let limit = self.shared.limits.body_bytes;
         let mut chunked = Chunked::default();
         let mut received = 0;
-        let mut reservation = self.shared.budget.nothing();
+        let mut reservation = self.shared.budget.empty_reservation();
 
         loop {
             let input = &self.inbound[self.start..];
@@ -471,7 +471,7 @@ impl<H: Handler> Connection<'_, H> {
 
             let before = body.len();
             let (taken, done) = chunked.feed(input, &mut body, limit)?;
-            reservation.settle((body.len() - before) as u64);
+            reservation.release((body.len() - before) as u64);
             self.request.body = body;
             self.start += taken;
             received += taken;

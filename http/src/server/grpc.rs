@@ -130,7 +130,7 @@ impl<H: Handler> Client<'_, H> {
         }
 
         let _guard = self.wait(self.shared.admit_body(request, len.max(CALL_BYTES_MIN))).await?;
-        let mut reservation = self.shared.budget.nothing();
+        let mut reservation = self.shared.budget.empty_reservation();
         let mut body = self.shared.bodies.take();
         incoming.begun = time::now();
 
@@ -145,7 +145,7 @@ impl<H: Handler> Client<'_, H> {
                 incoming.begun = incoming.begun.plus(self.wait(grown).await?);
             }
             body.extend_from_slice(&piece);
-            reservation.settle(piece.len() as u64);
+            reservation.release(piece.len() as u64);
 
             match self.next(request, incoming).await? {
                 Some(next) => piece = next,

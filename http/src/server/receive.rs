@@ -40,7 +40,7 @@ pub(super) fn grow_head(
     }
 
     buffer.reserve_exact(room);
-    reservation.settle(buffer.len() as u64);
+    reservation.release(buffer.len() as u64);
     true
 }
 
@@ -109,7 +109,7 @@ impl<H: Handler> ServerState<H> {
         }
 
         in_slices(slices::grow(body, whole)).await;
-        reservation.settle(body.len() as u64);
+        reservation.release(body.len() as u64);
         Ok(time::now().since(begun))
     }
 

@@ -13,7 +13,7 @@ fn reservations_are_within_the_limit_all_together() {
     assert!(first.extend(100) && !first.extend(1));
     assert!(budget.is_full());
 
-    first.settle(300);
+    first.release(300);
     assert!(!budget.is_full());
     let second = budget.reserve(300);
     assert!(second.is_some() && !budget.has_room(1));
@@ -48,7 +48,7 @@ fn only_a_budget_with_a_limit_becomes_full() {
     let none = Budget::reading(0, || 2000);
     assert!(!none.is_full() && none.has_room(u64::MAX));
     let mut reservation = none.reserve(1 << 40).expect("there is no limit");
-    reservation.settle(u64::MAX);
+    reservation.release(u64::MAX);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn a_write_waits_only_until_its_deadline_and_if_a_release_was_recent() {
     let test = async {
         assert!(!budget.delay_write(time::now().plus(WAIT_MAX)).await, "there was no release");
         let until = time::now().plus(WAIT_MAX);
-        drop(budget.relief());
+        drop(budget.announce_release());
         assert!(budget.delay_write(until).await);
         assert!(!budget.delay_write(time::now()).await, "its time is over");
         let of_a_later_write = time::now().plus(2 * WAIT_MAX);

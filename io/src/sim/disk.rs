@@ -300,8 +300,8 @@ impl Disk {
         Mark(self.inodes.get(&inode).map_or(0, |i| i.settled + i.changes.len() as u64))
     }
 
-    /// Settles the changes up to `mark`: they are durable, or never will be if the sync failed.
-    pub(super) fn settle(&mut self, inode: u64, mark: Mark, is_durable: bool) {
+    /// Ends a sync of the changes up to `mark`: they are durable, or never will be if the sync failed.
+    pub(super) fn finish_sync(&mut self, inode: u64, mark: Mark, is_durable: bool) {
         let Some(inode) = self.inodes.get_mut(&inode) else { return };
         let count = mark.0.saturating_sub(inode.settled) as usize;
         for change in inode.changes.drain(..count.min(inode.changes.len())) {
@@ -318,8 +318,8 @@ impl Disk {
         Mark(self.dirs.get(path).map_or(0, |dir| dir.settled + dir.changes.len() as u64))
     }
 
-    /// Like [`Disk::settle`]. The changes of a failed sync stay: a directory's are in the journal.
-    pub(super) fn settle_dir(&mut self, path: &Path, mark: Mark, is_durable: bool) {
+    /// Like [`Disk::finish_sync`]. The changes of a failed sync stay: a directory's are in the journal.
+    pub(super) fn finish_dir_sync(&mut self, path: &Path, mark: Mark, is_durable: bool) {
         let Some(dir) = self.dirs.get_mut(path).filter(|_| is_durable) else { return };
         let count = mark.0.saturating_sub(dir.settled) as usize;
         for change in dir.changes.drain(..count.min(dir.changes.len())) {

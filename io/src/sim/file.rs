@@ -118,7 +118,7 @@ impl SimFile {
                     self.world.take(5_000_000, 20_000_000).await;
                 }
                 let synced = self.world.may_sync();
-                self.change(|disk| disk.settle(inode, mark, synced.is_ok()));
+                self.change(|disk| disk.finish_sync(inode, mark, synced.is_ok()));
                 synced
             }
             Entry::Dir => {

@@ -82,7 +82,7 @@ impl World {
     pub(crate) fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mark = self.disk().borrow().mark_dir(path);
         let synced = self.may_sync();
-        self.disk().borrow_mut().settle_dir(path, mark, synced.is_ok());
+        self.disk().borrow_mut().finish_dir_sync(path, mark, synced.is_ok());
         synced
     }
 

@@ -1,7 +1,7 @@
 //! The part of a fold that holds native histograms: sums and means of some groups at some steps.
 //!
 //! A group that also has floats at a step has no result there. Histograms are large, so the root
-//! merges and finishes them one at a time, see [`Fold::settle_one`].
+//! merges and finishes them one at a time, see [`Fold::finish_one_histogram`].
 
 use super::Fold;
 use crate::annotation::{Annotations, Note, Notes, Pos};
@@ -156,18 +156,18 @@ impl Fold {
         }
     }
 
-    /// Whether [`Self::settle_one`] has histograms of another core to merge.
+    /// Whether [`Self::finish_one_histogram`] has histograms of another core to merge.
     pub(crate) const fn has_unmerged(&self) -> bool {
         !self.histograms.others.is_empty()
     }
 
-    /// How many calls of [`Self::settle_one`] are left.
+    /// How many calls of [`Self::finish_one_histogram`] are left.
     pub(crate) fn unsettled(&self) -> usize {
         self.histograms.left()
     }
 
     /// Merges one histogram of another core or computes one result. Returns the numbers touched.
-    pub(crate) fn settle_one(&mut self) -> usize {
+    pub(crate) fn finish_one_histogram(&mut self) -> usize {
         let mean = self.op == AggregateOp::Avg;
         let cells = &mut self.histograms;
         let weight = |many: &Option<Accumulator>| many.as_ref().map_or(1, Accumulator::weight);

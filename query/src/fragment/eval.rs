@@ -381,7 +381,7 @@ impl FragmentEval {
             (Body::Fold(more), Sink::Fold(fold)) => {
                 fold.merge(more).await;
                 while fold.has_unmerged() {
-                    pace.count_series(fold.settle_one()).await;
+                    pace.count_series(fold.finish_one_histogram()).await;
                 }
                 self.held = fold.cells() as u64;
             }

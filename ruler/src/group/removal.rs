@@ -43,7 +43,7 @@ pub(super) async fn end_rules(
             rule.state.borrow_mut().series.forget_before(i64::MAX);
         }
         send_resolved(group, rule, time_ms, backend).await;
-        rule.state.borrow_mut().settle();
+        rule.state.borrow_mut().update_memory();
     }
     written
 }

@@ -56,7 +56,7 @@ pub(super) struct RuleState {
 
 impl RuleState {
     /// Brings the tenant's account up to date after a change of the alerts or series.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn update_memory(&mut self) {
         self.memory.set(self.alerts.shrink() + self.series.shrink() + self.removed_bytes);
     }
 

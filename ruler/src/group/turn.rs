@@ -136,7 +136,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         // An alert may have passed from one of these rules to a later one.
         for rule in self.group.rules.iter().filter(|rule| rule.shares_name && self.is_live()) {
             send_resolved(self.group, rule, self.now_ms(), self.backend).await;
-            rule.state.borrow_mut().settle();
+            rule.state.borrow_mut().update_memory();
         }
         Counts { duration_ms: self.elapsed_ms(), ..self.counts }
     }
@@ -563,7 +563,7 @@ impl<'a, B: Backend> Turn<'a, B> {
                 send_resolved(self.group, rule, self.now_ms(), self.backend).await;
             }
         }
-        rule.state.borrow_mut().settle();
+        rule.state.borrow_mut().update_memory();
     }
 
     fn update_health(

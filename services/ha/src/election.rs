@@ -247,7 +247,7 @@ impl Election {
     /// Whether the samples of `replica` between two times are stored. `None` unless one term
     /// contains them all and needs no renewal.
     #[must_use]
-    pub fn settles(
+    pub fn accepts_range(
         &self,
         replica: &str,
         (oldest, newest): (i64, i64),

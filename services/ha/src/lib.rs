@@ -242,7 +242,7 @@ impl Pairs {
             let was_caught_up = lags.is_caught_up(name, now_ms, self.timing);
             seen.is_steady = lags.observe(name, (newest_ms, now_ms), self.timing);
             seen.is_caught_up = was_caught_up && lags.is_caught_up(name, now_ms, self.timing);
-            seen.is_elected = election.settles(name, (oldest_ms, newest_ms), self.timing);
+            seen.is_elected = election.accepts_range(name, (oldest_ms, newest_ms), self.timing);
             if let Some(term) = election.terms.last().filter(|term| term.replica == *name) {
                 let present_ms = now_ms - term.clock.behind_ms().min(0);
                 let is_in_term = (term.from_ms..=term.until_ms).contains(&present_ms);

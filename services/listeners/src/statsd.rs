@@ -13,8 +13,8 @@ mod intervals;
 mod owner;
 mod owners;
 mod poll;
-mod settle;
 mod sinks;
+mod store;
 
 use super::LineStore;
 use forward::Forwarder;

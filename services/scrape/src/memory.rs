@@ -28,7 +28,7 @@ impl Allowance {
             used: 0,
             covered: FREE_BYTES + 2 * usual,
             node: Arc::clone(node),
-            growth: growth.nothing(),
+            growth: growth.empty_reservation(),
         }
     }
 

@@ -132,7 +132,7 @@ impl DeletedSamples {
     pub(crate) fn strip_by_stamps(&self, row: u32, runs: &mut Runs) {
         for (rows, cover) in &self.by_stamps {
             if rows.contains(SeriesOrdinal(row)) {
-                runs.settle();
+                runs.finalize();
                 runs.hide(*cover);
             }
         }

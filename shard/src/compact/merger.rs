@@ -214,7 +214,7 @@ impl MergedSeries {
                 loaded[*file].read(*row, &mut self.runs)?;
             }
         }
-        self.runs.settle();
+        self.runs.finalize();
         Ok(())
     }
 

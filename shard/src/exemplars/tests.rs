@@ -157,7 +157,7 @@ fn replay_restores_exemplars_in_any_order() {
         }
     }
 
-    again.settle();
+    again.finish_replay();
     let last = [named("a", &[10, 12, 14, 16, 18]), named("b", &[11, 13, 15, 17, 19])];
     assert_eq!(all(&again, (0, 100)), last);
 }
@@ -206,7 +206,7 @@ fn the_tenant_that_uses_most_gives_way_also_in_a_replay() {
         }
         let late = live.add(HERE, LateExemplarPolicy::Accept, one(&busy, 9, 1.0));
         assert_eq!(late, ExemplarOutcome::Rejected);
-        replayed.settle();
+        replayed.finish_replay();
 
         let first_ns = if busy == "busy" { 2992 } else { 2997 };
         let wanted = [named(&busy, &Vec::from_iter(first_ns..3000)), named("quiet", &[1, 5])];

@@ -23,7 +23,7 @@ fn read(histograms: &Histograms, series: u32, times: impl Iterator<Item = i64>) 
     times.for_each(|ts_ns| runs.push(ts_ns, PLACEHOLDER));
     runs.end();
     histograms.read(series, EVER, &mut runs).unwrap();
-    runs.settle();
+    runs.finalize();
     runs.histograms().iter().map(|(ts_ns, histogram)| (*ts_ns, histogram.sum)).collect()
 }
 

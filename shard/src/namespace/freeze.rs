@@ -262,7 +262,7 @@ impl FrozenBatch {
 
             runs.push_details(self.details[series.details.clone()].iter().copied());
             runs.push_stamps(self.stamps[series.stamps.clone()].iter().copied());
-            runs.settle();
+            runs.finalize();
             each(labels, &runs);
         }
 

@@ -38,7 +38,7 @@ impl ReadBuffer {
     /// only the last is kept.
     pub fn finish(&mut self) {
         self.histograms.clear();
-        self.runs.settle();
+        self.runs.finalize();
         self.details.clear();
         if self.runs.wants_details() && !self.runs.details().is_empty() {
             self.finish_details();

@@ -41,7 +41,7 @@ fn samples(random: &mut Random) -> Runs {
     runs_of(runs.times(), &starts, |run| of_details.push(run));
     runs.push_details(of_details);
     runs.end();
-    runs.settle();
+    runs.finalize();
     runs
 }
 

@@ -64,7 +64,7 @@ impl RegisterFile {
             begun.write_whole().await
         };
         let written = written.await;
-        begun.settle(written).await;
+        begun.remove_on_error(written).await;
         begun
     }
 
@@ -97,7 +97,7 @@ impl RegisterFile {
             }
             _ => self.write_whole().await,
         };
-        self.settle(written).await;
+        self.remove_on_error(written).await;
     }
 
     async fn append(&self, record: Vec<u8>, end: u64) -> io::Result<()> {
@@ -120,7 +120,7 @@ impl RegisterFile {
     }
 
     /// Removes the file if it could not be `written`, because it would soon be stale.
-    async fn settle(&self, written: io::Result<()>) {
+    async fn remove_on_error(&self, written: io::Result<()>) {
         let Err(error) = written else { return };
         self.end.set(None);
         tracing::debug!(%error, "cannot write the register: copies cannot be checked for gaps");

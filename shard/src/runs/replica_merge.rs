@@ -31,7 +31,7 @@ impl Runs {
     }
 
     #[cold]
-    pub(super) fn settle_stamps(&mut self) {
+    pub(super) fn assign_stamps(&mut self) {
         self.details.resize(self.times.len(), Details::NONE);
         let mut next = 0;
         for Stamp { ts_ns, stamp_ms } in self.stamps.drain(..) {
@@ -89,7 +89,7 @@ impl Runs {
         scratch.clear();
         scratch.want_details(self.wants_details);
         read(scratch)?;
-        scratch.settle();
+        scratch.finalize();
         if self.times.is_empty() {
             std::mem::swap(self, scratch);
         } else {

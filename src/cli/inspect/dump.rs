@@ -41,7 +41,7 @@ async fn dump_block(block: &BlockPath, out: &mut dyn Write) -> Result<(), Inspec
         for row in rows {
             runs.clear();
             loaded.read(*row, &mut runs).map_err(failed)?;
-            runs.settle();
+            runs.finalize();
             histograms.clear();
             runs.take_histograms(&mut histograms);
             open.labels_of(*row, &mut labels).map_err(failed)?;

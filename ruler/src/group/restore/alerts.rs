@@ -62,7 +62,7 @@ impl<B: Backend> Restorer<'_, B> {
                 let mut state = rule.state.borrow_mut();
                 state.alerts.active.clear();
                 state.series.forget_before(i64::MAX);
-                state.settle();
+                state.update_memory();
             }
 
             let unavailable = self.adopt_reproduced(rules, &mut stored).await;
@@ -208,7 +208,7 @@ impl<B: Backend> Restorer<'_, B> {
                     self.adopt(rule, labels, before, alert, instance);
                 }
             }
-            rule.state.borrow_mut().settle();
+            rule.state.borrow_mut().update_memory();
         }
         Ok(())
     }
@@ -242,7 +242,7 @@ impl<B: Backend> Restorer<'_, B> {
                 let instance = instances.next().unwrap_or_else(empty);
                 self.adopt(rule, element.labels.clone(), &element.labels, alert, instance);
             }
-            rule.state.borrow_mut().settle();
+            rule.state.borrow_mut().update_memory();
         }
     }
 

@@ -79,7 +79,7 @@ impl<'a, B: Backend> Restorer<'a, B> {
             }
             let mut state = one.rule.state.borrow_mut();
             state.newest_ms = state.newest_ms.max(Some(one.sample_ms + group.offset_ms));
-            state.settle();
+            state.update_memory();
         }
         Ok(Restored {
             missed_ms,

@@ -180,7 +180,7 @@ impl Nodes {
     fn write(&mut self, node: usize, replica: &str, samples: &[(i64, i64)], arrived_ms: i64) {
         let times = (samples[0].0, samples[samples.len() - 1].0);
         let is_steady = self.lags[node].observe(replica, (times.1, arrived_ms), TIMING);
-        if self.copies[node].settles(replica, times, TIMING).is_none() {
+        if self.copies[node].accepts_range(replica, times, TIMING).is_none() {
             let replica = replica.to_owned();
             let claim =
                 Claim { replica, samples_ms: Some(times), marker_ms: None, arrived_ms, is_steady };

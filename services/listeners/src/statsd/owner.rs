@@ -5,8 +5,8 @@
 
 use super::intervals::{AGE_MAX, GRACE, Intervals};
 use super::owners::Owners;
-use super::settle::StreamWriter;
 use super::sinks::Settings;
+use super::store::StreamWriter;
 use crate::LineStore;
 use m3_coordinator::rpc::{
     AggregateStatsd, GetStatsdStatus, PartitionStatus, RpcError, StatsdRejections, StatsdStatus,
@@ -151,7 +151,7 @@ impl Owner {
 
             let left_ns = match next.or(repeat) {
                 Some((end_ns, due_ns)) if is_stopping || due_ns.max(closes_from_ns) <= now_ns => {
-                    writer.settle(end_ns).await;
+                    writer.store_interval(end_ns).await;
                     continue;
                 }
                 Some((_, due_ns)) => due_ns.max(closes_from_ns) - now_ns,

@@ -64,7 +64,7 @@ impl BlockFile {
             for row in rows {
                 runs.clear();
                 loaded.read(row, &mut runs)?;
-                runs.settle();
+                runs.finalize();
                 self.labels_of(row, &mut labels)?;
                 samples += runs.times().len() as u64;
 

@@ -119,7 +119,7 @@ fn any_range_has_the_same_samples_and_details() {
                 let mut runs = Runs::default();
                 runs.want_details(true);
                 loaded.read(row, &mut runs).unwrap();
-                runs.settle();
+                runs.finalize();
 
                 let (values, details) = &columns[row as usize];
                 let expected = (first..end).map(|at| (time_of(at), values[at].to_bits()));

@@ -79,7 +79,7 @@ pub(super) fn put_all() {
     let mut runs = Runs::default();
     (0..20).for_each(|n| runs.push((TS + n * 15_000) * 1_000_000, 7));
     runs.end();
-    runs.settle();
+    runs.finalize();
     let mut packed = PackedSeries::default();
     packed.push(9, series.as_bytes(), &runs).unwrap();
     let sources = vec![RawSource { namespace, from_ms: i64::MIN, series: packed }];

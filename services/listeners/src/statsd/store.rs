@@ -1,4 +1,4 @@
-//! Settles a closed interval: polls the other owners until each partition is stored by one of them.
+//! Stores a closed interval: polls the other owners until each partition is stored by one of them.
 //!
 //! All owners compute the samples. The chosen one (`choice`) continues its totals from memory if it
 //! stored the interval before, and otherwise from storage. So a takeover shows neither a reset nor
@@ -92,7 +92,7 @@ impl StreamWriter {
     }
 
     /// Closes the interval that ends at `end_ns`, and returns when it is stored or given up.
-    pub(super) async fn settle(&mut self, end_ns: i64) {
+    pub(super) async fn store_interval(&mut self, end_ns: i64) {
         let (begin_ns, interval) = {
             let mut intervals = self.intervals.borrow_mut();
             self.kept.set_idle(intervals.settings.idle);
