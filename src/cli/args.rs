@@ -168,7 +168,7 @@ impl Invocation {
 
     /// The value of one of the command's own flags, if it was given.
     pub(super) fn flag(&self, name: &str) -> Option<&str> {
-        self.flags.iter().rfind(|(given, _)| *given == name).map(|(_, value)| value.as_str())
+        self.values(name).last()
     }
 
     /// The command's own flags with their values, in the order given.
@@ -178,6 +178,9 @@ impl Invocation {
 
     /// All values of a flag that may be repeated.
     pub(super) fn values(&self, name: &str) -> impl Iterator<Item = &str> {
+        // A misspelled name would otherwise read as a flag that was not given.
+        assert!(FLAGS.iter().any(|flag| flag.name == name), "--{name} is not in FLAGS");
+
         self.flags().filter(move |(given, _)| *given == name).map(|(_, value)| value)
     }
 

@@ -107,3 +107,11 @@ fn a_boolean_flag_needs_no_value() {
         assert_eq!(config.ha.is_enabled, is_on, "{line}");
     }
 }
+
+#[test]
+#[should_panic(expected = "--forse is not in FLAGS")]
+fn a_misspelled_lookup_of_a_flag_panics() {
+    let invocation = Invocation::parse(words("retention set 1d --force")).unwrap();
+    assert!(invocation.has("force"));
+    invocation.has("forse");
+}
