@@ -71,22 +71,31 @@ pub(super) fn create(invocation: &Invocation) -> Outcome {
     Ok(taken.is_intact() && missing.is_empty())
 }
 
-pub(super) fn list(invocation: &Invocation) -> Outcome {
+/// Like [`prepare`] for a `command` that only reads, where the location defaults to `backup.to`.
+fn open_for_reading(
+    invocation: &Invocation,
+    command: &'static str,
+) -> Result<(Config, Store), Box<dyn Error>> {
     let config = invocation.config()?;
     m3_telemetry::log::start(&config);
+
     let to = invocation.optional(0).unwrap_or(&config.backup.to);
     if to.is_empty() {
-        return Err(UsageError::Arguments("backup list").into());
+        return Err(UsageError::Arguments(command).into());
     }
+    let store = Store::open(to, Access::Read, &env)?;
+    Ok((config, store))
+}
 
-    let catalog = Catalog::read(&Store::open(to, Access::Read, &env)?)?;
+pub(super) fn list(invocation: &Invocation) -> Outcome {
+    let (_, store) = open_for_reading(invocation, "backup list")?;
+    let catalog = Catalog::read(&store)?;
     super::report(&report::list_document(&catalog), &report::list(&catalog));
     Ok(true)
 }
 
 pub(super) fn verify(invocation: &Invocation) -> Outcome {
-    let (config, to) = prepare(invocation)?;
-    let store = Store::open(to, Access::Read, &env)?;
+    let (config, store) = open_for_reading(invocation, "backup verify")?;
     let name = invocation.optional(1);
     let found = m3_backup::verify(&store, name, &Throttle::default(), buckets(&config))?;
     show(&report::verified(&found))?;

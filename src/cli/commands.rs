@@ -235,10 +235,10 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "backup verify",
-        args: "TO [NAME]",
+        args: "[TO] [NAME]",
         summary: "Check all backups, or one, for corruption.",
-        details: &["Exits with 1 if a file is corrupt.", DESTINATION],
-        settings: Some(&[LOGGING]),
+        details: &["TO defaults to backup.to. Exits with 1 if a file is corrupt.", DESTINATION],
+        settings: Some(&[LOGGING, "backup.to"]),
         run: backup::verify,
     },
     Command {
@@ -452,7 +452,7 @@ pub(super) static COMMANDS: &[Command] = &[
         details: &[
             "A shorter retention needs --force. It hides older samples at once, and they come back \
              if it is raised again within blocks.freeAfter. It must be at least the namespace's \
-             block size, and 100y is forever. The user needs the permission admin.",
+             block size. It may be the word forever. The user needs the permission admin.",
             "examples:\n\
              m3ring retention set 1y",
             CLIENT,

@@ -17,6 +17,7 @@ use std::fmt::from_fn;
 pub(super) const NAMESPACES: &str = "/api/v1/services/m3db/namespace";
 /// The retention that stands for forever.
 const CENTURY_NS: i64 = 100 * 365 * 86_400 * NS_PER_S;
+const FOREVER: &str = "forever";
 
 type Namespaces = BTreeMap<String, NamespaceOptions>;
 
@@ -60,26 +61,25 @@ impl<'a> Listed<'a> {
 
     fn row(&self) -> Vec<String> {
         let resolution = self.resolution_ns.map_or_else(|| "raw".to_owned(), duration);
-        vec![self.name.escape_debug().to_string(), duration(self.retention_ns), resolution]
+        let is_forever = self.retention_ns >= CENTURY_NS;
+        let retention = if is_forever { FOREVER.to_owned() } else { duration(self.retention_ns) };
+        vec![self.name.escape_debug().to_string(), retention, resolution]
     }
 }
 
 pub(super) fn list(invocation: &Invocation) -> Outcome {
     let node = connect(invocation)?;
     let created = namespaces(&node)?;
-    let info = status(&node, "runtimeinfo")?;
-    let mut limits = info["storageRetention"].as_str().unwrap_or_default().split(" or ");
-    let time = limits.next().unwrap_or_default();
-    let size = limits.next();
+    let json = node.read("/api/v1/status/node", "get the retention")?;
+    let overview = client::status_data(&json, "a status")?;
+    let size = overview["retentionSize"].as_str();
+    let rules = overview["retentionRules"].as_array().map_or(&[][..], Vec::as_slice);
 
     let mut all = Vec::from_iter(created.iter().map(|(name, options)| Listed::new(name, options)));
     if unaggregated(&created).is_none() {
-        let retention_ns = parse_ns("the retention", time)?;
+        let retention_ns = implicit_retention_ns(&overview);
         all.insert(0, Listed { name: IMPLICIT_NAME, retention_ns, resolution_ns: None });
     }
-
-    let overview = status(&node, "node")?;
-    let rules = overview["retentionRules"].as_array().map_or(&[][..], Vec::as_slice);
 
     let mut text = table(&["NAMESPACE", "RETENTION", "RESOLUTION"], all.iter().map(Listed::row));
     if !rules.is_empty() {
@@ -87,7 +87,9 @@ pub(super) fn list(invocation: &Invocation) -> Outcome {
         text += &table(&["RULE", "KEEP", "THEN"], rules.iter().map(row_of_rule));
     }
     text.extend(
-        size.map(|size| format!("\nThe oldest samples go earlier to stay within {size}.\n")),
+        size.map(|size| {
+            format!("\nThe oldest samples are deleted earlier to stay within {size}.\n")
+        }),
     );
 
     let namespaces = Vec::from_iter(all.iter().map(Listed::document));
@@ -95,9 +97,12 @@ pub(super) fn list(invocation: &Invocation) -> Outcome {
     Ok(true)
 }
 
-fn status(node: &Node, endpoint: &str) -> Result<Value, ClientError> {
-    let json = node.read(&format!("/api/v1/status/{endpoint}"), "get the retention")?;
-    client::status_data(&json, "a status")
+/// The node's status has no retention for a namespace that keeps samples forever.
+fn implicit_retention_ns(overview: &Value) -> i64 {
+    let mut namespaces = overview["namespaces"].as_array().into_iter().flatten();
+    let implicit = namespaces.find(|namespace| namespace["name"] == IMPLICIT_NAME);
+    let seconds = implicit.and_then(|namespace| namespace["retention"].as_i64());
+    seconds.map_or(CENTURY_NS, |seconds| seconds.saturating_mul(NS_PER_S))
 }
 
 fn row_of_rule(rule: &Value) -> Vec<String> {
@@ -107,7 +112,10 @@ fn row_of_rule(rule: &Value) -> Vec<String> {
 }
 
 pub(super) fn set(invocation: &Invocation) -> Outcome {
-    let wanted_ns = parse_ns("the retention", &invocation.args[0])?.min(CENTURY_NS);
+    let wanted_ns = match invocation.args[0].as_str() {
+        FOREVER => CENTURY_NS,
+        text => parse_ns("the retention", text)?.min(CENTURY_NS),
+    };
     let node = connect(invocation)?;
     let all = namespaces(&node)?;
     let (name, options) = choose(&all, invocation.flag("namespace"))?;

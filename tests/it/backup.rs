@@ -223,6 +223,7 @@ fn a_stopped_node_is_backed_up_twice_and_restored() {
     let names: Vec<_> = names.lines().filter_map(|line| line.split_once("  ")).collect();
     assert_eq!(names.len(), 3, "{names:?}");
     let verified = m3ring(&["backup", "verify", text(&to)]).good();
+    assert_eq!(m3ring(&["backup", "verify", "--backup.to", text(&to)]).good(), verified);
     assert!(
         verified.starts_with("3 backups") && verified.ends_with(" 0 are corrupt\n"),
         "{verified}"

@@ -219,6 +219,7 @@ fn scripts_read_json_and_shorten_a_retention_only_with_force() {
         ("9d --namespace other --force", 1, 365),
         ("2y --retention.size 1GB", 64, 365),
         ("2", 64, 365),
+        ("forever", 0, 36_500),
         ("2d --force", 0, 2),
     ] {
         assert_eq!((run(&format!("retention set {arguments}")).0, days()), (Some(code), expected));
@@ -243,6 +244,14 @@ fn the_retention_is_listed_with_its_rules_and_size() {
     let listed: serde_json::Value = serde_json::from_str(&list("--json")).unwrap();
     assert_eq!(listed["size"], "5GiB");
     assert_eq!(listed["rules"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn an_unlimited_retention_is_listed_as_forever() {
+    let node = Node::start(&[]);
+    let (_, listed, _) = run(node.dir(), &format!("retention --http.listen {}", node.api));
+    assert_contains(&listed, &["implicit", "forever"]);
+    assert!(!listed.contains("100y"), "{listed}");
 }
 
 #[test]

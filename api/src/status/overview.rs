@@ -52,6 +52,7 @@ impl StatusHandler {
             push_namespace(out, namespace, *oldest_ns, &cores);
         });
         object.plain("retentionRules", json!(catalog.retention_policy().rules));
+        object.plain("retentionSize", json!(config.retention_size.map(|size| size.to_string())));
         if config.operator.file.is_some() {
             let summary =
                 json!({ "jobs": operator.jobs.len(), "ignoredKeys": operator.ignored_keys });
