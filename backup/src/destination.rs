@@ -58,7 +58,7 @@ pub fn check_destination(dir: &Path, to: &str) -> Result<(), BackupError> {
     let Destination::Dir(path) = Destination::parse(to)? else { return Ok(()) };
     let path = resolve(path)?;
 
-    // Each of these may be a link to another disk.
+    // Check each subdirectory too, since it may be a symbolic link to another disk.
     let blocks = dir.join(BLOCKS_DIR);
     let namespaces = blocking::list_dir(&blocks).unwrap_or_default().into_iter();
     let parts = NODE_DIRS.iter().map(|name| dir.join(name));

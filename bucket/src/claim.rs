@@ -1,7 +1,8 @@
-//! Claims: the documents in a bucket that say which objects a data directory or a backup needs.
+//! Claims: the documents in a bucket that list which objects a data directory or a backup needs.
+//! Garbage collection deletes the objects that no claim lists.
 //!
-//! A claim is never changed. Its holder writes a new one, and then deletes the one before. Keys
-//! ascend, so even a listing of several pages sees one of the two.
+//! A claim is never changed. Its holder writes a new claim, and then deletes the previous one. The
+//! new key sorts after the old key, so even a listing of several pages sees one of the two.
 
 use crate::error::BucketError;
 use crate::text::Text;
@@ -18,7 +19,8 @@ const VERSION: u32 = 1;
 const BYTES_MAX: u64 = 1 << 30;
 /// Claims that are read at a time.
 const READ_AT_ONCE: usize = 8;
-/// How often the claims are listed, if one is gone each time before it is read.
+/// The most attempts to list and read all claims. An attempt fails if a listed claim is replaced
+/// before it is read.
 const LISTINGS_MAX: usize = 5;
 
 /// The key of a claim: `STORE/claims/HOLDER/COUNTER-RUN`.
@@ -28,7 +30,8 @@ pub struct ClaimKey {
     /// The id of a data directory, or the name of a backup.
     pub holder: String,
     pub counter: u64,
-    /// New at each start, so that a clone never writes the keys of its original.
+    /// A random id that is new at each start of the node, so that a clone of a data directory never
+    /// writes the same keys as its original.
     pub run: RandomId,
 }
 
@@ -55,7 +58,8 @@ impl ClaimKey {
     }
 }
 
-/// The key of the mark that forbids adopting an object.
+/// The key of the mark by which garbage collection announces that it will delete `object`. No node
+/// may begin to use a marked object.
 #[must_use]
 pub fn mark_key(object: ObjectId) -> String {
     format!("{}/marks/{}", object.store, object.id)
@@ -86,13 +90,14 @@ pub struct Claim {
     pub lineage: Option<Lineage>,
 }
 
-/// What tells the claims of a data directory from those of its copies.
+/// The history of a data directory, which distinguishes its claims from those of its copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Lineage {
     /// The store of the holder's uploads. For a replica it is the id of its cluster.
     pub store: Text<RandomId>,
-    /// The last counter of each run that this one continues.
+    /// The earlier runs of the node on this data directory, each with the counter of its last
+    /// claim.
     pub earlier_runs: BTreeMap<Text<RandomId>, u64>,
     /// The ids of the nodes in the holder's placements. Empty if it has none, or does not say.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -141,7 +146,7 @@ impl Claim {
         Ok(claim)
     }
 
-    /// The stores that its objects are in. Each gets a copy of it.
+    /// The stores that contain the claimed objects. The claim is written to each of them.
     #[must_use]
     pub fn stores(&self) -> BTreeSet<RandomId> {
         self.objects.iter().map(|object| object.0.store).collect()
@@ -152,7 +157,7 @@ impl Claim {
 #[derive(Clone, Debug)]
 pub struct StoredClaim {
     pub key: String,
-    /// By the storage's clock.
+    /// When the claim was written, by the clock of the object storage.
     pub written_ns: Option<i64>,
     pub claim: Claim,
 }
@@ -164,8 +169,9 @@ impl StoredClaim {
         holder_of(&self.key)
     }
 
-    /// Whether this claim has replaced `other`. That is not so if they are of two clones of a data
-    /// directory. Without a lineage only the times of the claims can tell.
+    /// Whether this claim is a successor of `other`, so that `other` is obsolete. Claims of two
+    /// clones of a data directory do not replace each other. If this claim has no lineage, because
+    /// an earlier release wrote it, the later claim counts as the successor.
     #[must_use]
     pub fn replaces(&self, other: &Self) -> bool {
         let Some((own, theirs)) = ClaimKey::parse(&self.key).zip(ClaimKey::parse(&other.key))
@@ -211,8 +217,9 @@ pub async fn list(
     Ok(files.map(|one| (format!("{store}/claims/{}", one.name), one.written_ns)).collect())
 }
 
-/// Lists and reads all claims of a store. Every object that was claimed all the while is in one of
-/// them: if a listed claim is gone, its successor may not have been listed, so it begins again.
+/// Lists and reads all claims of a store. If a listed claim is gone before it is read, the listing
+/// is repeated, since its successor may not have been listed. So the result includes every object
+/// that was claimed during the whole call.
 #[boxed]
 pub async fn read_all(client: &Client, store: RandomId) -> Result<Vec<StoredClaim>, BucketError> {
     let read = async |(key, written_ns): (String, Option<i64>)| {

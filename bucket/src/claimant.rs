@@ -1,8 +1,9 @@
-//! Keeps the claim of a data directory.
+//! Writes and renews the claim of a data directory: the document in the bucket that protects the
+//! directory's objects from garbage collection.
 //!
-//! Invariant: from before an object is uploaded or adopted until its last stub is durably gone, a
-//! claim in the bucket names it. A claim is made from what is on the disk, so it also covers the
-//! stubs that the node does not serve, and those of snapshots.
+//! Invariant: a claim lists an object from before the node uploads it, or adopts it from a peer,
+//! until its last local stub is durably gone. A claim is built from the files on disk, so it also
+//! covers the stubs that the node does not serve, and those in snapshots.
 
 use crate::claim::{self, Claim, ClaimKey, HolderKind, Lineage, StoredClaim};
 use crate::directory::{Contents, RECORD_FILE, Record, RecordedRun};
@@ -19,10 +20,11 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Runs that a directory remembers. The claims of earlier ones stay until they are forgotten.
+/// The most runs of the node that a directory's record lists. The claims of earlier runs stay in
+/// the bucket until an operator removes them with `m3ring bucket forget`.
 const RUNS_MAX: usize = 1000;
 
-/// Whose claim it is.
+/// Identifies the data directory and the node that write a claim.
 #[derive(Clone, Debug)]
 pub struct Holder {
     /// The id of the data directory. A directory that is known to be a copy has a new one.
@@ -51,7 +53,8 @@ pub struct Claimant {
 }
 
 impl Claimant {
-    /// Begins a run. Sends no request.
+    /// Adds a new run to the directory's record, at the start of the node. Sends no request to the
+    /// bucket.
     #[boxed]
     pub async fn start(
         store: Rc<ObjectStore>,
@@ -64,7 +67,8 @@ impl Claimant {
         let mut record = found.unwrap_or(Record::new(url, RandomId::generate()?));
         record.used_stores.extend(record.runs.iter().flat_map(|run| &run.stores));
         if record.directory != holder.directory {
-            // The original may still need its claims.
+            // This directory is a copy. Forget the original's runs, so that their claims, which the
+            // original may still need, are never deleted from here.
             record.runs.clear();
         }
 
@@ -105,8 +109,9 @@ impl Claimant {
         Ok(())
     }
 
-    /// Changes times in the record. If they are lost, some periods only begin again. So a full disk
-    /// is no error, and a record that was removed stays so for [`Self::renew`] to notice.
+    /// Changes waiting times in the record. Losing them only restarts some waits, so a failed write
+    /// is no error. A record file that someone has removed is not written again, so that
+    /// [`Self::renew`] notices the removal.
     async fn update_times(&self, change: impl FnOnce(&mut Record)) {
         let _one = self.writing.acquire(1).await;
         change(&mut self.record.borrow_mut());
@@ -119,7 +124,7 @@ impl Claimant {
         }
     }
 
-    /// Records the uploads that wait, for the next run.
+    /// Saves since when uploads have been waiting, so that the waits continue after a restart.
     #[boxed]
     pub async fn save_waits(&self, waits: Option<Waits>) {
         if self.record().waits != waits {
@@ -127,7 +132,7 @@ impl Claimant {
         }
     }
 
-    /// Has the claims from now on name `objects`, until [`Self::release`].
+    /// Includes `objects` in all further claims, even without a stub, until [`Self::release`].
     pub fn hold(&self, objects: &[ObjectId]) {
         self.pending.borrow_mut().extend(objects);
     }
@@ -155,7 +160,8 @@ impl Claimant {
         ClaimKey::parse(key).is_some_and(|key| key.run == self.run)
     }
 
-    /// Whether the claim is of an earlier run on this directory, and so will be deleted.
+    /// Whether an earlier run on this data directory wrote the claim `key`. This node will then
+    /// delete the claim.
     #[must_use]
     pub fn has_recorded(&self, key: &str) -> bool {
         let record = self.record();
@@ -172,7 +178,8 @@ impl Claimant {
         scan: impl AsyncFnOnce() -> Result<Contents, BucketError>,
     ) -> Result<(), BucketError> {
         let _one = self.writing.acquire(1).await;
-        // Before the scan: an object is released only after its stub is written.
+        // Copy the pending objects before the scan. An object stops being pending only after its
+        // stub is written, so it is in this copy or in the scan.
         let pending = self.pending.borrow().clone();
         let contents = scan().await?;
         let path = self.data_dir.join(RECORD_FILE);
@@ -214,7 +221,9 @@ impl Claimant {
         }
     }
 
-    /// Records the next claim before it is written, since a request that fails may take effect.
+    /// Returns the counter for the next claim, and saves it in the record with the claim's
+    /// `stores`. That must precede writing the claim, since a request that fails may still take
+    /// effect.
     async fn next_counter(&self, stores: &BTreeSet<RandomId>) -> u64 {
         let mut record = self.record().clone();
         let run = record.runs.last_mut().expect("this run is recorded");
@@ -223,7 +232,7 @@ impl Claimant {
         let counter = run.counter;
         record.used_stores.extend(stores.iter().copied().map(Text));
 
-        // A full disk must not keep the node from claiming.
+        // Only warn: a full disk must not keep the node from claiming its objects.
         if let Err(error) = record.write(&self.data_dir).await {
             tracing::warn!(%error, "the next run will not delete this claim of the bucket");
         }
@@ -231,7 +240,8 @@ impl Claimant {
         counter
     }
 
-    /// Deletes this run's claims before `counter`. Those that stay only keep objects for longer.
+    /// Deletes this run's claims with a counter below `counter`. Errors are ignored, since a
+    /// leftover claim only keeps objects for longer.
     async fn delete_replaced(&self, counter: u64) {
         let written = self.written.borrow().clone();
         for key in written.iter().filter(|key| key.counter < counter) {
@@ -242,8 +252,9 @@ impl Claimant {
         }
     }
 
-    /// Checks that `claims`, which are all of a store, have one of this run. Deletes those of this
-    /// run that the storage has written after they were deleted.
+    /// Checks that `claims`, the complete list of a store, includes a claim of this run. Also
+    /// deletes outdated claims of this run, which a delayed request may have written after their
+    /// deletion.
     #[boxed]
     pub async fn review(&self, store: RandomId, claims: &[StoredClaim]) -> Result<(), BucketError> {
         let own = claims.iter().filter_map(|one| ClaimKey::parse(&one.key));
@@ -259,12 +270,14 @@ impl Claimant {
         Ok(())
     }
 
-    /// Deletes the claims of the earlier runs that were replaced long enough before the total
-    /// `uptime`, and returns their keys. The caller knows that no stub is in quarantine.
+    /// Deletes the claims of this directory's earlier runs that were replaced long enough ago,
+    /// measured in total `uptime`, and returns their keys. The caller must have checked that no
+    /// stub is quarantined, since only an old claim may still list the object of such a stub.
     #[boxed]
     pub async fn delete_earlier_runs(&self, uptime: Duration) -> Result<Vec<String>, BucketError> {
         let timing = &self.store.setup.timing;
-        // The claim must be recent, in case it was forgotten.
+        // This run's claim must be recent. An older one may have been removed by
+        // `m3ring bucket forget`, and then only the earlier claims protect the objects.
         let is_recent = |at| time::now().since(at) < 2 * timing.renew_every;
         if !self.renewed_at().is_some_and(is_recent) || self.has_unreadable_stub.get() {
             return Ok(Vec::new());
@@ -296,10 +309,11 @@ impl Claimant {
         Ok(deleted)
     }
 
-    /// Begins the period of the earlier runs that have none. Each run has its own, since an
-    /// original may still need the claim of the run in which this directory was cloned from it.
+    /// Starts the waiting time before an earlier run's claims are deleted, for each run that has
+    /// none yet. Each run waits separately: if this directory is a clone, the original may still
+    /// need the claim of the run during which the clone was made.
     async fn note_replaced(&self, uptime_ms: u64) {
-        // A time may also be ahead, if the saved uptime was lost or set back by a crash.
+        // Also reset a time in the future, which occurs if a crash has lost or set back the uptime.
         let lacks_time = |one: &RecordedRun| {
             one.run.0 != self.run && one.replaced_at_ms.is_none_or(|at_ms| at_ms > uptime_ms)
         };

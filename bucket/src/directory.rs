@@ -1,4 +1,5 @@
-//! What a data directory has of a bucket: its stubs, those of its snapshots, and its record.
+//! The local state that a data directory has for a bucket: its stubs, the stubs in its snapshots,
+//! and its record. A stub is the local file with the labels and the index of an object.
 
 use crate::claim::{ClaimKey, ClaimedNamespace, ClaimedStub};
 use crate::error::BucketError;
@@ -20,13 +21,14 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The [`Record`], in the data directory. It is beside the stubs, so that it is lost with them: the
-/// claims that it names are then never deleted.
+/// The path of the [`Record`] in the data directory. It is beside the stubs, so that it is lost
+/// together with them. The node then cannot delete its earlier claims, which keep the objects safe.
 pub const RECORD_FILE: &str = "blocks/bucket.json";
 const RECORD_VERSION: u32 = 1;
 /// The most bytes of the record, of a namespace's document and of its tombstones.
 pub const DOCUMENT_BYTES_MAX: u64 = 256 << 20;
-/// How often the snapshots are read, if one is renamed, added or removed each time.
+/// The most attempts to scan the snapshots. An attempt fails if a snapshot is renamed, added or
+/// removed meanwhile.
 const SNAPSHOT_SCANS_MAX: usize = 20;
 
 /// What a data directory remembers of its bucket.
@@ -34,30 +36,32 @@ const SNAPSHOT_SCANS_MAX: usize = 20;
 #[serde(rename_all = "camelCase")]
 pub struct Record {
     version: u32,
-    /// The bucket in which the objects were last found. Backups claim them there.
+    /// The URL of the bucket in which the objects were last found. Backups write their claims
+    /// there.
     pub url: String,
-    /// The storage that had that bucket; empty if that is not known.
+    /// The S3 endpoint of that bucket. Empty if it is not known.
     #[serde(default)]
     pub endpoint: String,
-    /// Where new objects go.
+    /// The store, a folder in the bucket, to which new objects are uploaded.
     pub store: Text<RandomId>,
     /// The id of the data directory that has written the claims of `runs`.
     pub directory: String,
     /// The runs whose claims may be in the bucket, the latest one last.
     pub runs: Vec<RecordedRun>,
-    /// The stores in which the directory has had claims. It collects their garbage until they are
-    /// empty, since no other node may know them.
+    /// The stores in which the directory has had claims. The node runs garbage collection in them
+    /// until they are empty, since no other node may know of them.
     #[serde(default)]
     pub used_stores: BTreeSet<Text<RandomId>>,
     /// The holders of the claims from which `m3ring bucket attach` has made this directory.
     #[serde(default)]
     pub attached: BTreeSet<String>,
-    /// Whether the node has found objects that it had before a loss, and lacks.
+    /// Whether the node has found objects in the bucket that were its own before it lost data, and
+    /// for which it has no stubs now.
     #[serde(default)]
     pub lacks_history: bool,
     /// Whether `m3ring bucket download` has ended the uploads.
     pub is_downloading: bool,
-    /// The objects that were downloaded since, which peers may still offer.
+    /// The objects that were downloaded since `m3ring bucket download`. Peers may still offer them.
     pub downloaded: BTreeSet<Text<ObjectId>>,
     /// The uploads that have been waiting for long; `None` if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,16 +72,18 @@ pub struct Record {
 #[serde(rename_all = "camelCase")]
 pub struct RecordedRun {
     pub run: Text<RandomId>,
-    /// The counter of its last claim. If this directory is a clone, the original has later ones.
+    /// The counter of the run's last claim. If this directory is a clone, the original may have
+    /// written later claims in the same run.
     pub counter: u64,
     pub stores: BTreeSet<Text<RandomId>>,
-    /// The total uptime at which a later run had claimed all objects of the directory.
+    /// The node's total uptime when a later run had claimed all objects of the directory. This
+    /// run's claims are deleted some time after that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_at_ms: Option<u64>,
 }
 
 impl RecordedRun {
-    /// Whether the run had written that claim when this was recorded.
+    /// Whether `key` is a claim of this run, and not later than the recorded counter.
     pub(crate) fn has(&self, key: &ClaimKey) -> bool {
         self.run.0 == key.run && key.counter <= self.counter
     }
@@ -145,7 +151,7 @@ async fn subdirectories(dir: &Path) -> io::Result<BTreeSet<String>> {
     Ok(entries.filter(|entry| entry.is_dir).map(|entry| entry.name).collect())
 }
 
-/// The name of the stub that a file is, or was before its quarantine.
+/// Parses the file name of a stub, quarantined or not. `None` for any other file.
 fn stub_name(file: &str) -> Option<BlockName> {
     BlockName::parse(file).or_else(|| BlockName::parse_corrupt(file)).filter(BlockName::is_stub)
 }
@@ -162,7 +168,7 @@ pub struct Contents {
     pub missing: Vec<NamespaceFile>,
 }
 
-/// Reads the records of stubs, each once.
+/// Reads the descriptions of objects from stub files, and caches them.
 #[derive(Debug)]
 pub struct Stubs {
     data_dir: PathBuf,
@@ -195,8 +201,9 @@ impl Stubs {
         Ok(stub)
     }
 
-    /// Finds the stubs of the data directory and of the `snapshots` in it. A stub that it does not
-    /// find is durably gone. The caller keeps stubs from being replaced meanwhile.
+    /// Finds the stubs in the data directory and in its subdirectory `snapshots`. Directories are
+    /// synced, so a stub that is not found cannot reappear after a crash. The caller must keep
+    /// stubs from being replaced meanwhile.
     ///
     /// The stubs that the cores have `listed` count even if someone has removed their files.
     #[boxed]
@@ -213,7 +220,8 @@ impl Stubs {
             }
         }
 
-        // After the node's own: a snapshot links a stub before the node may remove it.
+        // Scan snapshots after the node's own stubs. A snapshot links a stub before the node may
+        // remove it, so in this order no stub is missed.
         let snapshots = self.data_dir.join(snapshots);
         if file::exists(&snapshots).await? {
             contents.objects.extend(self.scan_snapshots(&snapshots, &mut seen).await?);
@@ -224,7 +232,8 @@ impl Stubs {
     }
 
     /// The objects of all snapshots in `dir`. A snapshot is renamed when it is finished and before
-    /// it is removed, and then looks empty. So the scan is repeated until the names have stayed.
+    /// it is removed, and then looks empty under its old name. So the scan is repeated until the
+    /// names no longer change.
     async fn scan_snapshots(
         &self,
         dir: &Path,
@@ -250,7 +259,8 @@ impl Stubs {
         Err(BucketError::SnapshotsChange)
     }
 
-    /// The objects of a snapshot, any part of which may vanish meanwhile.
+    /// The objects of the stubs in one snapshot. Missing files are no error, since the snapshot may
+    /// be removed meanwhile.
     async fn scan_snapshot(
         &self,
         snapshot: &Path,
@@ -275,7 +285,8 @@ impl Stubs {
         Ok(objects)
     }
 
-    /// Adds a stub without a file, so that its object stays and it can be restored from the claim.
+    /// Adds a stub that a core lists but whose file is missing, from the cache. Its object then
+    /// stays claimed, and the stub can be restored from the claim.
     fn add_missing(&self, (namespace, name): NamespaceFile, contents: &mut Contents) {
         contents.missing.push((namespace, name));
         let known = self.known.borrow();
@@ -307,7 +318,8 @@ impl Stubs {
         for entry in file::list_dir(&blocks).await? {
             let Ok(namespace) = entry.name.parse().map(NamespaceId) else { continue };
             let dir = blocks.join(&entry.name);
-            // First, since a tombstone goes only after the stubs that it covers.
+            // Read the tombstones before the stubs. A tombstone is removed only after the stubs
+            // that it covers, so in this order the claim has no stub without its tombstones.
             let tombstones = read_if_there(&dir.join(tombstones::FILE_NAME)).await?;
             let document = read_if_there(&dir.join(NAMESPACE_FILE)).await?;
             let stubs = self.scan_namespace((&dir, namespace), &mut contents, seen).await?;
@@ -342,7 +354,8 @@ impl Stubs {
 
             match self.get_in(dir, (namespace, name)).await {
                 Ok(stub) => stubs.push(claimed(&name, &stub)),
-                // A quarantined stub is known only if it was read before.
+                // The stub is quarantined, so it cannot be read under its normal name. Its object
+                // is known only if the stub was cached before.
                 Err(error) if error.is_gone() && served.is_none() => {}
                 Err(error) if error.is_corruption() => contents.has_unreadable_stub = true,
                 Err(error) => return Err(error.into()),

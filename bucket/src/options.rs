@@ -59,11 +59,11 @@ pub struct BucketOptions {
     /// How long after its end a period is uploaded.
     pub after: Duration,
     pub cache_bytes: u64,
-    /// Reads of queries that the node has in flight.
+    /// The most bucket requests that the node has in flight for queries.
     pub concurrency: usize,
-    /// The rate of the node's uploads and of their reads; 0 is no limit.
+    /// The rate limit for the node's uploads and background reads. 0 means no limit.
     pub bytes_per_second: u64,
-    /// From the mark of an unclaimed object to its deletion.
+    /// How long garbage collection waits between marking an unclaimed object and deleting it.
     pub delete_after: Duration,
     /// The most requests of one query on one node; 0 is no limit.
     pub requests_per_query_max: usize,
@@ -83,22 +83,23 @@ impl Default for BucketOptions {
     }
 }
 
-/// The intervals of the background work. All are uptime, so no clock can shorten them.
+/// The intervals of the background work. All are measured in uptime, so that a wrong wall clock
+/// cannot shorten them.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     /// How often a node looks for work, and asks its peers for their objects.
     pub look_every: Duration,
     /// How long the files of a period must be unchanged before it is uploaded.
     pub settle: Duration,
-    /// How long a replica waits for the one before it to upload, and an upload for late samples to
-    /// cease.
+    /// How long a replica waits for each replica that is ahead of it in the order of uploading.
+    /// Also the longest time that an upload waits for late samples to stop arriving.
     pub takeover: Duration,
     /// The pause after a failure.
     pub retry_after: Duration,
     pub renew_every: Duration,
     pub collect_every: Duration,
-    /// The total uptime for which the claims of an earlier run stay after they were replaced. A
-    /// node that this directory was cloned from has renewed its claim many times by then.
+    /// How long the claims of an earlier run stay after they were replaced, in total uptime. If
+    /// this directory is a clone, the original has renewed its own claim many times by then.
     pub earlier_runs_after: Duration,
 }
 

@@ -1,13 +1,15 @@
-//! Decides what a node does next with the files of a namespace. No I/O; time is an argument.
+//! Decides what a node does next to move the files of a namespace to the bucket. It does no I/O,
+//! and the time is an argument.
 //!
-//! A period goes through rounds, each planned from the files as they are then. So a crash or a
-//! failure leaves nothing to resume. In order of priority:
+//! Files are uploaded by period: up to 14 days of consecutive blocks. A period goes through rounds
+//! of jobs, each planned from the files as they are then. So a crash or a failure leaves nothing to
+//! resume. The jobs, in order of priority:
 //!
-//! 1. Stubs lose the shards that newer objects have replaced.
-//! 2. Local files lose the samples that objects have.
-//! 3. Objects are uploaded (`uploads`).
+//! 1. *Narrow*: a stub stops reading the shards that newer objects have replaced.
+//! 2. *Trim*: local files are rewritten without the samples that objects have.
+//! 3. *Upload*: a new object is written (`uploads`).
 //!
-//! What the planner remembers only saves work or delays it.
+//! The planner's own state only saves or delays work, so losing it does no harm.
 
 mod periods;
 #[cfg(test)]
@@ -32,10 +34,12 @@ use uploads::{Reason, Wanted};
 pub const OBJECT_BYTES_MAX: u64 = 4 << 30;
 /// The most uploads that are remembered as tried. Beyond that, all may be tried again.
 const TRIED_MAX: usize = 100_000;
-/// Local files wait for the objects of all their shards for so many times the settling time.
+/// Before local files are trimmed, they wait for objects of all their shards, until the period has
+/// been unchanged for this many times [`Timing::settle`].
 const TRIM_WAIT_FACTOR: u32 = 12;
-/// A disputed object is merged after so many times the wait for another replica. Replicas free
-/// hidden series up to a grace period apart.
+/// An object is disputed if it replaces an older object on its uploader, but cannot do so on this
+/// node. The two are merged after this many times [`Timing::takeover`]. The wait is long because
+/// replicas free expired series up to a grace period apart.
 const DISPUTED_WAIT_FACTOR: u32 = 48;
 
 /// Shards that have the same replicas, this node among them.
@@ -48,7 +52,9 @@ pub struct ShardGroup {
 }
 
 impl ShardGroup {
-    /// How many replicas may upload a period before this one. They take turns, to share the work.
+    /// This node's place in the order in which the replicas may upload a period: 0 uploads at once,
+    /// and 1 only if the first has not. The order rotates by period and shard group, to share the
+    /// work.
     fn rank_in(&self, (first_ns, last_ns): Period) -> u32 {
         let number = first_ns.div_euclid(last_ns.saturating_sub(first_ns).saturating_add(1));
         let first_shard = self.shards.iter().next().unwrap_or_default();
@@ -57,7 +63,7 @@ impl ShardGroup {
     }
 }
 
-/// What holds for all namespaces of a node at one moment.
+/// The inputs of planning that are the same for all namespaces of a node.
 #[derive(Clone, Debug)]
 pub struct Situation {
     /// The total uptime, in which waits are measured so that they continue after a restart.
@@ -66,11 +72,13 @@ pub struct Situation {
     /// Periods that end before this are uploaded.
     pub uploads_before_ns: i64,
     pub groups: Vec<ShardGroup>,
-    /// Whether all nodes can read objects, and this one has all its samples.
+    /// Whether uploads are allowed: all nodes can read objects, and this node lacks no samples.
     pub may_upload: bool,
-    /// Whether `clean_tombstones` waits for the objects with deleted samples.
+    /// Whether a `clean_tombstones` request is waiting for objects with deleted samples to be
+    /// rewritten.
     pub is_cleaning: bool,
-    /// When the objects of a peer last changed. For a while after that, it is taken to be at work.
+    /// The uptime at which the objects of a peer last changed. For a while afterwards the peer is
+    /// assumed to be uploading, and this node does not take over its uploads.
     pub peers_changed_at: Duration,
     pub object_bytes_max: u64,
 }
@@ -88,9 +96,10 @@ pub struct Plan {
     pub round: Option<Round>,
     /// The end of the oldest period that is old enough, and still has to be uploaded.
     pub oldest_due_ns: Option<i64>,
-    /// Whether old samples wait in memory, although no more arrive.
+    /// Whether a flush is needed, because samples of an old period are still in memory and no more
+    /// arrive.
     pub wants_flush: bool,
-    /// Whether some work waits for its time.
+    /// Whether any period has work, due now or later.
     pub is_waiting: bool,
     /// Whether this node is to rewrite an object for `clean_tombstones`.
     pub has_deleted: bool,
@@ -129,7 +138,7 @@ impl<'a> PeriodFiles<'a> {
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
     since: Duration,
-    /// Of the names of its files.
+    /// A hash of the names of the period's files, to detect changes.
     fingerprint: u64,
     changed_at: Duration,
     /// When it may be tried again after a failure.
@@ -140,13 +149,16 @@ struct Waiting {
 pub struct Planner {
     timing: Timing,
     waiting: BTreeMap<(NamespaceId, Period), Waiting>,
-    /// For local files, the stubs whose samples they are known to lack, by epoch and number.
+    /// For each local file, the stubs against which it has been trimmed, so that it has none of
+    /// their samples. A stub is identified by the epoch and number of its volume.
     trimmed: BTreeMap<NamespaceFile, BTreeSet<(u32, u32)>>,
-    /// The uploads with a condition that were carried out, or found to be unnecessary.
+    /// The fingerprints of the uploads that were carried out or found to be unnecessary, so that
+    /// conditional uploads are not tried again.
     tried: BTreeSet<u64>,
 }
 
-/// Whether this node has freed all series that were left out of an input.
+/// Whether the stub `older` omits all series that were left out when its object was merged into a
+/// newer object as `input`. Only then can the newer object replace it without losing series.
 fn has_omitted(older: &StubFile, input: &Input) -> bool {
     input.omitted.iter().all(|row| older.stub.omitted.binary_search(row).is_ok())
 }
@@ -190,7 +202,8 @@ impl Planner {
         self.plan_period(&period, now, &mut Plan::default()).unwrap_or_default()
     }
 
-    /// The jobs that are due; `None` if none is waiting either.
+    /// The jobs of a period that are due now. The list is empty if all its work has to wait. `None`
+    /// if the period has no work at all.
     fn plan_period(
         &mut self,
         period: &PeriodFiles<'_>,
@@ -217,7 +230,8 @@ impl Planner {
         }
 
         let waiting = self.note_waiting(period, now.uptime);
-        // Before its turn a replica cannot tell whether the period has anything to upload.
+        // Report the period as backlog only once it is this replica's turn to upload. Until then
+        // the replica cannot tell whether anything will be left to upload.
         let is_own_turn =
             |rank| now.uptime.saturating_sub(waiting.since) >= self.timing.takeover * rank;
         if wanted.iter().any(|one| one.reason == Reason::Due && is_own_turn(one.rank)) {
@@ -233,7 +247,8 @@ impl Planner {
             return Some(replacements);
         }
 
-        // Files are rewritten once, not for each group of their shards.
+        // Wait until all shard groups of a file have objects, so that the file is rewritten once
+        // and not once for each group. The wait is limited.
         let has_waited = unchanged_for >= self.timing.settle * TRIM_WAIT_FACTOR
             || now.uptime.saturating_sub(waiting.since) >= self.timing.takeover;
         let is_covered = |job: &Job| has_waited || covers_all(period, job, now);
@@ -283,7 +298,8 @@ impl Planner {
         }
     }
 
-    /// The stubs that may have samples of a local file, and that may replace them.
+    /// The stubs against which the local file `name` has yet to be trimmed: their objects are
+    /// intact, and may have samples that the file has too.
     fn untrimmed<'a>(
         &self,
         period: &PeriodFiles<'a>,
@@ -296,13 +312,15 @@ impl Planner {
             one.state == ObjectState::Intact
                 && stub.part.overlaps(name.part)
                 && stub.overlaps(name.start_ns, name.last_ns)
-                // On a standalone node a later file has later writes.
+                // On a standalone node, a file that is newer than the stub has later writes, which
+                // must stay.
                 && (inventory.is_replica || stub.volume > name.volume)
                 && !trimmed.is_some_and(|of| of.contains(&(stub.volume.epoch, stub.volume.number)))
         })
     }
 
-    /// One job for the files that have the same part and the same stubs to be trimmed by.
+    /// The jobs that remove from local files the samples that objects have too. Files with the same
+    /// shard range and the same stubs share one job.
     fn trims(&self, period: &PeriodFiles<'_>) -> Vec<Job> {
         let mut jobs: BTreeMap<_, (Vec<FinishedFile>, Vec<FinishedFile>)> = BTreeMap::new();
         for LocalFile { file, .. } in period.local.iter().filter(|one| !one.is_recent) {
@@ -344,12 +362,14 @@ impl Planner {
         }
     }
 
-    /// Lets every upload be tried again, since the samples of one may no longer have an object.
+    /// Allows all uploads to be tried again. Call it when samples that were uploaded may no longer
+    /// have an object.
     pub fn forget_uploads(&mut self) {
         self.tried.clear();
     }
 
-    /// Has a period wait after a failure, so that it does not hold up the others.
+    /// Delays the next attempt at a period after a failure, so that it does not hold up other
+    /// periods.
     pub fn postpone(&mut self, namespace: NamespaceId, range_ns: Period, now: Duration) {
         if let Some(waiting) = self.waiting.get_mut(&(namespace, range_ns)) {
             waiting.retry_at = now + self.timing.retry_after;
@@ -357,13 +377,16 @@ impl Planner {
     }
 }
 
-/// Whether all shards that the node serves have objects for the files of a trim.
+/// Whether objects exist for all shards that this node serves, within the shard range of the job
+/// `trim`.
 fn covers_all(period: &PeriodFiles<'_>, trim: &Job, now: &Situation) -> bool {
     let covered = period.inventory.covered(&period.stubs, trim.part());
     now.groups.iter().all(|group| covered.includes(&group.shards))
 }
 
-/// Removes what a crash has left beside its rewrite, or else narrows the stubs that are replaced.
+/// The cleanup jobs of a period. First, files that a crash has left beside their rewritten versions
+/// are removed. If there are none, stubs are narrowed or removed where newer objects have replaced
+/// their shards.
 fn replacements(period: &PeriodFiles<'_>) -> Vec<Job> {
     if period.stubs.is_empty() {
         return Vec::new();
@@ -373,7 +396,8 @@ fn replacements(period: &PeriodFiles<'_>) -> Vec<Job> {
     let names: Vec<_> = period.names().copied().collect::<BTreeSet<_>>().into_iter().collect();
     let leftovers = names.windows(2).filter(|pair| pair[1].is_made_of(&pair[0]));
     let is_recent = |name| period.local.iter().any(|one| one.is_recent && one.file.name == name);
-    // What a trim has left out of a local file may be only in an object that is about to go.
+    // Keep an old local file unless all objects are intact. The samples that a trim has removed
+    // from its rewrite may otherwise exist only in an object that is lost or about to be deleted.
     let are_intact = period.stubs.iter().all(|one| one.state == ObjectState::Intact);
     let may_go = |name: &BlockName| !is_recent(*name) && (are_intact || name.is_stub());
     let leftovers = leftovers.map(|pair| pair[0]).filter(may_go);
@@ -392,12 +416,14 @@ fn narrowing(period: &PeriodFiles<'_>, older: &StubFile) -> Option<Job> {
     let replaced =
         inventory.replaced(period.stubs.iter().copied(), object, |input| has_omitted(older, input));
 
-    // An object gets a new stub when the node adopts more of its shards.
+    // When the node adopts more shards of an object, the object gets a second, newer stub. The
+    // older stub gives up the shards of the newer one.
     let same = period.stubs.iter().filter(|one| one.id() == older.id());
     let newer = same.filter(|one| one.name().volume > name.volume);
     let shards = newer.fold(older.shards.and_not(&replaced), |left, one| left.and_not(&one.shards));
 
-    // What a stub has left out by another placement's shards cannot be named as an input.
+    // A stub that reads only some shards of a placement with another shard count is rewritten too.
+    // Its shards could not be named as the input of a new object otherwise.
     let is_comparable = older.stub.shards.of() == inventory.shard_count || older.stub.is_whole();
     if shards == older.shards && is_comparable {
         return None;

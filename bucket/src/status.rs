@@ -30,9 +30,9 @@ pub struct BucketStatus {
     pub store: String,
     /// The id of the data directory.
     pub directory: String,
-    /// What keeps the node from its work, and what needs the operator.
+    /// Messages about what blocks the node's work on the bucket, or needs an operator.
     pub problems: Vec<String>,
-    /// How long the oldest period that is still local has been due.
+    /// For how many seconds the oldest period that is not uploaded yet has been due for upload.
     pub backlog_seconds: u64,
     pub cache_bytes: u64,
     pub cache_limit_bytes: u64,
@@ -41,7 +41,7 @@ pub struct BucketStatus {
     pub missing_objects: Vec<MissingObject>,
     /// All claims, as of the last garbage collection.
     pub claims: Vec<ClaimStatus>,
-    /// How long ago that was.
+    /// The seconds since the last garbage collection.
     pub collected_seconds_ago: Option<u64>,
 }
 
@@ -49,10 +49,11 @@ pub struct BucketStatus {
 #[serde(rename_all = "camelCase")]
 pub struct NamespaceStatus {
     pub name: String,
-    /// Block files that have their samples on this disk.
+    /// The size of the block files that have their samples on this node's disk.
     pub local_bytes: u64,
     pub stub_bytes: u64,
-    /// The objects that this node reads, which its replicas share.
+    /// The size of the objects that this node reads. Its replicas read, and count, the same
+    /// objects.
     pub bucket_bytes: u64,
     pub objects: u64,
 }
@@ -77,7 +78,8 @@ pub struct ClaimStatus {
     pub name: String,
     pub objects: u64,
     pub age_seconds: u64,
-    /// Whether its node no longer renews it, so that it keeps its objects until it is forgotten.
+    /// Whether the claim's node no longer renews it. The claim then keeps its objects until an
+    /// operator removes it with `m3ring bucket forget`.
     pub stale: bool,
 }
 
@@ -94,12 +96,13 @@ impl ClaimStatus {
             name: stored.claim.name.clone(),
             objects: stored.claim.objects.len() as u64,
             age_seconds,
-            // A node that has restarted deletes its earlier claims after a day of uptime.
+            // Twice the limit, since a node that has restarted keeps its earlier claims for a day
+            // of uptime.
             stale: stored.claim.kind != HolderKind::Backup && age_seconds > 2 * STALE_AFTER_S,
         }
     }
 
-    /// Whether a running node may have written it.
+    /// Whether the claim is recent enough that its node may still be running.
     #[must_use]
     pub fn is_recent(&self) -> bool {
         self.kind != HolderKind::Backup && self.age_seconds < STALE_AFTER_S

@@ -1,9 +1,10 @@
 //! The objects of a bucket, as one core reads and writes them.
 //!
-//! A query reads whole pieces through the cache: those that it lacks are joined into spans, which
-//! are all requested at once. It waits for those that another read is requesting, since the
-//! selectors of a query and the panels of a dashboard often need the same. Background work
-//! bypasses the cache, and keeps to a rate.
+//! Queries read through a disk cache, which holds objects in *pieces* of a fixed size. Missing
+//! pieces that are close together are joined into *spans*, and the spans are requested
+//! concurrently. A query waits for pieces that another read is already requesting, since the
+//! selectors of a query and the panels of a dashboard often need the same pieces. Background work
+//! bypasses the cache, and is rate-limited.
 //!
 //! Always holds: the responses for all queries together fit into a fixed part of the memory limit.
 //! A request waits for that memory first, then for a connection, then for the cache's file.
@@ -30,7 +31,8 @@ use std::time::Duration;
 
 /// Ranges that are less far apart are requested as one, since a request costs more than the gap.
 const GAP_BYTES: u64 = 256 << 10;
-/// A query's request ends after so many bytes. Several connections are faster than one.
+/// The most bytes of one request for a query. Several connections are faster than one large
+/// request.
 const SPAN_BYTES_MAX: u64 = 2 << 20;
 const BACKGROUND_SPAN_BYTES_MAX: u64 = 8 << 20;
 /// The requests of one read that are in flight, if the core's share of the concurrency allows.
@@ -80,15 +82,15 @@ pub struct ObjectStore {
     span_bytes_max: u64,
     /// The core's share of the rate of background work; 0 is no limit.
     bytes_per_second: u64,
-    /// Until when the bytes so far use up that rate.
+    /// The earliest time at which the rate limit allows the next background transfer.
     paced_until: Cell<Monotonic>,
     hits: Cell<u64>,
     misses: Cell<u64>,
 }
 
 impl ObjectStore {
-    /// The store of one of a node's `cores`, which share its limits evenly. A `memory_limit` of 0
-    /// is none.
+    /// The store for one of a node's `cores`, which share the node's limits evenly. A
+    /// `memory_limit` of 0 means no limit.
     #[must_use]
     pub fn new(
         setup: Arc<BucketSetup>,
@@ -222,6 +224,10 @@ impl ObjectStore {
         result: &Assembly<'_>,
     ) -> Result<(), BlockError> {
         let fetch = async |(span, _): (Range<u64>, usize)| {
+            debug_assert!(
+                span.end - span.start <= self.transfer_bytes_max,
+                "a response fits into the memory for transfers"
+            );
             let first = span.start / PIECE_BYTES;
             let memory = self.transfers.acquire((span.end - span.start) as usize).await;
             let response = self.fetch(object.id, span, Some(usage)).await?;
@@ -245,8 +251,8 @@ impl ObjectStore {
         try_join_all(SPANS_AT_ONCE, spans.into_iter().map(&fetch)).await.map(drop)
     }
 
-    /// Like [`Self::fetch_pieces`], but lets other reads bring the pieces that they are requesting
-    /// into the cache.
+    /// Fetches the `pieces` that the cache lacks, like [`Self::fetch_pieces`]. For pieces that
+    /// another read is already requesting, it waits until that read has cached them.
     async fn fetch_uncached(
         &self,
         object: ObjectRef,
@@ -264,7 +270,8 @@ impl ObjectStore {
         self.fetch_pieces(object, &own.pieces, usage, result).await?;
         drop(own);
 
-        // Another read may have failed or timed out, or the cache may be too small.
+        // Fetch what is still missing after the wait. The other read may have failed or timed out,
+        // or the cache may be too small.
         others.wait().await;
         others.pieces.retain(is_uncached);
         self.fetch_pieces(object, &others.pieces, usage, result).await
@@ -367,7 +374,8 @@ impl<'a> ObjectUpload<'a> {
         self.object.bytes += bytes.len() as u64;
         self.unsent.extend_from_slice(bytes);
 
-        // Some storages need parts of one size, and the last one must not be empty.
+        // Some S3 implementations need all parts but the last to have the same size. The last part
+        // must not be empty, hence `>`.
         let part_bytes = self.store.setup.part_bytes;
         while self.unsent.len() > part_bytes {
             let rest = self.unsent.split_off(part_bytes);
@@ -398,7 +406,8 @@ impl<'a> ObjectUpload<'a> {
         }
 
         match self.send_part().await?.complete().await {
-            // A completion whose response was lost cannot be repeated.
+            // If the response to a successful completion was lost, its retry fails. So an error
+            // counts only if the object does not exist.
             Err(error) if !client.exists(&name).await? => Err(error.into()),
             _ => Ok(self.object),
         }

@@ -54,15 +54,15 @@ pub struct Catalog {
     pub deleted: Vec<Namespace>,
     /// The time range of each namespace's samples, shared by all cores.
     pub extents: BTreeMap<NamespaceId, Arc<Extent>>,
-    /// All numbers below this have been assigned.
+    /// All namespace numbers below this have been assigned.
     pub numbers_below: u32,
     pub downsampling: Arc<Downsampling>,
-    /// Retention by selector and by tenant; `None` if none is in force or wanted.
+    /// Retention by selector and by tenant. `None` if no such policy is in force or configured.
     pub retentions: Option<Arc<Retentions>>,
-    /// The policy of the configuration, while it is not in force.
+    /// The retention policy in the configuration, while it differs from the policy in force.
     pub wanted_retention: Option<Arc<Policy>>,
-    /// For aggregated namespaces by number: the instant before which former retention rules may
-    /// have left only their windows.
+    /// For each aggregated namespace, by number: the time before which earlier retention rules may
+    /// have freed raw samples, so that only this namespace has the data.
     pub downsampled_until_ns: BTreeMap<u32, i64>,
     pub freed_until: FreedUntil,
     /// `None` without an aggregator tier.
@@ -87,11 +87,12 @@ impl Catalog {
             .collect();
 
         if let Some(id) = numbers.implicit {
-            // Beside a namespace that was deleted and recreated, the implicit one has the same
-            // retention.
+            // The implicit namespace can exist beside a registered unaggregated namespace, if that
+            // was deleted and then recreated. Both then get the same options.
             let default = namespaces.iter().filter(|n| n.resolution.is_none()).min_by_key(|n| n.id);
             let options = default.map(|n| n.options);
-            // With shorter blocks, fewer queries read both once the deleted one is back.
+            // Otherwise it takes the block size of the deleted namespace. If that namespace is
+            // recreated, a query reads both wherever their blocks overlap, so short blocks help.
             let deleted = numbers.deleted.iter().rfind(|deleted| !deleted.kind.is_aggregated);
             let block = deleted.map_or(IMPLICIT_BLOCK, |deleted| deleted.kind.block.max(BLOCK_MIN));
             let options = options.unwrap_or(StoreOptions { block, ..IMPLICIT_OPTIONS });
@@ -137,7 +138,8 @@ impl Catalog {
         self
     }
 
-    /// Sets the rules for carbon series, and logs the policies that no namespace has.
+    /// Sets the rules for series from Graphite's carbon protocol. Warns of each storage policy in
+    /// the rules for which no aggregated namespace exists.
     #[must_use]
     pub fn with_carbon(mut self, rules: Option<Arc<dyn CarbonRules>>) -> Self {
         let downsampling = Arc::get_mut(&mut self.downsampling).expect("nobody else has it yet");
@@ -153,7 +155,8 @@ impl Catalog {
         self
     }
 
-    /// Computes the digests; `rules` is the digest of the rules.
+    /// Computes the digests by which nodes compare their settings. `rules` is the digest of the
+    /// downsampling rules.
     #[must_use]
     pub fn with_digests(mut self, rules: u32) -> Self {
         let config = Arc::get_mut(&mut self.downsampling).expect("nobody else has it yet");
@@ -174,7 +177,7 @@ impl Catalog {
         let windows = murmur3_32(rules, &bytes);
         config.digest = windows;
 
-        // Releases compare these bytes with each other, so they must stay as they are.
+        // Nodes of different releases compare these digests, so the hashed bytes must not change.
         bytes.clear();
         for namespace in &self.namespaces {
             (namespace.id, namespace.options.retention.0).write(&mut bytes);
@@ -224,7 +227,8 @@ impl Catalog {
         self.deleted.iter().any(|deleted| deleted.id == id)
     }
 
-    /// The time from which retentions count: `now_ns`, or the end of the newest block with samples.
+    /// The time from which retentions count back: `now_ns`, or the end of the newest block with
+    /// samples if that is earlier. So data does not expire while nothing is written.
     #[must_use]
     pub fn newest_ns(&self, now_ns: i64) -> i64 {
         let ranges = self.extents.values().filter_map(|extent| extent.range_ns());

@@ -1,9 +1,9 @@
 //! The time in a cluster: the median of the nodes' clocks, so that one wrong clock does no harm.
 //!
-//! The clock of another node is read by a heartbeat and advanced by this node's monotonic clock. So
-//! a jump of this node's wall clock is outvoted at once, and a node that is down still has a vote.
-//! After a suspension of the machine it is the readings that are wrong, so that time is in doubt
-//! until new ones arrive.
+//! A heartbeat reads the clock of another node, and this node advances the reading by its own
+//! monotonic clock. So a jump of this node's wall clock is outvoted at once, and a node that is
+//! down still has a vote. The monotonic clock stops while the machine is suspended, so afterwards
+//! the readings are behind. The time counts as in doubt until new readings arrive.
 //!
 //! Invariant: a clock that agrees with the others within [`TOLERANCE`] is used as it is.
 
@@ -16,7 +16,8 @@ use std::time::Duration;
 const TOLERANCE: Span = Span::from_s(1);
 /// A clock that differs from the median by more than this is wrong.
 const OFFSET_MAX: Span = Span::from_s(60);
-/// How long a reading has a vote. A monotonic clock drifts, and stops while a machine is suspended.
+/// How long a reading of another node's clock counts toward the median. The time is limited because
+/// a monotonic clock drifts, and stops while the machine is suspended.
 const VOTES_FOR: Duration = Duration::from_secs(600);
 /// The maximum number of other nodes that have a vote.
 const VOTERS_MAX: usize = 8;
@@ -32,8 +33,10 @@ pub struct ClockReading {
 }
 
 impl ClockReading {
-    /// Of the times that the clock may show `now`, the one nearest to `own_ns`. So a slow response
-    /// is not taken for a wrong clock.
+    /// Estimates what the other node's clock shows at `now`. The clock was read at an unknown
+    /// moment of the round trip, which leaves a range of possible values. The value nearest to this
+    /// node's clock, `own_ns`, is returned, so that a slow response does not look like a wrong
+    /// clock.
     #[must_use]
     pub fn nearest_ns(self, own_ns: i64, now: Monotonic) -> i64 {
         let after =
@@ -61,7 +64,7 @@ impl PeerClocks {
         self.0.push((node, reading));
     }
 
-    /// The time when this node's wall clock shows `own_ns`.
+    /// The cluster's time at the moment when this node's wall clock shows `own_ns`.
     #[must_use]
     pub fn time(&self, own_ns: i64, now: impl FnOnce() -> Monotonic) -> ClusterTime {
         if self.0.is_empty() {
@@ -110,26 +113,28 @@ impl ClusterTime {
         self.own_ns.clamp(self.medians_ns[0], self.medians_ns[1])
     }
 
-    /// Whether this node's clock has jumped, and is outvoted only by readings from before that. If
-    /// the machine was suspended, the estimate is behind by that long.
+    /// Whether this node's clock has jumped, and is outvoted only by readings from before the jump.
+    /// The cause may be that the machine was suspended. The estimate is then behind by the length
+    /// of the suspension.
     #[must_use]
     pub const fn is_in_doubt(self) -> bool {
         self.is_in_doubt
     }
 
-    /// The earlier of the two candidates, for decisions that must not be made too soon.
+    /// The lower median of the clocks, for decisions that must not be made too soon.
     #[must_use]
     pub const fn earliest_ns(self) -> i64 {
         self.medians_ns[0]
     }
 
-    /// The later of the two candidates, for decisions that must not be made too late.
+    /// The upper median of the clocks, for decisions that must not be made too late.
     #[must_use]
     pub const fn latest_ns(self) -> i64 {
         self.medians_ns[1]
     }
 
-    /// The two candidates, if the clocks are split evenly and far apart.
+    /// The lower and the upper median, if they are more than a minute apart. The clocks then form
+    /// two groups of equal size, and no majority decides.
     #[must_use]
     pub fn tie_ns(self) -> Option<[i64; 2]> {
         let [low, high] = self.medians_ns;

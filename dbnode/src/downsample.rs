@@ -1,14 +1,19 @@
 //! One core's downsampler, which computes the values of aggregated namespaces.
 //!
-//! A [`WindowJob`] names windows ([`job`]). Every core that serves some of their series runs it
-//! with a [`WindowBuilder`] ([`builder`]), which yields the values of single series and shares of
-//! rollups, and [`rollups`] combines the shares. The coordinator decides who runs which job.
+//! A *window* is an interval of one resolution, and yields one value for each output series. A
+//! *rollup* aggregates many series into one. A *summary* has the count, sum and other statistics of
+//! a series in a window.
+//!
+//! A [`WindowJob`] names the windows to compute ([`job`]). Every core with series of the job runs
+//! it with a [`WindowBuilder`] ([`builder`]). The builder yields the values of single series, and
+//! the core's contributions (*shares*) to rollups, which [`rollups`] combines. The coordinator
+//! decides who runs which job.
 //!
 //! The builder reads samples from storage only where it has to. Storage passes on the samples of
 //! series that match a rule ([`intake`]), and their summaries are a cache of the last windows
 //! ([`cache`]). Samples of closed windows may still arrive, change or be deleted: [`late`] tracks
-//! these dirty windows until they are recomputed ([`recompute`]), as long as their inputs are
-//! [`kept`].
+//! these dirty windows until they are recomputed ([`recompute`]), which is possible as long as
+//! their samples are retained ([`kept`]).
 //!
 //! Invariant: a window's value is a function of the samples stored for it, so a crash, a late
 //! sample or a repeated request leads to the same value. Samples that a rule drops from the
@@ -68,24 +73,25 @@ pub struct Downsampler {
     config: Arc<Downsampling>,
     /// The windows of each resolution.
     levels: Vec<Windows>,
-    /// The series that match a rule, by slot.
+    /// The series that match a rule. The index of a series here is its *slot*.
     aggregated: Vec<Option<AggregatedSeries>>,
     free: Vec<u32>,
     by_ordinal: OrdinalMap,
     by_labels: HashMap<Identity, u32>,
-    /// Two, because one hash of 64 bits is not enough to tell series apart.
+    /// Two hashers, because one hash of 64 bits is not enough to tell series apart.
     hashers: [RandomState; 2],
     /// The rollups to which series of this core contribute.
     targets: Targets,
     /// Grows with every change of the rules or namespaces.
     version: u32,
-    /// Whether every series follows the rules of `version`. Until then no summary is used.
+    /// Whether every series has been matched against the rules of `version`. Until then jobs read
+    /// samples from storage instead of using summaries.
     is_reviewed: bool,
     /// Grows whenever samples of closed windows change.
     changes: u64,
     /// Grows whenever series with summaries are dropped for lack of memory.
     evictions: u64,
-    /// What the last jobs contributed to rollups with rates.
+    /// The rollup shares of the last jobs. Rollups that compute rates need them in the next job.
     past_shares: Vec<PastShares>,
     /// Closed windows whose samples have changed.
     late: DirtyWindows,
@@ -93,7 +99,7 @@ pub struct Downsampler {
     next_idle: u32,
     /// When the last sweep for idle series began.
     swept_ns: i64,
-    /// When samples were last logged as too late.
+    /// When the last warning about samples that were too late for downsampling was logged.
     warned_ns: i64,
     stats: DownsampleStats,
 }
@@ -164,17 +170,17 @@ impl Downsampler {
         DownsampleStats { series, waiting_windows: waiting.windows, waiting_s, ..self.stats }
     }
 
-    /// Applies a configuration. If it has other rules, series are matched against them when they
-    /// are next written, and [`Self::end_review`] has to follow.
+    /// Applies a configuration. If the rules have changed, each series is matched against them at
+    /// its next write, and summaries are not used until the caller calls [`Self::end_review`].
     pub fn set(&mut self, config: Arc<Downsampling>, now_ns: i64) {
         if self.config.source.is_some() && self.config.source != config.source {
-            // The namespace was deleted, and its series with it.
+            // The source namespace was deleted with all its series, so start from scratch.
             *self = Self { version: self.version, ..Self::new(self.shards) };
         }
 
         for resolution in config.resolutions() {
             if self.level_of(resolution).is_none() && self.levels.len() < LEVELS_MAX {
-                // Every window that has ended may have been computed already.
+                // Begin with all past windows closed, since they may have been computed already.
                 self.levels
                     .push(Windows::new(resolution, now_ns - now_ns.rem_euclid(resolution.0)));
             }
@@ -191,7 +197,8 @@ impl Downsampler {
         self.config = config;
     }
 
-    /// Counts samples that this core has kept from the storage nodes as their coordinator.
+    /// Counts samples that this core, as coordinator, has not sent to the storage nodes because a
+    /// rule drops them.
     pub const fn count_dropped(&mut self, count: u64) {
         self.stats.dropped += count;
     }

@@ -1,9 +1,11 @@
-//! Which samples arrived too late for the windows of write forwarding (decision 0045).
+//! Tracks the samples that arrived too late for write forwarding: after their window of time was
+//! closed and sent to the targets (decision 0045).
 //!
-//! For each target a core notes the series and times of such samples, by the hour. Series are named
-//! by the hash of their id, which is the same on all replicas and survives evictions. The leader
-//! takes the notes of all cores before a job, and has them dropped when it has sent their samples.
-//! The late-windows file has only their times, which after a restart stand for all series.
+//! For each target, a core keeps *notes*: the series and time ranges of late samples, grouped by
+//! hour. A series is identified by the hash of its id, which is the same on all replicas and
+//! survives evictions. The forwarding leader takes the notes of all cores before a job, and tells
+//! the cores to drop them once it has sent the samples. The late-windows file has only the time
+//! ranges, so after a restart all series in these ranges are sent.
 //!
 //! Invariant: memory is bounded. Where detail is dropped, more is sent than was late, never less.
 
@@ -22,14 +24,17 @@ use std::collections::BTreeMap;
 pub type TargetId = u64;
 /// The first and the last instant, in nanoseconds since the epoch.
 pub type Instants = (i64, i64);
-/// A span in the late-windows file, whose end is exclusive.
+/// A target and a time span that it has yet to be sent, as in the late-windows file. The end is
+/// exclusive.
 type TargetSpan = (TargetId, (i64, i64));
 
 const HOUR_NS: i64 = 3600 * 1_000_000_000;
-/// The most series entries in one set of a core's notes. Further ones stand for all series.
+/// The most series entries in one [`LateNotes`]. Beyond that, a late sample marks its time for all
+/// series.
 const SERIES_MAX: usize = 1 << 19;
-/// Older times are recorded in multiples of this, so that a backfill seldom rewrites the file.
-/// Younger ones are recorded by the window, so that little is sent twice after a crash.
+/// Late samples older than this are persisted as spans rounded to this length, so that a backfill
+/// seldom rewrites the file. Younger samples are rounded to one forwarding window, so that little
+/// is sent twice after a crash.
 const OLD_NS: i64 = 10 * 60 * 1_000_000_000;
 
 /// The id of the target with this name.
@@ -48,12 +53,12 @@ const fn hour_of(ts_ns: i64) -> i64 {
     ts_ns.div_euclid(HOUR_NS)
 }
 
-/// Some samples of the unaggregated namespace.
+/// A set of samples in the unaggregated namespace, given by series and time ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SampleSet {
-    /// The times that are meant of all series.
+    /// A time range in which the samples of all series are included.
     pub every: Option<Instants>,
-    /// The times that are meant of the series with some hashes, ascending by hash.
+    /// Individual series by the hash of their id, ascending, each with its included time range.
     pub series: Vec<(u32, Instants)>,
 }
 
@@ -73,7 +78,8 @@ struct Hour {
     series: HashMap<u32, Instants>,
 }
 
-/// Late samples by hour. The notes of one series and hour are joined into one range.
+/// The series and times of late samples, by hour. All late samples of one series in one hour are
+/// joined into one time range.
 pub struct LateNotes {
     hours: BTreeMap<i64, Hour>,
     /// How many more series entries fit.
@@ -87,7 +93,7 @@ impl Default for LateNotes {
 }
 
 impl LateNotes {
-    /// The union of sets, which are bounded themselves.
+    /// The union of `sets`. It has no limit on series entries, since each set is bounded already.
     #[must_use]
     pub fn union(sets: impl IntoIterator<Item = SampleSet>) -> Self {
         let mut all = Self { room: usize::MAX, ..Self::default() };
@@ -95,7 +101,8 @@ impl LateNotes {
         all
     }
 
-    /// Adds a range within one hour, of one series or of all. Returns what it is joined into.
+    /// Adds a time range within one hour, for the series with `hash`, or with `None` for all
+    /// series. Returns the range of the entry that now includes it.
     fn add(&mut self, hash: Option<u32>, range: Instants) -> Instants {
         let hour = self.hours.entry(hour_of(range.0)).or_default();
         let known = match hash.filter(|hash| self.room > 0 || hour.series.contains_key(hash)) {
@@ -116,7 +123,7 @@ impl LateNotes {
         }
     }
 
-    /// The notes before `end_ns`: a set for each hour, the earliest first.
+    /// The late samples with timestamps before `end_ns`: one set for each hour, the earliest first.
     pub fn sets_before(&self, end_ns: i64) -> impl Iterator<Item = SampleSet> + '_ {
         let cut = move |(first_ns, last_ns): Instants| {
             (first_ns < end_ns).then(|| (first_ns, last_ns.min(end_ns - 1)))
@@ -153,12 +160,12 @@ impl LateNotes {
     }
 }
 
-/// What one target has not been sent.
+/// The late samples and backlogs that have yet to be sent to one target.
 #[derive(Default)]
 struct Unsent {
-    /// What was noted since the last job began.
+    /// The late samples that have arrived since the last forwarding job began.
     new: LateNotes,
-    /// What the job with the number `job` has taken.
+    /// The late samples that the job with the number `job` is sending.
     taken: LateNotes,
     job: i64,
     /// The spans that are on disk, or will be after the next write.
@@ -171,7 +178,8 @@ pub(crate) struct LateSamples {
     targets: BTreeMap<TargetId, Unsent>,
     /// The length of a window; `None` until the targets are known.
     interval_ns: Option<i64>,
-    /// Earlier samples are late. At first all are: an earlier run may have sent any window.
+    /// Samples with earlier timestamps are late. At startup all samples are, since an earlier run
+    /// may have sent any window.
     closed_ns: i64,
     /// The version of the spans to persist, and the version that is on disk.
     changes: u64,
@@ -185,7 +193,8 @@ impl Default for LateSamples {
     }
 }
 
-/// Makes `spans` cover a range. Returns whether they have changed.
+/// Extends `spans` to cover a range, rounded outward to multiples of `grid_ns`. Returns whether
+/// `spans` has changed.
 fn cover(spans: &mut Spans, (first_ns, last_ns): Instants, grid_ns: i64) -> bool {
     let is_new = !spans.covers(first_ns, last_ns.saturating_add(1));
     if is_new {
@@ -204,7 +213,8 @@ impl LateSamples {
         self.interval_ns = Some(interval_ns);
     }
 
-    /// Gives the notes of the targets that are not among `ids` to the `heirs`.
+    /// Copies the unsent time spans and backlogs of removed targets, those not in `ids`, to each of
+    /// the targets `heirs`.
     pub(crate) fn pass_on(&mut self, ids: &[TargetId], heirs: &[TargetId]) {
         let gone = self.targets.iter().filter(|(id, _)| !ids.contains(id));
         let spans: Vec<_> = gone.flat_map(|(_, target)| target.recorded.iter()).collect();
@@ -225,11 +235,13 @@ impl LateSamples {
         (!self.targets.is_empty()).then_some(self.closed_ns)
     }
 
-    /// Closes the windows that end by `until_ns`. Those after `now_ns` are open, since progress
-    /// that is ahead of the clock is discarded.
+    /// Closes the windows that end by `until_ns`, so that further samples for them are late.
+    /// Windows after `now_ns` are always open, since forwarding discards progress that is ahead of
+    /// the clock.
     ///
-    /// A clock that is set back opens windows that may have been sent. If it reaches their end
-    /// before a job has replaced the progress, that counts again. So all their samples are noted.
+    /// Setting the clock back reopens windows that may have been sent. If the clock reaches their
+    /// end again before a job has replaced the saved progress, they count as sent once more, and
+    /// new samples in them would be skipped. So the reopened time is marked late for all series.
     pub(crate) fn close(&mut self, until_ns: i64, now_ns: i64) {
         if now_ns < self.closed_ns && self.closed_ns != i64::MAX {
             let reopened = (now_ns, self.closed_ns.min(now_ns.saturating_add(HOUR_NS)));
@@ -239,13 +251,15 @@ impl LateSamples {
         self.closed_ns = self.closed_ns.max(until_ns).min(now_ns);
     }
 
-    /// For the end of a range, the multiples in which it is recorded.
+    /// Returns a function from the end of a late time range to the granularity with which the range
+    /// is persisted: [`OLD_NS`] for old ranges, and one window otherwise.
     fn grid_ns(&self, now_ns: i64) -> impl Fn(i64) -> i64 + use<> {
         let interval_ns = self.interval_ns.unwrap_or(OLD_NS);
         move |last_ns| if last_ns < now_ns.saturating_sub(OLD_NS) { OLD_NS } else { interval_ns }
     }
 
-    /// Records that a late sample is about to be stored. It is noted only once it can be read.
+    /// Adds the time of a late sample to the spans to persist, before the sample is stored. A job
+    /// learns of the sample only later, by [`Self::note`], once the sample can be read.
     pub(crate) fn expect(&mut self, ts_ns: i64, now_ns: i64) {
         let grid_ns = self.grid_ns(now_ns)(ts_ns);
         for target in self.targets.values_mut() {
@@ -253,7 +267,7 @@ impl LateSamples {
         }
     }
 
-    /// Notes a late sample that was stored.
+    /// Records a stored late sample of the series with `hash`, so that the next job sends it.
     pub(crate) fn note(&mut self, hash: u32, ts_ns: i64, now_ns: i64) {
         let grid_ns = self.grid_ns(now_ns)(ts_ns);
         for target in self.targets.values_mut() {
@@ -262,7 +276,8 @@ impl LateSamples {
         }
     }
 
-    /// The ranges of a series that were noted since the last job began, in the hours of `within`.
+    /// The time ranges in which the series with `hash` has got late samples since the last job
+    /// began. Only the hours that `within` touches are searched.
     pub(crate) fn new_ranges(
         &self,
         id: TargetId,
@@ -274,7 +289,8 @@ impl LateSamples {
         hours.into_iter().flatten().filter_map(move |(_, hour)| hour.series.get(&hash()?).copied())
     }
 
-    /// Gives all notes to a job, and returns those before `end_ns`.
+    /// Assigns all late samples of a target to the job number `job`, and returns those before
+    /// `end_ns`.
     pub(crate) fn take(&mut self, id: TargetId, job: i64, end_ns: i64) -> Vec<SampleSet> {
         let Some(target) = self.targets.get_mut(&id) else { return Vec::new() };
         let mut new = std::mem::take(&mut target.new);
@@ -286,7 +302,8 @@ impl LateSamples {
         target.taken.sets_before(end_ns).collect()
     }
 
-    /// Drops what a job has taken and sent: its notes before `end_ns`.
+    /// Forgets the late samples before `end_ns` that the job number `job` has taken and sent. Does
+    /// nothing if another job has taken them since.
     pub(crate) fn drop_sent(&mut self, id: TargetId, job: i64, end_ns: i64, now_ns: i64) {
         let grid_ns = self.grid_ns(now_ns);
         let Some(target) = self.targets.get_mut(&id).filter(|one| one.job == job) else { return };
@@ -299,7 +316,8 @@ impl LateSamples {
         target.recorded = spans;
     }
 
-    /// Notes all series in spans of a late-windows file, as far as they are `within` a range.
+    /// Loads `spans` from a late-windows file, clipped to the range `within`. The file names no
+    /// series, so the spans are marked late for all series.
     pub(crate) fn restore(&mut self, spans: &[TargetSpan], within: Instants) {
         for (id, (from_ns, to_ns)) in spans {
             if self.interval_ns.is_none() {
@@ -328,7 +346,7 @@ impl LateSamples {
         self.change_backlogs(BacklogRequest { target: id, added, ..BacklogRequest::default() });
     }
 
-    /// Returns whether the target is known.
+    /// Applies `request` to the backlogs of its target. Returns false if the target is unknown.
     pub(crate) fn change_backlogs(&mut self, request: BacklogRequest) -> bool {
         let Some(target) = self.targets.get_mut(&request.target) else { return false };
         let removes = request.is_sent && target.backlogs.spans(1).next().is_some();

@@ -7,7 +7,10 @@
 //! samples allocate gradually, and recheck the limit every few milliseconds.
 //!
 //! New series must also leave the memory free that the next flush of every core will take. Samples
-//! of known series and queries may use it, but make it scarce, which starts that flush.
+//! of known series and queries may use that memory. It then counts as scarce, which starts a flush.
+//!
+//! As memory fills up it is first *scarce* (cores flush and drop caches), then *short* (writes
+//! wait), and then *full* (requests are rejected).
 
 mod huge_pages;
 
@@ -20,15 +23,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The limit if `available` bytes exist and none is configured: nine tenths, or less if that would
-/// leave less than [`ROOM_MIN`] for what arrives between two readings and for the kernel's share of
-/// a cgroup.
+/// The default memory limit for a machine or cgroup with `available` bytes.
+///
+/// It leaves a tenth free, but at least [`ROOM_MIN`] or a third, whichever is less. That margin is
+/// for allocations between two measurements, and for the kernel's memory in a cgroup. For example,
+/// 10 GiB give 9 GiB, and 512 MiB give 416 MiB.
 #[must_use]
 pub fn share_of(available: u64) -> u64 {
     available - (available / 10).max(ROOM_MIN.min(available / 3))
 }
 
-/// Bytes above the limit that the node may hold for a moment.
+/// The margin above the default limit, for the bytes that the node may briefly hold beyond it.
 const ROOM_MIN: u64 = 96 << 20;
 
 /// The minimum interval at which a core returns memory to the OS, unless usage has grown by
@@ -49,7 +54,7 @@ pub fn release_all() {
     unsafe { libmimalloc_sys::mi_collect(true) }
 }
 
-/// Size of an admin document up to which the limit is not checked.
+/// An admin request's document up to this size is admitted without checking the memory limit.
 const DOCUMENT_BYTES_SURE: u64 = 4 << 20;
 
 /// The memory limit is reached. The text says what was rejected and what to do, and may come from
@@ -67,12 +72,12 @@ pub struct Memory {
     rejected_queries: AtomicU64,
     /// Whether a write was rejected and little memory has been freed since.
     writes_wait: AtomicBool,
-    /// What the next flushes of all cores will take.
+    /// The bytes that the next flushes of all cores will take.
     flush_bytes: AtomicU64,
-    /// What they will take more if the series without samples in memory get some. Such writes are
-    /// never rejected, so new series must leave this free too.
+    /// The additional bytes that flushes will take if the series without samples in memory get
+    /// samples. Writes to known series are not checked for that, so new series must leave it free.
     idle_flush_bytes: AtomicU64,
-    /// How often new series or the labels of a file did not fit.
+    /// How often memory was lacking for new series, or for a query to open a file.
     waits: AtomicU64,
     pub huge_pages: HugePages,
 }
@@ -143,28 +148,30 @@ impl Memory {
         self.budget.has_room(bytes) || self.collect() && self.budget.has_room(bytes)
     }
 
-    /// Replaces a core's estimate of what its next flush will take.
+    /// Updates the node's total after a core's estimate of its next flush has changed from `before`
+    /// to `bytes`.
     pub(crate) fn expect_flush(&self, before: u64, bytes: u64) {
         if bytes != before {
             self.flush_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
         }
     }
 
-    /// Replaces a core's part of what flushes may take for series that are idle now.
+    /// Updates the node's total after a core's estimate has changed from `before` to `bytes`. The
+    /// estimate is the additional memory of its flush if its idle series get samples.
     pub(crate) fn expect_idle_series(&self, before: u64, bytes: u64) {
         if bytes != before {
             self.idle_flush_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
         }
     }
 
-    /// Has `bytes` kept free like those of a flush, until the result is dropped. Unlike a
-    /// reservation, that succeeds before they are free.
+    /// Keeps `bytes` free from new series, like the memory for flushes, until the guard is dropped.
+    /// Unlike a reservation, this succeeds even if the bytes are not free yet.
     pub(crate) fn keep_free(&self, bytes: u64) -> KeptFree<'_> {
         self.expect_flush(0, bytes);
         KeptFree { memory: self, bytes }
     }
 
-    /// What the next flushes of all cores will take.
+    /// The bytes that the next flushes of all cores will take.
     #[must_use]
     pub fn flush_bytes(&self) -> u64 {
         self.flush_bytes.load(Ordering::Relaxed)
@@ -181,7 +188,8 @@ impl Memory {
         self.leaves_room(bytes.saturating_add(self.share(Share::WriteRoom)))
     }
 
-    /// Whether `bytes` are free besides the memory for flushes of all series.
+    /// Whether `bytes` are free, besides the memory that flushes would take if every series got
+    /// samples.
     fn leaves_room(&self, bytes: u64) -> bool {
         self.has_room_after_flushes(bytes.saturating_add(self.idle_flush_bytes()))
     }
@@ -190,8 +198,8 @@ impl Memory {
         self.idle_flush_bytes.load(Ordering::Relaxed)
     }
 
-    /// Reserves `bytes` for new series, if they leave `room` besides that of flushes. Otherwise it
-    /// counts a shortage.
+    /// Reserves `bytes` for new series, if the memory for flushes and `room` further bytes stay
+    /// free. Otherwise counts a shortage, which makes the cores evict unused series.
     pub(crate) fn reserve_for_series(&self, bytes: u64, room: u64) -> Option<MemoryReservation> {
         let has_room = || self.leaves_room(bytes + room);
         let fits = has_room() || self.collect() && has_room();
@@ -202,10 +210,12 @@ impl Memory {
         reservation
     }
 
-    /// Reserves `bytes` that a query takes in one piece, if they leave room for flushes or for
-    /// writes, whichever need more. Otherwise it counts a shortage.
+    /// Reserves `bytes` that a query allocates at once, if enough stays free for flushes or for
+    /// writes, whichever need more. Otherwise counts a shortage, which makes the cores evict unused
+    /// series.
     pub(crate) fn reserve_for_query(&self, bytes: u64) -> Option<MemoryReservation> {
-        // What other queries had reserved may have become resident since the last reading.
+        // Measure resident memory again if over half of the limit is used. Other queries may have
+        // allocated their memory and released its reservation since the last measurement.
         if !self.budget.has_room(self.limit() / 2) {
             self.budget.read_again();
         }
@@ -219,7 +229,7 @@ impl Memory {
         reservation
     }
 
-    /// Has the cores evict their inactive series.
+    /// Counts that a request has lacked memory. The cores notice, and evict their unused series.
     pub(crate) fn note_shortage(&self) {
         self.waits.fetch_add(1, Ordering::Relaxed);
     }
@@ -241,13 +251,14 @@ impl Memory {
         self.waits.load(Ordering::Relaxed) + self.budget.rejected_writes()
     }
 
-    /// Whether little memory is left, or too little for a write that waits.
+    /// Whether so little memory is left that cores should free some, or a write is waiting for
+    /// memory.
     #[must_use]
     pub fn is_scarce(&self) -> bool {
         !self.has_room_after_flushes(self.share(Share::Scarce)) || self.budget.has_waiting_writes()
     }
 
-    /// What can be taken before memory is scarce.
+    /// The bytes that can be allocated before memory counts as scarce.
     pub(crate) fn spare_bytes(&self) -> u64 {
         match self.limit() {
             0 => u64::MAX,
@@ -296,7 +307,8 @@ impl Memory {
     /// Waits first if memory may be freed.
     pub async fn admit_write(&self) -> Result<(), NoMemory> {
         let waits = self.writes_wait.load(Ordering::Relaxed);
-        // Otherwise a full node would accept a few requests out of many whenever a little is freed.
+        // After a rejection, require extra room. Otherwise a full node would accept a few requests
+        // out of many whenever a little memory is freed.
         let room = if waits { self.share(Share::WritesResume) } else { 0 };
         let until = time::now().plus(WAIT_MAX);
         while self.wait(until).await || room > 0 && !self.budget.has_room(room) {
@@ -329,7 +341,8 @@ impl Memory {
         self.rejection("the query is rejected")
     }
 
-    /// Like [`Self::reject_query`], while smaller queries still fit.
+    /// Like [`Self::reject_query`], for a query of `bytes` that is rejected for its size while
+    /// smaller queries still fit.
     #[must_use]
     pub fn reject_large_query(&self, bytes: u64) -> NoMemory {
         self.rejected_queries.fetch_add(1, Ordering::Relaxed);
@@ -350,8 +363,8 @@ impl Memory {
         })
     }
 
-    /// Reserves `bytes` for reading an admin document. A small document is always admitted, because
-    /// it may free memory.
+    /// Reserves `bytes` for parsing the document of an admin request. A small document is always
+    /// admitted, because the request may be what frees memory.
     pub fn admit_document(&self, bytes: u64) -> Result<MemoryReservation, NoMemory> {
         let mut reservation = self.budget.empty_reservation();
         if bytes <= DOCUMENT_BYTES_SURE || reservation.extend(bytes) {

@@ -1,12 +1,16 @@
-//! What the cores of a node share to merge old blocks into periods (decision 0087).
+//! Node-wide limits on merging old blocks into periods: files that hold up to 14 days of
+//! consecutive blocks (decision 0087).
 
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
-/// The most bytes of one period on a core. A deletion rewrites a whole file.
+/// The largest size of a period's file on one core. It is limited because a deletion rewrites the
+/// whole file.
 const PERIOD_BYTES_MAX: u64 = 4 << 30;
-/// One of so many cores merges at a time, which bounds the disk's load and the space that it takes.
+/// At most one in this many cores merges at a time, which bounds the disk load and the temporary
+/// disk space.
 const CORES_PER_MERGE: u16 = 8;
-/// The node's files of one period take at most 1/N of `retentionSize`, since they go at once.
+/// The node's files of one period take at most 1/N of `retentionSize`, since that limit deletes a
+/// period as a whole.
 const SIZE_LIMIT_PART: u64 = 32;
 
 #[derive(Debug)]
@@ -14,11 +18,11 @@ pub struct PeriodMerges {
     cores: u16,
     running: AtomicU16,
     bytes_max: AtomicU64,
-    /// Whether the cluster allows it. Always set on a standalone node.
+    /// Whether the cluster allows merging periods. Always set on a standalone node.
     is_allowed: AtomicBool,
 }
 
-/// A core's turn to merge, until it is dropped.
+/// A core's permission to merge a period. Dropping it lets another core merge.
 pub(crate) struct MergeTurn<'a>(&'a PeriodMerges);
 
 impl PeriodMerges {
@@ -38,14 +42,16 @@ impl PeriodMerges {
         self.is_allowed.store(is_allowed, Ordering::Relaxed);
     }
 
-    /// Sets the limit that has room for merges; `None` if the node has no such room now.
+    /// Sizes periods for a `retentionSize` of `limit_bytes`. `None` stops merging, for when the
+    /// node has no room for merges within the limit.
     pub fn set_size_limit(&self, limit_bytes: Option<u64>) {
         let bytes_max = limit_bytes.map_or(0, |limit_bytes| self.bytes_within(limit_bytes));
         self.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
-    /// The space that merges need under a size limit, if the node's files of a block take
-    /// `block_bytes`. It is zero if no period could have two blocks.
+    /// The disk space that running merges need under a `retentionSize` of `limit_bytes`.
+    /// `block_bytes` is the size of one block on all cores. Zero if even two blocks exceed the size
+    /// limit of a period, since nothing is merged then.
     #[must_use]
     pub fn room_within(&self, limit_bytes: u64, block_bytes: u64) -> u64 {
         let of_core = self.bytes_within(limit_bytes);

@@ -15,13 +15,17 @@ use m3_query::QueryError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Memory is counted up to this far ahead, so that few additions are shared between cores.
+/// A reservation grows by up to this many bytes more than needed, so that the counters that all
+/// cores share are updated seldom.
 const PIECE_BYTES: u64 = 64 << 10;
-/// It is also at most 1/N ahead, so that the results of many cores count no more than that of one.
+/// The surplus is also at most 1/N of the reservation. So a result that is spread over many cores
+/// is not overcounted more than a result on one core.
 const AHEAD_PART: u64 = 128;
-/// A query leaves 1/N of its own size free, and the size of all others.
+/// When queries use much memory, a query must leave 1/N of its own size free, plus the size of all
+/// other queries.
 const OWN_PART: u64 = 4;
-/// However large the others are, it need not leave more than so many times its size.
+/// However large the other queries are, a query need not leave more than this many times its own
+/// size free. So small queries still succeed.
 const FREE_FACTOR_MAX: u64 = 16;
 
 /// The memory of the results of all queries.
@@ -48,8 +52,11 @@ impl QueriesMemory {
         self.bytes.load(Relaxed)
     }
 
-    /// Stops large queries before the node is full, which would fail writes and small queries too.
-    /// Each one that fails lowers the bar for the rest, so some of them finish.
+    /// Rejects a large query before the node is full, which would fail writes and small queries
+    /// too. `of_one` is the memory of this query, and `of_all` that of all queries.
+    ///
+    /// For example, a query of 400 MiB beside others of 300 MiB needs 100 + 300 MiB of free memory.
+    /// Each query that fails lowers the requirement for the rest, so some of them finish.
     fn check_room(&self, of_one: u64, of_all: u64) -> Result<(), NoMemory> {
         let free_min = of_one / OWN_PART + of_all.saturating_sub(of_one);
         let free_min = free_min.min(of_one.saturating_mul(FREE_FACTOR_MAX));
@@ -84,7 +91,7 @@ pub struct QueryMemory {
     all: Arc<QueriesMemory>,
     owner: Option<QueryOwner>,
     bytes: AtomicU64,
-    /// Memory that reservations handed over to the query when their results were sent.
+    /// The bytes that reservations have handed over to the query ([`Reservation::leave`]).
     left: AtomicU64,
     bucket_requests: AtomicU64,
 }
@@ -96,7 +103,7 @@ impl QueryMemory {
         self.owner.as_ref()
     }
 
-    /// Counts requests to the bucket, and returns those of all cores so far.
+    /// Adds `more` requests to the bucket, and returns the query's total on all cores.
     pub fn add_bucket_requests(&self, more: u64) -> u64 {
         self.bucket_requests.fetch_add(more, Relaxed) + more
     }
@@ -127,7 +134,9 @@ impl QueryMemory {
         }
     }
 
-    /// Adds to the memory of the tenant's queries, also if that fails.
+    /// Adds `more` bytes to the memory of the tenant's queries, and fails if that exceeds an
+    /// enforced limit. The bytes are added even then, since dropping the reservation subtracts
+    /// them.
     fn charge_owner(&self, more: u64) -> Result<(), FetchError> {
         let Some(QueryOwner { account, memory_bytes_max, is_enforced, .. }) = &self.owner else {
             return Ok(());
@@ -151,6 +160,7 @@ impl QueryMemory {
 impl Drop for QueryMemory {
     fn drop(&mut self) {
         self.free_left(self.left_bytes());
+        debug_assert_eq!(self.bytes.load(Relaxed), 0, "a query releases all its memory");
     }
 }
 
@@ -178,7 +188,7 @@ impl Reservation {
         if bytes <= self.bytes { Ok(()) } else { self.grow(bytes - self.bytes) }
     }
 
-    /// Shrinks the reservation to the pieces that `bytes` need.
+    /// Shrinks the reservation toward `bytes`, in whole steps of 64 KiB.
     pub fn shrink_to(&mut self, bytes: u64) {
         let excess = self.bytes.saturating_sub(bytes) / PIECE_BYTES * PIECE_BYTES;
         if excess > 0 {

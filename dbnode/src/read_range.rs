@@ -44,7 +44,9 @@ impl ReadRange {
         Self { range_ns: (from_ns, to_ns), resolutions_before, resolutions_after }
     }
 
-    /// The range for a selector with deltas. That of a query begins earlier.
+    /// The range to read for delta series. A query's range begins 3 hours earlier, since a delta
+    /// series counts as zero for that long after its last point. Ranges of other reads, which have
+    /// no margin, stay as they are.
     #[must_use]
     pub const fn for_deltas(mut self) -> Self {
         if self.resolutions_before > 0 {
@@ -63,10 +65,12 @@ impl ReadRange {
         (from_ns.max(Span::from_ms(from_ms).0), to_ns)
     }
 
-    /// As [`Self::at`], for one of the `sources` of a read.
+    /// Like [`Self::at`], for one of the `sources` of a read, with a wider margin before the range
+    /// if coarser sources are read too.
     ///
-    /// An aggregated sample is used only if its window has no finer one. So finer samples are also
-    /// read in the windows of the margin, or the choice would depend on where the range begins.
+    /// An aggregated sample is used only if its window has no finer sample. So finer samples must
+    /// also be read for the coarser windows in the margin. Otherwise the choice between them would
+    /// depend on where the range begins.
     #[must_use]
     pub fn of_source(&self, source: &Source, sources: &[Source], from_ms: i64) -> (i64, i64) {
         if self.resolutions_before <= 0 {
@@ -84,7 +88,7 @@ impl ReadRange {
     }
 }
 
-/// Widens a range to whole milliseconds, since the deltas of one are read as their sum.
+/// Widens a range to whole milliseconds, since all deltas in a millisecond are read as one sum.
 #[must_use]
 pub fn whole_milliseconds((first_ns, last_ns): (i64, i64)) -> (i64, i64) {
     range_ns(Timestamp(first_ns).to_ms(), Timestamp(last_ns).to_ms())

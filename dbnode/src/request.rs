@@ -84,12 +84,14 @@ pub enum Origin {
 pub struct Destination {
     pub namespace: NamespaceId,
     pub origin: Origin,
-    /// Whether the samples have been forwarded already, by another site or by other replicas. They
-    /// are not noted for forwarding if they are late, so that they do not go back and forth.
+    /// Whether the samples have been forwarded already, by another site or by other replicas. Late
+    /// samples of such a write are not forwarded again, so that they do not bounce between sites.
     pub is_forwarded: bool,
-    /// Whether an aggregator tier gets samples that storage does not, whatever the rules say.
+    /// Whether the samples go only to an aggregator tier, and to no storage node, whatever the
+    /// rules say.
     pub is_only_copy: bool,
-    /// Until when the write may wait for others, to share their syncs.
+    /// Until when the write may wait for other writes, so that they share one sync of the commit
+    /// log.
     pub may_wait_until: Option<Monotonic>,
 }
 
@@ -106,7 +108,8 @@ pub struct WriteJob {
     pub samples: Samples,
     /// The bytes that the samples point into; empty if there are none.
     pub buffer: Arc<Vec<u8>>,
-    /// Keeps the ordinals valid, even if the sender has stopped waiting.
+    /// Keeps the ordinals in `samples` valid while the job exists, even if the sender has stopped
+    /// waiting.
     pub epoch: Epoch,
 }
 
@@ -122,14 +125,15 @@ pub struct WriteResponse {
     /// Set if the write panicked. The node exits after the sender's core has quarantined the
     /// request body.
     pub panicked: Option<Panicked>,
-    /// In a cluster: a sample lost, or may have lost, to an earlier write or deletion with this
-    /// stamp, and must be resent with a higher one.
+    /// In a cluster: set if a sample lost, or may have lost, against an earlier write or deletion
+    /// with this stamp. The coordinator must send the sample again with a higher stamp.
     pub superseded_by: Option<i64>,
     /// In a cluster: whether samples must be retried because a replica has another placement.
     pub has_stale_placement: bool,
 }
 
-/// Compute windows: store the values of single series, and return the rollup shares.
+/// Run a downsampling job: store the values of single series, and return the core's contributions
+/// to rollups.
 #[derive(Clone, Debug)]
 pub struct SumWindows {
     pub window_job: Arc<WindowJob>,
@@ -138,7 +142,7 @@ pub struct SumWindows {
     pub read: ReadRaw,
     /// The digest of the leader's rules and namespaces.
     pub rules: u32,
-    /// The stamp of the values.
+    /// The stamp to store with the computed values. Between replicas, the higher stamp wins.
     pub stamp_ms: i64,
 }
 
@@ -152,15 +156,15 @@ pub struct ForwardSamples {
     pub target: TargetId,
     /// The series and the range to read. Other replicas get the same request.
     pub read: ReadRaw,
-    /// Which of those samples are sent.
+    /// Which of the samples in `read` are sent.
     pub samples: Arc<SampleSet>,
-    /// They are read at once, but not sent before this time.
+    /// The samples are read at once, but not sent before this time.
     pub not_before_ns: i64,
-    /// Whether samples are left out that have come late since the job took the notes. Earlier ones
-    /// of their series may have come too, and have to be sent first.
+    /// Whether to leave out the late samples that have arrived since the job began. Older samples
+    /// of the same series may have arrived with them, and the target must get those first.
     pub omits_late: bool,
-    /// The tenants whose samples are deferred, besides those that the target throttles. With
-    /// `None`, nothing is deferred and throttled requests are retried.
+    /// Tenants whose samples go to their backlog instead of being sent. So do the samples of
+    /// tenants that the target throttles now. With `None`, throttled requests are retried instead.
     pub deferred: Option<Vec<ThrottledTenant>>,
     /// Whether the samples are from a tenant's backlog.
     pub is_backlog: bool,
@@ -173,19 +177,20 @@ impl Request for ForwardSamples {
 /// What a core has left out of a [`ForwardSamples`].
 #[derive(Debug, Default)]
 pub struct NotForwarded {
-    /// Of how many series it has omitted late samples.
+    /// The number of series for which late samples were left out.
     pub omissions: u64,
     /// What the leader has to add to the backlogs of tenants.
     pub deferred: Vec<TenantSpan>,
 }
 
-/// Give a job the notes of a target's late samples and return those before `end_ns`, or drop them.
+/// A forwarding job's request about the late samples of a target before `end_ns`: first to take
+/// them for sending, and afterwards (`are_sent`) to forget them.
 #[derive(Clone, Copy, Debug)]
 pub struct LateSamplesRequest {
     pub target: TargetId,
     pub job: i64,
     pub end_ns: i64,
-    /// Whether the job has sent the samples, so that the notes that it has taken are dropped.
+    /// Whether the job has sent the late samples that it took, so that the core forgets them.
     pub are_sent: bool,
 }
 
@@ -228,7 +233,7 @@ pub struct EvaluateFragment {
     pub shards: Option<Arc<ShardSet>>,
     /// Whether to find out [`FragmentResponse::has_only_floats`].
     pub checks_floats: bool,
-    /// Whether the cores of a node aggregate one after the other, to save memory.
+    /// Whether the cores of a node evaluate the fragment one after the other, to save memory.
     pub is_serial: bool,
 }
 
@@ -275,10 +280,11 @@ pub struct FragmentResponse {
     pub change: u64,
     /// Memory of the result, charged to the calling query.
     pub held_bytes: u64,
-    /// Whether no series of the metric has a native histogram, be it matched or not.
+    /// Whether no series of the metric has a native histogram, including series that the selector
+    /// does not match.
     pub has_only_floats: bool,
-    /// Whether raw samples from before their [`Source::from_ms`] were read, because the aggregated
-    /// namespace lacks blocks.
+    /// Whether raw samples were read from before [`Source::from_ms`], because the aggregated
+    /// namespace lacks blocks for that time.
     pub reads_all_raw: bool,
     pub partial: Result<Partial, FetchError>,
 }
@@ -312,14 +318,14 @@ pub const METRIC_NAMES_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub struct SearchLabels {
     pub namespace: NamespaceId,
-    /// Selectors; the search covers their union. None: all series.
+    /// Selectors; the search covers their union. An empty list means all series.
     pub selectors: Vec<Vec<Matcher>>,
     /// Start, in milliseconds since the epoch.
     pub start_ms: i64,
     /// End, inclusive.
     pub end_ms: i64,
     pub want: MetadataQuery,
-    /// The nodes of 4205cfd ignore it, and return all results.
+    /// Nodes of older releases ignore the limit, and return all results.
     pub limit: Option<SearchLimit>,
 }
 
@@ -344,7 +350,7 @@ pub enum MetadataQuery {
     Values(String),
     /// Series, at most this many.
     Series(u64),
-    /// Names with their values; only these names, unless none is given.
+    /// Label names with their values. A non-empty `names` restricts the result to these labels.
     Tags {
         names: Vec<String>,
         names_only: bool,
@@ -423,12 +429,14 @@ pub struct EraseJob {
     pub end_ms: i64,
     /// In a cluster: samples with higher stamps stay. Otherwise zero.
     pub stamp_ms: i64,
-    /// Replied to with the last block file that may have samples from before the deletion.
+    /// The core replies here once flushes are paused, with the number of its last block file that
+    /// may have samples from before the deletion.
     pub begun: ReplyTo<FileNumber>,
-    /// Resolves once tombstones hide the samples in those files. Otherwise an overwritten value
-    /// would reappear when the newer one leaves memory.
+    /// Resolves once tombstones hide the samples in the files up to that number. The core waits for
+    /// it, since an overwritten value in a file would reappear when the newer value leaves memory.
     pub go: PendingReply<()>,
-    /// Replied to after the deletion, again with the last such block file.
+    /// The core replies here after the deletion, again with the number of its last block file that
+    /// may have samples from before the deletion.
     pub reply: ReplyTo<Result<FileNumber, DeleteError>>,
 }
 
@@ -492,7 +500,8 @@ pub struct SeriesRead {
     pub series: Vec<Series>,
     /// Warnings about corrupt or missing block files.
     pub warnings: Vec<String>,
-    /// For a [`ReadSeries::for_query`], unless an earlier release has served it.
+    /// Set if the request had [`ReadSeries::for_query`], unless a node of an older release served
+    /// it.
     pub details: Option<ReadDetails>,
 }
 
@@ -512,7 +521,8 @@ pub struct ReadDetails {
 pub struct SeriesDetails {
     pub starts: Vec<(i64, i64)>,
     pub resolutions: Vec<(i64, i64)>,
-    /// The stored times of raw deltas, ascending. They tell a copy from another writer's sum.
+    /// The stored timestamps of raw deltas in nanoseconds, ascending. They show whether two sums of
+    /// the same millisecond are copies of each other, or come from different writers.
     pub points_ns: Vec<i64>,
 }
 

@@ -1,8 +1,11 @@
 //! Retention by selector and by tenant (decision 0061), without I/O.
 //!
-//! A [`Policy`] is what the operator has written, and [`Retentions`] is a policy applied to the
-//! namespaces. [`Cutoffs`] say what it hides at some time, [`Holds`] what must not be freed yet,
-//! and a [`Report`] what a [`Change`] does. The [`History`] has the changes that can be undone.
+//! - A [`Policy`] is what the operator has configured.
+//! - [`Retentions`] is a policy applied to the namespaces.
+//! - [`Cutoffs`] say which samples a policy hides at a given time.
+//! - [`Holds`] say which hidden samples must not be freed yet.
+//! - A [`Report`] describes the effect of a [`Change`] of the policy.
+//! - The [`History`] has the changes that can still be undone.
 //!
 //! Invariant: the retention of a series depends on its labels alone. The first matching rule
 //! decides, then the tenant, then the namespace.
@@ -45,12 +48,12 @@ pub struct Policy {
     pub tenants: TenantRetentions,
 }
 
-/// The retentions of tenants, in nanoseconds. `None` stands for that of the namespace.
+/// The retentions of tenants, in nanoseconds. `None` means the retention of the namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantRetentions {
     label: String,
     default: Option<i64>,
-    /// Only those that differ from the default.
+    /// The tenants whose retention differs from `default`.
     overrides: BTreeMap<String, Option<i64>>,
 }
 
@@ -80,8 +83,9 @@ impl TenantRetentions {
         Self { label: label.to_owned(), default: default.map(|keep| keep.0), overrides }
     }
 
-    /// The retentions in an overrides file, if the namespace has the retention `base`. Limits that
-    /// are only counted remove no samples.
+    /// The tenants' retentions from their limits, for a namespace with the retention `base`. If a
+    /// tenant's limits are only counted and not enforced, its retention applies only if it is
+    /// longer than `base`, so that no samples are removed.
     #[must_use]
     pub fn of_limits(tenancy: Option<&Tenancy>, base: Span) -> Self {
         let Some(tenancy) = tenancy else { return Self::default() };
@@ -141,7 +145,7 @@ pub(crate) fn label_value<'a>(labels: &'a [u8], name: &str) -> &'a str {
     field.and_then(|field| std::str::from_utf8(field.value).ok()).unwrap_or_default()
 }
 
-/// An aggregated namespace that a rule's `then` names.
+/// An aggregated namespace that a retention rule downsamples to, by its `then` setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
     pub namespace: NamespaceId,
@@ -156,7 +160,7 @@ pub struct Retentions {
     pub base: Span,
     /// A digest of the policy.
     pub digest: u32,
-    /// For each rule, the namespaces of its `then` that exist.
+    /// For each rule, the existing namespaces that it downsamples to.
     targets: Vec<Vec<Target>>,
     /// All distinct retentions.
     spans: BTreeSet<Span>,
@@ -182,7 +186,8 @@ impl Retentions {
         self.spans.first().copied().unwrap_or(self.base)
     }
 
-    /// The classes that the series of a tenant may have, which is a value of `label`.
+    /// The classes that the series of `tenant` may have: each rule that can match them, and the
+    /// tenant's own class. `label` is the name of the tenant label.
     pub fn classes_of<'a>(
         &'a self,
         label: &'a str,
@@ -195,7 +200,8 @@ impl Retentions {
         };
         let rules = rules.iter().enumerate().filter(move |(_, rule)| may_match(rule));
 
-        // The policy in force has another label until a change of `tenants.label` is checked.
+        // After `tenants.label` has changed, the policy in force has the old label until the change
+        // is checked. Assume the shortest retention meanwhile.
         let is_other = !tenants.label.is_empty() && tenants.label != label;
         let own = if is_other {
             Class::Tenant(tenant, self.shortest())
@@ -220,7 +226,7 @@ impl Retentions {
         self.spans.last().copied().unwrap_or(self.base)
     }
 
-    /// Where the series of a class are downsampled to.
+    /// The aggregated namespaces that the series of a class are downsampled to.
     #[must_use]
     pub fn targets_of(&self, class: Class<'_>) -> &[Target] {
         match class {

@@ -30,7 +30,7 @@ pub struct Shared {
     /// Increases whenever old samples of a core change, which invalidates cached query results.
     pub changes: CoreCounters,
     pub series_changes: SeriesChanges,
-    /// How many corrupt files a core had when it last looked. It looks whenever it finds one.
+    /// The number of corrupt files of each core. A core updates its number whenever it finds one.
     pub corrupt_files: CoreCounters,
     pub periods: PeriodMerges,
 }
@@ -39,7 +39,7 @@ pub struct Shared {
 #[derive(Debug)]
 pub struct CoreCounters(Box<[Counter]>);
 
-/// Has a cache line to itself.
+/// A counter with its own cache line, to avoid false sharing between cores.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Counter(AtomicU64);

@@ -111,9 +111,10 @@ const SAMPLES_AT_ONCE: usize = 4096;
 const HISTOGRAMS_AT_ONCE: usize = 256;
 /// Series that are checked against the series limit between two yields.
 const ADMITTED_AT_ONCE: usize = 512;
-/// A sample that is older than this on arrival invalidates cached query results.
+/// A sample that is older than this on arrival is late, and invalidates cached query results.
 pub const LATE_AFTER: Span = Span::from_s(240);
-/// After a write panicked, how long this core waits for the core that quarantines the request body.
+/// After a write has panicked, how long this core waits before it ends the process itself. Normally
+/// the core that received the request quarantines the body and ends the process first.
 const END_WITHIN: Duration = Duration::from_secs(2);
 
 /// Storage of one core.
@@ -212,13 +213,13 @@ impl DbNode {
         &self.state.shared
     }
 
-    /// The memory of the samples that queries on this core have loaded from files.
+    /// The bytes of memory that queries on this core hold for samples loaded from block files.
     #[must_use]
     pub fn read_batch_bytes(&self) -> u64 {
         self.state.batches.bytes()
     }
 
-    /// The queries' turns on this core.
+    /// The scheduler that gives each query on this core its time slices.
     #[must_use]
     pub fn turns(&self) -> &QueryTurns {
         &self.scanner.turns
@@ -246,7 +247,8 @@ impl DbNode {
         self.state.peer_clocks.borrow_mut().set(node, reading);
     }
 
-    /// Sets the warning of all reads while the node lacks samples that no replica could restore.
+    /// Sets the warning that every read returns while the node has lost samples that no replica
+    /// could restore. `None` removes the warning.
     pub fn set_loss_warning(&self, warning: Option<String>) {
         self.state.loss_warning.replace(warning);
     }
@@ -257,13 +259,15 @@ impl DbNode {
         self.state.loss_warning.borrow().is_some()
     }
 
-    /// The oldest instant that a namespace still serves.
+    /// The oldest timestamp that a namespace still serves. Earlier samples are past retention.
     #[must_use]
     pub fn kept_from(&self, namespace: NamespaceId) -> i64 {
         self.state.kept_from(namespace)
     }
 
-    /// Frees the memory of evicted series. Call it only when no core knows an old ordinal.
+    /// Frees the memory of evicted series, once the running queries have ended. An eviction
+    /// renumbers the remaining series, so call this only after all cores have forgotten the old
+    /// ordinals.
     #[boxed]
     pub async fn end_eviction(&self, namespace: NamespaceId) {
         if let Some(queries) = self.state.with(namespace, |store| store.volumes_mut().queries()) {
@@ -277,7 +281,9 @@ impl DbNode {
         self.flusher.free_evicted(old).await;
     }
 
-    /// From now on resolves samples with equal timestamps by their stamps, as replicas do.
+    /// Switches to the conflict rule of a cluster: of two samples with the same timestamp, the
+    /// sample with the higher stamp (a write time that the coordinator assigns) wins, not the last
+    /// one written.
     pub fn become_replica(&self) {
         self.state.store.borrow_mut().become_replica();
     }
@@ -329,12 +335,15 @@ impl DbNode {
         self.state.last_change()
     }
 
-    /// [`Self::last_change`] of all cores, which does not wake them.
+    /// The [`Self::last_change`] counter of every core. It is read from shared memory, so no core
+    /// is woken.
     pub fn last_changes(&self) -> impl Iterator<Item = u64> {
         self.state.shared.changes.all()
     }
 
-    /// The last changes on any core that concern a tenant, some metrics, or both, by their age.
+    /// The change counters of all cores for a tenant, some metrics, or both. The query cache
+    /// compares them to detect stale results. The result has one counter for changes of any age,
+    /// and one for the changes of samples older than each of [`AGES`].
     #[must_use]
     pub fn last_changes_of(
         &self,
@@ -344,8 +353,9 @@ impl DbNode {
         self.state.shared.series_changes.last(tenant, metrics)
     }
 
-    /// Invalidates cached query results if a sample at `first_ns` is older than [`LATE_AFTER`].
-    /// Those of other tenants and metrics stay, if the `series` of the late samples are known.
+    /// Invalidates cached query results if the oldest sample of a write, at `first_ns`, is older
+    /// than [`LATE_AFTER`]. If `series` is given, only the results of its tenants and metrics are
+    /// invalidated.
     pub fn note_if_late(&self, first_ns: i64, series: Option<&ChangedSeries>) {
         if first_ns < self.late_before_ns() {
             self.state.note_change_of(series);
@@ -356,8 +366,11 @@ impl DbNode {
         self.state.cluster_time().latest_ns().saturating_sub(LATE_AFTER.0)
     }
 
-    /// The series whose samples are late, or will be before a write of them has ended. `None` if
-    /// the one at `first_ns` is not, or if no read would gain from knowing them.
+    /// The tenants and metrics of the late samples of a write, for [`Self::note_if_late`]. Samples
+    /// count as late from half of [`LATE_AFTER`] on, since they may become late during the write.
+    ///
+    /// `None` if even the oldest sample, at `first_ns`, is not late, or if no query reads the
+    /// change counters by tenant and metric.
     #[must_use]
     pub fn late_series(
         &self,
@@ -474,7 +487,8 @@ impl DbNode {
             done += part.len();
 
             if admitted.reservation.is_some() {
-                // The new series count as reserved until they count as resident.
+                // Measure resident memory again before the reservation is dropped, so that the new
+                // series always count as either reserved or resident.
                 self.state.shared.memory.budget().read_again();
                 self.flusher.publish_flush_bytes();
             }
@@ -483,8 +497,8 @@ impl DbNode {
         Ok(response)
     }
 
-    /// Checks the memory limit before the samples `part` of a write, and yields unless they are the
-    /// first.
+    /// Admits the samples with the indexes `part` of a write: waits until there is memory for their
+    /// new series, or fails. Yields to other tasks before every part but the first.
     async fn admit_part(
         &self,
         to: Destination,
@@ -492,7 +506,7 @@ impl DbNode {
         part: Range<usize>,
         until: Monotonic,
     ) -> Result<AdmittedSamples, NoMemory> {
-        // Aggregated values skip the check: they are few, and nobody would resend them.
+        // Downsampled values skip the memory check: they are few, and no client would resend them.
         let is_checked = to.origin != Origin::Windows;
         if part.start > 0 {
             if is_checked {
@@ -537,7 +551,8 @@ impl DbNode {
         let mut payload = self.state.log.pending();
         let mut written = store.write(part, buffer, &mut payload);
 
-        // After the write: a core that sees the change must find the new series in the filter.
+        // This must follow the write: another core that sees the changed counter must also find the
+        // new series in this core's Bloom filter.
         self.note_late(store, part.as_slice(), buffer);
         self.windows.note_for_targets((to, store), part.as_slice(), &written.learned);
         if store.volumes().is_replica() && self.may_lose_to_files(part, now_ns) {
@@ -545,7 +560,8 @@ impl DbNode {
         }
 
         if mode != AggregateMode::Off {
-            // The downsampler writes the samples that the store handed back.
+            // The store has not written the samples that depend on downsampling rules
+            // (`handed_back`). The downsampler decides where they go, and writes them.
             store.set_aggregate_mode(AggregateMode::ByRoute);
             let keeps_raw = mode == AggregateMode::ByRoute;
             let to = RawTarget { namespace, keeps_raw, is_only_copy: to.is_only_copy };
@@ -560,15 +576,16 @@ impl DbNode {
         Some(written)
     }
 
-    /// Whether an unstamped sample is so old that a competing sample with the same timestamp may
-    /// have left memory. Writes are not compared with block files.
+    /// Whether `part` has a sample without a stamp that is old enough to collide with a sample that
+    /// exists only in a block file. Writes are compared with memory only, so the coordinator has to
+    /// send such a sample again with a stamp, to be sure that it wins.
     fn may_lose_to_files(&self, part: SampleRange<'_>, now_ns: i64) -> bool {
         let age = time::now().since(self.flusher.in_memory_since());
         let until_ns = now_ns.saturating_sub(age.as_nanos() as i64);
         let until_ns = until_ns.max(self.transfers.received_until_ns.get());
         let is_old = |sample: &Sample| sample.timestamp.0 <= until_ns;
         let is_unstamped = |extra: Option<&Extra>| extra.is_none_or(|of| of.details.stamp_ms == 0);
-        // A branch-free pass first, because almost always no sample is that old.
+        // Check only the timestamps first, without branches: almost always no sample is that old.
         part.as_slice().iter().fold(false, |any, sample| any | is_old(sample))
             && part.iter().any(|(sample, extra)| is_old(&sample) && is_unstamped(extra))
     }
@@ -581,7 +598,8 @@ impl DbNode {
         judgement.ahead.into_iter().for_each(|ahead| self.state.note_ahead(ahead));
     }
 
-    /// Counts the samples of a write that this core has kept from the replicas at the series limit.
+    /// Counts samples that this core, as coordinator, has rejected because of the series limit, and
+    /// so has not sent to the replicas.
     pub fn note_exhausted(&self, namespace: NamespaceId, count: u64) {
         self.state.with(namespace, |store| store.note_exhausted(count));
     }
@@ -614,7 +632,8 @@ impl DbNode {
         let WriteJob { to, samples, buffer, epoch } = job;
         let mut response = self.write(to, &samples, &buffer).await;
 
-        // The sender reuses the buffer once no other core holds it, and may then forget ordinals.
+        // Release these before waiting for the sync. The sender can reuse the buffer only when no
+        // other core holds it, and can forget its ordinals only when `epoch` is dropped.
         drop((buffer, epoch));
         self.acknowledged(&mut response).await;
 

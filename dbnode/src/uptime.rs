@@ -1,11 +1,11 @@
 //! The total uptime of a data directory: how long nodes have served from it, over all their runs.
 //!
-//! It measures the periods that may be longer than a run (decision 0083). The wall clock may be
-//! wrong, and the monotonic clock is reset at each start. Core 0 saves the total with the
-//! [`crate::grace_period::GracePeriods`].
+//! It measures waiting times that may be longer than one run (decision 0083). Other clocks cannot:
+//! the wall clock may be wrong, and the monotonic clock is reset at each start. Core 0 saves the
+//! total with the [`crate::grace_period::GracePeriods`].
 //!
-//! Invariant: it never runs ahead. A crash sets it back to the last save, so a period can only get
-//! longer.
+//! Invariant: the total is never too high. A crash sets it back to the last saved value, so a
+//! waiting time can only get longer.
 
 use m3_io::time::{self, Monotonic};
 use std::sync::OnceLock;
@@ -19,12 +19,13 @@ pub struct UptimeClock {
 }
 
 impl UptimeClock {
-    /// Takes in the saved total, before any core serves.
+    /// Sets the saved uptime of earlier runs. Call it once, before any core serves.
     pub fn load(&self, earlier_runs: Duration) {
         assert!(self.earlier_runs.set(earlier_runs).is_ok(), "the uptime is loaded once");
     }
 
-    /// Lets the clock run. The startup does not count, since no mistake can be undone during it.
+    /// Starts the clock when the node begins to serve. Startup does not count toward grace periods,
+    /// since an operator cannot undo a mistake during it.
     pub fn start(&self) {
         assert!(self.serving_since.set(time::now()).is_ok(), "a node starts once");
     }

@@ -75,7 +75,8 @@ pub async fn read_results<R: DataRequest>(
     Ok(results)
 }
 
-/// Reads a field at the end of a result, which older releases neither write nor read.
+/// Reads an optional field at the end of a result. Older releases do not write it, and then it gets
+/// its default value.
 fn read_appended<T: Wire + Default>(from: &mut Reader<'_>) -> Result<T, WireError> {
     if from.is_empty() { Ok(T::default()) } else { T::read(from) }
 }
@@ -228,7 +229,8 @@ impl DataRequest for EvaluateFragment {
     }
 }
 
-/// Writes whether a result is a value, and else its error. The caller writes the value.
+/// Writes whether `result` is `Ok`, and the error if it is not. Returns the value of an `Ok`, which
+/// the caller must write.
 fn write_outcome<'a, T>(result: &'a Result<T, FetchError>, out: &mut Vec<u8>) -> Option<&'a T> {
     result.is_ok().write(out);
     result.as_ref().inspect_err(|error| error.write(out)).ok()

@@ -7,7 +7,8 @@
 
 use m3_metric::limits::LABEL_LITERAL_BYTES_MAX;
 
-/// Bytes of a chunk. At most one text of space is wasted at its end.
+/// The size of a chunk. A text that does not fit begins a new chunk, and the rest of the old chunk
+/// is wasted.
 const CHUNK_BYTES: usize = 1 << 20;
 const CHUNK_SHIFT: u32 = CHUNK_BYTES.trailing_zeros();
 
@@ -33,6 +34,7 @@ impl Arena {
         let chunk = &mut self.chunks[index];
         let offset = ((index as u64) << CHUNK_SHIFT) | chunk.len() as u64;
         chunk.extend_from_slice(bytes);
+        debug_assert!(chunk.len() <= CHUNK_BYTES, "a text lies within one chunk");
         self.text_bytes += bytes.len() as u64;
         Text(offset << 16 | bytes.len() as u64)
     }

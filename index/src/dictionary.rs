@@ -27,7 +27,7 @@ pub(crate) struct Name {
     pub(crate) text: Text,
     /// The series that have this name.
     pub(crate) present: List,
-    /// The pairs of this name. A search may sort them.
+    /// The numbers of the name-value pairs with this name. A search may sort them by value.
     pub(crate) order: RefCell<Order>,
 }
 
@@ -53,10 +53,11 @@ pub(crate) struct Dictionary {
     pairs: Slab<Pair>,
     table: Vec<HashTable<Slot>>,
     hasher: RandomState,
-    /// The labels of the last series, and their pairs. The lists of these and their names are open.
+    /// The labels of the last inserted series, and the numbers of their pairs. The posting lists of
+    /// these pairs and names are open: they include each further series until they are closed.
     last_labels: Vec<u8>,
     last_pairs: Vec<u32>,
-    /// The labels of all series.
+    /// The total number of labels of all series.
     label_count: u64,
 }
 
@@ -126,7 +127,8 @@ impl Dictionary {
         number
     }
 
-    /// The number of a pair. If it is new, series `ordinal` will be its first.
+    /// The number of the pair of label `name` and `value`. A new pair is added, with the series
+    /// `ordinal` as its first.
     fn pair_of(&mut self, name: u32, value: &[u8], ordinal: u32) -> u32 {
         let (part, hash) = self.hash(name, value);
         let found = self.table[part].find(spread(hash), |slot| {
@@ -190,7 +192,7 @@ impl Dictionary {
         ((hash >> 56) as usize % TABLE_PARTS, hash as u32)
     }
 
-    /// The contents of a label table of all series.
+    /// The counts that a label table of all `series` would have, to estimate its memory.
     pub(crate) fn table_size(&self, series: u64) -> TableSize {
         TableSize {
             rows: series,
@@ -225,7 +227,8 @@ fn spread(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-/// The first label of a canonical block, without checks that canonical bytes do not need.
+/// Splits the first label off `rest`, and returns its name and value. `rest` must be canonical
+/// label bytes, so they are not validated.
 #[inline]
 pub(crate) fn next_label<'a>(rest: &mut &'a [u8]) -> (&'a [u8], &'a [u8]) {
     short_label(rest)

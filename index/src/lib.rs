@@ -61,10 +61,11 @@ impl Index {
         Self::default()
     }
 
-    /// An index without series, whose first one will be `first`.
+    /// An empty index whose first series will have the ordinal `first`.
     ///
     /// # Panics
-    /// If `first` is not a multiple of 65,536. So the sets of series stay as compact as from 0 on.
+    /// If `first` is not a multiple of 65,536. That alignment keeps the bitmaps of series as
+    /// compact as if they began at 0.
     #[must_use]
     pub fn starting_at(first: SeriesOrdinal) -> Self {
         assert!(first.0.is_multiple_of(1 << 16), "an index begins with a container of the bitmaps");

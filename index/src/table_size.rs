@@ -1,34 +1,39 @@
-//! Estimates the memory of building a table, so that it can be kept free beforehand.
+//! Estimates the memory for building a label table, so that it can be kept free beforehand.
 //!
-//! A builder has each text once, and a second time while its buffer doubles or while it is encoded.
+//! A builder holds each label text once, and a second time while its buffer doubles or while the
+//! text is encoded.
 
-/// The end of a value and its place in a hash table, both of which grow by doubling.
+/// Bytes for each distinct value while rows are added: its end offset and its hash table entry, in
+/// buffers that grow by doubling.
 const COLLECTED_VALUE_BYTES: u64 = 24;
-/// The sorted numbers of values, their ranks, and the maps between them.
+/// Additional bytes for each distinct value while the table is finished: its entries in the sorted
+/// order, the ranks and the maps.
 const FINISHED_VALUE_BYTES: u64 = 16;
-/// The number of a value in a column that grows by doubling.
+/// Bytes for each label of each row: a value number, in a column that grows by doubling.
 const LABEL_BYTES: u64 = 6;
-/// The copies of one column that are made to choose its form.
+/// Bytes for each row while the table is finished: copies of one column, to choose its encoding.
 const ROW_BYTES: u64 = 8;
-/// A name with its buffers, its column and its places in tables that grow by doubling.
+/// Bytes for each label name while rows are added: its buffers, its column and its hash table
+/// entries.
 const COLLECTED_NAME_BYTES: u64 = 480;
-/// Its sorted values, their ranks, and its sections.
+/// Additional bytes for each label name while the table is finished: its sorted values, their
+/// ranks, and its output buffers.
 const FINISHED_NAME_BYTES: u64 = 256;
 
-/// The contents of a table.
+/// The counts that decide how much memory building a label table takes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TableSize {
     pub rows: u64,
-    /// The labels of all rows.
+    /// The total number of labels of all rows.
     pub labels: u64,
-    /// The distinct names and values, and their bytes.
+    /// The numbers of distinct names and values, and the total bytes of their texts.
     pub names: u64,
     pub values: u64,
     pub text_bytes: u64,
 }
 
 impl TableSize {
-    /// The most that a builder takes from its first row to the end.
+    /// The peak memory of a builder, from its first row until the table is finished.
     pub(crate) const fn building_bytes(self) -> u64 {
         self.text_bytes
             + self.values * COLLECTED_VALUE_BYTES
@@ -37,7 +42,7 @@ impl TableSize {
             + self.finishing_bytes()
     }
 
-    /// What a builder takes on top of what it has, after its last row.
+    /// The additional memory that a builder takes after its last row, to finish the table.
     pub(crate) const fn finishing_bytes(self) -> u64 {
         self.text_bytes
             + self.values * FINISHED_VALUE_BYTES

@@ -16,10 +16,10 @@ use ureq::Proxy;
 pub struct Bucket {
     pub(super) location: Location,
     pub(super) credentials: Provider,
-    /// Verifies the storage and the proxy.
+    /// The TLS settings that verify the certificates of the storage and the proxy.
     pub(super) tls: TlsClient,
     pub(super) proxy: Option<Proxy>,
-    /// How far the storage's clock was ahead of this one in its last response.
+    /// How far the storage's clock was ahead of the local clock in its last response.
     ahead_ns: AtomicI64,
 }
 
@@ -27,8 +27,9 @@ impl Bucket {
     /// Reads the settings, and sends no request.
     pub fn configure(name: &str, prefix: &str, env: Env<'_>) -> Result<Self, RequestError> {
         let settings = Settings::read(env)?;
-        // Certificates of AWS cover only one label before the endpoint's name, and few other
-        // storages support virtual hosts at all.
+        // Put the bucket's name into the host only for AWS, and only if it is one DNS label. AWS'
+        // certificates cover only one label before the endpoint, and few other storages support
+        // virtual hosts at all.
         let is_label = name.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '-'));
         let is_path = settings.custom_endpoint("s3").is_some() || !is_label;
         let usual = if is_path { UrlStyle::Path } else { UrlStyle::VirtualHost };
@@ -59,7 +60,7 @@ impl Bucket {
         })
     }
 
-    /// The address of an object, for people.
+    /// The address of an object, for messages.
     pub fn address(&self, name: &str) -> String {
         self.location.address(name)
     }
@@ -88,7 +89,9 @@ impl Bucket {
         failure.cause == FailureCause::Expired || failure.is_denied && self.credentials.may_rotate()
     }
 
-    /// Renews outdated credentials, and adds the source of rejected ones to the message.
+    /// Handles a failed request that was signed with `used`. If newer credentials are available,
+    /// returns a transient failure, so that the request is retried. Otherwise adds advice and the
+    /// source of the credentials to an authorization error.
     pub(super) fn explain(&self, mut failure: Failure, used: &Credentials) -> Failure {
         let is_expired = failure.cause == FailureCause::Expired;
         if self.may_renew(&failure) && self.credentials.replace(used, is_expired) {

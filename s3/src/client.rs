@@ -35,24 +35,26 @@ use std::time::Duration;
 use throttle::RetryBudget;
 use ureq::ProxyProtocol;
 
-/// A read is sent a second time after so many times the usual latency.
+/// A query's read is hedged (sent a second time, in parallel) after this many times the usual
+/// latency.
 const HEDGE_FACTOR: u32 = 4;
 const HEDGE_AFTER_MIN: Duration = Duration::from_millis(50);
 /// The usual latency until one is measured.
 const LATENCY_AT_FIRST: Duration = Duration::from_millis(100);
-/// The usual latency follows 1/N of each difference.
+/// The usual latency is a moving average, in which each new measurement has the weight 1/N.
 const LATENCY_SMOOTHING: u32 = 8;
 /// The transfer time that a read gets for each byte before it is hedged: 10 MB/s.
 const HEDGE_NANOS_PER_BYTE: u64 = 100;
-/// Hedges in flight on a core. More would add load to a storage that is slow as a whole.
+/// The most hedged (duplicate) reads in flight on a core. More would only add load to a storage
+/// that is slow as a whole.
 const HEDGES_MAX: usize = 4;
 
 /// Who waits for a read.
 #[derive(Clone, Copy, Debug)]
 pub enum Urgency {
     Background,
-    /// A slow read is hedged, and a failing one gives up soon. One that the storage throttles is
-    /// retried until the `deadline`, if there is one.
+    /// A query waits. A slow read is sent a second time in parallel, and a failing read is retried
+    /// only briefly. A throttled read is retried until the `deadline`, if there is one.
     Query {
         deadline: Option<Monotonic>,
     },
@@ -64,11 +66,11 @@ pub struct Client {
     bucket: Arc<Bucket>,
     http: HttpClient,
     tls: Connector,
-    /// For the requests that no query waits for.
+    /// The retries and timeouts of the requests that no query waits for.
     patience: Patience,
     /// The credentials, and when to ask for newer ones.
     credentials: RefCell<Option<(Credentials, i64)>>,
-    /// Held while credentials are fetched, which takes a thread that reads files too.
+    /// Held while credentials are fetched, so that only one fetch at a time occupies a thread.
     fetching: Semaphore,
     reads: Semaphore,
     hedges: Semaphore,
@@ -143,7 +145,7 @@ impl Client {
                 return None;
             }
             self.stats.borrow_mut().hedges += 1;
-            // A hedge that is throttled is not retried.
+            // The deadline is now, so the second request is not retried if it is throttled.
             Box::pin(read(Patience::QUERY.until(Some(time::now())))).await.ok()
         };
 

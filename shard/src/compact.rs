@@ -28,11 +28,11 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-/// Merges `files` of `namespace` in `dir`, the oldest first. Leaves out what the tombstones of
-/// `list` cover. Returns nothing if no sample is left.
+/// Merges `files` of `namespace` in `dir` into one new file. `files` are ordered oldest first.
+/// Leaves out the samples that the tombstones of `list` cover. Returns `None` if no sample is left.
 ///
 /// # Errors
-/// If a file cannot be read or written, or `has_room` says no. Then nothing has changed.
+/// If a file cannot be read or written, or `has_room` denies memory. Then nothing has changed.
 #[boxed]
 pub async fn merge(
     helper: &Helper,
@@ -111,8 +111,9 @@ async fn write_named(
     }
 }
 
-/// Like [`copy`], of the series in `wanted` only. The file is open and has no name, so it is gone
-/// once it is closed. A crash may leave an unfinished file, which the next start removes.
+/// Like [`copy`], but only for the series in the shards `wanted`. The result is an open file that
+/// is already unlinked, so it is gone once it is closed. A crash may leave an unfinished file,
+/// which the next start removes.
 ///
 /// The series of a shard are interleaved with others, so each call reads the files from end to end.
 ///

@@ -1,8 +1,8 @@
 //! The start times of counters ([`Details`]) in memory.
 //!
-//! Most samples have none. All samples of a counter share a start time until the counting process
-//! restarts, so memory holds runs of samples with equal details. Deltas have the length of
-//! their interval in place of a start, which is as steady.
+//! Most samples have no start time. All samples of a counter share one until the counting process
+//! restarts, so memory holds *runs*: time ranges of a series with equal details. Delta series store
+//! the length of their interval in place of a start time, which changes just as rarely.
 //!
 //! Details are stored apart from their samples. A reader first assembles the samples of a series
 //! ([`crate::runs`]); each then gets the details of the last run that covers it.
@@ -18,7 +18,8 @@ use std::borrow::Cow;
 #[cfg(test)]
 mod tests;
 
-/// Series whose last runs share a page: requests list their samples in nearly the same order.
+/// The last runs of this many consecutive series are stored in one page. That is cache-friendly,
+/// since requests list their series in nearly the same order each time.
 const PAGE_SERIES: u32 = 64;
 /// What an entry of a hash table takes besides its content, roughly.
 const ENTRY_BYTES: u64 = 16;
@@ -47,7 +48,8 @@ pub struct DetailRun {
 /// The details of one generation of samples, by series.
 #[derive(Default)]
 pub struct DetailRuns {
-    /// The last run of each series; one without details where there is none.
+    /// The last run of each series, in pages. A series without a run has an entry with empty
+    /// details.
     last: HashMap<u32, Box<[DetailRun; PAGE_SERIES as usize]>>,
     /// Earlier runs, in write order.
     earlier: HashMap<u32, Vec<DetailRun>>,
@@ -174,11 +176,11 @@ impl DetailRuns {
     }
 }
 
-/// Replaces `all` by the details of each of the samples at `times_ns`, which ascend: those of the
-/// last of the `runs` which covers it, or none.
+/// Fills `all` with the details of each sample in `times_ns`, which ascend. A sample gets the
+/// details of the last of `runs` that covers it, or none.
 ///
-/// The runs of several writers of deltas may cover each other's samples. There the longest interval
-/// wins, which is the one that rates need, in any order of arrival.
+/// If several writers send deltas for one series, their runs may overlap. Then the run with the
+/// longest interval wins, whatever the order of arrival, because rates need that interval.
 pub fn assign(runs: &[DetailRun], times_ns: &[i64], all: &mut Vec<Details>) {
     all.clear();
     all.resize(times_ns.len(), Details::NONE);
@@ -205,7 +207,8 @@ pub fn assign(runs: &[DetailRun], times_ns: &[i64], all: &mut Vec<Details>) {
     }
 }
 
-/// The first sample from `at` on that is not decided.
+/// The index of the first sample at or after `at` that has no details assigned yet. It follows the
+/// links in `next`, and shortens them on the way.
 fn undecided(next: &mut [usize], mut at: usize) -> usize {
     while next[at] != at {
         next[at] = next[next[at]];
@@ -214,7 +217,8 @@ fn undecided(next: &mut [usize], mut at: usize) -> usize {
     at
 }
 
-/// Calls `each` with the runs of samples that have the same start. Runs have no stamps.
+/// Calls `each` for every run of consecutive samples with the same start time. Samples without a
+/// start time are skipped, and stamps are left out.
 pub fn runs_of(times_ns: &[i64], all: &[Details], mut each: impl FnMut(DetailRun)) {
     let mut at = 0;
     for same in all.chunk_by(|a, b| a.start_ms == b.start_ms) {

@@ -1,8 +1,8 @@
 //! Estimates the disk space that samples will take in block files, so that an import can tell
 //! whether it fits into `retentionSize`.
 //!
-//! It keeps the samples of some series in some blocks, chosen by a hash, and encodes them as a
-//! flush does. Whenever they are too many, it keeps half as many series.
+//! It keeps the samples of a random subset of (series, block) pairs, chosen by a hash, encodes them
+//! as a flush would, and extrapolates. Whenever the subset grows too large, half of it is dropped.
 
 use crate::column;
 use m3_metric::Histogram;
@@ -12,45 +12,50 @@ use m3_metric::time::NS_PER_MS;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-/// The samples that are kept, in all and of one series in one block.
+/// The most samples that are kept: in total, and of one series in one block.
 const KEPT_MAX: usize = 1 << 17;
 const KEPT_OF_SERIES_MAX: usize = 1 << 13;
-/// A series takes the memory of about so many samples.
+/// The memory overhead of a kept series, measured in samples.
 const SERIES_WEIGHT: usize = 8;
-/// The hashes that [`DistinctItems`] keeps.
+/// The most hashes that [`DistinctItems`] keeps.
 const ITEMS_KEPT_MAX: usize = 1 << 12;
 /// What a block file has for each series besides its samples and the text of its label values.
 const SERIES_BYTES: usize = 24;
 /// A block file's length is a multiple of this.
 const FILE_PADDING_BYTES: usize = 4096;
-/// The kept samples are encoded again when all samples have grown by 1/N.
+/// The estimate is recomputed whenever the total number of samples has grown by 1/N.
 const GROWTH_PART: u64 = 16;
-/// An import of up to 1/N of the limit may replace older samples, as any other write does.
+/// An import may exceed the free space by up to 1/N of the limit. It then displaces older samples,
+/// as any other write would.
 const SMALL_PART: u64 = 100;
 
 /// What `retentionSize` leaves to an import into one namespace.
 #[derive(Clone, Debug)]
 pub struct Room {
     pub limit_bytes: u64,
-    /// What can be stored before visible samples are deleted.
+    /// The bytes that can be stored before visible samples are deleted.
     pub free_bytes: u64,
     /// Samples before this time are the first to be deleted.
     pub deleted_first_before_ms: i64,
     /// The largest block from this time on needs its space twice, while it is compacted.
     pub compacted_from_ms: i64,
     pub block_ms: i64,
-    /// Each writes its own files. Zero if the node does not tell.
+    /// The node's number of worker threads, each of which writes its own files. Zero if the node
+    /// does not report it.
     pub workers: u32,
-    /// Those of the namespaces into which all series of the import are downsampled.
+    /// The resolutions of the aggregated namespaces into which all series of the import are
+    /// downsampled.
     pub resolutions_ms: Vec<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fit {
     Fits,
-    /// The import is small and stays, and older samples are deleted for it.
+    /// The import exceeds the free space only slightly. It is kept, and the node deletes its oldest
+    /// samples to make room.
     ReplacesOldest,
-    /// A part of the import would be deleted at once, or much of what the node has.
+    /// A part of the import would be deleted at once, or the import would displace much of the
+    /// node's data.
     TooLarge,
 }
 
@@ -68,7 +73,7 @@ struct Kept {
 struct DistinctItems {
     lengths: BTreeMap<u32, u64>,
     sum: u64,
-    /// Only one hash in two to this power is kept.
+    /// Only one in `2^halvings` hashes is kept.
     halvings: u32,
 }
 
@@ -90,10 +95,11 @@ impl DistinctItems {
     }
 }
 
-/// The costs that the kept samples show.
+/// The bytes on disk for each sample, as measured by encoding the kept samples.
 #[derive(Clone, Copy, Debug, Default)]
 struct Costs {
-    /// Without its time and its labels' text, and with its part of the aggregates.
+    /// The bytes for each value, including its share of downsampled values. Timestamps and the text
+    /// of labels are counted separately.
     of_sample: f64,
     of_time: f64,
 }
@@ -104,14 +110,16 @@ pub struct SizeEstimate {
     times_ms: RangeInclusive<i64>,
     samples: u64,
     oldest_ms: i64,
-    /// The samples of each block from [`Room::compacted_from_ms`] on, and the most of any.
+    /// The number of samples in each block from [`Room::compacted_from_ms`] on, and the largest of
+    /// these numbers.
     compacted: BTreeMap<u32, u64>,
     compacted_max: u64,
-    /// A block file has each label value once, and each list of times.
+    /// These count distinct items, since a block file stores each label value and each list of
+    /// timestamps only once.
     label_values: DistinctItems,
     timelines: DistinctItems,
     files: DistinctItems,
-    /// By a hash of labels and block, which is at most `hash_max`.
+    /// The kept samples, by a hash of labels and block. Only hashes up to `hash_max` are kept.
     kept: BTreeMap<u32, Kept>,
     hash_max: u32,
     /// The size of `kept`, in samples.
@@ -203,7 +211,8 @@ impl SizeEstimate {
         block
     }
 
-    /// Where the samples with this hash are kept, if they are.
+    /// The entry for the series and block with this `hash`, or `None` if that is not in the kept
+    /// subset. Halves the subset first if it is too large.
     fn kept(&mut self, hash: u32) -> Option<&mut Kept> {
         while self.weight > KEPT_MAX {
             self.hash_max /= 2;
@@ -226,7 +235,8 @@ impl SizeEstimate {
         self.oldest_ms
     }
 
-    /// The space that the samples so far take, also during a compaction. It is cheap to ask often.
+    /// The estimated disk space of the samples added so far, including the temporary space for
+    /// compacting their largest block. It is cheap enough to call often.
     pub fn bytes(&mut self) -> u64 {
         if self.samples > self.encoded_at + self.encoded_at / GROWTH_PART {
             self.encoded_at = self.samples;
@@ -254,7 +264,8 @@ impl SizeEstimate {
                 continue;
             }
 
-            // The aggregate of a window is about as large as one of its samples.
+            // To estimate downsampled values, encode the first sample of each window: an aggregate
+            // takes about as much space as a sample.
             kept.floats.sort_by_key(|(ms, _)| *ms);
             let first_of_each = |span_ms: i64| {
                 let windows = kept.floats.chunk_by(move |a, b| a.0 / span_ms == b.0 / span_ms);

@@ -1,15 +1,15 @@
 //! The exemplars of one core: the newest ones, of all namespaces together.
 //!
 //! When the storage is full, the tenant that uses most of it loses the exemplar that arrived first.
-//! Each has a sequence number, by which its series refers to it. The commit log has every exemplar.
-//! Replay collects them first and inserts them at the end ([`Exemplars::finish_replay`]), because the log
-//! may have duplicates, and older ones after newer ones.
+//! Each exemplar has a sequence number, by which its series refers to it. The commit log has every
+//! exemplar. Replay collects them first and inserts them at the end ([`Exemplars::finish_replay`]),
+//! because the log may have duplicates, and older exemplars after newer ones.
 //!
-//! An out-of-order exemplar is accepted if its write allows that. It never evicts a newer one of
-//! its tenant.
+//! An out-of-order exemplar is accepted if its write allows that. It never evicts a newer exemplar
+//! of its tenant.
 //!
-//! Always holds: the exemplars of a series ascend. There are at most as many as allowed, and they
-//! take at most [`BYTES_EACH`] bytes times that.
+//! Always holds: the exemplars of a series are sorted by time. There are at most `count_max`
+//! exemplars, and they take at most `count_max` times [`BYTES_EACH`] bytes.
 
 mod tenants;
 
@@ -75,7 +75,8 @@ pub enum ExemplarOutcome {
 pub struct Exemplars {
     count_max: usize,
     by_number: BTreeMap<u64, StoredExemplar>,
-    /// No number is used twice, so that a scan over them sees no exemplar twice.
+    /// The sequence number of the next exemplar. Numbers are never reused, so that a scan by number
+    /// sees no exemplar twice.
     next_number: u64,
     tenants: TenantUsage,
     /// The sequence numbers of each series' exemplars, in exemplar order.
@@ -92,7 +93,8 @@ impl Exemplars {
         self.shrink();
     }
 
-    /// Divides the storage among the values of this label from now on.
+    /// Sets the label that names an exemplar's tenant. When the storage is full, the tenant that
+    /// uses most of it loses an exemplar.
     pub fn set_tenant_label(&mut self, label: Option<&str>) {
         if self.tenants.label.as_deref() == label {
             return;
@@ -241,9 +243,10 @@ impl Exemplars {
         }
     }
 
-    /// Looks at `count` series of a namespace after `last`, in the order of their labels, and adds
-    /// those that match, with their exemplars from the first to the last instant of `range_ns`, to
-    /// `found`. Returns the last series that it looked at; `None` if no more follow.
+    /// One step of a search for exemplars. Examines up to `count` series of a namespace that follow
+    /// `last` in label order. Adds those that `matches` accepts to `found`, with their exemplars in
+    /// `range_ns`. Returns the last series examined, which is the next step's `last`, or `None` if
+    /// there was none left.
     pub fn find(
         &self,
         namespace: NamespaceId,
@@ -286,8 +289,9 @@ impl Exemplars {
         *self.by_number.keys().next().unwrap_or(&self.next_number)..self.next_number
     }
 
-    /// The longest prefix of `numbers` that takes at most `bytes_max` bytes in the commit log, but
-    /// at least one exemplar; and an upper bound on its size.
+    /// The longest prefix of the exemplars `numbers` that takes at most `bytes_max` bytes in the
+    /// commit log, and an upper bound on its size. The prefix has at least one exemplar, if any is
+    /// left.
     #[must_use]
     pub fn log_piece(&self, numbers: &Range<u64>, bytes_max: u64) -> (Range<u64>, u64) {
         let begin = numbers.start;

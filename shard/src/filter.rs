@@ -14,17 +14,20 @@ use std::hash::BuildHasher;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
-/// With fewer cores, a query that skips one saves less than the filter costs new series.
+/// Filters are used only with at least this many cores. With fewer, skipping a core saves queries
+/// less time than maintaining the filter costs for new series.
 pub const FILTERED_FROM_CORES: u16 = 3;
-/// The last level has 4 MiB. Beyond 2.8 million keys, the filter excludes ever fewer queries.
+/// The number of levels. The last has 4 MiB. Beyond 2.8 million keys it fills up further, and false
+/// positives become more frequent.
 const LEVELS: usize = 5;
 const FIRST_LEVEL_WORDS: usize = 2048;
-/// A level that is so full has one false positive in 200.
+/// A level is full at this many keys for each 64-bit word. It then has one false positive in 200.
 const KEYS_PER_WORD: usize = 4;
 const BITS_PER_KEY: u32 = 4;
 /// A matcher with more combinations of metric name and value is not looked up.
 const KEYS_PER_MATCHER_MAX: usize = 64;
-/// Series of old files are added only up to so many keys, which leaves the last level to new ones.
+/// Series of files from before the start are added only while the filter has at most this many
+/// keys, which leaves the last level to new series.
 const OLD_KEYS_MAX: usize = 600_000;
 
 /// The hash of a metric name and a label.
@@ -59,12 +62,14 @@ impl MetricHasher {
     }
 }
 
-/// What a selector requires of a filter: one key of each list.
+/// The keys that a filter must have for a selector to match: at least one key of each list. For
+/// `up{job=~"a|b"}`, one of the lists has the keys for `up` with `job="a"` and with `job="b"`.
 #[derive(Debug)]
 pub struct RequiredKeys(Vec<Vec<Key>>);
 
 impl RequiredKeys {
-    /// `None` unless the selector has a few literals for the metric name.
+    /// The keys for `matchers`. `None` if they do not restrict the metric name to a list of literal
+    /// values, so that the filter cannot be used.
     #[must_use]
     pub fn of<'a>(matchers: &'a [Matcher]) -> Option<Self> {
         let literals = |one: &'a Matcher| Some((&one.name, m3_index::required_values(one)?));
@@ -92,11 +97,13 @@ impl RequiredKeys {
 pub struct SeriesFilter {
     levels: [OnceLock<Box<[AtomicU64]>>; LEVELS],
     key_count: AtomicUsize,
-    /// The keys of the metrics that have had native histograms, with any number of cores.
+    /// A separate Bloom filter of the metric names that have had native histograms. It is
+    /// maintained even on nodes with too few cores for the main filter.
     histograms: OnceLock<Box<[AtomicU64]>>,
     /// Up to this instant, block files may have series that were not added.
     unknown_until_ns: AtomicI64,
-    /// Up to this instant, any metric of a file that was added may have native histograms.
+    /// Up to this timestamp, any metric may have native histograms, because a file with histograms
+    /// was added whose labels do not tell which metrics have them.
     any_histograms_until_ns: AtomicI64,
 }
 
@@ -120,6 +127,7 @@ impl SeriesFilter {
             let key = Key::new(&metric, field.name, field.value);
             if !self.contains(key) {
                 self.insert(key);
+                debug_assert!(self.contains(key), "the filter has no false negatives");
             }
         }
     }
@@ -138,8 +146,8 @@ impl SeriesFilter {
         self.any_histograms_until_ns.fetch_max(last_ns, Ordering::Release);
     }
 
-    /// False if a metric has only floats from `from_ns` on, at the times that the filter
-    /// [knows](Self::knows).
+    /// False if `metric` certainly has no native histograms from `from_ns` on. The answer covers
+    /// only the times for which the filter is complete ([`Self::knows`]).
     #[must_use]
     pub fn may_have_histograms(&self, metric: &str, from_ns: i64) -> bool {
         let any_until_ns = self.any_histograms_until_ns.load(Ordering::Acquire);
@@ -169,7 +177,8 @@ impl SeriesFilter {
         self.unknown_until_ns.fetch_min(last_ns, Ordering::Release);
     }
 
-    /// Whether so many series of an old file may be added, each with about one new key.
+    /// Whether the filter has room for an old file with this many `series`, assuming one new key
+    /// for each series.
     pub(crate) fn has_room_for_old(&self, series: u32) -> bool {
         self.key_count.load(Ordering::Relaxed) + series as usize <= OLD_KEYS_MAX
     }

@@ -51,7 +51,8 @@ impl FlushError {
     }
 }
 
-/// `most`, or fewer if the labels of so many series may not fit into a batch.
+/// How many series to copy between two yields: `most`, or fewer if their labels could exceed a
+/// batch.
 fn series_at_once(store: &NamespaceStore, most: usize) -> usize {
     let longest = store.label_bytes_max(1).max(1) as usize;
     (BATCH_BYTES / longest).clamp(1, most)

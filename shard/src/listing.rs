@@ -1,5 +1,5 @@
-//! The block files that a start finds. The node lists them once, since each core would otherwise
-//! look at the files of all others.
+//! The block files that exist at startup. They are listed once for the node, since otherwise every
+//! core would list the files of all cores.
 
 use crate::block::{self, BlockName, FinishedFile};
 use m3_io::file;
@@ -21,8 +21,8 @@ pub(crate) struct NamespaceListing {
 pub struct BlockListing(pub(crate) BTreeMap<NamespaceId, NamespaceListing>);
 
 impl BlockListing {
-    /// Lists the directories of `namespaces` below `blocks`, and removes the files that are
-    /// replaced.
+    /// Lists the directories of `namespaces` below `blocks`. Removes files that a crash has left
+    /// beside their rewritten versions.
     pub async fn read(blocks: &Path, namespaces: &[NamespaceId]) -> io::Result<Self> {
         let mut all = BTreeMap::new();
         for namespace in namespaces {
@@ -46,9 +46,9 @@ impl BlockListing {
     }
 }
 
-/// Removes the files that a power failure has left beside their rewrites. Such a file has series
-/// that were freed, which would show again until its next rewrite. Stubs are left to the bucket's
-/// plan, since a claim may name them.
+/// Removes the files that a power failure has left beside their rewritten versions. Such a file has
+/// series that the rewrite removed, which would become visible again. Stubs are left to the
+/// bucket's planner, since a claim in the bucket may still name them.
 async fn remove_replaced(dir: &Path, files: &mut Vec<FinishedFile>) -> io::Result<()> {
     files.sort_unstable_by_key(|file| file.name);
     let is_replaced = |pair: &&[FinishedFile]| {
@@ -59,7 +59,7 @@ async fn remove_replaced(dir: &Path, files: &mut Vec<FinishedFile>) -> io::Resul
         return Ok(());
     }
 
-    // The process may have ended before the name of a rewrite was durable.
+    // Sync first: the process may have ended before the rewritten file's name was durable.
     file::sync_dir(dir).await?;
     for name in &replaced {
         file::remove(dir.join(name.file_name())).await?;

@@ -69,7 +69,7 @@ pub use write::SERIES_LIMIT_REACHED;
 /// Counters of a namespace since the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteStats {
-    /// How records found their series.
+    /// How the series of written samples were found.
     pub found: FindStats,
     /// Samples stored.
     pub accepted: u64,
@@ -110,17 +110,18 @@ pub struct NamespaceStore {
     scratch: Vec<u8>,
     /// Whether a sender has not sorted its labels, as vmagent does not by default.
     has_unsorted_labels: bool,
-    /// Changes with each freeze; a series whose mark differs has not been touched since.
+    /// Flips at each freeze. A series whose own flag differs has yet to apply the last freeze.
     is_odd: bool,
     /// Series below this ordinal were logged before the commit log's current generation.
     logged_before: u32,
     /// The writes that wait for the end of a replay.
     deferred: Option<DeferredWrites>,
-    /// The series that a replay expects next.
+    /// The ordinal of the series that the replay probably defines next, which saves a lookup.
     replayed_next: u32,
-    /// Bytes that the current generation has taken to define those series again.
+    /// The bytes that the log's current generation has spent on the series below `logged_before`.
     repeated_label_bytes: u64,
-    /// Label bytes of the other series that the current generation has saved by edits.
+    /// The label bytes of newer series that the log has saved by storing differences between
+    /// series.
     saved_label_bytes: u64,
     index: Index,
     frozen_index: FrozenIndex,
@@ -136,7 +137,8 @@ pub struct NamespaceStore {
     extent: Arc<Extent>,
     order: Order,
     volumes: Volumes,
-    /// Whether a series may have no sample left, since a block was dropped or samples deleted.
+    /// Whether some series may have no samples, because a block has expired or samples were
+    /// deleted.
     has_idle: bool,
     /// Like [`StoreOutcome::superseded_by`], of the write in progress.
     superseded_by: Option<i64>,
@@ -217,7 +219,7 @@ impl NamespaceStore {
     /// From now on rejects new series beyond `series_max`; existing series are still written.
     /// A replica applies the limit in [`Self::admit`] instead.
     pub fn set_series_max(&mut self, series_max: u32) {
-        // More would not fit a block file.
+        // A block file cannot have more series than this.
         self.series_max = series_max.min(TABLE_ROWS_MAX);
     }
 
@@ -295,8 +297,8 @@ impl NamespaceStore {
         self.repeated_label_bytes
     }
 
-    /// Label bytes of the series added since [`Self::freeze`] that the commit log has saved, by
-    /// writing them as edits.
+    /// The label bytes of the series added since [`Self::freeze`] that the commit log has saved, by
+    /// storing each series as its difference from the previous series.
     #[must_use]
     pub const fn saved_label_bytes(&self) -> u64 {
         self.saved_label_bytes
@@ -389,15 +391,16 @@ impl NamespaceStore {
         })
     }
 
-    /// Adds a sample to its series. A sample that is not after the last one is skipped if `is_idle`
-    /// says that it changes nothing; `is_idle` is told whether it repeats the last sample.
+    /// Adds a sample to its series, and returns whether it did. A sample that is not after the
+    /// series' last one is skipped if `is_redundant` says that it changes nothing. The second
+    /// argument of `is_redundant` tells whether the sample repeats the last one.
     #[inline(always)]
     fn append_unless(
         &mut self,
         series: u32,
         ts_ns: i64,
         bits: u64,
-        is_idle: impl FnOnce(&mut Self, bool) -> bool,
+        is_redundant: impl FnOnce(&mut Self, bool) -> bool,
     ) -> bool {
         let block = self.blocks.number_of_next(ts_ns);
         let (hot, cold) = self.table.entry(series);
@@ -412,7 +415,7 @@ impl NamespaceStore {
                 self.set_active(block, series);
             }
             past @ (Appended::Duplicate | Appended::OutOfOrder) => {
-                if is_idle(self, past == Appended::Duplicate) {
+                if is_redundant(self, past == Appended::Duplicate) {
                     self.stats.duplicate += 1;
                     return false;
                 }
@@ -461,7 +464,8 @@ impl NamespaceStore {
         self.unflushed[1].insert(block);
     }
 
-    /// The series of the first of `rest`, the remaining samples of a write.
+    /// Finds or creates the series of the first sample in `rest`, the remaining samples of a write.
+    /// `previous` is the series of the sample before, whose usual successor is tried first.
     #[inline(always)]
     fn series_of(
         &mut self,
@@ -592,7 +596,7 @@ impl NamespaceStore {
             return found;
         }
 
-        // Most selections are far smaller than a block, and all in the newest one.
+        // Intersect block by block, newest first: most matches are all in the newest block.
         let mut active = Postings::default();
         for (_, of_block) in self.active.range(first..=last).rev() {
             active = active.or(&found.and(of_block));
@@ -672,7 +676,7 @@ impl NamespaceStore {
         self.table.label_store().append_to(self.table.hot(series).labels(), out);
     }
 
-    /// A canonical block with at least those labels of `series` that `picker` wants.
+    /// The canonical labels of `series`. Labels that `picker` does not want may be missing.
     #[inline]
     pub fn pick<'a>(&'a self, series: SeriesOrdinal, picker: &'a mut LabelPicker) -> &'a [u8] {
         picker.pick(self.table.label_store(), self.table.hot(series.0).labels())
@@ -736,7 +740,8 @@ impl NamespaceStore {
             self.has_idle = true;
         }
 
-        // Samples older than their block have just gone; younger ones may still need theirs.
+        // Expire histograms only up to the start of the block: later samples may still refer to
+        // them.
         self.histograms.iter_mut().for_each(|histograms| histograms.expire(block_begins));
         self.details.iter_mut().for_each(|details| details.expire(limit));
         freed

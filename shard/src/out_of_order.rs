@@ -21,7 +21,8 @@ use std::ops::Range;
 pub const FOLD_COUNT: usize = 256;
 /// Number of out-of-order samples that triggers a fold in any series: a quarter of a MiB.
 pub const FOLD_COUNT_MAX: usize = 16 << 10;
-/// Out-of-order samples that a fold waits for, per stream between the first and the last of them.
+/// A fold needs this many out-of-order samples for each stream in their time range. For example,
+/// samples that span 10 streams are folded once there are at least 320.
 const LATE_PER_STREAM: usize = 32;
 /// Samples of a stream that a fold writes.
 const PAGE_SAMPLES: usize = 256;
@@ -47,7 +48,7 @@ struct PendingSamples {
     blocks: BlockSet,
 }
 
-/// A set of block numbers near each other. It forgets them when it gets a distant one.
+/// A set of block numbers within a span of 32. Inserting a number outside the span clears the set.
 #[derive(Default)]
 struct BlockSet {
     first: i32,
@@ -122,9 +123,10 @@ impl PendingSamples {
 /// What the caller has to do after it has added an out-of-order sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pushed {
-    /// The series may not be listed in the sample's block yet.
+    /// Whether this may be the series' first sample in its block, so that the caller must list the
+    /// series as active there.
     pub is_new_block: bool,
-    /// [`OutOfOrder::is_fold_due`] may hold.
+    /// Whether the caller should check [`OutOfOrder::is_fold_due`].
     pub may_fold: bool,
 }
 
@@ -185,12 +187,13 @@ impl OutOfOrder {
         self.by_series.remove(series);
     }
 
-    /// Deletes the samples of `series` at whose times `is_gone` holds. Returns the last one left.
+    /// Deletes the out-of-order samples of `series` whose timestamps satisfy `is_gone`. Returns the
+    /// newest remaining one.
     pub fn delete(&mut self, series: u32, is_gone: impl Fn(i64) -> bool) -> Option<(i64, u64)> {
         if !self.by_series.get_mut(series)?.retain(|ts_ns| !is_gone(ts_ns)) {
             self.remove(series);
         }
-        // Of equal times this is the last one.
+        // Of equal timestamps `max_by_key` returns the last, which is the write that wins.
         self.samples(series).iter().copied().max_by_key(|(ts_ns, _)| *ts_ns)
     }
 
@@ -213,7 +216,8 @@ impl OutOfOrder {
         }
     }
 
-    /// Folds the out-of-order samples of `series` into its current streams.
+    /// Merges the out-of-order samples of `series` into its encoded streams, by decoding and
+    /// encoding again the streams that they fall into.
     pub(crate) fn fold(
         &mut self,
         series: u32,
@@ -266,8 +270,9 @@ fn overlapping(streams: &[ClosedStream], (from_ns, to_ns): (i64, i64)) -> Range<
     first..first + streams[first..].partition_point(|stream| stream.first_ts_ns <= to_ns)
 }
 
-/// What a fold merges next: the positions of some streams, and a number of the sorted samples
-/// `late`. The group ends before a stream that no sample falls into, or at the last sample.
+/// The next group that a fold merges: a range of indexes into `streams`, and how many of the first
+/// of the sorted samples `late` go into these streams. The group ends before the first stream that
+/// no late sample falls into, so that this stream need not be rewritten.
 fn next_group(streams: &[ClosedStream], late: &[(i64, u64)]) -> (Range<usize>, usize) {
     let spanned = overlapping(streams, (late[0].0, late[late.len() - 1].0));
     for at in spanned.clone() {
@@ -287,7 +292,8 @@ pub(crate) struct FoldBuffers {
 }
 
 impl FoldBuffers {
-    /// The samples of `streams` and the sorted samples `late`, which win, in order of time.
+    /// Merges the samples of `streams` with the sorted samples `late`, in order of time. For equal
+    /// timestamps the late sample wins.
     fn merge(
         &mut self,
         streams: &[ClosedStream],

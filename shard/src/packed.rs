@@ -42,7 +42,7 @@ impl From<CorruptColumn> for CorruptPack {
 #[derive(Clone, Debug, Default)]
 pub struct PackedSeries {
     bytes: Vec<u8>,
-    /// Where the samples of one series are packed.
+    /// A reusable buffer in which the samples of one series are encoded.
     scratch: Vec<u8>,
 }
 
@@ -74,7 +74,7 @@ impl PackedSeries {
         &self.bytes
     }
 
-    /// Adds a series with its settled samples. One without samples is left out.
+    /// Adds a series with its finalized samples. A series without samples is left out.
     ///
     /// # Errors
     /// The number of its samples, if there are more than [`SAMPLES_MAX`].
@@ -142,7 +142,7 @@ impl<'a> PackedEntry<'a> {
         Ok(Self { hash, labels: source.part()?, samples: source.part()? })
     }
 
-    /// Replaces the content of `out` by its samples in `from_ns..=to_ns`, settled.
+    /// Replaces the content of `out` by this series' samples in `from_ns..=to_ns`, finalized.
     pub fn read(&self, (from_ns, to_ns): (i64, i64), out: &mut Runs) -> Result<(), CorruptPack> {
         out.clear();
         let (rest, of_details) = details::split(self.samples)?;
@@ -198,7 +198,8 @@ fn write_stream(samples: &Runs, out: &mut Vec<u8>) {
     let last = times[times.len() - 1];
     let is_whole = |ts_ns: &i64| Unit::Millisecond.holds(*ts_ns);
 
-    // A longer step would not fit, and nanoseconds may wrap around.
+    // Milliseconds cannot be used if the time span overflows an `i64`. Steps in nanoseconds wrap
+    // around, so they always work.
     let is_short = last.checked_sub(first).is_some();
     let unit =
         if is_short && times.iter().all(is_whole) { Unit::Millisecond } else { Unit::Nanosecond };

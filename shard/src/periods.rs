@@ -43,7 +43,8 @@ impl PeriodGrid {
         (at_ns.saturating_sub(into_ns), at_ns.saturating_add(self.len_ns - 1 - into_ns))
     }
 
-    /// Halves a period while it `is_too_large`, down to one block. Keeps the half with `at_ns`.
+    /// Halves `period` while it `is_too_large`, down to one block, each time keeping the half that
+    /// contains `at_ns`. For example, 14 blocks become 7, and then 3 or 4.
     pub fn shorten(
         &self,
         mut period: Period,

@@ -108,8 +108,8 @@ pub struct ReplayOptions {
     pub shards: ShardMap,
     /// The current time, for retention. [`i64::MIN`] keeps everything.
     pub now_ns: i64,
-    /// Namespaces below this number were created; those among them that no longer exist were
-    /// deleted.
+    /// All namespaces with a number below this have been created. If such a namespace does not
+    /// exist now, it was deleted.
     pub namespaces_below: u32,
     /// Whether logs are written past the page cache, where the file system allows it.
     pub is_direct: bool,
@@ -183,26 +183,27 @@ fn unknown_version(path: &Path, found: u32) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// A series in the log that belongs to another core or to a deleted namespace.
+/// In place of an ordinal: the series belongs to another core or to a deleted namespace.
 const NOT_OURS: u32 = u32::MAX;
-/// A series in the log whose labels could not be read.
+/// In place of an ordinal: the labels of the series could not be read from the log.
 const UNKNOWN: u32 = u32::MAX - 1;
 
 struct LogReader<'a> {
     options: &'a ReplayOptions,
     store: &'a RefCell<CoreStore>,
     stats: &'a mut ReplayStats,
-    /// For each namespace, the ordinals of this run by those in the log.
+    /// For each namespace, a map from the series numbers in the log to the ordinals of this run.
     ordinals: HashMap<NamespaceId, Ordinals>,
     /// The series that were read and are not in the store yet.
     definitions: Definitions,
     /// The expected number of the next frame.
     next_frame: u64,
-    /// Whether corruption was reported since the last frame. It explains missing numbers.
+    /// Whether corruption was reported since the last readable frame. A gap in the frame numbers is
+    /// then not reported again.
     gap: bool,
     /// Whether series are assigned to shards as when the segment was written.
     same_shards: bool,
-    /// Samples of the segment whose series are unknown.
+    /// The number of samples in this segment whose series has no readable definition.
     unknown: u64,
     /// Whether the log holds a sample that has not expired.
     live: bool,
@@ -214,12 +215,13 @@ struct LogReader<'a> {
 }
 
 enum SegmentEnd {
-    /// With a seal, or with reported corruption that hides the end.
+    /// The segment ends with a seal, or reported corruption hides its end.
     Sealed,
-    /// With a seal at this offset, but the node exited before it truncated the file there.
+    /// The segment has a seal that ends at this offset, but the node exited before it truncated the
+    /// file there.
     Uncut(u64),
-    /// No seal: the last readable frame ends at `offset`. Of the `rest` after it, `torn` bytes were
-    /// written for a frame, as far as can be told.
+    /// The segment has no seal. The last readable frame ends at `offset`, and `rest` bytes follow.
+    /// About `torn` of them belong to a partly written frame.
     Open { last: LastFrame, offset: u64, rest: u64, torn: u64 },
 }
 
@@ -233,9 +235,10 @@ impl LogReader<'_> {
             return Ok(());
         }
 
-        // Cores that read the same log share what the page cache has of it.
+        // Bypass the page cache only if no other core reads this log. Otherwise the cores share the
+        // cached pages.
         let is_direct =
-            self.options.is_direct && header.as_ref().is_some_and(|h| self.is_one_cores(h));
+            self.options.is_direct && header.as_ref().is_some_and(|h| self.is_of_one_core(h));
         let (used, unused) = unused::split_off(&self.options.dir, log).await?;
         let mut segments = Segments::new(&self.options.dir, used, is_direct);
         let mut seq = self.begin_log(log[0], header.as_ref());
@@ -269,7 +272,8 @@ impl LogReader<'_> {
         self.release_unused(unused).await
     }
 
-    /// Whether the log ends before the segments `later`: each was begun and has no frame.
+    /// Whether the log ends before the segments `later`, because each of them has a header but no
+    /// frame.
     async fn is_end(&self, later: &[SegmentId]) -> io::Result<bool> {
         for id in later {
             if !unused::is_begun_at(&self.options.dir, *id, self.next_frame).await? {
@@ -293,10 +297,11 @@ impl LogReader<'_> {
         Ok(())
     }
 
-    /// Returns the position at which the log should begin, whose first segment is `first`.
+    /// Returns the segment number that the log's first existing segment, `first`, should have. If
+    /// that differs from `first.seq`, earlier segments are missing.
     fn begin_log(&mut self, first: SegmentId, header: Option<&SegmentHeader>) -> u32 {
         match header.filter(|header| header.id == first) {
-            // The generations before it were released.
+            // The segment begins a generation, so the earlier segments were released on purpose.
             Some(header) if header.generation == first.seq => {
                 self.next_frame = if first.seq == 0 { 0 } else { header.first_frame };
                 first.seq
@@ -309,16 +314,17 @@ impl LogReader<'_> {
 
     /// Whether this core reads the log that begins with the segment `first` and its `header`.
     fn is_ours(&self, first: SegmentId, header: Option<&SegmentHeader>) -> bool {
-        !header.is_some_and(|header| self.is_one_cores(header)) || first.core == self.options.core
+        !header.is_some_and(|header| self.is_of_one_core(header)) || first.core == self.options.core
     }
 
-    /// Whether all series of the segment belong to one core of this run.
-    const fn is_one_cores(&self, header: &SegmentHeader) -> bool {
-        header.core_count == self.options.shards.core_count && self.is_spread_alike(header)
+    /// Whether a run with the same cores and sharding wrote the segment, so that all its series
+    /// belong to one core of this run.
+    const fn is_of_one_core(&self, header: &SegmentHeader) -> bool {
+        header.core_count == self.options.shards.core_count && self.has_same_sharding(header)
     }
 
-    /// Whether the segment's shards are those of this run.
-    const fn is_spread_alike(&self, header: &SegmentHeader) -> bool {
+    /// Whether the run that wrote the segment assigned series to shards as this run does.
+    const fn has_same_sharding(&self, header: &SegmentHeader) -> bool {
         let shards = self.options.shards;
         header.num_shards == shards.num_shards
             && header.hash_seed == shards.hash_seed
@@ -338,9 +344,10 @@ impl LogReader<'_> {
 
         match SegmentHeader::decode(bytes) {
             Ok(header) if header.id == id => {
-                self.same_shards = self.is_spread_alike(&header);
+                self.same_shards = self.has_same_sharding(&header);
                 if header.generation == id.seq {
-                    // A generation defines the series that it uses.
+                    // Each generation defines all series that it uses, so forget the earlier
+                    // definitions.
                     self.ordinals.clear();
                 }
                 if header.first_frame > self.next_frame && !self.gap {
@@ -374,7 +381,7 @@ impl LogReader<'_> {
             let Some(found) = frame::decode(id, rest) else {
                 let Some(next) = frame::find_frame(id, bytes, at) else {
                     let torn = frame::torn_bytes(id, rest) as u64;
-                    // If the last frame's padding was truncated, this is past the end.
+                    // If the last frame's padding was truncated, `at` is past the file's end.
                     let last = LastFrame(last.start as u64, bytes[last].to_vec());
                     break SegmentEnd::Open {
                         last,
@@ -501,10 +508,11 @@ impl LogReader<'_> {
         self.definitions.clear();
     }
 
-    /// The shard of a series that was in `shard` when it was logged.
+    /// The shard in this run of the series with `labels`, which was logged with the shard `shard`.
     fn shard_of(&self, shard: u32, labels: &[u8]) -> Result<ShardId, BadEntry> {
         if self.same_shards {
-            // A shard that does not exist belongs to no core, so each would leave the series out.
+            // Report an invalid shard. It belongs to no core, so all cores would silently skip the
+            // series.
             let is_shard = shard < self.options.shards.num_shards;
             return is_shard.then_some(ShardId(shard)).ok_or(BadEntry("no such shard"));
         }
@@ -573,7 +581,8 @@ impl LogReader<'_> {
         Ok(())
     }
 
-    /// Notes details of samples. Where a sample is missing, that was found with the sample.
+    /// Applies the start times of samples. Unknown series are skipped silently, since they were
+    /// reported with their samples.
     fn apply_details(&mut self, namespace: NamespaceId, all: &[SeriesDetails]) {
         let mut stores = self.store.borrow_mut();
         let Some(store) = stores.namespace_mut(namespace) else { return };
@@ -587,7 +596,8 @@ impl LogReader<'_> {
     }
 
     fn apply_exemplar(&mut self, namespace: NamespaceId, exemplar: SeriesExemplar) {
-        // The exemplars of a deleted namespace are useless, whatever became of its samples.
+        // Exemplars of a namespace that does not exist are dropped, and are never a reason to keep
+        // the log.
         let mut stores = self.store.borrow_mut();
         let Some(options) = stores.namespace(namespace).map(|store| *store.options()) else {
             return;
@@ -665,8 +675,8 @@ impl LogReader<'_> {
         }
 
         let file = File::open_write(segment::path(&self.options.dir, id)).await?;
-        // Cuts first, because that waits for a direct write still in progress: the kernel may
-        // continue with it for a moment after its process is gone.
+        // Truncate first, because that waits for a direct write still in progress: the kernel may
+        // continue such a write for a moment after its process is gone.
         if !self.corrupt {
             file.truncate(offset).await?;
         }
@@ -674,7 +684,7 @@ impl LogReader<'_> {
         let LastFrame(begin, bytes) = last;
         file.write_all_at(bytes, begin).await.0?;
 
-        // This precedes the seal, because a sealed log is not repaired again.
+        // Sync the rewritten frame before the seal, because no later start repairs a sealed log.
         file.sync_data().await?;
         if self.corrupt {
             return file.close().await;
@@ -685,7 +695,8 @@ impl LogReader<'_> {
             if !file::is_full(&error) {
                 return Err(error);
             }
-            // The next start seals the log, if it is still there. Reads do not wait for space.
+            // The disk is full. Continue, so that the node can serve reads. The next start seals
+            // the log, if it is still there.
             tracing::warn!(%error, "cannot seal a commit log");
             file.truncate(offset).await?;
         }

@@ -40,15 +40,15 @@ pub struct Runs {
     begin: usize,
     merged: (Vec<i64>, Vec<f64>),
     decoder: Option<Box<ColumnDecoder>>,
-    /// In write order; sorted by time once settled.
+    /// In write order; sorted by time after `finalize`.
     histograms: Vec<(i64, Histogram)>,
-    /// Whether details are wanted, which most readers do not need.
+    /// Whether start times are collected. Most readers do not need them.
     wants_details: bool,
     /// In write order.
     detail_runs: Vec<DetailRun>,
     /// In write order. Kept even if details are not wanted.
     stamps: Vec<Stamp>,
-    /// The details of each sample, once they are settled; empty if there are none.
+    /// The details of each sample, after `finalize`. Empty if no sample has any.
     details: Vec<Details>,
 }
 
@@ -73,7 +73,8 @@ impl Runs {
         self.begin = 0;
     }
 
-    /// Makes room for the `samples` of further files, and for a sixteenth more from memory.
+    /// Reserves capacity for `samples` more samples from files, plus a sixteenth for those in
+    /// memory.
     pub(crate) fn reserve(&mut self, samples: usize) {
         self.times.reserve(samples + samples / 16);
         self.values.reserve(samples + samples / 16);
@@ -107,7 +108,8 @@ impl Runs {
         self.values.push(f64::from_bits(bits));
     }
 
-    /// Adds the samples in `range_ns` of the stream whose bytes `copy` writes to the current run.
+    /// Decodes a stream, and adds its samples in `range_ns` to the current run. `copy` must append
+    /// the stream's bytes to the buffer that it gets.
     pub(crate) fn push_stream(
         &mut self,
         start: Start,
@@ -180,8 +182,8 @@ impl Runs {
         &self.details
     }
 
-    /// Keeps the histograms that apply, in time order, and assigns details to samples. Call this
-    /// after the last run.
+    /// Completes the series after the last run. Sorts the histograms by time, drops those that a
+    /// later write has replaced, and assigns start times and stamps to the samples.
     #[inline]
     pub fn finalize(&mut self) {
         if !self.histograms.is_empty() {
@@ -213,8 +215,9 @@ impl Runs {
         });
     }
 
-    /// Moves the settled histograms to `out`, with milliseconds, and removes their placeholders. Of
-    /// samples in the same millisecond only the last is kept.
+    /// Moves the histograms to `out`, with timestamps in milliseconds, and removes their
+    /// placeholder samples. Of samples in the same millisecond only the last is kept. Call
+    /// [`Self::finalize`] first.
     pub fn take_histograms(&mut self, out: &mut Vec<(i64, Histogram)>) {
         if self.histograms.is_empty() {
             return;

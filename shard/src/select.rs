@@ -29,10 +29,10 @@ mod union;
 pub use pieces::{Pieces, SummaryRules};
 pub use union::Union;
 
-/// The file number that refers to other replicas.
+/// The file number in `Selection::rows` for a series that another replica has sent.
 const REPLICAS: u32 = u32::MAX;
-/// Once a series has so many samples, its buffers get their final size, since each doubling would
-/// copy them.
+/// Once a series has this many samples, its buffers are allocated at their final size, since each
+/// doubling would copy all samples.
 const LONG_SERIES: usize = 8192;
 /// Local files that are read at a time.
 const FILES_AT_ONCE: usize = 4;
@@ -52,7 +52,8 @@ pub struct Selection {
     ordinals_end: u32,
     by_ordinal: HashMap<u32, u32, fast::RandomState>,
     files: Vec<SelectedFile>,
-    /// Series, file and row; in the end sorted by series. Those of [`REPLICAS`] come last.
+    /// Triples of series number, file number and row in that file. `finish` sorts them by series.
+    /// Within a series, the entries of [`REPLICAS`] come last.
     rows: Vec<(u32, u32, u32)>,
     /// The start of each series in `rows`, and the end of the last.
     begins: Vec<u32>,
@@ -134,7 +135,8 @@ impl Selection {
         }
     }
 
-    /// At least those labels of series number `at` that `picker` wants, and the bytes of all.
+    /// The labels of series number `at`, of which those that `picker` does not want may be missing,
+    /// and the size of all its labels in bytes.
     ///
     /// # Panics
     /// If there is no such series.
@@ -151,8 +153,9 @@ impl Selection {
         }
     }
 
-    /// From now on series are compared by their ordinals where that is possible. This fails if
-    /// series move meanwhile ([`NamespaceStore::moves`]).
+    /// From now on matches series by their ordinals in memory where possible, which is faster than
+    /// by labels. The result is wrong if an eviction renumbers series meanwhile, so the caller must
+    /// check [`NamespaceStore::moves`] afterwards.
     pub const fn use_ordinals(&mut self, store: &NamespaceStore) {
         self.ordinals_end = store.ordinals().end;
     }
@@ -203,13 +206,14 @@ impl Selection {
         self.rows.push((at, REPLICAS, row));
     }
 
-    /// The numbers that series number `at` has on other replicas.
+    /// The `row` numbers that [`Self::add_replicated`] was given for series number `at`.
     pub fn replicated(&self, at: usize) -> impl Iterator<Item = u32> + '_ {
         let rows = self.rows_of(at..at + 1).iter().rev();
         rows.take_while(|(_, file, _)| *file == REPLICAS).map(|(_, _, row)| *row)
     }
 
-    /// The number of a series in memory.
+    /// The number in this selection of the series with `ordinal` in memory. Adds the series if it
+    /// is new.
     fn number_of(&mut self, ordinal: u32) -> u32 {
         let next = self.series.len() as u32;
         let at = *self.by_ordinal.entry(ordinal).or_insert(next);
@@ -219,7 +223,7 @@ impl Selection {
         at
     }
 
-    /// The most that one of its buffers takes more when it doubles.
+    /// The additional memory that the selection takes when its largest buffer doubles.
     #[must_use]
     pub fn growth_bytes(&self) -> u64 {
         let series = self.series.capacity() * size_of::<Origin>();
@@ -304,14 +308,15 @@ impl Selection {
         }
     }
 
-    /// The series from number `at` on whose samples are read at once: as many as have
-    /// `samples_max` samples in the files together, and at least one.
+    /// The next batch of series to load, from number `at` on: as many series as have at most
+    /// `samples_max` samples in the files together, but at least one.
     #[must_use]
     pub fn batch(&self, at: usize, samples_max: u64) -> Range<usize> {
         self.batch_by(at, samples_max, BlockFile::weight)
     }
 
-    /// The samples of the series number `series` in the files, as [`Self::batch`] counts them.
+    /// The number of samples that the range of `series` has in the files, as [`Self::batch`]
+    /// counts.
     #[must_use]
     pub fn weight(&self, series: Range<usize>) -> u64 {
         let rows = self.rows_of(series).iter();
@@ -330,7 +335,7 @@ impl Selection {
         at..self.len()
     }
 
-    /// What has to be read from the files for the series number `series`.
+    /// For each file, the rows that must be read for the range of `series`.
     #[must_use]
     pub fn loads(&self, series: Range<usize>, range_ns: (i64, i64)) -> Vec<FileLoad> {
         let rows = self.rows_of(series).iter().filter(|(_, file, _)| *file != REPLICAS);

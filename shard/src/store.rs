@@ -51,7 +51,8 @@ impl CoreStore {
         }
     }
 
-    /// Has stubs read their objects by `objects`. Call this before the first namespace is added.
+    /// Sets the reader through which stubs load their samples from the bucket. Call this before the
+    /// first namespace is added.
     pub fn set_objects(&mut self, objects: Rc<dyn ObjectReader>) {
         debug_assert!(self.namespaces.is_empty(), "no stub is known yet");
         self.objects = Some(objects);
@@ -150,8 +151,9 @@ impl CoreStore {
         self.namespaces.values()
     }
 
-    /// Takes the core's block files from the listing of this start, reads the tombstones, and
-    /// removes what was not finished. Returns the highest epoch in them.
+    /// At startup, takes this core's block files from `listing`, reads the tombstones, and removes
+    /// unfinished files. Returns the highest epoch (number of a run) that a file or tombstone
+    /// names.
     ///
     /// # Errors
     /// If the tombstones cannot be read, or a file cannot be removed.
@@ -181,7 +183,8 @@ impl CoreStore {
 
             let tombstones = Tombstones::new(Arc::new(each)).map_err(io::Error::other)?;
             store.volumes_mut().set_tombstones(Rc::new(tombstones));
-            // Reads go only where the extent is, and must come upon the corrupt files too.
+            // Reads skip times outside the extent. So include corrupt files, or reads would not
+            // warn of them.
             for name in found.iter().map(|file| &file.name).chain(&corrupt) {
                 store.extent().add(name.start_ns, name.last_ns);
             }
@@ -193,8 +196,8 @@ impl CoreStore {
         Ok(last_epoch)
     }
 
-    /// Removes the replayed samples that a replica's tombstones cover. [`Self::find_volumes`] does
-    /// so for what was replayed before it.
+    /// Removes the replayed samples that a replica's tombstones cover. [`Self::find_volumes`] calls
+    /// this too, so it is needed only for samples that are replayed afterwards.
     ///
     /// # Errors
     /// If memory is corrupt.
@@ -203,7 +206,7 @@ impl CoreStore {
         applied.map_err(|_| io::Error::other("a stream in memory cannot be decoded"))
     }
 
-    /// The block files that this core keeps, of all namespaces.
+    /// The block files of all namespaces that this core is responsible for ([`Self::keeps`]).
     #[must_use]
     pub fn own_files(&self) -> BTreeSet<NamespaceFile> {
         let files = self.namespaces.values().flat_map(|store| {
@@ -222,15 +225,17 @@ impl CoreStore {
         }
     }
 
-    /// Whether this core is the one that removes the file `name`.
+    /// Whether this core is responsible for the file `name`: it alone rewrites and removes the
+    /// file. Other cores may read it too, if a run with another number of cores wrote it.
     #[must_use]
     pub fn keeps(&self, name: &BlockName) -> bool {
         name.part.is_kept_by(self.core, self.shards)
     }
 
-    /// Drops what is older than each namespace's retention: samples from memory, block files from
-    /// their lists. With `is_held` only what is past the grace period ([`Extent::free_before`]).
-    /// Returns the bytes of samples freed, and the files that this core removes.
+    /// Drops what is older than each namespace's retention: samples from memory, and block files
+    /// from their lists. With `is_held`, drops only what is also past the grace period
+    /// ([`Extent::free_before`]). Returns the bytes freed in memory, and the files that the caller
+    /// must remove from the disk.
     pub fn expire(&mut self, now_ns: i64, is_held: bool) -> (u64, Vec<Rc<VolumeFile>>) {
         let mut bytes = 0;
         let mut expired = Vec::new();
@@ -248,8 +253,9 @@ impl CoreStore {
         (bytes, expired)
     }
 
-    /// Unlists hidden block files that `may_go`, oldest first in each namespace, until they total
-    /// about `bytes`. Returns them for this core to remove.
+    /// Takes expired block files off the lists before their grace period has ended, oldest first in
+    /// each namespace, until they total about `bytes`. Only files that `may_go` accepts are taken.
+    /// The caller must remove them from the disk.
     pub fn take_hidden(
         &mut self,
         now_ns: i64,

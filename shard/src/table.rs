@@ -26,10 +26,11 @@ use std::borrow::Cow;
 use std::hash::BuildHasher;
 use std::ops::Range;
 
-/// Hot entries in one piece of memory (4 MiB). Pieces never move.
+/// The number of series entries in one allocation, which has 4 MiB of `Hot` entries. The table
+/// grows by adding such pieces, so full pieces are never copied.
 const PIECE: usize = 1 << 16;
-/// The total number of assignable ordinals. The last piece has none, because it contains
-/// [`NO_SUCCESSOR`].
+/// The number of ordinals that can be assigned. The last piece of the `u32` range is not used,
+/// because it contains the marker [`NO_SUCCESSOR`].
 const ORDINALS_MAX: u32 = u32::MAX - (PIECE as u32 - 1);
 /// Series sampled for an estimate.
 const SERIES_COUNTED_MAX: u64 = 1024;
@@ -87,7 +88,7 @@ impl SeriesTable {
         labels.len as usize == bytes.len() && self.labels.is(labels.place, bytes)
     }
 
-    /// The labels of all series, for what [`Hot::labels`] says.
+    /// The store with the labels of all series. [`Hot::labels`] gives a series' place in it.
     pub(crate) const fn label_store(&self) -> &LabelStore {
         &self.labels
     }
@@ -131,7 +132,7 @@ impl SeriesTable {
         self.labels.is(guess.label_place, sorted).then_some(next)
     }
 
-    /// The successor of `previous`, if it has so many label bytes.
+    /// The series that followed `previous` in the last write, if its labels have `label_len` bytes.
     #[inline(always)]
     fn successor(&self, previous: u32, label_len: usize) -> Option<(u32, &Hot)> {
         if previous == NO_SUCCESSOR {
@@ -212,12 +213,13 @@ impl SeriesTable {
         self.labels.label_bytes()
     }
 
-    /// At most [`SERIES_COUNTED_MAX`] series that stand for all, so that an estimate does not hold
-    /// up writes.
+    /// A sample of at most [`SERIES_COUNTED_MAX`] series, so that an estimate does not hold up
+    /// writes.
     fn some_series(&self) -> impl ExactSizeIterator<Item = u32> {
         let all = u64::from(self.end - self.first);
         let steps = 0..all.min(SERIES_COUNTED_MAX) as u32;
-        // Steps of a large prime reach each series once, and not the same one of every target.
+        // A large prime as the stride picks no series twice. Unlike a regular stride, it does not
+        // pick the same metric of every scrape target.
         steps.map(move |step| self.first + (u64::from(step) * 0xffff_fffb % all) as u32)
     }
 
@@ -240,13 +242,15 @@ impl SeriesTable {
         let last = self.some_series().filter_map(|series| self.hot(series).last_of_open());
         let mut times_ns: Vec<i64> = last.map(|(ts_ns, _)| ts_ns).collect();
         times_ns.sort_unstable();
-        // Not the very latest, which may be from a wrong clock.
+        // Take the 90th percentile as the present, since the newest sample may be from a wrong
+        // clock.
         let Some(recent_ns) = times_ns.get(times_ns.len() * 9 / 10) else { return 0 };
         let ended = times_ns.partition_point(|ts_ns| *ts_ns < recent_ns.saturating_sub(ACTIVE_NS));
         self.of_all((times_ns.len() - ended) as u64)
     }
 
-    /// The memory of the next piece of entries and of the doubled hash table, if they are near.
+    /// The memory that the table will soon allocate: the next piece of entries, and a doubled hash
+    /// table, each if the current one is at least 7/8 full.
     #[must_use]
     pub fn growth_bytes(&self) -> u64 {
         let is_near = |len: usize, capacity: usize| len >= capacity / 8 * 7;
@@ -270,7 +274,8 @@ impl SeriesTable {
     }
 }
 
-/// Spreads the 32 stored bits of a hash, so that both its index and its tag vary.
+/// Expands a stored 32-bit hash to 64 bits. The hash table takes the position from the low bits and
+/// a tag from the high bits, so both must vary.
 #[inline]
 const fn spread(hash: u32) -> u64 {
     (hash as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)

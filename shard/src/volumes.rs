@@ -39,7 +39,7 @@ pub const BLOCKS_DIR: &str = "blocks";
 pub const NAMESPACE_FILE: &str = "namespace.json";
 /// Most files of a namespace whose labels stay in memory on a core when no query needs them.
 const OPEN_MAX: usize = 4096;
-/// Summaries keep at most this fraction of the memory of open files.
+/// Cached summaries of days may take at most 1/N of the memory limit for open files.
 pub const SUMMARIES_PART: u64 = 4;
 
 /// The files that a query reads, in write order. Holding the list pins the samples that were in
@@ -48,9 +48,10 @@ pub const SUMMARIES_PART: u64 = 4;
 pub struct VolumeList {
     files: Rc<Vec<Rc<VolumeFile>>>,
     tombstones: Rc<Tombstones>,
-    /// Shared by all lists until samples are to be dropped from memory.
+    /// Tracks the queries that may read flushed samples from memory. These samples are dropped only
+    /// when all lists with this epoch are gone.
     memory: Epoch,
-    /// Shared by all lists until the tombstones change.
+    /// Tracks the queries that use these tombstones, so that a deletion can wait for older queries.
     hidden: Epoch,
     is_replica: bool,
     /// Series of one file that count as deleted, although no tombstone covers them.
@@ -72,8 +73,9 @@ impl VolumeList {
         self.is_replica
     }
 
-    /// The time with which a file expires: its own, or that of the period that it has late samples
-    /// for. If it went first, a longer retention would bring back the values that it has replaced.
+    /// The time range by which the file `name` expires: its own, or that of the merged period that
+    /// encloses it. A file with late samples must not be removed before that period. Otherwise a
+    /// longer retention would bring back the values that the late samples have overwritten.
     #[must_use]
     pub fn period_of(&self, name: &BlockName) -> (i64, i64) {
         let names = self.iter().map(|file| &file.name).filter(|other| other.encloses(name));
@@ -92,13 +94,14 @@ impl VolumeList {
         Self { memory: Epoch::default(), hidden: Epoch::default(), ..self }
     }
 
-    /// Has a rewrite of the file `name` leave out the series `rows`.
+    /// Makes a rewrite of the file `name` with this list leave out the series `rows`.
     #[must_use]
     pub fn without_rows(self, name: BlockName, rows: Postings) -> Self {
         Self { omitted: Some(Rc::new((name, rows))), ..self }
     }
 
-    /// Whether [`Self::deleted`] is empty for a volume, so that its rows may be renumbered.
+    /// Whether [`Self::deleted`] is certainly empty for `volume`. Only then may a search extract
+    /// series from the file, which renumbers its rows.
     #[must_use]
     pub fn hides_nothing_of(&self, volume: &VolumeFile) -> bool {
         !volume.name.is_stub()
@@ -106,7 +109,7 @@ impl VolumeList {
             && !self.tombstones.concern(&volume.name, volume.purged.get())
     }
 
-    /// The samples of `volume` that are deleted; `file` is that volume.
+    /// The deleted samples of `volume`. `file` must be the result of opening `volume`.
     pub async fn deleted(&self, volume: &VolumeFile, file: &BlockFile) -> Arc<DeletedSamples> {
         let mut deleted = volume.deleted(&self.tombstones, file).await;
         if let Some((_, rows)) = self.omitted.as_deref().filter(|(name, _)| *name == volume.name) {
@@ -115,8 +118,8 @@ impl VolumeList {
         deleted
     }
 
-    /// Resolves some of the series that [`DeletedSamples::unresolved`] has returned, and caches the
-    /// result for later calls of [`Self::deleted`].
+    /// Reads some of the series that [`DeletedSamples::unresolved`] has returned, to find out
+    /// whether they have samples left. Caches the result for later calls of [`Self::deleted`].
     pub async fn resolve(
         &self,
         (volume, file): (&VolumeFile, &BlockFile),
@@ -139,14 +142,15 @@ pub struct HiddenFiles {
     pub range_ns: (i64, i64),
 }
 
-/// Says that the core has all samples of some shards that were in some files of another node.
+/// A record of a transfer: this core has all samples of `shards` that certain files of another node
+/// had for one block.
 #[derive(Clone, Debug)]
 pub struct Receipt {
-    /// The incarnation of that node.
+    /// The incarnation of the sending node, which identifies one of its runs.
     pub source: u64,
-    /// The shard range of its files.
+    /// The shard range of the sender's files.
     pub part: ShardRange,
-    /// A hash of their names.
+    /// A hash of the names of the sender's files.
     pub signature: u64,
     pub shards: Arc<ShardSet>,
     /// Whether the core had no samples of the block before.
@@ -165,12 +169,14 @@ pub struct Volumes {
     corrupt: Vec<BlockName>,
     /// The queries that began before the current tombstones.
     unaware: Vec<Drained>,
-    /// What was received since the start, by block. Dropped whenever samples may have been lost.
+    /// The transfers from other nodes since the start, by block. They are forgotten whenever
+    /// samples may have been lost.
     receipts: BTreeMap<(i64, i64), Vec<Receipt>>,
     uses: Rc<Cell<u64>>,
     /// The memory of all summaries.
     summary_bytes: Rc<Cell<u64>>,
-    /// Has the series of all files that were written from memory, and knows the time of the others.
+    /// The core's Bloom filter. It has the series of all files that this run has flushed, and knows
+    /// up to which time other files may have further series.
     filter: Arc<SeriesFilter>,
     /// Reads the objects of stubs, if the node has a bucket.
     objects: Option<Rc<dyn ObjectReader>>,
@@ -212,7 +218,7 @@ impl Volumes {
         self.visible.is_replica = is_replica;
     }
 
-    /// Has the stubs that are added from now on read their objects by `objects`.
+    /// Sets the reader through which stubs that are added from now on load samples from the bucket.
     pub fn set_objects(&mut self, objects: Option<Rc<dyn ObjectReader>>) {
         self.objects = objects;
     }
@@ -244,7 +250,7 @@ impl Volumes {
         self.visible.iter().chain(&self.recent)
     }
 
-    /// What was received of the block with this first and last instant.
+    /// The transfers from other nodes for the block with this first and last timestamp.
     #[must_use]
     pub fn receipts(&self, block: (i64, i64)) -> &[Receipt] {
         self.receipts.get(&block).map_or(&[], Vec::as_slice)
@@ -256,7 +262,8 @@ impl Volumes {
         self.receipts.values().flatten().any(|receipt| receipt.source == source)
     }
 
-    /// Forgets what was received of a time that loses samples.
+    /// Forgets the transfers of the blocks that overlap a time range, because samples are removed
+    /// there.
     pub fn forget_receipts(&mut self, (first_ns, last_ns): (i64, i64)) {
         self.receipts.retain(|block, _| block.1 < first_ns || last_ns < block.0);
     }
@@ -280,8 +287,8 @@ impl Volumes {
         &self.visible.tombstones
     }
 
-    /// Whether a tombstone that other nodes do not have concerns a file: one without a stamp,
-    /// and with a number above `purged`.
+    /// Whether the file `name` is affected by a tombstone that only this node has, which is a
+    /// tombstone without a stamp. Tombstones with numbers up to `purged` are ignored.
     #[must_use]
     pub fn has_local_tombstone(&self, name: &BlockName, purged: u64) -> bool {
         let mut each = self.visible.tombstones.each().iter();
@@ -290,7 +297,8 @@ impl Volumes {
 
     /// Uses these tombstones from now on.
     pub fn set_tombstones(&mut self, tombstones: Rc<Tombstones>) {
-        // Other nodes keep what a tombstone without a stamp covers.
+        // A tombstone without a stamp deletes only on this node, which may then lack samples that
+        // it has received.
         if tombstones.each().iter().any(|one| one.stamp_ms == 0) {
             self.receipts.clear();
         }
@@ -347,7 +355,8 @@ impl Volumes {
     /// Adds files that were found corrupt before the start.
     pub fn found_corrupt(&mut self, names: impl IntoIterator<Item = BlockName>) {
         for name in names {
-            // Only this core can warn of the file.
+            // Make the filter match any query for this time, so that this core is asked and can
+            // warn of the corrupt file.
             self.filter.add_unknown(name.last_ns);
             self.corrupt.push(name);
         }
@@ -369,7 +378,8 @@ impl Volumes {
     pub fn exclude_corrupt(&mut self, name: &BlockName) -> bool {
         let listed = self.replace_named(name, None, 0);
         if let Some(file) = &listed {
-            // Running queries still list it, and must not take it for expired once it is removed.
+            // Running queries still list the file. Once it is gone, they must treat it as corrupt,
+            // not as expired.
             file.health.set_corrupt();
         }
         self.found_corrupt(listed.iter().map(|file| file.name));
@@ -394,8 +404,9 @@ impl Volumes {
         self.recent.iter().for_each(|file| file.is_filtered.set(true));
     }
 
-    /// Publishes the files that [`Self::written`] added. Returns the queries that began before: the
-    /// samples may be dropped from memory once those have ended. `None` if nothing was added.
+    /// Makes the files that [`Self::written`] added visible to new queries. Returns a future that
+    /// resolves when all earlier queries have ended. Only then may the files' samples be dropped
+    /// from memory. `None` if there are no such files.
     pub fn show_written(&mut self) -> Option<Drained> {
         if self.recent.is_empty() {
             return None;
@@ -405,7 +416,7 @@ impl Volumes {
         Some(self.queries())
     }
 
-    /// All queries that began before this call.
+    /// A future that resolves when all queries that began before this call have ended.
     pub fn queries(&mut self) -> Drained {
         self.visible.memory.end()
     }
@@ -442,8 +453,8 @@ impl Volumes {
         })
     }
 
-    /// Takes files off the list whose samples are all before `limit_ns`, of those that `may_go`,
-    /// the oldest first, until they have `bytes` bytes.
+    /// Takes files off the list, oldest first, until they total `bytes`, and returns them. A file
+    /// qualifies if all its samples are before `limit_ns` and `may_go` accepts it.
     pub fn take_oldest(
         &mut self,
         limit_ns: i64,
@@ -487,13 +498,14 @@ impl Volumes {
         expired
     }
 
-    /// Replaces the compacted files `merged` by their output, if any: all samples may have been
-    /// deleted. The output has nothing that tombstone `purged` or an earlier one covers. Queries
-    /// may still use the old files.
+    /// Replaces the compacted files `merged` by their output `by`, which is `None` if all samples
+    /// were deleted. The tombstones with numbers up to `purged` have been applied to the output.
+    /// Running queries may still use the old files.
     pub fn replace(&mut self, merged: &[Rc<VolumeFile>], by: Option<FinishedFile>, purged: u64) {
         let is_merged = |file: &Rc<VolumeFile>| merged.iter().any(|m| m.name == file.name);
         let by = by.map(|by| self.file(by));
-        // The object of a stub still has its deleted samples, and may have further series.
+        // Not for a stub: its object still has the deleted samples, and may have series that the
+        // filter lacks.
         if let Some(by) = by.as_ref().filter(|file| !file.name.is_stub()) {
             by.purged.set(purged);
             by.is_filtered.set(merged.iter().all(|file| file.is_filtered.get()));
@@ -537,9 +549,9 @@ impl Volumes {
         self.summary_bytes.get()
     }
 
-    /// Frees the open files and the summaries that were not used for the longest time, until they
-    /// take at most `bytes_max` bytes, of which the summaries have their part, and no more than
-    /// [`OPEN_MAX`] files are open.
+    /// Closes files and drops cached summaries, least recently used first. Stops once both together
+    /// take at most `bytes_max` bytes, the summaries alone take at most their share of that, and at
+    /// most [`OPEN_MAX`] files are open.
     pub fn close_unused(&self, bytes_max: u64) {
         let mut open: Vec<_> = self.visible.iter().filter(|file| file.memory_bytes() > 0).collect();
         let all = self.visible.iter().map(|file| &file.summaries);
@@ -601,7 +613,7 @@ pub async fn remove_deleted(
                 || name.starts_with(NAMESPACE_FILE)
             {
                 let removed = remove(dir.join(name)).await;
-                // A core that was writing it may have removed it.
+                // A core that was still writing the file may have removed it.
                 removed.or_else(|e| (e.kind() == ErrorKind::NotFound).then_some(()).ok_or(e))?;
             } else {
                 is_empty = false;

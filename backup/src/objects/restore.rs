@@ -1,5 +1,6 @@
-//! Provides for the stubs of a restored directory: each becomes a local file if the backup has its
-//! object, or else the directory claims the object.
+//! Handles the stubs in a restored data directory. A stub is the local index of an object in a
+//! bucket. If the backup has a copy of the object, the stub becomes a local block file. Otherwise
+//! the directory writes a claim, which keeps the object in the bucket.
 
 use super::{ObjectBucket, StubFile, local, new_keys, read_record, read_stubs};
 use crate::error::BackupError;
@@ -23,13 +24,13 @@ use std::path::Path;
 #[derive(Debug)]
 pub(crate) struct RestoredStubs<'a> {
     dir: &'a Path,
-    /// The bucket that takes the place of the backup's.
+    /// The URL of the bucket to use instead of the bucket that the backup names.
     moved_to: Option<&'a str>,
-    /// What is missing or corrupt and what follows from that, a line each.
+    /// One message for each missing or corrupt object, which also states the consequence.
     pub(crate) losses: Vec<String>,
     /// The bucket that the directory needs.
     pub(crate) url: Option<String>,
-    /// Its claims there, which may exist.
+    /// The bucket, and the keys of the claims that this restore has tried to write there.
     claims: Option<(ObjectBucket, Vec<ClaimKey>)>,
     /// The paths of the stubs that neither a bucket nor a copy can serve.
     lost: Vec<String>,
@@ -40,7 +41,8 @@ impl<'a> RestoredStubs<'a> {
         Self { dir, moved_to, losses: Vec::new(), url: None, claims: None, lost: Vec::new() }
     }
 
-    /// Provides for the stubs among the restored `files`. `directory` is the new id.
+    /// Turns each stub among the restored `files` into a local file, or claims its object in the
+    /// bucket, or records it as lost. `directory` is the new id of the data directory.
     pub(crate) fn provide<'b>(
         &mut self,
         (store, manifest): (&Store, &Manifest),
@@ -49,14 +51,16 @@ impl<'a> RestoredStubs<'a> {
         env: Env<'_>,
     ) -> Result<(), BackupError> {
         let (stubs, corrupt) = read_stubs(self.dir, files)?;
-        // A corrupt manifest may have lost its bucket, and earlier releases wrote none.
+        // If the manifest lists no objects, take the bucket from the restored record. A corrupt
+        // manifest may have lost the bucket's URL, and earlier releases did not write it.
         let is_unlisted = manifest.objects.is_empty() && !stubs.is_empty();
         let recorded = || read_record(self.dir).ok().filter(|_| is_unlisted);
         let url = manifest.bucket.clone().or_else(|| recorded().map(|record| record.url));
         let url = url.map(|url| self.moved_to.map_or(url, str::to_owned));
         let stored: BTreeSet<_> = manifest.files.iter().map(|file| file.id).collect();
 
-        // These were corrupt on the node, and are reported like any such block file.
+        // These stubs were already corrupt on the node, and are reported like other corrupt block
+        // files.
         self.lost.extend(corrupt.into_iter().filter(|_| url.is_none()));
 
         let mut remote = Vec::new();
@@ -102,7 +106,8 @@ impl<'a> RestoredStubs<'a> {
         self.losses.push(format!("{error}; {}", consequence(&stub.path)));
     }
 
-    /// Claims the objects of `stubs` and then checks them. A marked one is downloaded.
+    /// Claims the objects of `stubs`, and then checks that they are intact. An object that garbage
+    /// collection has marked for deletion is downloaded.
     fn claim(
         &mut self,
         url: &str,
@@ -114,7 +119,8 @@ impl<'a> RestoredStubs<'a> {
         let keys = new_keys(directory, &objects)?;
         write_record(self.dir, url, directory, &keys)?;
 
-        // Not of a node's kind: it has no namespaces, so nothing can be attached from it.
+        // The claim has the kind of a backup, not of a node: it lists no namespaces, so
+        // `m3ring bucket attach` could not rebuild a directory from it.
         let name = format!("restored to {}:{}", host_name(), self.dir.canonicalize()?.display());
         let claim = Claim::new(HolderKind::Backup, name, objects.iter().map(|object| object.id));
         let (bucket, keys) = self.claims.insert((ObjectBucket::open(url, env)?, keys));
@@ -134,7 +140,8 @@ impl<'a> RestoredStubs<'a> {
             }
         }
 
-        // These stubs stay: the node warns of them, and reads an object that comes back.
+        // The stubs of lost objects stay. The node warns of them, and reads an object again if it
+        // reappears.
         lost.iter().for_each(|(stub, error)| self.note_loss(stub, error));
         if let Some(last) = self.losses.last_mut().filter(|_| lost.len() == stubs.len()) {
             last.push_str(". No object is there: check --bucket and AWS_ENDPOINT_URL");
@@ -142,8 +149,8 @@ impl<'a> RestoredStubs<'a> {
         Ok(())
     }
 
-    /// Puts a quarantined file in place of each stub that nothing can serve. The node then starts
-    /// without a bucket, and warns the queries that lack those samples.
+    /// Replaces each stub whose samples are lost with an empty quarantined block file. The node can
+    /// then start without a bucket, and queries that lack those samples get a warning.
     pub(crate) fn substitute(&self) -> io::Result<()> {
         for stub in &self.lost {
             let (_, name) = block_of(stub).expect("a stub is a block file");
@@ -166,8 +173,9 @@ impl<'a> RestoredStubs<'a> {
     }
 }
 
-/// Records the claim as that of an earlier run, so that the node deletes it once it has its own.
-/// The runs of the original are dropped, since it may still need their claims.
+/// Writes the directory's bucket record, in which the restore's claim counts as that of an earlier
+/// run. So the node deletes that claim once it has written its own. The runs of the original
+/// directory are dropped from the record, since the original may still need their claims.
 fn write_record(dir: &Path, url: &str, directory: &str, keys: &[ClaimKey]) -> io::Result<()> {
     let ClaimKey { store, counter, run, .. } = keys[0];
     let stores = keys.iter().map(|key| Text(key.store)).collect();

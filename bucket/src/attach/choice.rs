@@ -1,8 +1,11 @@
-//! Chooses the claims that the ID of `bucket attach` names: a store, a data directory or a claim.
+//! Chooses the claims that the ID argument of `m3ring bucket attach` stands for. A claim lists the
+//! objects that one data directory needs. The ID names a store (the folder of a node or cluster in
+//! the bucket), a data directory, or a claim.
 //!
 //! Invariant: nothing is guessed. A store may have the claims of an original and of its copies,
-//! such as a rehearsal or a staging system, and only the operator knows which is which. A copy of
-//! a cluster has the cluster's id, so it shows only in claims that cannot be of one cluster.
+//! such as a rehearsal or a staging system, and only the operator knows which is which. A copy of a
+//! cluster has the cluster's id, so it is detected only by *rivals*: claims that cannot belong to
+//! the same cluster, such as two claims of the same node.
 
 use crate::claim::{self, ClaimKey, HolderKind, StoredClaim};
 use crate::error::BucketError;
@@ -11,9 +14,9 @@ use m3_s3::client::Client;
 use m3_shard::block::RandomId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// After a store, it stands for the replicas of the cluster with that id.
+/// The ID `STORE/cluster` stands for all replicas of the cluster with the id `STORE`.
 const CLUSTER_SUFFIX: &str = "/cluster";
-/// After a cluster, it precedes each claim that is chosen among rivals.
+/// In the ID `STORE/cluster+CLAIM+CLAIM`, each `+` names a claim to choose over its rivals.
 const WITH: char = '+';
 
 /// The last claim of each data directory that `id` stands for, the newest one last.
@@ -34,7 +37,8 @@ pub(super) async fn find_claims(
         }
     }
 
-    // A node that was restored without stubs, or came back empty, goes on in a new store.
+    // Also look in the other stores for later claims of the same nodes. A node that was restored
+    // without stubs, or came back empty, continues in a new store.
     let is_store = |store: &RandomId| store.to_string() == id;
     if stores.iter().any(is_store) {
         let is_successor = |one: &StoredClaim| {
@@ -47,7 +51,7 @@ pub(super) async fn find_claims(
 
         let mut successors = Vec::new();
         for store in stores.into_iter().filter(|store| !is_store(store)) {
-            // The stores of others may be unreadable.
+            // Ignore errors: the stores of other systems may be unreadable.
             let all = claim::read_all(client, store).await.unwrap_or_default();
             successors.extend(all.into_iter().filter(is_successor));
         }
@@ -62,7 +66,7 @@ fn choose(mut claims: Vec<StoredClaim>, id: &str) -> Result<Vec<StoredClaim>, Bu
     claims.sort_by_key(|one| (one.written_ns, one.key.clone()));
 
     for one in claims.iter().filter(|one| !claims.iter().any(|other| other.replaces(one))) {
-        // A holder writes the same claim to each of its stores.
+        // A data directory writes the same claim to each of its stores, so keep only one copy.
         last.retain(|other| claim::name_of(&other.key) != claim::name_of(&one.key));
         last.push(one.clone());
     }
@@ -96,7 +100,8 @@ fn choose(mut claims: Vec<StoredClaim>, id: &str) -> Result<Vec<StoredClaim>, Bu
         return candidates.remove(id).ok_or_else(|| BucketError::NoSuchClaim(id.to_owned()));
     }
 
-    // Only some replicas of another cluster may have claims here.
+    // A cluster with another id is never chosen implicitly: only some of its replicas may have
+    // claims in this store.
     let is_elsewhere = |name: &String| name.strip_suffix(CLUSTER_SUFFIX).is_some_and(|of| of != id);
     if candidates.len() > 1 || candidates.keys().any(is_elsewhere) {
         let candidates = candidates.iter().map(|(name, claims)| describe(name, claims)).collect();
@@ -105,7 +110,8 @@ fn choose(mut claims: Vec<StoredClaim>, id: &str) -> Result<Vec<StoredClaim>, Bu
     candidates.into_values().next().ok_or_else(|| BucketError::NoSuchClaim(id.to_owned()))
 }
 
-/// Leaves out the rivals of the claims with these `names`, and the nodes that go with those rivals.
+/// Applies the operator's choice of the claims `names`. Removes their rivals, and the claims of
+/// nodes that are in a rival's placement but not in that of a chosen claim.
 fn apply_choices(
     claims: Vec<StoredClaim>,
     names: &BTreeSet<&str>,
@@ -121,7 +127,8 @@ fn apply_choices(
         |one: &StoredClaim| !is_chosen(one) && chosen.iter().any(|other| are_rivals(one, other));
     let (rejected, mut kept): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_rejected);
 
-    // A node that no claim knows may have joined later. It stays, unless it has no objects.
+    // A node that is in no claim's placement may have joined the cluster later. Its claim is kept,
+    // unless it has no objects.
     chosen.retain(|one| !members_of(one).is_empty());
     let is_foreign = |one: &StoredClaim| {
         let has_it = |other: &StoredClaim| members_of(other).contains(node_of(one));
@@ -133,8 +140,9 @@ fn apply_choices(
     Ok(kept)
 }
 
-/// Whether one of two claims may be of a copy of the other's system: both are of the same data
-/// directory or the same node, or their placements have no node in common.
+/// Whether two claims may come from an original and its copy. That is so if they are of the same
+/// data directory, or have the same cluster id and either the same node id or placements without a
+/// common node.
 fn are_rivals(one: &StoredClaim, other: &StoredClaim) -> bool {
     let are_apart = || {
         let [own, others] = [one, other].map(members_of);
@@ -150,7 +158,8 @@ fn are_of_one_cluster(one: &StoredClaim, other: &StoredClaim) -> bool {
         && cluster_of(one) == cluster_of(other)
 }
 
-/// The id of a claim's node, which all releases write into its name, with escapes.
+/// The id of the node that wrote a claim, escaped. It is taken from the claim's name,
+/// `ID at HOST:PATH`, which all releases write.
 fn node_of(one: &StoredClaim) -> &str {
     one.claim.name.split_once(" at ").map_or(&one.claim.name, |(node, _)| node)
 }
@@ -161,14 +170,16 @@ fn members_of(one: &StoredClaim) -> BTreeSet<String> {
     members.map(|id| id.escape_default().to_string()).collect()
 }
 
-/// The name for all replicas of a claim's cluster. Earlier releases do not say which that is.
+/// The ID `STORE/cluster` for the cluster of a claim. Claims of earlier releases do not name their
+/// cluster, so the store in the claim's key is used for them.
 fn cluster_of(one: &StoredClaim) -> String {
     let stated = one.claim.lineage.as_ref().map(|lineage| lineage.store.0);
     let store = stated.or_else(|| Some(ClaimKey::parse(&one.key)?.store));
     store.map_or_else(|| one.holder().to_owned(), |store| format!("{store}{CLUSTER_SUFFIX}"))
 }
 
-/// A line about a candidate, which begins with the ID that chooses it.
+/// A line for the error message that lists the candidates. It begins with the ID that chooses this
+/// candidate.
 fn describe(name: &str, claims: &[StoredClaim]) -> String {
     let nodes = Vec::from_iter(claims.iter().map(|one| one.claim.name.as_str())).join(", ");
     let objects = BTreeSet::from_iter(claims.iter().flat_map(|one| &one.claim.objects)).len();

@@ -1,7 +1,7 @@
 //! Divides time into the periods that become objects.
 //!
-//! Where there are stubs, their periods stand, whatever the retention and the block size are now.
-//! Replicas may choose different ones; overlapping periods then count as one.
+//! The periods of existing objects stay as they are, even if the retention or the block size has
+//! changed. Replicas may have chosen different periods. Overlapping periods then count as one.
 
 use crate::inventory::Inventory;
 use m3_shard::block::BlockName;
@@ -9,8 +9,8 @@ pub(super) use m3_shard::periods::Period;
 use m3_shard::periods::{PERIOD_MAX, PeriodGrid};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The periods that have stubs or local samples, in order. A new one is halved until no core has
-/// more than `bytes_max` bytes of it.
+/// The periods that have stubs or local samples, in order. A period without stubs is halved until
+/// no core has more than `bytes_max` bytes in it.
 pub(super) fn of(inventory: &Inventory, bytes_max: u64) -> BTreeSet<Period> {
     let taken = of_stubs(inventory);
     let files = inventory.local.iter().map(|one| (one.file.name.start_ns, one.file.name.last_ns));
@@ -43,7 +43,8 @@ fn of_stubs(inventory: &Inventory) -> BTreeSet<Period> {
     joined.into_iter().collect()
 }
 
-/// The period around an instant that is in none of the `taken` ones.
+/// A new period that contains `at_ns`. It overlaps none of the `taken` periods, and is halved until
+/// no core has more than `bytes_max` bytes in it.
 fn new_period(
     inventory: &Inventory,
     taken: &BTreeSet<Period>,
@@ -59,7 +60,7 @@ fn new_period(
     grid.shorten(free, at_ns, |period| largest_part(inventory, period) > bytes_max)
 }
 
-/// The most bytes that the files of one part have in a period.
+/// The largest number of bytes that the local files of any one shard range have in `period`.
 fn largest_part(inventory: &Inventory, period: Period) -> u64 {
     let mut by_part = BTreeMap::new();
     for one in &inventory.local {

@@ -1,17 +1,18 @@
-//! The long waits of the planner, which continue after a restart.
+//! Saves the planner's long waits, so that they continue after a restart.
 //!
-//! A replica waits hours for its turn to upload, and days before it merges a disputed object. A
-//! node that restarts more often would never get there.
+//! A replica waits hours for its turn to upload, and days before it merges a disputed object.
+//! Without this, a node that restarts more often than that would never do such work.
 
 use super::{Planner, Waiting};
 use m3_metric::NamespaceId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A wait is saved once it has lasted 1/N of the wait for another replica. Most end before that.
+/// A wait is saved once it has lasted 1/N of `Timing::takeover`. Most waits end earlier, and cause
+/// no disk write.
 const SAVED_AFTER_PART: u32 = 12;
 
-/// What the record of a directory has of them. Its times are total uptimes.
+/// The long waits, as they are saved in the data directory's record. Times are total uptimes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Waits {

@@ -5,13 +5,17 @@
 //! or else the one with the longest retention. Finer namespaces with only some metrics serve beside
 //! it. The newest samples are not aggregated yet and come from the unaggregated namespace.
 //!
-//! The default unaggregated namespace may not be the only one with samples: while it was deleted,
-//! the implicit one took its place. Then both serve.
+//! For example, with raw samples for 2 days, a 1m namespace for 30 days and a 1h namespace for a
+//! year, a query of the last week reads the 1m namespace, plus about 10 minutes of raw samples.
 //!
-//! With retention rules, the shortest one decides whether aggregated namespaces are needed. The
-//! unaggregated one then serves the whole range, since other series may be kept for longer.
-//! A read of some tenants considers only the rules and retentions that can apply to them. After a
-//! retention is raised, aggregated namespaces still serve the times whose raw samples it has freed.
+//! There may be two unaggregated namespaces: while the default namespace was deleted, writes went
+//! to the implicit namespace. Then both serve.
+//!
+//! With retention rules, the shortest retention decides whether aggregated namespaces are needed.
+//! The unaggregated namespace then serves the whole range too, since it may keep other series for
+//! longer. A read of some tenants considers only the rules and retentions that can apply to these
+//! tenants. After a retention is raised, aggregated namespaces still serve the times whose raw
+//! samples were freed under the shorter retention.
 //!
 //! `storage/merge.rs` combines the samples of a series from several namespaces.
 
@@ -63,7 +67,8 @@ pub(crate) fn aggregated_until_ms(namespace: &Namespace, now_ms: i64) -> i64 {
 }
 
 impl Catalog {
-    /// The tenants whose series a caller reads with these matchers; empty if that may be any.
+    /// The tenants whose series `caller` can read with `matchers`. Empty if the read is not limited
+    /// to particular tenants.
     #[must_use]
     pub fn tenants_read<'a>(&self, caller: &'a Caller, matchers: &'a [Matcher]) -> Vec<&'a str> {
         let Some(label) = self.tenant_label() else { return Vec::new() };
@@ -75,8 +80,9 @@ impl Catalog {
         }
     }
 
-    /// The namespaces that serve a read of [`Self::tenants_read`] from `start_ms` to `end_ms`,
-    /// finest resolution first. All times are in milliseconds since the epoch.
+    /// The namespaces that serve a read from `start_ms` to `end_ms`, finest resolution first.
+    /// `tenants` is the result of [`Self::tenants_read`]. Times are in milliseconds since the
+    /// epoch.
     #[must_use]
     pub fn sources(
         &self,
@@ -110,14 +116,16 @@ impl Catalog {
         sources
     }
 
-    /// The instant before which a former retention may have freed these tenants' samples.
+    /// The time before which `namespace` may lack samples of `tenants`, because an earlier, shorter
+    /// retention has freed them. `None` if no retention was raised.
     pub(crate) fn freed_ns(&self, namespace: &Namespace, tenants: &[&str]) -> Option<i64> {
         let by_policy =
             namespace.resolution.is_none().then(|| self.freed_until.of_tenants(tenants));
         self.freed_until.of_namespace(namespace.id).max(by_policy.flatten())
     }
 
-    /// How far back a namespace is complete: its retention, unless that was raised recently.
+    /// How far back from `now_ms` a namespace is complete. That is its retention, or less if the
+    /// retention was raised recently: a day after a change from 2 to 30 days, it is 3 days.
     fn reach(&self, namespace: &Namespace, tenants: &[&str], now_ms: i64) -> Span {
         let retention = namespace.options.retention;
         let now_ns = Timestamp::from_ms_saturating(now_ms).0;
@@ -125,7 +133,7 @@ impl Catalog {
         self.freed_ns(namespace, tenants).map_or(retention, since)
     }
 
-    /// The sources that the present retentions call for.
+    /// The namespaces that serve a read according to the current retentions, ignoring earlier ones.
     fn by_retentions(
         &self,
         tenants: &[&str],
@@ -148,7 +156,8 @@ impl Catalog {
             (retentions.shortest(), Vec::from_iter(retentions.targets()))
         } else {
             let targets = classes.iter().flat_map(|class| retentions.targets_of(*class));
-            // A longer retention may be new, and then only aggregates have the older samples.
+            // Cap it at the namespace's retention. A longer retention may have been set recently,
+            // and then only aggregated namespaces have the older samples.
             let keep = retentions.shortest_of(classes.iter().copied()).min(retentions.base);
             (keep, targets.collect())
         };
@@ -167,7 +176,8 @@ impl Catalog {
         self.with_others(sources, start_ms, end_ms)
     }
 
-    /// M3's choice among namespaces with this `retention`.
+    /// Chooses the namespaces for a read by M3's rules (see the module's documentation).
+    /// `retention` returns the retention to assume for each namespace.
     fn choose(
         &self,
         retention: &dyn Fn(&Namespace) -> Span,
@@ -215,9 +225,9 @@ impl Catalog {
         sources
     }
 
-    /// As [`Self::sources`], with retentions that count from the newest sample. If the namespaces
-    /// chosen that way have nothing in the range, as after an import of old aggregated data, they
-    /// count from `clock_ns`.
+    /// Like [`Self::sources`], with retentions that count back from the newest sample. If the
+    /// chosen namespaces have no samples in the range, as after an import of old aggregated data,
+    /// the choice is repeated with retentions that count back from `clock_ns`.
     #[must_use]
     pub fn sources_with_samples(
         &self,
@@ -235,8 +245,8 @@ impl Catalog {
         self.sources(tenants, start_ms, end_ms, Timestamp(clock_ns).to_ms())
     }
 
-    /// The aggregated namespaces that have samples of a range from before `raw_from_ns`, or from a
-    /// time whose raw samples a former retention has freed.
+    /// The aggregated namespaces that have samples in the part of `range_ms` for which raw samples
+    /// are missing: before `raw_from_ns`, or where an earlier retention has freed the raw samples.
     #[must_use]
     pub fn with_older_samples(
         &self,
@@ -263,11 +273,12 @@ impl Catalog {
         })
     }
 
-    /// The aggregated namespaces that M3 reads for a Graphite query from `start_ms`. Each series
-    /// comes from the first one that has it.
+    /// The aggregated namespaces that M3 reads for a Graphite query from `start_ms`, in order of
+    /// preference. Each series comes from the first namespace that has it.
     ///
-    /// Carbon's rules decide where a path goes, so any namespace may have any path, unless
-    /// `all_data` says that those with all metrics have them all.
+    /// Carbon's rules decide where a path is stored, so any namespace may have any path. With
+    /// `all_data`, a namespace that gets all metrics is known to have every path, and ends the
+    /// list.
     #[must_use]
     pub fn graphite_order(&self, start_ms: i64, now_ms: i64, all_data: bool) -> Vec<&Namespace> {
         let reach = |n: &Namespace| self.reach(n, &[], now_ms);
@@ -290,8 +301,8 @@ impl Catalog {
         all
     }
 
-    /// Adds to the unaggregated namespace among `sources` the others that have samples in the
-    /// range. Times are in milliseconds since the epoch.
+    /// If `sources` has the default unaggregated namespace, adds the other unaggregated namespaces
+    /// that have samples in the range. Times are in milliseconds since the epoch.
     #[must_use]
     pub fn with_others(&self, mut sources: Vec<Source>, start_ms: i64, end_ms: i64) -> Vec<Source> {
         let raw = self.unaggregated().id;

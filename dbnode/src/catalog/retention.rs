@@ -1,7 +1,8 @@
-//! Retention rules in the catalog. They apply to raw samples: aggregated namespaces keep theirs.
+//! Retention rules in the catalog. The rules apply only to raw samples: aggregated namespaces keep
+//! their own retention.
 //!
-//! Invariant: storage keeps whole blocks for the longest retention that is in force or wanted, and
-//! reads hide the rest.
+//! Invariant: storage keeps whole blocks for the longest retention that is in force or configured.
+//! Reads hide the samples of series with a shorter retention.
 
 use super::{Catalog, Namespace};
 use crate::retention::{Change, Class, Cutoffs, Policy, RetentionSettings, Retentions};
@@ -11,7 +12,8 @@ use m3_shard::StoreOptions;
 use std::sync::Arc;
 
 impl Catalog {
-    /// Sets the policy in force, and the one that the configuration has.
+    /// Sets the retention policy that is `in_force`, and the policy that the configuration asks for
+    /// (`wanted`), which may not be in force yet.
     #[must_use]
     pub fn with_retention_policy(mut self, in_force: Arc<Policy>, wanted: Policy) -> Self {
         if in_force.is_empty() && wanted.is_empty() {
@@ -60,7 +62,8 @@ impl Catalog {
         Change { before, after: self.retention_settings(policy) }
     }
 
-    /// The namespaces that a policy applies to: the default one, and an implicit one beside it.
+    /// The namespaces that retention rules apply to: the default unaggregated namespace, and the
+    /// implicit namespace if that exists too.
     pub fn under_retention_rules(&self) -> impl Iterator<Item = NamespaceId> {
         let raw =
             self.namespaces.iter().filter(|n| !n.registered || n.id == self.unaggregated().id);
@@ -71,7 +74,8 @@ impl Catalog {
         self.retentions.as_ref().filter(|_| self.under_retention_rules().any(|id| id == namespace))
     }
 
-    /// The options by which a namespace accepts writes: with the longest retention of any series.
+    /// The options by which writes to a namespace are validated. The retention is the longest that
+    /// any series can have under the retention rules.
     #[must_use]
     pub fn write_options(&self, namespace: &Namespace) -> StoreOptions {
         let own = namespace.options;
@@ -79,7 +83,8 @@ impl Catalog {
         StoreOptions { retention, ..own }
     }
 
-    /// The options of a namespace's store. A longer rule protects samples before it is in force.
+    /// The options of a namespace's store. A longer retention in the configuration counts before it
+    /// is in force, so that samples which it will cover are not deleted meanwhile.
     pub(super) fn store_options(&self, namespace: &Namespace) -> StoreOptions {
         let mut options = self.write_options(namespace);
         if let Some(wanted) = self.retentions_in(namespace.id).and(self.wanted_retention.as_ref()) {
@@ -88,15 +93,16 @@ impl Catalog {
         options
     }
 
-    /// The time from which retention rules count back: as for the namespace's retention, the clock
-    /// or the end of the newest block with samples.
+    /// The time from which retention rules count back: `clock_ns`, or the end of the newest block
+    /// with samples if that is earlier. The namespace's own retention counts the same way.
     #[must_use]
     pub fn retention_now_ns(&self, clock_ns: i64) -> i64 {
         let extent = self.extents.get(&self.unaggregated().id);
         extent.map_or(clock_ns, |extent| extent.kept_from(clock_ns, Span(0)))
     }
 
-    /// What the policy in force hides in a namespace; `None` if nothing from `from_ns` on.
+    /// The cutoffs of the retention policy in a namespace. `None` if the policy hides no sample at
+    /// or after `from_ns`.
     pub fn cutoffs(
         &self,
         namespace: NamespaceId,
@@ -108,7 +114,8 @@ impl Catalog {
         (from_ns < cutoffs.latest()).then_some(cutoffs)
     }
 
-    /// The instant from which no retention hides samples that match `selector`.
+    /// The timestamp from which on the series that match `selector` are complete in the namespace
+    /// `id`: no kind of retention hides later samples.
     #[must_use]
     pub fn complete_from_ns(&self, id: NamespaceId, selector: &[Matcher], clock_ns: i64) -> i64 {
         let namespace = self.namespaces.iter().find(|namespace| namespace.id == id);

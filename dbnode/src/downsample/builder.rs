@@ -18,54 +18,60 @@ use std::rc::Rc;
 pub struct WindowBuilder<'a> {
     pub(super) job: &'a WindowJob,
     pub(super) level: u8,
-    /// The pass over stored samples.
+    /// How far back the current pass over stored samples reads.
     pub look: Lookback,
-    /// In a recomputation, what retention rules may have freed.
+    /// In a recomputation, the cutoffs before which retention rules may have freed samples.
     pub cutoffs: Option<Cutoffs>,
-    /// The instant before which a retention that was raised since may have freed samples.
+    /// The time before which an earlier, shorter retention may have freed samples.
     pub freed_until_ns: Option<i64>,
-    /// Whether samples may have been freed since their windows were stored. This node's cutoffs do
-    /// not tell: they may be behind those of another replica, or of an earlier rule.
+    /// Whether raw samples may have been freed since their windows were computed. This node's
+    /// cutoffs cannot tell: another replica or an earlier rule may have had later cutoffs.
     may_lack_samples: bool,
-    /// [`Downsampler::version`] and its counters at the start.
+    /// The values of [`Downsampler::version`], `changes` and `evictions` when the job began.
     pub(super) version: u32,
     pub(super) changes: u64,
     pub(super) evictions: u64,
-    /// The changed series that were not seen yet.
+    /// The job's changed series that have not been added yet, by labels.
     changed: BTreeMap<&'a [u8], &'a ChangedSeries>,
     changed_rollups: HashSet<Rollup>,
-    /// If summaries in memory are used: the slots that have to be read instead.
+    /// `Some` if the job uses summaries in memory. It then has the slots of the series without
+    /// usable summaries, which must be read from storage.
     pub(super) doubtful: Option<HashSet<u32>>,
-    /// The next slot to take from memory.
+    /// The slot of the next series whose summaries are taken from memory.
     pub(super) next_slot: u32,
     /// The windows of the current series.
     pub(super) windows: Vec<(i64, Summary)>,
     states: Vec<TransformState>,
     /// The windows of each rollup, by its number.
     shares: Vec<Vec<(i64, Summary)>>,
-    /// The series for the next pass.
+    /// Collects a selector of the series that the next pass must read from storage.
     pub(super) next_pass: Cover,
-    /// The counters with no window before their first in [`Lookback::Far`], and their windows.
-    unpreceded: BTreeMap<Vec<u8>, Vec<(i64, Summary)>>,
+    /// The counters that have no earlier sample even within [`Lookback::Far`], by labels, with
+    /// their windows. Their previous value is looked up further back.
+    without_previous: BTreeMap<Vec<u8>, Vec<(i64, Summary)>>,
     /// Whether the earlier samples of those counters are being read.
     reads_history: bool,
-    /// The first window that any output needs, not counting those before it for rates.
+    /// The end of the first window that any output needs. Earlier windows are read only to give
+    /// rates a previous value.
     shares_first_ns: i64,
-    /// Where the last samples of dropped series go, if the job takes them over from a tier.
+    /// In the first job after an aggregator tier was removed: the inputs namespace, which gets the
+    /// last samples of dropped series from the tier.
     taken_over_to: Option<NamespaceId>,
     /// [`super::Downsampling::inputs_lost_ns`].
     inputs_lost_ns: Option<i64>,
     _pin: Rc<()>,
 }
 
-/// The series whose windows a builder has.
+/// The series that a builder is processing.
 #[derive(Clone, Copy)]
 pub(super) struct Current<'s> {
-    /// The canonical labels. From memory, only if an output is stored under them.
+    /// The canonical labels. For a series from the summaries in memory they are empty, unless an
+    /// output is stored under the same labels.
     pub(super) labels: &'s [u8],
     pub(super) outputs: &'s [WatchedOutput],
     pub(super) is_dropped: bool,
-    /// Whether its windows are all that its rates need, however far back the last one is.
+    /// Whether the builder has the previous window that the rates of this series need, however far
+    /// back it lies. No pass with a longer lookback is needed then.
     pub(super) is_complete: bool,
 }
 
@@ -92,7 +98,7 @@ impl Downsampler {
             states: Vec::new(),
             shares: Vec::new(),
             next_pass: Cover::default(),
-            unpreceded: BTreeMap::new(),
+            without_previous: BTreeMap::new(),
             reads_history: false,
             shares_first_ns: job.shares_first_ns(job.rollups_first_ns, has_rates),
             taken_over_to: self.config.inputs.filter(|_| job.takes_over_inputs(&self.config)),
@@ -105,7 +111,7 @@ impl Downsampler {
     #[must_use]
     pub fn is_needed(&self, builder: &WindowBuilder<'_>, labels: &[u8]) -> bool {
         if builder.reads_history {
-            return builder.unpreceded.contains_key(labels);
+            return builder.without_previous.contains_key(labels);
         }
 
         let slot = || self.by_labels.get(&self.identity(labels));
@@ -147,7 +153,8 @@ impl Downsampler {
         builder.windows.extend(samples.chunk_by(|a, b| start_of(a) == start_of(b)).map(window));
         if builder.reads_history {
             let previous = builder.windows.iter().rfind(|(_, summary)| summary.count() > 0);
-            if let Some((later, previous)) = builder.unpreceded.get_mut(labels).zip(previous) {
+            if let Some((later, previous)) = builder.without_previous.get_mut(labels).zip(previous)
+            {
                 later.insert(0, *previous);
             }
             return;
@@ -158,7 +165,7 @@ impl Downsampler {
             if builder.look == Lookback::Far {
                 builder.take_over(series, samples, out);
                 if builder.lacks_previous(series) {
-                    builder.unpreceded.insert(labels.to_vec(), builder.windows.clone());
+                    builder.without_previous.insert(labels.to_vec(), builder.windows.clone());
                     return;
                 }
             }
@@ -166,15 +173,17 @@ impl Downsampler {
         });
     }
 
-    /// Ends the pass that [`WindowBuilder::begin_history`] began, and adds its counters.
+    /// Ends the pass that [`WindowBuilder::begin_history`] began, and computes the outputs of the
+    /// counters whose previous values that pass has looked up.
     pub fn end_history(&mut self, builder: &mut WindowBuilder<'_>, out: &mut WindowValues) {
-        for (labels, windows) in std::mem::take(&mut builder.unpreceded) {
+        for (labels, windows) in std::mem::take(&mut builder.without_previous) {
             builder.windows = windows;
             self.with_series(&labels, |series, targets| builder.add(series, targets, out));
         }
     }
 
-    /// Gives `work` the outputs of a series whose windows come from stored samples.
+    /// Calls `work` with the series of these `labels` and its outputs. A series that the
+    /// downsampler does not track is matched against the rules for this call only.
     fn with_series(&mut self, labels: &[u8], work: impl FnOnce(Current<'_>, &Targets)) {
         let known = self.by_labels.get(&self.identity(labels));
         let known = known.and_then(|slot| self.aggregated(*slot));
@@ -193,8 +202,9 @@ impl Downsampler {
         self.release(&outputs);
     }
 
-    /// Ends the pass with [`Lookback::Near`]: series that this core `serves` and that have no
-    /// samples left lose their values.
+    /// Ends the pass with [`Lookback::Near`]. The pass does not find series whose samples were all
+    /// deleted, so this removes their downsampled values. `serves` tells whether this core is
+    /// responsible for a series.
     pub fn add_emptied(
         &mut self,
         builder: &mut WindowBuilder<'_>,
@@ -225,23 +235,27 @@ impl WindowBuilder<'_> {
         std::mem::take(&mut self.next_pass).selector()
     }
 
-    /// After [`Lookback::Far`]: a selector of the counters that are either new or were idle, whose
-    /// samples in [`WindowJob::history_ns`] have to be added. `None` if there are none.
+    /// Begins the pass after [`Lookback::Far`]. Returns a selector of the counters without a
+    /// previous value, which are either new or were idle, or `None` if there are none. The caller
+    /// adds their samples in [`WindowJob::history_ns`].
     pub fn begin_history(&mut self) -> Option<Vec<Matcher>> {
         let mut cover = Cover::default();
-        self.unpreceded.keys().for_each(|labels| cover.add(iter_canonical(labels)));
+        self.without_previous.keys().for_each(|labels| cover.add(iter_canonical(labels)));
         self.reads_history = true;
         cover.selector()
     }
 
-    /// Whether the first window of the current series would count in full as an increase.
+    /// Whether the current series has an increase as an output, but no window before those of the
+    /// job. Its first value would then count in full: a counter at 1000 would increase by 1000.
     fn lacks_previous(&self, series: Current<'_>) -> bool {
         let first = self.windows.iter().find(|(_, summary)| summary.count() > 0);
         first.is_some_and(|(end_ns, _)| *end_ns >= self.shares_first_ns)
             && series.outputs.iter().any(|one| one.level == self.level && one.has_increase())
     }
 
-    /// Stores the samples of a dropped series that its next rates need, if they come from a tier.
+    /// In the first job after an aggregator tier was removed, copies the last samples of a dropped
+    /// series into the inputs namespace. Only the tier has these samples, and the next rates need
+    /// them.
     fn take_over(&self, series: Current<'_>, samples: &[(i64, f64)], out: &mut WindowValues) {
         let Some(inputs) = self.taken_over_to.filter(|_| series.is_dropped) else { return };
         let has_rates = series.outputs.iter().any(|output| output.reach > Reach::Window);
@@ -284,8 +298,9 @@ impl WindowBuilder<'_> {
         }
     }
 
-    /// Computes the values of the current series for windows from `kept_ns` on. A window that
-    /// begins before `cutoff_ns` may be empty because its samples were freed, and keeps its value.
+    /// Computes one output of the current series for the windows that end at `kept_ns` or later. An
+    /// empty window that begins before `cutoff_ns` keeps its stored value, since retention may have
+    /// freed its samples.
     fn store(
         &self,
         output: &WatchedOutput,
@@ -311,7 +326,9 @@ impl WindowBuilder<'_> {
             let at = self.windows.binary_search_by_key(&end_ns, |window| window.0).ok();
             let value_of = |aggregation| self.windows[at?].1.value(aggregation);
             let is_expired = end_ns - job.resolution.0 < cutoff_ns;
-            // After a restart, all changed series count as having lost samples.
+            // A stored sum of deltas may only fall if samples were deleted or are negative.
+            // `has_losses` does not count for expired windows: after a restart it is set for all
+            // changed series.
             let may_fall = || has_losses && !is_expired || value_of(Aggregation::Min) < Some(0.0);
             match value_of(aggregation) {
                 Some(sum) if self.may_lack_samples && is_delta(labels) && !may_fall() => {
@@ -335,8 +352,9 @@ impl WindowBuilder<'_> {
         has_losses: bool,
     ) {
         let job = self.job;
-        // All series of a rollup cover the same windows, whatever their own transformations. With
-        // summaries from memory, the earlier ones are among the past shares.
+        // All series of a rollup must cover the same windows, whatever their own transformations.
+        // If the rollup computes rates, that includes earlier windows. A job that uses summaries
+        // from memory gets these from the previous job's shares instead.
         let needs_earlier = target.has_rates && self.doubtful.is_none();
         let first_ns = job.shares_first_ns(job.rollups_first_ns, needs_earlier);
         if self.shares.len() <= number {
@@ -349,7 +367,7 @@ impl WindowBuilder<'_> {
             }
         }
 
-        if !series.is_complete && self.look_for(output, first_ns) != self.look {
+        if !series.is_complete && self.lookback_for(output, first_ns) != self.look {
             let has_window = self.windows.last().is_some_and(|(end_ns, _)| *end_ns >= first_ns);
             if has_window && self.look == Lookback::Near {
                 self.next_pass.add(iter_canonical(series.labels));
@@ -366,14 +384,15 @@ impl WindowBuilder<'_> {
         for &(end_ns, mut part) in &self.windows {
             if output.source != Source::Samples {
                 let value = output.source.value(&part, job.resolution).and_then(|value| {
-                    // So the value does not depend on how many windows are computed together.
+                    // Forget the previous value after a long gap. Otherwise the result would depend
+                    // on how many windows are computed together.
                     if end_ns.saturating_sub(seen_ns) > remembered_ns {
                         self.states.clear();
                         self.states.resize(output.transforms.len(), TransformState::default());
                     }
 
-                    // The previous value may be among the lost samples, so this one only starts
-                    // the series over.
+                    // The previous value may be among the samples that were lost with an aggregator
+                    // tier. So this value only serves as the base for the next one.
                     if lost_ns.is_some_and(|lost_ns| {
                         (seen_ns..end_ns).contains(&lost_ns)
                             && (seen_ns > i64::MIN || end_ns - lost_ns <= rates_ns)
@@ -392,8 +411,10 @@ impl WindowBuilder<'_> {
         }
     }
 
-    /// How far back the current series has to be read for the windows from `first_ns` on.
-    fn look_for(&self, output: &WatchedOutput, first_ns: i64) -> Lookback {
+    /// The lookback that `output` needs for the windows from `first_ns` on. A rate needs the long
+    /// lookback if the current series has no sample within the short one. A rate of rates always
+    /// does.
+    fn lookback_for(&self, output: &WatchedOutput, first_ns: i64) -> Lookback {
         let near = self.job.before(first_ns, NEAR_NS)..first_ns;
         let is_near = |(end_ns, sum): &(i64, Summary)| near.contains(end_ns) && sum.count() > 0;
         match output.rates() {

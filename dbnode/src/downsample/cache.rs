@@ -1,7 +1,9 @@
-//! The summaries in memory as a cache for jobs: when they can be used, and when they are dropped.
+//! The window summaries in memory are a cache for downsampling jobs. This file decides when a job
+//! can use them, and when they are dropped.
 //!
-//! Invariant: a job gets the same result from them as from this core's stored samples. Whatever
-//! changes storage without passing the samples on puts the windows in doubt.
+//! Invariant: a job gets the same result from the summaries as from this core's stored samples. So
+//! any change of storage that bypasses the summaries marks the affected windows as *in doubt*, and
+//! jobs read such windows from storage.
 
 use super::aggregated::{Destination, WatchedOutput};
 use super::builder::Current;
@@ -19,16 +21,20 @@ use std::sync::Arc;
 const CLOSED_KEPT: Span = Span::from_s(10);
 /// Series that are processed between two yields.
 const SLOTS_AT_ONCE: u32 = 1024;
-/// Beyond this many series in doubt, all series of the job are searched for them.
+/// If more series than this lack usable summaries, the job searches all its series instead of
+/// building a selector for these.
 const SELECTED_MAX: usize = 4096;
-/// A series is tracked this much longer than its rates remember it, and for ten windows at least.
+/// An idle series is tracked this much longer than rates remember its last value, and for at least
+/// ten windows.
 const IDLE_MARGIN: Span = Span::from_s(600);
-/// All series are checked this many times within the time after which one is idle.
+/// How many sweeps for idle series run within the time after which a series counts as idle.
 const SWEEPS_OF_IDLE: u64 = 4;
-/// A clock that goes back by more than this and a window was ahead before.
+/// If the time to close windows goes back by more than this plus one window, the clock was ahead
+/// before, and closed windows are opened again.
 const CLOCK_STEP: Span = Span::from_s(60);
 
-/// What a job contributed to rollups with rates. The next job of the same shards needs it again.
+/// A job's shares of the rollups that compute rates. The next job for the same shards needs them as
+/// previous values.
 pub(super) struct PastShares {
     level: u8,
     shards: Option<Arc<ShardSet>>,
@@ -39,28 +45,31 @@ pub(super) struct PastShares {
 }
 
 impl Downsampler {
-    /// The version of the rules, unless all series follow them.
+    /// The version of the rules, if some series have yet to be matched against it; otherwise
+    /// `None`.
     #[must_use]
     pub fn pending_review(&self) -> Option<u32> {
         (!self.is_reviewed).then_some(self.version)
     }
 
-    /// Notes that all further samples follow the rules of `version`. Earlier ones were not after
-    /// `newest_ns`.
+    /// Records that all further samples are handled by the rules of `version`. `newest_ns` is the
+    /// latest timestamp that was stored before. Windows up to that time are read from storage,
+    /// since their summaries may be incomplete.
     pub fn end_review(&mut self, version: u32, newest_ns: Option<i64>) {
         let incomplete_ns = Some(self.config.complete_from_ns).filter(|ns| *ns > i64::MIN);
         newest_ns.max(incomplete_ns).into_iter().for_each(|newest_ns| self.doubt_until(newest_ns));
         self.is_reviewed |= version == self.version;
     }
 
-    /// Notes that storage has got samples until `newest_ns` that are in no summary.
+    /// Records that storage has samples up to `newest_ns` that the summaries lack. Jobs then read
+    /// the windows up to that time from storage.
     pub fn doubt_until(&mut self, newest_ns: i64) {
         self.changes += 1;
         self.levels.iter_mut().for_each(|windows| windows.doubt_until(newest_ns));
     }
 
-    /// Closes the windows of `resolution` that end by `until_ns`: further samples of them are late.
-    /// No sample is stored after `newest_ns`.
+    /// Closes the windows of `resolution` that end by `until_ns`. Samples that arrive for them
+    /// afterwards are late. `newest_ns` is an upper bound on the timestamps in storage.
     pub fn close(&mut self, resolution: Span, until_ns: i64, newest_ns: i64) {
         let Some(level) = self.level_of(resolution) else { return };
         let windows = &mut self.levels[level];
@@ -96,8 +105,9 @@ impl Downsampler {
             && self.levels[usize::from(builder.level)].has_closed(job.first_ns, job.reach_ns)
     }
 
-    /// Has a job use the summaries in memory, if it can. Returns the shares of earlier windows that
-    /// belong to its result then.
+    /// Makes a job use the summaries in memory; `None` if it cannot. Otherwise returns the rollup
+    /// shares of earlier windows, kept from the previous job, which the caller adds to the job's
+    /// result.
     pub fn use_cache(
         &mut self,
         builder: &mut WindowBuilder<'_>,
@@ -129,7 +139,8 @@ impl Downsampler {
         Some(shares)
     }
 
-    /// Remembers the whole result of a job for the next one.
+    /// Remembers a job's shares of the rollups that compute rates, for the next job of the same
+    /// `shards`.
     pub fn keep_shares(
         &mut self,
         builder: &WindowBuilder<'_>,
@@ -148,8 +159,9 @@ impl Downsampler {
         }
     }
 
-    /// Adds the next series of `shards` from their summaries, and leaves those in doubt for the
-    /// next pass. Returns whether more are left, and fails if the summaries have become unusable.
+    /// Adds the next batch of series in `shards` to the job, from their summaries. Series without
+    /// usable summaries are left for the next pass, which reads storage. Returns whether more
+    /// series are left. Fails if the summaries as a whole have become unusable.
     pub fn add_cached(
         &mut self,
         builder: &mut WindowBuilder<'_>,
@@ -218,8 +230,8 @@ impl Downsampler {
         Ok(builder.next_slot < slots)
     }
 
-    /// Stops tracking the series that are not in storage's memory. Their summaries go with them,
-    /// so the windows that exist now are read from storage.
+    /// Stops tracking the series that storage has evicted from memory. That drops their summaries,
+    /// so jobs must read all current windows from storage.
     pub(super) fn forget_evicted(&mut self) {
         let free_before = self.free.len();
         for slot in 0..self.aggregated.len() as u32 {
@@ -237,15 +249,16 @@ impl Downsampler {
         }
     }
 
-    /// Whether a job that has used the summaries may miss series whose slots were freed since.
+    /// Whether series were dropped since the job of `builder` began. If the job has used summaries,
+    /// it may have missed these series.
     #[must_use]
     pub const fn has_evicted_since(&self, builder: &WindowBuilder<'_>) -> bool {
         builder.evictions != self.evictions
     }
 
-    /// Checks the next series of a sweep over all, and stops tracking those that have been idle for
-    /// long. Returns their ordinals in the unaggregated namespace, whose cached routes the caller
-    /// must clear; `None` until the next sweep is due.
+    /// Checks the next batch of series in a periodic sweep, and stops tracking those that have been
+    /// idle for long. Returns their ordinals in the unaggregated namespace, whose cached routes the
+    /// caller must clear. `None` if no sweep is due.
     pub fn forget_idle(&mut self, now_ns: i64) -> Option<Vec<u32>> {
         let longest = self.levels.iter().map(|windows| windows.resolution().0).max().unwrap_or(0);
         let idle_ns = longest.saturating_mul(10).max(remembered_ns(longest) + IDLE_MARGIN.0);
@@ -253,7 +266,7 @@ impl Downsampler {
         let slots = self.aggregated.len() as u32;
 
         if self.next_idle == 0 {
-            // The clock may have gone back.
+            // `abs_diff`, since the clock may have gone back.
             if now_ns.abs_diff(self.swept_ns) < idle_ns.unsigned_abs() / SWEEPS_OF_IDLE {
                 return None;
             }
@@ -266,7 +279,8 @@ impl Downsampler {
         for slot in some {
             let Some(aggregated) = self.aggregated_mut(slot) else { continue };
             if aggregated.seen_ns == i64::MIN {
-                // It is new, and its first window is still open.
+                // The series is new, and its first window is still open. Its idle time counts from
+                // now.
                 aggregated.seen_ns = now_ns;
             } else if aggregated.seen_ns < now_ns.saturating_sub(idle_ns)
                 && !self.levels.iter().any(|windows| windows.has(Slot(slot)))

@@ -1,8 +1,9 @@
 //! Feeds written samples into the summaries of their windows.
 //!
-//! Storage reports the samples that it stored of tracked series, and hands back those that it did
-//! not store: of series not yet matched against the rules, and of series that a rule drops from the
-//! unaggregated namespace. Each series is matched once.
+//! A write gives the downsampler two lists. `watched` has the stored samples of series that match a
+//! rule. `handed_back` has the samples that storage has not stored, because their series has not
+//! been matched against the rules yet, or because a rule drops it from the unaggregated namespace.
+//! Each series is matched once, and the result is cached.
 
 use super::Downsampler;
 use super::job::earliest_counted_ns;
@@ -14,21 +15,22 @@ use m3_shard::commitlog::Payload;
 use m3_shard::series::SampleRoute;
 use m3_shard::{CoreStore, SeriesSample, StoreOutcome};
 
-/// The error for a series whose inputs cannot be kept.
+/// The error for a dropped series that does not fit into the hidden inputs namespace.
 const INPUTS_FULL: &str = "rules keep more series out of the unaggregated namespace than \
     limits.seriesPerNamespaceMax allows";
 
-/// The error for a sample that is to be aggregated only.
+/// The error for a sample that the client wants only aggregated, if no rule aggregates it.
 pub const NOT_AGGREGATED: &str = "M3-Write-Type: aggregate, and no rule or namespace aggregates the \
     series; leave the header out to store its samples as they are";
 
-/// Where the samples of a write may be stored as they are.
+/// The namespace for the raw samples of a write.
 #[derive(Clone, Copy, Debug)]
 pub struct RawTarget {
     pub namespace: NamespaceId,
-    /// Whether `namespace` keeps them if the rules allow it.
+    /// Whether `namespace` stores the raw samples, unless a rule drops them. False if the client
+    /// wants them only aggregated.
     pub keeps_raw: bool,
-    /// Whether this node is an aggregator, and no storage node gets them.
+    /// Whether this node is an aggregator, and no storage node gets the samples.
     pub is_only_copy: bool,
 }
 
@@ -93,7 +95,8 @@ impl Downsampler {
             }
 
             match input {
-                // Its window belongs to a tier that keeps inputs for longer.
+                // The sample is too old for the inputs namespace. An aggregator tier, which keeps
+                // inputs for longer, computes its window.
                 Input::Series(_) if inputs_from_ns.is_some_and(|from_ns| ts_ns < from_ns) => {
                     written.counts.accepted += 1;
                 }
@@ -151,7 +154,8 @@ impl Downsampler {
         route
     }
 
-    /// Where the samples of a series go that a rule drops from the unaggregated namespace.
+    /// Finds or creates the series in the hidden inputs namespace that stores the samples of
+    /// `series`, which a rule drops from the unaggregated namespace.
     fn input_of(&mut self, store: &mut CoreStore, series: u32) -> Input {
         let inputs = self.config.inputs;
         let Some(source) = self.config.source else { return Input::Unused };
@@ -174,7 +178,8 @@ impl Downsampler {
         aggregated.input.map_or(Input::Full, Input::Series)
     }
 
-    /// Adds stored samples to their windows.
+    /// Adds the stored samples in `written.watched` to the summaries of their windows. A sample of
+    /// a closed window marks that window dirty.
     fn observe(
         &mut self,
         store: &mut CoreStore,
@@ -182,7 +187,8 @@ impl Downsampler {
         written: &mut StoreOutcome,
         now_ns: i64,
     ) {
-        // A sample that lost to an earlier write or a deletion is not what storage has.
+        // On a replica, a sample may have lost to an earlier write or a deletion. Storage then has
+        // another value, so the windows are only marked to be read from storage.
         let are_stored = written.superseded_by.is_none();
         let mut accepted = None;
 
@@ -204,7 +210,8 @@ impl Downsampler {
                 let slot = Slot(entry.slot);
                 let mut late_ns = (sample.ts_ns, sample.ts_ns);
 
-                // Only storage knows in which of two windows a delta at their boundary counts.
+                // A delta at the boundary of two windows counts in one or the other, depending on
+                // its stored interval. So both windows are read from storage.
                 let is_at_boundary = earliest_ns < sample.ts_ns
                     && windows.end_of(earliest_ns) < windows.end_of(sample.ts_ns);
                 let mut observed = match are_stored && !is_at_boundary {
@@ -226,7 +233,7 @@ impl Downsampler {
                 self.stats.samples += 1;
             }
 
-            // No aggregate includes a NaN, and so none lacks it.
+            // Aggregates ignore NaNs, so a late NaN is never missing from one.
             if is_late && !f64::from_bits(sample.bits).is_nan() {
                 let accepted = accepted.get_or_insert_with(|| self.accepted_windows(now_ns));
                 self.check_late((entry.slot, earliest_ns), to, (accepted, now_ns), written);
@@ -234,8 +241,10 @@ impl Downsampler {
         }
     }
 
-    /// Reports a stored sample that aggregates will lack. An aggregator stores dropped samples like
-    /// any others, so it rejects them only here.
+    /// Checks whether the windows of a stored late sample can still be recomputed, and counts the
+    /// sample as too late if not. If it is not kept as a raw sample either, it is also reported as
+    /// rejected. An aggregator stores dropped samples like any others, so it rejects them only
+    /// here.
     #[cold]
     fn check_late(
         &mut self,
@@ -263,8 +272,11 @@ impl Downsampler {
         self.levels.iter_mut().for_each(|windows| windows.mark_slot_dirty(Slot(*slot)));
     }
 
-    /// The entry of a sample's series that is not known by its ordinal. Only a late histogram makes
-    /// an undecided series match the rules, since it may replace a float from before the start.
+    /// Finds the downsampler's entry for a sample whose series is not known by its ordinal.
+    ///
+    /// If the series has not been matched against the rules yet, the sample is a native histogram.
+    /// The series is matched only if the histogram is late, since it may then replace a float that
+    /// was downsampled before the node started.
     #[cold]
     fn find_for(
         &mut self,
@@ -293,7 +305,8 @@ impl Downsampler {
         self.by_ordinal.get(series)
     }
 
-    /// Marks the windows between two instants dirty, which are closed.
+    /// Marks the closed windows of a series dirty, from the window of the first timestamp in
+    /// `range_ns` to that of the second.
     #[cold]
     pub(super) fn note_late(
         &mut self,
@@ -311,8 +324,9 @@ impl Downsampler {
         }
     }
 
-    /// Adopts the new ordinals of a namespace after an eviction. The old ordinals must still be
-    /// valid. The series that leave memory are still tracked if their labels fit into `room` bytes.
+    /// Updates the tracked series to their new ordinals after an eviction in `namespace`. The old
+    /// ordinals must still be valid. An evicted series stays tracked by a copy of its labels, as
+    /// long as these copies fit into `room` bytes.
     pub fn follow_moves(&mut self, store: &CoreStore, namespace: NamespaceId, room: u64) {
         let Some(moved) = store.namespace(namespace) else { return };
         let is_source = self.config.source == Some(namespace);
@@ -355,13 +369,13 @@ impl Downsampler {
     }
 }
 
-/// Where a dropped sample goes.
+/// Where the sample of a series goes that a rule drops from the unaggregated namespace.
 enum Input {
     /// No output needs the sample.
     Unused,
     /// The inputs namespace is at its series limit.
     Full,
-    /// To this series among the inputs.
+    /// To the series with this ordinal in the inputs namespace.
     Series(u32),
 }
 

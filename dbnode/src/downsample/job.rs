@@ -1,10 +1,11 @@
-//! A job: some windows to compute, and the samples that this takes. A job depends on no earlier
-//! one, so any node can compute any window at any time (decision 0032).
+//! A downsampling job: the windows to compute, and the range of samples that they need. A job
+//! depends on no earlier job, so any node can compute any window at any time (decision 0032).
 //!
 //! A rate needs the last window with a value, up to an hour earlier. That is almost always the
-//! previous window, so series are first read with a short lookback, and only those with no sample
-//! there are reread for the whole hour ([`Lookback`]). A first value counts in full as an increase,
-//! so a counter with none in that hour is looked up once more ([`WindowJob::history_ns`]).
+//! previous window. So series are first read with a lookback of 2 minutes, and only those without a
+//! sample there are read again with a lookback of an hour ([`Lookback`]). Without a previous value,
+//! a counter's first value counts in full as an increase. So a counter without a sample in that
+//! hour is looked up once more, over 7 days ([`WindowJob::history_ns`]).
 
 use super::Downsampling;
 use m3_aggregator::{Cover, Output, Reach, Rollup, Summary, Target};
@@ -13,13 +14,15 @@ use m3_metric::wire::{numbers, record};
 use m3_metric::{Labels, Matcher, Span, StoragePolicy};
 use std::collections::{HashMap, HashSet};
 
-/// The short lookback, unless a window is longer.
+/// The short lookback for the previous value of a rate. At least one window is always read.
 pub(super) const NEAR_NS: i64 = 120 * 1_000_000_000;
 /// How long a series' rate remembers the last window with a value, unless two windows are longer.
 const REMEMBERED_NS: i64 = 3600 * 1_000_000_000;
-/// The same for a series' increase. A counter that returns after a longer gap counts as new.
+/// How long the increase of a series remembers the last window with a value. A counter that returns
+/// after a longer gap counts as new.
 pub(super) const INCREASES_REMEMBER_NS: i64 = 7 * 24 * 3600 * 1_000_000_000;
-/// The same for the rate of a rollup.
+/// How long the rate of a rollup remembers the last window with a value, unless two windows are
+/// longer.
 const ROLLUPS_REMEMBER_NS: i64 = 5 * 60 * 1_000_000_000;
 
 /// How long a series' rate remembers the last window with a value.
@@ -34,14 +37,17 @@ pub(crate) const fn may_end_window(ts_ns: i64) -> bool {
     ts_ns.rem_euclid(NS_PER_S) < NS_PER_MS
 }
 
-/// The earliest instant for which a written sample may count. Only deltas have nanoseconds.
+/// The earliest time whose window a written sample may count in. A delta in the first millisecond
+/// of a second may count in the millisecond before. Deltas are recognized by their nanoseconds,
+/// which other samples do not have.
 #[inline]
 pub(crate) const fn earliest_counted_ns(ts_ns: i64) -> i64 {
     let is_at_end = may_end_window(ts_ns) && ts_ns % NS_PER_S != 0;
     if is_at_end { ts_ns.saturating_sub(NS_PER_MS) } else { ts_ns }
 }
 
-/// The range to read for the samples of some windows, with the deltas at the end of the last one.
+/// Extends the time range of some windows by one millisecond, since deltas in the millisecond after
+/// the last window may count in that window.
 #[must_use]
 pub const fn with_last_deltas((from_ns, to_ns): (i64, i64)) -> (i64, i64) {
     (from_ns, to_ns.saturating_add(NS_PER_MS))
@@ -54,11 +60,12 @@ pub struct WindowJob {
     pub resolution: Span,
     pub first_ns: i64,
     pub last_ns: i64,
-    /// The last window for outputs that depend on earlier windows; not before `last_ns`.
+    /// The end of the last window to compute for outputs that depend on earlier windows, such as
+    /// rates. A changed window also changes their next values. Never before `last_ns`.
     pub reach_ns: i64,
     /// The first window for which the samples of dropped series are still retained.
     pub inputs_first_ns: i64,
-    /// The first window of rollups.
+    /// The end of the first window for which rollups are computed.
     pub rollups_first_ns: i64,
     /// Whether the windows were computed before, so that a stored value may have to be removed.
     pub is_recompute: bool,
@@ -93,14 +100,14 @@ pub struct ChangedSeries {
 
 record!(ChangedSeries { labels, first_ns, last_ns, has_losses });
 
-/// How far back series are read. Each output of a series is computed in exactly one of the two
-/// passes.
+/// How far before a job's windows samples are read, to find the previous value for rates. Each
+/// output of a series is computed in exactly one pass: `Near` (2 minutes) or `Far` (an hour).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lookback {
     Near,
     Far,
-    /// `Near`, unless the replica lacks no sample of a second one. Then it makes both passes
-    /// itself, and takes what it can from its summaries.
+    /// Like `Near`. But if a second replica has no samples that this replica lacks, this replica
+    /// makes both passes at once, and uses its summaries where it can.
     Both,
 }
 
@@ -118,7 +125,8 @@ pub struct RollupShare {
 record!(RollupShare { policy, rollup, windows });
 
 impl RollupShare {
-    /// One share for each rollup, with its `earlier` windows and the `later` ones.
+    /// Combines two lists of shares into one share for each rollup, in which the windows of
+    /// `earlier` precede those of `later`.
     #[must_use]
     pub fn join(earlier: Vec<Self>, mut later: Vec<Self>) -> Vec<Self> {
         if earlier.is_empty() {
@@ -140,11 +148,12 @@ impl RollupShare {
     }
 }
 
-/// The work that remains after a core has stored the values of single series.
+/// A core's result of a downsampling job, besides the values of single series, which it stores
+/// itself.
 #[derive(Debug, Default)]
 pub struct WindowShares {
     pub shares: Vec<RollupShare>,
-    /// The series that need [`Lookback::Far`], if there are any.
+    /// A selector of the series that need a pass with [`Lookback::Far`], if there are any.
     pub far: Option<Vec<Matcher>>,
 }
 
@@ -167,7 +176,8 @@ impl WindowJob {
         cover.selector()
     }
 
-    /// The stored rollups that changed series go into.
+    /// The rollups that the job's changed series contribute to. Of a chain of rollups only the last
+    /// counts, since only that is stored.
     pub(super) fn changed_rollups(&self, config: &Downsampling) -> HashSet<Rollup> {
         let outputs = self.changed.iter().flat_map(|changed| config.plan(&changed.labels).outputs);
         let stored = |output: Output| match output.target {
@@ -193,7 +203,7 @@ impl WindowJob {
         (self.before(first_ns, back_ns + self.resolution.0), self.reach_ns - 1)
     }
 
-    /// The earliest instant that any rules may need.
+    /// The earliest timestamp that this job reads with [`Lookback::Far`], under any rules.
     #[must_use]
     pub fn earliest_ns(&self) -> i64 {
         let back_ns = remembered_ns(self.resolution.0) + self.resolution.0;
@@ -208,8 +218,8 @@ impl WindowJob {
         (self.before(far_ns, INCREASES_REMEMBER_NS), far_ns - 1)
     }
 
-    /// Skips the first windows if they belong to the other side of a switch, or if their samples
-    /// have expired.
+    /// Removes the first windows from the job if their samples have expired, or if they are from
+    /// before downsampling moved here from an aggregator tier or from the storage nodes.
     pub fn keep_to(&mut self, config: &Downsampling, now_ns: i64) {
         let mut kept = config.kept_windows(self.resolution, config.recomputed_for(), now_ns);
         if !self.is_recompute {
@@ -225,27 +235,29 @@ impl WindowJob {
         self.rollups_first_ns = kept.rollups_ns.max(self.first_ns);
     }
 
-    /// The first window of this side of a switch.
+    /// The end of the first window that this side computes, after downsampling has moved between
+    /// the storage nodes and an aggregator tier.
     const fn own_first_ns(&self, config: &Downsampling) -> i64 {
         let last_start_ns = self.before(config.window_starts.start, 1);
         last_start_ns.saturating_add(self.resolution.0).saturating_add(self.resolution.0)
     }
 
-    /// Whether this is the first job of the storage nodes after a tier, and rates need the last
-    /// samples that only the tier got.
+    /// Whether this is the first job on the storage nodes after an aggregator tier was removed, and
+    /// rates need the last samples of dropped series, which only the tier has.
     #[must_use]
     pub fn takes_over_inputs(&self, config: &Downsampling) -> bool {
         let is_first = !self.is_recompute && self.first_ns == self.own_first_ns(config);
         is_first && config.aggregator_retention.is_none() && config.needs_handover()
     }
 
-    /// The first window to summarize for a rollup, whose own rates need some earlier ones.
+    /// The end of the first window that a rollup needs, to compute its values from `first_ns` on.
+    /// That is earlier if the rollup `has_rates`, which need previous values.
     pub(super) fn shares_first_ns(&self, first_ns: i64, has_rates: bool) -> i64 {
         let back_ns = ROLLUPS_REMEMBER_NS.max(2 * self.resolution.0);
         if has_rates { self.before(first_ns, back_ns) } else { first_ns }
     }
 
-    /// The last end of a window that is at least `span_ns` before `end_ns`.
+    /// The last window boundary that is at least `span_ns` before `end_ns`.
     pub(crate) const fn before(&self, end_ns: i64, span_ns: i64) -> i64 {
         let at_ns = end_ns.saturating_sub(span_ns);
         at_ns.saturating_sub(at_ns.rem_euclid(self.resolution.0))
@@ -256,7 +268,8 @@ impl WindowJob {
     }
 }
 
-/// Adds a part to `windows`, which are sorted by their ends.
+/// Merges the summary `part` into the window that ends at `end_ns`, or inserts that window.
+/// `windows` is sorted by the ends.
 #[inline]
 pub(super) fn merge_window(windows: &mut Vec<(i64, Summary)>, end_ns: i64, part: &Summary) {
     match windows.binary_search_by_key(&end_ns, |window| window.0) {

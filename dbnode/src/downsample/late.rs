@@ -1,7 +1,8 @@
 //! Tracks dirty windows: closed windows whose samples have changed and that must be recomputed.
 //!
 //! Windows are grouped in ranges of [`WINDOWS_AT_ONCE`], which are recomputed together. A range
-//! lists its changed series, or covers all series if there are too many.
+//! lists its changed series, or covers all series if there are too many. A *loss* is a change that
+//! deletes samples.
 //!
 //! Invariant: memory is bounded for any input. Where detail is dropped, more is recomputed than has
 //! changed, never less. A series that lost samples stays listed, even if its range covers all
@@ -16,15 +17,17 @@ pub const WINDOWS_AT_ONCE: i64 = 64;
 const SERIES_MAX: usize = 1 << 19;
 /// Series that lost samples are listed up to this many entries.
 const LOSSES_MAX: usize = 2 * SERIES_MAX;
-/// The memory of such a series, besides its labels.
+/// The memory for tracking one series that lost samples, besides its labels.
 const LOSS_BYTES: u64 = 512;
-/// Its labels are also in the record, and in hex in the growing text of that.
+/// The labels of a series that lost samples take this many times their size: they are also copied
+/// into the record to persist, and hex-encoded into a buffer that grows by doubling.
 const LOSS_LABEL_COPIES: u64 = 6;
 /// The most ranges. Further changes are kept as one long time span.
 const RANGES_MAX: usize = 1 << 16;
 /// The most long time spans per resolution.
 const LONG_MAX: usize = 1024;
-/// The most series entries that are persisted at a stop. Beyond that, only time spans are.
+/// At shutdown, changed series are persisted by their labels if there are at most this many
+/// entries. Otherwise only time spans are persisted, which apply to all series.
 const NAMED_MAX: usize = 1 << 16;
 /// A range is recomputed this long after its last late sample, since a backfill arrives in many
 /// requests.
@@ -39,7 +42,7 @@ pub struct WindowRun {
     pub first_ns: i64,
     /// The end of the last window.
     pub last_ns: i64,
-    /// The end of the last window of outputs that depend on earlier windows.
+    /// The end of the last dirty window for outputs that depend on earlier windows, such as rates.
     pub reach_ns: i64,
     /// Whether samples may have been deleted, so that stored values may have to be removed.
     pub has_losses: bool,
@@ -89,7 +92,7 @@ pub(super) struct DirtyRange {
     pub(super) series: BTreeMap<u32, WindowRun>,
     /// Windows that are dirty for all series.
     pub(super) every: Option<WindowRun>,
-    /// The union of all the above.
+    /// A run that includes `every` and the runs of all `series`.
     pub(super) whole: WindowRun,
     /// When the first and the last change arrived.
     noted_ns: (i64, i64),
@@ -101,11 +104,12 @@ pub(super) struct DirtyWindows {
     ranges: BTreeMap<RangeKey, DirtyRange>,
     /// The number of series entries in all ranges.
     series: usize,
-    /// Whether a series that lost samples had no room since the last deletion began.
+    /// Whether, since the last deletion began, a series has lost samples and could not be listed
+    /// for lack of room. It limits the warning to one for each deletion.
     has_unlisted_losses: bool,
-    /// The memory that further series which lose samples may take. `None` is no limit.
+    /// The bytes that are left for listing further series that lose samples. `None` means no limit.
     loss_room: Option<u64>,
-    /// A bitmap of the slots of those series, and possibly of others.
+    /// A bitmap with the slots of all series that are listed in a range. Other bits may be set too.
     slots: Vec<u64>,
     /// Long time spans that are dirty for all series, and are taken one range at a time.
     long: Vec<(u8, WindowRun)>,
@@ -161,7 +165,7 @@ impl DirtyWindows {
         }
     }
 
-    /// Warns once per deletion if a change that is kept without its series is a loss.
+    /// Warns, once per deletion, if `extent` has lost samples but its series cannot be listed.
     fn note_unlisted(&mut self, extent: &WindowRun) {
         if extent.has_losses {
             self.warn_of_unlisted_losses();
@@ -208,8 +212,9 @@ impl DirtyWindows {
         }
     }
 
-    /// Adds `extent` to the range at `key` and returns it. If there are too many ranges, marks
-    /// the extent dirty for all series instead, unless the range `is_needed` to list a loss.
+    /// Extends the range at `key` by `extent`, and returns the range. If that would exceed the
+    /// number of ranges, marks `extent` dirty for all series and returns `None`. `is_needed`
+    /// overrides the limit, for a series that lost samples and must be listed.
     fn range(
         &mut self,
         key: RangeKey,
@@ -242,7 +247,7 @@ impl DirtyWindows {
     pub(super) fn due(&self, resolution_ns: impl Fn(u8) -> i64, now_ns: i64) -> Option<RangeKey> {
         let is_due = |range: &DirtyRange| {
             let (first_ns, last_ns) = range.noted_ns;
-            // Also if the clock has gone back.
+            // Due if no change has arrived for a while, or if the clock has gone back.
             !(last_ns..last_ns.saturating_add(QUIET_NS)).contains(&now_ns)
                 || now_ns.saturating_sub(first_ns) >= DELAY_MAX_NS
         };
@@ -253,7 +258,8 @@ impl DirtyWindows {
         due.map(|(key, _)| *key).into_iter().chain(self.long.iter().map(long)).min()
     }
 
-    /// Takes the changes of a range, until [`Self::end`] or [`Self::give_back`].
+    /// Takes the range `key` for recomputation, including the parts of long spans that begin in it.
+    /// The caller must then call [`Self::end`] or [`Self::give_back`].
     pub(super) fn take(&mut self, key: RangeKey, resolution_ns: i64, closed_ns: i64) {
         self.give_back();
         let next_ns = key.start_ns.saturating_add(resolution_ns * (WINDOWS_AT_ONCE + 1));
@@ -267,7 +273,7 @@ impl DirtyWindows {
             }
             let new = *extent;
 
-            // The part after this range stays.
+            // The part of the long span after this range stays in the list.
             extent.first_ns = next_ns;
 
             let range = taken.get_or_insert_with(|| DirtyRange {
@@ -309,7 +315,8 @@ impl DirtyWindows {
             }
         }
 
-        // Long spans have already kept their remainder.
+        // Windows that are dirty for all series stay dirty too. If they came from a long span,
+        // `take` has left its remainder in the list, and the two are merged.
         if let Some(left) = range.every.and_then(|every| every.from(next_ns)) {
             self.mark_all_dirty(key.level, resolution_ns, left);
         }
@@ -339,7 +346,8 @@ impl DirtyWindows {
         self.has_unlisted_losses = false;
     }
 
-    /// Ends a pause on this core. Other cores may take a little longer to finish the deletion.
+    /// Ends the pause for a deletion on this core. Recomputation resumes only a few seconds later,
+    /// since other cores may still be deleting.
     pub(super) const fn release(&mut self, now_ns: i64) {
         self.held = (self.held.0.saturating_sub(1), now_ns.saturating_add(QUIET_NS));
     }
@@ -359,7 +367,8 @@ impl DirtyWindows {
             && ranges.any(|range| range.series.get(&slot).is_some_and(|one| one.has_losses))
     }
 
-    /// Forgets a slot that is about to be freed or reused.
+    /// Forgets the series in `slot`, which is about to be freed or reused. Its dirty windows become
+    /// dirty for all series.
     pub(super) fn forget(&mut self, slot: u32) {
         let word = slot as usize / 64;
         let bit = 1 << (slot % 64);
@@ -370,7 +379,7 @@ impl DirtyWindows {
         for range in self.ranges.values_mut() {
             self.series -= usize::from(range.forget(slot));
         }
-        // The entries of the taken range are not counted.
+        // The entries of the range that is being recomputed are not counted in `self.series`.
         if let Some((_, range)) = &mut self.taken {
             range.forget(slot);
         }
@@ -411,7 +420,8 @@ impl DirtyWindows {
 }
 
 impl DirtyRange {
-    /// Makes the entry of a slot apply to all series. Returns whether it had one.
+    /// Removes the entry of the series in `slot`, and marks its windows dirty for all series
+    /// instead. Returns whether there was an entry.
     fn forget(&mut self, slot: u32) -> bool {
         let Some(extent) = self.series.remove(&slot) else { return false };
         self.every.get_or_insert(extent).merge(&extent);
@@ -449,7 +459,8 @@ impl DirtyWindows {
             self.recorded.add(from_ns, to_ns);
             self.changes += 1;
         }
-        // Series that lost samples are persisted individually.
+        // Series that lost samples are persisted by their labels, so the file changes even if the
+        // spans do not.
         self.changes += u64::from(extent.has_losses);
     }
 
@@ -476,8 +487,8 @@ impl DirtyWindows {
         self.changes += u64::from(!self.is_empty());
     }
 
-    /// The slots of the series that are persisted by their labels, each with the affected time
-    /// range. Those that lost samples always are.
+    /// The slots of the series that are persisted by their labels, each with its changed time
+    /// range. These are the series that lost samples, and at shutdown all changed series.
     pub(super) fn losses(&self, resolution_ns: impl Fn(u8) -> i64) -> Vec<(u32, (i64, i64))> {
         let mut named = Vec::new();
         let taken = self.taken.iter().map(|(key, range)| (key, range));
@@ -490,7 +501,8 @@ impl DirtyWindows {
                     let known = losses.entry(*slot).or_insert((from_ns, to_ns));
                     *known = (known.0.min(from_ns), known.1.max(to_ns));
                 } else if self.names_series {
-                    // A loss at the very start of a window would include the window before it.
+                    // Add 1 ns: a restart reads this entry as a loss, and a loss at the very start
+                    // of a window would also mark the previous window dirty.
                     named.push((*slot, (from_ns + 1, to_ns)));
                 }
             }
@@ -521,8 +533,9 @@ impl DirtyWindows {
     }
 }
 
-/// The time range of the changed samples. If only dependent later windows remain, the first of them
-/// represents the rest.
+/// The time range, with an exclusive end, of the changed samples of `extent`. If its changed
+/// windows are recomputed already and only later windows that depend on them remain, this is the
+/// range of the first remaining window.
 fn instants(resolution_ns: i64, extent: &WindowRun) -> (i64, i64) {
     (extent.first_ns.saturating_sub(resolution_ns), extent.last_ns.max(extent.first_ns))
 }

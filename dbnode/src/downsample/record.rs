@@ -143,7 +143,8 @@ impl Downsampler {
         self.late.forget_recomputed(resolution_ns);
     }
 
-    /// Narrows the record to persist to the series that have changed. For a node that stops.
+    /// For shutdown: makes the record to persist list the changed series by their labels, instead
+    /// of time spans that apply to all series.
     pub fn name_changed_series(&mut self) {
         self.late.name_series();
         self.forget_recomputed();
@@ -175,7 +176,8 @@ impl Downsampler {
             let level = level as u8;
             let resolution_ns = windows.resolution().0;
 
-            // Include the previous window, whose value is deleted too if it is at `from_ns`.
+            // Include the previous window. Its value is stored at its end, so the deletion removes
+            // the value too if that end is `from_ns`.
             let first_ns = windows.end_of(from_ns.saturating_sub(1));
             let span = (first_ns, windows.end_of(to_ns.min(now_ns)));
             let extent: WindowRun = self.extent((level, slot), span, true);
@@ -185,8 +187,8 @@ impl Downsampler {
         }
     }
 
-    /// Limits the memory of the series that lose samples from now on. Beyond that, only their time
-    /// spans are kept, as for late samples.
+    /// Limits the memory for listing series that lose samples from now on. Beyond the limit only
+    /// their time spans are kept, which apply to all series.
     pub const fn set_loss_room(&mut self, bytes: u64) {
         self.late.set_loss_room(bytes);
     }

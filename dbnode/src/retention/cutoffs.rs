@@ -1,5 +1,5 @@
-//! The oldest instant that each series keeps at some time: for one series by its labels, and for
-//! many by searches of their index.
+//! Retention cutoffs. The cutoff of a series is the oldest timestamp that its retention keeps at a
+//! given time. It is found from the labels of one series, or by index searches for many series.
 
 use super::{Class, Policy, Retentions};
 use m3_index::{IndexError, LabelTable, Matchers, Postings};
@@ -13,10 +13,11 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A pattern of tenants gets no further name once it has this many bytes.
+/// Tenants are searched with regular expressions of the form `a|b|c`. A new expression begins once
+/// the current one has this many bytes.
 const PATTERN_BYTES: usize = 8 << 10;
 
-/// What [`Retentions`] hide at one time.
+/// The cutoffs of [`Retentions`] at one point in time. Samples before a series' cutoff are hidden.
 #[derive(Clone, Debug)]
 pub struct Cutoffs {
     pub retentions: Arc<Retentions>,
@@ -24,7 +25,8 @@ pub struct Cutoffs {
     now_ns: i64,
     /// Cutoffs are rounded down to a multiple of this.
     step: Span,
-    /// Whether rules with `then` keep raw samples as if no window existed.
+    /// Whether to assume that nothing is downsampled yet. A rule that downsamples then keeps raw
+    /// samples for its longest retention, instead of its `keep`.
     lacks_windows: bool,
     /// The selector of each rule, compiled for the first search.
     selectors: OnceCell<Vec<Matchers>>,
@@ -42,13 +44,14 @@ impl Cutoffs {
         Self { step: block, ..self }
     }
 
-    /// The cutoffs for raw samples whose windows do not exist.
+    /// The cutoffs for raw samples that have not been downsampled. A rule that downsamples keeps
+    /// such samples for as long as it would keep their downsampled values.
     #[must_use]
     pub fn without_windows(self) -> Self {
         Self { lacks_windows: true, ..self }
     }
 
-    /// The oldest instant that a retention keeps.
+    /// The oldest timestamp that the retention `keep` retains.
     #[must_use]
     pub const fn of_span(&self, keep: Span) -> i64 {
         let exact_ns = self.now_ns.saturating_sub(keep.0);
@@ -96,7 +99,7 @@ impl Cutoffs {
         matching.map(|rule| self.of_span(rule.keep)).chain(of_tenant).max()
     }
 
-    /// Nothing is hidden from this instant on.
+    /// The latest cutoff of any series. No sample from this time on is hidden.
     #[must_use]
     pub fn latest(&self) -> i64 {
         self.of_span(self.retentions.shortest())
@@ -111,7 +114,8 @@ impl Cutoffs {
         }
     }
 
-    /// A hash that changes whenever other samples of a range are hidden; zero if none are.
+    /// A hash that changes whenever the set of hidden samples in a time range changes. Zero if
+    /// nothing in the range is hidden.
     #[must_use]
     pub fn signature(&self, (first_ns, last_ns): (i64, i64)) -> u32 {
         let Retentions { spans, digest, base, .. } = &*self.retentions;
@@ -123,7 +127,7 @@ impl Cutoffs {
         within.fold(0, |hash, cutoff_ns| murmur3_32(hash ^ seed, &cutoff_ns.to_le_bytes()))
     }
 
-    /// Those of the `rows` of a block file that keep nothing up to `last_ns`.
+    /// The `rows` (series) of a block file whose samples up to `last_ns` have all expired.
     pub fn expired_rows(
         &self,
         table: &LabelTable,
@@ -138,7 +142,7 @@ impl Cutoffs {
         Ok(groups.remove(&true).unwrap_or_default())
     }
 
-    /// Groups the `rows` of a block file by a `key` of their cutoffs.
+    /// Groups the `rows` (series) of a block file by the value that `key` returns for their cutoff.
     pub fn rows_by<K: Ord + Copy>(
         &self,
         table: &LabelTable,
@@ -150,7 +154,8 @@ impl Cutoffs {
         self.group(rows.clone(), search, values, key)
     }
 
-    /// The series in memory that keep none of the blocks which they have in a range.
+    /// The series in memory that have samples in a range, but only in blocks that have expired
+    /// entirely for that series.
     pub fn expired_in_memory(
         &self,
         store: &NamespaceStore,
@@ -168,7 +173,9 @@ impl Cutoffs {
         Ok(expired.fold(Postings::default(), |all, more| all.or(&more)))
     }
 
-    /// Groups series by a `key` of their cutoffs. Tenants with the same key share a search.
+    /// Groups the series in `rest` by the value that `key` returns for their cutoff. It takes one
+    /// `search` for each rule, and one for all tenants with the same key. `values` lists the values
+    /// of a label among some series.
     fn group<K: Ord + Copy>(
         &self,
         mut rest: Postings,
@@ -216,7 +223,7 @@ impl Cutoffs {
     }
 }
 
-/// The value of a label in all series of `selector`, if that has only one.
+/// The value that `selector` requires for the label `name` by an equality matcher, if any.
 fn required_value<'a>(selector: &'a [Matcher], name: &str) -> Option<&'a str> {
     let is_equality = |one: &&Matcher| one.name == name && one.op == MatchOp::Equal;
     selector.iter().find(is_equality).map(|one| one.value.as_str())

@@ -15,25 +15,28 @@ use m3_metric::{NamespaceId, Span};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// A deletion that frees less than 1/N of its blocks is not worth their samples.
+/// A deletion counts as useless if it frees less than 1/N of the deleted blocks' size, because
+/// snapshots hard-link the rest.
 const FREED_PART: u64 = 16;
-/// A new limit deletes 1/N of the visible bytes beyond its need only after a confirmation.
+/// A new limit needs confirmation if it deletes a whole period, and so frees more than necessary by
+/// over 1/N of the visible bytes.
 const NEEDLESS_PART: u64 = 8;
 
 #[derive(Debug, Default)]
 pub struct DiskUsage {
     pub namespaces: Vec<NamespaceUsage>,
-    /// The commit log and corrupt files.
+    /// The bytes of the commit log and of corrupt files.
     pub other_bytes: u64,
     /// By how much the commit log grows during an import.
     pub log_growth_bytes: u64,
-    /// What is kept free for merging old blocks into periods.
+    /// The bytes that are kept free for merging old blocks into periods.
     pub merge_bytes: u64,
     /// The bucket's cache, which gets only the space that is left.
     pub cache_bytes: u64,
-    /// The files of deleted namespaces, which go first.
+    /// The bytes of deleted namespaces, whose files are removed first.
     pub deleted_bytes: u64,
-    /// Whether raw samples will be free to go once they are downsampled. Aggregates stay meanwhile.
+    /// Whether raw samples can be deleted as soon as they are downsampled. Visible blocks of
+    /// aggregated namespaces are not deleted meanwhile.
     pub is_waiting: bool,
 }
 
@@ -50,7 +53,8 @@ pub struct NamespaceUsage {
     pub needed_from_ns: i64,
     /// The bytes of each block, by its last and its first instant.
     pub blocks: BTreeMap<(i64, i64), u64>,
-    /// Of those, the bytes of the files that snapshots link.
+    /// For each key of `blocks`, the bytes of the files that snapshots hard-link. Deleting these
+    /// files frees no space.
     pub linked: BTreeMap<(i64, i64), u64>,
     /// The blocks whose files lack samples, because a core has not flushed them yet.
     pub unflushed: Vec<Period>,
@@ -61,16 +65,17 @@ pub struct NamespaceUsage {
 pub struct SizeReport {
     pub limit_bytes: u64,
     pub used_bytes: u64,
-    /// What can be added before visible samples are deleted.
+    /// The bytes that can be added before visible samples are deleted.
     pub free_bytes: u64,
     pub deleted_bytes: u64,
     /// The part of the visible blocks' bytes that is deleted.
     pub deleted_percent: u64,
-    /// By how much the node still exceeds the limit, with the room for a compaction.
+    /// The bytes by which the node still exceeds the limit after all allowed deletions, counting
+    /// the space that compactions need.
     pub excess_bytes: u64,
     /// About how long raw samples can be kept; `None` until a block has ended and is flushed.
     pub effective_seconds: Option<u64>,
-    /// Whether a long period goes as a whole, although a small part of it would be enough.
+    /// Whether a merged period is deleted as a whole, although a small part of it would be enough.
     #[serde(skip)]
     pub deletes_far_more: bool,
 }
@@ -88,34 +93,39 @@ pub struct SizePlan {
     pub report: SizeReport,
     pub purges_deleted: bool,
     pub cutoffs_ns: BTreeMap<NamespaceId, i64>,
-    /// The visible samples before the cutoffs.
+    /// The bytes of the visible blocks that the cutoffs delete.
     pub lost_bytes: u64,
-    /// By how much the node exceeds the limit if it deletes all but visible samples.
+    /// The bytes by which the node exceeds the limit if it deletes no visible samples.
     pub over_bytes: u64,
-    /// Whether snapshots link nearly all the files before the cutoffs.
+    /// Whether the deletion frees almost no space, because snapshots hard-link nearly all its
+    /// files.
     pub frees_nothing: bool,
-    /// What the blocks that stay leave to the bucket's cache.
+    /// The bytes that remain for the bucket's cache after the deletion.
     pub cache_bytes_max: u64,
 }
 
-/// What the cores do for `retentionSize`.
+/// The measures that cores take to stay within `retentionSize`.
 #[derive(Clone, Copy, Debug)]
 pub struct SizePressure {
-    /// For the bucket's caches of all cores together.
+    /// The size limit of the bucket caches of all cores together.
     pub cache_bytes_max: u64,
     /// Whether every block with several files is compacted, however little that saves.
     pub compacts_all: bool,
 }
 
 impl DiskUsage {
-    /// The largest block whose files are still being compacted.
+    /// The size of the largest block whose files are still being compacted, in any namespace. A
+    /// compaction needs that much extra space.
     #[must_use]
     pub fn compacted_bytes(&self) -> u64 {
         self.namespaces.iter().map(NamespaceUsage::compacted_bytes).max().unwrap_or(0)
     }
 
-    /// Hidden blocks go first, then those of raw samples, then aggregated ones; each oldest first.
-    /// No visible block goes for `awaited_bytes`, which other means may yet free.
+    /// Chooses the blocks to delete so that the node fits into `limit_bytes`. Hidden blocks go
+    /// first, then blocks of raw samples, then aggregated blocks, each kind oldest first.
+    ///
+    /// `awaited_bytes` may yet be freed by other means. No visible block is deleted for these
+    /// bytes.
     #[must_use]
     pub fn plan_awaiting(&self, limit_bytes: u64, awaited_bytes: u64) -> SizePlan {
         let mut blocks = Vec::new();
@@ -156,6 +166,10 @@ impl DiskUsage {
                 deletable += bytes;
                 continue;
             }
+            debug_assert!(
+                plan.cutoffs_ns.get(&namespace.id).is_none_or(|ns| *ns <= last_ns + 1),
+                "the blocks of a namespace are deleted oldest first"
+            );
             plan.cutoffs_ns.insert(namespace.id, last_ns + 1);
             plan.lost_bytes += bytes * u64::from(is_visible);
             left -= bytes;
@@ -199,9 +213,9 @@ impl NamespaceUsage {
         ended.map_or(self.now_ns, |(_, first_ns)| first_ns)
     }
 
-    /// The largest block whose files are still being compacted: the newest, the one that ends where
-    /// that begins, and those from the future. A period counts as one of its blocks, since merges
-    /// have room of their own.
+    /// The size of the largest block whose files are still being compacted. The candidates are the
+    /// newest block, the block directly before it, and blocks in the future. A merged period counts
+    /// with the size of its average block, since merges have their own reserved space.
     fn compacted_bytes(&self) -> u64 {
         let mut begun = self.blocks.keys().rev().filter(|(_, first_ns)| *first_ns <= self.now_ns);
         let from_ns = begun.next().map_or(i64::MIN, |(_, first_ns)| first_ns.saturating_sub(1));
@@ -214,9 +228,11 @@ impl NamespaceUsage {
         (last_ns.abs_diff(first_ns).saturating_add(1) / self.block.0.unsigned_abs()).max(1)
     }
 
-    /// Extrapolates the complete blocks that stay to the space of all that stay, and to the
-    /// `free_bytes`. The newest block is never complete, nor is one from the future, and a hidden
-    /// one may be half removed.
+    /// Estimates how many seconds of samples fit into the space of the blocks from `cutoff_ns` on,
+    /// plus `free_bytes`. For example, 10 GiB at 1 GiB a day give 10 days.
+    ///
+    /// The rate comes from complete blocks only. That excludes the newest block, blocks in the
+    /// future, unflushed blocks, and hidden blocks, which may be half removed.
     fn effective_seconds(&self, cutoff_ns: Option<i64>, free_bytes: u64) -> Option<u64> {
         let mut kept = self.blocks.range((cutoff_ns.unwrap_or(i64::MIN), i64::MIN)..);
         let space = kept.clone().map(|(_, bytes)| bytes).sum::<u64>() + free_bytes;

@@ -1,15 +1,16 @@
-//! Sizes the batches of samples that the readers of one core load from block files and objects.
+//! Limits the memory of the samples that queries on one core load from block files and the bucket.
 //!
-//! A reader takes half of what the others leave, so concurrent queries load smaller batches instead
-//! of more memory. None waits for another, since a query can have several readers.
+//! A reader loads samples in batches, and a new batch may take half of the capacity that other
+//! batches leave free. So concurrent queries load smaller batches instead of using more memory. A
+//! reader never waits for another reader: both may belong to the same query.
 
 use m3_io::budget::Share;
 use std::cell::Cell;
 
-/// The bounds of a batch while no other is loaded.
+/// The lower and upper bound on the size limit of a batch, while no other batch is loaded.
 const SAMPLES_MIN: u64 = 64 << 10;
 const SAMPLES_MAX: u64 = 4 << 20;
-/// A batch may always have 1/N of that size.
+/// However many batches are loaded, a new batch may have 1/N of the size that it could have alone.
 const SHRINK_MAX: u64 = 32;
 /// Approximate memory of a loaded sample with its decoded timestamp.
 const SAMPLE_BYTES: u64 = 8;
@@ -20,7 +21,7 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// A `memory_limit` of 0 is none.
+    /// Takes one core's share of the node's `memory_limit` in bytes. 0 means no limit.
     pub(super) fn new(memory_limit: u64, cores: u16) -> Self {
         let capacity =
             Share::ReadBatches.of_or_unlimited(memory_limit) / SAMPLE_BYTES / u64::from(cores);
@@ -44,7 +45,7 @@ impl Batches {
     }
 }
 
-/// Counts a batch until it is dropped.
+/// Counts the samples of a batch as loaded, until this guard is dropped.
 pub(super) struct HeldBatch<'a> {
     batches: &'a Batches,
     samples: u64,

@@ -1,5 +1,8 @@
-//! A core's part in moving files to and from the bucket. Core 0 leads
-//! (`coordinator/src/bucket.rs`), since an object may have series of several cores.
+//! A core's part in moving block files to and from the object storage bucket. Core 0 coordinates
+//! the work (`coordinator/src/bucket.rs`), since an object may have series of several cores.
+//!
+//! A *stub* is the local file with the labels and the index of an object. The samples are in the
+//! bucket.
 
 use super::delete::RewrittenFile;
 use super::retention::wanted_bytes;
@@ -17,25 +20,25 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 
-/// The cache leaves so many times the disk space free below which space counts as short.
+/// The bucket's disk cache leaves this many times the low-disk-space threshold free.
 const CACHE_MARGIN: u64 = 2;
 
-/// A block file of which a core is the keeper.
+/// A block file that this core is responsible for rewriting and removing.
 #[derive(Clone, Copy, Debug)]
 pub struct KeptBlockFile {
     pub file: FinishedFile,
-    /// Whether its samples are still read from memory.
+    /// Whether the last flush wrote the file, so that queries still read its samples from memory.
     pub is_recent: bool,
 }
 
-/// What a core has of a namespace.
+/// The state of one core's block files in a namespace, from which uploads are planned.
 #[derive(Debug, Default)]
 pub struct CoreFiles {
     pub kept: Vec<KeptBlockFile>,
     /// The stubs whose objects a read has just found missing or corrupt.
     pub lost: Vec<FinishedFile>,
     pub corrupt_stubs: Vec<CorruptFile>,
-    /// The blocks with samples that are in no listed file yet.
+    /// The first and last timestamp of each block that has samples which are only in memory.
     pub unflushed: Vec<(i64, i64)>,
 }
 
@@ -54,7 +57,8 @@ impl DbNode {
         self.state.objects.get()
     }
 
-    /// Whether the core has stubs that overlap a period, or any without one.
+    /// Whether the core has a stub (the local index of an object in the bucket) that overlaps
+    /// `period`. With `None`, whether it has any stub.
     #[must_use]
     pub fn has_stubs(&self, period: Option<Period>) -> bool {
         let stores = self.state.store.borrow();
@@ -68,8 +72,8 @@ impl DbNode {
         })
     }
 
-    /// Keeps the cache of the bucket from taking the disk's reserve, or the space that blocks need
-    /// within `retentionSize`; never returns.
+    /// Periodically resizes the bucket's disk cache, so that the cache takes neither the disk's
+    /// reserve nor the space that block files need within `retentionSize`. Never returns.
     #[boxed]
     pub async fn fit_cache_always(&self) {
         let Some(objects) = self.bucket() else { return };
@@ -112,7 +116,8 @@ impl DbNode {
         }
     }
 
-    /// Keeps the files of a period from being compacted, or none.
+    /// Excludes the files of `period` from compaction while an upload reads them, and waits for a
+    /// running compaction to end. `None` lifts the exclusion.
     #[boxed]
     pub async fn pin_files(&self, period: Option<Period>) {
         self.compactor.pinned.set(period);
@@ -121,15 +126,17 @@ impl DbNode {
         }
     }
 
-    /// The volume of a stub with the number of the core's last file.
+    /// The position in write order for a new stub: that of the last file that this core has begun.
     #[must_use]
     pub fn last_volume(&self) -> Volume {
         let last = self.flusher.last_file();
         Volume::of_stub(last.epoch, last.number)
     }
 
-    /// Leaves `numbers` to stubs. Returns false if the core has used one of them, or is writing a
-    /// file of the pinned period with a lower one.
+    /// Reserves the file numbers `numbers` for stubs, so that later flushes use higher numbers.
+    ///
+    /// Returns false if the core has used one of these numbers already, or if a running flush,
+    /// which has a lower number, is writing samples of the period that is being uploaded.
     pub fn reserve_numbers(&self, numbers: Range<u32>) -> bool {
         let is_free = self.flusher.last_file().number < numbers.start;
         self.flusher.skip_files_to(numbers.end);
@@ -143,7 +150,8 @@ impl DbNode {
             && !(self.flusher.is_writing() && self.compactor.pinned.get().is_some_and(is_flushing))
     }
 
-    /// Carries out a job on files that this core keeps, and registers a new stub.
+    /// Runs a bucket job, such as an upload, on files that this core is responsible for. If the job
+    /// writes a stub, the stub is added to the register of files that startup must find.
     #[boxed]
     pub async fn run_job(&self, assignment: &Assignment) -> Result<Outcome, BucketError> {
         let blocks = self.state.store.borrow().blocks_dir().to_owned();
@@ -156,7 +164,8 @@ impl DbNode {
         let outcome = worker.run(assignment).await?;
 
         if let Some(added) = outcome.added {
-            // Listed as made of itself: no commit log has its samples.
+            // The stub is registered as its own source (`gone` and `new`). Without a source it
+            // would count as a flush, whose samples can be recovered from the commit log.
             let new = vec![(assignment.inventory.namespace, added.name)];
             self.files
                 .register
@@ -166,7 +175,8 @@ impl DbNode {
         Ok(outcome)
     }
 
-    /// Has this core's reads use the stub that a job has written.
+    /// Makes the stub that a job has written visible to this core's reads, if the stub covers
+    /// shards of this core.
     pub fn add_stub(&self, assignment: &Assignment, stub: FinishedFile) {
         let namespace = assignment.inventory.namespace;
         if !stub.name.part.concerns(self.state.core, self.state.shared.shards) {
@@ -185,7 +195,7 @@ impl DbNode {
     /// Switches to the files that a job has written, and returns once no query reads the old ones.
     #[boxed]
     pub async fn replace_files(&self, namespace: NamespaceId, files: &[RewrittenFile]) {
-        // Samples have moved between local files and objects.
+        // Where samples have moved between local files and objects, cached digests are outdated.
         let moved = files
             .iter()
             .filter(|of| !of.name.is_stub() || of.by.is_some_and(|by| !by.name.is_stub()));

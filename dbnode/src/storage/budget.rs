@@ -21,13 +21,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// Series between two checks of the clock.
-const SERIES_PER_LOOK: usize = 8;
-/// Samples between two checks of the clock, for long series.
-const SAMPLES_PER_LOOK: usize = 4_000;
+const SERIES_PER_CHECK: usize = 8;
+/// Samples between two checks of the clock, so that long series are checked more often.
+const SAMPLES_PER_CHECK: usize = 4_000;
 /// How long a running query waits for memory that is about to be freed. Bounded, because the flush
 /// that frees it may be waiting for this query.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(2);
-/// A read that takes no more is served even if the node is nearly full.
+/// A read that needs at most this much memory reserves none, and so is served even if the node is
+/// nearly full.
 pub(super) const UNRESERVED_BYTES_MAX: u64 = 64 << 10;
 const RESERVATION_RETRY_EVERY: Duration = Duration::from_millis(50);
 /// How often a read that waits for the bucket checks whether its caller is gone.
@@ -39,23 +40,25 @@ const RETRIES_END_BEFORE: Duration = Duration::from_millis(200);
 /// What a read does with the samples in the bucket.
 #[derive(Clone, Copy)]
 pub(super) enum ObjectUse<'a> {
-    /// A missing or corrupt object fails the read, whose result could carry no warning.
+    /// A missing or corrupt object fails the read. For reads whose result cannot carry a warning.
     Required,
     /// A missing or corrupt object is left out, with a warning.
     WarnedOf,
     /// Only local samples are read.
     Skipped,
-    /// Like [`Self::Required`], for the series whose labels it accepts.
+    /// Like [`Self::Required`], but only the series whose labels this function accepts are read
+    /// from objects.
     Only(&'a dyn Fn(&[u8]) -> bool),
 }
 
 impl Scanner {
-    /// The budget of a read in the background.
+    /// The budget of a read for background work, such as downsampling or repair.
     pub(super) async fn read_budget(&self, deadline: Monotonic) -> ReadBudget<'_> {
         self.begin_read(Some(&QueryOwner::internal()), deadline).await
     }
 
-    /// The budget of a client's request, which takes the turns of its tenant.
+    /// The budget of a client's read. Its time slices count toward the share of the client's
+    /// tenant.
     pub(super) async fn budget_of<R: Request>(&self, pending: &CoreRequest<R>) -> ReadBudget<'_> {
         let budget = self.begin_read(pending.owner(), pending.deadline()).await;
         ReadBudget {
@@ -98,18 +101,19 @@ pub(super) struct ReadBudget<'a> {
     is_canceled: Option<&'a dyn Fn() -> bool>,
     /// The account of the query, if the read is for one.
     query: Option<Arc<QueryMemory>>,
-    /// The memory of the files that only this read keeps open, and its reservation.
+    /// The bytes of the files that stay open only for this read, and their reservation in the
+    /// query's memory account.
     files: (u64, Option<Reservation>),
     pub(super) objects: ObjectUse<'a>,
     pub(super) bucket: Rc<BucketUsage>,
-    /// The requests that the query's account has already.
+    /// How many of this read's bucket requests have been added to the query's account.
     counted_requests: u64,
     has_client: bool,
 }
 
 impl<'a> ReadBudget<'a> {
-    /// Aborts the read once `is_canceled` returns true. Fails if it does already: under overload,
-    /// callers leave while their reads wait for a first turn.
+    /// Makes the read fail as soon as `is_canceled` returns true. That is also checked at once:
+    /// under overload, callers often give up while their read waits for its first time slice.
     pub(super) fn cancel_if(
         &mut self,
         is_canceled: &'a dyn Fn() -> bool,
@@ -128,12 +132,13 @@ impl<'a> ReadBudget<'a> {
         self.samples = self.samples.saturating_add(samples);
     }
 
-    /// To be called between two series; `samples` were read from the last one.
+    /// Call this between two series, with the number of `samples` of the last series. Every few
+    /// series it checks the deadline, and yields if the time slice is used up.
     pub(super) async fn pause(&mut self, samples: usize) -> Result<(), FetchError> {
         failpoint("fetch", b"");
         self.series += 1;
         self.spend(samples);
-        if self.series < SERIES_PER_LOOK && self.samples < SAMPLES_PER_LOOK {
+        if self.series < SERIES_PER_CHECK && self.samples < SAMPLES_PER_CHECK {
             return Ok(());
         }
         self.series = 0;
@@ -164,7 +169,8 @@ impl<'a> ReadBudget<'a> {
         Ok(())
     }
 
-    /// Runs a computation of [`slices`], with a [`Self::look`] at each pause.
+    /// Runs a computation that pauses by [`slices`]. At each pause it checks the deadline, and
+    /// yields if the time slice is used up.
     pub(super) async fn run<F: Future>(&mut self, work: F) -> Result<F::Output, FetchError> {
         let mut work = pin!(work);
         loop {
@@ -175,7 +181,7 @@ impl<'a> ReadBudget<'a> {
         }
     }
 
-    /// Awaits `work` (such as disk I/O) without holding the query turn.
+    /// Awaits `work`, such as disk I/O, and lets other queries have the core meanwhile.
     pub(super) async fn wait<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FetchError> {
         self.turn.end();
         let done = work.await;
@@ -190,7 +196,8 @@ impl<'a> ReadBudget<'a> {
         &mut self,
         work: impl Future<Output = T>,
     ) -> Result<T, FetchError> {
-        // Background work has deadlines of minutes, and is repeated as a whole.
+        // Only a client's read retries throttled requests until its deadline. Background work has
+        // deadlines of minutes, and is repeated as a whole if it fails.
         let left = self.deadline.since(time::now()).saturating_sub(RETRIES_END_BEFORE);
         self.bucket.deadline.set(self.has_client.then(|| time::now().plus(left)));
         self.turn.end();
@@ -241,7 +248,8 @@ impl<'a> ReadBudget<'a> {
         if is_full { Err(self.scanner.no_memory()) } else { Ok(()) }
     }
 
-    /// Reserves the memory for opening `files`. That of a burst of series is nearly all labels.
+    /// Reserves the memory for opening those of `files` that are closed. A small file counts with
+    /// its whole size: after a burst of new series, a file consists almost entirely of labels.
     pub(super) async fn reserve_to_open(
         &mut self,
         files: &[&VolumeFile],
@@ -250,14 +258,16 @@ impl<'a> ReadBudget<'a> {
         let small_bytes = || files.iter().filter(is_small).map(|file| file.bytes).sum::<u64>();
         let bytes = async || small_bytes() + opening_bytes(files.iter().copied()).await;
         if files.iter().any(|file| file.is_costly_to_open()) {
-            // The first call reads the footers.
+            // The first call of `bytes` reads the footers from disk, so let other queries run
+            // meanwhile.
             self.wait(bytes()).await?;
         }
         self.reserve(bytes).await
     }
 
-    /// Reserves memory that is taken faster than [`Self::look`] notices. It may wait for others to
-    /// free some, or to do the work themselves, so `bytes` is asked again.
+    /// Reserves memory for an allocation that is too sudden for the periodic check in
+    /// [`Self::look`]. Waits a short time if the memory is not free. `bytes` is called again at
+    /// each retry, because another read may have opened the same files meanwhile.
     pub(super) async fn reserve(
         &mut self,
         bytes: impl AsyncFn() -> u64,
@@ -268,7 +278,7 @@ impl<'a> ReadBudget<'a> {
         }
 
         let memory = &scanner.state.shared.memory;
-        // A read that is large already gives its memory back instead of waiting with it.
+        // A read that already holds much memory fails at once, which frees that memory for others.
         let is_large = self.files.0 > memory.share(Share::QueryResults);
         let wait = if is_large { Duration::ZERO } else { MEMORY_WAIT_MAX };
         let until = time::now().plus(wait);

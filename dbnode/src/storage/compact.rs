@@ -22,8 +22,9 @@ use std::path::Path;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// A core looks for files to compact once per this many flush checks.
-const LOOKS_OF_FLUSHES: u32 = 5;
+/// The interval between searches for files to compact, as a multiple of the interval at which the
+/// core checks for a flush.
+const CHECK_INTERVAL_FACTOR: u32 = 5;
 const DEFERRED_FOR: Duration = Duration::from_secs(300);
 
 type RangeNs = (i64, i64);
@@ -39,13 +40,16 @@ pub struct Compactor {
     pub(super) lock: Semaphore,
     /// The period whose files an upload is reading.
     pub(super) pinned: Cell<Option<Period>>,
-    /// The blocks for whose compaction there was no memory, and when.
+    /// The blocks whose compaction was postponed for lack of memory, each with the time of the
+    /// attempt.
     deferred: RefCell<Vec<(NamespaceId, RangeNs, Monotonic)>>,
     /// When the disk last lacked the space to merge a period.
     periods_deferred_at: Cell<Option<Monotonic>>,
-    /// Set while samples would otherwise be deleted for `retentionSize`.
+    /// While set, every block with two or more files is compacted. Set when `retentionSize` would
+    /// otherwise have to delete samples.
     pub compacts_all: Cell<bool>,
-    /// The inputs of the running compaction, which are on disk beside its output for a while.
+    /// The size of the running compaction's inputs. They stay on disk beside the output until the
+    /// end.
     merging_bytes: Cell<u64>,
 }
 
@@ -74,7 +78,7 @@ impl Compactor {
     #[boxed]
     pub async fn run(&self) {
         loop {
-            time::tick(self.flusher.look_every() * LOOKS_OF_FLUSHES).await;
+            time::tick(self.flusher.look_every() * CHECK_INTERVAL_FACTOR).await;
             for namespace in self.state.namespaces() {
                 self.filter_open_files(namespace).await;
                 self.purge_expiring_period(namespace).await;
@@ -83,7 +87,8 @@ impl Compactor {
         }
     }
 
-    /// Adds the series of files that the core has not written to its filter.
+    /// Adds the series of open block files to this core's Bloom filter, if the filter lacks them.
+    /// That is the case for files from before the start, and for files from other nodes.
     #[boxed]
     async fn filter_open_files(&self, namespace: NamespaceId) {
         let next = |store: &mut NamespaceStore| {
@@ -108,7 +113,7 @@ impl Compactor {
             let volumes = store.volumes();
             let usual_max = self.flusher.options.files_per_block_max;
             let files_max = if self.compacts_all.get() { 2 } else { usual_max };
-            let pinned = self.left_alone(namespace);
+            let pinned = self.excluded_ranges(namespace);
             let Some(files) = volumes.to_merge(shards, files_max, has_ended, &pinned) else {
                 return false;
             };
@@ -122,12 +127,14 @@ impl Compactor {
         self.compact_files(namespace, files).await
     }
 
-    /// Merges `files` if there is memory, and deals with a failure. The caller holds the compaction
-    /// lock. Returns false if no other files should be tried now.
+    /// Merges `files` into one file. Without enough memory the merge is postponed, and a corrupt
+    /// input is quarantined. The caller holds the compaction lock. Returns false if the caller
+    /// should not try other files now.
     async fn compact_files(&self, namespace: NamespaceId, files: Vec<Rc<VolumeFile>>) -> bool {
         let excluded = self.files.excluded();
         let block = span_of(&files);
-        // A strong reference would make the merge wait, as for a query that still lists the file.
+        // The merge waits until no query holds an `Rc` of its inputs. A strong reference here would
+        // make it wait forever.
         let inputs = Vec::from_iter(files.iter().map(Rc::downgrade));
         let has_room = self.memory_check();
         let merged = match has_room(opening_bytes(files.iter().map(|file| &**file)).await) {
@@ -165,14 +172,15 @@ impl Compactor {
         }
     }
 
-    /// The most that compacting all blocks can free: a block keeps at least its largest file.
+    /// An upper bound on the disk space that compacting all blocks would free. It assumes that each
+    /// block shrinks to the size of its largest file.
     #[must_use]
     pub fn compactable_bytes(&self) -> u64 {
         let shards = self.state.shared.shards;
         let mut bytes = self.merging_bytes.get();
 
         for store in self.state.store.borrow().namespaces() {
-            let pinned = self.left_alone(store.id());
+            let pinned = self.excluded_ranges(store.id());
             for files in store.volumes().due_for_merge(shards, 2, |_| true, &pinned) {
                 let sizes = files.iter().map(|file| file.bytes);
                 bytes += sizes.clone().sum::<u64>() - sizes.max().unwrap_or(0);
@@ -181,8 +189,9 @@ impl Compactor {
         bytes
     }
 
-    /// The ranges of time that are being uploaded, or have lately lacked memory.
-    fn left_alone(&self, namespace: NamespaceId) -> Vec<RangeNs> {
+    /// The time ranges that must not be compacted now: those that are being uploaded, and those
+    /// whose compaction failed for lack of memory within [`DEFERRED_FOR`].
+    fn excluded_ranges(&self, namespace: NamespaceId) -> Vec<RangeNs> {
         let mut deferred = self.deferred.borrow_mut();
         deferred.retain(|(_, _, at)| time::now().since(*at) < DEFERRED_FOR);
 
@@ -191,8 +200,9 @@ impl Compactor {
         all.filter(|(of, _)| *of == namespace).map(|(_, range)| range).collect()
     }
 
-    /// Reserves the memory that a compaction is about to take, in place of what it has reserved
-    /// before. A small one runs even at the limit.
+    /// Returns the function by which a compaction reserves the memory that it is about to take.
+    /// Each call replaces the previous reservation, and returns false if the memory is not free. A
+    /// small amount is granted even at the memory limit.
     fn memory_check(&self) -> MemoryCheck {
         let flusher = Rc::clone(&self.flusher);
         let reservation = RefCell::new(self.state.shared.memory.budget().empty_reservation());
@@ -205,8 +215,9 @@ impl Compactor {
                 return true;
             }
 
-            // The bytes count twice once they are resident. Between flushes their room may be used,
-            // or a node that active series fill would never compact.
+            // Once allocated, the bytes count twice: as reserved and as resident. The memory that
+            // is kept free for flushes may be used while no flush runs. Otherwise a node whose
+            // memory is full of active series would never compact.
             let flush_bytes = if flusher.is_writing() { memory.flush_bytes() } else { 0 };
             let room = 2 * bytes + flush_bytes + memory.share(Share::WriteRoom);
             memory.has_room(room) && reservation.extend(bytes)
@@ -226,8 +237,9 @@ impl Compactor {
         self.state.log.options().segment_bytes * 2
     }
 
-    /// Replaces files with a single file that omits deleted samples, and the `expired`
-    /// rows of the first. The caller holds the compaction lock. Nothing has changed after an error.
+    /// Replaces `files` with a single file that omits deleted samples, and the `expired` series
+    /// (rows) of the first file. The caller holds the compaction lock. Nothing has changed after an
+    /// error.
     pub(super) async fn merge(
         &self,
         namespace: NamespaceId,
@@ -316,7 +328,8 @@ impl Compactor {
         compact::merge(helper, shards, namespace, dir, &list, files, has_room).await
     }
 
-    /// Rewrites a stub without freed shards and `expired` rows. Its object stays as it is.
+    /// Rewrites a stub so that it hides the shards that this node has given up, and the `expired`
+    /// series (rows). The object in the bucket does not change.
     async fn rewrite_stub(
         &self,
         dir: &Path,

@@ -21,14 +21,15 @@ use std::time::Duration;
 
 /// Timeout for scanning one range.
 pub const SCAN_WITHIN: Duration = Duration::from_secs(1800);
-/// Labels that have much in common take far more memory in a read than in their file. A scan that
-/// lacks memory is repeated in smaller parts, as if they took so many times more.
+/// Series with similar labels compress well, so their labels can take far more memory than their
+/// size in the file suggests. A scan that runs out of memory multiplies its estimate by this
+/// factor, and is repeated in smaller parts.
 const EXPANSION_STEP: u64 = 64;
 const EXPANSION_MAX: u64 = EXPANSION_STEP * EXPANSION_STEP;
 /// New series that are unpacked between two yields.
 const SERIES_AT_ONCE: usize = 64;
 
-/// A series with its settled samples, of which there is at least one.
+/// A series with its merged and sorted samples, of which there is at least one.
 pub(super) struct ScannedSeries<'a> {
     /// The hash of the series id.
     pub(super) hash: u32,
@@ -43,20 +44,22 @@ impl ScannedSeries<'_> {
 }
 
 impl Digests {
-    /// What a comparison of `range` leaves out.
+    /// The retention cutoffs before which a comparison of `range` ignores samples. `None` if the
+    /// comparison includes all samples.
     fn cutoffs(&self, range: &DigestRange) -> Option<Cutoffs> {
         self.state.cutoffs_by_blocks(range.period).filter(|_| !range.with_hidden)
     }
 
-    /// Drops the digests of a range that was found to differ, if they may count raw samples whose
-    /// windows were stored since.
-    fn doubt_cached(&self, range: &DigestRange) {
+    /// Drops the cached digests of a range in which replicas differ, if retention rules downsample.
+    /// Such a digest may include expired raw samples that count as hidden now, because their
+    /// downsampled values have been stored since.
+    fn drop_cached_digests(&self, range: &DigestRange) {
         if self.cutoffs(range).is_some_and(|cutoffs| cutoffs.retentions.downsamples()) {
             self.state.digests.borrow_mut().forget(|block| block == range.period);
         }
     }
 
-    /// Folds all series of a range with `add`.
+    /// Calls `add` for every series in `range`, and returns the accumulated value.
     pub(super) async fn scan<T: Default>(
         &self,
         range: &DigestRange,
@@ -136,7 +139,7 @@ impl Digests {
     /// The digest of each series in a range, sorted.
     #[boxed]
     pub async fn series_digests(&self, range: &DigestRange) -> Result<Vec<u64>, FetchError> {
-        self.doubt_cached(range);
+        self.drop_cached_digests(range);
         let digests = self.scan(range, ObjectUse::Skipped, |digests: &mut Vec<u64>, series| {
             digests.push(series.sum().short());
             Ok(())
@@ -153,7 +156,7 @@ impl Digests {
         range: &DigestRange,
         theirs: &[u64],
     ) -> Result<PackedSeries, FetchError> {
-        self.doubt_cached(range);
+        self.drop_cached_digests(range);
         let add = |packed: &mut PackedSeries, series: ScannedSeries<'_>| {
             if !theirs.is_empty() && theirs.binary_search(&series.sum().short()).is_ok() {
                 return Ok(());
@@ -163,7 +166,8 @@ impl Digests {
         self.scan(range, ObjectUse::Skipped, add).await
     }
 
-    /// The samples of another replica that this core lacks, or that win over its own.
+    /// The samples among another replica's series, `theirs`, that this core lacks, or that win over
+    /// this core's sample with the same timestamp.
     #[boxed]
     pub async fn missing_samples(
         &self,
@@ -172,7 +176,8 @@ impl Digests {
     ) -> Result<WriteBatch, FetchError> {
         let by_labels: HashMap<_, _, foldhash::fast::RandomState> =
             theirs.iter().map(|(place, one)| (one.labels, (place, one))).collect();
-        // The other replica may count from an earlier time.
+        // The other replica's retention cutoff may be earlier, so it may send samples that have
+        // expired here. They are ignored.
         let cutoffs = self.cutoffs(range).map(Cutoffs::without_windows);
         let from_ns = |labels: &[u8]| cutoffs.as_ref().map_or(i64::MIN, |all| all.of(labels));
         let add = |missing_samples: &mut MissingSamples, own: ScannedSeries<'_>| {
@@ -182,7 +187,8 @@ impl Digests {
         };
         let is_theirs = |labels: &[u8]| by_labels.contains_key(labels);
         let mut missing_samples = match self.scan(range, ObjectUse::Only(&is_theirs), add).await {
-            // What an object has too is removed from local files later.
+            // Without the bucket, compare with local files only. Samples that an object has too are
+            // then stored again, and removed from the local files later.
             Err(FetchError::Bucket(_)) => self.scan(range, ObjectUse::Skipped, add).await?,
             found => found?,
         };
@@ -204,13 +210,14 @@ impl Digests {
 #[derive(Default)]
 struct MissingSamples {
     batch: WriteBatch,
-    /// The positions of the series that the core has too.
+    /// The offsets, in the other replica's packed series, of the series that this core has too.
     compared: HashSet<usize>,
     united: Runs,
 }
 
 impl MissingSamples {
-    /// Adds the samples by which the union of both differs from `own`, from `from_ns` on.
+    /// Merges the samples of `theirs` from `from_ns` on with `own`. Adds each resulting sample to
+    /// the batch if `own` lacks it or has another value or stamp.
     fn add(
         &mut self,
         theirs: &PackedEntry<'_>,
@@ -255,8 +262,8 @@ struct Point<'a> {
 }
 
 impl Point<'_> {
-    /// Whether both have the same digest. Histograms are compared as bytes, since their sums may be
-    /// NaN.
+    /// Whether two samples with the same timestamp have the same value, stamp and histogram.
+    /// Histograms are compared as bytes, since their sums may be NaN.
     fn is_same(&self, other: &Self) -> bool {
         let bytes = |histogram: &Histogram| {
             let mut bytes = Vec::new();

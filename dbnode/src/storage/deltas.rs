@@ -1,8 +1,11 @@
-//! Reads of deltas (decision 0073). Queries look further back for them, and the points that several
-//! writers have stored in one millisecond are added up, since queries know no finer times.
+//! Reads of series with OTLP delta temporality (decision 0073). Queries look further back for them.
+//! Queries also have millisecond precision, so the points that several writers have stored in one
+//! millisecond are added up.
 //!
-//! OTLP never stores a delta at a whole millisecond. A sample there is such a sum, which an import
-//! or another site has delivered. It may be a copy of the others, so only the larger one counts.
+//! OTLP ingestion gives every point a nanosecond offset above zero. So a sample at a whole
+//! millisecond is a sum that an import or another site has delivered, and may be a copy of the
+//! other points in that millisecond. Only the larger of the two counts: with 5 at offset 0, and 2
+//! and 3 at later offsets, the result is 5, not 10.
 
 use super::budget::ReadBudget;
 use super::find::{Matches, Purpose, Scanner};
@@ -15,9 +18,11 @@ use m3_query::sum_of_deltas;
 use m3_shard::ReadBuffer;
 
 impl Scanner {
-    /// The range of a read, with the time before it if a query needs that for its deltas: a series
-    /// that is silent in its range counts as zero. Without deltas that costs a lookup in memory,
-    /// and one in each file of that time, which is cached.
+    /// Returns `reach`, extended into the past if the selectors match a delta series there. A query
+    /// needs that, because a delta series with earlier points and none in the range counts as zero.
+    ///
+    /// In a namespace without deltas this costs one lookup in memory, and one cached lookup in each
+    /// file of the earlier time.
     pub(super) async fn reach_for_deltas(
         &self,
         sources: &[Source],
@@ -74,7 +79,7 @@ impl Scanner {
         Ok(false)
     }
 
-    /// Whether any series of a search has deltas.
+    /// Whether any of the series `found` by a search is a delta series.
     pub(super) fn has_found_deltas(&self, namespace: NamespaceId, found: &Matches) -> bool {
         let in_memory = self.state.with(namespace, |store| store.search_all_time(&self.deltas));
         in_memory.is_some_and(|all| !all.and(&found.memory).is_empty())
@@ -120,7 +125,9 @@ fn is_same_ms(a_ns: i64, b_ns: i64) -> bool {
     Timestamp(a_ns).to_ms() == Timestamp(b_ns).to_ms()
 }
 
-/// Splits the samples of one millisecond into the copy, if there is one, and the others.
+/// Splits the samples of one millisecond, the first of which is at `first_ns`, into two parts: the
+/// imported sum, which is a sample exactly at the whole millisecond and may be absent, and the
+/// points that OTLP has written.
 fn split_copy<T>(first_ns: i64, samples: &[T]) -> (&[T], &[T]) {
     samples.split_at(usize::from(export_of(Timestamp(first_ns)) == 0))
 }
@@ -139,7 +146,8 @@ fn sum_floats(buffer: &mut ReadBuffer) {
     }
 }
 
-/// Gives each sum the longest interval of its points, which shows that it has several writers.
+/// Gives the sum of each millisecond the longest interval of the points that were added up. For
+/// deltas, `start_ms` holds the length of the interval.
 #[cold]
 fn keep_longest_intervals(buffer: &mut ReadBuffer) {
     let ReadBuffer { runs, details, .. } = buffer;

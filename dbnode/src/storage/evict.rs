@@ -16,8 +16,8 @@ use std::ops::Range;
 const SERIES_AT_ONCE: u32 = 128;
 /// Series that are counted between two yields.
 const COUNTED_AT_ONCE: usize = 4096;
-/// [`Threshold::SomeMemory`] is 1/N of the memory of a namespace's series, and of what counts as
-/// few series on a core.
+/// For [`Threshold::SomeMemory`], the unused series must take more than 1/N of the memory of the
+/// namespace's series, and more than 1/N of the core's `few_series_bytes`.
 const UNUSED_PART: u64 = 8;
 
 /// What an eviction must free to be worthwhile.
@@ -25,16 +25,17 @@ const UNUSED_PART: u64 = 8;
 pub(super) enum Threshold {
     /// See [`NamespaceStore::is_eviction_due`].
     ManySeries,
-    /// By bytes, since a few series with long labels can fill the memory.
+    /// The unused series take a significant amount of memory, however few they are. A few series
+    /// with long labels can fill the memory.
     SomeMemory,
     AnySeries,
 }
 
-/// What has become of the evictions that were worthwhile.
+/// The outcome of [`FlushManager::evict_series`] over all namespaces.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Evicted {
     pub(super) has_begun: bool,
-    /// Whether the series that stay in a namespace did not fit twice.
+    /// Whether an eviction was skipped because there was no memory to copy the series that stay.
     pub(super) lacks_memory: bool,
 }
 
@@ -53,7 +54,7 @@ impl FlushManager {
             match self.reserve_to_move(bytes) {
                 Some(reservation) => {
                     let step_bytes = bytes / all.count.div_ceil(SERIES_AT_ONCE.into()).max(1);
-                    // It ends early if the namespace is deleted.
+                    // `moved` is `None` if the namespace was deleted meanwhile.
                     let moved =
                         self.move_series(namespace, unused.count, reservation, step_bytes).await;
                     evicted.has_begun |= moved.is_some();
@@ -64,7 +65,8 @@ impl FlushManager {
         evicted
     }
 
-    /// All series of a namespace and those without samples, if evicting these is worthwhile.
+    /// The size of all series of a namespace, and the size of its series without samples in memory.
+    /// `None` if the latter do not reach `threshold`.
     async fn find_unused(
         &self,
         namespace: NamespaceId,
@@ -72,7 +74,7 @@ impl FlushManager {
     ) -> Option<(SeriesSize, SeriesSize)> {
         let is_by_count = threshold == Threshold::ManySeries;
         let unused_min = if is_by_count { self.options.unused_series_min } else { 1 };
-        // Nothing is counted if there are too few series at all.
+        // Skip the count if an eviction would not be due even with all series unused.
         let may_be_due =
             |store: &NamespaceStore| store.is_eviction_due(store.series_count(), unused_min);
         self.state.with(namespace, |store| may_be_due(store))?.then_some(())?;
@@ -91,8 +93,9 @@ impl FlushManager {
         is_due.then_some((all, unused))
     }
 
-    /// The series that stay are in memory twice, until the flush that follows has ended. A few may
-    /// exceed the limit, since nothing else would bring the node below it.
+    /// Reserves `bytes` for copying the series that stay, which are in memory twice until the next
+    /// flush has ended. A small copy may exceed the memory limit, since only an eviction can bring
+    /// the node below the limit again.
     fn reserve_to_move(&self, bytes: u64) -> Option<MemoryReservation> {
         let memory = &self.state.shared.memory;
         if bytes <= self.few_series_bytes() {
@@ -101,7 +104,9 @@ impl FlushManager {
         memory.has_room_after_flushes(bytes).then(|| memory.budget().reserve(bytes)).flatten()
     }
 
-    /// About `step_bytes` of the reservation become resident between two yields.
+    /// Runs the eviction of a namespace: copies the series that have samples, and drops the others.
+    /// After each step `step_bytes` of the reservation are released, since the copies now count as
+    /// resident memory. `None` if the namespace was deleted.
     async fn move_series(
         &self,
         namespace: NamespaceId,
@@ -120,7 +125,7 @@ impl FlushManager {
         Some(())
     }
 
-    /// The series without samples in memory.
+    /// The number and label size of the series without samples in memory.
     async fn count_unused(&self, namespace: NamespaceId) -> Option<SeriesSize> {
         let Range { start, end } = self.state.with(namespace, |store| store.ordinals())?;
         let mut unused = SeriesSize::default();
@@ -132,7 +137,8 @@ impl FlushManager {
         Some(unused)
     }
 
-    /// The namespaces with evicted series whose old ordinals have yet to be forgotten.
+    /// The namespaces whose eviction has moved all series, and now waits for all cores to forget
+    /// the old ordinals.
     #[must_use]
     pub fn evicted(&self) -> Vec<NamespaceId> {
         let store = self.state.store.borrow();

@@ -1,9 +1,10 @@
-//! A core's part in freeing what retention rules hide: it finds the expired series of a block, and
-//! rewrites its files without them. Core 0 leads (`coordinator/src/delete/expire.rs`). A stub only
-//! records the rows, and its object is rewritten later.
+//! A core's part in freeing the samples that retention rules hide: it finds the expired series of a
+//! block, and rewrites the block's files without them. Core 0 coordinates the work
+//! (`coordinator/src/delete/expire.rs`). For an object in the bucket, only the local stub records
+//! the expired series. The object is rewritten later.
 //!
-//! Invariant: a series leaves a block as a whole, and the oldest file first. So no overwritten
-//! value shows if the rule is removed later.
+//! Invariant: a series is removed from all files of a block, the oldest file first. Otherwise an
+//! overwritten value in an older file would reappear if the rule were removed later.
 
 use super::compare::SCAN_WITHIN;
 use super::delete::{Deleter, PurgeResult};
@@ -26,13 +27,15 @@ use std::sync::Arc;
 /// Series that expired this long ago are freed, however little space that saves.
 const OVERDUE_AFTER: Span = Span::from_s(30 * 24 * 3600);
 
-/// What has been hidden for the whole grace period.
+/// Defines the samples that may be freed: those that retention rules have hidden for the whole
+/// grace period.
 #[derive(Clone, Debug)]
 pub struct Expiry {
     pub retentions: Arc<Retentions>,
-    /// The earliest time from which retentions were counted in the grace period.
+    /// The time from which retentions count back: the earliest value that it had in the grace
+    /// period.
     pub now_ns: i64,
-    /// The digest of the namespaces for which this holds.
+    /// The catalog's `namespaces_digest` when this was computed. If that changes, nothing is freed.
     pub namespaces_digest: u32,
 }
 
@@ -51,24 +54,26 @@ pub struct ExpiredRows {
     pub bytes: u64,
     /// The size of the block's files that the core keeps.
     pub file_bytes: u64,
-    /// The size of the expired series that stay because windows are missing.
+    /// The size of the expired series that must stay because their downsampled values are missing.
     pub waiting_bytes: u64,
-    /// The size of the expired samples that stay until their series has expired in all of a period.
+    /// In the file of a merged period: the size of the expired samples that must stay, because
+    /// their series also has samples in that file that have not expired.
     pub later_bytes: u64,
-    /// Whether some of the rows must be freed even if they are few.
+    /// Whether some rows expired so long ago that they are freed even if that saves little space.
     pub is_overdue: bool,
 }
 
 impl Deleter {
-    /// The blocks whose files may have expired series, each with a hash that changes when its files
-    /// do or more series expire.
+    /// The blocks whose files may have expired series. Each has a hash that changes when the
+    /// block's files change or more of its series expire, so that the caller can skip unchanged
+    /// blocks.
     #[must_use]
     pub fn expiring_blocks(&self, expiry: &Expiry) -> BTreeMap<Period, u32> {
         let [due, overdue] = [Span(0), OVERDUE_AFTER].map(|ago| expiry.cutoffs(ago));
         let mut blocks = BTreeMap::new();
 
         for namespace in self.state.catalog().under_retention_rules() {
-            // Older files are removed as a whole.
+            // Files before this range are past the longest retention, and are removed whole.
             let ends = self.state.kept_from(namespace)..due.latest();
             let list = self.state.with(namespace, |of| of.volumes().list()).unwrap_or_default();
             for name in list.iter().map(|file| file.name).filter(|of| of.start_ns < ends.end) {
@@ -91,7 +96,7 @@ impl Deleter {
         blocks
     }
 
-    /// The files of a block, or those of a period with its late files.
+    /// The files of `block`. For a merged period, they include the files with its late samples.
     fn files_of(&self, block: Period) -> Vec<Rc<VolumeFile>> {
         let list = self.state.with(block.namespace, |of| of.volumes().list()).unwrap_or_default();
         let span_ns = (block.first_ns, block.last_ns);
@@ -117,7 +122,8 @@ impl Deleter {
     ) -> Result<ExpiredRows, FetchError> {
         let [due, overdue] = [Span(0), OVERDUE_AFTER].map(|ago| expiry.cutoffs(ago));
         let regardless = due.clone().without_windows();
-        // Listed first, so that the windows are checked for all their samples.
+        // List the files before checking for downsampled values, so that the check covers all
+        // samples in these files.
         let files = self.files_of(block);
         let downsampled = match block.last_ns < due.latest() {
             true => self.safely_downsampled(&due, block).await?,
@@ -171,7 +177,8 @@ impl Deleter {
         Ok(found)
     }
 
-    /// About how much of the `rows` of a period's file has expired.
+    /// Estimates the bytes of expired samples of the series `rows`, in the file of a merged period.
+    /// It assumes that the samples of a series are spread evenly over time.
     fn partly_expired_bytes(
         &self,
         cutoffs: &Cutoffs,
@@ -196,7 +203,8 @@ impl Deleter {
         Ok(bytes as u64)
     }
 
-    /// The expired series whose windows in a block are all stored, durable and up to date.
+    /// The labels of the expired series whose raw samples in `block` may be freed, because all
+    /// their downsampled values are stored, synced and not waiting for recomputation.
     async fn safely_downsampled(
         &self,
         cutoffs: &Cutoffs,
@@ -217,8 +225,9 @@ impl Deleter {
         Ok(series)
     }
 
-    /// Rewrites a file that this core keeps without some rows. The result is not clean if the file
-    /// or the retentions have changed since the rows were found.
+    /// Rewrites the file `name` without the series `rows`, if this core is responsible for the
+    /// file. `is_clean` is false in the result if the file or the retentions have changed since the
+    /// rows were found. Then nothing is rewritten.
     #[boxed]
     pub async fn free_expired(
         &self,
@@ -232,7 +241,7 @@ impl Deleter {
         }
 
         let _turn = self.compactor.lock.acquire(1).await;
-        // If several cores read the file, it may lie in a period of only some of them.
+        // Look the file up by name. If several cores read it, they may disagree on its period.
         let list = self.state.with(block.namespace, |of| of.volumes().list()).unwrap_or_default();
         let files = Vec::from_iter(list.iter().filter(|file| file.name == name).cloned());
         drop(list);
@@ -247,7 +256,8 @@ impl Deleter {
         Ok(purged)
     }
 
-    /// Forgets what the core knew about the samples of a block that has lost series.
+    /// Invalidates what depends on the samples of `block`, after expired series were removed from
+    /// it: cached digests, and the records of files received from other nodes.
     pub fn note_freed(&self, block: Period) {
         let range_ns = (block.first_ns, block.last_ns);
         self.state.with(block.namespace, |store| store.volumes_mut().forget_receipts(range_ns));

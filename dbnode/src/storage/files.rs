@@ -33,13 +33,13 @@ const fn block_of(namespace: NamespaceId, name: &BlockName) -> Period {
 /// A core's block files as a set: registers, quarantines and removes them.
 pub struct BlockFiles {
     state: Rc<CoreState>,
-    /// The files that startup must find.
+    /// The durable list of the files that the next startup must find, to detect missing files.
     pub(super) register: RegisterFile,
     /// Held while a file that startup would read is renamed or removed, and during a snapshot.
     removing: Semaphore,
-    /// Corrupt files that this core has stopped reading, whichever core found them.
+    /// How many corrupt files this core has stopped reading, whichever core found them.
     excluded: Cell<u64>,
-    /// Block files in which corruption was found.
+    /// How many block files this core has quarantined since startup.
     pub corrupt_files: Cell<u64>,
 }
 
@@ -56,11 +56,13 @@ impl BlockFiles {
         files
     }
 
-    /// The blocks that the core serves, and if `with_hidden` also those that it keeps for the grace
-    /// period: expired ones, and those of deleted namespaces. Objects are not among them.
+    /// Lists the blocks that the core has in memory or in local files. Objects in the bucket are
+    /// not listed. `with_hidden` includes the blocks that are kept only for the grace period:
+    /// expired blocks, and those of deleted namespaces.
     ///
-    /// A period counts as one block, unless it `divides_periods`. Replicas merge at different
-    /// times, so they compare and cache the digests of single blocks.
+    /// The file of a merged period is one entry, or with `divides_periods` one entry for each of
+    /// its blocks. Replicas need the latter to compare digests, since they merge at different
+    /// times.
     #[must_use]
     pub fn blocks(&self, with_hidden: bool, divides_periods: bool) -> BlockList {
         let mut held = self.state.blocks_in_memory();
@@ -100,7 +102,7 @@ impl BlockFiles {
         self.state.shared.corrupt_files.set(self.state.core, self.corrupt().len() as u64);
     }
 
-    /// Whether no core of the node has a corrupt file. Does not wake them.
+    /// Whether no core of the node has a corrupt file. Reads shared counters, and wakes no core.
     #[must_use]
     pub fn is_node_intact(&self) -> bool {
         self.state.shared.corrupt_files.all().all(|count| count == 0)
@@ -118,8 +120,9 @@ impl BlockFiles {
         self.state.digests.borrow_mut().forget(|block| block.touches(&[file.block()]));
     }
 
-    /// How many corrupt files this core has stopped reading. Several tasks may fail on one file,
-    /// and only the first quarantines it. Each of them can retry if this has grown since it began.
+    /// How many corrupt files this core has stopped reading. Several reads may fail on the same
+    /// file, and only the first quarantines it. So a failed read is worth a retry whenever this
+    /// count has grown since the read began.
     pub(super) const fn excluded(&self) -> u64 {
         self.excluded.get()
     }
@@ -161,7 +164,7 @@ impl BlockFiles {
 
         for volume in &corrupt {
             match self.quarantine_on_disk(volume).await {
-                // Another core was first, and has counted it.
+                // Another core has quarantined the file first, and has counted it.
                 Ok(false) => continue,
                 Err(error) => {
                     tracing::warn!(%error, "cannot quarantine a corrupt block file; the next startup detects it again")
@@ -178,7 +181,8 @@ impl BlockFiles {
         }
     }
 
-    /// Renames a corrupt file, or marks a missing one. Returns false if another core does that.
+    /// Renames a corrupt file to its quarantine name. If the file is missing, creates an empty file
+    /// with that name. Returns false if another core has done this or is responsible for it.
     async fn quarantine_on_disk(&self, volume: &VolumeFile) -> io::Result<bool> {
         let (namespace, name) = volume.of_namespace();
         let dir = block::directory(self.state.store.borrow().blocks_dir(), namespace);
@@ -192,10 +196,11 @@ impl BlockFiles {
         }
     }
 
-    /// Takes note that a file which this core keeps does not exist. The core unlists its files
-    /// before it removes them, so if the file is still listed, the next quarantine includes it.
+    /// Marks a file as corrupt because it is missing from the disk, so that the next quarantine
+    /// handles it. A file that this core has removed on purpose is not affected: it was taken off
+    /// the list of files first, and the quarantine looks only at listed files.
     pub(super) fn note_missing(&self, volume: &VolumeFile) {
-        // Core 0 removes the files of a deleted namespace.
+        // The files of a deleted namespace are expected to vanish: core 0 removes them.
         if !self.state.catalog().is_deleted(volume.of_namespace().0) {
             volume.health().set_corrupt();
         }

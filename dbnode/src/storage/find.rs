@@ -25,11 +25,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// Series compared by their labels before the clock is checked.
-const LABELS_PER_LOOK: usize = 64;
-/// Beyond the limit of open files, a query keeps only its own series of a file if they are at most
-/// 1/N of it.
+const LABELS_PER_CHECK: usize = 64;
+/// When open files are at their memory limit, a query copies its matching series out of a file and
+/// closes the file, provided that they are at most 1/N of the file's series.
 pub(super) const EXTRACTED_PART: u64 = 4;
-/// How often their labels are in memory while their table is built.
+/// While series are copied out of a file, their labels are in memory this many times.
 const EXTRACT_COPIES: u64 = 3;
 
 /// The series that match a search, in memory and in each block file.
@@ -43,20 +43,22 @@ pub(super) struct Matches {
     volumes: VolumeList,
     /// Warnings about corrupt files and lost samples.
     pub(super) warnings: Vec<String>,
-    /// [`NamespaceStore::moves`] when the series in memory were found.
+    /// The value of [`NamespaceStore::moves`] at the time of the search. If it changes, an eviction
+    /// has renumbered series.
     moves: u64,
 }
 
 /// What a search is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Labels. As in M3, every series counts that has a sample in a block that the range overlaps.
+    /// A search for labels or series. As in M3, a series counts if it has a sample anywhere in a
+    /// block that the range overlaps.
     Labels,
-    /// Samples. Files with none in the range are skipped, which for a dashboard is most of a
-    /// block's files.
+    /// A read of samples. Files without a sample in the range are skipped, which for a dashboard is
+    /// most of a block's files.
     Samples,
-    /// Samples for another replica. These include the ones that retention hides, since a longer
-    /// retention brings them back.
+    /// A read for another replica. It includes the samples that retention hides, since a longer
+    /// retention would make them visible again.
     Replication,
 }
 
@@ -70,7 +72,8 @@ pub(super) struct FileRows {
 }
 
 impl FileRows {
-    /// Keeps only the matching series of the file in memory, if that saves much.
+    /// Replaces the open file by a copy with only the matching series, if they are a small part of
+    /// the file. The memory of the other series' labels can then be freed.
     async fn shrink(self, budget: &mut ReadBudget<'_>) -> Result<Self, FetchError> {
         let series = u64::from(self.file.summary().series);
         if self.rows.len() > series / EXTRACTED_PART {
@@ -108,7 +111,7 @@ pub(super) struct Scanner {
     pub(super) flusher: Rc<FlushManager>,
     pub(super) turns: QueryTurns,
     patterns: RefCell<PatternCache>,
-    /// Matches the series of deltas.
+    /// Matches all series with delta temporality.
     pub(super) deltas: Matchers,
 }
 
@@ -127,7 +130,7 @@ impl Scanner {
         FetchError::Memory(self.state.shared.memory.reject_query())
     }
 
-    /// The oldest instant that a search sees.
+    /// The oldest timestamp that a search for `purpose` can see.
     pub(super) fn visible_from(&self, namespace: NamespaceId, purpose: Purpose) -> i64 {
         match purpose {
             Purpose::Replication => i64::MIN,
@@ -220,7 +223,8 @@ impl Scanner {
             |name: &BlockName| name.overlaps(from_ns, to_ns) && !(skips_stubs && name.is_stub());
         let mut wanted = Vec::new();
         for volume in volumes.iter().filter(|volume| is_wanted(&volume.name)) {
-            // A read of the last minutes does not load the labels of a burst of hours ago.
+            // For a large file whose block is only partly in the range, check the footer first. A
+            // query of the last minutes then does not load the labels of a file from hours ago.
             let is_at_edge = volume.name.start_ns < from_ns || to_ns < volume.name.last_ns;
             let may_skip = is_at_edge && purpose != Purpose::Labels && volume.is_costly_to_open();
             let outline = if may_skip { budget.wait(volume.outline()).await? } else { None };
@@ -281,8 +285,9 @@ impl Scanner {
         Ok(())
     }
 
-    /// Whether a metric is known to have no native histograms in a range. Of files that this run
-    /// has not written, only the version can tell.
+    /// Whether `metric` is known to have no native histograms in a range. The core's Bloom filter
+    /// answers that for the files that it covers. For any other file, only the format version
+    /// tells, which applies to all metrics of the file.
     pub(super) async fn has_only_floats(
         &self,
         namespace: NamespaceId,
@@ -310,20 +315,22 @@ impl Scanner {
             }
         }
 
-        // A file may have been added to the filter meanwhile.
+        // Check again: the series of a file may have been added to the filter during the waits.
         Ok(!filter.may_have_histograms(metric, from_ns))
     }
 
-    /// The memory that further open files of a namespace may take. Twice their limit is allowed
-    /// until the next tick closes the unused ones, so that new files can replace those. They must
-    /// not make memory scarce, or a search of large files would fail for what it has cached.
+    /// The memory that further open files of a namespace may take on this core.
+    ///
+    /// Open files may take twice their limit until the periodic cleanup closes unused files, so
+    /// that new files can replace old ones. They get at most half of the spare memory, or a search
+    /// of large files would fail because of the files that it has cached itself.
     fn room(&self, namespace: NamespaceId) -> u64 {
         let open = self.state.with(namespace, |store| store.volumes().memory_bytes());
         let room = (2 * self.state.open_files_bytes_max()).saturating_sub(open.unwrap_or_default());
         room.min(self.spare_bytes() / 2)
     }
 
-    /// This core's part of what can be taken before memory is scarce.
+    /// This core's share of the bytes that can be allocated before memory counts as scarce.
     pub(super) fn spare_bytes(&self) -> u64 {
         let shared = &self.state.shared;
         shared.memory.spare_bytes() / u64::from(shared.shards.core_count)
@@ -365,7 +372,8 @@ impl Scanner {
         }
 
         let FileRows { file, rows, mut deleted, summaries } = found;
-        // A read of samples finds out by itself that a series has none left.
+        // A search for labels must not list series whose samples are all deleted, so it reads the
+        // samples where that is unclear. A read of samples notices by itself.
         while purpose == Purpose::Labels
             && let unresolved = deleted.unresolved(&rows)
             && !unresolved.is_empty()
@@ -375,7 +383,8 @@ impl Scanner {
                 volumes.resolve((volume, &file), &deleted, &unresolved, Access::Query(&usage));
             match budget.wait(resolve).await? {
                 Ok(resolved) => deleted = resolved,
-                // Rather than fail, the search lists series that may have no sample left.
+                // The bucket cannot be read. Rather than fail, list series that may have no sample
+                // left.
                 Err(_) if volume.name.is_stub() => break,
                 Err(error) => return Err(failed_load(&error)),
             }
@@ -434,7 +443,7 @@ impl Scanner {
             if is_ours && shards.is_none_or(|shards| shards.contains_hash(hash)) {
                 ours.push(row);
             }
-            if at % LABELS_PER_LOOK == 0 {
+            if at % LABELS_PER_CHECK == 0 {
                 budget.look().await?;
             }
         }
@@ -452,7 +461,7 @@ impl Scanner {
     ) -> Result<Postings, FetchError> {
         let found: Vec<SeriesOrdinal> = found.iter().collect();
         let mut within = Vec::with_capacity(found.len());
-        for series in found.chunks(LABELS_PER_LOOK) {
+        for series in found.chunks(LABELS_PER_CHECK) {
             if let Some(store) = self.state.store.borrow().namespace(namespace) {
                 let is_within = |series: &SeriesOrdinal| shards.contains_hash(store.hash(*series));
                 within.extend(series.iter().copied().filter(is_within));
@@ -503,14 +512,14 @@ impl Scanner {
         }
 
         let in_memory = selection.len();
-        for begin in (0..in_memory).step_by(LABELS_PER_LOOK) {
+        for begin in (0..in_memory).step_by(LABELS_PER_CHECK) {
             {
                 let store = self.state.store.borrow();
                 // The namespace was deleted.
                 let Some(store) = store.namespace(namespace) else {
                     return Ok(Selection::default());
                 };
-                selection.index(store, begin..in_memory.min(begin + LABELS_PER_LOOK));
+                selection.index(store, begin..in_memory.min(begin + LABELS_PER_CHECK));
             }
             budget.look().await?;
         }
@@ -524,7 +533,7 @@ impl Scanner {
                 summaries: Rc::clone(summaries),
             });
             let rows: Vec<u32> = rows.iter().map(|SeriesOrdinal(row)| row).collect();
-            for rows in rows.chunks(LABELS_PER_LOOK) {
+            for rows in rows.chunks(LABELS_PER_CHECK) {
                 {
                     let store = self.state.store.borrow();
                     let Some(store) = store.namespace(namespace) else {
@@ -544,13 +553,13 @@ impl Scanner {
             }
         }
 
-        for begin in (0..theirs.len()).step_by(LABELS_PER_LOOK) {
+        for begin in (0..theirs.len()).step_by(LABELS_PER_CHECK) {
             {
                 let store = self.state.store.borrow();
                 let Some(store) = store.namespace(namespace) else {
                     return Ok(Selection::default());
                 };
-                theirs.add_to(&mut selection, store, begin..begin + LABELS_PER_LOOK);
+                theirs.add_to(&mut selection, store, begin..begin + LABELS_PER_CHECK);
             }
             budget.look().await?;
         }
@@ -561,7 +570,8 @@ impl Scanner {
 }
 
 /// Searches an index of `series` series without yielding. Returns the matches of the selectors that
-/// are cheap enough for that, and each other selector with its candidates for [`keep`].
+/// are cheap enough for that. Each expensive selector is returned with its candidates, which the
+/// caller must test one by one with [`keep`].
 fn search_at_once(
     selectors: &[Matchers],
     series: u64,
@@ -619,7 +629,7 @@ async fn keep(
     let mut labels = Vec::new();
     let mut kept = Vec::new();
     for (at, series) in candidates.iter().enumerate() {
-        if work.end_slice() || at % LABELS_PER_LOOK == 0 {
+        if work.end_slice() || at % LABELS_PER_CHECK == 0 {
             budget.look().await?;
         }
         labels.clear();
@@ -665,7 +675,7 @@ pub(super) fn failed_load(error: &BlockError) -> FetchError {
         BlockError::Bucket(_) => {
             FetchError::Bucket(format!("the query needs samples from the bucket: {error}"))
         }
-        // The retry finds the object noted as lost.
+        // The read is retried, and then skips the file or reports the lost object.
         _ if error.is_gone() || error.lost_object().is_some() => {
             FetchError::FileGone(error.to_string())
         }

@@ -37,7 +37,8 @@ pub(super) const QUERIES_EVERY: Duration = Duration::from_millis(20);
 pub(super) const LATE_NS: i64 = 10 * 60 * 1_000_000_000;
 /// Series whose memory is freed between two yields.
 const SERIES_AT_ONCE: usize = 1024;
-/// A flush of up to 1/N of [`FlushOptions::series_per_log`] is too short to be worth deferring.
+/// A core has few series if they are at most 1/N of [`FlushOptions::series_per_log`]. Its flushes
+/// are then short, so the size of new labels does not postpone them.
 const FEW_SERIES_PART: u64 = 10;
 /// When memory is scarce, a core flushes at 1/N of the usual commit log size. A smaller flush would
 /// free too little.
@@ -45,8 +46,8 @@ const SCARCE_PART: u64 = 8;
 /// A commit log of this many times the flush threshold is flushed before shutdown. The labels of
 /// many series can make it that long.
 const LONG_LOG_FACTOR: u64 = 2;
-/// An idle core waits so many times as long between two looks.
-const IDLE_LOOKS_APART: u32 = 5;
+/// An idle core multiplies the interval of its periodic checks by this.
+const IDLE_INTERVAL_FACTOR: u32 = 5;
 /// Commit logs that together are shorter than this stay at shutdown. Their replay takes a
 /// millisecond, and a flush would leave a tiny file for each core and block.
 const SHORT_LOGS_BYTES: u64 = 64 << 10;
@@ -58,10 +59,10 @@ const LOG_BYTES_AT_ONCE: u64 = 1 << 20;
 pub struct FlushOptions {
     /// Commit log size that triggers a flush.
     pub log_bytes_max: u64,
-    /// With more active series than this, that size grows in proportion. A flush takes time for
-    /// each series, which only enough samples of each make up for.
+    /// With more active series than this, the trigger size grows in proportion: twice the series,
+    /// twice the log. A flush has a fixed cost for each series, which more samples amortize.
     pub series_per_log: u64,
-    /// The size that it may grow to: what the memory limit has room for.
+    /// The upper bound on the grown trigger size, derived from the memory limit.
     pub grown_log_bytes_max: u64,
     /// How often the core checks whether a flush is due.
     pub look_every: Duration,
@@ -100,9 +101,9 @@ pub struct FlushManager {
     unreleased_bytes: Cell<u64>,
     /// While shutdown waits for the commit log to shrink: the size that it may keep.
     stop_bytes_max: Cell<Option<u64>>,
-    /// Ends the wait for the next look.
+    /// Wakes the flush loop before its next periodic check.
     hurry: Notify,
-    /// Whether nothing was written between the last two looks, and no flush is needed soon.
+    /// Whether nothing was written between the last two checks, and no flush is needed soon.
     is_idle: Cell<bool>,
     /// Bytes of exemplars that were rewritten to the commit log since the last cut.
     repeated_bytes: Cell<u64>,
@@ -129,7 +130,7 @@ pub struct FlushManager {
     /// How often [`Self::request_cleanup`] was called, and how many of these calls are carried out.
     cleanups: Cell<(u64, u64)>,
     pub(super) reclaimer: Reclaimer,
-    /// Held while this core can free memory.
+    /// Held while this core is able to free memory, so that requests wait instead of failing.
     pending_release: RefCell<Option<PendingRelease>>,
     /// Held while samples are deleted from memory, to keep a flush from starting.
     pub(super) freezing: Semaphore,
@@ -145,7 +146,7 @@ pub struct FlushStats {
     pub merged: u64,
     /// Series evicted from memory.
     pub series_left: u64,
-    /// Attempts to free memory near the limit that have evicted series, and the others.
+    /// Attempts to free memory near the limit that did, and that did not, evict series.
     pub helpful_reclaims: u64,
     pub fruitless_reclaims: u64,
     /// How long the flush in progress has been running; 0 if none is.
@@ -230,8 +231,8 @@ impl FlushManager {
         self.number.get()
     }
 
-    /// Has the core evict all series without samples and release its commit log soon, however few
-    /// and short they are.
+    /// Asks the core to evict all series without samples and to release its commit log soon, even
+    /// if the series are few and the log is short.
     pub fn request_cleanup(&self) {
         self.cleanups.update(|(requested, done)| (requested + 1, done));
     }
@@ -255,7 +256,7 @@ impl FlushManager {
         self.options.look_every
     }
 
-    /// Tombstones of a namespace from which on deleted samples are removed from the disk.
+    /// The number of tombstones in a namespace at which deleted samples are purged from disk.
     #[must_use]
     pub const fn tombstones_max(&self) -> usize {
         self.options.tombstones_max
@@ -268,7 +269,7 @@ impl FlushManager {
         self.replayed_labels.set(store.namespaces().map(NamespaceStore::label_bytes).sum());
     }
 
-    /// Allows flushes to release the commit log.
+    /// Records that the commit logs of earlier runs are deleted, so flushes may release this run's.
     pub fn set_old_logs_gone(&self) {
         self.are_old_logs_gone.set(true);
     }
@@ -301,13 +302,14 @@ impl FlushManager {
             self.is_idle.set(logged_bytes.replace(bytes) == Some(bytes) && !self.is_needed_soon());
             race(self.next_look(self.options.look_every), self.hurry.notified()).await;
 
-            // Freeing the samples of the last flush costs less than an attempt, and may be enough.
+            // First free the samples of the last flush (below). That is cheaper than an eviction
+            // attempt, and may be enough.
             let is_due = self.is_flush_due();
             let is_attempt = !self.has_written.get() && self.begin_attempt();
             if is_due || is_attempt {
                 // The next log generation redefines all series, so renumbering them now costs
-                // nothing. An unreleased log may have samples of series that have none in memory,
-                // and deleting those requires the series to exist.
+                // nothing. Evict only if the log was released: otherwise it may have samples of an
+                // evicted series, and a deletion could no longer find that series.
                 let may_evict = self.is_log_released.get() && !self.is_stopping();
                 let (wanted, _) = self.cleanups.get();
                 if may_evict {
@@ -324,7 +326,8 @@ impl FlushManager {
             }
 
             if self.has_written.get() && self.unflushed_samples() >= self.options.log_bytes_max {
-                // Many series defer the flush, and memory has enough recent samples without these.
+                // With many series the next flush comes late. Memory has enough recent samples for
+                // queries by now, so free those of the last flush.
                 self.free_written(true).await;
                 self.has_written.set(false);
             }
@@ -341,20 +344,21 @@ impl FlushManager {
         self.is_stopping() || self.is_cleanup_pending() || self.state.shared.memory.is_scarce()
     }
 
-    /// Waits for the next run of a task that checks something `every` so often while the core
-    /// takes writes. An idle core checks less often, since each check wakes it.
+    /// Sleeps until the next run of a periodic check with the interval `every`. An idle core uses a
+    /// longer interval, since each check wakes the core.
     pub(super) async fn next_look(&self, every: Duration) {
-        time::tick(if self.is_idle.get() { every * IDLE_LOOKS_APART } else { every }).await;
+        time::tick(if self.is_idle.get() { every * IDLE_INTERVAL_FACTOR } else { every }).await;
     }
 
-    /// The longest commit log with which shutdown stops serving. A longer one is flushed first.
+    /// If the commit log has more bytes than this at shutdown, it is flushed while the node still
+    /// serves requests.
     #[must_use]
     pub const fn serving_bytes_max(&self) -> u64 {
         self.options.log_bytes_max.saturating_mul(LONG_LOG_FACTOR)
     }
 
-    /// Whether a node that stops with so many bytes in all its commit logs flushes them. With a
-    /// limit on series it does not: only the log tells the next start which series are admitted.
+    /// Whether shutdown should flush the commit logs, which have `bytes` on all cores together.
+    /// Never with a series limit: only the log tells the next start which series were admitted.
     #[must_use]
     pub fn is_worth_emptying(&self, bytes: u64) -> bool {
         let has_limit =
@@ -362,15 +366,18 @@ impl FlushManager {
         !has_limit && bytes >= SHORT_LOGS_BYTES.min(self.options.log_bytes_max)
     }
 
-    /// For shutdown: flushes while the commit log has more than `bytes_max`, at most `until` then.
+    /// For shutdown: flushes until the commit log has at most `bytes_max` bytes. Gives up at the
+    /// time `until`, or after a failed flush.
     #[boxed]
     pub async fn shorten_log(&self, bytes_max: u64, until: Monotonic) {
         let before = self.stats.get();
-        // Peers may go on writing. The first flush of a run does not release the log.
+        // Limit the flushes, since peers may go on writing. Two are needed, because the first flush
+        // of a run does not release the log.
         let flushes_max = 2 + u64::from(self.is_writing.get());
         let should_stop = || {
             let stats = self.stats.get();
-            // Unless all cores empty their logs, those of earlier runs may stay.
+            // The logs of earlier runs go only after every core has flushed. With `bytes_max` above
+            // zero some cores may never flush, so do not wait for them.
             let is_stuck = bytes_max > 0 && self.awaits_other_cores();
             let are_done = is_stuck || stats.flushes >= before.flushes + flushes_max;
             are_done || stats.failures > before.failures || time::now() >= until
@@ -384,13 +391,13 @@ impl FlushManager {
         self.stop_bytes_max.set(None);
     }
 
-    /// After its first flush a core waits for the others, since it cannot release its log yet.
+    /// Whether this core has flushed, but cannot release its log until all other cores have too.
     const fn awaits_other_cores(&self) -> bool {
         !self.are_old_logs_gone.get() && self.stats.get().flushes > 0
     }
 
-    /// Whether the logs of earlier runs wait for this core's first flush. No core evicts series
-    /// before they are gone.
+    /// Whether the logs of earlier runs must stay because this core has not flushed yet. No core
+    /// evicts series before those logs are gone.
     pub(super) const fn keeps_old_logs(&self) -> bool {
         !self.are_old_logs_gone.get() && self.stats.get().flushes == 0
     }
@@ -412,23 +419,23 @@ impl FlushManager {
         self.state.shared.memory.wait(until).await
     }
 
-    /// Tells all cores whether this one frees memory as soon as it is scarce: a flush is running or
-    /// worth it, memory holds flushed samples, or series are about to be evicted. It must not
-    /// depend on whether memory is scarce now, because another core can fill it before the next
-    /// update.
+    /// Tells all cores whether this core can free memory soon, so that requests wait instead of
+    /// failing. It can if a flush is running or worthwhile, if memory holds flushed samples, or if
+    /// an eviction is due. Whether memory is scarce now must not matter: another core can fill the
+    /// memory before the next update.
     pub fn update_pending_release(&self) {
         let memory = &self.state.shared.memory;
         if memory.limit() == 0 {
             return;
         }
 
-        let is_near = self.is_writing.get()
+        let can_free = self.is_writing.get()
             || self.has_written.get()
             || self.is_flush_worth_it()
             || self.is_reclaiming();
         let mut pending_release = self.pending_release.borrow_mut();
-        if is_near != pending_release.is_some() {
-            *pending_release = is_near.then(|| memory.budget().announce_release());
+        if can_free != pending_release.is_some() {
+            *pending_release = can_free.then(|| memory.budget().announce_release());
         }
         self.publish_flush_bytes();
     }
@@ -453,8 +460,8 @@ impl FlushManager {
         }
     }
 
-    /// Frees evicted series. Dropping them is slow, since each has many allocations. The thread of
-    /// compactions would not get to it while writes keep the core busy.
+    /// Frees evicted series on the flush's helper thread, since each has many allocations. The
+    /// compaction thread has idle priority, and would not run while writes keep the core busy.
     pub(super) async fn free_evicted(&self, old: Option<OldSeries>) {
         let is_needed = self.is_memory_wanted();
         let _ = self.flusher.helper.run(move || drop(old)).await;
@@ -463,7 +470,7 @@ impl FlushManager {
         }
     }
 
-    /// The allocators of the core and of its encoder thread hold freed memory.
+    /// Returns to the OS the free memory that the allocator holds for this core and its helper.
     async fn return_memory(&self) {
         let _ = self.flusher.helper.run(memory::release_all).await;
         memory::release_all();
@@ -501,7 +508,7 @@ impl FlushManager {
             new_label_bytes += series.new_label_bytes;
         }
 
-        // No flush frees the labels of active series.
+        // A flush would not free the labels of active series, so they raise the threshold.
         let kept = if active > series_per_log / FEW_SERIES_PART { new_label_bytes } else { 0 };
         let grown = (log_bytes_max.saturating_mul(active) / series_per_log).max(log_bytes_max);
         bytes >= grown.saturating_add(kept).min(grown_log_bytes_max)
@@ -535,7 +542,7 @@ impl FlushManager {
             return false;
         }
 
-        // Old logs can go only when all cores have flushed.
+        // The disk is full. Old logs can be deleted only after all cores have flushed.
         if self.state.shared.cores_rejecting.load(Ordering::Relaxed) > 0 {
             return true;
         }
@@ -686,7 +693,7 @@ impl FlushManager {
     async fn remove_orphans(&self, namespace: NamespaceId, files: &[FinishedFile]) {
         let dir = block::directory(self.state.store.borrow().blocks_dir(), namespace);
         for written in files {
-            // What is left is removed when the next namespace is deleted, or by the next startup.
+            // Errors are ignored: the next namespace deletion or startup removes what is left.
             let _ = file::remove(dir.join(written.name.file_name())).await;
         }
     }
@@ -707,7 +714,7 @@ impl FlushManager {
                 (queries, store.ordinals())
             };
 
-            // Queries that started earlier do not know these files.
+            // Earlier queries do not list these files, and still need the samples in memory.
             queries.await;
 
             for begin in ordinals.clone().step_by(SERIES_AT_ONCE) {

@@ -19,28 +19,30 @@ use m3_query::Samples;
 use m3_shard::{LabelPicker, LearnedSeries, NamespaceStore, ReadBuffer};
 use std::cell::RefMut;
 
-/// What the output of one read may take, and how much more for each series.
+/// The memory that the output of one read may take: a fixed amount, plus an amount for each series.
 const OUTPUT_BYTES: usize = 16 << 20;
 const OUTPUT_BYTES_PER_SERIES: usize = 64;
-/// The labels of a series are in its file and in the output.
+/// During a read, the labels of a series are in memory twice: in the open file and in the output.
 const LABEL_COPIES: u64 = 2;
-/// Late series are searched by about so many classes of hashes.
+/// To read only the series with late samples, their hashes are divided into about this many
+/// classes, and only the classes of these series are read.
 const HASH_CLASSES: u32 = 1 << 20;
 
 /// Collects the series that are read for a target.
 pub trait SeriesSink {
-    /// Adds a series that has samples. For deltas, `points` include those that they are sums of.
+    /// Adds a series that has samples. For a delta series, `samples` has one sum for each
+    /// millisecond, and `points` has the stored points that were added up.
     fn push(&mut self, labels: &[u8], samples: &Samples<'_>, points: &[DeltaPoint]);
     fn memory_bytes(&self) -> usize;
 }
 
-/// Some of a series' samples.
+/// Reusable buffers for the samples of one series that are to be forwarded.
 #[derive(Default)]
 struct Chosen {
     times_ms: Vec<i64>,
     values: Vec<f64>,
     histograms: Vec<(i64, Histogram)>,
-    /// Also those of samples that are not chosen.
+    /// The start timestamps of all samples of the series, including the samples that are left out.
     starts: Vec<(i64, i64)>,
 }
 
@@ -81,8 +83,9 @@ impl Chosen {
 }
 
 impl WindowManager {
-    /// Notes late samples for these targets from now on, and loads those of an earlier run.
-    /// `heirs` also get the notes of targets that are gone.
+    /// From now on tracks late samples for the forwarding targets `ids`, and loads what an earlier
+    /// run had tracked. The unsent late samples of targets that no longer exist go to the targets
+    /// `heirs`.
     #[boxed]
     pub async fn set_targets(&self, ids: &[TargetId], heirs: &[TargetId], interval: Span) {
         if !ids.is_empty() && !self.is_restored.get() {
@@ -93,12 +96,14 @@ impl WindowManager {
         late.set_targets(ids, interval.0);
     }
 
-    /// Closes the windows of forwarding that end by `until_ns`.
+    /// Closes the forwarding windows that end by `until_ns`. Samples that arrive for them
+    /// afterwards are late, and are sent separately.
     pub fn close_for_targets(&self, until_ns: i64) {
         self.late_samples.borrow_mut().close(until_ns, self.state.now_ns());
     }
 
-    /// The notes and the time before which samples are late, if a write has such samples.
+    /// If a write has samples that are late for forwarding, returns the tracker of late samples and
+    /// the timestamp before which a sample is late.
     #[inline]
     fn late_for_targets(
         &self,
@@ -126,8 +131,8 @@ impl WindowManager {
         true
     }
 
-    /// Notes the late ones of samples that were just stored. `learned` has the ordinals of those
-    /// that came with labels.
+    /// Tracks the late samples among `samples`, which were just stored, so that they are forwarded.
+    /// `learned` has the ordinals of the series that the write named by labels.
     pub(super) fn note_for_targets(
         &self,
         (to, store): (Destination, &NamespaceStore),
@@ -160,17 +165,19 @@ impl WindowManager {
         Vec::new()
     }
 
-    /// The first span of each tenant's backlog for a target.
+    /// For each tenant that `target` has throttled, the first time span that has yet to be sent.
     #[must_use]
     pub fn backlogs(&self, target: TargetId) -> Vec<TenantSpan> {
         self.late_samples.borrow().backlogs(target)
     }
 
-    /// Changes the backlogs of a target, and returns [`Self::backlogs`]. `None` if the target is
-    /// unknown, or if what was added is not on disk.
+    /// Changes the backlogs of a forwarding target's throttled tenants, and returns
+    /// [`Self::backlogs`]. `None` if the target is unknown, or if added spans could not be saved to
+    /// disk.
     #[boxed]
     pub async fn change_backlogs(&self, mut request: BacklogRequest) -> Option<Vec<TenantSpan>> {
-        // Other cores have only the backlogs that they have copied in a shard move or a bootstrap.
+        // Only core 0 stores new backlogs. Other cores have only those that they have copied in a
+        // shard move or a bootstrap.
         if self.state.core != CoreId::FIRST {
             request.added.clear();
         }
@@ -199,10 +206,12 @@ impl WindowManager {
         }
     }
 
-    /// Reads the samples of a `part` that are in `range_ns` into a new sink, and counts the series
-    /// of which some are left out. If `is_bounded`, returns `None` once the sink is too large.
+    /// Reads the samples in `range_ns` of the shards `part` into a new sink. Also returns the
+    /// number of series for which late samples were left out. If `is_bounded`, returns `None` as
+    /// soon as the sink exceeds its memory limit.
     ///
-    /// Nothing is sent meanwhile: a read keeps evicted series in memory and delays the next flush.
+    /// The samples are sent only after the read, since a running read keeps evicted series in
+    /// memory and delays the next flush.
     ///
     /// # Errors
     /// The samples cannot be read, or the request was canceled.
@@ -298,8 +307,10 @@ impl WindowManager {
         Ok(Some(omissions))
     }
 
-    /// The series of this core that `set` lists. If it means no others, also a set of shards that
-    /// has these and few others, so that the samples of the rest are not read.
+    /// Returns the series in `set` that belong to this core and to `shards`, by hash.
+    ///
+    /// If `set` has only individual series, also returns a fine-grained set of shards that contains
+    /// these series and few others. Reading only these shards skips most other series.
     fn own_series(
         &self,
         set: &SampleSet,
@@ -312,7 +323,8 @@ impl WindowManager {
         };
         let listed: HashMap<_, _> = set.series.iter().copied().filter(is_own).collect();
         let classes = set.every.is_none().then(|| {
-            // A multiple of the placement's shards, so that no class has series of two of them.
+            // The number of classes is a multiple of the number of placement shards, so that each
+            // class lies within one placement shard.
             let of = shards.map_or(1, ShardSet::of).max(1);
             let mut classes = ShardSet::new(of * (HASH_CLASSES / of).max(1));
             listed.keys().for_each(|hash| classes.insert(hash % classes.of()));

@@ -1,4 +1,6 @@
-//! Persists which windows are dirty, before a late sample or a deletion is acknowledged.
+//! Persists which downsampling windows are dirty, before a late sample or a deletion is
+//! acknowledged. A window is dirty if its samples have changed after it was closed, so that its
+//! value must be recomputed.
 
 use super::find::{FileRows, Purpose};
 use super::windows::WindowManager;
@@ -19,7 +21,7 @@ use std::time::Duration;
 const DIR: &str = "late-windows";
 /// Larger files are not read.
 const FILE_BYTES_MAX: u64 = 1 << 30;
-/// Recorded times that are further ahead are ignored.
+/// When the file is loaded, forwarding times that are further than this in the future are ignored.
 const CLOCK_BEHIND_MAX: Span = Span::from_s(24 * 3600);
 /// Timeout for finding the series that a deletion affects.
 const READ_MAX: Duration = Duration::from_secs(3600);
@@ -42,7 +44,8 @@ impl WindowManager {
                 self.downsampler.borrow_mut().end_late(resolution, made);
             }
             LateRequest::Backfill(from_ns, to_ns) => self.backfill(from_ns, to_ns).await,
-            // The record is ahead of the dirty windows in memory until those samples are stored.
+            // While late writes are in progress, their windows are in the file but not yet dirty in
+            // memory. Rewriting the file now would lose them.
             LateRequest::Forget if self.late_writes.inside() > 0 => {}
             LateRequest::Forget => {
                 self.downsampler.borrow_mut().forget_recomputed();
@@ -65,14 +68,14 @@ impl WindowManager {
         }
     }
 
-    /// The namespaces whose samples feed windows.
+    /// The namespaces whose samples are downsampled.
     pub(super) fn inputs_of_windows(&self) -> Vec<NamespaceId> {
         let config = &self.state.catalog.borrow().downsampling;
         [config.source, config.inputs].into_iter().flatten().collect()
     }
 
-    /// Durably marks the windows dirty that a deletion is about to affect, and pauses recomputation
-    /// until the deletion is done. Returns false if the namespace feeds no windows.
+    /// Durably marks the downsampling windows dirty that a deletion is about to affect, and pauses
+    /// recomputation until the deletion is done. Returns false if the namespace is not downsampled.
     pub(super) async fn note_losses(
         &self,
         namespace: NamespaceId,
@@ -97,15 +100,17 @@ impl WindowManager {
         true
     }
 
-    /// Returns the warnings about corrupt files, whose series are unknown.
+    /// Marks the windows dirty in which the series of `selectors` lose samples. Returns warnings
+    /// about corrupt files, whose series could not be marked.
     async fn note_losses_of(
         &self,
         namespace: NamespaceId,
         selectors: &[&[Matcher]],
         (from_ns, to_ns): (i64, i64),
     ) -> Result<Vec<String>, FetchError> {
-        // A value is stored at its window's end, so it can be deleted while all its samples stay.
-        // That window is recomputed too, since running sums continue from stored values.
+        // Begin one window earlier. A window's value is stored at the window's end, so the deletion
+        // can cover the value but none of the window's samples. That window is recomputed too,
+        // since running sums continue from stored values.
         let longest = self.state.catalog.borrow().downsampling.resolutions().into_iter().max();
         let range_ns = (from_ns.saturating_sub(longest.map_or(0, |longest| longest.0)), to_ns);
         let scanner = &*self.scanner;
@@ -154,7 +159,8 @@ impl WindowManager {
         Ok(found.warnings)
     }
 
-    /// The series of a deleted burst would fill the memory, and then could not be recomputed.
+    /// Limits the memory for tracking individual series that lose samples. Otherwise deleting a
+    /// burst of series would fill the memory, and leave none for the recomputation.
     fn limit_losses(&self) {
         let bytes_min = self.state.shared.memory.share(Share::FewSeries);
         let bytes = (self.scanner.spare_bytes() / 2).max(bytes_min);
@@ -166,8 +172,8 @@ impl WindowManager {
     }
 
     /// Persists that windows are dirty before their late samples are stored. Otherwise a crash
-    /// could leave samples that no window includes, unless the client resends them. The result must
-    /// be held until they are stored.
+    /// could leave stored samples that no downsampled value includes. The caller must hold the
+    /// returned guard until the samples are stored.
     pub(super) async fn expect_late(&self, to: Destination, samples: &Samples) -> Option<Pass> {
         if self.expect_for_targets(to, samples.as_slice()) {
             self.save_late().await;
@@ -201,13 +207,14 @@ impl WindowManager {
         self.save_late().await;
     }
 
-    /// The dirty windows, as their file has them.
+    /// The dirty windows in the format of their file, for another node.
     #[must_use]
     pub fn export_late(&self) -> Vec<u8> {
         self.to_save().0.encode()
     }
 
-    /// The record to persist, with the versions of its parts for downsampling and for forwarding.
+    /// The record to persist, and two version numbers: that of the downsampler's dirty windows, and
+    /// that of the late samples to forward.
     fn to_save(&self) -> (DirtyRecord, u64, u64) {
         let (record, of_windows) = self.downsampler.borrow().to_save(&self.state.store.borrow());
         let (unsent, of_targets) = self.late_samples.borrow().to_save();
@@ -219,7 +226,7 @@ impl WindowManager {
         self.downsampler.borrow().needs_saving() || self.late_samples.borrow().needs_saving()
     }
 
-    /// Adds the dirty windows of a file.
+    /// Adds the dirty windows and the unsent late samples of `record` to those in memory.
     fn add_record(&self, record: &DirtyRecord) {
         let now_ns = self.state.now_ns();
         let source = self.state.catalog().unaggregated().id;

@@ -26,7 +26,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 /// Series numbered between two checks of the clock.
-const SERIES_PER_LOOK: usize = 64;
+const SERIES_PER_CHECK: usize = 64;
 
 /// Reads the series of a selector one after the other.
 pub(super) struct SeriesReader<'a> {
@@ -35,20 +35,21 @@ pub(super) struct SeriesReader<'a> {
     /// One for each namespace, the finest resolution first.
     parts: Vec<NamespacePart<'a>>,
     len: usize,
-    /// The first instant that is needed, without the margins of aggregated namespaces.
+    /// The start of the read's range, without the margin that is added for aggregated namespaces.
     from_ns: i64,
     /// Warnings about corrupt files.
     pub(super) warnings: Vec<String>,
     /// See [`crate::request::FragmentResponse::reads_all_raw`].
     pub(super) reads_all_raw: bool,
-    /// The resolutions of the current series.
+    /// The resolutions of the current series over time: pairs of the last timestamp with a
+    /// resolution and that resolution, in milliseconds.
     resolutions: Vec<(i64, i64)>,
-    /// The current series, if there are several namespaces.
+    /// The merged samples of the current series. Used only if there are several namespaces.
     merged: ReadBuffer,
     /// Start timestamps of the current series' counters, for queries that use them.
     starts: Vec<(i64, i64)>,
     choice: ChosenRuns,
-    /// What retention rules hide where windows exist.
+    /// The retention cutoffs for raw samples that have been downsampled.
     cutoffs: Option<Cutoffs>,
 }
 
@@ -58,7 +59,8 @@ struct NamespacePart<'a> {
     resolution_ms: i64,
     /// Whether the namespace gets every series.
     holds_all: bool,
-    /// The series' numbers among those of all namespaces, ascending; empty with one namespace.
+    /// For each series here, its number in the union of all namespaces, ascending. Empty if only
+    /// one namespace is read.
     numbers: Vec<u32>,
     /// The index of the next series.
     next: usize,
@@ -66,7 +68,8 @@ struct NamespacePart<'a> {
 }
 
 impl NamespacePart<'_> {
-    /// Whether series number `at` is the next one here.
+    /// Whether the next series of this namespace has the number `at` in the union of all
+    /// namespaces.
     fn is_next(&self, at: usize) -> bool {
         self.numbers.get(self.next).is_some_and(|number| *number as usize == at)
     }
@@ -79,10 +82,10 @@ struct SampleRun {
     samples: Range<usize>,
 }
 
-/// The samples of one series, chosen from the parts that have some.
+/// Chooses which samples of one series are taken from which namespace.
 #[derive(Default)]
 struct ChosenRuns {
-    /// In order of time.
+    /// The chosen runs, in order of time.
     pieces: Vec<SampleRun>,
     /// The runs from before the last namespace was added.
     finer: Vec<SampleRun>,
@@ -144,9 +147,12 @@ impl Scanner {
         })
     }
 
-    /// The time from which a namespace is read. The unaggregated namespace only adds the newest
-    /// samples if an aggregated one covers its whole retention. That may not be so: a new
-    /// aggregated namespace lacks the first days, and one with imported samples may have a gap.
+    /// The time from which the namespace `source` is read.
+    ///
+    /// The unaggregated namespace normally adds only the newest samples, from `source.from_ms` on,
+    /// to those of an aggregated namespace. It is read in full if the aggregated namespace lacks
+    /// earlier blocks: a new one lacks the first days, and one with imported samples may have a
+    /// gap.
     pub(super) fn serves_from_ms(&self, source: &Source, sources: &[Source]) -> i64 {
         if source.from_ms == i64::MIN {
             return source.from_ms;
@@ -170,12 +176,12 @@ impl Scanner {
         for part in 0..parts.len() {
             let len = parts[part].reader.selection.len();
             let mut numbers = Vec::with_capacity(len);
-            for begin in (0..len).step_by(SERIES_PER_LOOK) {
+            for begin in (0..len).step_by(SERIES_PER_CHECK) {
                 {
                     let store = self.state.store.borrow();
                     let labels =
                         |part: usize, at| parts[part].reader.labels(&store, at).unwrap_or_default();
-                    let end = len.min(begin + SERIES_PER_LOOK);
+                    let end = len.min(begin + SERIES_PER_CHECK);
                     numbers.extend((begin..end).map(|at| union.add(part, at, labels)));
                 }
                 budget.look().await?;
@@ -195,7 +201,8 @@ impl Scanner {
 impl SeriesReader<'_> {
     /// Restricts later reads to what `fragment` needs.
     pub(super) fn read_for(&mut self, fragment: &Fragment) {
-        // With several resolutions, earlier samples decide which one is used.
+        // The shortcuts below need a single unaggregated namespace. With several resolutions,
+        // earlier samples decide which resolution is used, so all samples must be read.
         let is_plain = matches!(&*self.parts, [part] if part.resolution_ms == 0);
         for part in &mut self.parts {
             part.reader.want_details(fragment.uses_starts());
@@ -211,7 +218,7 @@ impl SeriesReader<'_> {
         self.parts.iter_mut().for_each(|part| part.reader.want_details(is_wanted));
     }
 
-    /// Has later reads keep [`Self::points_ns`].
+    /// Makes later reads keep the individual points of raw delta series, for [`Self::points_ns`].
     pub(super) fn want_points(&mut self) {
         let raw = self.parts.iter_mut().filter(|part| part.resolution_ms == 0);
         raw.for_each(|part| part.reader.points = Some(Vec::new()));
@@ -224,7 +231,8 @@ impl SeriesReader<'_> {
         points.map(|point| point.time.0).collect()
     }
 
-    /// Charges the evaluation of a series, which may cost far more than reading its samples.
+    /// Counts the evaluation of a series against the time slice, as the equivalent of reading
+    /// `samples` samples. Evaluating may cost far more than reading.
     pub(super) const fn note_work(&mut self, samples: usize) {
         self.budget.spend(samples);
     }
@@ -303,9 +311,12 @@ impl SeriesReader<'_> {
         self.budget.pause(0).await
     }
 
-    /// Appends the stored samples of the current series to `out`, in order. For equal timestamps
-    /// the later source wins. A native histogram is a NaN, since it may have replaced a float. A
-    /// delta at a whole second is moved before it, into the window that it has counted.
+    /// Appends the stored samples of the current series to `out` in order of time, for
+    /// downsampling.
+    ///
+    /// For equal timestamps the later source wins. A native histogram appears as NaN, since it may
+    /// have replaced a float. A delta at a whole second counts the time before it, so it is moved
+    /// one nanosecond back: a delta at 12:01:00 belongs to the window that ends at 12:01:00.
     pub(super) fn copy_samples(&self, out: &mut Vec<(i64, f64)>) {
         let present = || self.parts.iter().filter(|part| part.is_present);
         let mut has_histograms = false;
@@ -341,7 +352,7 @@ impl SeriesReader<'_> {
         }
     }
 
-    /// Awaits `work` without holding the query turn.
+    /// Awaits `work`, and lets other queries have the core meanwhile.
     pub(super) async fn wait<T>(&mut self, work: impl Future<Output = T>) -> Result<T, FetchError> {
         self.budget.wait(work).await
     }
@@ -379,7 +390,8 @@ impl SeriesReader<'_> {
             self.merged.values.extend_from_slice(&buffer.values[samples.clone()]);
             let Some((last, earlier)) = times.split_last() else { continue };
 
-            // The last finer sample is valid until the next coarser one, unless a gap comes first.
+            // The last sample of a finer run gets the resolution of the next, coarser run, so that
+            // it stays valid until that run begins. That does not apply across a gap.
             let next_ms = pieces.peek().map_or(0, |next| {
                 let NamespacePart { reader, resolution_ms, .. } = &parts[next.part];
                 let gap_ms = reader.buffer.times_ms[next.samples.start].saturating_sub(*last);
@@ -415,8 +427,8 @@ impl SeriesReader<'_> {
         Some(selection.labels(store, at))
     }
 
-    /// At least the labels that `picker` wants of the current series, and the size of all its
-    /// labels.
+    /// The labels of the current series, of which those that `picker` does not want may be missing,
+    /// and the size of all its labels in bytes.
     #[inline]
     pub(super) fn pick<'s>(
         &'s self,
@@ -454,8 +466,8 @@ impl SeriesReader<'_> {
         self.parts.iter_mut().map(|part| std::mem::take(&mut part.reader.disk_bytes)).sum()
     }
 
-    /// Whether the series that was read last has aggregated samples, or, without samples, whether
-    /// an aggregated namespace knows it.
+    /// Whether the series that was read last has samples from an aggregated namespace. If it has no
+    /// samples at all, whether it exists in an aggregated namespace.
     pub(super) fn is_aggregated(&self) -> bool {
         let has_any = !self.samples().times_ms.is_empty();
         if has_any {
@@ -470,20 +482,23 @@ impl SeriesReader<'_> {
 fn add_histograms(all: &mut Vec<(i64, Histogram)>, added: &[(i64, Histogram)]) {
     if !added.is_empty() {
         all.extend_from_slice(added);
-        // The sort is stable, so finer ones come first.
+        // The sort is stable, so histograms of finer resolutions come first and survive the dedup.
         all.sort_by_key(|(ms, _)| *ms);
         all.dedup_by_key(|(ms, _)| *ms);
     }
 }
 
 impl ChosenRuns {
-    /// Adds the samples of a part that no finer one covers; the finest part comes first. `times`
-    /// gives the times of each part's samples.
+    /// Adds those samples of the namespace `part` whose windows contain no sample that was chosen
+    /// before. Call it for the finest resolution first. `times` returns a namespace's timestamps.
+    ///
+    /// For example, a sample at 12:05 with a resolution of 5 minutes is added only if no finer
+    /// sample lies after 12:00 and up to 12:05.
     fn add<'a>(&mut self, part: usize, resolution_ms: i64, times: impl Fn(usize) -> &'a [i64]) {
         std::mem::swap(&mut self.pieces, &mut self.finer);
         self.pieces.clear();
         let coarse = times(part);
-        // The next coarser sample, and the time of the newest finer one before it.
+        // The index of the next coarse sample, and the time of the newest finer sample up to it.
         let mut next = 0;
         let mut newest = None;
 
@@ -524,7 +539,7 @@ impl ChosenRuns {
         self.push(part, next..coarse.len());
     }
 
-    /// Appends samples, to the last piece if they follow on it.
+    /// Appends the `samples` of a namespace. Extends the last run if they directly follow it.
     fn push(&mut self, part: usize, samples: Range<usize>) {
         match self.pieces.last_mut() {
             _ if samples.is_empty() => {}

@@ -1,7 +1,8 @@
-//! Opens the block files of a search ahead of it, several at a time.
+//! Opens the closed block files of a search in advance, several at a time.
 //!
-//! A search over many closed files extracts only its own series from each (decision 0072). Errors
-//! are ignored here: the search meets them again when it opens the file.
+//! A search over many closed files does not open them whole. It makes an *extract* of each: a copy
+//! of only the matching series (decision 0072). Errors are ignored here: the search gets the same
+//! error when it opens the file itself.
 
 use super::budget::ReadBudget;
 use crate::error::FetchError;
@@ -17,24 +18,28 @@ use std::rc::Rc;
 const FILES_AT_ONCE: u64 = 16;
 /// About so many bytes of labels and directories are read and parsed at a time.
 const BYTES_AT_ONCE: u64 = 1 << 20;
-/// Fewer closed files are opened whole, since other queries probably need them too.
+/// A search with fewer closed files than this opens them whole instead of extracting its series,
+/// since other queries probably need the same files.
 const EXTRACTED_FILES_MIN: usize = 48;
-/// After so many extracts a file is opened whole, if it can stay open.
+/// After series were extracted from a file this many times, the file is opened whole, provided that
+/// there is memory to keep it open.
 const EXTRACTS_MAX: u32 = 8;
-/// Files keep the selectors of their last extract in memory.
+/// Series are extracted only for selectors up to this size, since each file keeps the selectors of
+/// its last extract in memory.
 const SELECTORS_BYTES_MAX: usize = 4 << 10;
 
 pub(super) struct Opener<'a> {
     volumes: &'a VolumeList,
     /// The closed files that are not read yet, in the order of the search.
     waiting: VecDeque<&'a VolumeFile>,
-    /// The results for the files before them.
+    /// The results for the files that were read in advance. `None` if a file was opened whole, or
+    /// could not be read.
     ready: VecDeque<Option<Extract>>,
     key: Option<Rc<ExtractKey>>,
-    /// The labels and directories of the largest file so far.
+    /// The size of the labels and directories of the largest file so far.
     bytes_max: Option<u64>,
-    /// Files that are read at once have at most this size together. Those of a burst of series are
-    /// nearly all labels, however few the files before them had.
+    /// The limit on the total size of the files that are read at once. `bytes_max` alone is not
+    /// safe: a file with a burst of series can have far more labels than the files before it.
     spare_bytes: u64,
 }
 
@@ -48,7 +53,8 @@ impl<'a> Opener<'a> {
         Self { volumes, waiting: closed, ready, key: None, bytes_max: None, spare_bytes }
     }
 
-    /// Extracts the series of these selectors instead of opening the files, if that pays.
+    /// Switches to extracting the series of `selectors` instead of opening whole files, if there
+    /// are many closed files and every selector names its metrics.
     pub(super) fn narrow_to(&mut self, selectors: &[&[Matcher]], compiled: &[Matchers]) {
         let names_metrics =
             |one: &Matcher| one.name == METRIC_NAME && required_values(one).is_some();
@@ -103,7 +109,7 @@ impl<'a> Opener<'a> {
 
         for (extract, bytes) in results {
             if matches!(extract, Some(Extract::TooLarge)) {
-                // The other files probably have as many series.
+                // Stop extracting: the other files probably have too many matching series as well.
                 self.key = None;
             }
             self.bytes_max = self.bytes_max.max(Some(bytes));

@@ -12,17 +12,18 @@ use m3_metric::{NamespaceId, ShardSet};
 use m3_shard::block::Outline;
 use std::sync::Arc;
 
-/// Every part opens all files again.
+/// The most parts of one read. Each part opens all files again, so more would be too slow.
 const PARTS_MAX: u32 = 63;
 /// What a read takes for a series, besides its labels.
 const SERIES_BYTES: u64 = 64;
 
-/// Some shards, or all.
+/// The shards whose series one part reads. `None` means all shards.
 pub type Part = Option<Arc<ShardSet>>;
 
 impl Scanner {
-    /// The parts of a read of the series in `shards`. With enough memory there is only one.
-    /// `copies` is how often the read and its result have the labels.
+    /// Divides a read of all series in `shards` into parts that each fit into memory. With enough
+    /// memory there is only one part. `copies` is how many copies of each series' labels the read
+    /// and its result hold.
     pub(super) async fn parts(
         &self,
         namespace: NamespaceId,
@@ -35,7 +36,8 @@ impl Scanner {
             return vec![shards];
         }
 
-        // A burst that goes on takes all other memory.
+        // Size the parts by the room that is kept for writes, since an ongoing burst of new series
+        // can take all other memory.
         let shared = &self.state.shared;
         let bytes_max = shared.memory.share(Share::WriteRoom) / u64::from(shared.shards.core_count);
         let whole = shards.as_deref().cloned().unwrap_or_else(|| ShardSet::all(1));
@@ -46,8 +48,9 @@ impl Scanner {
         }
     }
 
-    /// Waits for the memory to open the largest file of a range. That must precede the read, during
-    /// which no series can be evicted. The result keeps it from new series during the search.
+    /// Waits until there is memory to open the largest file of a range. Call it before the read
+    /// begins, since a running read keeps evicted series in memory. New series cannot take that
+    /// memory until the returned guard is dropped.
     pub(super) async fn make_room_to_read(
         &self,
         namespace: NamespaceId,
@@ -56,7 +59,7 @@ impl Scanner {
         let outlines = self.outlines(namespace, range_ns).await;
         let label_bytes = outlines.iter().map(|outline| outline.label_bytes).max().unwrap_or(0);
 
-        // The series of the part are copied before the file is closed.
+        // Twice the size, since the series of the part are copied before the file is closed.
         let kept_free = self.state.shared.memory.keep_free(2 * label_bytes);
         self.flusher.make_room().await;
         kept_free
@@ -70,7 +73,8 @@ impl Scanner {
         in_memory.label_bytes + in_memory.count * SERIES_BYTES + in_files.sum::<u64>()
     }
 
-    /// The large files that have samples in a range.
+    /// The footer information of the large files that have samples in a range. Small files are
+    /// ignored.
     async fn outlines(&self, namespace: NamespaceId, (from_ns, to_ns): (i64, i64)) -> Vec<Outline> {
         let volumes =
             self.state.with(namespace, |store| store.volumes().list()).unwrap_or_default();
@@ -82,7 +86,8 @@ impl Scanner {
     }
 }
 
-/// In how many parts `shards` are read, if all series take `bytes`.
+/// The number of parts for a read of `shards`, so that each part takes at most `bytes_max`. The
+/// series of all shards take `bytes`.
 fn part_count(bytes: u64, bytes_max: u64, shards: &ShardSet) -> u32 {
     let most = PARTS_MAX.min(u32::MAX / shards.of().max(1));
     let fits = |count: &u32| {
@@ -91,11 +96,13 @@ fn part_count(bytes: u64, bytes_max: u64, shards: &ShardSet) -> u32 {
         bytes <= bytes_max || is_extracted && bytes / divisor <= bytes_max
     };
 
-    // An even count would divide the series as the cores do, and leave most parts empty.
+    // Only odd counts. Series are assigned to cores by the same hash, so with an even count most
+    // parts would be empty on a given core.
     (1..most).step_by(2).find(fits).unwrap_or(most)
 }
 
-/// Part number `at` of `count`, as a placement with `count` times the shards would have it.
+/// Part number `at` when `shards` are divided into `count` parts. For example, shard 1 of 4 has the
+/// three parts 1, 5 and 9 of 12.
 fn part_of(shards: &ShardSet, at: u32, count: u32) -> ShardSet {
     let mut part = ShardSet::new(shards.of() * count);
     shards.iter().for_each(|shard| part.insert(shard + shards.of() * at));

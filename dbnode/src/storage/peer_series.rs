@@ -24,7 +24,7 @@ pub(super) struct Scope<'a> {
 pub(super) struct PeerSeries<'a> {
     second: Option<&'a SecondReplica>,
     series: Vec<SeriesLocation>,
-    /// The samples of one series.
+    /// A reusable buffer for the samples of one series.
     pub(super) runs: Runs,
 }
 

@@ -39,7 +39,8 @@ impl Reads {
         Self { state, scanner }
     }
 
-    /// The responses of the other cores that have no series for a fragment.
+    /// Answers a query fragment on behalf of the other cores whose Bloom filters show that they
+    /// have no matching series. These cores then need not be woken.
     #[must_use]
     pub fn empty_fragments(
         &self,
@@ -65,7 +66,8 @@ impl Reads {
         self.empty_responses(&request.sources, matchers, reach, second, empty)
     }
 
-    /// The responses of the other cores that have no series for a read of whole series.
+    /// Answers a read of whole series on behalf of the other cores whose Bloom filters show that
+    /// they have no matching series. These cores then need not be woken.
     #[must_use]
     pub fn empty_series(
         &self,
@@ -80,8 +82,9 @@ impl Reads {
         self.empty_responses(&request.sources, &request.matchers, request.reach(), second, empty)
     }
 
-    /// Makes an `empty` response from the last change of each core whose filters exclude a match.
-    /// This core is never among them, so one adds the warnings and errors that concern all.
+    /// Calls `empty` with the id and the change counter of each other core whose Bloom filters
+    /// exclude a match. This core is never skipped, so at least one real response carries the
+    /// warnings and errors that apply to the whole node.
     fn empty_responses<T>(
         &self,
         sources: &[Source],
@@ -104,7 +107,8 @@ impl Reads {
 
         let mut responses = BTreeMap::new();
         for core in (0..core_count).map(CoreId).filter(|core| *core != self.state.core) {
-            // Before the filter, so that a series that is added later invalidates cached results.
+            // Read the counter before the filter. If a series is added in between, the counter is
+            // outdated, which invalidates the cached result.
             let change = self.state.shared.changes.get(core);
             if !sources.iter().any(|source| may_match(core, source)) {
                 responses.insert(core, empty(core, change));
@@ -197,7 +201,8 @@ impl Reads {
 
                 series.look().await?;
                 let store = self.state.store.borrow();
-                // The namespace is gone, and no other series can be pushed before this one ends.
+                // The namespace was deleted in the middle of this series. The evaluation accepts no
+                // other series before this one is complete, so stop.
                 let Some((labels, _)) = series.pick(&store, &mut picker) else { break 'series };
                 evaluation.push_some(labels, &series.samples()).map_err(FetchError::Query)?;
             }
@@ -400,14 +405,16 @@ impl Reads {
         Ok(response)
     }
 
-    /// Charges the series that a query is about to read; `docs` is series times blocks.
+    /// Counts the series that a query is about to read against the node-wide query limits. `docs`
+    /// is the number of series times their blocks.
     fn count_series(&self, docs: u64, series: u64) -> Result<(), FetchError> {
         self.count_read(ReadKind::Blocks, docs)?;
         self.count_read(ReadKind::Series, series)?;
         self.count_read(ReadKind::DiskBytes, 0)
     }
 
-    /// Charges and returns the bytes read from disk since the last call.
+    /// Counts the bytes read from disk since the last call against the node-wide query limits, and
+    /// returns them.
     #[inline]
     fn count_disk(&self, series: &mut SeriesReader<'_>) -> Result<u64, FetchError> {
         let bytes = series.take_disk_bytes();
@@ -426,7 +433,7 @@ impl Reads {
             .map_err(|error| FetchError::Limit(error.to_string()))
     }
 
-    /// The matched series times the blocks they are in.
+    /// The number of matched series times the number of blocks in the range, which M3 calls docs.
     fn docs(
         &self,
         sources: &[Source],

@@ -31,24 +31,27 @@ pub(super) struct NamespaceReader<'a> {
     pub(super) namespace: NamespaceId,
     pub(super) selection: Selection,
     pub(super) range_ns: (i64, i64),
-    /// What retention rules hide from [`Self::read`].
+    /// The retention cutoffs before which [`Self::read`] hides samples.
     pub(super) cutoffs: Option<Cutoffs>,
     /// A range of series, and their samples loaded from files.
     loaded: (Range<usize>, LoadedSamples),
     held: Option<HeldBatch<'a>>,
-    /// Set if summaries stand for some of the samples.
+    /// Set if the read uses cached summaries of whole days in place of their samples.
     summarized: Option<Box<SummarizedRead>>,
-    /// The end of the series whose samples were brought into the cache of the bucket.
+    /// The series before this number have been prefetched into the bucket's cache.
     prefetched: usize,
     /// The samples of the series that was read last.
     pub(super) buffer: ReadBuffer,
-    /// Whether its values are sums of deltas, and so not those of its runs.
+    /// Whether deltas were added up by millisecond, so that `buffer.values` differs from the stored
+    /// samples in `buffer.runs`.
     pub(super) has_sums: bool,
-    /// Whether some series may have deltas, whose intervals are always read.
+    /// Whether the selection may have delta series. Details are then always read, since they hold
+    /// the interval of each delta.
     may_have_deltas: bool,
     /// Whether the series that was read last has deltas.
     is_delta: bool,
-    /// Its points before they were added up, if they are wanted.
+    /// The points of the last delta series before they were added up. `None` if they are not
+    /// wanted.
     pub(super) points: Option<Vec<DeltaPoint>>,
     /// The samples of other replicas.
     theirs: PeerSeries<'a>,
@@ -70,7 +73,9 @@ impl NamespaceReader<'_> {
         self.theirs.runs.want_details(wants_details || self.may_have_deltas);
     }
 
-    /// The millisecond by which a sample of the current series belongs to a window.
+    /// The timestamp that decides to which downsampling window the sample at `time_ms` belongs. For
+    /// a delta with an interval it is one millisecond earlier, since a delta counts the time before
+    /// its timestamp.
     pub(super) fn counted_ms(&self, time_ms: i64) -> i64 {
         if !self.is_delta {
             return time_ms;
@@ -99,7 +104,8 @@ impl NamespaceReader<'_> {
                 return Ok(false);
             }
 
-            // The newest sample of a series of deltas is the sum of its last millisecond.
+            // Only the newest sample was read, but a delta series needs the sum of its whole last
+            // millisecond. In that case read the series again in full.
             let is_part = self.buffer.wants_newest
                 && self.buffer.runs.times().last().is_some_and(|ns| ns % NS_PER_MS != 0)
                 && has_deltas(self.state, self.namespace, &self.selection, at);
@@ -198,7 +204,8 @@ impl NamespaceReader<'_> {
         Ok(())
     }
 
-    /// Brings a batch and later series from the bucket into the cache, if there are later ones.
+    /// Prefetches the samples of the batch `series` and of later series from the bucket into the
+    /// cache. Does nothing for the last batch, or if the batch is prefetched already.
     async fn prefetch(
         &mut self,
         series: &Range<usize>,

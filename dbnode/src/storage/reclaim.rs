@@ -1,11 +1,13 @@
 //! Keeps memory free for flushes, and recovers from the memory limit (decision 0082).
 //!
-//! A core publishes what its next flush will take, and new series must leave that free. Under
-//! pressure it makes *attempts*: it evicts the series without samples in memory and flushes the
-//! others, however short the commit log is. So the next attempt can evict those that have ended.
+//! Each core publishes how much memory its next flush will take, and new series must leave that
+//! much free. Under memory pressure a core makes reclaim *attempts*. An attempt evicts the series
+//! without samples in memory, and then flushes, however short the commit log is. Series that get no
+//! further samples can then be evicted by the next attempt.
 //!
-//! Always holds: an attempt needs no free memory beyond that of a flush. If the series that stay do
-//! not fit twice, writes are held for one flush, after which none has to stay.
+//! Always holds: an attempt needs no more free memory than a flush. An eviction copies the series
+//! that stay. If there is no memory for the copy, writes are paused for one flush. No series has
+//! samples in memory after that flush, so nothing has to be copied.
 
 mod schedule;
 
@@ -21,16 +23,18 @@ use schedule::{Pressure, Schedule};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-/// Near the limit, a write adds series with so many label bytes between two checks.
+/// Near the memory limit, a write checks the limit again after new series with this many label
+/// bytes.
 const NEW_LABEL_BYTES_AT_ONCE: u64 = 256 << 10;
-/// A node that its active series fill would otherwise spend its time waiting for room.
+/// After [`FlushManager::make_room`] has waited in vain, it does not wait again for this long.
+/// Otherwise a node whose memory is full of active series would do little but wait.
 const ROOM_RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// A core's state of keeping and making room.
+/// A core's state for freeing memory under pressure, and for keeping memory free for flushes.
 #[derive(Default)]
 pub(super) struct Reclaimer {
     schedule: RefCell<Schedule>,
-    /// [`crate::memory::Memory::shortages`] at the last look.
+    /// The value of [`crate::memory::Memory::shortages`] at the last check.
     shortages: Cell<u64>,
     attempt: Cell<Option<Attempt>>,
     holds_writes: Cell<bool>,
@@ -39,11 +43,11 @@ pub(super) struct Reclaimer {
     lacked_room_at: Cell<Option<Monotonic>>,
     /// This core's part of [`crate::memory::Memory::flush_bytes`].
     published_bytes: Cell<u64>,
-    /// What its flush would take more if all its series had samples.
+    /// How much more this core's flush would take if all its series had samples, as last published.
     published_idle_bytes: Cell<u64>,
 }
 
-/// An attempt lasts until the evicted series are freed.
+/// A running attempt to reclaim memory. It lasts until the evicted series are freed.
 #[derive(Clone, Copy)]
 struct Attempt {
     reason: Pressure,
@@ -53,12 +57,13 @@ struct Attempt {
 /// The first samples of a write, for whose new series there is memory.
 pub(super) struct AdmittedSamples {
     pub(super) count: usize,
-    /// Near the limit, the memory of those series.
+    /// Near the memory limit, the reservation for the new series of these samples.
     pub(super) reservation: Option<MemoryReservation>,
 }
 
 impl FlushManager {
-    /// This core's part of [`Share::FewSeries`].
+    /// This core's share of [`Share::FewSeries`]. Series that take less memory than this are too
+    /// few to matter: they are always admitted, and not worth an eviction.
     pub(super) fn few_series_bytes(&self) -> u64 {
         let shared = &self.state.shared;
         shared.memory.share(Share::FewSeries) / u64::from(shared.shards.core_count)
@@ -87,35 +92,39 @@ impl FlushManager {
         let bytes = flush + growth;
         memory.expect_flush(self.reclaimer.published_bytes.replace(bytes), bytes);
 
-        // A running flush holds that memory, and returns it before the next one.
+        // Idle series need no reserve during a flush: the running flush returns its memory before
+        // the next flush begins.
         let idle = if self.is_writing() { 0 } else { full_flush.saturating_sub(flush) };
         memory.expect_idle_series(self.reclaimer.published_idle_bytes.replace(idle), idle);
     }
 
-    /// Notes that the flush after an eviction has ended.
+    /// Records that a flush has ended. Series that were evicted before it can now be freed as soon
+    /// as the writes in progress have ended.
     pub(super) fn await_writes(&self) {
         self.reclaimer.may_await_writes.set(true);
     }
 
-    /// Whether evicted series are freed as soon as the writes in progress have ended, which may
-    /// have their ordinals. Such a write would wait in vain for that memory.
+    /// Whether evicted series are waiting for the writes in progress to end, because these writes
+    /// may use the old ordinals. A write must not wait for memory then: it would wait for itself.
     fn awaits_writes(&self) -> bool {
         self.reclaimer.may_await_writes.get()
             && self.state.store.borrow().namespaces().any(NamespaceStore::is_collected)
     }
 
-    /// Delays a write while an attempt holds writes, or memory is short and about to be freed.
+    /// Delays a write, at most until `until`, while a reclaim attempt has paused writes, or while
+    /// memory is short and about to be freed.
     pub(super) async fn wait_to_write(&self, until: Monotonic) {
         let memory = &self.state.shared.memory;
-        self.update_relief();
+        self.update_pending_release();
         while self.reclaimer.holds_writes.get() && time::now() < until {
             time::sleep(LOOK_EVERY).await;
         }
         while memory.is_short() && !self.awaits_writes() && memory.budget().wait(until).await {}
     }
 
-    /// Has inactive series evicted while memory is short, for work that goes on even at
-    /// the limit. It waits for at most [`WAIT_MAX`], and after a wait in vain not for a while.
+    /// While memory is short, asks the cores to evict unused series, and waits for at most
+    /// [`WAIT_MAX`]. It is for background work that must continue even at the memory limit. After a
+    /// wait that did not help, calls return at once for [`ROOM_RETRY_AFTER`].
     pub(super) async fn make_room(&self) {
         let memory = &self.state.shared.memory;
         let until = time::now().plus(WAIT_MAX);
@@ -133,7 +142,8 @@ impl FlushManager {
         }
     }
 
-    /// Lets a write continue once the limit is not reached, or rejects its remainder.
+    /// Waits until memory is below the limit, so that a write can store its next part. Fails if
+    /// that does not happen by `until`.
     pub(super) async fn continue_write(&self, until: Monotonic) -> Result<(), NoMemory> {
         let memory = &self.state.shared.memory;
         loop {
@@ -145,8 +155,9 @@ impl FlushManager {
         }
     }
 
-    /// Waits until there is memory for the series that the first of `samples` add, and for their
-    /// flush. At least one sample is admitted.
+    /// Waits until there is memory for the new series in a prefix of `samples`, and for their
+    /// flush. Returns the length of that prefix, which is at least one sample. Fails if there is no
+    /// memory by `until`.
     pub(super) async fn admit_series(
         &self,
         namespace: NamespaceId,
@@ -157,7 +168,8 @@ impl FlushManager {
         let cores = u64::from(self.state.shared.shards.core_count);
         let all = AdmittedSamples { count: samples.len(), reservation: None };
 
-        // No series is looked up if all of them may be new, in such a write on every core.
+        // Fast path without lookups: there is room even if every sample has a new series, and every
+        // core gets such a write at the same time.
         let most = SeriesSize { count: samples.len() as u64, label_bytes: buffer.len() as u64 };
         if memory.has_room_for_series(most.bytes_as_new() * cores) {
             return Ok(all);
@@ -169,7 +181,8 @@ impl FlushManager {
             return Ok(all);
         };
 
-        // Evicting so few series would make no room for these.
+        // A core with few series admits new series without a check: evicting its series would free
+        // too little to make room.
         while size.count > 0 && !self.has_few_series() {
             // A write that cannot wait may use the room that is left for writes in progress.
             let may_wait = !self.awaits_writes();
@@ -178,14 +191,14 @@ impl FlushManager {
                 return Ok(AdmittedSamples { count, reservation: Some(reservation) });
             }
             self.observe_pressure();
-            self.update_relief();
+            self.update_pending_release();
             memory.delay_series(if may_wait { until } else { time::now() }).await?;
         }
         Ok(AdmittedSamples { count, reservation: None })
     }
 
-    /// Whether a request has lacked memory since the last look. A large one does so before memory
-    /// is scarce.
+    /// Whether a request has lacked memory since the last check. That can happen to a large request
+    /// before memory counts as scarce.
     pub(super) fn has_new_shortages(&self) -> bool {
         self.reclaimer.shortages.get() != self.state.shared.memory.shortages()
     }
@@ -198,7 +211,7 @@ impl FlushManager {
         let pressure = if !has_lacked && !memory.is_scarce() {
             None
         } else if self.has_few_series() && !self.keeps_old_logs() {
-            // There is nothing to gain on this core.
+            // This core has too few series for an eviction to help.
             None
         } else if has_lacked || memory.is_nearly_full() {
             Some(Pressure::Urgent)
@@ -208,14 +221,15 @@ impl FlushManager {
         self.reclaimer.schedule.borrow_mut().observe(time::now(), pressure);
     }
 
-    /// Whether an attempt is running, or begins soon enough for a write to wait for it.
+    /// Whether a reclaim attempt is running, or begins soon enough for a write to wait for it.
     pub(super) fn is_reclaiming(&self) -> bool {
         let soon = || time::now().plus(WAIT_MAX / 2);
         self.reclaimer.attempt.get().is_some()
             || self.reclaimer.schedule.borrow().is_urgent_by(soon)
     }
 
-    /// Begins an attempt if one is due, and returns whether it has. The caller evicts and flushes.
+    /// Begins a reclaim attempt if one is due, and returns whether it did. The caller then evicts
+    /// series and flushes.
     pub(super) fn begin_attempt(&self) -> bool {
         self.observe_pressure();
         let reason = self.reclaimer.schedule.borrow().due(time::now());
@@ -223,7 +237,8 @@ impl FlushManager {
         reason.is_some()
     }
 
-    /// The eviction before a flush.
+    /// Evicts unused series before a flush, if that is worthwhile. If an urgent reclaim attempt has
+    /// no memory to copy the series that stay, it pauses writes, flushes, and evicts again.
     pub(super) async fn evict_before_flush(&self) -> Result<(), LogFailed> {
         let threshold = match self.reclaimer.attempt.get() {
             _ if self.is_cleanup_pending() => Threshold::AnySeries,
@@ -255,7 +270,7 @@ impl FlushManager {
         Ok(evicted)
     }
 
-    /// Notes that the core has freed what it could, which ends an attempt.
+    /// Records that the core has freed what memory it could. This ends a running reclaim attempt.
     pub(super) fn note_release(&self) {
         self.reclaimer.may_await_writes.set(false);
         self.reclaimer.shortages.set(self.state.shared.memory.shortages());

@@ -10,13 +10,17 @@ use std::time::Duration;
 
 /// How often a core checks whether memory is scarce.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The minimum interval at which it closes its block files, which queries have to open again.
+/// While memory is scarce, a core closes its block files at most this often, since queries have to
+/// open them again.
 const CLOSE_EVERY: Duration = Duration::from_secs(1);
 /// How often a core returns its free memory while there is enough.
 const RELEASE_EVERY: Duration = Duration::from_secs(10);
 
-/// The core frees large bodies that its pool has decoded, but only the thread that allocated them
-/// can return their memory. The idle threads of the pool take its jobs in turn.
+/// Returns the free memory of this thread, and of one thread of the core's blocking pool, to the
+/// OS.
+///
+/// Pool threads allocate large request bodies that the core frees, and only the allocating thread
+/// can return that memory. Idle pool threads take jobs in turn, so repeated calls reach them all.
 fn release_with_pool() {
     release_all();
     spawn(run_blocking(release_all));
@@ -40,7 +44,8 @@ impl DbNode {
                     release_with_pool();
                 }
             }
-            // What a running flush has yet to take shrinks, also while no write reaches this core.
+            // The memory that a running flush still needs shrinks over time. Publish it here too,
+            // since this core may get no write that would do so.
             self.flusher.publish_flush_bytes();
             if !memory.is_scarce() {
                 continue;

@@ -34,7 +34,7 @@ pub fn lacking_bytes(space: DiskSpace) -> u64 {
     wanted_bytes(space).saturating_sub(space.available)
 }
 
-/// The free space below which it is short.
+/// The free bytes below which disk space counts as short.
 pub(super) fn wanted_bytes(space: DiskSpace) -> u64 {
     (space.total / SPACE_PART).min(SPACE_WANTED_MAX)
 }
@@ -46,16 +46,17 @@ pub fn until(free_after: Duration) -> String {
     Timestamp(time::wall_ns().saturating_add(free_after_ns)).second().to_string()
 }
 
-/// What a core's namespaces hide.
+/// A snapshot of what retention hides in a core's namespaces, to detect changes.
 #[derive(Debug, Default)]
 struct HiddenState {
     /// The hidden block files that this core owns.
     hidden: BTreeMap<NamespaceId, HiddenFiles>,
-    /// The oldest instant that is served.
+    /// For each namespace, the oldest timestamp that is served.
     kept_from: BTreeMap<NamespaceId, i64>,
     /// The wall clock at the time of the check.
     now_ns: i64,
-    /// The aggregated namespaces that long reads prefer to all but the newest raw samples.
+    /// The aggregated namespaces that are complete enough to serve long reads, so that only the
+    /// newest samples come from the unaggregated namespace.
     preferred: Vec<NamespaceId>,
 }
 
@@ -66,13 +67,16 @@ pub struct Retention {
     retained: RefCell<HiddenState>,
     /// Bytes of block files and of samples in memory that retention has freed.
     pub expired_bytes: Cell<u64>,
-    /// On core 0: the node's expired bytes that are too few for a rewrite of their blocks.
+    /// Set on core 0 only: the node's expired bytes that stay on disk because they are too few to
+    /// justify a rewrite of their blocks.
     pub postponed_bytes: Cell<u64>,
-    /// On core 0: the node's expired bytes that stay because their windows are missing.
+    /// Set on core 0 only: the node's expired bytes that stay on disk because their downsampled
+    /// values are missing.
     pub waiting_bytes: Cell<u64>,
-    /// On core 0, while the node exceeds `retentionSize`: the age from which blocks are uploaded.
+    /// Set on core 0 only, while the node exceeds `retentionSize`: blocks are uploaded to the
+    /// bucket at this age, earlier than usual.
     pub uploads_early_after: Cell<Option<Duration>>,
-    /// What `retentionSize` leaves to the bucket's caches of all cores.
+    /// The disk space that `retentionSize` leaves for the bucket caches of all cores together.
     pub cache_bytes_max: Cell<u64>,
 }
 
@@ -248,10 +252,11 @@ impl Retention {
         retained.hidden.get(&namespace).map_or((0, 0), |hidden| (hidden.files, hidden.bytes))
     }
 
-    /// The instant before which samples are permanently deleted, or about to be. It is the start of
-    /// a block, because searches list the series of a block until all of it has expired. It is a
-    /// period earlier, since a file keeps its samples until its last one goes, and two with a
-    /// bucket.
+    /// A timestamp before which all samples are permanently deleted, or about to be.
+    ///
+    /// It lies one maximum period (14 days) before the retention limit, and two with a bucket,
+    /// since a file stays until its last sample has expired. It is rounded down to the start of a
+    /// block, because searches list the series of a block until the whole block has expired.
     #[must_use]
     pub fn gone_before(&self, namespace: NamespaceId) -> i64 {
         let store = self.state.store.borrow();

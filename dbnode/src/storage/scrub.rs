@@ -1,8 +1,9 @@
 //! Scrubbing: reads all block files periodically, to find corruption before a query does.
 //!
 //! Data that nobody reads for months can rot on disk. The core reads its files in small pieces,
-//! which are spread over the configured period. The time of each follows from the file's name and
-//! the total uptime, so a pass continues after a restart, and other files do not delay it.
+//! which are spread over the configured interval. When a piece is due follows from the file's name
+//! and the node's total uptime. So a pass continues after a restart, and adding or removing files
+//! does not shift the schedule of the others.
 
 use super::files::BlockFiles;
 use super::state::CoreState;
@@ -78,7 +79,8 @@ impl Scrubber {
         all.filter(|(_, name, _)| name.part.is_kept_by(core, shards)).collect()
     }
 
-    /// Reads at once the local files and stubs of a period, in one of which corruption was found.
+    /// Scrubs all local files and stubs that overlap `period` now. Call it when corruption was
+    /// found in one of them.
     #[boxed]
     pub async fn scrub_now(&self, period: Period) {
         for (namespace, name, bytes) in self.own_files() {
@@ -138,7 +140,9 @@ fn piece_count(name: &BlockName, bytes: u64) -> u64 {
     if name.is_stub() { 1 } else { bytes.div_ceil(BlockFile::CHECKED_PIECE_BYTES).max(1) }
 }
 
-/// Those of the `count` pieces of a file that are due within `window`, each after its uptime.
+/// The pieces of a file that are due within `window`, each with the total uptime at which it is
+/// due. The `count` pieces are spread evenly over `every`, from an offset that the hash of `file`
+/// decides. For example, with 4 pieces and 8 days, one piece is due every 2 days.
 fn due_pieces(
     file: impl Hash,
     count: u64,

@@ -34,16 +34,19 @@ pub(super) struct CoreState {
     pub(super) objects: OnceCell<Rc<ObjectStore>>,
     pub(super) batches: Batches,
     pub(super) digests: RefCell<DigestCache>,
-    /// Held by a replica's deletion from before its tombstone until its samples have left memory.
+    /// On a replica, a deletion holds this from before it writes its tombstone until the deleted
+    /// samples have been removed from memory.
     pub(super) erasing: Semaphore,
-    /// What every read warns of while the node has lost samples of unknown series and times.
+    /// The warning that every read returns while the node has lost samples of unknown series and
+    /// times.
     pub(super) loss_warning: RefCell<Option<String>>,
     pub(super) peer_clocks: RefCell<PeerClocks>,
     /// When the core last warned that the clock is behind.
     pub(super) lag_warned_at: Cell<Option<Monotonic>>,
     /// A write panicked halfway: nothing may be read or written any more, and the node exits.
     pub(super) is_poisoned: Cell<bool>,
-    /// Whether writes are deferred until a replay has ended, which `replayed` announces.
+    /// Whether the commit log is being replayed, so that writes are deferred. `replayed` is
+    /// notified at the end of the replay.
     pub(super) replaying: Cell<bool>,
     pub(super) replayed: Notify,
 }
@@ -88,7 +91,8 @@ impl CoreState {
         self.note_change_of(None);
     }
 
-    /// Invalidates the cached query results that may include these `series`, or else all.
+    /// Invalidates the cached query results that may include `series`. With `None`, invalidates
+    /// all.
     pub(super) fn note_change_of(&self, series: Option<&ChangedSeries>) {
         self.shared.series_changes.note(series, self.cluster_time().latest_ns());
         self.shared.changes.set(self.core, self.last_change() + 1);
@@ -115,39 +119,44 @@ impl CoreState {
         self.store.borrow_mut().namespace_mut(namespace).map(work)
     }
 
-    /// The oldest instant that a namespace still serves.
+    /// The oldest timestamp that a namespace still serves. Earlier samples are past retention.
     pub(super) fn kept_from(&self, namespace: NamespaceId) -> i64 {
         let store = self.store.borrow();
         store.namespace(namespace).map_or(i64::MIN, |store| store.kept_from(self.now_ns()))
     }
 
-    /// Whether `aggregated` has all blocks from the start of `raw`'s retention until `until_ms`.
+    /// Whether the namespace `aggregated` has samples in every block from the start of the
+    /// retention of the namespace `raw` until `until_ms`.
     pub(super) fn is_downsampled(
         &self,
         raw: NamespaceId,
         aggregated: NamespaceId,
         until_ms: i64,
     ) -> bool {
-        // Storage keeps older blocks if another tenant has a longer retention.
+        // Use the namespace's own retention. Storage may keep older blocks for a tenant with a
+        // longer retention.
         let cutoffs = self.cutoffs(raw, i64::MIN);
         let own_ns = cutoffs.map_or(i64::MIN, |cutoffs| cutoffs.of_class(Class::Namespace));
         let kept_from = self.kept_from(raw).max(own_ns);
 
         self.store.borrow().namespace(aggregated).is_some_and(|aggregated| {
-            // Samples in the block that holds the first instant may all be younger, and the
-            // newest block may have none yet.
+            // Move both ends one block back. The block at the start of the retention may have only
+            // later samples, and the newest block may have none yet.
             let block = aggregated.options().block.0;
             let until = Span::from_ms(until_ms).0.saturating_sub(block);
             aggregated.has_all_blocks(kept_from.saturating_sub(block), until)
         })
     }
 
-    /// What retention rules hide in a namespace; `None` if nothing from `from_ns` on.
+    /// The cutoffs of the retention rules in a namespace. `None` if the rules hide no sample at or
+    /// after `from_ns`.
     pub(super) fn cutoffs(&self, namespace: NamespaceId, from_ns: i64) -> Option<Cutoffs> {
         self.catalog.borrow().cutoffs(namespace, from_ns, || self.now_ns())
     }
 
-    /// What replicas leave out when they compare a period, since they free it at different times.
+    /// The retention cutoffs for comparing `period` between replicas, rounded down to whole blocks.
+    /// Earlier samples are not compared, since replicas free them at different times. `None` if
+    /// nothing in the period is hidden.
     pub(super) fn cutoffs_by_blocks(&self, period: Period) -> Option<Cutoffs> {
         let cutoffs = self.cutoffs(period.namespace, period.first_ns)?;
         let cutoffs = cutoffs.by_blocks(self.catalog.borrow().unaggregated().options.block);
@@ -177,7 +186,7 @@ impl CoreState {
     #[cold]
     pub(super) fn invalidate_digests(&self, namespace: NamespaceId, samples: &[Sample]) {
         let written = Period::of_samples(namespace, samples);
-        // Rules may put the samples there instead.
+        // Downsampling rules may send the samples to the hidden inputs namespace instead.
         let inputs = self.catalog.borrow().downsampling.inputs.unwrap_or(namespace);
         let written = [written, Period { namespace: inputs, ..written }];
         self.digests.borrow_mut().forget(|block| block.touches(&written));

@@ -1,7 +1,8 @@
-//! Block files that travel between nodes: `send` offers and reads them, `receive` stores them
+//! Transfers of block files between nodes: `send` offers and reads them, `receive` stores them
 //! (decision 0042).
 //!
-//! Invariant: a receipt or a digest says that the core has a sample only if a synced file has it.
+//! Invariant: the core claims to have a sample, in a digest or in its record of received files,
+//! only if a synced file has that sample.
 
 mod receive;
 mod send;
@@ -42,7 +43,8 @@ pub enum TransferError {
 }
 
 impl TransferError {
-    /// Whether a file is corrupt or of a later version, so that another attempt is of no use.
+    /// Whether the error lies in the file's content (it is corrupt, or a later version wrote it),
+    /// so that a retry would not help.
     #[must_use]
     pub const fn is_of_content(&self) -> bool {
         matches!(self, Self::Block(error) if !matches!(error, BlockError::Io(_)))
@@ -58,7 +60,8 @@ pub struct Transfers {
     windows: Rc<WindowManager>,
     offers: Rc<RefCell<BTreeMap<u64, Rc<send::OpenOffer>>>>,
     last_offer: Cell<u64>,
-    /// Received files have samples up to this time, which memory never had.
+    /// The latest timestamp in files that were received from other nodes. Samples up to this time
+    /// may be on disk without ever having been in memory.
     pub(super) received_until_ns: Cell<i64>,
 }
 
@@ -87,13 +90,14 @@ impl Transfers {
         ShardRange::of_core(self.state.core, self.state.shared.shards.core_count)
     }
 
-    /// The blocks of a group, which are several if its files are those of a period.
+    /// The blocks in the time range `group` of some files: one block, or several for a merged
+    /// period.
     #[must_use]
     pub fn blocks_of(&self, group: Period) -> Vec<Period> {
         self.state.blocks_of(group)
     }
 
-    /// The blocks of which some samples may be in none of the core's files.
+    /// The blocks that may have samples which are only in memory.
     pub fn unflushed_blocks(&self) -> Vec<Period> {
         let mut blocks = self.state.blocks_in_memory();
         let store = self.state.store.borrow();
@@ -105,7 +109,7 @@ impl Transfers {
         blocks
     }
 
-    /// Whether some samples of a block may be in none of the core's files.
+    /// Whether `block` may have samples that are only in memory.
     fn has_unflushed(&self, store: &NamespaceStore, block: Period) -> bool {
         store.has_unflushed(span(block), self.flusher.is_writing())
     }
@@ -115,7 +119,7 @@ const fn span(block: Period) -> (i64, i64) {
     (block.first_ns, block.last_ns)
 }
 
-/// The local files with samples in a block, whatever their own blocks and shard ranges are.
+/// The local files whose time range overlaps `block`, whatever their block size and shard range.
 fn touching(store: &NamespaceStore, block: Period) -> impl Iterator<Item = &BlockName> {
     let names = store.volumes().local().map(|file| &file.name);
     names.filter(move |name| name.overlaps(block.first_ns, block.last_ns))

@@ -1,6 +1,9 @@
-//! Runs a core's part of a downsampling job: from the summaries in memory where it can, and from
-//! stored samples otherwise, merged with those of other replicas if they differ, and with those of
-//! the other side of a switch if this one may lack some.
+//! Runs a core's part of a downsampling job.
+//!
+//! Windows are computed from the summaries in memory where possible, and otherwise from stored
+//! samples. Stored samples are merged with those of other replicas if the replicas differ. After
+//! downsampling has moved between the storage nodes and an aggregator tier (the two *sides*), they
+//! are also merged with the samples of the other side.
 
 use super::budget::ReadBudget;
 use super::peer_series::Scope;
@@ -17,7 +20,8 @@ use std::fmt::Display;
 
 const VALUES_AT_ONCE: usize = 8192;
 const LABEL_BYTES_AT_ONCE: usize = 1 << 20;
-/// The labels of a series are in its file, and in the table and the index of its aggregate.
+/// During a job, the labels of a series are in memory three times: in the open file, and in the
+/// series table and the index of the aggregated namespace.
 const LABEL_COPIES: u64 = 3;
 
 /// Whether `values` are enough for one write.
@@ -35,8 +39,9 @@ fn not_stored(error: impl Display) -> FetchError {
 }
 
 impl WindowManager {
-    /// Passes the values of single series to `deliver`, and replies with the rollup shares.
-    /// `read_other_side` returns the samples of a read that this side may lack.
+    /// Runs a downsampling job on this core. Passes the downsampled values of single series to
+    /// `deliver`, and replies with this core's contributions to rollups. `read_other_side` fetches
+    /// samples that only the aggregator tier has, or on a tier, only the storage nodes.
     pub async fn sum_windows<E: Display>(
         &self,
         pending: CoreRequest<SumWindows>,
@@ -57,7 +62,8 @@ impl WindowManager {
         }
     }
 
-    /// `None` if the summaries in memory became unusable meanwhile.
+    /// One try at [`Self::sum_windows`]. `None` if the summaries in memory became unusable
+    /// meanwhile, so that the job must be repeated.
     async fn sum_once<E: Display>(
         &self,
         pending: &CoreRequest<SumWindows>,
@@ -83,7 +89,8 @@ impl WindowManager {
             if !self.add_cached(pending, &mut builder, deliver).await? {
                 return Ok(None);
             }
-            // Both selectors cover the series in doubt.
+            // The series without usable summaries are read from storage. They match both the
+            // builder's selector and the request's, so the two are combined.
             selector = builder.next_pass().map(|own| [own, read.matchers.clone()].concat());
         }
         let passes = match look {
@@ -95,7 +102,8 @@ impl WindowManager {
             let Some(matchers) = selector else { break };
             builder.look = *pass;
             let range_ns = window_job.range_ns(config, *pass);
-            // The request came with the other side's samples for its own range only.
+            // The request includes the other side's samples only for the short lookback, so fetch
+            // them for the long one.
             let mut other_side = None;
             if is_alone && *pass == Lookback::Far {
                 let matchers = matchers.clone();
@@ -143,12 +151,13 @@ impl WindowManager {
     ) -> Result<ReadBudget<'a>, FetchError> {
         let mut budget = self.scanner.read_budget(pending.deadline()).await;
         budget.cancel_if(is_canceled)?;
-        // Otherwise a node at its memory limit would never catch up.
+        // Ignore the memory limit, or a node at its limit would never catch up with its windows.
         budget.ignore_memory_limit();
         Ok(budget)
     }
 
-    /// Adds the series whose summaries are in memory. Returns whether those stayed usable.
+    /// Adds the series whose window summaries are in memory to `builder`. Returns false if the
+    /// summaries became unusable meanwhile.
     async fn add_cached<E: Display>(
         &self,
         pending: &CoreRequest<SumWindows>,
@@ -177,7 +186,8 @@ impl WindowManager {
         }
     }
 
-    /// Adds the needed series of a selector from their samples in a range, and those of `second`.
+    /// Reads the series of `matchers` that the job needs from storage, merges in the samples of the
+    /// `second` replica, and adds them to `builder`.
     async fn add_stored<E: Display>(
         &self,
         pending: &CoreRequest<SumWindows>,
@@ -252,7 +262,8 @@ impl WindowManager {
             if let Some(cutoffs) = &cutoffs
                 && let Some(labels) = series.labels(&self.state.store.borrow())
             {
-                // The other samples of an expired window may be freed, so it keeps its value.
+                // Skip windows that begin before the retention cutoff. Some of their samples may
+                // have been freed, so the stored value is better than a recomputed one.
                 let cutoff_ns = cutoffs.of(&labels);
                 samples.retain(|(ts_ns, _)| job.before(*ts_ns, 0) >= cutoff_ns);
             }

@@ -1,8 +1,8 @@
-//! Builds a table from the label bytes of its rows.
+//! Builds a label table from the label bytes of its rows. Each row is a series.
 //!
-//! Values are numbered as they arrive. Rows of one metric are collected as columns of these
-//! numbers, a group. A group that equals an earlier one is not stored again. At the end values are
-//! sorted and renumbered.
+//! Label values are numbered as they arrive. The rows of one metric form a *group*, which has a
+//! column of value numbers for each label name. Metrics from the same targets often have equal
+//! groups, and such a group is stored only once. At the end the values are sorted and renumbered.
 //!
 //! Always holds: the bytes depend only on the rows and their order.
 
@@ -20,12 +20,13 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-/// A group ends early if it would have more than this many cells per label. So series without
-/// common names do not take space for each other's names.
+/// A group has a cell for each row and label name, even where a row lacks the label. It ends early
+/// if it would have more than this many cells for each actual label. So series with different label
+/// names do not waste space on each other's names.
 const CELLS_PER_LABEL_MAX: usize = 8;
-/// Cells that a group may always have.
+/// A group may have this many cells on top of the limit of [`CELLS_PER_LABEL_MAX`].
 const CELLS_FREE: usize = 1024;
-/// What the lengths before a value usually take at most.
+/// The usual maximum size of the length fields that precede an encoded value.
 const LENGTH_BYTES: usize = 4;
 
 /// The order in which rows are pushed: by metric name, then by canonical bytes. Series without a
@@ -53,7 +54,7 @@ pub fn metric_name(canonical: &[u8]) -> &[u8] {
 #[derive(Default)]
 pub struct TableBuilder {
     rows: u32,
-    /// The distinct values of all names, and their bytes.
+    /// The number of distinct values of all label names, and their total bytes.
     value_count: u64,
     text_bytes: u64,
     names: Vec<Name>,
@@ -69,13 +70,14 @@ pub struct TableBuilder {
     row: Vec<(u32, u32)>,
     row_before: Vec<(u32, u32)>,
     open: Group,
-    /// The metric's value number in the open group, and the labels in it.
+    /// The value number of the open group's metric name, and the number of labels in the group.
     open_metric: u32,
     open_labels: usize,
     groups: Vec<Group>,
     /// The indexes of `groups` by content.
     known: HashTable<u32>,
-    /// The metric's value number and the group of consecutive rows.
+    /// For each run of consecutive rows: the value number of its metric name, and its index in
+    /// `groups`.
     parts: Vec<(u32, u32)>,
 }
 
@@ -110,9 +112,10 @@ pub(super) struct Group {
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Column {
     pub(super) name: u32,
-    /// One for each row, or only one if all are equal.
+    /// One value number for each row, or a single number if all rows have the same.
     pub(super) numbers: Vec<u32>,
-    /// The map that it can be derived with.
+    /// The index of a map that derives this column's values from another column, if there is one.
+    /// The column itself is then not stored.
     pub(super) map: Option<u32>,
 }
 
@@ -201,8 +204,9 @@ impl TableBuilder {
         self.add_row();
     }
 
-    /// Makes `canonical` the last row. Most of its labels are those of the row before, which are
-    /// recognized several at once, without being parsed.
+    /// Looks up the name and value numbers of the labels `canonical`, and stores them in
+    /// `last_labels`. Most labels equal those of the previous row, and are recognized by comparing
+    /// bytes, without parsing.
     fn number_labels(&mut self, canonical: &[u8]) {
         let mut labels = std::mem::take(&mut self.labels);
         labels.clear();
@@ -337,7 +341,8 @@ impl TableBuilder {
         let maps = derive(&mut self.groups, &counts);
 
         let mut head = MAGIC.to_vec();
-        // The texts may be most of the memory, so no buffer that holds them is left to grow.
+        // Label texts may take most of the memory. So each buffer for them is allocated at its
+        // final size, and never doubles.
         let mut sections = Vec::new();
         write_varint(&mut head, u64::from(self.rows));
         write_varint(&mut head, order.len() as u64);
@@ -457,7 +462,8 @@ fn write_group(head: &mut Vec<u8>, body: &mut Vec<u8>, group: &Group, counts: &[
     }
 }
 
-/// The smallest way to store a column of different numbers.
+/// The smaller of two encodings for a column whose value numbers differ: offsets from the lowest
+/// number (`base`), or indexes into a list of the distinct numbers.
 pub(super) struct Form {
     /// The distinct numbers, sorted, if rows store indexes into this list.
     list: Option<Vec<u32>>,

@@ -28,7 +28,7 @@ const RENEW_BEFORE_NS: i64 = 300 * 1_000_000_000;
 const RENEW_AGAIN_NS: i64 = 10 * 1_000_000_000;
 /// How often a fetch is retried.
 const RETRIES: u32 = 2;
-/// How long a metadata service may be silent. It is on this host, or not there at all.
+/// The timeout for a metadata service. It is short, since the service is either local or absent.
 const METADATA_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The timeout of a `credential_process`, and its polling interval.
 const PROCESS_MAX: Duration = Duration::from_secs(60);
@@ -54,7 +54,7 @@ struct Session {
     credentials: Credentials,
     renew_ns: i64,
     expires_ns: i64,
-    /// When a rejection has last caused a fetch; 0 if none has.
+    /// When a rejected request last caused new credentials to be fetched. 0 if that never happened.
     replaced_ns: i64,
 }
 
@@ -63,7 +63,7 @@ impl Session {
         Self { credentials, renew_ns: i64::MAX, expires_ns: i64::MAX, replaced_ns: 0 }
     }
 
-    /// Parses a document in which `field` looks up the fields.
+    /// Parses a response with credentials. `field` returns the value of a field by its name.
     fn parse(field: impl Fn(&str) -> Option<String>) -> Result<Self, Failure> {
         let field = |name: &str| field(name).filter(|value| !value.is_empty());
         let lacks = |name: &str| Failure::permanent(&format!("its response has no valid {name}"));
@@ -79,7 +79,8 @@ impl Session {
         let expires_ns = i64::try_from(expires.as_nanosecond()).unwrap_or(i64::MAX);
         let now_ns = time::wall_ns();
         let renew_ns = match expires_ns.saturating_sub(now_ns) {
-            // The storage decides: this clock may be wrong, and AWS extends sessions in outages.
+            // They seem to have expired, but use them and let the storage decide: the local clock
+            // may be wrong, and AWS extends sessions during outages.
             ..=0 => now_ns.saturating_add(RENEW_AGAIN_NS),
             left_ns => expires_ns - RENEW_BEFORE_NS.min(left_ns / 2),
         };
@@ -93,14 +94,14 @@ impl Session {
 }
 
 impl Provider {
-    /// Finds the source. Sends no request.
+    /// Decides from `settings` where credentials come from. Sends no request.
     pub(crate) fn new(settings: &Settings<'_>) -> Result<Self, RequestError> {
         let source = Source::choose(settings)?;
         let fetcher = Fetcher::new(settings, &source)?;
         Ok(Self { fetcher, source, session: Mutex::default() })
     }
 
-    /// Fetches the first credentials, unless there are some.
+    /// Fetches the first credentials, unless that has been done.
     pub(crate) fn start(&self) -> Result<(), RequestError> {
         let mut session = self.session();
         if session.is_some() {
@@ -125,7 +126,8 @@ impl Provider {
         self.source.name()
     }
 
-    /// Whether the source may have another key before the present one expires.
+    /// Whether the source may have a new key before the current key expires, so that a denied
+    /// request is worth another fetch.
     pub(crate) const fn may_rotate(&self) -> bool {
         matches!(self.source, Source::Profile(..) | Source::Process(_) | Source::AssumedRole(..))
     }
@@ -134,8 +136,8 @@ impl Provider {
         self.session.lock().expect("nothing panics meanwhile")
     }
 
-    /// The credentials for a request that is sent now, and when to ask again. Call [`Self::start`]
-    /// first.
+    /// The credentials for a request that is sent now, and the time at which to call this again.
+    /// Renews them if that is due. Call [`Self::start`] first.
     pub(crate) fn current(&self) -> Result<(Credentials, i64), Failure> {
         let mut session = self.session();
         let session = session.as_mut().expect("the first credentials were fetched");
@@ -156,12 +158,14 @@ impl Provider {
         Ok((session.credentials.clone(), session.renew_ns))
     }
 
-    /// Replaces credentials that the storage has rejected. Returns whether there are others.
+    /// Tries to replace credentials that the storage has rejected. Returns whether the current
+    /// credentials now differ from the `rejected` ones.
     pub(crate) fn replace(&self, rejected: &Credentials, is_expired: bool) -> bool {
         let mut session = self.session();
         let Some(session) = session.as_mut() else { return false };
 
-        // A missing permission must not cause a process or a request to STS for each request.
+        // Limit the rate of fetches. Otherwise a missing permission would start a process or call
+        // STS for every request.
         let now_ns = time::wall_ns();
         let is_due = is_expired
             || matches!(self.source, Source::Profile(..))
@@ -179,7 +183,8 @@ impl Provider {
 /// The clients that a source needs.
 struct Fetcher {
     sts: Option<Sts>,
-    /// For the metadata services of containers and instances. No proxy could reach them.
+    /// The client for the metadata services of containers and instances. It uses no proxy, since a
+    /// proxy could not reach them.
     metadata: Agent,
 }
 
@@ -267,7 +272,8 @@ fn run(command: &str) -> Result<String, Failure> {
     let failed = |error: std::io::Error| Failure::permanent(&error);
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::piped());
-    // A command shares its own with the program, which may prompt the user there.
+    // A node logs the program's standard error. A command-line tool, which has no log, passes on
+    // its own standard error, so that the program can prompt the user.
     let stderr = log::is_started().then(|| LoggedStderr::attach(&mut shell));
     let mut stderr = stderr.transpose().map_err(failed)?;
 

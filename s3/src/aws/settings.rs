@@ -52,7 +52,8 @@ impl<'a> Settings<'a> {
         Ok(settings)
     }
 
-    /// A variable that is not empty. Secrets that come from files often end in a line feed.
+    /// The trimmed value of an environment variable, or `None` if it is empty. It is trimmed
+    /// because secrets that come from files often end in a line feed.
     pub(super) fn var(&self, name: &str) -> Option<String> {
         (self.env)(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
     }
@@ -61,13 +62,15 @@ impl<'a> Settings<'a> {
         self.profiles.section("profile", &self.profile)
     }
 
-    /// The variable `AWS_KEY`, or the setting `key` of the profile.
+    /// The environment variable `AWS_` plus `key` in upper case, or else the setting `key` of the
+    /// profile. For example, `AWS_CA_BUNDLE` or else `ca_bundle`.
     pub(super) fn setting(&self, key: &str) -> Option<String> {
         let in_profile = || self.selected()?.get(key).cloned();
         self.var(&format!("AWS_{}", key.to_uppercase())).or_else(in_profile)
     }
 
-    /// A variable, or the setting `key` of the profile, which may stand under `s3`.
+    /// The environment variable `variable`, or else the setting `key` in the profile's `s3`
+    /// section, or else `key` in the profile itself.
     fn s3_setting(&self, variable: &str, key: &str) -> Option<String> {
         let in_profile = |key: &str| self.selected()?.get(key).cloned();
         self.var(variable).or_else(|| in_profile(&format!("s3.{key}"))).or_else(|| in_profile(key))

@@ -1,7 +1,8 @@
 //! The standard error of a `credential_process` that a node runs.
 //!
-//! If the program shared the node's, it would block while the log is not read, and its text would
-//! be lines of the log. So the node collects the text, and logs it as one event.
+//! If the program inherited the node's standard error, it would block whenever nobody reads the
+//! node's log, and its text would be mixed into the log's lines. So the node collects the text, and
+//! logs it as one event.
 
 use m3_io::blocking;
 use std::io::{self, PipeReader, Read};
@@ -21,7 +22,7 @@ pub(super) struct LoggedStderr {
 impl LoggedStderr {
     /// Redirects the standard error of `command`.
     pub(super) fn attach(command: &mut Command) -> io::Result<Self> {
-        // Scripts open /dev/stderr, which fails for a socket.
+        // Use a pipe, not a socket: scripts open /dev/stderr, which fails for a socket.
         let (reader, writer) = blocking::polled_pipe()?;
         command.stderr(writer);
         Ok(Self { reader, text: Vec::new() })
@@ -29,7 +30,7 @@ impl LoggedStderr {
 
     /// Takes what the program has written so far, without waiting for more.
     pub(super) fn collect(&mut self) {
-        // It ends with an error when nothing is left, and keeps what it has read.
+        // The read ends with `WouldBlock` once the pipe is empty, and keeps the bytes read so far.
         let _ = (&self.reader).take(READ_BYTES_MAX).read_to_end(&mut self.text);
         self.text.truncate(TEXT_BYTES_MAX);
     }

@@ -16,42 +16,44 @@ use ureq::http::{HeaderMap, HeaderValue};
 
 /// The response headers that are used.
 const HEADERS: [&str; 3] = ["date", "etag", "x-amz-bucket-region"];
-/// The longest wait for a connection, which the addresses of the storage share.
+/// The timeout for connecting, for all IP addresses of the storage together.
 const CONNECT_MAX: Duration = Duration::from_secs(15);
 /// The time that each byte of a request's body may take: 100 kB/s.
 const SEND_NANOS_PER_BYTE: u64 = 10_000;
-/// A request that the storage rejects is signed again if the clocks differed by more than this.
+/// A failed request is signed again and retried if its response has changed the estimate of the
+/// storage's clock by more than this.
 const SKEW_MAX_NS: u64 = 10_000_000_000;
 /// How long a request waits for credentials. It is above the timeout of a `credential_process`.
 const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(90);
 /// Larger bodies are hashed on another thread.
 const HASHED_ON_CORE_MAX: usize = 64 << 10;
 
-/// How long a request is tried.
+/// The retries and timeouts of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
     pub(super) retries: u32,
-    /// How long the storage may be silent.
+    /// How long to wait for the next bytes from the storage.
     pub(super) silence_max: Duration,
-    /// Whether each retry is logged, for a person who waits.
+    /// Whether each retry is logged, for an operator who is waiting for a command.
     is_logged: bool,
     /// Until when a throttled request is retried. Without it, throttling counts against `retries`.
     deadline: Option<Monotonic>,
 }
 
 impl Patience {
-    /// A query fails well within its usual timeout, and so says why.
+    /// Short, so that a query fails well before its usual timeout, with the storage's error.
     pub(super) const QUERY: Self = Self::new(2, Duration::from_secs(4));
-    /// Background work is repeated as a whole later.
+    /// Few retries, since failed background work is repeated as a whole later.
     pub(super) const BACKGROUND: Self = Self::new(3, Duration::from_secs(15));
-    /// A backup or restore fails with its first request that does.
+    /// Many retries, since one failed request fails the whole backup or restore.
     pub(super) const BACKUP: Self = Self { is_logged: true, ..Self::new(7, SILENCE_MAX) };
 
     const fn new(retries: u32, silence_max: Duration) -> Self {
         Self { retries, silence_max, is_logged: false, deadline: None }
     }
 
-    /// Some storages are silent while they join the parts of an upload.
+    /// With a longer timeout for completing a multipart upload: some storages send nothing while
+    /// they join the parts.
     pub(super) const fn for_completion(self) -> Self {
         Self { silence_max: Duration::from_secs(300), ..self }
     }
@@ -64,7 +66,7 @@ impl Patience {
 /// What one attempt at a request is signed with.
 #[derive(Clone, Copy)]
 pub(super) struct Signing<'a> {
-    /// Of the request's body.
+    /// The MD5 hash of the request's body.
     md5: Option<&'a str>,
     credentials: &'a Credentials,
 }
@@ -172,7 +174,7 @@ impl Client {
             return self.bucket.explain(failure, &used);
         }
 
-        // This fetches new credentials, which blocks.
+        // `explain` then fetches new credentials, which blocks, so it runs on another thread.
         let _one = self.fetching.acquire(1).await;
         self.credentials.take();
         let bucket = Arc::clone(&self.bucket);
@@ -205,7 +207,8 @@ impl Client {
         }
     }
 
-    /// Sends the request once, with this header `Range`, and reads the head of its response.
+    /// Sends the request once, with `range` as its `Range` header, and reads the status and headers
+    /// of the response.
     pub(super) async fn begin(
         &self,
         request: &Request<'_>,

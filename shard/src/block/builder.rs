@@ -18,7 +18,8 @@ use std::hash::BuildHasher;
 use std::ops::Range;
 use zerocopy::IntoBytes;
 
-/// Most times of timelines that a builder keeps decoded (8 MiB).
+/// The most timestamps that a builder keeps decoded (8 MiB), to compare them with those of later
+/// series.
 const DECODED_TIMES_MAX: usize = 1 << 20;
 
 /// Builds one block file. Series come in the order of [`m3_index::table_order`].
@@ -26,7 +27,8 @@ pub struct BlockBuilder {
     pages: PageWriter,
     block_start_ns: i64,
     labels: TableBuilder,
-    /// For each series the bytes of its values and the number of its timeline.
+    /// The encoded directory of series: for each, the length of its values and the number of its
+    /// timeline (its list of timestamps).
     rows: Vec<u8>,
     last_timeline: u32,
     timelines: Timelines,
@@ -58,10 +60,10 @@ pub struct BlockSummary {
 struct Timelines {
     bytes: Vec<u8>,
     each: Vec<Timeline>,
-    /// Numbers by the hash of the times.
+    /// The numbers of the timelines, by the hash of their timestamps.
     by_hash: HashTable<(u64, u32)>,
     hasher: RandomState,
-    /// The times of timelines that were used again.
+    /// The decoded timestamps of the timelines that more than one series has used.
     decoded_ns: Vec<i64>,
 }
 
@@ -70,7 +72,7 @@ struct Timeline {
     count: usize,
     first_ns: i64,
     last_ns: i64,
-    /// Where its times are in [`Timelines::decoded_ns`].
+    /// Where its timestamps begin in [`Timelines::decoded_ns`], if they are there.
     decoded_at: Option<u32>,
 }
 
@@ -243,7 +245,8 @@ impl Timelines {
         let hash = self.hasher.hash_one(times_ns);
         let Self { bytes, each, by_hash, decoded_ns, .. } = self;
 
-        // Decoding a known timeline takes a tenth of the time of encoding this one.
+        // Compare by decoding the known timeline, which takes a tenth of the time of encoding the
+        // new timestamps.
         let is_same = |(other, number): &(u64, u32)| {
             let timeline = &mut each[*number as usize];
             if *other != hash || timeline.count != times_ns.len() {

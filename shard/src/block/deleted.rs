@@ -14,11 +14,13 @@ const SAMPLES_AT_ONCE: u64 = 1 << 17;
 pub struct DeletedSamples {
     /// Series with the ranges in which they have deleted samples, in nanoseconds since the epoch.
     parts: Vec<(Postings, (i64, i64))>,
-    /// Deletions that are older than some of the file's samples, so that stamps decide.
+    /// Deletions whose stamp is lower than the file's highest stamp. They delete only the samples
+    /// that were written before them, so each sample's stamp must be checked.
     by_stamps: Vec<(Postings, DeletionScope)>,
     /// Series whose samples are known to be all deleted.
     whole: Postings,
-    /// Series whose first sample is in the range of a deletion, unless they are resolved.
+    /// Series whose first sample is in the range of a deletion. `resolve` removes a series from
+    /// here once it has read its samples.
     first_covered: Postings,
     /// Series whose last sample is in the range of a deletion.
     last_covered: Postings,
@@ -50,15 +52,16 @@ impl DeletedSamples {
         self.last_covered = self.last_covered.or(&last);
     }
 
-    /// Those of `rows` of which only their samples tell whether any is left: several deletions
-    /// cover them together, or stamps decide.
+    /// The `rows` (series) that may have no sample left, which only reading their samples can tell.
+    /// Their first and last samples are in the range of deletions, but of different deletions, or
+    /// of one that depends on stamps.
     #[must_use]
     pub fn unresolved(&self, rows: &Postings) -> Postings {
         rows.and(&self.first_covered).and(&self.last_covered).and_not(&self.whole)
     }
 
-    /// Reads the first few of the `unresolved` series. The result has them resolved: those without
-    /// a sample are in [`Self::whole`].
+    /// Reads the samples of the first few `unresolved` series. Returns a copy of `self` in which
+    /// these series are resolved: those without a remaining sample are in [`Self::whole`].
     pub(crate) async fn resolve(
         self: &Arc<Self>,
         file: &BlockFile,
@@ -85,7 +88,8 @@ impl DeletedSamples {
         Ok(resolved)
     }
 
-    /// The same for [`BlockFile::extract`] of `rows`.
+    /// A copy for the file that [`BlockFile::extract`] makes of `rows`, in which these rows are
+    /// numbered from 0.
     #[must_use]
     pub fn extract(&self, rows: &[u32]) -> Self {
         let renumber = |of: &Postings| {
@@ -101,7 +105,7 @@ impl DeletedSamples {
         }
     }
 
-    /// Has the series `rows` count as deleted, although no tombstone covers them.
+    /// Marks all samples of the series `rows` as deleted, although no tombstone covers them.
     pub(crate) fn omit(&mut self, file: &BlockFile, rows: Postings) {
         self.add(file, rows, DeletionScope { from_ns: i64::MIN, to_ns: i64::MAX, stamp_ms: 0 });
     }
@@ -121,14 +125,15 @@ impl DeletedSamples {
         })
     }
 
-    /// Series whose samples are all deleted. [`Self::unresolved`] ones may be missing.
+    /// The series that are known to have only deleted samples. Some of the [`Self::unresolved`]
+    /// series may have none left either.
     #[must_use]
     pub const fn whole(&self) -> &Postings {
         &self.whole
     }
 
-    /// Removes the samples of series `row` that a deletion outranks. `runs` holds exactly the
-    /// file's samples of that series.
+    /// Removes the samples of series `row` that were written before a deletion which covers them,
+    /// according to their stamps. `runs` holds exactly the file's samples of that series.
     pub(crate) fn strip_by_stamps(&self, row: u32, runs: &mut Runs) {
         for (rows, cover) in &self.by_stamps {
             if rows.contains(SeriesOrdinal(row)) {
@@ -148,8 +153,8 @@ impl DeletedSamples {
     }
 }
 
-/// The `rows` whose samples overlap the range of `cover`; those of them whose first sample is in
-/// it; and those whose last sample is.
+/// Returns three subsets of `rows`: the series whose time range overlaps the deletion `cover`, the
+/// series whose first sample is in it, and the series whose last sample is in it.
 fn covered_rows(
     file: &BlockFile,
     rows: &Postings,

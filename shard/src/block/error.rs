@@ -62,7 +62,8 @@ impl BlockError {
         }
     }
 
-    /// Blames corruption on `object`, so that its stub is not quarantined.
+    /// Turns corruption into an error of the bucket's `object`, so that the intact local stub is
+    /// not quarantined. Other errors stay as they are.
     pub(super) fn in_object(self, object: ObjectId) -> Self {
         if self.is_corruption() {
             Self::CorruptObject { object, source: self.into() }

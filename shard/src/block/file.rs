@@ -38,7 +38,7 @@ const UNKNOWN: u32 = u32::MAX;
 /// How long queries leave out an object that was found missing or corrupt.
 const LOST_FOR: Duration = Duration::from_secs(30);
 
-/// What reads have found out about a file. It outlasts the open file.
+/// Whether reads have found a file corrupt, or its object lost. It is kept when the file is closed.
 #[derive(Debug, Default)]
 pub struct Health {
     is_corrupt: Cell<bool>,
@@ -55,7 +55,8 @@ impl Health {
         }
     }
 
-    /// Has the file count as corrupt, although no read of this core has found a wrong byte.
+    /// Marks the file as corrupt although no read on this core has failed, for example because
+    /// another core has quarantined it.
     pub fn set_corrupt(&self) {
         self.is_corrupt.set(true);
     }
@@ -66,7 +67,8 @@ impl Health {
         self.is_corrupt.get()
     }
 
-    /// The error, if its object was found missing or corrupt a moment ago.
+    /// The error text, if the object of this stub was found missing or corrupt in the last 30
+    /// seconds.
     #[must_use]
     pub fn lost(&self) -> Option<String> {
         let lost = self.lost.borrow();
@@ -81,7 +83,7 @@ pub struct BlockFile {
     /// Where the samples are: in the file itself, or in the object of a stub.
     source: Rc<dyn PageSource>,
     identity: u32,
-    /// The pages of the source.
+    /// The number of pages of `source`.
     page_count: u64,
     stub: Option<Rc<Stub>>,
     labels: Arc<LabelTable>,
@@ -97,12 +99,13 @@ pub struct BlockFile {
     health: Rc<Health>,
     /// Whether the file was removed after it was opened.
     is_gone: Cell<bool>,
-    /// Cached ordinal in memory of each series, or [`UNKNOWN`].
+    /// For each row, the ordinal that the same series has in the core's memory, or [`UNKNOWN`]. A
+    /// cache.
     ordinals: RefCell<Vec<u32>>,
 }
 
 impl BlockFile {
-    /// What the node reads of an object, if this is its stub.
+    /// The description of the object in the bucket, if this file is a stub.
     #[must_use]
     pub fn stub(&self) -> Option<&Stub> {
         self.stub.as_deref()
@@ -147,12 +150,14 @@ impl BlockFile {
         self.rows.place(row).map_or(0, |place| place.bytes.end - place.bytes.start)
     }
 
-    /// Where the values of series `row` begin, which differs for all series of the file.
+    /// The offset in the file at which the values of series `row` begin. It identifies the series
+    /// within the file.
     pub(crate) fn value_offset(&self, row: u32) -> u64 {
         self.rows.place(row).map_or(0, |place| place.bytes.start)
     }
 
-    /// A number that series have in common only if their samples have the same times.
+    /// The number of the list of timestamps of series `row`. Series with the same number have
+    /// identical timestamps.
     #[must_use]
     pub fn timeline_of(&self, row: u32) -> Option<u32> {
         self.rows.place(row).map(|place| place.timeline)
@@ -188,8 +193,8 @@ impl BlockFile {
             + (self.hashes.borrow().capacity() * size_of::<u32>()) as u64
     }
 
-    /// The series in `part` of the shards. The first call hashes the labels of all series, some
-    /// microseconds for each, so other tasks run meanwhile.
+    /// The series that belong to the shard range `part`. The first call hashes the labels of all
+    /// series, which takes some microseconds each, so it yields to other tasks.
     pub async fn rows_in(&self, part: ShardRange) -> Postings {
         if part == ShardRange::ALL {
             return Postings::range(0..self.summary.series);
@@ -198,7 +203,7 @@ impl BlockFile {
         let places = self.shards.places(part);
         let mut found = Vec::new();
         for row in 0..self.summary.series {
-            // A series without labels is unreadable in any shard.
+            // A series whose labels cannot be decoded gets hash 0. It is unreadable in any shard.
             let hash = self.hash(row, self.shards).unwrap_or_default();
             if places.contains(&self.shards.place(self.shards.shard_of_hash(hash))) {
                 found.push(SeriesOrdinal(row));
@@ -252,13 +257,13 @@ impl BlockFile {
         Ok(hash)
     }
 
-    /// The cached ordinal in memory of series `row`.
+    /// The ordinal that series `row` has in the core's memory, if that is cached.
     #[must_use]
     pub fn ordinal(&self, row: u32) -> Option<u32> {
         self.ordinals.borrow().get(row as usize).copied().filter(|ordinal| *ordinal != UNKNOWN)
     }
 
-    /// Caches the ordinal in memory of series `row`.
+    /// Caches the ordinal that series `row` has in the core's memory.
     pub fn remember_ordinal(&self, row: u32, ordinal: u32) {
         let mut ordinals = self.ordinals.borrow_mut();
         if ordinals.is_empty() {
@@ -269,7 +274,7 @@ impl BlockFile {
         }
     }
 
-    /// Whether [`Self::load`] found that it was removed.
+    /// Whether [`Self::load`] has found that the file was removed from the disk.
     #[must_use]
     pub const fn is_gone(&self) -> bool {
         self.is_gone.get()

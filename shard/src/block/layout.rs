@@ -25,7 +25,8 @@ pub enum Content {
     Details = 3,
     /// Also stamps ([`crate::stamps`]).
     Stamps = 4,
-    /// Also times that are split into milliseconds and the rest, as those of deltas.
+    /// Also timestamps that are stored as milliseconds and nanosecond remainders, which is smaller
+    /// for delta series.
     SplitTimes = 6,
 }
 

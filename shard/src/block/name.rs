@@ -22,8 +22,8 @@ const SUFFIX: &str = ".block";
 const UNFINISHED: &str = ".unfinished";
 /// The suffix of a file that was found corrupt.
 const CORRUPT: &str = ".damaged";
-/// The numbers of merges that mark a stub. Earlier releases take such a file for a block file of a
-/// later version, so they fail the queries that need it instead of overlooking it.
+/// A file is a stub if the `merges` in its name is in this range. Earlier releases take a stub for
+/// a block file of a later version, so they fail the queries that need it instead of ignoring it.
 const STUB_MERGES: Range<u32> = 1_000_000_000..2_000_000_000;
 
 /// The identity of a block file within its namespace.
@@ -69,7 +69,8 @@ impl BlockName {
         STUB_MERGES.start <= self.volume.merges && self.volume.merges < STUB_MERGES.end
     }
 
-    /// How often the file was rewritten, without what marks a stub or its download.
+    /// How often the file was rewritten: `merges` without the offset that marks a stub or a
+    /// downloaded stub.
     #[must_use]
     pub const fn compactions(&self) -> u32 {
         self.volume.merges % STUB_MERGES.start
@@ -148,8 +149,9 @@ impl BlockName {
         self.start_ns <= to_ns && self.last_ns >= from_ns
     }
 
-    /// Whether both are local files, and this one has the time and some shards of `other`, as a
-    /// period has those of its blocks.
+    /// Whether the time range of this file includes that of `other`, and their shard ranges
+    /// overlap. For example, a merged period encloses a file with late samples of one of its
+    /// blocks. Always false if either file is a stub.
     #[must_use]
     pub fn encloses(&self, other: &Self) -> bool {
         self.start_ns <= other.start_ns
@@ -159,8 +161,8 @@ impl BlockName {
             && !other.is_stub()
     }
 
-    /// A number that differs between any two files of a node. Every page's checksum covers it, so a
-    /// valid page in the wrong file is an error.
+    /// A hash of the namespace and the file name. Every page's checksum includes it, so a valid
+    /// page in the wrong file is detected as corrupt.
     #[must_use]
     pub(super) fn identity(&self, namespace: NamespaceId) -> u32 {
         let seed = crc32c::crc32c(&namespace.0.to_le_bytes());

@@ -67,7 +67,8 @@ pub struct ObjectId {
 record!(ObjectId { store, id });
 
 impl ObjectId {
-    /// What the checksum of each of its pages covers.
+    /// A hash of the id. The checksum of each page includes it, so a page of another object is
+    /// detected as corrupt.
     pub(super) fn identity(self) -> u32 {
         crc32c::crc32c(&self.id.0)
     }
@@ -102,7 +103,7 @@ record!(ObjectRef { id, bytes });
 pub struct Descriptor {
     pub id: ObjectId,
     pub namespace: NamespaceId,
-    /// For people who look at the bucket.
+    /// The namespace's name, only for people who inspect the bucket.
     pub namespace_name: String,
     /// The first and the last instant of its period, in nanoseconds since the epoch.
     pub range_ns: (i64, i64),
@@ -112,12 +113,12 @@ pub struct Descriptor {
     pub content: Content,
     /// When the uploader chose its inputs, in nanoseconds since the epoch.
     pub uploaded_ns: i64,
-    /// The objects that were merged into it, and theirs.
+    /// The older objects that were merged into this object, and the inputs of those objects.
     pub inputs: Vec<Input>,
     /// The deletions of a cluster that were applied to those inputs.
     pub deletions: Vec<Deletion>,
-    /// The stamps of all deletions of the period that the uploader had, matching or not. It has no
-    /// sample that they cover.
+    /// The stamps of all deletions in this period that the uploader knew, whether or not they
+    /// matched a series. The object has no sample that these deletions cover.
     pub deletion_stamps: Vec<i64>,
 }
 
@@ -137,12 +138,13 @@ record!(Descriptor {
 
 numbers!(Content { Floats = 1, Histograms = 2, Details = 3, Stamps = 4, SplitTimes = 6 });
 
-/// The part of an older object that another one has all samples of.
+/// The part of an older object whose samples were all merged into a newer object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Input {
     pub object: ObjectId,
     pub shards: ShardSet,
-    /// The first place and the end, as in [`crate::ShardMap::places`].
+    /// The merged range of the node's shards, with an exclusive end, in the order of
+    /// [`crate::ShardMap::places`].
     pub places: (u32, u32),
     /// Rows of the older object that were left out, because retention rules had freed them.
     pub omitted: Vec<u32>,
@@ -150,7 +152,7 @@ pub struct Input {
 
 record!(Input { object, shards, places, omitted });
 
-/// What a node reads of an object.
+/// A node's local description of an object, and of which of the object's series the node reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stub {
     pub object: Descriptor,
@@ -175,7 +177,8 @@ impl Stub {
         self.shards.is_all() || self.shards.includes(&self.object.shards)
     }
 
-    /// The shards that it may have series of, in a placement with `count` shards.
+    /// The shards in which the stub may have series, in a placement with `count` shards. All
+    /// shards, if the stub was written under another number of shards.
     #[must_use]
     pub fn shards_in(&self, count: u32) -> ShardSet {
         if self.shards.of() == count { self.shards.clone() } else { ShardSet::all(count) }

@@ -1,8 +1,9 @@
-//! Columns of sample times.
+//! Encodes columns of sample timestamps.
 //!
-//! Times become multiples of the coarsest unit that holds them all, from the first one on. Then a
-//! fixed schedule leaves nothing to store, and one with some jitter only the jitter. The
-//! nanoseconds of a delta follow no schedule, so they may be split from the milliseconds.
+//! Timestamps are stored as offsets from the first one, in the coarsest unit that represents them
+//! all exactly: seconds, milliseconds, microseconds or nanoseconds. A fixed scrape interval then
+//! takes almost no space, and an interval with jitter takes only that of the jitter. The
+//! nanoseconds of delta series are irregular, so they may be stored apart from the milliseconds.
 
 use m3_metric::time::NS_PER_MS;
 use std::ops::Range;
@@ -14,7 +15,7 @@ use super::{CorruptColumn, PAGE_LEN, page_from, sequence, write_pages};
 const UNITS_NS: [i64; 4] = [1_000_000_000, 1_000_000, 1_000, 1];
 /// The first byte of a column whose pages have milliseconds, and then the nanoseconds after those.
 const SPLIT: u8 = 4;
-/// Fewer pages are decoded rather than searched.
+/// The binary search for a time range stops at this many pages, which are then simply decoded.
 const OMITTED_PAGES_MIN: usize = 4;
 
 /// Appends the encoded column of times to `out`: nanoseconds since the epoch, ascending.
@@ -42,7 +43,8 @@ pub fn encode(times_ns: &[i64], out: &mut Vec<u8>) {
     });
 }
 
-/// Like [`encode`], but splits the times if that takes less space.
+/// Like [`encode`], but stores milliseconds and nanosecond remainders separately if that takes less
+/// space.
 pub fn encode_smallest(times_ns: &[i64], out: &mut Vec<u8>) {
     let begin = out.len();
     encode(times_ns, out);
@@ -121,7 +123,8 @@ impl Head {
         if self.is_split { self.join(pages, numbers) } else { Ok(()) }
     }
 
-    /// Turns milliseconds into times, with the nanoseconds that follow them.
+    /// Turns the millisecond offsets in `numbers` into timestamps, by adding the nanosecond
+    /// remainders that come next in `pages`.
     #[cold]
     fn join(self, pages: &mut Source, numbers: &mut [i64]) -> Result<(), CorruptColumn> {
         let mut rests = [0; PAGE_LEN];

@@ -1,9 +1,13 @@
-//! Columns of float values.
+//! Encodes columns of float values, without loss.
 //!
-//! A column of equal values is only that value. In all others a value is a decimal, with one
-//! exponent for the column, or a few floats beside one. Values that are neither, like Prometheus'
-//! stale marker, are stored apart. A column whose values are random bits is stored as the positions
-//! of its values among all floats.
+//! A column of equal values stores only that value. Most other columns store decimals: integer
+//! mantissas with one exponent for the column, so that 1.25 and 1.5 become 125 and 150 with the
+//! exponent 2. A value that is slightly off its decimal, like the result of 0.1 + 0.2, also gets a
+//! *distance*: the number of representable floats between the two. Values that fit no decimal, like
+//! Prometheus' stale marker, are stored separately as *exceptions*.
+//!
+//! A column whose values look random stores the *position* of each value: its index in the order of
+//! all floats.
 
 use std::ops::Range;
 
@@ -17,20 +21,22 @@ const KIND: u8 = 0xe0;
 const ONE_DECIMAL: u8 = 0 << 5;
 /// All values have these bits.
 const ONE_VALUE: u8 = 1 << 5;
-/// Mantissas.
+/// The column has the mantissa of each value.
 const DECIMALS: u8 = 2 << 5;
-/// Mantissas, and the distance of each value to its decimal.
+/// The column has the mantissa of each value, and the value's distance from that decimal.
 const NEAR_DECIMALS: u8 = 3 << 5;
-/// Positions among all floats.
+/// The column has the position of each value in the order of all floats.
 const POSITIONS: u8 = 4 << 5;
 
 /// Exceptions are stored as their difference to this NaN, the most common one.
 const STALE_MARKER: u64 = 0x7ff0_0000_0000_0002;
 
-/// A unit this many times larger is worth storing a few values as exceptions.
+/// A few values are stored as exceptions if that makes the common divisor of the other mantissas
+/// this many times larger.
 const UNIT_GAIN_MIN: i64 = 16;
 
-/// Decimals that are fewer floats away are surely cheaper than positions.
+/// If all values are less than this many floats away from their decimals, decimals are certainly
+/// smaller than positions, and positions are not tried.
 const DISTANCE_NEAR: u64 = 1 << 10;
 
 /// Appends the encoded column of float value bits to `out`. Any bits come back exactly.
@@ -94,13 +100,13 @@ fn encode_one(bits: u64, out: &mut Vec<u8>) {
 /// A column as decimals.
 struct Decimals {
     exponent: u8,
-    /// An exception repeats the mantissa of the previous value.
+    /// One for each value. An exception repeats the mantissa of the previous value.
     mantissas: Vec<i64>,
     distances: Vec<i64>,
     distance_max: u64,
     /// Indexes of the exceptions: values that are not decimals.
     apart: Vec<usize>,
-    /// All mantissas are `offset` and a multiple of `unit`.
+    /// Each real mantissa is `offset + unit * m`, where `m` is the entry in `mantissas`.
     unit: u64,
     offset: i64,
 }
@@ -159,8 +165,9 @@ impl Decimals {
     }
 }
 
-/// Divides the mantissas by the largest unit that all differences between them have, and returns it
-/// and what is left over. A few mantissas that alone prevent a far larger unit become exceptions.
+/// Divides the mantissas by the greatest common divisor of their differences. Returns that unit and
+/// the common remainder: 4099, 8195 and 12291 become 1, 2 and 3, with the result `(4096, 3)`. If
+/// only a few mantissas prevent a far larger unit, they are added to the exceptions in `apart`.
 fn take_unit(mantissas: &mut [i64], apart: &mut Vec<usize>) -> (u64, i64) {
     let mut unit = unit_of(mantissas);
     let later = &mantissas[mantissas.len() / 2..];
@@ -182,7 +189,8 @@ fn take_unit(mantissas: &mut [i64], apart: &mut Vec<usize>) -> (u64, i64) {
                 last = *mantissa;
             }
 
-            // A value that was apart already had the mantissa of one that is odd.
+            // An index may be listed twice: an existing exception repeats the previous mantissa,
+            // which may be one that does not fit the unit.
             apart.sort_unstable();
             apart.dedup();
         }
@@ -202,7 +210,7 @@ fn unit_of(mantissas: &[i64]) -> i64 {
     let mut unit = 0_u64;
     for pair in mantissas.windows(2) {
         let mut other = pair[0].abs_diff(pair[1]);
-        // Most units are powers of two, and a division takes long.
+        // Most units are powers of two, for which a mask replaces the slow division.
         if unit.is_power_of_two() {
             other &= unit - 1;
         } else if unit > 0 {
@@ -281,9 +289,9 @@ pub fn decode(
                 grid.decode(&numbers[wanted.clone()], out);
                 if kind == NEAR_DECIMALS {
                     sequence::decode(&mut source, numbers)?;
-                    move_by(&numbers[wanted.clone()], &mut out[values..]);
+                    add_distances(&numbers[wanted.clone()], &mut out[values..]);
                 }
-                put_apart(&mut source, numbers.len(), wanted.start, &mut out[values..])?;
+                read_exceptions(&mut source, numbers.len(), wanted.start, &mut out[values..])?;
             }
         }
     }
@@ -291,7 +299,8 @@ pub fn decode(
     Ok(())
 }
 
-/// The rest of a column from the lengths of its pages on; `None` if it has no pages of values.
+/// Skips the header of a column, and returns the rest, which begins with the lengths of its pages.
+/// `None` if the column has no pages because all values are equal, or if it is corrupt.
 pub(super) fn skip_head(bytes: &[u8]) -> Option<&[u8]> {
     let mut source = Source(bytes);
     match source.byte().ok()? & KIND {
@@ -301,7 +310,7 @@ pub(super) fn skip_head(bytes: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Which decimals a column may have.
+/// Turns a stored number `n` into a decimal: `(n * unit + offset) / power`.
 struct Grid {
     power: f64,
     unit: i64,
@@ -326,15 +335,17 @@ impl Grid {
     }
 }
 
-/// Replaces decimals by the values beside them.
-fn move_by(distances: &[i64], values: &mut [f64]) {
+/// Moves each of `values` by its distance, which counts representable floats. That turns the
+/// decimals into the exact original values.
+fn add_distances(distances: &[i64], values: &mut [f64]) {
     for (value, &distance) in values.iter_mut().zip(distances) {
         *value = f64::from_bits(bits_at(position(value.to_bits()).wrapping_add(distance)));
     }
 }
 
-/// Reads the exceptions of a page of `count` values. `values` starts at index `start`.
-fn put_apart(
+/// Reads the exceptions of a page of `count` values, and writes them over their placeholders in
+/// `values`. `values` holds the part of the page from index `start` on.
+fn read_exceptions(
     source: &mut Source,
     count: usize,
     start: usize,

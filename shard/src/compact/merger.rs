@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 const SERIES_AT_ONCE: u64 = 1024;
-/// A batch of series with long labels ends at so many bytes of them.
+/// A batch also ends once its labels have this many bytes.
 const LABEL_BYTES_AT_ONCE: usize = 1 << 20;
 /// Series of a long period are read in smaller batches, of about so many samples.
 const SAMPLES_AT_ONCE: u64 = 8 << 20;
@@ -40,15 +40,17 @@ pub struct Inputs {
     has_room: Option<MemoryCheck>,
 }
 
-/// Says whether an output may take so many bytes more to be finished.
+/// Called with the additional bytes of memory that finishing an output file will take. Returns
+/// whether that memory is available.
 pub type MemoryCheck = Box<dyn Fn(u64) -> bool>;
 
-/// What is done with each series, on the helper thread.
+/// Processes the merged series one by one, on the helper thread.
 pub(super) trait Consumer: Send + 'static {
-    /// What it has ready to be written.
+    /// A piece of output that is ready to be written.
     type Ready: Send + 'static;
 
-    /// Takes a series, which is in these files and rows of `loaded`.
+    /// Processes one series. `places` says where its samples are: pairs of an index into `loaded`
+    /// and a row of that file.
     fn add(
         &mut self,
         labels: (&[u8], LabelsHash),
@@ -58,15 +60,16 @@ pub(super) trait Consumer: Send + 'static {
 
     fn take_ready(&mut self) -> Vec<Self::Ready>;
 
-    /// The memory that it will take after the last series, on top of what it has.
+    /// The additional memory that finishing the output will take after the last series.
     fn finishing_bytes(&self) -> u64 {
         0
     }
 }
 
 impl Inputs {
-    /// Opens `files`, to take their series in some `parts` of the node and `shards` of the
-    /// placement. What the tombstones of `list` cover is left out.
+    /// Opens `files` to merge some of their series: those in the shard ranges `parts`, by which
+    /// cores divide series, and in the placement's `shards`, if given. Samples that the tombstones
+    /// of `list` cover are left out.
     pub async fn open(
         list: &VolumeList,
         files: &[Rc<VolumeFile>],
@@ -78,7 +81,8 @@ impl Inputs {
             let deleted = list.deleted(volume, &file).await;
             let mut rows = Postings::default();
             for part in parts {
-                // Labels need not be hashed if the file has nothing else.
+                // If the file has exactly this shard range, all its series count, and no labels
+                // need hashing.
                 let part = if *part == volume.name.part { ShardRange::ALL } else { *part };
                 rows = rows.or(&file.rows_in(part).await);
             }
@@ -92,8 +96,8 @@ impl Inputs {
         Ok(Self { each, is_replica: list.is_replica(), has_room: None })
     }
 
-    /// Has a merge fail with [`BlockError::NoMemory`] as soon as `has_room` says no. How many
-    /// labels the files have in common shows only while they are merged.
+    /// Makes a merge fail with [`BlockError::NoMemory`] as soon as `has_room` returns false. The
+    /// memory cannot be checked in advance, since it depends on how many labels the files share.
     pub(super) fn within(self, has_room: Option<MemoryCheck>) -> Self {
         Self { has_room, ..self }
     }
@@ -104,7 +108,7 @@ impl Inputs {
         self.each.iter().map(|input| input.file.content()).max().unwrap_or_default()
     }
 
-    /// Whether a local file has a series to take that reaches into `range_ns`.
+    /// Whether any local file has a series to merge whose time range overlaps the given range.
     #[must_use]
     pub fn has_local_series(&self, (from_ns, to_ns): (i64, i64)) -> bool {
         let reaches = |(first_ns, last_ns)| first_ns <= to_ns && last_ns >= from_ns;
@@ -118,8 +122,8 @@ impl Inputs {
         &self.each[at].file
     }
 
-    /// Merges the samples in `range_ns` into `builder`, and passes its bytes to `append` as they
-    /// come. Returns the last ones.
+    /// Merges the samples in `range_ns` into `builder`, and passes the encoded bytes to `append` as
+    /// they become ready. Returns the final bytes of the file, which the caller must append.
     pub async fn encode(
         &self,
         helper: &Helper,
@@ -132,8 +136,8 @@ impl Inputs {
         helper.run(move || encoder.builder.finish()).await.map_err(|_| ENCODER_ENDED)
     }
 
-    /// Passes the series of the first `leading` files to `consumer`, with their samples in
-    /// `range_ns` in all files.
+    /// Passes each series that occurs in the first `leading` files to `consumer`, with its samples
+    /// in `range_ns` from all files. Calls `write` with the consumer's output.
     pub(super) async fn consume<C: Consumer>(
         &self,
         helper: &Helper,
@@ -200,7 +204,8 @@ impl MergedSeries {
         Self { runs, scratch: Runs::default(), is_replica }
     }
 
-    /// Reads the series that is in these files and rows of `loaded`.
+    /// Reads and merges the samples of one series. `places` has pairs of an index into `loaded` and
+    /// the series' row in that file.
     pub(super) fn read(
         &mut self,
         places: &[(usize, u32)],
@@ -285,7 +290,7 @@ struct Merger {
     wanted: Vec<Postings>,
     /// For each file the next row and its labels; `None` at the beginning.
     next: Vec<Option<(u32, Vec<u8>)>>,
-    /// Series that are in none of the first so many files are left out.
+    /// Only series that occur in at least one of the first `leading` files are returned.
     leading: usize,
     series_at_once: usize,
 }
@@ -294,7 +299,7 @@ struct Merger {
 #[derive(Default)]
 struct Batch {
     labels: Vec<u8>,
-    /// For each series, its labels and its range of `places`.
+    /// For each series, its range in `labels` and its range in `places`.
     series: Vec<(Range<usize>, Range<usize>)>,
     /// File and row, the oldest file first.
     places: Vec<(usize, u32)>,
@@ -319,7 +324,8 @@ impl Merger {
             for file in 0..self.tables.len() {
                 let Some(row) = self.row(file) else { continue };
                 let labels = self.labels(file);
-                // Most series are in all files, and equality takes no parsing.
+                // Test for equality first: most series are in all files, and that test needs no
+                // parsing.
                 match first.filter(|first| *first != labels) {
                     Some(first) if table_order(first, labels).is_lt() => continue,
                     Some(_) => batch.places.truncate(places),

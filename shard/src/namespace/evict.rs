@@ -25,7 +25,8 @@ pub(super) struct Eviction {
     index: Index,
     /// The ordinals still to be moved or evicted.
     left: Range<u32>,
-    /// The successor of the last moved series, and the new ordinal of that moved series.
+    /// For the last moved series: the old ordinal of the series that usually follows it in a write,
+    /// and its own new ordinal.
     last: (u32, u32),
     /// How many series were evicted so far.
     removed: u32,
@@ -47,7 +48,8 @@ impl Eviction {
         found
     }
 
-    /// The label names of the series in `among`, which may have been found before some moved.
+    /// The label names of the series in `among`. Both the old index and the `new` one are searched,
+    /// since `among` may have ordinals from before or after a move.
     pub(super) fn label_names(&self, new: &Index, among: &Postings) -> Vec<String> {
         union(self.index.label_names(Some(among)), new.label_names(Some(among)))
     }
@@ -88,7 +90,7 @@ impl NamespaceStore {
         indexes.find_map(|index| index.next_label_values(name, among, bound, cursor))
     }
 
-    /// The part of the series that the current eviction has removed, from 0 to 1.
+    /// The fraction of the series that the current eviction has removed, from 0 to 1.
     #[must_use]
     pub fn evicted_part(&self) -> f64 {
         let Some(eviction) = &self.eviction else { return 0.0 };
@@ -101,11 +103,12 @@ impl NamespaceStore {
         cold.blocks().next().is_some()
             || self.table.hot(series).open_block().is_some()
             || self.late.iter().any(|late| late.has(series))
-            // The series stores no samples here, but its next sample should still find it.
+            // A downsampling rule drops this series, so it never has samples here. Keep it anyway,
+            // so that its next sample need not add it again.
             || self.table.hot(series).route() == SampleRoute::HandedBack
     }
 
-    /// Those of `series` that have no samples in memory.
+    /// The number and label size of the series with these ordinals that have no samples in memory.
     #[must_use]
     pub fn count_unused(&self, series: Range<u32>) -> SeriesSize {
         let mut unused = SeriesSize::default();
@@ -132,12 +135,12 @@ impl NamespaceStore {
         is_due && self.eviction.is_none() && self.table.has_ordinals()
     }
 
-    /// Begins to remove the series without samples.
+    /// Begins an eviction of the series without samples. [`Self::collect`] carries it out.
     ///
-    /// The caller guarantees that no flush is in progress until all have moved.
+    /// The caller guarantees that no flush runs until all series have moved.
     ///
     /// # Panics
-    /// If it is in progress already.
+    /// If an eviction is in progress already.
     pub fn begin_eviction(&mut self) {
         assert!(self.eviction.is_none(), "one eviction ends before the next begins");
         let left = self.table.ordinals();
@@ -149,8 +152,8 @@ impl NamespaceStore {
             Some(Eviction { index, left, last: (NO_SUCCESSOR, NO_SUCCESSOR), removed: 0 });
     }
 
-    /// Moves the next `count` series, or removes those of them that have no samples. Returns
-    /// whether any are left.
+    /// Processes the next `count` series of the eviction: a series with samples moves to a new
+    /// ordinal, and any other is removed. Returns whether series are left.
     pub fn collect(&mut self, count: u32) -> bool {
         for _ in 0..count {
             let Some(eviction) = &mut self.eviction else { return false };
@@ -187,8 +190,8 @@ impl NamespaceStore {
         self.details.iter_mut().for_each(|details| details.rename(series, ordinal));
         self.stamps.iter_mut().for_each(|stamps| stamps.rename(series, ordinal));
 
-        // Senders repeat their series in the order in which they came first, so the next to move
-        // is most often the successor.
+        // Restore the link from a series to its usual successor in writes. Senders repeat their
+        // series in the order of their first arrival, so the successor is mostly the next to move.
         let Some(eviction) = &mut self.eviction else { return };
         let (awaited, previous) = std::mem::replace(&mut eviction.last, (successor, ordinal));
         if awaited == series {

@@ -1,7 +1,8 @@
 //! Estimates the memory that series take, and that the next flush will need for them.
 //!
-//! A flush builds a label table of the series that were written since the last one. The index has
-//! counted what the new ones add to it. The others count with their average.
+//! A flush builds a label table of the series that were written since the last flush. For new
+//! series, the index has counted what they add to that table. Older series count with their
+//! average.
 
 use super::NamespaceStore;
 use m3_index::Index;
@@ -11,16 +12,18 @@ use std::ops::{AddAssign, Sub};
 
 /// Bytes that a series takes in the table and the index, besides its labels.
 const SERIES_BYTES: u64 = 300;
-/// A flush sorts all series, and has the old order and the new one.
+/// The bytes for each series that a flush needs to sort all series, with the old and the new order.
 const ORDER_BYTES: u64 = 12;
-/// The first flush of a series closes its stream, and may find timestamps that no other one has.
+/// The extra bytes for the first flush of a series, which closes its stream and may have to store
+/// timestamps that no other series shares.
 const FIRST_FLUSH_BYTES: u64 = 96;
-/// The batch of series that a flush encodes, and the output that it has yet to write.
+/// The most bytes for the batch of series that a flush encodes, and for its unwritten output.
 const BUFFER_BYTES_MAX: u64 = 4 << 20;
-/// New labels are in the commit log's buffer, the table and the index, and twice in a flush.
+/// The labels of a new series are in memory this many times: in the commit log's buffer, the series
+/// table and the index, and twice during a flush.
 const NEW_LABEL_COPIES: u64 = 5;
 
-/// Some series.
+/// The number of some series, and the total size of their labels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SeriesSize {
     pub count: u64,
@@ -60,20 +63,20 @@ impl Sub for SeriesSize {
     }
 }
 
-/// The series that the first samples of a write would add.
+/// The new series in a prefix of a write's samples.
 #[derive(Clone, Copy, Debug)]
 pub struct NewSeries {
     pub size: SeriesSize,
-    /// The number of those samples.
+    /// The number of samples in that prefix.
     pub samples: usize,
 }
 
-/// The index at the last freeze.
+/// The size of the index at the last freeze, that is, when the last flush began.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FrozenIndex {
     series: u64,
     building_bytes: u64,
-    /// How many of its series have got a sample since.
+    /// How many of the series in that index have got a sample since.
     pub(super) written_again: u64,
 }
 
@@ -84,12 +87,12 @@ impl FrozenIndex {
     }
 }
 
-/// The flush of the last freeze.
+/// The estimated memory and the progress of the flush that began with the last freeze.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FrozenFlush {
     bytes: u64,
     series: u64,
-    /// How many of its series it has copied.
+    /// How many of `series` the flush has copied so far.
     pub(super) copied: u64,
 }
 
@@ -102,8 +105,9 @@ impl NamespaceStore {
         self.frozen_index = FrozenIndex::of(&self.index);
     }
 
-    /// What the running flush has yet to take. At least half of its memory is resident by the time
-    /// that it has copied its last series.
+    /// The memory that the running flush has yet to allocate. The estimate falls from the flush's
+    /// total to half of it as series are copied, since at least half is resident by the last
+    /// series.
     #[must_use]
     pub fn running_flush_bytes(&self) -> u64 {
         let FrozenFlush { bytes, series, copied } = self.frozen_flush;
@@ -122,7 +126,7 @@ impl NamespaceStore {
         self.flush_bytes_with(self.frozen_index.written_again)
     }
 
-    /// The same once every series in memory has got a sample.
+    /// Like [`Self::flush_bytes`], assuming that every series in memory has got a sample.
     #[must_use]
     pub fn full_flush_bytes(&self) -> u64 {
         self.flush_bytes_with(self.frozen_index.series)
@@ -145,14 +149,15 @@ impl NamespaceStore {
         staying.bytes() + staying.label_bytes.min(self.index.memory_bytes())
     }
 
-    /// The memory that tables take when they double, if a few more series will make them.
+    /// The memory that the series table will allocate when it next grows, if it is nearly full.
     #[must_use]
     pub fn growth_bytes(&self) -> u64 {
         self.table.growth_bytes()
     }
 
-    /// The series that `samples` would add, up to the one that reaches `label_bytes_max`. A series
-    /// counts again if its samples are not in a row.
+    /// Measures the new series in `samples`. Stops once their labels have reached
+    /// `label_bytes_max`, so the result may cover only a prefix. A series whose samples are not
+    /// adjacent counts repeatedly.
     #[must_use]
     pub fn new_series(&self, samples: &[Sample], buffer: &[u8], label_bytes_max: u64) -> NewSeries {
         let mut size = SeriesSize::default();

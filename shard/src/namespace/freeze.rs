@@ -49,8 +49,9 @@ struct FrozenSeries {
 }
 
 impl NamespaceStore {
-    /// Ends the current generation of samples. This takes no time. Call this in the same step as
-    /// the commit log's cut, and only after [`Self::drop_written`] went over all series.
+    /// Ends the current generation of samples, in constant time. Call this together with the commit
+    /// log's cut, without a yield in between, and only after [`Self::drop_written`] was called for
+    /// all series.
     pub fn freeze(&mut self) {
         debug_assert!(self.deferred.is_none(), "deferred writes are stored before a freeze");
         debug_assert!(
@@ -64,7 +65,7 @@ impl NamespaceStore {
         self.late.rotate_left(1);
         self.histograms.rotate_left(1);
 
-        // Entries of evicted series may remain.
+        // The rotation reuses the oldest generation, in which entries of evicted series may remain.
         self.histograms[State::Current as usize].clear();
         self.details.rotate_left(1);
         self.details[State::Current as usize].clear();
@@ -80,8 +81,9 @@ impl NamespaceStore {
         );
     }
 
-    /// Whether a block that the range touches has got samples since the last freeze, or, if the
-    /// flush of that freeze `is_running`, since the one before.
+    /// Whether a block that the range touches may have samples that are in no block file: it has
+    /// got samples since the last freeze. While the flush of that freeze `is_running`, the frozen
+    /// samples count too.
     #[must_use]
     pub fn has_unflushed(&self, (from_ns, to_ns): (i64, i64), is_running: bool) -> bool {
         let blocks = self.blocks.number_of(from_ns)..=self.blocks.number_of(to_ns);
@@ -93,7 +95,8 @@ impl NamespaceStore {
     #[must_use]
     pub fn frozen_content(&self) -> Content {
         let frozen = State::Frozen as usize;
-        // A replica's files are copied to nodes of the previous release, which has no split times.
+        // A replica never uses split times: its files may be copied to nodes of the previous
+        // release, which cannot read them.
         if !self.volumes.is_replica() && self.details[frozen].has_intervals() {
             Content::SplitTimes
         } else if !self.stamps[frozen].is_empty() {
@@ -187,7 +190,8 @@ impl NamespaceStore {
         self.blocks.bounds(ts_ns)
     }
 
-    /// The blocks of a file with this first and last instant. A file of another block size is one.
+    /// The blocks of a file whose first and last timestamp are `span_ns`: several for a merged
+    /// period. A file that does not align with the current block size counts as one block.
     pub fn blocks_of(&self, span_ns: (i64, i64)) -> impl Iterator<Item = (i64, i64)> {
         let count = self.block_count(span_ns);
         let first = if count == 1 { span_ns } else { self.block_bounds(span_ns.0) };

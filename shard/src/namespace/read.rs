@@ -13,23 +13,27 @@ pub struct ReadBuffer {
     /// Milliseconds since the epoch, ascending.
     pub times_ms: Vec<i64>,
     pub values: Vec<f64>,
-    /// Native histograms, with milliseconds that ascend and are none of `times_ms`.
+    /// Native histograms with their timestamps in milliseconds, ascending. No timestamp is also in
+    /// `times_ms`.
     pub histograms: Vec<(i64, Histogram)>,
-    /// Milliseconds of those samples of either kind that have a start, with their details. Empty
-    /// unless the runs want details.
+    /// The details of the floats and histograms that have a start time, by timestamp in
+    /// milliseconds. Empty unless `runs` is set to keep details.
     pub details: Vec<(i64, Details)>,
-    /// Further floats, in order, if they are read by [`crate::select::Pieces`].
+    /// Summaries that replace whole days of floats, in order of time. Only reads by
+    /// [`crate::select::Pieces`] have them.
     pub summaries: Vec<Summary>,
     /// The buffer in which the samples are assembled, in write order.
     pub runs: Runs,
-    /// On a replica: the samples of one file, or of memory.
+    /// On a replica: a buffer for the samples of one file, or of memory, before they are merged
+    /// into `runs`.
     pub(crate) place: Runs,
     /// Whether only the newest sample of the range is needed. Others may come with it.
     pub wants_newest: bool,
     /// Whether the samples will not be merged with another replica's or with deletions. Samples in
     /// memory then need their stamps only if they overlap a file.
     pub skips_stamps: bool,
-    /// The source of `times_ms`, cached because the series of one scrape share their timestamps.
+    /// The nanosecond timestamps from which `times_ms` was last computed. Series of one scrape
+    /// share their timestamps, so the conversion can often be skipped.
     converted_ns: Vec<i64>,
 }
 
@@ -57,7 +61,8 @@ impl ReadBuffer {
         times.clone_into(&mut self.converted_ns);
         self.times_ms.clear();
         if times.first().is_some_and(|first| *first >= 0) {
-            // Without a sign, the division by a constant takes half as long.
+            // Dividing an unsigned number by a constant takes half as long as dividing a signed
+            // one.
             self.times_ms.extend(times.iter().map(|ts_ns| (*ts_ns as u64 / 1_000_000) as i64));
         } else {
             self.times_ms.extend(times.iter().map(|ts_ns| Timestamp(*ts_ns).to_ms()));
@@ -126,7 +131,7 @@ impl NamespaceStore {
         range_ns: (i64, i64),
         out: &mut ReadBuffer,
     ) -> Result<(), CorruptStream> {
-        // A series that was evicted since the caller found it had no samples in memory.
+        // If the series was evicted since the caller found it, it had no samples in memory.
         let Some(series) = self.table.current(series.0) else { return Ok(()) };
         let ReadBuffer { runs, place, wants_newest, skips_stamps, .. } = out;
         let is_only = *skips_stamps && runs.times().is_empty() && !runs.wants_details();
@@ -147,7 +152,8 @@ impl NamespaceStore {
         })
     }
 
-    /// The newest sample in memory, if it is a float in the range and takes no decoding.
+    /// The newest sample of `series` in memory, if it is available without decoding. `None` if it
+    /// is outside the range or a histogram, or if an out-of-order sample may have replaced it.
     fn newest(&self, series: u32, (from_ns, to_ns): (i64, i64)) -> Option<(i64, u64)> {
         let (ts_ns, bits) = self.table.hot(series).last_of_open()?;
         let may_be_replaced = self.late.iter().any(|late| late.has(series));
@@ -191,8 +197,9 @@ impl NamespaceStore {
     }
 }
 
-/// The states under which a series stores its samples of `state`. They differ if the series has not
-/// yet applied the last freeze.
+/// The states under which a series has filed its samples of the generation `state`. A series that
+/// `is_behind` has not applied the last freeze yet, so its frozen samples are still filed as
+/// current, and its flushed samples partly as frozen.
 const fn held_as(state: State, is_behind: bool) -> &'static [State] {
     match (state, is_behind) {
         (State::Flushed, true) => &[State::Flushed, State::Frozen],

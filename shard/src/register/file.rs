@@ -1,4 +1,5 @@
-//! The file of a register: `register-CORE` beside the log.
+//! The file `register-CORE` in the commit log's directory. A core's register lists the block files
+//! and log segments that must exist, so that a start can detect missing files.
 
 use super::read::RegisterHistory;
 use super::{LogId, Register, RegisterChange, RegisterOwner, encode_change};
@@ -12,7 +13,8 @@ use std::rc::Rc;
 const PREFIX: &str = "register-";
 /// Larger files are not read.
 const BYTES_MAX: u64 = 1 << 30;
-/// The file is rewritten when its changes exceed both this size and the size of the rest.
+/// Changes are appended to the file. It is rewritten once they exceed both this size and the size
+/// that it had after the last rewrite.
 const CHANGES_BYTES_MIN: u64 = 64 << 10;
 /// Attempts to remove a stale register.
 const REMOVALS: usize = 8;
@@ -39,9 +41,9 @@ pub struct RegisterFile {
 }
 
 impl RegisterFile {
-    /// Writes a new register into the log's directory `dir`, replacing the core's earlier one. The
-    /// files that it lists exist, but their names may not be durable yet: a killed process left
-    /// them in `dir` and in `block_dirs`.
+    /// Writes a new register into the log's directory `dir`, replacing the core's earlier one.
+    /// First syncs `dir` and `block_dirs`: the listed files exist, but a killed process may have
+    /// left their names unsynced.
     #[boxed]
     pub async fn begin(dir: &Path, register: Register, block_dirs: &[Rc<Path>]) -> Self {
         let path = path_of(dir, register.owner.core);
@@ -73,14 +75,15 @@ impl RegisterFile {
         self.register.borrow().owner
     }
 
-    /// The logs that are needed.
+    /// The commit logs that the register lists as still needed.
     #[must_use]
     pub fn logs(&self) -> Vec<LogId> {
         self.register.borrow().logs.keys().copied().collect()
     }
 
-    /// Durably records a change, before the files that it obsoletes are removed. On a full disk the
-    /// register is removed until a later change.
+    /// Durably records a change. Call it before removing the files that the change makes obsolete.
+    /// If the write fails, as on a full disk, the register is removed until a later change can be
+    /// written.
     #[boxed]
     pub async fn note(&self, change: RegisterChange) {
         if change == RegisterChange::default() {
@@ -119,7 +122,8 @@ impl RegisterFile {
         Ok(())
     }
 
-    /// Removes the file if it could not be `written`, because it would soon be stale.
+    /// If `written` is an error, removes the register's file, since an outdated register would make
+    /// the next start report missing files.
     async fn remove_on_error(&self, written: io::Result<()>) {
         let Err(error) = written else { return };
         self.end.set(None);
@@ -146,7 +150,7 @@ async fn remove(path: &Path) {
     );
 }
 
-/// Writes a register into the directory `dir` of another log: that of a snapshot.
+/// Writes `register` into `dir`, the commit log directory of a snapshot.
 #[boxed]
 pub async fn write_to(dir: &Path, register: &Register) -> io::Result<()> {
     let written = file::replace_file(path_of(dir, register.owner.core), register.encode()).await;

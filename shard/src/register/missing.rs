@@ -1,8 +1,10 @@
-//! Finds files that the registers list but the data directory lacks.
+//! Finds files that the registers list but the data directory lacks. A register is a core's list of
+//! the block files and log segments that must exist.
 //!
-//! The parts of a copied directory, including the register, date from different moments. Newer or
-//! older files may exist in place of those listed; that loses no data and is not reported. Neither
-//! are cases that cannot be decided.
+//! If the directory is a copy of a running node's, its files and registers date from different
+//! moments. A listed file may then be absent, while its samples are in a newer compacted file, in
+//! the older inputs of a compaction, or in the commit log. That loses no data and is not reported.
+//! Neither are cases that cannot be decided.
 
 use super::read::{RegisterHistory, RegisterStep};
 use super::{LogId, NamespaceFile, NeededSegments, RegisterOwner, read_all};
@@ -103,9 +105,9 @@ pub async fn find(
     Ok(missing(registers, &found, is_kept))
 }
 
-/// Durably creates an empty file in `dir`, named like the block file `name` in quarantine, unless
-/// there is such a file. Responses that lack its samples then carry a warning, also after restarts.
-/// Returns whether it is new.
+/// Marks the block file `name` as missing, by durably creating an empty file with its quarantine
+/// name in `dir`. Responses that lack its samples then carry a warning, also after restarts.
+/// Returns false if the quarantine name existed already.
 #[boxed]
 pub async fn mark(dir: &Path, name: &BlockName) -> io::Result<bool> {
     let is_new = match file::File::create_new(dir.join(name.corrupt_name())).await {
@@ -129,13 +131,14 @@ fn missing(
     let volume_epoch = owners().map(|owner| owner.volume_epoch).max().unwrap_or_default();
     let is_newer = |(_, name): &NamespaceFile| name.volume.epoch > volume_epoch;
     if found.log.last_epoch > last.epoch || found.files.iter().any(is_newer) {
-        // A version without registers has run on the directory since.
+        // A release that writes no registers has run on the directory since, so they are outdated.
         return Vec::new();
     }
 
-    // Each core writes its register before anything changes. Until all have, the earlier registers
-    // apply. A start that ended before it wrote a segment has the epoch of the next one, and may
-    // have left the registers of further cores.
+    // At a start, each core writes its register before any file changes. So once all cores of the
+    // last run have a register, ignore the others. Until then the earlier registers apply too. The
+    // core count is compared as well: a start that ended before it wrote a segment has the same
+    // epoch as the next start, and may have left registers for more cores.
     let is_of_last = |history: &RegisterHistory| {
         let RegisterOwner { epoch, core_count, .. } = history.register.owner;
         (epoch, core_count) == (last.epoch, last.core_count)
@@ -165,8 +168,9 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Whether the samples of a file exist, in it or elsewhere. The file was added before step
-    /// `until` of its register.
+    /// Whether the samples of a listed `file` exist: in the file itself, in a later compaction, in
+    /// the inputs that it was compacted from, or in the commit log that it was flushed from. Only
+    /// the first `until` steps of the register's `history` are searched for the file's origin.
     fn has(&self, file: &NamespaceFile, history: &RegisterHistory, until: usize) -> bool {
         if self.found.files.contains(file) || self.is_merged_since(file) {
             return true;
@@ -183,7 +187,8 @@ impl Checker<'_> {
         step.change.gone.iter().all(|source| self.has(source, history, at))
     }
 
-    /// The files of the same shards that no register names, and that begin in `starts_ns`.
+    /// The existing files that no register lists, that have the same namespace and shard range as
+    /// the given file, and whose time range begins in `starts_ns`.
     fn others(
         &self,
         (namespace, name): &NamespaceFile,
@@ -198,8 +203,8 @@ impl Checker<'_> {
         others.map(|(_, found)| *found).filter(move |found| found.part == name.part)
     }
 
-    /// Whether the file was compacted after the register was copied: an unlisted compacted file has
-    /// the position of this file or of a newer one.
+    /// Whether `file` was compacted after the register was copied. That is so if an unlisted
+    /// compacted file covers its time range, and is at its position in write order or later.
     fn is_merged_since(&self, file: &NamespaceFile) -> bool {
         let place = |name: &BlockName| (name.volume.epoch, name.volume.number);
         let is_later = |other: BlockName| {
@@ -223,7 +228,7 @@ impl Checker<'_> {
         others.any(|other| other.last_ns <= file.1.last_ns && is_source(other))
     }
 
-    /// Whether the logs that held the samples of a flush exist.
+    /// Whether the commit log segments still exist that held the samples of the flush `step`.
     fn has_logs_of(&self, step: &RegisterStep, owner: RegisterOwner) -> bool {
         let own = (owner.epoch, owner.core);
         let flushed = step.change.logs.iter().find(|(log, _)| *log == own);
@@ -234,20 +239,22 @@ impl Checker<'_> {
         })
     }
 
-    /// The first and the last segment that a log lacks.
+    /// The first and the last of the `needed` segments of `log` that do not exist. `None` if all
+    /// exist.
     fn lacking(&self, log: LogId, needed: NeededSegments) -> Option<(u32, u32)> {
         let segments = self.found.log.segments.iter();
         let there: Vec<u32> =
             segments.filter(|id| (id.epoch, id.core) == log).map(|id| id.seq).collect();
-        // The existing segments prove that earlier ones existed.
+        // Segments are numbered without gaps, so all segments before the first existing one once
+        // existed too, even if the register does not know of them yet.
         let until = there.first().map_or(needed.until, |first| needed.until.max(*first));
         let mut lacking = (needed.from..until).filter(|seq| there.binary_search(seq).is_err());
         let first = lacking.next()?;
         Some((first, lacking.next_back().unwrap_or(first)))
     }
 
-    /// Whether there are block files from a flush that the core's register does not list. They were
-    /// copied later, and may hold what the log lacks.
+    /// Whether there are block files from a flush that the core's register does not list. These
+    /// files were copied later than the register, and may hold the samples of missing log segments.
     fn is_of_later_moment(&self, owner: RegisterOwner) -> bool {
         let part = ShardRange::of_core(CoreId(owner.core), owner.core_count);
         let is_of_run =

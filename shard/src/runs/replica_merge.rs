@@ -17,7 +17,7 @@ struct FullSample<'a> {
 }
 
 impl FullSample<'_> {
-    /// Resolves two samples with the same timestamp.
+    /// Merges two samples with the same timestamp: the higher rank wins, with the later start time.
     fn join(self, other: Self) -> Self {
         let start_ms = max_by_key(self.start_ms, other.start_ms, |ms| (*ms != 0, *ms));
         Self { rank: max_by(self.rank, other.rank, Rank::compare), start_ms, ..self }
@@ -48,22 +48,22 @@ impl Runs {
         self.detail_runs.sort_by_key(|run| run.details.start_ms);
     }
 
-    /// Removes the samples that a deletion covers. The runs must be settled.
+    /// Removes the samples that a deletion covers. Call [`Self::finalize`] first.
     pub fn hide(&mut self, cover: DeletionScope) {
         let first = self.times.partition_point(|ts| *ts < cover.from_ns);
         if self.times.get(first).is_some_and(|ts| *ts <= cover.to_ns) {
             let rest = self.split_off(cover.from_ns);
-            let kept = rest.wholes().filter(|one| !cover.takes(one.ts_ns, one.rank.stamp_ms));
-            kept.for_each(|one| self.push_whole(one));
+            let kept = rest.full_samples().filter(|one| !cover.takes(one.ts_ns, one.rank.stamp_ms));
+            kept.for_each(|one| self.push_full(one));
             self.begin = self.times.len();
         }
     }
 
-    /// Merges in the samples of the series from another replica or another local source. Both must
-    /// be settled.
+    /// Merges in the samples of the same series from another replica or another local source. Both
+    /// must be finalized.
     ///
     /// Of two samples with the same time, the one with the higher stamp wins, then the one whose
-    /// value has the larger bits. It gets the later start of the two.
+    /// value has the larger bits. The winner gets the later start time of the two.
     pub fn unite(&mut self, other: &Self) {
         let Some(first_ns) = other.times.first().filter(|_| !self.is_same(other)) else { return };
         let is_plain = |runs: &Self| runs.details.is_empty() && runs.histograms.is_empty();
@@ -80,7 +80,7 @@ impl Runs {
         self.begin = self.times.len();
     }
 
-    /// Like [`Self::unite`], with the samples that `read` adds to empty runs.
+    /// Like [`Self::unite`], with the samples that `read` adds to the cleared buffer `scratch`.
     pub(crate) fn unite_read<E>(
         &mut self,
         scratch: &mut Self,
@@ -98,8 +98,12 @@ impl Runs {
         Ok(())
     }
 
-    /// Removes the samples that add nothing to `covering`, and returns whether there were any. Both
-    /// must be settled. Unless ranks decide, as on a replica, `covering` was written later.
+    /// Removes the samples that `covering` makes redundant, and returns whether there were any.
+    /// Both must be finalized.
+    ///
+    /// With `by_rank`, as on a replica, a sample is redundant if merging it would not change
+    /// `covering`. Otherwise `covering` was written later, and any sample with the same timestamp
+    /// is redundant.
     pub(crate) fn subtract(&mut self, covering: &Self, by_rank: bool) -> bool {
         let Some(first_ns) = self.times.first().copied() else { return false };
         let begin = covering.times.partition_point(|ts| *ts < first_ns);
@@ -113,8 +117,8 @@ impl Runs {
         }
 
         let own = self.split_off(i64::MIN);
-        let mut theirs = covering.wholes_from(begin).peekable();
-        for one in own.wholes() {
+        let mut theirs = covering.full_samples_from(begin).peekable();
+        for one in own.full_samples() {
             while theirs.next_if(|other| other.ts_ns < one.ts_ns).is_some() {}
             let is_covered = theirs.peek().is_some_and(|other| {
                 let joined = one.join(*other);
@@ -123,7 +127,7 @@ impl Runs {
                 other.ts_ns == one.ts_ns && (adds_nothing || !by_rank)
             });
             if !is_covered {
-                self.push_whole(one);
+                self.push_full(one);
             }
         }
         self.begin = self.times.len();
@@ -131,7 +135,7 @@ impl Runs {
     }
 
     fn is_same(&self, other: &Self) -> bool {
-        // Equal sums may differ in their bits: 0 and -0.
+        // Also compare the histograms' sums as bits, since 0 and -0 are equal as floats.
         let sum = |(_, histogram): &(i64, Histogram)| histogram.sum.to_bits();
         self.times == other.times
             && self.values.as_bytes() == other.values.as_bytes()
@@ -153,8 +157,8 @@ impl Runs {
 
     #[cold]
     fn push_joined(&mut self, ours: &Self, theirs: &Self) {
-        let mut ours = ours.wholes().peekable();
-        let mut theirs = theirs.wholes().peekable();
+        let mut ours = ours.full_samples().peekable();
+        let mut theirs = theirs.full_samples().peekable();
         while let (Some(a), Some(b)) = (ours.peek().copied(), theirs.peek().copied()) {
             let next = match a.ts_ns.cmp(&b.ts_ns) {
                 Ordering::Less => a,
@@ -163,10 +167,10 @@ impl Runs {
             };
             ours.next_if(|one| one.ts_ns == next.ts_ns);
             theirs.next_if(|one| one.ts_ns == next.ts_ns);
-            self.push_whole(next);
+            self.push_full(next);
         }
 
-        ours.chain(theirs).for_each(|one| self.push_whole(one));
+        ours.chain(theirs).for_each(|one| self.push_full(one));
     }
 
     /// Takes the samples from `from_ns` on.
@@ -182,12 +186,12 @@ impl Runs {
         }
     }
 
-    fn wholes(&self) -> impl Iterator<Item = FullSample<'_>> {
-        self.wholes_from(0)
+    fn full_samples(&self) -> impl Iterator<Item = FullSample<'_>> {
+        self.full_samples_from(0)
     }
 
     /// The samples from number `begin` on.
-    fn wholes_from(&self, begin: usize) -> impl Iterator<Item = FullSample<'_>> {
+    fn full_samples_from(&self, begin: usize) -> impl Iterator<Item = FullSample<'_>> {
         let from_ns = self.times.get(begin).copied().unwrap_or(i64::MAX);
         let skipped = self.histograms.partition_point(|(ts, _)| *ts < from_ns);
         let mut histograms = self.histograms[skipped..].iter().peekable();
@@ -200,7 +204,7 @@ impl Runs {
         })
     }
 
-    fn push_whole(&mut self, FullSample { ts_ns, rank, start_ms }: FullSample<'_>) {
+    fn push_full(&mut self, FullSample { ts_ns, rank, start_ms }: FullSample<'_>) {
         let details = Details { start_ms, stamp_ms: rank.stamp_ms };
         if !(details.is_none() && self.details.is_empty()) {
             self.details.resize(self.times.len(), Details::NONE);

@@ -17,7 +17,8 @@ use m3_metric::time::{NS_PER_MS, NS_PER_S};
 use std::ops::Range;
 
 const DAY_NS: i64 = 24 * 60 * 60 * NS_PER_S;
-/// A series with more days in one file is a single piece, which is decoded.
+/// If a series spans more days than this in one file, it is not divided into days, and is decoded
+/// without summaries.
 const DAYS_MAX: i64 = 400;
 /// The memory of a piece and of a summary, in samples as [`Selection::weight`] counts them.
 const PIECE_WEIGHT: u64 = (size_of::<Piece>() / size_of::<f64>()) as u64;
@@ -27,11 +28,12 @@ const SUMMARY_WEIGHT: u64 = (size_of::<Summary>() / size_of::<f64>()) as u64;
 pub struct SummaryRules<'a> {
     /// The range of the read.
     pub range_ns: (i64, i64),
-    /// Whether a window may contain only a part of the time between two milliseconds.
+    /// Given the first and the last millisecond of a piece, tells whether a query window may
+    /// contain only a part of the piece.
     pub is_divided: &'a dyn Fn(i64, i64) -> bool,
     /// Whether the read needs the start timestamps of counters, which summaries lack.
     pub wants_starts: bool,
-    /// Beyond this memory of the namespace's summaries, no more are computed.
+    /// No more summaries are cached once those of the namespace take this many bytes.
     pub bytes_max: u64,
 }
 
@@ -48,7 +50,7 @@ enum Action {
 struct Piece {
     file: u32,
     row: u32,
-    /// Whole milliseconds, since queries know no finer times.
+    /// The time range, widened to whole milliseconds, since queries have millisecond precision.
     range_ns: (i64, i64),
     action: Action,
 }
@@ -65,7 +67,8 @@ impl Piece {
     }
 }
 
-/// How a batch of series is read.
+/// The plan for reading a batch of series: for each piece (a day of one series in one file),
+/// whether it is decoded or replaced by its summary.
 #[derive(Debug, Default)]
 pub struct Pieces {
     first_series: usize,
@@ -73,7 +76,8 @@ pub struct Pieces {
     all: Vec<Piece>,
     /// The end of each series in `all`.
     ends: Vec<usize>,
-    /// Copies, since the cache may be cleared before they are used.
+    /// Copies of the cached summaries that the batch uses. The cache may be cleared before they are
+    /// used.
     known: Vec<Summary>,
     weight: u64,
     bytes_max: u64,
@@ -108,7 +112,8 @@ impl Pieces {
         !self.known.is_empty()
     }
 
-    /// Adds the next series, which has no summaries before `from_ns`. Returns its number of pieces.
+    /// Plans the next series of the selection. Its samples before `from_ns` are always decoded.
+    /// Returns its number of pieces.
     pub fn add_series(
         &mut self,
         (selection, store): (&Selection, &NamespaceStore),
@@ -175,7 +180,8 @@ impl Pieces {
         }
     }
 
-    /// Has the pieces from `begin` on decoded if memory has samples of series `at` in their time.
+    /// Marks the pieces from index `begin` on for decoding if series number `at` also has samples
+    /// in memory within the piece's time range.
     fn decode_where_memory_overlaps(
         &mut self,
         (selection, store): (&Selection, &NamespaceStore),
@@ -325,7 +331,8 @@ fn union(a: (i64, i64), b: (i64, i64)) -> (i64, i64) {
     (a.0.min(b.0), a.1.max(b.1))
 }
 
-/// Has the pieces of a series decoded whose times overlap, since one may replace another's samples.
+/// Marks the pieces of one series for decoding if their time ranges overlap, since one piece may
+/// overwrite samples of another.
 fn decode_overlapping(pieces: &mut [Piece]) {
     if pieces.is_sorted_by(|a, b| a.range_ns.1 < b.range_ns.0) {
         return;

@@ -1,7 +1,8 @@
-//! Chooses the files that are compacted: those of one block, or those of the blocks of a period.
+//! Chooses the files to compact: those of one block, or those of all blocks of a period.
 //!
-//! The output takes the place of its newest input in the write order. So on a standalone node,
-//! where the later file wins, no other file with the same times may lie between the inputs.
+//! The output takes the place of its newest input in the write order, and on a standalone node the
+//! later file wins. So no other file with overlapping times may lie between the inputs: merging
+//! files 1 and 3 would let the samples of file 1 win over those of file 2.
 
 use super::{VolumeFile, Volumes};
 use crate::block::BlockName;
@@ -11,11 +12,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Out-of-order files are compacted with older ones once they reach this fraction of their size.
+/// The largest file of a block is compacted with the others, such as files of out-of-order samples,
+/// once these total 1/N of its size.
 const LATE_PART: u64 = 8;
-/// A period has at most 1/N of a core's bytes, since a later size limit deletes it whole.
+/// A merged period may have at most 1/N of a core's bytes, since a `retentionSize` that is set
+/// later can only delete the period as a whole.
 const HISTORY_PART: u64 = 8;
-/// A shorter period than this would consist mostly of its labels and padding.
+/// The limit of [`HISTORY_PART`] is never below this size. A smaller file would consist mostly of
+/// labels and padding.
 const HALVED_BYTES_MIN: u64 = 64 << 10;
 
 /// The inputs of a compaction, the oldest first.
@@ -27,7 +31,8 @@ pub struct PeriodRules {
     pub grid: PeriodGrid,
     /// A period with more bytes on this core is halved.
     pub bytes_max: u64,
-    /// Only files that end in this range are merged, and only periods that have ended by its end.
+    /// Two timestamps. Files that end before the first are ignored, since they have expired.
+    /// Periods that end after the second are not merged yet.
     pub ends_ns: (i64, i64),
 }
 
@@ -44,7 +49,7 @@ const fn is_within(name: &BlockName, (first_ns, last_ns): Period) -> bool {
     first_ns <= name.start_ns && name.last_ns <= last_ns
 }
 
-/// Whether the other files are worth a rewrite of the largest one.
+/// Whether the smaller of `files` together are large enough to justify rewriting the largest.
 fn has_enough_late(files: &[Rc<VolumeFile>]) -> bool {
     let largest = files.iter().map(|file| file.bytes).max().unwrap_or_default();
     let others = files.iter().map(|file| file.bytes).sum::<u64>() - largest;
@@ -52,14 +57,13 @@ fn has_enough_late(files: &[Rc<VolumeFile>]) -> bool {
 }
 
 impl Volumes {
-    /// The files of one block that should be compacted, the oldest first; `None` if there is
-    /// nothing to do. `files_max` files are compacted whatever their sizes. `has_ended` tells
-    /// whether a block that ends at a time gets few further samples. Files in the ranges `pinned`
-    /// are left alone.
+    /// The files of one block that should be compacted next, the oldest first. `None` if there is
+    /// nothing to do. Blocks that overlap the time ranges `pinned` are skipped.
     ///
-    /// A finished block becomes one file. While samples still arrive, a few files are cheaper than
-    /// rewriting old samples repeatedly. The same holds for out-of-order samples, until they are a
-    /// good part of the block.
+    /// A block with `files_max` files is always compacted. With fewer files it is compacted only if
+    /// it `has_ended`, which is called with its last timestamp, and if the smaller files total an
+    /// eighth of the largest. Until then a few files are cheaper than rewriting old samples
+    /// repeatedly.
     #[must_use]
     pub fn to_merge(
         &self,
@@ -97,10 +101,11 @@ impl Volumes {
         by_block.iter().filter(is_due).map(|(_, files)| files.clone()).collect()
     }
 
-    /// The files of consecutive blocks that should become one, of the newest period that has any.
-    /// `is_busy` tells whether a range has to be left alone.
+    /// The files of consecutive blocks that should be merged into one file, from the newest period
+    /// that has any. `is_busy` tells whether a time range must be skipped for now.
     ///
-    /// A file thus has samples in each of its blocks, and a block without any stays recognizable.
+    /// A merge never spans an empty block. So a merged file has samples in each of its blocks, and
+    /// file names still show which blocks are empty.
     #[must_use]
     pub fn period_to_merge(
         &self,
@@ -151,21 +156,25 @@ impl Volumes {
         self.visible.iter().filter(move |of| !of.name.is_stub() && of.name.part.is_of(shards))
     }
 
-    /// Whether further files of a range are about to be listed, or may come with a repair.
+    /// Whether a time range may get further files soon: files of the last flush that are not listed
+    /// yet, or replacements for corrupt files.
     fn awaits_samples(&self, (first_ns, last_ns): Period) -> bool {
         let mut names = self.recent.iter().map(|file| &file.name).chain(&self.corrupt);
         names.any(|name| name.overlaps(first_ns, last_ns))
     }
 
-    /// Whether the same samples win once `files` are merged. Other files may have their times: a
-    /// period, a stub, a block of another size, or one of a run with another number of cores.
+    /// Whether merging `files` changes no winner among samples with equal timestamps. It would if
+    /// another file with overlapping times lies between them in write order. That can be a merged
+    /// period, a stub, a block of another size, or a file from a run with another number of cores.
+    /// Always true on a replica, where stamps decide.
     fn keeps_order(&self, files: &[Rc<VolumeFile>]) -> bool {
         let (first_ns, last_ns) = span_of(files);
         let oldest = files[0].name.volume;
         let newest = files[files.len() - 1].name.volume;
         let is_between = |other: &Rc<VolumeFile>| {
             let volume = other.name.volume;
-            // The stub of an upload replaces all older files, and must stay after their samples.
+            // Any later stub counts as in between too. It replaces all files that are older than
+            // itself, so the merged samples must not get a newer position.
             let is_passed = (volume.epoch, volume.number) <= (newest.epoch, newest.number);
             other.name.overlaps(first_ns, last_ns)
                 && volume >= oldest
@@ -176,7 +185,8 @@ impl Volumes {
     }
 }
 
-/// Divides files, which are in the order of their names, wherever a block has none.
+/// Splits `files`, which are sorted by name, into groups of consecutive blocks: a block without a
+/// file ends a group. Each group is sorted by write order.
 fn consecutive<'a>(files: impl Iterator<Item = &'a Rc<VolumeFile>>) -> Vec<Files> {
     let mut groups: Vec<Files> = Vec::new();
     let mut last_ns = i64::MIN;
@@ -192,8 +202,9 @@ fn consecutive<'a>(files: impl Iterator<Item = &'a Rc<VolumeFile>>) -> Vec<Files
     groups
 }
 
-/// Blocks are merged once, and again only for a good part of late samples. Inputs that a crash has
-/// left beside their output are the oldest files, and go at once.
+/// Whether the `files` of a period should be merged. Separate blocks always should. If the oldest
+/// file is a merged period already, the later files must be large enough to justify its rewrite.
+/// Inputs that a crash has left beside their output are older than it, and so are merged at once.
 fn is_worth_merging(files: &[Rc<VolumeFile>], grid: PeriodGrid) -> bool {
     let is_long = |(first_ns, last_ns): Period| last_ns.saturating_sub(first_ns) >= grid.block().0;
     let is_merged = |file: &Rc<VolumeFile>| is_long((file.name.start_ns, file.name.last_ns));

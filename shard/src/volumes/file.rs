@@ -16,23 +16,23 @@ use std::sync::Arc;
 
 /// The memory of a series in an open file, besides its labels.
 const ROW_BYTES: u64 = 16;
-/// The labels of smaller files are not worth a look.
+/// Smaller files are cheap to open, so their footer is not read first to estimate their memory.
 const LARGE_FILE_BYTES: u64 = 256 << 10;
 
 /// The selectors by which a search extracts its series from closed files.
 #[derive(Debug)]
 pub struct ExtractKey {
     pub selectors: Vec<Vec<Matcher>>,
-    /// Without the matchers that may be expensive.
+    /// The compiled `selectors`, without the matchers that may be expensive.
     pub compiled: Vec<Matchers>,
 }
 
-/// The last extract of a closed file.
+/// The series that a search last copied out of a closed file, cached for the same selectors.
 #[derive(Debug)]
 pub(super) struct LastExtract {
     key: Rc<ExtractKey>,
     extract: Extract,
-    /// How many there were.
+    /// How many extracts were made since the file was closed.
     count: u32,
 }
 
@@ -50,7 +50,7 @@ pub struct VolumeFile {
     pub(super) opening: Semaphore,
     pub(super) outline: Cell<Option<Outline>>,
     pub(super) has_deltas: Cell<Option<bool>>,
-    /// Whether the core's filter has all its series.
+    /// Whether the core's Bloom filter has all series of this file.
     pub(super) is_filtered: Cell<bool>,
     /// The last use, by a counter that all files of the namespace share.
     pub(super) used: Cell<u64>,
@@ -58,11 +58,12 @@ pub struct VolumeFile {
     pub summaries: Rc<Summaries>,
     pub(super) health: Rc<Health>,
     pub(super) objects: Option<Rc<dyn ObjectReader>>,
-    /// The file has nothing that this tombstone or an earlier one covers.
+    /// The tombstones with numbers up to this cover no sample in the file.
     pub(super) purged: Cell<u64>,
-    /// A stub reads no shard that this tombstone or an earlier one has freed.
+    /// For a stub: the shards that tombstones with numbers up to this have freed are no longer
+    /// read.
     pub(super) narrowed: Cell<u64>,
-    /// The cached samples that these tombstones cover.
+    /// A cache of the file's deleted samples, with the tombstones from which they were computed.
     pub(super) deleted: RefCell<Option<(Rc<Tombstones>, Arc<DeletedSamples>)>>,
 }
 
@@ -103,7 +104,8 @@ impl VolumeFile {
         Ok(open)
     }
 
-    /// Reads the series of a search, and returns the bytes that [`Self::open`] would read.
+    /// Copies the series that match `key` out of the closed file, and caches them. Also returns how
+    /// many bytes [`Self::open`] would read.
     pub async fn extract(&self, key: &Rc<ExtractKey>) -> Result<(Extract, u64), BlockError> {
         let file = FinishedFile { name: self.name, bytes: self.bytes };
         let health = Rc::clone(&self.health);
@@ -126,7 +128,8 @@ impl VolumeFile {
         self.bytes >= LARGE_FILE_BYTES && self.open.borrow().is_none()
     }
 
-    /// Reads the footer, once. `None` after an error, and for a file that is cheap to open.
+    /// What the footer tells about the file. It is read once and cached. `None` after an error, and
+    /// for a small file, which is cheap to open anyway.
     pub async fn outline(&self) -> Option<Outline> {
         if self.bytes >= LARGE_FILE_BYTES && self.outline.get().is_none() {
             self.outline.set(BlockFile::read_outline(&self.dir, self.namespace, &self.name).await);
@@ -134,15 +137,15 @@ impl VolumeFile {
         self.outline.get()
     }
 
-    /// The result of an earlier [`Self::may_have_deltas`], if that was certain.
+    /// The cached result of [`Self::may_have_deltas`]. `None` if the file has not been searched.
     #[must_use]
     pub fn known_to_have_deltas(&self) -> Option<bool> {
         self.has_deltas.get()
     }
 
-    /// Searches the file with the matcher of `deltas`. Of a closed one only a few pages are read.
-    /// A file that cannot be read has none, since a query must not fail for a file outside of its
-    /// range.
+    /// Whether the file has series that match `deltas`, the matcher for delta series. Of a closed
+    /// file only a few pages are read, and a closed stub counts as having some. An unreadable file
+    /// counts as having none: it may lie before the query's range, and must not fail the query.
     pub async fn may_have_deltas(&self, deltas: &Matchers) -> bool {
         let has_deltas = match self.opened() {
             Some(file) => Some(!file.labels().search(deltas).is_empty()),
@@ -160,7 +163,8 @@ impl VolumeFile {
         has_deltas == Some(true)
     }
 
-    /// Reads the header. `None` after an error, and for a stub.
+    /// Reads from the header which kinds of data the file may contain. `None` after an error, and
+    /// for a stub.
     pub async fn read_content(&self) -> Option<Content> {
         BlockFile::read_content(&self.dir, self.namespace, &self.name).await
     }
@@ -195,13 +199,15 @@ impl VolumeFile {
         *self.deleted.borrow_mut() = None;
     }
 
-    /// The last tombstone up to which the file is known to have nothing that they cover.
+    /// The number of the last tombstone that has been applied to the file. Neither it nor an
+    /// earlier tombstone covers a sample in the file.
     #[must_use]
     pub const fn purged(&self) -> &Cell<u64> {
         &self.purged
     }
 
-    /// The last tombstone up to which the file is known to serve no freed shard.
+    /// The number of the last tombstone whose freed shards have been removed from the file, or for
+    /// a stub, from the shards that it reads.
     #[must_use]
     pub const fn freed(&self) -> &Cell<u64> {
         if self.name.is_stub() { &self.narrowed } else { &self.purged }
@@ -224,7 +230,8 @@ impl VolumeFile {
         self.open.borrow().clone().filter(|open| !open.is_gone())
     }
 
-    /// The samples that `tombstones` cover, and those a stub does not read; `file` is this one.
+    /// The samples of this file that reads must skip: those that `tombstones` cover, and for a stub
+    /// the series that it excludes. `file` must be the result of opening this file.
     pub(super) async fn deleted(
         &self,
         tombstones: &Rc<Tombstones>,

@@ -1,7 +1,8 @@
-//! Adds the series of files from before the start, or from other nodes, to the core's filter, the
-//! newest first. Until then every query that reaches such a file wakes the core (decision 0057).
+//! Adds the series of older block files to the core's Bloom filter, the newest file first. These
+//! are the files from before the start, and from other nodes. Until a file is added, every query of
+//! its time range must wake the core (decision 0057).
 //!
-//! Only files that a query has opened are added, so nothing is read for it.
+//! Only files that a query has opened are added, so this reads nothing from the disk.
 
 use super::{VolumeFile, Volumes};
 use crate::block::{BlockFile, BlockName, Content};
@@ -26,7 +27,8 @@ pub struct Unfiltered {
 pub struct Filtered(BlockName);
 
 impl Unfiltered {
-    /// `None` if the labels of a series cannot be decoded.
+    /// Adds all series of the file to the filter. `None` if the labels of a series cannot be
+    /// decoded.
     pub async fn add_series(self) -> Option<Filtered> {
         // The labels do not say which metrics have histograms.
         if self.file.content() != Content::Floats {
@@ -46,7 +48,8 @@ impl Unfiltered {
 }
 
 impl Volumes {
-    /// The newest file whose series the filter lacks, if they can be added.
+    /// The newest file whose series the filter lacks. `None` if that file is closed, or if the
+    /// filter has no room for its series.
     #[must_use]
     pub fn next_to_filter(&self) -> Option<Unfiltered> {
         let newest = self.unfiltered().max_by_key(|file| file.name.last_ns)?;
@@ -55,7 +58,8 @@ impl Volumes {
         has_room.then(|| Unfiltered { name: newest.name, file, filter: Arc::clone(&self.filter) })
     }
 
-    /// Lets the filter apply back to the newest file that it still lacks, or that is corrupt.
+    /// Records that the series of a file are in the filter. The filter is then complete for all
+    /// times after the newest file that it still lacks, or that is corrupt.
     pub fn note_filtered(&self, Filtered(name): &Filtered) {
         self.files().filter(|file| file.name == *name).for_each(|file| file.is_filtered.set(true));
 

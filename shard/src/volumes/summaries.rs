@@ -12,7 +12,8 @@ use std::rc::Rc;
 /// The samples of one series and day in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct DayKey {
-    /// Where the series' values begin in the file. Unlike its row, that is the same in an extract.
+    /// The offset of the series' values in the file. It identifies the series better than its row,
+    /// which changes when series are extracted.
     pub(crate) offset: u64,
     /// Days since the epoch.
     pub(crate) day: i64,

@@ -1,14 +1,15 @@
-//! The time by which `retentionSize` tells which samples are the newest.
+//! The clock by which `retentionSize` decides which samples are the newest.
 //!
-//! It advances with the node's uptime, and follows a jump of the wall clock only after that has
-//! lasted. The time between two runs cannot be told from a jump, and is treated as one.
+//! It advances with the node's uptime, and follows a jump of the wall clock only after the jump has
+//! lasted for an hour or two. Downtime between two runs looks like a jump, and is treated as one.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// A jump is accepted after one or two of these periods of uptime.
 pub const CLOCK_PERIOD: Duration = Duration::from_secs(3600);
-/// A smaller step back is an ordinary correction.
+/// If the wall clock goes back by up to this much, it is an ordinary correction. A larger step
+/// restarts the period.
 const STEP_BACK_NS_MAX: i64 = 60 * m3_metric::time::NS_PER_S;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,13 +43,15 @@ impl SteadyClock {
             return Self { trusted_ns, candidate_ns: candidate_ns.min(wall_ns), period_ns };
         }
 
-        // The median moves only if the wall clock was on the same side for the whole period.
+        // Take the median. The trusted time then moves only if the wall clock was ahead of it, or
+        // behind it, for the whole period.
         let mut times_ns = [trusted_ns, candidate_ns, wall_ns];
         times_ns.sort_unstable();
         Self { trusted_ns: times_ns[1], candidate_ns: wall_ns, period_ns: 0 }
     }
 
-    /// Never after `wall_ns`, since writes before a cutoff are rejected.
+    /// The trusted time, but never later than `wall_ns`. A later time could put the deletion cutoff
+    /// in the future, and writes before the cutoff are rejected.
     #[must_use]
     pub fn now_ns(&self, wall_ns: i64) -> i64 {
         self.trusted_ns.min(wall_ns)

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A file system that has lost more than 1/N of its size amounts to a new limit.
+/// If the file system shrinks by more than 1/N, that is treated like a newly configured limit.
 const SHRUNK_PART: u64 = 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,12 +14,15 @@ const SHRUNK_PART: u64 = 10;
 pub struct FileSystemSize {
     /// The size that was last used for the limit.
     bytes: u64,
-    /// How much was deleted, and may not have become free.
+    /// The bytes that the node has deleted, and that file system snapshots may still hold.
     deleted_bytes: u64,
 }
 
 impl FileSystemSize {
-    /// The size for the limit, if the file system reports `total_bytes`.
+    /// The size from which the limit is computed, if the file system reports `total_bytes`.
+    ///
+    /// A shrinkage is ignored as far as the node's deletions explain it. For example, if the size
+    /// was 100 GB and 10 GB were deleted, a report of 90 GB gives 100 GB, and 80 GB gives 90 GB.
     #[must_use]
     pub fn bytes(self, total_bytes: u64) -> u64 {
         total_bytes.saturating_add(self.deleted_bytes).min(self.bytes).max(total_bytes)
@@ -31,14 +34,15 @@ impl FileSystemSize {
         self.bytes(total_bytes) - total_bytes
     }
 
-    /// Whether the file system has become much smaller for another reason.
+    /// Whether the file system has become much smaller than the node's own deletions explain.
     #[must_use]
     pub fn has_shrunk(self, total_bytes: u64) -> bool {
         self.bytes(total_bytes) < self.bytes - self.bytes / SHRUNK_PART
     }
 
-    /// Accepts the present size, before `deleted_bytes` more are deleted. Earlier deletions count
-    /// from now on only as far as they have shrunk the file system.
+    /// The new state after accepting the reported size `total_bytes`, just before `deleted_bytes`
+    /// more are deleted. Of earlier deletions, only the part that has shrunk the file system is
+    /// remembered.
     #[must_use]
     pub fn accept(self, total_bytes: u64, deleted_bytes: u64) -> Self {
         let deleted_bytes = self.unfreed_bytes(total_bytes) + deleted_bytes;

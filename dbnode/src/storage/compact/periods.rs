@@ -1,5 +1,5 @@
-//! Merges the blocks of periods that have ended, so that a long range has few files
-//! (decision 0087).
+//! Merges the blocks of each period that has ended into one file, so that a query over a long range
+//! opens few files. A period is a run of consecutive blocks of up to 14 days (decision 0087).
 
 use super::{Compactor, DEFERRED_FOR};
 use crate::snapshots;
@@ -12,7 +12,8 @@ use m3_shard::volumes::{PeriodRules, VolumeFile, span_of};
 use m3_shard::{BLOCKS_PER_FILE_MAX, NamespaceStore, StoreOptions};
 use std::rc::Rc;
 
-/// A merge frees no input that a snapshot links. So with snapshots it leaves 1/N of the disk free.
+/// While snapshots exist, a merge must leave 1/N of the disk free: an input file that a snapshot
+/// has hard-linked keeps its space after the merge.
 const SNAPSHOTS_FREE_PART: u64 = 4;
 
 impl Compactor {
@@ -44,13 +45,15 @@ impl Compactor {
             self.compact_files(namespace, files).await
         };
 
-        // Half of the time is left to flushes, deletions and queries.
+        // Pause for as long as the merge took, so that flushes, deletions and queries get half of
+        // the time.
         time::sleep(time::now().since(begun)).await;
         goes_on
     }
 
-    /// Rewrites a period that has begun to expire without its deleted samples. As single blocks,
-    /// those would leave the disk now.
+    /// Rewrites the file of a merged period without its deleted samples, once the period's first
+    /// block is past retention. Had the blocks not been merged, that block would now be removed
+    /// with its deleted samples.
     #[boxed]
     pub(super) async fn purge_expiring_period(&self, namespace: NamespaceId) {
         let due = || self.state.with(namespace, |store| self.expiring_period(store)).flatten();
@@ -67,13 +70,13 @@ impl Compactor {
 
     fn expiring_period(&self, store: &NamespaceStore) -> Option<Rc<VolumeFile>> {
         let kept_from_ns = store.kept_from(time::wall_ns());
-        let left_alone = self.left_alone(store.id());
+        let excluded_ranges = self.excluded_ranges(store.id());
         let is_due = |name: &BlockName| {
             let first_block_ns = store.block_bounds(name.start_ns).1;
             first_block_ns < kept_from_ns.min(name.last_ns)
                 && !name.is_stub()
                 && name.part.is_of(self.state.shared.shards)
-                && !left_alone.iter().any(|range| name.overlaps(range.0, range.1))
+                && !excluded_ranges.iter().any(|range| name.overlaps(range.0, range.1))
         };
         store.volumes().to_purge().into_iter().find(|file| is_due(&file.name))
     }
@@ -97,13 +100,14 @@ impl Compactor {
             return None;
         }
 
-        // The block after a period still brings late samples and downsampled windows for it.
+        // Wait one more block after the end of a period: late samples and downsampled values for
+        // the period still arrive during that time.
         let now_ns = time::wall_ns();
         let ends_ns = (store.kept_from(now_ns), now_ns.saturating_sub(block.0));
-        let left_alone = self.left_alone(namespace);
+        let excluded_ranges = self.excluded_ranges(namespace);
         let is_busy = |range: (i64, i64)| {
             store.has_unflushed(range, self.flusher.is_writing())
-                || left_alone.iter().any(|other| other.0 <= range.1 && range.0 <= other.1)
+                || excluded_ranges.iter().any(|other| other.0 <= range.1 && range.0 <= other.1)
         };
 
         let rules = PeriodRules { grid, bytes_max, ends_ns };
@@ -112,7 +116,8 @@ impl Compactor {
         Some(files)
     }
 
-    /// Whether disk space does not become short, also if other cores merge as much meanwhile.
+    /// Whether the disk keeps its reserve if `files` are merged, assuming that all other cores that
+    /// may merge at the same time write as much.
     async fn has_space_for_period(&self, files: &[Rc<VolumeFile>]) -> bool {
         let shared = &self.state.shared;
         let Ok(space) = file::disk_space(&shared.data_dir).await else { return true };

@@ -1,6 +1,7 @@
-//! Searches a file with several blocks as if each block had a file of its own.
+//! Searches a file that spans several blocks (a merged period, or the stub of an object), with the
+//! same result as if each block had its own file.
 
-use super::{FileRows, FileSearch, LABELS_PER_LOOK, Purpose, Scanner, failed_load};
+use super::{FileRows, FileSearch, LABELS_PER_CHECK, Purpose, Scanner, failed_load};
 use crate::error::FetchError;
 use crate::storage::budget::{ObjectUse, ReadBudget};
 use m3_index::Postings;
@@ -8,21 +9,23 @@ use m3_metric::{SeriesOrdinal, Span};
 use m3_shard::runs::Runs;
 use std::collections::BTreeMap;
 
-/// Series whose samples are loaded at a time, to find out whether they have any.
+/// How many series are loaded at a time to check whether they have samples in a range.
 const PROBED_AT_ONCE: usize = 32;
-/// Most series have a sample in this time at the start of a range, which saves reading the rest.
+/// The check for samples first reads only this much of the range. Most series have a sample there,
+/// so the rest need not be read.
 const FIRST_PROBE: Span = Span::from_s(3600);
 
 impl Scanner {
-    /// Those of the matches that reach into the blocks of the search, and that retention rules do
-    /// not hide in all of them.
+    /// The rows of `found` that have samples in the blocks that the search covers. A block does not
+    /// count for a series if retention rules hide the series in that whole block.
     pub(super) async fn in_blocks_of(
         &self,
         search: &FileSearch<'_>,
         found: &FileRows,
         budget: &mut ReadBudget<'_>,
     ) -> Result<Postings, FetchError> {
-        // A read of samples skips the file of a block that has none in its range.
+        // A read of samples from a local file uses its exact range. Other searches use whole
+        // blocks.
         let is_by_block = search.purpose != Purpose::Samples || found.file.stub().is_some();
         let limits_ns = if is_by_block { (i64::MIN, i64::MAX) } else { search.range_ns };
         let block_of = |ts_ns: i64| {
@@ -46,26 +49,27 @@ impl Scanner {
             let range_ns = (start_ns, to_ns);
             let rows = match is_whole {
                 true => rows,
-                false => reaching(found, &rows, range_ns, search.purpose, budget).await?,
+                false => rows_in_range(found, &rows, range_ns, search.purpose, budget).await?,
             };
             kept = kept.or(&rows);
         }
 
         match budget.objects {
             ObjectUse::Only(is_wanted) if found.file.stub().is_some() => {
-                accepted(found, &kept, is_wanted, budget).await
+                wanted_rows(found, &kept, is_wanted, budget).await
             }
             _ => Ok(kept),
         }
     }
 }
 
-/// Those of `rows` that have samples in a range.
+/// The `rows` (series) that have samples in a range.
 ///
-/// The directory has only the first and the last sample of a series. If those enclose the range,
-/// samples are read, unless they are in the bucket: a series without any must not be listed, nor
-/// count against a limit. One series stands for all that have the same times.
-async fn reaching(
+/// The file's directory has only the first and last timestamp of each series. A series with samples
+/// on days 1 and 9 may or may not have one on day 5, and if not, it must neither be listed nor
+/// count against a limit. So in such cases samples are read, for one series of each group with
+/// identical timestamps. Samples in the bucket are never read for this: the series is kept.
+async fn rows_in_range(
     found: &FileRows,
     rows: &Postings,
     (from_ns, to_ns): (i64, i64),
@@ -79,7 +83,7 @@ async fn reaching(
     let mut in_doubt: BTreeMap<u32, Vec<SeriesOrdinal>> = BTreeMap::new();
 
     for (at, row) in rows.iter().enumerate() {
-        if at % LABELS_PER_LOOK == 0 {
+        if at % LABELS_PER_CHECK == 0 {
             budget.look().await?;
         }
         let Some((first_ns, last_ns)) = file.bounds(row.0) else { continue };
@@ -119,8 +123,8 @@ async fn reaching(
     Ok(kept.into_iter().collect())
 }
 
-/// Those of `rows` whose labels are wanted.
-async fn accepted(
+/// The `rows` (series) whose labels `is_wanted` accepts.
+async fn wanted_rows(
     found: &FileRows,
     rows: &Postings,
     is_wanted: &dyn Fn(&[u8]) -> bool,
@@ -129,7 +133,7 @@ async fn accepted(
     let mut kept = Vec::new();
     let mut labels = Vec::new();
     for (at, row) in rows.iter().enumerate() {
-        if at % LABELS_PER_LOOK == 0 {
+        if at % LABELS_PER_CHECK == 0 {
             budget.look().await?;
         }
         found.file.labels_of(row.0, &mut labels).map_err(|_| FetchError::Undecodable)?;

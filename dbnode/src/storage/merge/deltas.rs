@@ -1,13 +1,15 @@
-//! Merges the resolutions of a series of deltas.
+//! Merges the raw and downsampled samples of a series with delta temporality.
 //!
-//! Invariant: each window counts once, either by its finer samples or by its sum. The sum counts if
-//! it is larger, since then some of the finer samples have expired.
+//! Invariant: each window counts once, either by its finer samples or by its downsampled sum. The
+//! sum is used if it is larger, since some of the finer samples have expired then. For example, raw
+//! deltas 2 and 3 are used if the window's sum is 5, and the sum is used if it is 9.
 
 use super::{NamespacePart, SeriesReader};
 use m3_metric::labels::is_delta;
 use m3_metric::{Labels, Span, Timestamp, is_stale};
 
-/// Sums of the same samples in another order differ by less than this factor.
+/// The tolerance for comparing sums: adding the same floats in another order changes the result by
+/// less than this factor.
 const ROUNDING: f64 = 1.0 + 1e-9;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -16,12 +18,12 @@ struct Delta {
     value: f64,
     /// Zero for a raw sample.
     resolution_ms: i64,
-    /// The first millisecond for which it counts.
+    /// The start of the time that this delta counts.
     start_ms: i64,
 }
 
 impl SeriesReader<'_> {
-    /// The labels of the current series, if it has deltas in an aggregated namespace.
+    /// The labels of the current series, if it is a delta series that an aggregated namespace has.
     pub(super) fn downsampled_deltas(&self) -> Option<Labels> {
         self.parts.iter().find(|part| part.is_present && part.resolution_ms > 0)?;
         let store = self.state.store.borrow();
@@ -32,7 +34,8 @@ impl SeriesReader<'_> {
     /// Merges the floats of the current series.
     pub(super) fn merge_deltas(&mut self, labels: &Labels) {
         let mut chosen = Vec::new();
-        // A window that begins before the range also sums up finer samples that were not read.
+        // Once a finer namespace is complete from the start of the range, skip coarser windows that
+        // begin earlier. Their sums include samples from before the range, which were not read.
         let mut first_start_ms = i64::MIN;
         let step_ms = self.parts.iter().filter_map(|part| self.graphite_window_ms(part)).max();
         for part in &self.parts {
@@ -46,7 +49,8 @@ impl SeriesReader<'_> {
             }
         }
 
-        // Graphite shows a window in the step that begins at its end. Finer samples go there too.
+        // Graphite shows a window's value at the window's end. Move finer samples to the end of
+        // their window too, so that they are added up in the same step.
         if let Some(step_ms) = step_ms {
             for one in &mut chosen {
                 let rest_ms = step_ms - one.start_ms.rem_euclid(step_ms);
@@ -55,7 +59,8 @@ impl SeriesReader<'_> {
             }
         }
 
-        // A raw sample without an interval at the end of a window belongs to the next one.
+        // Sort again: a raw sample without an interval that lies exactly at the end of a window
+        // counts for the next window. Values with the same timestamp are added up.
         chosen.sort_by_key(|one| one.time_ms);
         for same in chosen.chunk_by(|a, b| a.time_ms == b.time_ms) {
             let Delta { time_ms, resolution_ms, .. } = same[0];
@@ -66,8 +71,8 @@ impl SeriesReader<'_> {
         }
     }
 
-    /// The length of a namespace's windows if the read is for Graphite, which gives them a
-    /// resolution of one millisecond so that they fill no gaps.
+    /// In a read for Graphite, the real resolution of a namespace; otherwise `None`. Graphite reads
+    /// give aggregated namespaces a resolution of 1 ms, so that their samples fill no gaps.
     fn graphite_window_ms(&self, part: &NamespacePart<'_>) -> Option<i64> {
         if part.resolution_ms != 1 {
             return None;
@@ -78,8 +83,8 @@ impl SeriesReader<'_> {
         namespace.resolution.map(Span::to_ms).filter(|ms| *ms > 1)
     }
 
-    /// Whether the raw deltas of the current series exceed one of their windows, which then has yet
-    /// to be recomputed.
+    /// Whether the raw deltas of the current series add up to more than the stored sum of their
+    /// window, in any window. Such a window has yet to be recomputed.
     pub(super) fn has_unsummed_deltas(&self) -> bool {
         if self.downsampled_deltas().is_none() {
             return false;
@@ -94,7 +99,8 @@ impl SeriesReader<'_> {
         })
     }
 
-    /// Whether a namespace has whatever was written to the series at the start of the range.
+    /// Whether the namespace `part` is complete for this series at the start of the read's range:
+    /// it receives the series, and retention hides nothing of it there.
     fn has_start(&self, part: &NamespacePart<'_>, labels: &Labels) -> bool {
         let is_raw = part.resolution_ms == 0;
         let mut cutoffs = part.reader.cutoffs.iter().chain(self.cutoffs.iter().filter(|_| is_raw));
@@ -125,7 +131,8 @@ fn deltas_in(part: &NamespacePart<'_>, resolution_ms: i64) -> impl Iterator<Item
     })
 }
 
-/// The `finer` samples, with those of `windows` in their place that have more.
+/// Combines the `finer` deltas with coarser `windows`. A window replaces the finer deltas in it if
+/// there are none, or if its sum is larger than theirs.
 fn add_windows(mut finer: &[Delta], windows: impl Iterator<Item = Delta>) -> Vec<Delta> {
     let mut chosen = Vec::with_capacity(finer.len());
     let mut take_before = |end_ms: i64| {

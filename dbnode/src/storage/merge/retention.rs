@@ -1,7 +1,8 @@
-//! Retention rules in a read of several resolutions.
+//! Applies retention rules in a read of several resolutions.
 //!
-//! Invariant: under a rule with `then`, a raw sample is hidden or freed only if its window is
-//! stored. That is looked up, so it holds after restores, moves and unfinished backfills too.
+//! Invariant: under a rule that downsamples (a rule with `then`), an expired raw sample is hidden
+//! or freed only if the downsampled value of its window is stored. The value is looked up each
+//! time, so this also holds after restores, shard moves and unfinished backfills.
 
 use super::{NamespacePart, SeriesReader};
 use crate::catalog::Source;
@@ -25,7 +26,7 @@ struct Windows<'a> {
     /// A stale marker stands for a value that was removed.
     values: &'a [f64],
     resolution_ms: i64,
-    /// Later windows were not read.
+    /// The end of the read. Windows that end later may exist, but were not read.
     read_until_ms: i64,
 }
 
@@ -41,7 +42,8 @@ impl<'a> Windows<'a> {
         }
     }
 
-    /// Whether the window of a sample exists. At the end of a read, the one before stands for it.
+    /// Whether a downsampled value is stored for the window that contains the timestamp `ms`. If
+    /// that window ends after the read's range, the previous window is checked instead.
     fn cover(&self, ms: i64) -> bool {
         let start_ms = ms - ms.rem_euclid(self.resolution_ms);
         let end_ms = start_ms + self.resolution_ms;
@@ -51,7 +53,7 @@ impl<'a> Windows<'a> {
 }
 
 impl SeriesReader<'_> {
-    /// Has later reads leave out what retention rules hide.
+    /// Makes later reads leave out the samples that retention rules hide.
     pub(in crate::storage) fn apply_retention_rules(&mut self) {
         for NamespacePart { reader, .. } in &mut self.parts {
             reader.cutoffs = self.state.cutoffs(reader.namespace, reader.range_ns.0);
@@ -62,8 +64,9 @@ impl SeriesReader<'_> {
         }
     }
 
-    /// Removes the expired raw samples of the current series whose windows were read, or all of
-    /// them in a read of raw samples alone. Native histograms have no windows, and so they stay.
+    /// Removes the expired raw samples of the current series for which the read has a downsampled
+    /// value. If the read has no aggregated namespace, removes all expired raw samples. Native
+    /// histograms are never downsampled, so they stay.
     pub(super) fn hide_downsampled(&mut self) {
         let Some(cutoffs) = &self.cutoffs else { return };
         let (targets, cutoff_ms) = {
@@ -93,8 +96,9 @@ impl SeriesReader<'_> {
         }
     }
 
-    /// Whether each of `targets` has the windows of all raw samples of the current series, as far
-    /// as it retains them. Native histograms never have windows, and NaN needs none.
+    /// Whether each namespace in `targets` has a downsampled value for every raw sample of the
+    /// current series. NaNs need no value, nor do samples that are past the target's retention.
+    /// Always false for a series with native histograms, which are not downsampled.
     fn is_downsampled(&self, targets: &[Target], cutoffs: &Cutoffs) -> bool {
         let Some(raw) = self.parts.first().filter(|part| part.is_present) else { return false };
         let buffer = &raw.reader.buffer;
@@ -112,8 +116,8 @@ impl SeriesReader<'_> {
 }
 
 impl Scanner {
-    /// The labels of the series under rules with `then` whose expired samples in a period all have
-    /// their windows.
+    /// The labels of the series whose expired raw samples in `period` are all downsampled. Only
+    /// series under a retention rule that downsamples (a rule with `then`) are considered.
     pub(in crate::storage) async fn downsampled(
         &self,
         cutoffs: &Cutoffs,

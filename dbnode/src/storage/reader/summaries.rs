@@ -10,19 +10,21 @@ use m3_shard::block::BlockError;
 use m3_shard::select::{Pieces, SummaryRules};
 use m3_shard::volumes::SUMMARIES_PART;
 
-/// Planning a piece takes about as long as reading so many samples.
+/// Planning one piece (a day of one series in one file) takes about as long as reading this many
+/// samples.
 const SAMPLES_PER_PIECE: usize = 16;
 
 /// The state of a read that uses summaries.
 pub(super) struct SummarizedRead {
     edges: WindowEdges,
-    /// What retention rules may hide, also where windows exist.
+    /// The retention cutoffs, including those that apply only to downsampled raw samples.
     cutoffs: Option<Cutoffs>,
     batch: Pieces,
 }
 
 impl NamespaceReader<'_> {
-    /// Lets later reads return summaries for the times that `edges` do not divide.
+    /// Lets later reads return the summary of a day in place of its samples, unless an edge of a
+    /// query window falls into that day.
     pub(in crate::storage) fn use_summaries(&mut self, edges: WindowEdges) {
         if self.selection.has_files() && self.theirs.is_empty() {
             let cutoffs = self.state.cutoffs(self.namespace, self.range_ns.0);
@@ -31,8 +33,8 @@ impl NamespaceReader<'_> {
         }
     }
 
-    /// Like [`Self::gather`]. If that is not possible for this series, it returns false, and the
-    /// read goes on without summaries.
+    /// Like [`Self::gather`], with summaries in place of whole days. Returns false if this series
+    /// cannot use summaries. The rest of the read then uses none either.
     pub(super) async fn gather_summarized(
         &mut self,
         at: usize,
@@ -45,7 +47,8 @@ impl NamespaceReader<'_> {
 
             let series = read.batch.series();
             self.held = Some(self.state.batches.hold(read.batch.weight()));
-            // A prefetch also gets the days whose summaries are known.
+            // Do not prefetch if some summaries are cached: a prefetch would download their days
+            // too.
             if self.selection.has_objects() && !read.batch.has_known() {
                 self.prefetch(&series, budget).await?;
             }
@@ -84,7 +87,8 @@ impl NamespaceReader<'_> {
             range_ns: self.range_ns,
             is_divided: &|first_ms, last_ms| edges.divide(first_ms, last_ms),
             wants_starts: self.buffer.runs.wants_details(),
-            // Twice their part until the next tick, so that new ones can replace unused ones.
+            // Twice the summaries' share until the periodic cleanup, so that new summaries can
+            // replace unused ones.
             bytes_max: 2 * self.state.open_files_bytes_max() / SUMMARIES_PART,
         };
         let samples_max = self.state.batches.samples_max();
@@ -103,8 +107,9 @@ impl NamespaceReader<'_> {
         Ok(())
     }
 
-    /// The time before which a series needs its samples, because a later step of the read hides or
-    /// changes some of them.
+    /// The time from which a series may use summaries. Earlier samples must be read individually,
+    /// because deletions or retention rules hide some of them. A series with a temporality label
+    /// never uses summaries.
     fn summarized_from(&self, labels: &[u8], cutoffs: Option<&Cutoffs>) -> i64 {
         if temporality(labels).is_some() {
             return i64::MAX;

@@ -1,21 +1,25 @@
 //! Decides when a core next tries to free memory by evicting series.
 //!
-//! An attempt may evict series that are still active, which then have to be added again. So it
-//! comes soon only while requests lack memory, and every attempt that frees nothing doubles the
-//! pause. If memory is only scarce, every attempt doubles it: the pause soon exceeds the scrape
-//! interval, and active series stay.
+//! An attempt may evict series that are still active, which then have to be added again. So there
+//! are two schedules:
+//!
+//! - While requests lack memory, an attempt is made at once. The pause before the next attempt
+//!   doubles whenever an attempt evicts nothing.
+//! - While memory is only scarce, the pause doubles after every attempt. It soon exceeds the scrape
+//!   interval, so that active series have samples at each attempt and are not evicted.
 
 use m3_io::Backoff;
 use m3_io::time::Monotonic;
 use std::time::Duration;
 
-/// The longest pause leaves two attempts and their flushes within a minute.
+/// The pauses between urgent attempts. Even with the longest pause, two attempts and their flushes
+/// fit into a minute.
 const URGENT_PAUSES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(16));
 const PATIENT_PAUSES: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(3600));
 /// After memory was not scarce for so long, the backoff is reset.
 const CALM_AFTER: Duration = Duration::from_secs(600);
 
-/// How much a core is asked to free memory.
+/// How urgently a core has to free memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pressure {
     /// Memory is scarce, and all requests are served.
@@ -71,7 +75,8 @@ impl Schedule {
         }
     }
 
-    /// Whether an urgent attempt is due by a time, which is seldom needed.
+    /// Whether an urgent attempt is due at `time` or earlier. `time` is a function so that the
+    /// clock is read only under pressure, which is rare.
     pub(super) fn is_urgent_by(&self, time: impl FnOnce() -> Monotonic) -> bool {
         self.is_urgent && self.urgent_at.is_none_or(|at| at <= time())
     }
@@ -84,12 +89,14 @@ impl Schedule {
         self.patient_at.filter(|at| *at <= now).map(|_| Pressure::Scarce)
     }
 
-    /// The core has freed memory. Requests that still lack some will say so again.
+    /// Clears the urgency after the core has freed memory. Requests that still lack memory will
+    /// report a shortage again.
     pub(super) const fn note_release(&mut self) {
         self.is_urgent = false;
     }
 
-    /// An attempt has ended at `now`.
+    /// Schedules the next attempt after one that has ended at `now`. `has_helped` says whether that
+    /// attempt evicted series.
     pub(super) fn note_attempt(&mut self, now: Monotonic, reason: Pressure, has_helped: bool) {
         if has_helped {
             self.urgent_pauses.reset();

@@ -15,7 +15,7 @@ impl BlockFile {
     /// The bytes that [`Self::check_piece`] reads.
     pub const CHECKED_PIECE_BYTES: u64 = PAGES_AT_ONCE * PAGE_BYTES as u64;
 
-    /// Verifies the batch of pages with that number, if the file has it.
+    /// Verifies the checksums of the file's MiB number `piece`. Does nothing beyond the end.
     #[boxed]
     pub async fn check_piece(&self, piece: u64) -> Result<(), BlockError> {
         let first = piece.saturating_mul(PAGES_AT_ONCE);
@@ -25,8 +25,9 @@ impl BlockFile {
         Ok(())
     }
 
-    /// Verifies a batch of pages, starting at page `first`. Returns the next page; `None` at the
-    /// end. Opening a stub has verified all of it; of its object only a sample is read.
+    /// Verifies a batch of pages, starting at page `first`. Returns the next page, or `None` at the
+    /// end. A stub was fully verified when it was opened, so one random page of its object is
+    /// checked.
     #[boxed]
     pub async fn check_pages(&self, first: u64) -> Result<Option<u64>, BlockError> {
         if self.stub.is_some() {

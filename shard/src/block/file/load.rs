@@ -1,7 +1,8 @@
-//! Reads the samples of selected series. Nearby ranges are joined, and all are read at once.
+//! Reads the samples of selected series. Nearby byte ranges are joined, and all are read at once.
 //!
-//! A column of a period has up to 14 days. If a query needs a small part of it, the head of the
-//! column is read first, and then only the pages with those samples.
+//! In a merged period, the column of a series' values spans up to 14 days. If a query needs only a
+//! small part, an *excerpt* is read: first the head of the column, which locates its pages, and
+//! then only the pages with the wanted samples.
 
 use super::BlockFile;
 use crate::block::DeletedSamples;
@@ -18,11 +19,12 @@ use std::sync::Arc;
 
 /// Largest gap between two ranges that is read too, because a separate read would cost more.
 const GAP_BYTES: u64 = 32 << 10;
-/// The same for an object, whose reader joins the requests to the bucket itself.
+/// The largest gap for an object in the bucket. It is small, since the bucket's reader joins
+/// requests itself.
 const OBJECT_GAP_BYTES: u64 = PAGE_BYTES as u64;
 /// Bytes of a file that are read at once, gaps included.
 const SPANS_BYTES_MAX: u64 = 16 << 20;
-/// An excerpt takes a second read, so it has to save so many bytes.
+/// Reading only a part of a column takes a second read, so it must save at least this many bytes.
 const EXCERPT_GAIN_BYTES_MIN: u64 = 12 << 10;
 /// The columns of a local file with a day of samples or less are read whole.
 const EXCERPTED_SPAN_NS_MIN: u64 = 24 * 3600 * 1_000_000_000;
@@ -31,12 +33,13 @@ const EXCERPTED_SPAN_NS_MIN: u64 = 24 * 3600 * 1_000_000_000;
 struct Wanted {
     places: Vec<(u32, Row)>,
     timelines: Vec<u32>,
-    /// The ranges of the stream with their values and times, ascending. The first are those of
-    /// `places`.
+    /// The byte ranges to read, ascending: first the values of each of `places`, then the
+    /// timestamps of each of `timelines`.
     ranges: Vec<Range<u64>>,
 }
 
-/// The range of the stream that covers a group of ranges.
+/// The byte range from the start of the first of the ascending ranges `near` to the end of the
+/// last.
 const fn span_of(near: &[Range<u64>]) -> Range<u64> {
     near[0].start..near[near.len() - 1].end
 }
@@ -47,7 +50,8 @@ impl BlockFile {
         self.load_for(Access::Background, rows, range_ns).await
     }
 
-    /// Like [`Self::load`], for any reader.
+    /// Like [`Self::load`], but `access` says whether a query or background work reads, which
+    /// decides how the bucket's cache is used.
     pub async fn load_for(
         &self,
         access: Access<'_>,
@@ -142,8 +146,8 @@ impl BlockFile {
         Ok(loaded)
     }
 
-    /// Shortens the ranges of the columns that are mostly outside `range_ns` to their heads.
-    /// Returns their positions.
+    /// For each column whose samples are mostly outside the time range, shortens the range to read
+    /// to the column's head. Returns the indexes of these columns in `wanted`.
     fn keep_heads(&self, wanted: &mut Wanted, (from_ns, to_ns): (i64, i64)) -> Vec<usize> {
         let mut heads = Vec::new();
         for (at, (_, place)) in wanted.places.iter().enumerate() {
@@ -161,7 +165,8 @@ impl BlockFile {
         heads
     }
 
-    /// Replaces the `heads` of columns by excerpts with the samples in the range of the read.
+    /// For the columns with the indexes `heads`, of which only the head was read, reads the pages
+    /// with the wanted samples. Head and pages then replace the column in `loaded`.
     async fn complete_heads(
         &self,
         access: Access<'_>,
@@ -198,7 +203,7 @@ impl BlockFile {
         Ok(())
     }
 
-    /// The ranges in groups that are read as one.
+    /// Groups ascending byte ranges that are close enough to be read in one request.
     fn joined<'a>(
         &self,
         ranges: &'a [Range<u64>],
@@ -234,7 +239,8 @@ impl BlockFile {
     }
 }
 
-/// Divides spans into groups of about [`SPANS_BYTES_MAX`], since their gaps take memory too.
+/// Divides `spans` into groups of about [`SPANS_BYTES_MAX`] bytes, which are read one after the
+/// other. That bounds the memory, which includes the unwanted gaps within each span.
 fn bounded(spans: &[Range<u64>]) -> impl Iterator<Item = &[Range<u64>]> {
     let mut rest = spans;
     std::iter::from_fn(move || {
@@ -250,7 +256,7 @@ fn bounded(spans: &[Range<u64>]) -> impl Iterator<Item = &[Range<u64>]> {
     })
 }
 
-/// Ranges of the stream, without what lies between them.
+/// The bytes of several ranges of a file, without the gaps between the ranges.
 #[derive(Debug)]
 struct Pieces {
     /// Where each range is in `bytes`.
@@ -259,23 +265,25 @@ struct Pieces {
 }
 
 impl Pieces {
-    /// The bytes of the range at the position `at` among those that were read.
+    /// The bytes of the range with the index `at`.
     fn get(&self, at: usize) -> &[u8] {
         &self.bytes[self.places[at].clone()]
     }
 }
 
-/// The times of a timeline, at least those in the range of the read.
+/// The decoded part of a timeline (a list of timestamps that series share). It has at least the
+/// timestamps in the range of the read.
 #[derive(Debug)]
 struct LoadedTimeline {
     number: u32,
-    /// The number of all its times.
+    /// The number of timestamps in the whole timeline.
     count: usize,
-    /// The position of the first of `times` among them.
+    /// The number of timestamps in the whole timeline that precede `times`.
     skipped: usize,
-    /// The first and the last of all its times.
+    /// The first and the last timestamp of the whole timeline.
     bounds_ns: (i64, i64),
-    /// The bytes of its whole column, and of those of the loaded series that have it.
+    /// The encoded size of the whole timeline, plus that of the values of the loaded series that
+    /// use it.
     column_bytes: u64,
     times: Vec<i64>,
 }
@@ -311,8 +319,9 @@ impl LoadedRows {
         self.pieces.bytes.len() as u64
     }
 
-    /// The part of [`Self::bytes`] that is of the blocks in the range. So a read of a period counts
-    /// against a limit as it did before its blocks were merged.
+    /// Estimates how many of [`Self::bytes`] belong to the blocks, of length `block`, that the
+    /// read's range touches. So a read of a merged period counts against query limits about as it
+    /// did before the merge: one day of a 14-day file counts as a fourteenth.
     #[must_use]
     pub fn bytes_of_blocks(&self, block: Span) -> u64 {
         let blocks = |first_ns: i64, last_ns: i64| {
@@ -344,8 +353,8 @@ impl LoadedRows {
         Self { deleted: Arc::clone(deleted), ..self }
     }
 
-    /// On a replica: merges the samples of series `row` into `out`, which is settled. Decodes into
-    /// `scratch`.
+    /// On a replica: merges the samples of series `row` into `out`, with stamps deciding between
+    /// equal timestamps. `out` must be finalized. `scratch` is a buffer for decoding.
     pub fn unite(&self, row: u32, scratch: &mut Runs, out: &mut Runs) -> Result<(), BlockError> {
         out.unite_read(scratch, |runs| self.read(row, runs))
     }

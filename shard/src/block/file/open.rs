@@ -24,7 +24,7 @@ use zerocopy::FromBytes;
 
 const NOT_ASCENDING: BlockError = BlockError::Unknown("a footer with positions that do not ascend");
 
-/// What is known of a file without opening it.
+/// What a file's footer tells about it, without loading its labels.
 #[derive(Clone, Copy, Debug)]
 pub struct Outline {
     pub series: u64,
@@ -42,7 +42,8 @@ impl Outline {
     }
 }
 
-/// The footer of a file, and its bytes from the labels to the highest stamp.
+/// The metadata at the end of a block file: the footer, and the bytes of the label table, the
+/// directories and the highest stamp.
 #[derive(Debug)]
 pub(in crate::block) struct Tail {
     pub(in crate::block) footer: Footer,
@@ -61,7 +62,8 @@ impl Tail {
         Ok((rows_end.get() - labels_at.get()).saturating_add(stamp_bytes))
     }
 
-    /// Reads the tail of a local file. In a stub it begins `at` another place than its footer says.
+    /// Reads the tail of a local file. For a stub, `at` gives the tail's offset, since the offsets
+    /// in a stub's footer refer to the object in the bucket.
     pub(in crate::block) async fn read(
         file: &dyn PageSource,
         identity: u32,
@@ -107,7 +109,7 @@ pub(in crate::block) async fn read_footer(
     let bytes = pages::read(file, identity, end - FOOTER_BYTES as u64..end).await?;
     let footer =
         Footer::read_from_bytes(&bytes).map_err(|_| BlockError::Unknown("a short footer"))?;
-    // Otherwise the file was cut after this page.
+    // A valid last page without the magic means that the file was truncated at a page boundary.
     if footer.magic == FOOTER_MAGIC { Ok(footer) } else { Err(BlockError::corrupt(page_count)) }
 }
 
@@ -143,7 +145,8 @@ impl BlockFile {
         (footer.series.get() > 0).then(|| footer.first_ns.get())
     }
 
-    /// Like [`Self::read_first_ns`], for all that the footer tells about the contents.
+    /// Reads the number of series, the size of the labels and the time range from a file's footer.
+    /// `None` if the file is gone or corrupt.
     #[boxed]
     pub(crate) async fn read_outline(
         dir: &Path,
@@ -159,7 +162,8 @@ impl BlockFile {
         })
     }
 
-    /// Like [`Self::read_first_ns`], for the version in the header.
+    /// Reads from a file's header which kinds of data it may contain. `None` if the file is gone,
+    /// corrupt or a stub.
     #[boxed]
     pub(crate) async fn read_content(
         dir: &Path,
@@ -221,7 +225,8 @@ impl BlockFile {
         })
     }
 
-    /// Decodes labels and directories. The caller fills in what tells files from stubs.
+    /// Decodes the labels and directories of `Tail`. The caller must set the fields that differ
+    /// between local files and stubs: `identity`, `page_count`, `content`, `stub` and `health`.
     pub(super) fn parse(
         Tail { footer, bytes: mut labels }: Tail,
         header: &Header,

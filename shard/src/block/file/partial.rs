@@ -15,7 +15,8 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// Copying more series takes longer than opening the whole file.
+/// The most series that are extracted from a file. Copying more takes longer than opening the whole
+/// file.
 const ROWS_MAX: u64 = 256;
 const PAGE: u64 = PAYLOAD_BYTES as u64;
 
@@ -38,7 +39,8 @@ struct TablePages<'a> {
 }
 
 impl TablePages<'_> {
-    /// Copies the pages with these `ranges` of the table into it.
+    /// Reads the pages that contain these byte `ranges` of the label table, and copies them to
+    /// their place in `table`. Pages that were read before are skipped.
     async fn fill(
         &mut self,
         table: &mut [u8],
@@ -69,8 +71,9 @@ impl TablePages<'_> {
 }
 
 impl BlockFile {
-    /// Extracts the matches of cheap `selectors` from a file that is no stub. Also returns the
-    /// bytes that opening it would read.
+    /// Extracts the series that match `selectors`, reading only the needed pages of the label
+    /// table. The selectors must be cheap to evaluate, and the file must not be a stub. Also
+    /// returns how many bytes opening the whole file would read.
     #[boxed]
     pub(crate) async fn open_partially(
         path: PathBuf,

@@ -1,9 +1,12 @@
 //! Packs non-negative integers, most of them small, in layers of bits.
 //!
 //! The first layer has the lowest bits of all numbers, equally many of each. Numbers that need more
-//! are its exceptions: their positions follow as gaps in Rice code, and their higher bits are the
-//! next layer, which may have exceptions again. So many zeros and a few large numbers cost little
-//! more than the large ones, and decoding stays a loop over bits of equal width.
+//! bits are its exceptions: their positions follow as gaps in Rice code, and their higher bits are
+//! the next layer, which may have exceptions again. So many zeros and a few large numbers cost
+//! little more than the large ones, and decoding stays a loop over bits of equal width.
+//!
+//! For example, 1, 3, 0, 22 with a first layer of 2 bits is stored as 1, 3, 0, 2, then the position
+//! 3 of the only exception, and then a second layer with 5, since 22 = 5 * 4 + 2.
 
 use super::super::bits::{BitWriter, Source, unpack, width, word, write_varint};
 use super::{CorruptColumn, PAGE_LEN};
@@ -12,12 +15,12 @@ use super::{CorruptColumn, PAGE_LEN};
 const HAS_EXCEPTIONS: u8 = 0x80;
 /// Most pages have no more exceptions than this.
 const FEW_EXCEPTIONS: usize = 64;
-/// What a layer and its exceptions cost besides packed bits: a width, and a count with the Rice
-/// code's parameter; half a byte is lost at the end of each.
+/// The overhead in bits of a layer (its width byte), and of its exceptions (their count and Rice
+/// parameter). Each includes half a byte of average padding.
 const LAYER_BITS: usize = 12;
 const EXCEPTIONS_BITS: usize = 20;
 
-/// How many numbers need how many bits.
+/// A histogram of the bit widths of some numbers.
 #[derive(Clone, Debug)]
 pub(super) struct Widths {
     counts: [u16; 65],
@@ -54,7 +57,8 @@ impl Widths {
         widths.map(|bits| (bits, usize::from(self.counts[bits])))
     }
 
-    /// What at most two layers cost, which is enough to compare.
+    /// Estimates the encoded size in bits, with the best choice of at most two layers. That is
+    /// accurate enough to compare encodings.
     pub(super) fn cost_bits(&self) -> usize {
         let widest = width(self.occurring);
         let mut above = 0;
@@ -67,11 +71,12 @@ impl Widths {
         LAYER_BITS + best
     }
 
-    /// The cheapest layers. Where they end is decided from the highest bits down: `best[i]` is the
-    /// cost of all layers above `ends[i]`, and `next[i]` the end of the first of them.
+    /// Chooses the layers with the smallest encoded size, by dynamic programming from the highest
+    /// bits down. `best[i]` is the cost of all layers above bit `ends[i]`, and `next[i]` is the
+    /// index in `ends` at which the first of these layers ends.
     fn ends(&self) -> LayerEnds {
-        // Only widths that occur are worth an end. Above the bits `ends[i]`, `above[i]` numbers
-        // have further bits.
+        // A layer need only end at a width that occurs. `above[i]` numbers are wider than
+        // `ends[i]`.
         let mut ends = [0_u8; 65];
         let mut above = [0_usize; 65];
         let mut len = 0;
@@ -169,8 +174,9 @@ fn write_gaps(numbers: &mut [u64], mask: u64, bits: usize, rice: usize, out: &mu
     gaps.finish();
 }
 
-/// How many bits of a gap are stored as they are; the rest is a number of zeros before a one. It is
-/// about the logarithm of the average gap.
+/// The Rice parameter for the gaps between `exceptions` among `count` numbers: how many low bits of
+/// a gap are stored in binary. The higher part is stored in unary, as zeros followed by a one. The
+/// parameter is about the logarithm of the average gap.
 const fn rice_bits(count: usize, exceptions: usize) -> usize {
     width((count - exceptions) as u64).saturating_sub(width(exceptions as u64))
 }
@@ -189,7 +195,8 @@ pub(super) fn read(source: &mut Source, into: &mut [i64]) -> Result<(), CorruptC
     let (bits, exceptions) = head(source, into.len())?;
     unpack(source, bits, into)?;
 
-    // Clearing a buffer for a whole page takes longer than reading a few exceptions.
+    // Use a small buffer if there are few exceptions: zeroing a buffer for a whole page would take
+    // longer than reading them.
     match exceptions {
         None => Ok(()),
         Some((..=FEW_EXCEPTIONS, _)) => {
@@ -199,8 +206,9 @@ pub(super) fn read(source: &mut Source, into: &mut [i64]) -> Result<(), CorruptC
     }
 }
 
-/// Adds the layers above the first one, whose [`head`] is given. `higher` has room for its
-/// exceptions, and so for those of each further layer.
+/// Reads the layers above the first, and adds their bits to the numbers in `into`. `bits` and
+/// `exceptions` are the [`head`] of the first layer. The buffer `higher` must have room for the
+/// first layer's exceptions. No later layer has more.
 fn read_higher(
     source: &mut Source,
     (mut bits, mut exceptions): (usize, Option<(usize, usize)>),
@@ -233,7 +241,8 @@ fn read_higher(
     Ok(())
 }
 
-/// The width of a layer of `count` numbers, and the number and Rice parameter of its exceptions.
+/// Reads the header of a layer of `count` numbers. Returns the layer's width in bits, and the
+/// number and Rice parameter of its exceptions, if it has any.
 fn head(
     source: &mut Source,
     count: usize,
@@ -255,7 +264,8 @@ fn head(
     Ok((bits, Some((exceptions, rice))))
 }
 
-/// Keeps those of `places` whose positions are written next, `count` of them, at the front.
+/// Reads the Rice-coded positions of `count` exceptions, and moves the entries of `places` at these
+/// positions to the front of `places`.
 fn read_gaps(
     source: &mut Source,
     rice: usize,
@@ -264,7 +274,7 @@ fn read_gaps(
 ) -> Result<(), CorruptColumn> {
     let bytes = source.0;
     if rice == 0 {
-        // Each bit then stands for one place.
+        // With a Rice parameter of 0 the code is a bitmap, with one bit for each entry of `places`.
         let mut found = 0;
         let mut bit = 0;
 
@@ -305,7 +315,7 @@ fn read_gaps(
         let zeros = ahead.trailing_zeros() as usize;
         bit += zeros + 1;
 
-        // A word has at least 57 bits from any bit on.
+        // `ahead` has at least 57 valid bits: 64, less a shift of up to 7.
         let is_whole = zeros + 1 + rice <= 57;
         let low = if is_whole { ahead >> zeros >> 1 } else { word(bytes, bit / 8) >> (bit % 8) };
         at += (zeros << rice) + (low as usize & ((1 << rice) - 1));
