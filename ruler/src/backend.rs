@@ -29,19 +29,21 @@ pub trait Backend {
     /// Queues alerts for the Alertmanagers. External labels have not been added.
     fn notify(&self, notifications: Vec<Notification>);
 
-    /// Queues resolved alerts of one rule, unless relabeling makes them equal to firing ones. The
-    /// last samples of those are at most `age_ms` old.
+    /// Queues resolved alerts of one rule. A resolved alert is left out if alert relabeling gives
+    /// it the same labels as an alert that still fires, because it would resolve that alert too. An
+    /// alert counts as firing if its last sample in `ALERTS` is at most `age_ms` old.
     async fn notify_resolved(&self, notifications: Vec<Notification>, _age_ms: i64) {
         self.notify(notifications);
     }
 
-    /// Equal for alerts that all Alertmanagers get with the same labels. `None` if only alerts with
-    /// equal labels are.
+    /// A hash of the labels with which an alert is sent, after external labels and relabeling. Two
+    /// alerts with the same hash are one alert to every Alertmanager. `None` if sending cannot make
+    /// different alerts equal.
     fn sent_identity(&self, _labels: &Labels) -> Option<u64> {
         None
     }
 
-    /// The rules of all groups in force.
+    /// The index of the rules of all loaded groups.
     fn rules(&self) -> Arc<RuleIndex> {
         Arc::default()
     }
@@ -54,17 +56,20 @@ pub trait Backend {
         None
     }
 
-    /// While a history is being imported, the time from which on it is complete.
+    /// While Prometheus' history is being imported, the time from which on all samples have
+    /// arrived. `None` if no import is running.
     fn imported_since_ms(&self) -> Option<i64> {
         None
     }
 
-    /// The time up to which the Prometheus that the node replaces has evaluated the rules.
+    /// If this node has imported the data of a Prometheus, the time at which it found that
+    /// Prometheus stopped. Prometheus has evaluated the rules until then.
     fn replaced_until_ms(&self) -> Option<i64> {
         None
     }
 
-    /// Whether another node may have run a turn at `turn_ms` or later in place of this one.
+    /// Whether another node may have evaluated this group at `turn_ms` or later, for example while
+    /// this node was cut off from the cluster.
     fn may_be_replaced(&self, _turn_ms: i64) -> bool {
         false
     }
@@ -79,18 +84,20 @@ pub trait Backend {
         Some(results)
     }
 
-    /// Lets other work run, if that is due. Templates can take long and never wait.
+    /// Yields to other tasks if the group has used up its time slice. Work such as expanding
+    /// templates can take long, and has no other point at which it yields.
     async fn pause(&self) {}
 
-    /// Runs long `work` that cannot pause where it holds up no other task.
+    /// Runs long `work` that cannot yield on another thread, so that it blocks no other task.
     async fn offload<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         work()
     }
 
-    /// The uptime.
+    /// The uptime of the node, from a monotonic clock.
     fn now_ms(&self) -> i64;
 
-    /// The time of queries and samples at which the uptime was zero.
+    /// The Unix time at which the node started. Adding it to an uptime from [`Self::now_ms`] gives
+    /// a time that can be compared with those of queries and samples.
     fn start_ms(&self) -> i64 {
         0
     }
@@ -109,9 +116,9 @@ pub enum BackendError {
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueryResult {
     pub value: Value,
-    /// What could not be read. The value is partial unless this is empty.
+    /// Describes the data that the query could not read. The value is partial unless this is empty.
     pub missing: Vec<String>,
-    /// Says so if the query takes deltas for the totals of a counter.
+    /// A warning, set if the query treats OTLP delta samples as if they were a cumulative counter.
     pub delta_warning: Option<String>,
 }
 
@@ -120,7 +127,7 @@ pub struct QueryResult {
 pub struct Sample {
     pub labels: Labels,
     pub time_ms: i64,
-    /// The value or a stale marker; zero beside a histogram.
+    /// The value or a stale marker. Zero if the sample is a histogram.
     pub value: f64,
     pub histogram: Option<Box<Histogram>>,
 }
@@ -149,11 +156,12 @@ pub struct Notification {
     pub ends_at_ms: i64,
     #[serde(rename = "generatorURL", skip_serializing_if = "String::is_empty")]
     pub generator_url: String,
-    /// The first turn that could contradict it; zero if it was restored, or has been through a
-    /// gap, and no result has had it since.
+    /// The time of the group's first evaluation that could change the alert's state. The notifier
+    /// checks whether another node may have led the group since then. Zero if no query result has
+    /// confirmed the alert since it was restored, or since a gap in scraping or evaluation.
     #[serde(skip)]
     pub next_turn_ms: i64,
-    /// See [`crate::expiry`].
+    /// The resend delay or the group's interval, whichever is longer. See [`crate::expiry`].
     #[serde(skip)]
     pub period_ms: i64,
 }

@@ -1,8 +1,8 @@
-//! A group prepared for evaluation. Compiling parses every expression, so a node does it once, on a
-//! helper thread, and its cores share the result.
+//! A rule group prepared for evaluation. Compiling parses every expression, so a node does it once,
+//! on a helper thread, and its cores share the result.
 //!
-//! Templates stay text. Their trees are up to 200 times as large, and only a rule that has alerts
-//! needs them.
+//! Templates are kept as text and parsed on demand: a parsed template is up to 200 times as large,
+//! and only a rule that has alerts needs its templates.
 //!
 //! Always holds: compiling stops at the first rule that exceeds the given memory.
 
@@ -24,21 +24,21 @@ pub const ALERT_NAME: &str = "alertname";
 pub(crate) const ALERTS: &str = "ALERTS";
 pub(crate) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 
-/// A group's task on its leader, and its metrics.
+/// The estimated memory of the task that evaluates a group, and of the group's metrics.
 const GROUP_BYTES: usize = 16 << 10;
-/// How often a group's name is copied, mostly into the labels of those metrics.
+/// How many copies of a group's name exist, mostly in the labels of the group's metrics.
 const NAME_COPIES: usize = 32;
-/// A rule's structures apart from their texts, and its last error.
+/// The estimated memory of a rule without its texts, plus room for its last error message.
 const RULE_BYTES: usize = 768 + ERROR_CHARS_MAX;
-/// A turn that waits to be filled.
+/// The memory for remembering one missed evaluation until it is backfilled.
 const MISSED_TURN_BYTES: usize = 24;
 
-/// The accounts of a group's tenant.
+/// The memory accounts that are charged for the groups of one tenant.
 #[derive(Clone, Debug)]
 pub struct Accounts {
     /// For the results of queries, alerts, and the series that need stale markers.
     pub results: Arc<Account>,
-    /// For the copies of alerts in responses.
+    /// For the copies of alerts that are made for API responses.
     pub listed_alerts: Arc<Account>,
 }
 
@@ -51,9 +51,10 @@ pub struct CompiledGroup {
     pub rules: Vec<Arc<CompiledRule>>,
     /// Equal for groups with the same rules and labels.
     pub rules_digest: u64,
-    /// The memory of the definition on a node that evaluates it.
+    /// The estimated memory of this definition on a node that evaluates the group.
     pub bytes: usize,
-    /// Why the group's own rules are not loaded.
+    /// Set if the group did not fit into memory. `rules` then has only the placeholder rule of
+    /// [`Self::failed`].
     pub failure: Option<NoMemory>,
 }
 
@@ -66,8 +67,8 @@ impl PartialEq for CompiledGroup {
 }
 
 impl CompiledGroup {
-    /// `None` if it needs more than `bytes_max`. The labels of `tenant` are applied last to all
-    /// series and alerts.
+    /// Compiles `group`. Returns `None` if the result needs more memory than `bytes_max`. The
+    /// labels of `tenant` override all other labels of the group's series and alerts.
     #[must_use]
     pub fn new(
         group: &Group,
@@ -116,8 +117,9 @@ impl CompiledGroup {
         Arc::new(Self::new(group, tenant, &accounts, usize::MAX).expect("there is no limit"))
     }
 
-    /// Stands in for a group that does not fit. Its one rule has the group's name and always fails,
-    /// so that the reason is listed and alerted like any other.
+    /// Makes a placeholder for a group that does not fit into memory. Its only rule has the group's
+    /// name and always fails with `failure`, so the API lists the reason and an alert reports it,
+    /// as for any failing rule.
     #[must_use]
     pub fn failed(name: &str, tenant: &Labels, accounts: &Accounts, failure: NoMemory) -> Self {
         let rule = Rule {
@@ -170,7 +172,8 @@ pub struct CompiledRule {
     /// The expression as Prometheus prints it.
     pub(crate) query: String,
     pub(crate) inputs: Inputs,
-    /// The labels that all its series or alerts have, or lack if the value is empty.
+    /// The labels that every series or alert of the rule has. An empty value means that none of
+    /// them has the label.
     fixed_labels: BTreeMap<String, String>,
     pub(crate) templates_may_query: bool,
     /// Whether another rule of the group has the same name.
@@ -189,7 +192,8 @@ impl CompiledRule {
         expr.iter_mut().for_each(promql::sort_matchers);
         let mut query = expr.as_ref().map_or_else(|| source.expr.clone(), Expr::to_string);
         query.shrink_to_fit();
-        // Patterns are not kept. Counting them bounds the time that a start spends on one tenant.
+        // Compiled regular expressions are not kept, but their cost is charged as if it were
+        // memory. That bounds the time that a starting node spends on compiling one tenant's rules.
         let expr_bytes = source.expr.len() + expr.as_ref().map_or(0, patterns_cost);
         let inputs = expr.map(|expr| Inputs::new(&expr, &query)).unwrap_or_default();
 
@@ -245,7 +249,7 @@ impl CompiledRule {
         self.fixed_labels.get(name).map(String::as_str)
     }
 
-    /// The most that the fixed labels add to the bytes of a series' labels.
+    /// An upper bound on the bytes that the fixed labels add to the encoded labels of a series.
     pub(crate) fn fixed_labels_bytes(&self) -> usize {
         self.fixed_labels().map(|(name, value)| name.len() + value.len() + 12).sum()
     }
@@ -265,16 +269,20 @@ const GROWTH_FUNCTIONS: [&str; 10] = [
     "double_exponential_smoothing",
 ];
 
-/// The time that a selector reads.
+/// The range of time that a selector reads, relative to the time of the query. For
+/// `rate(x[5m] offset 1h)`, `offset_ms` is one hour and the other durations are five minutes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
-    /// How far before the time of the query it ends.
+    /// How long before the time of the query the window ends: the sum of the `offset` modifiers.
     pub(crate) offset_ms: i64,
-    /// How far before that it begins, apart from the lookback.
+    /// The length of the window: the selector's range plus those of the subqueries around it. The
+    /// lookback is not included.
     pub(crate) reach_ms: i64,
-    /// The part of that in which missing samples change the result.
+    /// The part of `reach_ms` in which missing samples change the result. It excludes the range of
+    /// a function that uses only the last samples, such as `irate`.
     pub(crate) averaged_ms: i64,
-    /// Its length if it is that of one of the [`GROWTH_FUNCTIONS`]; otherwise zero.
+    /// The selector's range if it is an argument of one of the [`GROWTH_FUNCTIONS`]; otherwise
+    /// zero.
     pub(crate) growth_range_ms: i64,
     pub(crate) combined: Combined,
     pub(crate) is_in_subquery: bool,
@@ -286,9 +294,9 @@ pub(crate) struct Inputs {
     pub(crate) selectors: Vec<Vec<Matcher>>,
     /// One for each selector.
     pub(crate) windows: Vec<Window>,
-    /// Whether it may read others than [`Self::names`] too.
-    pub(crate) is_open: bool,
-    /// Whether it may read more than the newest sample of a series.
+    /// Whether the rule may also read metrics that [`Self::names`] does not list.
+    pub(crate) reads_unnamed: bool,
+    /// Whether the rule may read more than the newest sample of a series.
     pub(crate) has_history: bool,
 }
 
@@ -317,7 +325,7 @@ impl Inputs {
             selectors,
             windows: windows.collect(),
             // `info` reads series that no selector names.
-            is_open: lacks_name || printed.contains("info("),
+            reads_unnamed: lacks_name || printed.contains("info("),
             has_history: printed.contains('[') || printed.contains(" offset "),
         }
     }
@@ -327,7 +335,7 @@ impl Inputs {
     }
 }
 
-/// The one value that a selector accepts for a label.
+/// The value that a selector requires for `label` with an `=` matcher, if it has one.
 pub(crate) fn value_of<'a>(selector: &'a [Matcher], label: &str) -> Option<&'a str> {
     let found = selector.iter().find(|one| one.name == label && one.op == MatchOp::Equal);
     found.map(|matcher| matcher.value.as_str())

@@ -1,15 +1,21 @@
-//! A group on the node that leads it: its rules, their alerts, and the series that they wrote.
+//! A rule group on the node that leads (evaluates) it: its rules, their alerts, and the series that
+//! they wrote.
+//!
+//! A *turn* is one evaluation of the group, and the *grid* is the times at which turns are due. To
+//! *fill* a turn is to run its recording rules later, after the turn was missed.
 //!
 //! The leader calls [`GroupState::restore`] until it succeeds, then [`GroupState::evaluate`] at
-//! each time of the grid, and [`GroupState::fill`] for missed turns. `evaluator` runs one rule,
-//! `rule`, `alert` and `series` keep its state, `turn` runs all rules and batches their writes, and
-//! `restore` reads that state back from storage. `lags`, `namesakes` and `removal` concern the
-//! rules of other groups. `backlog` and `gaps` find out what the `sources` of a rule lack.
+//! each time of the grid, and [`GroupState::fill`] for missed turns. The submodules are:
 //!
-//! Always holds: no borrow lasts over an `await`, and the state is valid at each. So a future may
-//! be dropped. Evaluating, filling, restoring and removing must not overlap; the other methods may
-//! be called at any time. A turn has its time on the grid; its queries and samples lie the query
-//! offset earlier.
+//! - `evaluator` runs one rule, and `turn` runs all rules and batches their writes.
+//! - `rule`, `alert` and `series` keep a rule's state, and `restore` reads it back from storage.
+//! - `lags`, `namesakes` and `removal` deal with the rules of other groups.
+//! - `sources`, `backlog` and `gaps` find out whether samples that a rule reads are missing.
+//!
+//! Always holds: no borrow lasts over an `await`, and the state is valid at each `await`, so a
+//! future may be dropped. Evaluating, filling, restoring and removing must not overlap; the other
+//! methods may be called at any time. A turn's time lies on the grid, and the time of its queries
+//! and samples is earlier by the query offset.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -50,7 +56,7 @@ mod sources;
 mod tests;
 mod turn;
 
-/// The alert that a group sends by itself while its rules fail.
+/// The name of the built-in alert that a group sends while its rules fail.
 pub const FAILING_ALERT: &str = "M3ringRuleFailing";
 /// [`FAILING_ALERT`] fires after this many failures in a row.
 const FAILURES_TO_ALERT: u32 = 3;
@@ -61,7 +67,7 @@ pub struct Settings {
     pub interval_ms: i64,
     /// The query offset of groups that set none.
     pub query_offset_ms: i64,
-    /// Only for templates. The notifier adds them to alerts.
+    /// Evaluation uses these labels only in templates. The notifier adds them to alerts later.
     pub external_labels: Labels,
     pub external_url: String,
     pub resend_delay_ms: i64,
@@ -69,7 +75,8 @@ pub struct Settings {
     pub outage_tolerance_ms: i64,
     /// The lookback of the backend's queries. Restoring needs it to detect stale markers.
     pub lookback_ms: i64,
-    /// How long a removed rule keeps its alerts and series, since it may be added elsewhere.
+    /// How long a removed rule keeps its alerts and series, since the rule may be about to be added
+    /// to another group.
     pub removal_delay_ms: i64,
 }
 
@@ -82,7 +89,8 @@ impl Settings {
         group.query_offset_ms.unwrap_or(self.query_offset_ms)
     }
 
-    /// The offset in a Prometheus with the same files, whose default is zero.
+    /// The query offset that the group would have in a Prometheus with the same configuration.
+    /// Where this node uses its default of 30 s, Prometheus uses its own default of zero.
     fn prometheus_offset_of(&self, group: &Group) -> i64 {
         let is_default = self.query_offset_ms == Self::default().query_offset_ms;
         group.query_offset_ms.unwrap_or(if is_default { 0 } else { self.query_offset_ms })
@@ -143,14 +151,15 @@ pub enum RuleError {
     Restore(Box<RuleError>),
 }
 
-/// What happened in a turn.
+/// The counters of one evaluation of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub evaluations: u64,
     pub failures: u64,
-    /// The failures of recording rules. If there are any, the turn should be filled later.
+    /// The failures of recording rules. If there are any, this evaluation should be backfilled.
     pub recording_failures: u64,
-    /// Recording rules that wait for their inputs, and should be filled later too.
+    /// Recording rules that were skipped because their inputs have gaps. They should be backfilled
+    /// too.
     pub postponed: u64,
     /// Rules that were evaluated on partial data.
     pub partial: u64,
@@ -159,37 +168,40 @@ pub struct Counts {
     pub duration_ms: i64,
 }
 
-/// What a new leader found.
+/// What a group's new leader has found in storage when it restored the group's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restored {
-    /// The turns to fill, oldest first.
+    /// The times of the missed evaluations that must be backfilled, oldest first.
     pub missed_ms: Vec<i64>,
-    /// The last turn within the tolerance that left a recorded sample or an active alert.
+    /// The time of the last evaluation, within the outage tolerance, that stored a recorded sample
+    /// or an active alert.
     pub last_turn_ms: Option<i64>,
-    /// Pending and firing alerts.
+    /// The number of pending and firing alerts that were restored.
     pub alerts: usize,
-    /// Why the state of some rules was given up.
+    /// The error because of which the state of some rules was not restored.
     pub loss: Option<RuleError>,
 }
 
-/// A group's part of a response.
+/// One group's part of a response of the rules or alerts API.
 #[derive(Debug)]
 pub struct Listing {
     pub status: GroupStatus,
-    /// The rules whose alerts are left out for lack of memory.
+    /// The number of rules whose alerts are left out for lack of memory.
     pub rules_without_alerts: usize,
-    /// For the alerts.
+    /// The memory charged for the copies of the alerts in `status`.
     pub memory: Charge,
 }
 
-/// A group with its settings applied. A turn keeps the one that it began with.
+/// A group with the node's settings applied. A running evaluation keeps the definition that it
+/// began with, even if the group is edited meanwhile.
 struct Definition {
     name: String,
     file: String,
     tenant: Labels,
     settings: Settings,
     grid: Grid,
-    /// With `eval_offset`, other groups are likely to run at the same times.
+    /// Whether the group sets `eval_offset`. Other groups are then likely to run at the same times,
+    /// so the time of a sample does not show which group wrote it.
     shares_grid: bool,
     offset_ms: i64,
     /// The query offset that Prometheus has for the group.
@@ -234,17 +246,18 @@ impl Definition {
         self.failure.get().map_or(Ok(()), Err)
     }
 
-    /// Whether a group of the same tenant is this one.
+    /// Whether `id` names this group. The caller must know that the tenant is the same.
     fn is(&self, id: &GroupId) -> bool {
         self.name == id.name && self.file == id.file
     }
 
-    /// See [`crate::expiry`].
+    /// The resend delay or the group's interval, whichever is longer. See [`crate::expiry`].
     fn period_ms(&self) -> i64 {
         self.settings.resend_delay_ms.max(self.grid.interval_ms())
     }
 
-    /// The outage tolerance. With a long interval, it still reaches the previous turn.
+    /// The outage tolerance, but at least two intervals, so that it always includes the previous
+    /// evaluation.
     fn tolerance_ms(&self) -> i64 {
         self.settings.outage_tolerance_ms.max(2 * self.grid.interval_ms())
     }
@@ -268,13 +281,15 @@ impl Drop for Exclusive<'_> {
 
 pub struct GroupState {
     definition: RefCell<Rc<Definition>>,
-    /// Rules that an update removed, until their series are stale and their alerts resolved.
+    /// Rules that an edit has removed. They stay here until their series are marked stale and their
+    /// alerts are resolved.
     removed: RefCell<Vec<Rc<ActiveRule>>>,
     /// Holds [`FAILING_ALERT`].
     failing: RefCell<Alerts>,
     restore_failures: Cell<u32>,
     first_restore_ms: Cell<Option<i64>>,
-    /// Whether a turn has begun and not ended. It stays set if the turn is dropped.
+    /// Whether an evaluation has begun and not ended. It stays set if the evaluation's future is
+    /// dropped.
     is_in_turn: Cell<bool>,
     /// See [`Exclusive`].
     is_busy: Cell<bool>,
@@ -312,7 +327,8 @@ impl GroupState {
     /// Runs all rules once, in order.
     pub async fn evaluate(&self, time_ms: i64, backend: &impl Backend) -> Counts {
         let _exclusive = Exclusive::new(&self.is_busy);
-        // The previous turn was dropped, and this one might be too.
+        // The previous evaluation was canceled before its end, and this one might be too. So the
+        // firing alerts are sent first, or they could expire in Alertmanager.
         if self.is_in_turn.replace(true) {
             self.resend(time_ms, backend).await;
         }
@@ -341,9 +357,9 @@ impl GroupState {
         counts
     }
 
-    /// Reads the state that earlier leaders left. `time_ms` is the turn that will be evaluated
-    /// first, or the current time; the missed turns lie before it. After an error, call it again
-    /// with the time of that moment.
+    /// Reads the state that the group's earlier leaders left in storage. `time_ms` is the time of
+    /// the first evaluation to come, or the current time; evaluations before it may count as
+    /// missed. After an error, call this again with the new current time.
     pub async fn restore(
         &self,
         time_ms: i64,
@@ -369,7 +385,9 @@ impl GroupState {
 
         if let Err(error) = &outcome {
             self.restore_failures.update(|count| count.saturating_add(1));
-            // Quick retries while a cluster starts must not alert sooner than failed turns would.
+            // Attempts follow each other quickly while a cluster starts. So the alert needs not
+            // only enough failures, but also as much time as that many failed evaluations would
+            // take.
             let turns = (time_ms - first_ms) / group.grid.interval_ms() + 1;
             if turns.min(self.restore_failures.get().into()) >= FAILURES_TO_ALERT.into() {
                 self.report_failure(Some(error.to_string()), time_ms, backend);
@@ -378,8 +396,9 @@ impl GroupState {
         outcome
     }
 
-    /// Reads only the alerts, for [`Self::resend`] while [`Self::restore`] fails. That replaces
-    /// them before any evaluation, so `backend` may have incomplete data.
+    /// Restores only the alerts, so that [`Self::resend`] can keep them from expiring while
+    /// [`Self::restore`] keeps failing. `backend` may have incomplete data, because a successful
+    /// [`Self::restore`] replaces these alerts before any rule is evaluated.
     pub async fn restore_for_resending(
         &self,
         time_ms: i64,
@@ -396,8 +415,9 @@ impl GroupState {
         self.definition().rules.iter().any(is_pending)
     }
 
-    /// Reads the stored alerts into `stored`, a new state of this group, and fires the pending
-    /// alerts that another leader has fired.
+    /// Marks as firing the alerts that are pending here, but that another leader of the group has
+    /// already fired according to storage. `stored` must be a fresh state of the same group, into
+    /// which the stored alerts are read.
     pub async fn adopt_firing(
         &self,
         stored: &Self,
@@ -408,7 +428,7 @@ impl GroupState {
         restore::restore_alerts(&stored, time_ms, backend).await?;
 
         let group = self.definition();
-        // The rules do not correspond after an edit.
+        // If the group was edited meanwhile, the two lists of rules cannot be paired by position.
         if Arc::ptr_eq(&group.compiled, &stored.compiled) {
             for (rule, other) in group.rules.iter().zip(&stored.rules) {
                 backend.pause().await;
@@ -418,26 +438,29 @@ impl GroupState {
         Ok(())
     }
 
-    /// Runs the recording rules for a turn that was missed or failed, and tells whether all
-    /// succeeded. Later turns may have run. Fill the oldest first, so that stale markers are exact.
+    /// Backfills a missed or failed evaluation: runs the recording rules for `time_ms`, and returns
+    /// whether all succeeded. Later evaluations may have run already. Backfill the oldest time
+    /// first, so that stale markers land at the right times.
     pub async fn fill(&self, time_ms: i64, backend: &impl Backend) -> bool {
         let _exclusive = Exclusive::new(&self.is_busy);
         Turn::new(&self.definition(), time_ms, Mode::Fill, backend).evaluate().await.failures == 0
     }
 
-    /// Like [`Self::fill`] for the rules that do not fail at present, so that their readers need
-    /// not wait for the others.
+    /// Like [`Self::fill`], but skips the rules that are currently failing. Rules that read the
+    /// results of the healthy rules then need not wait until the failing ones recover.
     pub async fn fill_in_part(&self, time_ms: i64, backend: &impl Backend) {
         let _exclusive = Exclusive::new(&self.is_busy);
         Turn::new(&self.definition(), time_ms, Mode::PartialFill, backend).evaluate().await;
     }
 
-    /// Sends the firing alerts that are due, for times when turns are late or wait.
+    /// Sends the firing alerts that are due for resending. It is called while evaluations are late
+    /// or waiting, so that the alerts do not expire in Alertmanager.
     pub async fn resend(&self, now_ms: i64, backend: &impl Backend) {
         let group = self.definition();
         notify(backend, self.failing.borrow_mut().take_due(Status::Firing, &group, "", now_ms));
 
-        // A turn sends them after its write, unless that takes too long.
+        // A running evaluation sends a rule's alerts itself once it has written their samples. They
+        // are sent from here only if that write has taken a whole interval.
         let may_send = |state: &RuleState| {
             state.writing_since_ms.is_none_or(|ms| now_ms - ms >= group.grid.interval_ms())
         };
@@ -447,8 +470,9 @@ impl GroupState {
         }
     }
 
-    /// Charges a definition that is no longer in force to its tenant for as long as a turn still
-    /// uses it. If it does not fit, the rest of that turn fails.
+    /// Called when the definition is replaced or removed, although a running evaluation may still
+    /// use it. Charges the definition's memory to its tenant until it is dropped. If the tenant has
+    /// no room for it, the remaining rules of that evaluation fail.
     pub fn retire(&self) {
         let group = self.definition();
         if let Err(failure) = group.retired_memory.borrow_mut().grow(group.compiled.bytes) {
@@ -456,12 +480,14 @@ impl GroupState {
         }
     }
 
-    /// Resolves [`FAILING_ALERT`] before this state is dropped, since that alert is not stored.
+    /// Resolves [`FAILING_ALERT`]. Call it before dropping this state: that alert is not stored, so
+    /// no later state could restore and resolve it.
     pub fn end_failure(&self, time_ms: i64, backend: &impl Backend) {
         self.report_failure(None, time_ms, backend);
     }
 
-    /// Replaces the definition from the next turn on. State follows a rule's name and labels.
+    /// Replaces the definition from the next evaluation on. A new rule inherits the alerts and
+    /// series of an old rule with the same name and labels.
     pub fn update(&self, group: &Arc<CompiledGroup>, settings: Settings) {
         self.retire();
         let mut new = Definition::new(group, &self.definition().file, settings);
@@ -469,13 +495,15 @@ impl GroupState {
         previous.extend(self.removed.take().into_iter().map(Rc::unwrap_or_clone));
 
         let mut left = rule::inherit_state(&mut new.rules, previous.iter());
-        // What was sent would expire before the next turn.
+        // The interval has grown, so the alerts that were sent could expire in Alertmanager before
+        // the next evaluation. They are sent again with a later end.
         if new.period_ms() > self.definition().period_ms() {
             new.rules.iter().for_each(|rule| rule.state.borrow_mut().alerts.mark_unsent());
         }
         self.definition.replace(Rc::new(new));
 
-        // An empty state matters only while a running turn shares it, and may still fill it.
+        // A removed rule without alerts and series needs no cleanup, unless a running evaluation
+        // shares its state and may still add some.
         left.retain(|rule| Rc::strong_count(&rule.state) > 1 || !rule.state.borrow().is_empty());
         for rule in &left {
             let mut state = rule.state.borrow_mut();
@@ -493,7 +521,8 @@ impl GroupState {
         self.resend(now_ms, backend).await;
     }
 
-    /// Whether [`Self::remove`] should wait, since a rule may be about to appear in another group.
+    /// Whether [`Self::remove`] should wait, because a rule with alerts or series may be about to
+    /// appear in another group.
     pub fn may_be_moving(&self, backend: &impl Backend) -> bool {
         let group = self.definition();
         let removed = self.removed.borrow();
@@ -502,7 +531,8 @@ impl GroupState {
     }
 
     /// Ends a deleted group: resolves its alerts and marks its series stale. It can be repeated
-    /// after an error. A group that only moves to another leader is dropped instead.
+    /// after an error. Do not call it for a group that moves to another leader; just drop the
+    /// state.
     pub async fn remove(&self, time_ms: i64, backend: &impl Backend) -> Result<(), BackendError> {
         let _exclusive = Exclusive::new(&self.is_busy);
         let group = self.definition();
@@ -522,7 +552,8 @@ impl GroupState {
         })
     }
 
-    /// The state of the rules, and the alerts of those whose names it `wants_alerts` of.
+    /// The status of the group and its rules. A rule's alerts are included only if `wants_alerts`
+    /// returns true for the rule's name.
     pub async fn list(
         &self,
         wants_alerts: impl Fn(&str) -> bool,
@@ -561,8 +592,8 @@ impl GroupState {
         self.definition.borrow().clone()
     }
 
-    /// Fires or resolves [`FAILING_ALERT`]. There is one for the group, since an outage fails all
-    /// rules at once.
+    /// Fires [`FAILING_ALERT`] with `failure` as its description, or resolves it if `failure` is
+    /// `None`. There is one such alert per group, not per rule, since an outage fails all rules.
     fn report_failure(&self, failure: Option<String>, time_ms: i64, backend: &impl Backend) {
         let group = self.definition();
         let instance = failure.map(|description| {
@@ -587,7 +618,8 @@ impl GroupState {
         for status in [Status::Firing, Status::Resolved] {
             notify(backend, failing.take_due(status, &group, "", time_ms));
         }
-        // A repetition would contradict a node that is still cut off, and sends the same alert.
+        // The resolution is sent only once. Another node that is still cut off may be firing the
+        // same alert, and each repetition would resolve it again.
         failing.resolved.clear();
     }
 }

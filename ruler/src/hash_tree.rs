@@ -1,7 +1,8 @@
-//! An ordered map whose keys are hashes, and whose clones share what they have in common.
+//! An ordered map whose keys are hashes, and whose clones share their unchanged parts.
 //!
-//! All cores have the map of all targets, and every change of a pod makes a new version of it. That
-//! copies only the part with the changed key.
+//! All cores hold the map of all scrape targets, and every change of a pod makes a new version of
+//! it. The map is split into up to 256 parts, and a change copies only the part with the changed
+//! key.
 
 use std::collections::BTreeMap;
 use std::ops::Index;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 
 #[derive(Clone, Debug)]
 pub struct HashTree<V> {
-    /// By the highest byte of the keys. None is empty.
+    /// The parts, by the highest byte of their keys. No part is empty.
     parts: BTreeMap<u8, Arc<BTreeMap<u64, V>>>,
 }
 

@@ -1,6 +1,6 @@
 //! How the rules of all groups relate: which have the same name, and which read another's results.
 //!
-//! Always holds: no rule depends on those of another tenant, except on the operator's.
+//! Always holds: a tenant's rule depends only on rules of the same tenant and of the operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::file::{Group, RuleKind};
 use crate::id::GroupId;
 use crate::limits::{PRODUCERS_PER_RULE_MAX, PRODUCERS_WORK_MAX, REMOVAL_DELAY_MS_MAX};
 
-/// The work of comparing one matcher with a rule, and that of a unit of [`compile_cost`].
+/// The work units that are charged for comparing one matcher with a rule. The next constant is the
+/// charge for each unit of a regular expression's [`compile_cost`].
 const MATCH_WORK: usize = 30;
 const COMPILE_WORK: usize = 1_000;
 
@@ -35,12 +36,13 @@ impl IndexedRule {
         &self.group.rules[self.position]
     }
 
-    /// Whether `other` is a later rule of its group.
+    /// Whether `other` comes after this rule in the same group.
     pub(crate) fn precedes(&self, other: &Arc<CompiledRule>) -> bool {
         self.group.rules[self.position + 1..].iter().any(|rule| Arc::ptr_eq(rule, other))
     }
 
-    /// Whether it is `producer`, or reads that by name later in a turn, which tracks such inputs.
+    /// Whether this rule is `producer` itself, or comes after it in the same group and reads its
+    /// metric by name. The group's evaluation tracks such dependencies without the index.
     pub(crate) fn follows(&self, producer: &Self) -> bool {
         let is_named =
             || self.rule().inputs.names().any(|name| name == producer.rule().source.name);
@@ -57,16 +59,17 @@ type Positions = Vec<u32>;
 #[derive(Debug, Default)]
 struct Named {
     positions: Positions,
-    /// Of their groups, definitions and schedules.
+    /// A hash of these rules' groups, definitions and schedules, by which edits are detected.
     digest: u64,
     edits: Edits,
 }
 
-/// When the rules of a name were edited, by [`crate::backend::Backend::now_ms`].
+/// When the rules of one name were last edited, as uptimes ([`crate::backend::Backend::now_ms`]).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Edits {
     pub(crate) changed_ms: Option<i64>,
-    /// Set if the last edit has left fewer of them, and so may be the first half of a move.
+    /// Set if the last edit has left fewer rules of this name. That may be the first half of moving
+    /// a rule to another group.
     pub(crate) reduced_ms: Option<i64>,
 }
 
@@ -75,15 +78,16 @@ pub struct RuleIndex {
     rules: Vec<IndexedRule>,
     /// By tenant and name.
     names: BTreeMap<Labels, BTreeMap<String, Named>>,
-    /// For each group, its rules with the rules whose results those read.
+    /// For each group, the rules that read other rules' results, each with those other rules.
     producers: BTreeMap<Arc<GroupId>, Vec<(IndexedRule, Positions)>>,
-    /// The names of all metrics that rules write, each with the tenants of those rules.
+    /// The names of all metrics that rules write, each with the tenants whose rules write it.
     pub metrics: Arc<BTreeMap<String, BTreeSet<Labels>>>,
-    /// A group whose inputs exceed a limit, and are known only in part.
+    /// A group whose dependencies are known only in part, because finding them exceeded a limit.
     pub incomplete: Option<Arc<GroupId>>,
 }
 
-/// An index is built once for each change of the groups, and is too large to compare.
+/// Compares by address. An index is built once for each change of the groups, and is too large to
+/// compare by contents.
 impl PartialEq for RuleIndex {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self, other)
@@ -91,7 +95,8 @@ impl PartialEq for RuleIndex {
 }
 
 impl RuleIndex {
-    /// Takes long with many rules.
+    /// Builds the index, and records `now_ms` as the time of all edits since `previous`. This is
+    /// slow with many rules, so call it on a helper thread.
     #[must_use]
     pub fn new(groups: &Groups, previous: &Self, now_ms: i64) -> Self {
         let mut index = Self::default();
@@ -176,8 +181,8 @@ impl RuleIndex {
         tenants.is_some_and(|all| all.contains(tenant) || all.contains(&Labels::default()))
     }
 
-    /// The rules of a tenant and of the operator that record a metric which a selector names, also
-    /// by a pattern.
+    /// The recording rules of `tenant` and of the operator whose metric name `selector` matches,
+    /// with `=` or with `=~`.
     pub(crate) fn recorders(&self, tenant: &Labels, selector: &[Matcher]) -> Vec<&IndexedRule> {
         let budget = Budget::default();
         budget.set(PRODUCERS_WORK_MAX);
@@ -225,7 +230,8 @@ impl RuleIndex {
                     let producer = &self.rules[position as usize];
                     let rule = producer.rule();
 
-                    // Within a group, the order of the rules provides the newest samples.
+                    // A rule that reads only the newest sample of an earlier rule in its own group
+                    // needs no entry, since the order of evaluation guarantees that sample.
                     let is_needed = inputs.has_history || !reader.follows(producer);
                     if is_needed
                         && rule.is_recording() != reads_alerts
@@ -253,7 +259,7 @@ impl RuleIndex {
         named.filter(|other| other.rule().source.kind == rule.source.kind)
     }
 
-    /// The rules of a group, each with a rule whose result it reads.
+    /// The dependencies of a group's rules, as pairs of a rule and a rule whose result it reads.
     pub(crate) fn producers(
         &self,
         id: &GroupId,
@@ -267,7 +273,7 @@ impl RuleIndex {
 /// The regular expressions of one rule, compiled when they are first needed.
 pub(crate) struct Patterns<'a> {
     budget: &'a Budget,
-    /// `None` for an invalid one, which the rule's query reports.
+    /// By their text. `None` marks an invalid pattern, which the rule's own query reports.
     compiled: BTreeMap<&'a str, Option<Regex>>,
 }
 
@@ -297,7 +303,8 @@ impl<'a> Patterns<'a> {
     }
 }
 
-/// Whether a rule's fixed labels, apart from the name, allow that a selector matches its results.
+/// Whether `selector` could match the results of `rule`, judging by the rule's fixed labels. The
+/// metric name is not compared.
 fn may_match<'a>(
     rule: &CompiledRule,
     selector: &'a [Matcher],
@@ -313,7 +320,8 @@ fn may_match<'a>(
     Ok(true)
 }
 
-/// The rules whose names a selector gives as the value of `label`, or as a pattern for it.
+/// The positions of the rules whose names satisfy the selector's `=` or `=~` matcher for `label`,
+/// which is `__name__` or `alertname`.
 fn matching<'a, 'n>(
     names: &'n BTreeMap<String, Named>,
     selector: &'a [Matcher],

@@ -14,33 +14,39 @@ pub const FILE_DEPTH_MAX: usize = 32;
 pub const FILE_ERRORS_MAX: usize = 100;
 pub const GROUPS_PER_FILE_MAX: usize = 10_000;
 pub const RULES_PER_GROUP_MAX: usize = 20_000;
-/// Pending and firing alerts of a rule. As many resolved ones are kept for resending.
+/// The most pending and firing alerts of one rule. Up to the same number of resolved alerts are
+/// kept for resending.
 pub const ALERTS_PER_RULE_MAX: usize = 10_000;
-/// The expanded labels and annotations of all alerts in one result of a rule.
+/// The most bytes of expanded labels and annotations, over all alerts in one result of a rule.
 pub const ALERT_BYTES_PER_RULE_MAX: usize = 64 << 20;
 /// The shortest evaluation interval of a group.
 pub const INTERVAL_MS_MIN: i64 = 100;
-/// The length of an error's text. It may quote labels or keys of any size.
+/// Error messages are cut to this length, since they may quote labels or keys of any size.
 pub const ERROR_CHARS_MAX: usize = 1_000;
-/// The cost of all regular expressions in a group of the configuration API. Parsing compiles them,
-/// which takes up to a microsecond for each unit, and other edits wait meanwhile.
+/// The highest total cost of the regular expressions in a group that is posted to the configuration
+/// API. Parsing compiles them, which takes up to a microsecond per unit, and other edits wait
+/// meanwhile.
 pub const GROUP_PATTERNS_COST_MAX: usize = 2_500_000;
-/// The rules of other groups whose results one rule waits for.
+/// The most rules of other groups whose results one rule waits for.
 pub const PRODUCERS_PER_RULE_MAX: usize = 128;
-/// The work of finding those for all rules of a tenant, roughly in nanoseconds.
+/// The most work for finding out which rules read which, for all rules of one tenant. A unit is
+/// roughly a nanosecond.
 pub(crate) const PRODUCERS_WORK_MAX: u64 = 300_000_000;
-/// How long a rule waits for them.
+/// The longest that a rule waits for gaps in other rules' results to be backfilled.
 pub const INPUT_WAIT_MS_MAX: i64 = 300_000;
-/// How long a removed rule may be added elsewhere. Tools move it by one request for each group.
+/// The longest that a removed rule keeps its alerts and series, in case it appears in another
+/// group. Tools move a rule with two requests, one for each group.
 pub const REMOVAL_DELAY_MS_MAX: i64 = 5_000;
-/// Through how many groups an outdated result is followed. Rules may form a cycle.
+/// Through how many groups at most a failing rule marks its readers as outdated. The limit is
+/// needed because rules may form a cycle.
 pub(crate) const OUTDATED_HOPS_MAX: u8 = 8;
-/// The rules of the same name that are run to see whether they continue an alert or a series.
+/// The most rules of the same name that are run to see whether they continue an alert or a series.
 pub(crate) const NAMESAKES_MAX: usize = 32;
 
-/// The recording rules through which one rule's inputs are followed to scraped series.
+/// The most recording rules through which one rule's inputs are followed back to scraped series.
 pub(crate) const SOURCE_RULES_MAX: usize = 128;
-/// How long alerts keep firing after a gap in scraping because their windows still include it.
+/// The longest that alerts are kept from resolving after a gap in scraping, because their query's
+/// ranges still include the gap.
 pub(crate) const INCOMPLETE_MS_MAX: i64 = 300_000;
 
 /// The default of `ruler.outageTolerance`.

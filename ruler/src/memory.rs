@@ -1,26 +1,28 @@
 //! Divides a part of the memory limit among tenants (decision 0065).
 //!
 //! A [`Pool`] has an [`Account`] for each tenant. Code that is about to allocate for a tenant grows
-//! a [`Charge`] first, and drops it with the memory. Sizes are estimates, which the tests compare
-//! with the allocator's counts.
+//! a [`Charge`] first, and drops the charge when it frees the memory. Sizes are estimates, which
+//! the tests compare with the allocator's counts.
 //!
-//! Always holds: a tenant gets at most half of what the others leave, and only tenants that need
-//! little get the last part of a pool.
+//! Always holds: a tenant gets at most half of what the other tenants leave free. The last eighth
+//! of a pool is reserved for tenants that need little.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// 1/N of a pool is kept for tenants that need at most 1/[`SMALL_PART`] of it.
+/// A pool's size divided by this number is reserved for small tenants: those that need at most the
+/// pool's size divided by [`SMALL_PART`].
 const RESERVED_PART: usize = 8;
 const SMALL_PART: usize = 512;
 /// The node's free memory is checked whenever an account has grown by this much.
 const ROOM_CHECKED_EVERY_BYTES: usize = 1 << 20;
 
-/// The first node of a map of texts.
+/// The memory of the first node of a `BTreeMap` of strings.
 pub(crate) const MAP_BYTES: usize = 640;
-/// An entry in a map whose nodes are half full, with the rounding of its allocations.
+/// The memory of one entry in a `BTreeMap` whose nodes are half full, including the allocator's
+/// rounding.
 pub(crate) const ENTRY_BYTES: usize = 128;
 
 pub(crate) fn map_bytes(map: &BTreeMap<String, String>) -> usize {
@@ -43,13 +45,16 @@ pub enum NoMemory {
 /// Whose rules use the memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// Rule files and users without labels. Often the only owner, so it gets a double share.
+    /// The rules from rule files, and those of users who are not restricted to a tenant. This is
+    /// often the only owner, so it gets twice a tenant's share.
     Operator,
     Tenant,
 }
 
 impl Owner {
-    /// How much of a pool this owner may hold while the others hold `others_bytes`.
+    /// How many bytes of a pool this owner may hold while all other owners hold `others_bytes`. For
+    /// a pool of 800 MB of which others hold 300 MB, and with 100 MB reserved for small tenants,
+    /// that is 400 MB for the operator and 200 MB for a tenant.
     #[must_use]
     pub fn share(self, pool_bytes: usize, others_bytes: usize) -> usize {
         let left = pool_bytes.saturating_sub(others_bytes);
@@ -61,7 +66,7 @@ impl Owner {
 
 /// Memory for one purpose, shared by all cores.
 pub struct Pool {
-    /// What it holds, in the plural, for errors.
+    /// A plural noun for what the pool holds, for error messages.
     what: &'static str,
     bytes_max: usize,
     bytes: AtomicUsize,
@@ -69,7 +74,8 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// `has_room` tells whether the node has so many bytes free, since samples may have taken them.
+    /// `has_room` tells whether the node has the given number of bytes free. A pool's memory is not
+    /// set aside in advance, so samples may have taken it.
     pub fn new(
         what: &'static str,
         bytes_max: usize,
@@ -145,7 +151,8 @@ impl Charge {
             return Ok(());
         }
 
-        // Of two cores that add at the same moment, at least one then sees the other's bytes.
+        // The bytes are added before the limit is checked. If two cores grow at the same moment, at
+        // least one of them then sees the other's bytes.
         self.set(self.bytes + more);
         let Pool { what, has_room, .. } = &*self.account.pool;
         let bytes = self.account.bytes();
@@ -162,7 +169,8 @@ impl Charge {
         Err(error)
     }
 
-    /// Counts memory that is already allocated, even beyond the share.
+    /// Sets the charge to `bytes` without checking the tenant's share. It is for memory that is
+    /// already allocated.
     pub(crate) fn set(&mut self, bytes: usize) {
         // The counters wrap, so this also subtracts.
         let change = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));

@@ -1,12 +1,13 @@
-//! How long rules wait for the senders after an outage. Times are milliseconds of uptime.
+//! How long rules wait after an outage for senders, such as remote write clients, to retry. Times
+//! are milliseconds of uptime.
 
-/// vmagent doubles its pause after each failure up to a minute, and adds up to a tenth. Prometheus
-/// pauses for at most five seconds.
+/// The longest pause between a sender's retries. vmagent doubles its pause after each failure up to
+/// a minute, and adds up to a tenth. Prometheus pauses for at most five seconds.
 const RETRY_MS_MAX: i64 = 66_000;
-/// The time for the retry itself.
+/// The time allowed for the retried request to be delivered.
 const DELIVERY_MS: i64 = 2_000;
 
-/// A time in which senders could not write.
+/// A period in which senders, such as remote write clients, could not write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
     pub length_ms: i64,
@@ -16,8 +17,10 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// How long after its end all senders have retried. Rules that ran sooner would take the
-    /// missing samples for absent series, unless their offset keeps them from reading that far.
+    /// How long rules must wait after the outage's end until all senders have retried. A rule that
+    /// ran sooner would mistake the missing samples for absent series. Zero if the query offset
+    /// `offset_ms` is so long that the retries arrive before any query reads the time of the
+    /// outage.
     #[must_use]
     pub fn retry_wait_ms(self, offset_ms: i64) -> i64 {
         let wait_ms = (self.length_ms + self.length_ms / 10).clamp(0, RETRY_MS_MAX) + DELIVERY_MS;

@@ -13,13 +13,14 @@ pub struct Target {
     pub labels: Labels,
     pub interval_ms: i64,
     pub timeout_ms: i64,
-    /// The uptime since which its job has had its present definition and its first targets.
+    /// The uptime since which the target's job has had its current definition and its first
+    /// targets.
     pub since_ms: i64,
-    /// The interval of its job before that, or zero.
+    /// The job's scrape interval before `since_ms`, or zero.
     pub previous_interval_ms: i64,
     /// Whether its series may have another `job` or `instance` than its `up`.
     pub may_rename: bool,
-    /// Whether relabeling on write may drop its `up`, or give that other labels.
+    /// Whether the node's write relabeling may drop the target's `up` series, or change its labels.
     pub may_lack_up: bool,
 }
 
@@ -30,7 +31,7 @@ pub fn key_of(labels: &Labels) -> u64 {
     key(job, instance)
 }
 
-/// The key of a series of the same job that has no `instance`.
+/// The key for the `job` in `labels` with an empty `instance`. It stands for the job as a whole.
 pub(crate) fn job_key(labels: &Labels) -> u64 {
     key(labels.get("job").unwrap_or_default(), "")
 }
@@ -45,21 +46,24 @@ pub(crate) fn key(job: &str, instance: &str) -> u64 {
 
 #[derive(Clone, Debug, Default)]
 pub struct Targets {
-    /// Of several with one key, that with the longest interval.
+    /// By the hash of `job` and `instance`. If several targets share both labels, this has the one
+    /// with the longest interval.
     pub(crate) by_key: HashTree<Target>,
-    /// For the keys that several targets share, such as the modules of a probe, the other ones.
+    /// The targets that share their key with a target in `by_key`, as when one instance is probed
+    /// with several blackbox modules.
     pub(crate) twins: BTreeMap<u64, Vec<Target>>,
-    /// For the key of each job, without an instance, its number of entries in `by_key`.
+    /// The number of entries in `by_key` for each job, by the job's key with an empty instance.
     jobs: BTreeMap<u64, usize>,
-    /// The greatest values of any target.
+    /// The longest interval of any target. The next two fields are maxima too.
     pub(crate) interval_ms: i64,
     pub(crate) timeout_ms: i64,
     pub(crate) since_ms: i64,
 }
 
 impl Targets {
-    /// The key of the target that a series belongs to. A target without an `instance` stands for
-    /// those of its job that have yet to be discovered.
+    /// The key of the target that a series belongs to. If no target has the series' `instance`, a
+    /// target of the same job without an `instance` matches: that is a placeholder for the targets
+    /// which have yet to be discovered.
     pub(crate) fn find(&self, labels: &Labels) -> Option<u64> {
         let [job, instance] = job_and_instance(labels);
         [instance, ""].into_iter().map(|of| key(job, of)).find(|key| self.by_key.contains_key(key))
@@ -116,7 +120,7 @@ pub struct Scraping {
     /// The last uptime at which scrapes may have been missing: the end of an outage of this node,
     /// or when targets have moved between nodes.
     pub resumed_ms: i64,
-    /// The last uptime at which a job was edited, or its discovery has found other targets.
+    /// The last uptime at which a job was edited, or its discovery changed its targets.
     pub changed_ms: Option<i64>,
     /// Whether some discovery has yet to succeed for the first time.
     pub is_discovering: bool,

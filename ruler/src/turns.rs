@@ -1,4 +1,6 @@
-//! Decides what a restored group does next: wait for its inputs, evaluate a turn, or fill one.
+//! A state machine that decides what a restored group does next: wait for its inputs, evaluate a
+//! turn, or fill one. A turn is one scheduled evaluation of the group. To fill a missed turn is to
+//! run its recording rules later.
 //!
 //! [`Turns::next`] gets the [`Event`] with which the last action has ended, and returns the next
 //! [`Action`]. For example, a group with turns at 60, 120 and 180 s is paused from 100 to 190 s:
@@ -14,8 +16,8 @@
 //! | `Filling` | `Fill(120)` | `Done` |
 //! | `Idle` | `Sleep` until 240 | |
 //!
-//! Always holds: no rule runs while a backlog is awaited, and none has a result while another
-//! leader may have outdated the group's state.
+//! Always holds: no rule runs while the group waits for the backlog of senders. If another node may
+//! have evaluated the group meanwhile, no rule has a result until the stored state has been read.
 
 use crate::group::{Progress, Restored};
 use crate::limits::INPUT_WAIT_MS_MAX;
@@ -28,22 +30,28 @@ mod protocol;
 #[cfg(test)]
 mod tests;
 
-/// For how many turns after an outage another node may still lead the group too.
+/// For how many evaluations after an outage another node may still be evaluating the group too.
 const OVERLAPPING_TURNS: u32 = 3;
-/// How often a group checks whether a backlog has ended. That takes at most 1/N of the time.
+/// How often a group checks whether senders have delivered their backlog. If a check is slow, the
+/// next one is postponed, so that at most one part in `BACKLOG_CHECK_PART` of the time goes to
+/// checks.
 const BACKLOG_POLL_MS: i64 = 1_000;
 const BACKLOG_CHECK_PART: i64 = 10;
-/// How often it checks whether the gaps of its inputs are filled, at first and at least.
+/// The first pause between checks of whether other groups have backfilled this group's inputs. The
+/// pause doubles up to `INPUT_POLL_MS_MAX`.
 const INPUT_POLL_MS_MIN: i64 = 20;
 const INPUT_POLL_MS_MAX: i64 = 2_000;
-/// How long a whole turn waits for such gaps. Then the rules run that do not read them.
+/// The longest that a whole evaluation waits for other groups to backfill its inputs. After that,
+/// the rules that do not read those inputs run without the others.
 const TURN_DELAY_MS_MAX: i64 = 10_000;
-/// Up to which uptime groups wait for the first targets of all jobs, and how often they check.
+/// After a start, groups wait until every scrape job has discovered its first targets. They wait at
+/// most for the query offset, clamped to this range, and check every `DISCOVERY_POLL_MS`.
 const DISCOVERY_WAIT_MS_MIN: i64 = 3_000;
 const DISCOVERY_WAIT_MS_MAX: i64 = 30_000;
 const DISCOVERY_POLL_MS: i64 = 250;
 
-/// What the group is doing. `turn_ms` is the turn that is due, or the one that is filled.
+/// What the group is doing. `turn_ms` is the time of the evaluation that is due or being
+/// backfilled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Idle,
@@ -60,8 +68,9 @@ enum Phase {
     Filling { turn_ms: i64, delayed: Option<Delayed> },
 }
 
-/// A turn that is due, and waits for the gaps of its inputs until some uptime. Meanwhile the group
-/// fills its own gaps, for which those groups may be waiting in turn.
+/// An evaluation that is due, but waits until the uptime `until_ms` at most for other groups to
+/// backfill its inputs. Meanwhile this group backfills its own gaps, since those other groups may
+/// be waiting for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Delayed {
     turn_ms: i64,
@@ -72,11 +81,13 @@ struct Delayed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leadership {
     Sole,
-    /// It may still do so for some turns, and fire an alert that is pending here.
+    /// Another node may evaluate the group for `turns` more evaluations, and may fire an alert that
+    /// is still pending here.
     Overlapping {
         turns: u32,
     },
-    /// Its turns may have outdated this node's state. `turns` of overlap are left from before.
+    /// Another node may have evaluated the group, so this node's state may be outdated until it is
+    /// compared with storage. `turns` keeps the count of an earlier `Overlapping`.
     Unverified {
         turns: u32,
     },
@@ -95,11 +106,13 @@ impl Leadership {
     }
 }
 
-/// Whether the group's turns reach its storage, or the other sites that it reads.
+/// Whether the group's evaluations can reach something that they need: either the storage that they
+/// write to, or the remote sites that they read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     Working,
-    /// In the turns from `first_ms` to `last_ms`. Senders could not write there either.
+    /// Access has failed in the evaluations from `first_ms` to `last_ms`. Senders presumably could
+    /// not write there either, and so have a backlog.
     Failing {
         first_ms: i64,
         last_ms: i64,
@@ -120,7 +133,7 @@ impl Access {
 pub struct Turns {
     phase: Phase,
     next_ms: i64,
-    /// The last turn that ran without an outage.
+    /// The time of the last evaluation that ran without an outage.
     completed_ms: i64,
     /// Whether the last turn has failed because of an outage.
     is_cut_off: bool,
@@ -128,17 +141,18 @@ pub struct Turns {
     leadership: Leadership,
     writes: Access,
     sites: Access,
-    /// The last time in which one of those two has failed.
+    /// The last outage that the group has noticed itself, through `writes` or `sites`.
     own_outage: Option<Outage>,
-    /// The outage whose backlog has reached all inputs.
+    /// The last outage after which the senders of all inputs are known to have caught up.
     caught_up: Option<Outage>,
-    /// The first of the turns in a row whose inputs had gaps.
+    /// The first of the consecutive evaluations whose inputs from other groups had gaps.
     awaiting_since_ms: Option<i64>,
     input_poll_ms: i64,
 }
 
 impl Turns {
-    /// The first event is [`Event::Done`].
+    /// `next_ms` is the time of the first evaluation. Pass [`Event::Done`] to the first call of
+    /// [`Self::next`].
     #[must_use]
     pub fn new(next_ms: i64, restored: Restored, around: &Surroundings) -> Self {
         let previous_ms = next_ms - around.grid.interval_ms();
@@ -146,7 +160,8 @@ impl Turns {
         let mut missed = Missed::default();
         missed.add_skipped(restored.missed_ms);
 
-        // The gap has postponed the pending alerts here, but not on a leader that was cut off.
+        // Restoring has delayed the pending alerts by the gap in evaluations. The previous leader
+        // may be only cut off and still running, and would then fire them sooner than this node.
         let has_gap = previous_ms - completed_ms > around.grid.interval_ms();
         let may_overlap = has_gap && restored.alerts > 0 && around.is_cluster;
         Self {
@@ -165,7 +180,7 @@ impl Turns {
         }
     }
 
-    /// What the groups that read this one need to know.
+    /// How far the group has come, for the groups that read its results.
     #[must_use]
     pub fn progress(&self) -> Progress {
         Progress {
@@ -176,7 +191,10 @@ impl Turns {
         }
     }
 
+    /// Takes the `event` with which the last action has ended, and returns the next action.
+    ///
     /// # Panics
+    ///
     /// If the last action cannot end with this event.
     pub fn next(&mut self, event: Event, around: &Surroundings) -> Action {
         let (phase, action) = self.transition(event, around);
@@ -197,7 +215,8 @@ impl Turns {
             (Phase::CheckingBacklog { outage, begun_ms }, Event::Checked(has_caught_up)) => {
                 self.caught_up = has_caught_up.then_some(outage);
                 let check_at_ms = begun_ms + BACKLOG_CHECK_PART * (around.uptime_ms - begun_ms);
-                // Also after the last check, since senders have several requests under way.
+                // The group sleeps once more even if the check has passed, since a sender has
+                // several requests in flight, and older samples may still arrive.
                 (Phase::AwaitingBacklog { outage, check_at_ms }, sleep(BACKLOG_POLL_MS))
             }
             (Phase::AwaitingBacklog { outage, check_at_ms }, Event::Done) => {
@@ -257,7 +276,8 @@ impl Turns {
             self.missed.turns_ms.retain(|ms| *ms <= now_ms);
         }
 
-        // A turn within the query offset after a start reads no new scrape, so waiting is free.
+        // Just after a start, a query with its offset reads only times before the start. So waiting
+        // up to that long for service discovery delays no result about new scrapes.
         let discovery_wait_ms =
             around.query_offset_ms.clamp(DISCOVERY_WAIT_MS_MIN, DISCOVERY_WAIT_MS_MAX);
         if around.is_edited {
@@ -275,7 +295,7 @@ impl Turns {
         }
     }
 
-    /// The outage whose backlog the group may lack.
+    /// The outage after which the group must still wait for senders to deliver their backlog.
     fn awaited(&self, around: &Surroundings) -> Option<Outage> {
         let is_recent = |own: &Outage| around.uptime_ms < own.retried_ms(around.query_offset_ms);
         let outage = around.outage.or(self.own_outage.filter(is_recent));
@@ -301,7 +321,8 @@ impl Turns {
         }
     }
 
-    /// Leaves the turns before `turn_ms` to be filled, and returns how many they are.
+    /// Skips the evaluations before `turn_ms`, and returns their number. If the group has recording
+    /// rules, those within the outage tolerance are queued for backfilling.
     fn skip_to(&mut self, turn_ms: i64, around: &Surroundings) -> u64 {
         let interval_ms = around.grid.interval_ms();
         let oldest_ms = turn_ms - around.outage_tolerance_ms.max(interval_ms);
@@ -328,7 +349,8 @@ impl Turns {
     }
 
     fn check_leadership(&mut self, turn_ms: i64, around: &Surroundings) -> (Phase, Action) {
-        // A turn that only waits for its inputs runs no query that would show an outage.
+        // An evaluation that only waits for its inputs runs no query, and so would not notice an
+        // outage. The node's own record of interruptions is checked instead.
         if around.interrupted_ms >= turn_ms {
             self.expect_other_leader(around);
         }
@@ -345,7 +367,8 @@ impl Turns {
         }
     }
 
-    /// Continues from the stored state if it has turns that this node has not run.
+    /// Switches to the stored state if storage shows evaluations that this node has not run.
+    /// `stored_ms` is the time of the last evaluation in storage.
     fn compare_state(
         &mut self,
         turn_ms: i64,
@@ -360,8 +383,9 @@ impl Turns {
             self.leadership = Leadership::with_overlap(OVERLAPPING_TURNS);
         }
 
-        // If this node has completed the turn at 60 s, a part of that at 120 s may be its own too.
-        // Only one at 180 s shows another leader.
+        // Say the interval is 60 s, and this node has completed the evaluation at 60 s. Samples at
+        // 120 s may be from its own interrupted evaluation. Only samples at 180 s or later prove
+        // that another node has led the group.
         match stored_ms.filter(|ms| *ms > around.grid.after(self.completed_ms)) {
             Some(stored_ms) => {
                 self.completed_ms = stored_ms;
@@ -371,7 +395,8 @@ impl Turns {
         }
     }
 
-    /// The senders of a site that was down have a backlog too.
+    /// If a remote site was unavailable, checks whether it is back before the rules run. The
+    /// senders of that site then have a backlog, which the group must wait for.
     fn check_site(&mut self, turn_ms: i64, around: &Surroundings) -> (Phase, Action) {
         match self.sites {
             Access::Working => self.check_inputs(turn_ms, around),
@@ -379,14 +404,17 @@ impl Turns {
         }
     }
 
-    /// The outage may have begun up to an interval before a turn has seen it.
+    /// Records that an outage has just ended which this group's evaluations saw for `seen_ms`. One
+    /// interval is added, since the outage may have begun that long before an evaluation noticed
+    /// it.
     fn end_own_outage(&mut self, seen_ms: i64, around: &Surroundings) {
         let length_ms = seen_ms + around.grid.interval_ms();
         self.own_outage = Some(Outage { length_ms, end_ms: around.uptime_ms, has_scraped: true });
     }
 
     fn check_inputs(&mut self, turn_ms: i64, around: &Surroundings) -> (Phase, Action) {
-        // If the stored state could not be read, all rules fail with that error.
+        // If the stored state could not be read, every rule will fail with that error, so there is
+        // no point in waiting for inputs.
         let is_unverified = matches!(self.leadership, Leadership::Unverified { .. });
         if is_unverified || self.awaited(around).is_some() {
             return self.evaluate(turn_ms, false, around);
@@ -397,7 +425,8 @@ impl Turns {
         self.resume(Some(Delayed { turn_ms, until_ms: around.uptime_ms + delay_ms }), around)
     }
 
-    /// Returns to a turn that is due, if there is one.
+    /// Continues with the `delayed` evaluation by checking its inputs again, or idles if there is
+    /// none.
     fn resume(&mut self, delayed: Option<Delayed>, around: &Surroundings) -> (Phase, Action) {
         match delayed {
             Some(delayed) => (Phase::CheckingInputs(delayed), Action::CheckInputs(delayed.turn_ms)),
@@ -405,7 +434,9 @@ impl Turns {
         }
     }
 
-    /// Gaps are mostly filled at once, so the first turn that finds some waits a little.
+    /// Handles an evaluation whose inputs from other groups have gaps. Gaps are usually backfilled
+    /// quickly, so the first such evaluation waits a little. Later ones run at once, without the
+    /// rules that read those inputs.
     fn delay(&mut self, delayed: Delayed, around: &Surroundings) -> (Phase, Action) {
         let Delayed { turn_ms, until_ms } = delayed;
         if self.awaiting_since_ms.is_some() || around.uptime_ms >= until_ms {
@@ -445,7 +476,8 @@ impl Turns {
     ) -> (Phase, Action) {
         self.next_ms = around.grid.after(turn_ms);
 
-        // What only some rules lack, such as a bucket, gives no other node a reason to take over.
+        // A failure of only some rules, as when a bucket is unreachable, does not mean that the
+        // node is cut off, and no other node would take over the group because of it.
         let concerns_node = outcome.have_all_rules_failed || around.interrupted_ms >= turn_ms;
         self.is_cut_off = outcome.lacks_replicas && concerns_node;
         match outcome.is_unrecorded {
@@ -470,8 +502,9 @@ impl Turns {
         self.idle(around)
     }
 
-    /// While the group could not write, as with a full disk, senders could not either. So the first
-    /// turn that can write again has lacked their backlog, and is filled once more after it.
+    /// Tracks failed writes. While the group could not write, as with a full disk, senders could
+    /// not either. So the first evaluation that can write again has read incomplete data. It is
+    /// queued to be backfilled once the senders have caught up.
     fn note_writes(&mut self, turn_ms: i64, has_failed: bool, around: &Surroundings) {
         let before = self.writes;
         self.writes = if has_failed { before.failed_at(turn_ms) } else { Access::Working };
@@ -485,7 +518,7 @@ impl Turns {
         }
     }
 
-    /// `None` if there is nothing to fill.
+    /// Starts to backfill the next missed evaluation. `None` if none can be backfilled now.
     fn begin_fill(&self, delayed: Option<Delayed>) -> Option<(Phase, Action)> {
         let turn_ms = self.missed.due_ms(self.next_ms)?;
         Some((Phase::CheckingFillInputs { turn_ms, delayed }, Action::CheckInputs(turn_ms)))

@@ -19,11 +19,11 @@ use crate::status::{AlertState, AlertStatus, label_map, rfc3339, scientific};
 
 /// How long a resolved alert is resent, in case an Alertmanager missed it.
 const RESOLVED_RETENTION_MS: i64 = 15 * 60_000;
-/// An alert's entry in a map whose nodes are half full.
+/// The memory of one alert's entry in a `BTreeMap` whose nodes are half full.
 pub(super) const ALERT_BYTES: usize = 2 * size_of::<(Labels, Alert)>() + 32;
-/// The first node of such a map has room for eleven.
+/// The extra memory of a nonempty map of alerts: its first node has room for eleven entries.
 const ALERTS_BYTES: usize = 5 * ALERT_BYTES;
-/// The memory of the alerts that are copied between two pauses.
+/// How many bytes of alerts are copied before the task yields.
 const SLICE_BYTES: usize = 128 << 10;
 
 /// What one evaluation says about an alert.
@@ -40,14 +40,15 @@ impl Instance {
     }
 }
 
-/// How far a result says nothing about an alert, because scrapes are missing.
+/// How unreliable a query result is for an alert, because this node or cluster has missed scrapes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Doubt {
     #[default]
     None,
-    /// Its windows lack samples, so rates are too low. It may fire, and does not resolve.
+    /// The query's ranges lack some samples, so rates are too low. The alert may start firing, but
+    /// a firing alert does not resolve.
     Incomplete,
-    /// Its targets have not been scraped. It stays as it is.
+    /// The targets behind the alert have not been scraped. The alert keeps its state.
     Unscraped,
 }
 
@@ -55,13 +56,14 @@ pub(super) struct Alert {
     instance: Instance,
     active_ms: i64,
     fired_ms: Option<i64>,
-    /// The first turn whose result no longer had it.
+    /// The time of the first evaluation whose result no longer had the alert.
     absent_since_ms: Option<i64>,
     pub(super) resolved_ms: Option<i64>,
-    /// When it was last sent in its current state.
+    /// When the alert was last sent in its current state.
     pub(super) sent_ms: Option<i64>,
-    /// Whether no result has had it since a gap. Alertmanager may have let it expire meanwhile, and
-    /// sending it there anew would be a page without evidence.
+    /// Whether no query result has had the alert since a gap in scraping or evaluation. The alert
+    /// may have expired in Alertmanager meanwhile, and sending it again would then page someone
+    /// without evidence that the condition still holds.
     is_unconfirmed: bool,
 }
 
@@ -90,7 +92,7 @@ impl Alert {
         ALERT_BYTES + labels.as_bytes().len() + self.instance.annotations_bytes
     }
 
-    /// The memory of its status, and the escapes that JSON adds to that.
+    /// The estimated memory of the alert in an API response, including JSON's escape sequences.
     pub(super) fn status_bytes(&self, labels: &Labels) -> usize {
         let annotations = self.instance.annotations.iter().map(|(name, text)| (&**name, &**text));
         let texts = labels.iter().chain(annotations).flat_map(<[&str; 2]>::from);
@@ -151,7 +153,8 @@ pub(super) struct Alerts {
     pub(super) is_restored: bool,
 }
 
-/// A condition for `take_while` that gets the bytes of each alert, and accepts at least one.
+/// Returns a predicate for `take_while` that is called with each alert's size. It accepts alerts
+/// until their sizes add up to [`SLICE_BYTES`], and always accepts the first.
 fn within_slice() -> impl FnMut(usize) -> bool {
     let mut taken = 0;
     move |bytes| {
@@ -169,7 +172,8 @@ impl Alerts {
         self.active.values().any(Alert::is_firing)
     }
 
-    /// Fires the pending alerts that have begun to fire in `other` while they were active here.
+    /// Marks a pending alert as firing if it fires in `other`, and began to fire there no earlier
+    /// than it became pending here.
     pub(super) fn adopt_firing(&mut self, other: &Self) {
         for (labels, alert) in self.active.iter_mut().filter(|(_, alert)| !alert.is_firing()) {
             if let Some(fired) = other.active.get(labels)
@@ -181,7 +185,8 @@ impl Alerts {
         }
     }
 
-    /// Frees the nodes that empty maps keep, and returns the memory of the others.
+    /// Frees the allocation that an emptied map keeps, and returns the estimated memory of all
+    /// alerts.
     pub(super) fn shrink(&mut self) -> usize {
         let mut bytes = 0;
         for alerts in [&mut self.active, &mut self.resolved] {
@@ -195,7 +200,8 @@ impl Alerts {
         bytes
     }
 
-    /// A few active alerts after `last`, which is moved past them, or to `None` at the end.
+    /// The next slice of active alerts after the cursor `last`, which is `None` at the start.
+    /// Advances the cursor, and sets it to `None` when no alerts are left.
     pub(super) fn active_after(&self, last: &mut Option<Labels>) -> Vec<(&Labels, &Alert)> {
         let start = last.take().map_or(Bound::Unbounded, Bound::Excluded);
         let mut fits = within_slice();
@@ -219,7 +225,8 @@ impl Alerts {
         result.len() + kept.count()
     }
 
-    /// Applies the result of a turn. `keep_ms` is the rule's `keep_firing_for`.
+    /// Applies the result of one evaluation: starts, fires and resolves alerts. `for_ms` is the
+    /// rule's `for`, and `keep_ms` is its `keep_firing_for`.
     pub(super) fn advance(
         &mut self,
         mut result: BTreeMap<Labels, Instance>,
@@ -232,7 +239,8 @@ impl Alerts {
         self.confirmed_ms = time_ms;
         self.is_restored = false;
 
-        // Both are sorted, and merging them takes a tenth of the comparisons that lookups would.
+        // The result and the active alerts are both sorted. Merging them takes a tenth of the
+        // comparisons that lookups would.
         let mut result = result.into_iter().peekable();
         let mut begun = Vec::new();
         let ended = self.active.extract_if(.., |labels, alert| {
@@ -287,7 +295,8 @@ impl Alerts {
         self.active.values_mut().for_each(|alert| alert.sent_ms = None);
     }
 
-    /// Ends the repetitions of resolved alerts that are old or too many.
+    /// Stops resending resolved alerts once they are old, or if there are too many. A resolved
+    /// alert that has not been sent yet is kept.
     pub(super) fn forget_resolved(&mut self, now_ms: i64) {
         let has_room = self.resolved.len() <= ALERTS_PER_RULE_MAX;
         self.resolved.retain(|_, alert| {
@@ -311,13 +320,14 @@ impl Alerts {
 
         let is_known = move |alert: &Alert| match status {
             Status::Firing => age_ms <= group.tolerance_ms(),
-            // While this node has no result, another leader may have fired the alert again.
+            // Without a current result, a resolution is sent once but not repeated, because another
+            // leader may have fired the alert again.
             Status::Resolved => age_ms <= 0 || alert.sent_ms.is_none(),
         };
         alerts.iter_mut().filter(move |(_, alert)| is_known(alert) && alert.is_due(group, now_ms))
     }
 
-    /// A few of the alerts to send now, which then count as sent.
+    /// Returns the next slice of the alerts that are due, and marks those alerts as sent.
     pub(super) fn take_due(
         &mut self,
         status: Status,

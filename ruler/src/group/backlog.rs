@@ -1,4 +1,5 @@
-//! Finds out whether the senders of a group's inputs have caught up after an outage.
+//! Finds out whether the senders of the series that a group reads (remote write clients, for
+//! example) have delivered what they buffered during an outage.
 
 use super::rule::ActiveRule;
 use std::collections::BTreeSet;
@@ -13,22 +14,26 @@ use super::{Backend, GroupState, RuleError};
 use crate::compiled::{hash, value_of};
 use crate::scraped::key_of;
 
-/// How much older than the time of a rule's query the last sample of a current series may be.
+/// A series counts as caught up if its last sample is at most this much older than the time of a
+/// rule's query.
 const SAMPLE_AGE_MS_MAX: i64 = 2_000;
 
-/// Recognizes the series of the node's own targets that have no backlog.
+/// Recognizes the series that come from the node's own scrape targets and have no backlog, so that
+/// rules need not wait for them.
 #[derive(Default)]
 struct OwnSeries {
     keys: BTreeSet<u64>,
-    /// The series of a target with `honor_labels` have other keys, but the time of its last scrape
-    /// before the outage. These are the bits of such times in seconds.
+    /// The times of the last scrape before the outage, of the targets whose series may have another
+    /// `job` or `instance` (`honor_labels`). Such series cannot be recognized by `keys`, but their
+    /// last sample has one of these times. Each entry is the bits of an `f64` of seconds.
     renamed_times: BTreeSet<u64>,
-    /// Whether the targets that its jobs had before the outage count too.
+    /// Whether a series also counts if only its `job` matches. That covers targets that have gone
+    /// away during the outage.
     has_former_targets: bool,
 }
 
 impl OwnSeries {
-    /// After an error, it recognizes fewer series.
+    /// Query errors are ignored. The result then recognizes fewer series, so rules wait longer.
     async fn read<B: Backend>(
         outage: &Range<i64>,
         has_scraped: bool,
@@ -41,7 +46,8 @@ impl OwnSeries {
         let Some(targets) = targets.filter(|all| !all.is_empty()) else { return own };
 
         if has_scraped {
-            // The scrapes of a target are stored in order, so a new one shows the end of a backlog.
+            // A target's scrapes are stored in order. So if it has an `up` sample from after the
+            // outage, its backlog has been stored.
             let since_ms = (now_ms - outage.end).max(1);
             let expr = format!("count by (job, instance) (last_over_time(up[{since_ms}ms]))");
             let current = reader.vector(&expr, now_ms).await.unwrap_or_default();
@@ -65,7 +71,8 @@ impl OwnSeries {
         own
     }
 
-    /// `behind` stands for the series of one job and instance, and may have their last time.
+    /// Whether `behind` comes from one of the node's own targets. `behind` represents the series of
+    /// one job and instance that lack current samples; its value may be their last sample's time.
     fn contains(&self, behind: &Element, backend: &impl Backend) -> bool {
         let Some(targets) = backend.scraping().map(|all| &all.targets) else { return false };
         targets.find(&behind.labels).is_some_and(|key| self.keys.contains(&key))
@@ -75,7 +82,8 @@ impl OwnSeries {
 }
 
 impl GroupState {
-    /// Whether the first rule whose data was unavailable in the last turn would have a result.
+    /// Runs the query of the first rule whose last evaluation failed with a transient error, and
+    /// returns whether that kind of error is gone. True if no rule has failed in that way.
     pub async fn is_available_again(&self, turn_ms: i64, backend: &impl Backend) -> bool {
         let group = self.definition();
         let has_failed = |rule: &&ActiveRule| {
@@ -88,9 +96,10 @@ impl GroupState {
     }
 
     /// Whether every series that the rules read before the `outage` has current samples again.
-    /// `complete` collects the hashes of the selectors that need no further check.
+    /// `complete` collects the hashes of the selectors that have caught up, which later calls skip.
     ///
-    /// The series of the node's own targets have no backlog, unless it `has_scraped` meanwhile.
+    /// `has_scraped` says whether the node may have kept scraping during the outage. If not, its
+    /// own targets have no backlog, and their series are not waited for.
     pub async fn has_caught_up(
         &self,
         outage: Range<i64>,
@@ -119,7 +128,8 @@ impl GroupState {
 
                 let before = format!("{text} offset {before_ms}ms");
                 let current = format!("last_over_time({text}[{range_ms}ms])");
-                // Without their names, the series of several metrics may have equal labels.
+                // `timestamp` drops metric names, after which the series of several metrics may
+                // collide. So it is used only for a selector that names one metric.
                 let has_name = value_of(selector, METRIC_NAME).is_some();
                 let expr = match has_name && !own.renamed_times.is_empty() {
                     true => {
@@ -130,7 +140,8 @@ impl GroupState {
 
                 let mut behind =
                     Evaluator::new(&group, now_ms, backend).vector(&expr, now_ms).await;
-                // It reads each series twice, which may exceed a limit that the rule is within.
+                // This query reads each series twice, so it may exceed a limit of the tenant that
+                // the rule itself is within. It is then repeated without the tenant's limits.
                 if behind.as_ref().is_err_and(|error| !error.is_transient()) {
                     behind = reader.vector(&expr, now_ms).await;
                 }

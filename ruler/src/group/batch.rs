@@ -1,8 +1,8 @@
-//! Runs the queries of consecutive rules together, so that they share their messages to cores and
-//! nodes (decision 0057).
+//! Runs the queries of consecutive rules concurrently, so that they share their messages to other
+//! cores and nodes (decision 0057).
 //!
-//! Always holds: a rule of a batch reads nothing that its group writes, so its result is the one
-//! that it would have had in its order.
+//! Always holds: a rule in a batch reads nothing that its group writes, so it has the same result
+//! as if the rules had run one after another.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,22 +12,22 @@ use super::{Backend, Definition};
 use crate::compiled::{ALERTS, ALERTS_FOR_STATE};
 use crate::status::Health;
 
-/// The rules of one batch, whose results are in memory together.
+/// The most rules in one batch. Their results are in memory at the same time.
 const RULES_MAX: usize = 32;
-/// The time that the rules of a batch took together the last time. Slower ones gain nothing, and
-/// would take the cores from other groups.
+/// Rules form a batch only if their last evaluations took at most this long in total. Slower rules
+/// gain nothing from a batch, and would take CPU time from other groups.
 const EXPECTED_MS_MAX: i64 = 100;
 /// After this time a batch is canceled, so that an alert does not wait for rules that have become
 /// slow.
 const WAIT_MS_MAX: i64 = 250;
-/// The results of a batch take at most 1/N of the tenant's memory. The rest is for the samples and
-/// alerts that are made of them.
+/// The results of a batch may take at most the tenant's share of memory divided by this number. The
+/// rest is needed for the samples and alerts that are made from the results.
 const MEMORY_PART: usize = 64;
 
 /// A rule whose query has run.
 pub(super) struct Prepared<'a, B> {
     rule: &'a ActiveRule,
-    /// Has the result.
+    /// Holds the result of the rule's query.
     pub(super) evaluator: Evaluator<'a, B>,
     /// The rule's share of the time of its batch.
     pub(super) duration_ms: i64,
@@ -40,7 +40,8 @@ pub(super) struct Batches<'a, B> {
     time_ms: i64,
     written: BTreeSet<&'a str>,
     prepared: VecDeque<Prepared<'a, B>>,
-    /// After a failure the rules run alone, since it may be due to their running together.
+    /// Set once a batch has failed. The remaining rules of this evaluation then run one at a time,
+    /// since running them concurrently may have caused the failure.
     has_failed: bool,
 }
 
@@ -52,8 +53,9 @@ impl<'a, B: Backend> Batches<'a, B> {
         Self { group, backend, time_ms, written, prepared: VecDeque::new(), has_failed: false }
     }
 
-    /// The first of `rules` with the result of its query, unless it runs alone. `is_ready` tells
-    /// whether the inputs of a rule are complete.
+    /// Returns the first of `rules` with the result of its query, and runs a new batch for that if
+    /// necessary. `None` means that the rule is in no batch, and the caller must run its query.
+    /// `is_ready` tells whether the inputs of a rule are complete.
     pub(super) async fn take_first(
         &mut self,
         rules: &'a [ActiveRule],
@@ -91,11 +93,15 @@ impl<'a, B: Backend> Batches<'a, B> {
 
     fn may_join(&self, rule: &ActiveRule) -> bool {
         rule.state.borrow().health == Health::Ok
-            && !rule.inputs.is_open
+            && !rule.inputs.reads_unnamed
             && !rule.inputs.names().any(|name| self.written.contains(name))
     }
 
     async fn run(&mut self, rules: &'a [ActiveRule]) {
+        debug_assert!(
+            rules.iter().all(|rule| self.may_join(rule)),
+            "a rule in a batch reads nothing that its group writes"
+        );
         let prepared = self.prepare(rules).await;
         self.has_failed = prepared.is_none();
         self.prepared = prepared.unwrap_or_default();
@@ -113,8 +119,9 @@ impl<'a, B: Backend> Batches<'a, B> {
             backend.concurrently(rules.iter().map(prepare).collect(), WAIT_MS_MAX).await?;
         let mut all: VecDeque<_> = results.into_iter().collect::<Option<_>>()?;
 
-        // The rules share the time until half of them had finished. A later one has its delay too,
-        // so that a slow rule shows in the API, and leaves the batch.
+        // Each rule is charged an equal share of the median duration, plus the time by which it
+        // exceeded the median. If three queries end after 9, 9 and 50 ms, the rules report 3, 3 and
+        // 44 ms. So a slow rule stands out in the API, and can be left out of the next batch.
         let mut ends_ms = Vec::from_iter(all.iter().map(|one| one.duration_ms));
         ends_ms.sort_unstable();
         let usual_ms = ends_ms[(ends_ms.len() - 1) / 2];

@@ -1,7 +1,8 @@
 //! Turns the result of a rule's query into samples or alerts.
 //!
-//! Always holds: what an evaluation keeps over an `await`, and what it adds to the rule's state,
-//! is charged to the tenant first. Work that cannot pause runs on the core only if it is short.
+//! Always holds: memory that an evaluation keeps over an `await`, or adds to the rule's state, is
+//! charged to the tenant first. Work that cannot yield runs on the core's own thread only if it is
+//! short.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,21 +21,24 @@ use crate::limits::{ALERT_BYTES_PER_RULE_MAX, ALERTS_PER_RULE_MAX};
 use crate::memory::{Charge, ENTRY_BYTES, MAP_BYTES};
 use crate::template::{self, Context, Expansion, QueryResults, Template, TemplateError};
 
-/// No result of a rule has this label. A delta that is stored at each evaluation is none any more.
+/// The label that marks OTLP delta series is removed from every result. A rule stores a value at
+/// each evaluation, and those values cannot be added up as deltas.
 const REMOVED: [(&str, &str); 1] = [(TEMPORALITY, "")];
 const RECORDS_DELTAS: &str = "the result has deltas, of which each evaluation records the last \
     one, so some are repeated or skipped: record rate() or increase() of them";
-/// The results of template queries are shared among a rule's alerts up to this many series, and
-/// 1/N of the tenant's memory.
+/// The results of `query` calls in templates are cached for all alerts of a rule. The cache is
+/// cleared when it exceeds this many series, or the tenant's share of memory divided by
+/// `CACHED_PART`.
 const CACHED_SERIES_MAX: usize = 100_000;
 const CACHED_PART: usize = 4;
-/// Beyond these, each about half a millisecond, work is offloaded: the template bytes to parse,
-/// the work of an expansion, and the memory of samples to relabel and sort.
+/// Work above these three limits (about half a millisecond each) moves to a helper thread. They
+/// limit the bytes of a template to parse, the work units of one template expansion, and the bytes
+/// of recorded samples to relabel and sort.
 const PARSED_ON_CORE_MAX: usize = 4 << 10;
 const EXPANDED_ON_CORE_MAX: u64 = 500_000;
 const RECORDED_ON_CORE_MAX: usize = 1 << 20;
-/// An alert's labels are in its key, and for each of its two series in a sample, in the set of
-/// live series, and in the write.
+/// How many copies of an alert's labels exist: one is the alert's key, and each of its two series
+/// (`ALERTS`, `ALERTS_FOR_STATE`) has one in a sample, in the set of live series, and in the write.
 const ALERT_LABEL_COPIES: usize = 7;
 
 type Texts = BTreeMap<String, String>;
@@ -47,18 +51,19 @@ pub(super) struct Evaluator<'a, B> {
     time_ms: i64,
     pub(super) allows_partial_data: bool,
     reads_state: bool,
-    /// What the queries so far could not read.
+    /// Describes the data that a query could not read. Empty while all results are complete.
     pub(super) missing: Vec<String>,
-    /// Says so if the rule's result is wrong because its inputs are deltas.
+    /// A warning, set if the rule's result is wrong because its inputs are OTLP delta series.
     pub(super) delta_warning: Option<String>,
     pub(super) memory: Charge,
     queries: QueryResults,
     queries_memory: Charge,
     cached_series: usize,
     expanded_bytes: usize,
-    /// After one template query is unavailable the others fail at once, or each alert would wait.
+    /// The transient error of a query in a template. Later template queries fail with it at once,
+    /// since otherwise each alert would wait for its own timeout.
     outage: Option<RuleError>,
-    /// The result of the rule's expression, if that has run ahead of the rule.
+    /// The result of the rule's expression, if a batch has already run the query.
     prepared: Option<Vec<Element>>,
 }
 
@@ -82,7 +87,7 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         }
     }
 
-    /// For [`Backend::query_state`].
+    /// An evaluator that queries through [`Backend::query_state`], and rejects partial data.
     pub(super) fn of_state(group: &'a Definition, time_ms: i64, backend: &'a B) -> Self {
         Self { reads_state: true, allows_partial_data: false, ..Self::new(group, time_ms, backend) }
     }
@@ -210,7 +215,8 @@ impl<'a, B: Backend> Evaluator<'a, B> {
             self.memory.grow(ALERT_BYTES + ALERT_LABEL_COPIES * (bytes + ENTRY_BYTES))?;
             identities.push(labels);
         }
-        // An error text in a label would change the alert's identity, and so resolve it.
+        // If a template's query was unavailable, the rule fails. Otherwise the error text would end
+        // up in a label, which would make it a different alert and resolve the original one.
         self.outage.take().map_or(Ok(identities), Err)
     }
 
@@ -250,7 +256,8 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         Ok(instances)
     }
 
-    /// The texts for each element. Only one template is in its parsed form at a time.
+    /// Expands all `templates` for each element, and returns one map from name to text per element.
+    /// To save memory, only one template is parsed at a time.
     async fn expand_all(
         &mut self,
         rule: &ActiveRule,
@@ -270,7 +277,8 @@ impl<'a, B: Backend> Evaluator<'a, B> {
             for (element, texts) in elements.iter().zip(&mut all) {
                 self.backend.pause().await;
                 self.group.check_loaded()?;
-                // The labels of a group are not validated, so their errors appear in the alert.
+                // Group labels are not validated when a file is loaded, so a template may be
+                // invalid here. Its error becomes the text in the alert.
                 let text = match &template {
                     Ok(template) => self.expand(template, element).await?,
                     Err(error) => error_text(error),
@@ -296,7 +304,8 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         self.count_expanded(bytes)?;
         self.memory.grow(bytes + ENTRY_BYTES + if texts.is_empty() { MAP_BYTES } else { 0 })?;
 
-        // A copy has no spare capacity, which the allocator may keep when a text is shrunk.
+        // The text is copied to get an allocation without spare capacity. Shrinking it in place may
+        // not return that capacity to the allocator.
         texts.insert(name.to_owned(), text.as_str().to_owned());
         Ok(())
     }
@@ -346,7 +355,8 @@ impl<'a, B: Backend> Evaluator<'a, B> {
         }
     }
 
-    /// An expansion cannot pause, so one that turns out to be long starts again off the core.
+    /// Expands a template. An expansion cannot yield, so if it exceeds the work allowed on the
+    /// core, it is abandoned and starts over on a helper thread.
     async fn expand_once(
         &mut self,
         template: &Template,
@@ -423,7 +433,7 @@ fn to_samples(
 }
 
 impl RuleError {
-    /// Whether a query failed because of the storage rather than the rule.
+    /// Whether a query or write failed because storage was unavailable, not because of the rule.
     pub(super) fn is_transient(&self) -> bool {
         matches!(
             self,

@@ -1,17 +1,19 @@
-//! Finds out whether a rule would read a time in which nobody has scraped its targets.
+//! Finds out whether a rule's query covers a period in which no node has scraped its targets.
 //!
-//! No sender delivers such a time later, and the node's own absence is no evidence about a target.
-//! Say a target is scraped every 10 s, the node is down from 100 to 200 s, and scrapes again at 205
-//! and 215 s. Queries with `rate(x[1m])` then have these doubts:
+//! Unlike the backlog of a remote write client, those samples will never arrive. Their absence says
+//! nothing about the targets, so it must not fire or resolve alerts. Say a target is scraped every
+//! 10 s, the node is down from 100 to 200 s, and scrapes again at 205 and 215 s. A rule with
+//! `rate(x[1m])` is then treated as follows:
 //!
 //! | time of the query | doubt | its recorded series | its alerts |
 //! |---|---|---|---|
 //! | 110 to 215 s | [`Doubt::Unscraped`] | have a gap | stay as they are |
 //! | 215 to 255 s | [`Doubt::Incomplete`] | are recorded | may fire, and do not resolve |
 //!
-//! Gaps are read from the series `up`, so every leader of a group finds the same ones.
+//! Gaps are detected from the stored series `up`, so every leader of a group finds the same gaps.
 //!
-//! Always holds: doubts end a bounded time after scraping should have resumed, also if it has not.
+//! Always holds: a doubt ends a bounded time after scraping should have resumed, even if scraping
+//! has not resumed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -33,26 +35,28 @@ use crate::index::Patterns;
 use crate::limits::{INCOMPLETE_MS_MAX, PRODUCERS_WORK_MAX};
 use crate::scraped::{Scraping, Target, job_and_instance, job_key, key, key_of};
 
-/// The time for a target's new owner to learn of it, and for a scrape to be stored.
+/// The time allowed for a node to learn that it has taken over a target, and to store a scrape.
 const HANDOVER_MS: i64 = 7_000;
-/// A scrape may be late by 1/N of its interval.
+/// A scrape may be late by its interval divided by this number before it counts as missed.
 const LATE_PART: i64 = 10;
-/// A window is incomplete if it lacks more than 1/N of its scrapes.
+/// A range is incomplete if it lacks more than one in this many of its expected scrapes.
 const INCOMPLETE_PART: i64 = 20;
-/// The longest that a selector without series waits for targets that it does not name.
+/// How long a selector that matches no series waits for the first scrape of new targets, unless it
+/// names a `job` or an `instance`.
 const EMPTY_WAIT_MS_MAX: i64 = 90_000;
-/// The targets that are visited between two pauses.
+/// How many targets are processed before the task yields.
 const SLICE_TARGETS: usize = 512;
 
-/// A number for each target, by its key.
+/// One value of a query on `up` for each target, by the hash of the target's `job` and `instance`.
 type ByTarget = Rc<BTreeMap<u64, f64>>;
 
-/// The doubts about the series of one selector.
+/// How missed scrapes affect the series of one selector.
 struct SeriesDoubts {
-    /// By the keys of the targets, and by those of only a job or only an instance.
+    /// The doubt for each hash of a `job` and an `instance`. A job alone and an instance alone have
+    /// entries too, with the worst doubt of their series.
     by_key: BTreeMap<u64, Doubt>,
     worst: Doubt,
-    /// About a target that has no series so far.
+    /// The doubt about a target that has no series for this selector yet, and so no entry above.
     of_others: Doubt,
     combined: Combined,
 }
@@ -69,11 +73,11 @@ impl SeriesDoubts {
     }
 }
 
-/// The doubts about the result of a rule.
+/// How missed scrapes affect the result of a rule.
 #[derive(Default)]
 pub(super) struct Doubts {
     of_selectors: Vec<SeriesDoubts>,
-    /// Whether a target that may matter has never been scraped.
+    /// Whether a target that might have series for the rule has never been scraped.
     pub(super) lacks_first_scrape: bool,
 }
 
@@ -82,7 +86,7 @@ impl Doubts {
         self.of_selectors.iter().map(|one| one.worst).max().unwrap_or_default()
     }
 
-    /// Whether no element of the result can be without [`Doubt::Unscraped`].
+    /// Whether every possible element of the result has [`Doubt::Unscraped`].
     pub(super) fn is_all_unscraped(&self) -> bool {
         let is_unscraped = |doubt: &Doubt| *doubt == Doubt::Unscraped;
         self.of_selectors
@@ -90,8 +94,11 @@ impl Doubts {
             .any(|one| is_unscraped(&one.worst) && one.by_key.values().all(is_unscraped))
     }
 
-    /// An alert or series that names its target or job depends on no other one of a selector,
-    /// unless that is aggregated, as the divisor of `x / on (job) group_left sum by (job) (x)` is.
+    /// The doubt about one element of the result. An element with `job` and `instance` labels
+    /// depends only on that target's series, so gaps of other targets do not affect it. The
+    /// exception is a selector whose series are aggregated: in
+    /// `x / on (job) group_left sum by (job) (x)`, each element depends on all targets of its job
+    /// through the divisor.
     pub(super) fn of(&self, origin: Origin) -> Doubt {
         let of_selector = |one: &SeriesDoubts| {
             let known = |key: u64| one.by_key.get(&key).copied();
@@ -104,22 +111,26 @@ impl Doubts {
     }
 }
 
-/// The targets whose scrapes a selector would lack, if it had their series.
+/// The targets that lack scrapes in a selector's range of time. Whether they have any series that
+/// the selector matches is checked later.
 #[derive(Default)]
 struct Lacking<'a> {
     by_key: BTreeMap<u64, Doubt>,
-    /// Those that have no scrape within the outage tolerance, so that their series are unknown.
+    /// The targets without any scrape within the outage tolerance, whose series are thus unknown.
     unknown: Vec<&'a Target>,
-    /// The worst doubt about one whose series have other labels.
+    /// The worst doubt about any target whose series may have another `job` or `instance` than the
+    /// target itself, as with `honor_labels`.
     of_renaming: Doubt,
-    /// The same for each job, by its key without an instance.
+    /// Like `of_renaming`, for each job. The key is the hash of the job with an empty instance.
     of_renaming_job: BTreeMap<u64, Doubt>,
-    /// How long ago the last scrape of an unscraped one was, at most, and at least if it renames.
+    /// The greatest age of the last scrape among the targets with [`Doubt::Unscraped`]. The next
+    /// field is the smallest such age among those whose series may have another `job` or
+    /// `instance`.
     age_ms_max: i64,
     renaming_age_ms_min: Option<i64>,
 }
 
-/// What one turn has found out about the scrapes.
+/// Detects missed scrapes for one evaluation of a group, and caches its queries for all rules.
 pub(super) struct Gaps<'a, B> {
     group: &'a Definition,
     backend: &'a B,
@@ -130,7 +141,8 @@ pub(super) struct Gaps<'a, B> {
 }
 
 impl<'a, B: Backend> Gaps<'a, B> {
-    /// `None` if nothing is scraped, or if that has been going on for long.
+    /// `None` if there can be no gaps to consider: the node has no scrape targets, or scraping has
+    /// run without an interruption or an edit for long enough.
     pub(super) fn new(group: &'a Definition, turn_ms: i64, backend: &'a B) -> Option<Self> {
         let scraping = backend.scraping().filter(|all| !all.targets.by_key.is_empty())?;
         let gaps = Self { group, backend, turn_ms, scraping, known: BTreeMap::new() };
@@ -139,20 +151,22 @@ impl<'a, B: Backend> Gaps<'a, B> {
         (turn_ms - group.offset_ms < until_ms).then_some(gaps)
     }
 
-    /// When the targets should have been scraped after an edit at this uptime.
+    /// The Unix time by which all targets should have been scraped once, after the scrape jobs were
+    /// edited at the uptime `edited_ms`.
     fn scraped_after_ms(&self, edited_ms: i64) -> i64 {
         let all = &self.scraping.targets;
         let wait_ms = (all.interval_ms + all.timeout_ms + HANDOVER_MS).min(EMPTY_WAIT_MS_MAX);
         self.backend.start_ms() + edited_ms + wait_ms
     }
 
-    /// The uptime since which a rule has had its definition.
+    /// The uptime at which the rules with this rule's name were last added or changed.
     fn edited_ms(&self, rule: &CompiledRule) -> Option<i64> {
         self.backend.rules().edits(&self.group.tenant, &rule.source.name).changed_ms
     }
 
-    /// Whether a rule and its input may have been added together. With its query offset, the rule
-    /// reads a time in which neither existed.
+    /// Whether the rule and a scrape job were both edited so recently that the metric of `source`
+    /// may be new. Because of the query offset, the rule then reads a time before the first scrape,
+    /// where `absent()` would fire falsely.
     fn may_precede_input(&self, rule: &CompiledRule, source: &Source) -> bool {
         let edited_ms = self.edited_ms(rule);
         let both_ms = edited_ms.zip(self.scraping.changed_ms).map(|(rule, jobs)| rule.min(jobs));
@@ -161,25 +175,28 @@ impl<'a, B: Backend> Gaps<'a, B> {
             && !source.is_recorded
     }
 
-    /// When scraping should have resumed for the targets of a job that runs since this uptime.
+    /// The Unix time at which scraping of a job last began or resumed: the later of the job's start
+    /// (the uptime `since_ms`) and the end of the last interruption.
     fn resumed_ms(&self, since_ms: i64) -> i64 {
         self.backend.start_ms() + self.scraping.resumed_ms.max(since_ms)
     }
 
-    /// When every target should have two scrapes again.
+    /// The Unix time by which every target should have been scraped twice since scraping resumed.
     fn all_scraped_ms(&self) -> i64 {
         let all = &self.scraping.targets;
         self.resumed_ms(all.since_ms) + 2 * all.interval_ms + all.timeout_ms + HANDOVER_MS
     }
 
-    /// It looks for [`Doubt::Incomplete`] only if an alert `may_resolve`.
+    /// Finds out how missed scrapes affect a rule. `may_resolve` says whether the rule has firing
+    /// alerts; only then are its ranges checked for [`Doubt::Incomplete`].
     pub(super) async fn doubts(
         &mut self,
         rule: &Arc<CompiledRule>,
         may_resolve: bool,
     ) -> Result<Doubts, RuleError> {
         match Box::pin(self.find_doubts(rule, may_resolve)).await {
-            // The rule's own query may be within a limit that these exceed.
+            // These extra queries may exceed a limit that the rule's own query is within. The rule
+            // then runs without the check.
             Err(error) if !error.is_transient() => Ok(Doubts::default()),
             outcome => outcome,
         }
@@ -194,7 +211,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let mut doubts = Doubts::default();
 
         for source in sources(self.group, rule, time_ms, &self.backend.rules()) {
-            // Doubts end before such a selector would have passed the gap.
+            // A selector with such a large `offset` reaches the gap only after the checks have
+            // ended.
             if source.offset_ms > INCOMPLETE_MS_MAX {
                 continue;
             }
@@ -229,7 +247,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
         Ok(doubts)
     }
 
-    /// Windows are checked for completeness only if `reach_ms` is not zero.
+    /// Finds the targets that lack scrapes at the time of `source`. If `reach_ms` is not zero, it
+    /// also finds those that lack too many scrapes within that range ([`Doubt::Incomplete`]).
     async fn lacking(&mut self, source: &Source, reach_ms: i64) -> Result<Lacking<'a>, RuleError> {
         let time_ms = source.time_ms;
         let window = source.window();
@@ -264,14 +283,17 @@ impl<'a, B: Backend> Gaps<'a, B> {
             let Some(last_ms) = time_of(&last_ms) else {
                 lacking.unknown.extend((time_ms < first_by_ms).then_some(target));
 
-                // It may be a former target of its job, with another address.
+                // The target has no `up`, but may replace an earlier target of the job that had
+                // another address. The last scrape of the job's earlier targets then shows the gap.
                 let former_ms = last_ms.get(&former_key).map(|s| (s * 1000.0).round() as i64);
                 let age_ms = former_ms.filter(|ms| *ms < resumed_ms).map_or(0, |ms| time_ms - ms);
                 if age_ms > interval_ms + interval_ms / LATE_PART && time_ms < first_by_ms {
                     lacking.add(former_key, target, Doubt::Unscraped, age_ms);
                 }
 
-                // Without its `up`, only the time and the selector's own series can tell.
+                // Write relabeling may drop the target's `up`. The gap is then assumed to last
+                // until the target should have been scraped, and the selector's series are checked
+                // later.
                 let needs_two = window.growth_range_ms > 0;
                 let scraped_by_ms = if needs_two { second_by_ms } else { first_by_ms };
                 if target.may_lack_up && time_ms < scraped_by_ms.max(complete_by_ms) {
@@ -293,7 +315,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
             let age_ms = time_ms - last_ms;
             let due_ms = interval_at(last_ms) + interval_ms / LATE_PART;
 
-            // For `x offset 1m`, the last sample before the gap is as good as any.
+            // An instant selector such as `x offset 1m` can use the last sample before the gap, as
+            // long as that sample is within the lookback.
             let is_past_value =
                 source.offset_ms > 0 && source.reach_ms + source.recorded_every_ms == 0;
             let valid_ms = if is_past_value { self.group.settings.lookback_ms - 1 } else { 0 };
@@ -307,7 +330,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
                 && window.growth_range_ms >= 2 * interval_at(time_ms - window.growth_range_ms)
                 && time_ms < second_by_ms;
 
-            // An extra scrape at the end of a pause must not make up for a missing beginning.
+            // Counting scrapes is not enough: an extra scrape after the gap could make up for one
+            // that is missing at the start of the range. So the first scrape's time is checked too.
             let start_ms = time_ms - reach_ms;
             let expected = reach_ms / interval_at(start_ms);
             let late_ms = time_of(&first).map_or(0, |ms| ms - start_ms - interval_at(start_ms));
@@ -325,8 +349,11 @@ impl<'a, B: Backend> Gaps<'a, B> {
         Ok(lacking)
     }
 
-    /// Whether a selector without series waits for the first scrape of a target. It would delay
-    /// `up == 0 unless maintenance`, which has nothing to do with the target.
+    /// Whether a selector that matches no series should wait for the first scrape of `target`.
+    /// Waiting has a price: `up == 0 unless maintenance` would be delayed by every new target,
+    /// although none has `maintenance`. So a selector that names no `job` or `instance` waits only
+    /// for a limited time, and not at all if its rule had been running long before the job was
+    /// added.
     fn is_awaited(&self, target: &Target, source: &Source, edited_ms: Option<i64>) -> bool {
         let is_named =
             ["job", "instance"].iter().any(|of| value_of(source.selector(), of).is_some());
@@ -336,8 +363,9 @@ impl<'a, B: Backend> Gaps<'a, B> {
         source.offset_ms == 0 && !source.is_recorded && (is_named || is_recent && !has_run_without)
     }
 
-    /// Whether one of the `unknown` targets may be the first to deliver a series for the selector.
-    /// A rule that `is_edited` may count on such a target, even if others have series.
+    /// Whether the selector should wait for one of the never scraped (`unknown`) targets: the
+    /// target's labels fit the selector, and the selector had no series before. If the rule was
+    /// just edited (`is_edited`), it waits even if other targets have series.
     async fn may_lack_series(
         &self,
         source: &Source,
@@ -359,7 +387,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
             });
 
             if let Some(target) = found {
-                // Targets move while a new cluster forms, and some have been scraped by then.
+                // In a new cluster, targets move between nodes after some were scraped already. So
+                // the selector's series are looked up at the job's start, not at the last move.
                 let resumed_ms = self.resumed_ms(target.since_ms);
                 let begun_ms = self.backend.start_ms() + target.since_ms - HANDOVER_MS;
                 let is_new = resumed_ms - begun_ms < INCOMPLETE_MS_MAX;
@@ -372,7 +401,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
         Ok(false)
     }
 
-    /// Finds out which of the `lacking` targets have series for the selector.
+    /// Finds out which of the `lacking` targets have series for the selector, and returns the
+    /// doubts about those series.
     async fn of_series(
         &self,
         source: &Source,
@@ -383,7 +413,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
         let range_ms = lacking.age_ms_max + self.group.settings.lookback_ms;
         let all = self.series(source, range_ms, source.time_ms).await?;
 
-        // A series that has a later sample than the unscraped targets is some sender's.
+        // A series with a newer sample than the last scrape of the unscraped targets cannot come
+        // from those targets. Some other sender writes it.
         let current = match lacking.renaming_age_ms_min {
             Some(age_ms) => self.series(source, age_ms.max(1), source.time_ms).await?,
             None => Vec::new(),
@@ -396,7 +427,8 @@ impl<'a, B: Backend> Gaps<'a, B> {
             self.backend.pause().await;
             for Element { labels, .. } in some {
                 let own = key_of(labels);
-                // Without their `instance`, the series of several targets have the same key.
+                // If relabeling drops `instance`, the series of several targets share their job's
+                // key.
                 let of_job = lacking.of_renaming_job.get(&own).copied();
                 let of_former = lacking.by_key.get(&job_key(labels)).copied().unwrap_or_default();
                 let doubt = match targets.find(labels) {
@@ -448,8 +480,9 @@ impl<'a, B: Backend> Gaps<'a, B> {
         }
     }
 
-    /// A target has several series if a reload has changed its other labels. The former targets of
-    /// a job have its key.
+    /// Runs `aggregation by (job, instance) (function(up[range_ms]))`, and caches the result. It
+    /// aggregates because a target has several `up` series if a reload has changed its other
+    /// labels. Targets that no longer exist are reported under the key of their job.
     async fn of_up(
         &mut self,
         [aggregation, function]: [&str; 2],

@@ -1,8 +1,11 @@
-//! Finds out whether another rule of the same name continues an alert or a series.
+//! Finds out whether another rule of the same name (a namesake) produces an alert or a series that
+//! one rule has stopped producing.
 //!
-//! That rule may be in any group and on any node, so its expression is run here.
+//! The namesake may be in any group and on any node, so its state is not available. Its expression
+//! is run again here instead.
 //!
-//! Always holds: an alert is not sent as resolved while another rule fires its labels.
+//! Always holds: an alert is not sent as resolved while another rule fires an alert with the same
+//! labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,13 +23,14 @@ use crate::compiled::ALERTS;
 use crate::index::IndexedRule;
 use crate::limits::NAMESAKES_MAX;
 
-/// Whether a rule of this name has just been removed, and may be about to appear elsewhere.
+/// Whether a rule of this name has just been removed, and may be about to appear in another group.
 pub(super) fn may_be_moving(group: &Definition, rule: &ActiveRule, backend: &impl Backend) -> bool {
     let reduced_ms = backend.rules().edits(&group.tenant, &rule.source.name).reduced_ms;
     reduced_ms.is_some_and(|ms| backend.now_ms() - ms < group.settings.removal_delay_ms)
 }
 
-/// The labels of the alerts or series that `other` gives for the samples at `sample_ms`.
+/// Runs the rule `other` for the sample time `sample_ms`, and returns the labels of the alerts or
+/// series that it produces.
 pub(super) async fn results_of(
     group: &Definition,
     other: &IndexedRule,
@@ -43,7 +47,7 @@ pub(super) async fn results_of(
     Ok(BTreeSet::from_iter(evaluator.identities(&rule, &elements).await?))
 }
 
-/// See [`Backend::sent_identity`].
+/// Indexes `alerts` by the hash of the labels with which they are sent: [`Backend::sent_identity`].
 pub(super) async fn by_identity<'a>(
     alerts: impl Iterator<Item = &'a Labels>,
     backend: &impl Backend,
@@ -56,8 +60,8 @@ pub(super) async fn by_identity<'a>(
     found
 }
 
-/// Sends the resolved alerts of `rule` that are due. Those that another rule fires count as sent,
-/// and so are checked again after the resend delay.
+/// Sends the resolved alerts of `rule` that are due. An alert that another rule still fires is not
+/// sent. It is marked as sent all the same, so it is checked again after the resend delay.
 pub(super) async fn send_resolved(
     group: &Definition,
     rule: &ActiveRule,
@@ -82,7 +86,9 @@ pub(super) async fn send_resolved(
     rule.send_due(Status::Resolved, group, now_ms, backend, |_| true).await;
 }
 
-/// Returns the samples that would undo the stale markers of those that have just ended.
+/// Suppresses the due resolutions of the alerts for which `is_firing` is true, by marking them as
+/// sent. For alerts that have only just resolved, it returns samples of `ALERTS` and
+/// `ALERTS_FOR_STATE` that would overwrite this rule's stale markers.
 fn withhold(
     group: &Definition,
     rule: &ActiveRule,
@@ -102,8 +108,11 @@ fn withhold(
     samples
 }
 
-/// Rules with the same alert share its series in `ALERTS`, where their stale markers hide each
-/// other's samples. The times of the samples still show which groups have fired it.
+/// Suppresses the resolutions of alerts that a rule of the same name in another group still fires.
+///
+/// Both rules write the same series of `ALERTS`, so one rule's stale marker hides the other's
+/// samples from an instant query. A range query still returns the samples, and their times show
+/// which group wrote them, since each group has its own evaluation times.
 async fn check_other_groups(
     group: &Definition,
     rule: &ActiveRule,
@@ -127,7 +136,8 @@ async fn check_other_groups(
     let stored = reader.range(&selector, now_ms - group.tolerance_ms(), now_ms).await?;
 
     let changed_ms = backend.rules().edits(&group.tenant, &rule.source.name).changed_ms;
-    // A repeated resolution may meet another rule's first page, whose sample is not stored yet.
+    // A repeated resolution could end an alert that another rule has just begun to fire, and has
+    // not stored yet. So before a repetition, the other rules are run even if they have no samples.
     let is_repeat = rule
         .state
         .borrow_mut()
@@ -153,7 +163,8 @@ async fn check_other_groups(
             }
         }
 
-        // Its samples may still have the times of the group that it came from.
+        // A rule that has just moved to this group has samples only at the evaluation times of its
+        // previous group, so `fired_ms` misses them.
         let is_new = changed_ms > Some(backend.now_ms() - 2 * grid.interval_ms());
         let may_fire_unseen = is_new || runs_all;
         if fired_ms.is_empty() && !may_fire_unseen || runs == NAMESAKES_MAX {
@@ -167,8 +178,10 @@ async fn check_other_groups(
             None => Doubts::default(),
         };
 
-        // Its last turn may be under way. Only the rule that keeps firing longer can rely on the
-        // one before, or each would leave the resolution to the other.
+        // The other rule's latest evaluation may not be stored yet. Its previous evaluation counts
+        // as evidence only if its `keep_firing_for` is longer than this rule's. If both rules
+        // accepted that evidence, each would wait for the other, and neither would send the
+        // resolution.
         let keep_ms = other.rule().source.keep_firing_for_ms;
         let is_longer = keep_ms > rule.source.keep_firing_for_ms;
         let current_ms = sample_ms - if is_longer { grid.interval_ms() } else { 0 };
@@ -177,14 +190,16 @@ async fn check_other_groups(
             let Some(last_ms) = fired_ms.get(labels) else {
                 return may_fire_unseen && results.as_ref().is_some_and(gives);
             };
-            // The alerts of a failing rule keep firing too, and so do those that lack scrapes.
+            // The other rule also keeps its alert firing if its query fails, or if scrapes are
+            // missing.
             results.as_ref().is_none_or(gives)
                 || doubts.of(Origin::of(labels)) != Doubt::None
                 || keep_ms > 0 && *last_ms >= current_ms
         });
 
-        // The markers would keep the other rule from restoring the alert. With `keep_firing_for`,
-        // a sample would tell it that this one still fires.
+        // This rule's stale markers would keep the other rule from restoring the alert, so samples
+        // overwrite them. That is not done if this rule has `keep_firing_for`, because the other
+        // rule would take such a sample as a sign that this rule still fires.
         if !samples.is_empty() && rule.source.keep_firing_for_ms == 0 {
             backend.write(&samples).await.map_err(RuleError::Write)?;
         }

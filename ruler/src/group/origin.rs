@@ -1,11 +1,13 @@
-//! The target that an element of a result names. A rule's own labels may change that in its alert.
+//! The scrape target that an element of a query result comes from, judging by its `job` and
+//! `instance`. This is kept apart from an alert's labels, since the rule may override those two.
 
 use m3_metric::Labels;
 use m3_query::promql::Combined;
 
 use crate::scraped::{job_and_instance, key};
 
-/// The keys of a job and an instance, each `None` if a label for it is missing.
+/// The hashes of an element's `job`, of its `instance`, and of both. Each is `None` if a label that
+/// it needs is missing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Origin {
     job: Option<u64>,
@@ -23,12 +25,14 @@ impl Origin {
         }
     }
 
-    /// The key of the one target on whose series of a selector the element depends.
+    /// The key of the element's target, if the element depends only on that target's series of a
+    /// selector. `combined` says whether the query mixes the series of several jobs or instances.
     pub(super) fn target(self, combined: Combined) -> Option<u64> {
         self.both.filter(|_| combined == Combined::default())
     }
 
-    /// The key of the job or the instance, if it depends on all their series.
+    /// The key of the element's job, if the query does not mix the selector's series across jobs.
+    /// Otherwise the key of its instance, if the query does not mix them across instances.
     pub(super) fn job_or_instance(self, combined: Combined) -> Option<u64> {
         self.job.filter(|_| !combined.jobs).or(self.instance.filter(|_| !combined.instances))
     }

@@ -1,7 +1,7 @@
 //! Ends the alerts and series of rules that an edit has removed.
 //!
-//! Always holds: what a rule in force gives too is neither resolved nor marked stale. That rule
-//! restores it from storage.
+//! Always holds: an alert or series that a remaining rule also produces is neither resolved nor
+//! marked stale. The remaining rule restores it from storage.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,7 +14,8 @@ use super::rule::ActiveRule;
 use super::{Backend, BackendError, Definition};
 use crate::limits::NAMESAKES_MAX;
 
-/// `remaining` are the rules that the group still has.
+/// Resolves the alerts of the `removed` rules and marks their series stale, unless another rule
+/// continues them. `remaining` are the rules that the group still has.
 pub(super) async fn end_rules(
     group: &Definition,
     removed: &[Rc<ActiveRule>],
@@ -56,7 +57,8 @@ async fn hand_over(group: &Definition, rule: &ActiveRule, sample_ms: i64, backen
     });
     others.truncate(NAMESAKES_MAX);
 
-    // The successor looks for alerts at the same two times, and resolves those that have ended.
+    // A rule that takes over restores alerts by evaluating at these same two times: the last
+    // evaluation, and now. It also resolves the alerts that have ended in between.
     let last_turn_ms = rule.state.borrow().newest_ms.filter(|_| !rule.is_recording());
     let times_ms = [last_turn_ms.map(|ms| ms - group.offset_ms), Some(sample_ms)];
     for other in others {
@@ -64,7 +66,8 @@ async fn hand_over(group: &Definition, rule: &ActiveRule, sample_ms: i64, backen
         let is_same =
             successor.identity == rule.identity && successor.query_hash == rule.query_hash;
         if is_same && !rule.is_recording() {
-            // The successor may fire again what was resolved here.
+            // An identical rule takes over. It may fire an alert again that was resolved here, so
+            // the old resolutions must not be resent.
             rule.state.borrow_mut().alerts.resolved.clear();
             return forget(rule, |_| true);
         }

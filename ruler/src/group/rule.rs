@@ -31,19 +31,22 @@ impl Deref for ActiveRule {
 pub(super) struct RuleState {
     pub(super) alerts: Alerts,
     pub(super) series: LiveSeries,
-    /// The latest turn that had a result.
+    /// The time of the latest evaluation that had a result.
     pub(super) newest_ms: Option<i64>,
-    /// The turn whose result waits to be written.
+    /// The time of the evaluation whose result is waiting to be written.
     pub(super) writing_since_ms: Option<i64>,
-    /// The last turn that the rule may yet record, since it has waited or has failed for a time.
+    /// The time of the latest evaluation that this recording rule has skipped for its inputs, or
+    /// failed with a transient error. A backfill may still record it.
     pub(super) unrecorded_ms: Option<i64>,
-    /// Set if the last turn read an outdated input: see [`crate::inputs::Lag::Outdated`].
+    /// Set if the last evaluation read the result of a rule that fails or has not run yet. The
+    /// value is how many groups away that rule is: see [`crate::inputs::Lag::Outdated`].
     pub(super) outdated_hops: Option<u8>,
-    /// Whether an edit has added the rule, and it has yet to look for alerts to continue.
+    /// Whether the rule has yet to look in storage for alerts to take over, as after an edit has
+    /// added it.
     pub(super) needs_restore: bool,
     pub(super) health: Health,
     pub(super) error: Option<RuleError>,
-    /// Failed turns in a row.
+    /// The number of consecutive failed evaluations.
     pub(super) failures: u32,
     pub(super) last_turn_ms: Option<i64>,
     pub(super) duration_ms: i64,
@@ -64,7 +67,7 @@ impl RuleState {
         self.series.is_empty() && self.alerts.is_empty()
     }
 
-    /// Whether the rule fails, and has not done so for longer than the tolerance.
+    /// Whether the rule is failing, but for no longer than the outage tolerance.
     pub(super) fn has_recent_failure(&self, group: &Definition) -> bool {
         let failing_ms = i64::from(self.failures).saturating_mul(group.grid.interval_ms());
         (1..=group.tolerance_ms()).contains(&failing_ms)
@@ -76,8 +79,8 @@ impl RuleState {
     }
 }
 
-/// Gives each new rule the state of an old one with its name and labels, preferably also with its
-/// expression. Returns the old rules that are left.
+/// Gives each new rule the state of an old rule with the same name and labels, preferring one that
+/// also has the same expression. Returns the old rules whose state no new rule took.
 pub(super) fn inherit_state<'a>(
     new: &mut [ActiveRule],
     old: impl Iterator<Item = &'a ActiveRule>,
@@ -99,7 +102,8 @@ pub(super) fn inherit_state<'a>(
             let Some(old) = slot.and_then(Option::take) else { return true };
             rule.state = old.state.clone();
 
-            // Another group may have fired or resolved its alerts while the rule was there.
+            // The rule was removed and is now back. It may have been in another group meanwhile,
+            // which may have fired or resolved its alerts, so they are read from storage again.
             let mut state = rule.state.borrow_mut();
             if std::mem::take(&mut state.removed_bytes) > 0 && !rule.is_recording() {
                 state.needs_restore = true;
@@ -141,7 +145,8 @@ impl ActiveRule {
         Rc::ptr_eq(&self.state, &other.state)
     }
 
-    /// Sends the alerts that are due, a few at a time, for as long as `may_send` holds.
+    /// Sends the alerts that are due in slices, yielding in between, for as long as `may_send`
+    /// holds.
     pub(super) async fn send_due(
         &self,
         status: Status,
@@ -164,7 +169,8 @@ impl ActiveRule {
             match status {
                 Status::Firing => backend.notify(due),
                 Status::Resolved => {
-                    // A failing rule keeps its alerts without writing them.
+                    // A failing rule keeps its alerts firing without writing `ALERTS`. So a firing
+                    // alert's last sample may be as old as the outage tolerance.
                     let age_ms = group.offset_ms + group.tolerance_ms();
                     Box::pin(backend.notify_resolved(due, age_ms)).await;
                 }

@@ -13,15 +13,16 @@ use m3_metric::{Labels, Matcher};
 use super::Sample;
 use crate::memory::{ENTRY_BYTES, MAP_BYTES};
 
-/// The keys are the bytes of [`Labels`], which compare much faster.
+/// The series of a rule that have no stale marker yet. The keys are the bytes of [`Labels`],
+/// because bytes compare much faster.
 #[derive(Default)]
 pub(super) struct LiveSeries(BTreeMap<Box<[u8]>, Times>);
 
 #[derive(Clone, Copy)]
 struct Times {
-    /// Its last sample in a result.
+    /// The time of the series' last sample in a result of the rule.
     seen_ms: i64,
-    /// Its last sample that is known to be stored.
+    /// The time of the series' last sample that is known to be stored.
     stored_ms: i64,
 }
 
@@ -30,7 +31,8 @@ impl LiveSeries {
         self.0.is_empty()
     }
 
-    /// Frees the node that an empty map keeps, and returns the memory of the series.
+    /// Frees the allocation that an emptied map keeps, and returns the estimated memory of the
+    /// series.
     pub(super) fn shrink(&mut self) -> usize {
         if self.0.is_empty() {
             self.0.clear();
@@ -56,12 +58,14 @@ impl LiveSeries {
         ended.map(|(labels, times)| (Labels::from_canonical(labels), *times))
     }
 
-    /// Markers for the series that the result at `time_ms` lacks.
+    /// Stale markers for the series that were in earlier results, but not in the result at
+    /// `time_ms`.
     pub(super) fn markers(&self, time_ms: i64) -> impl Iterator<Item = Sample> {
         self.ended(time_ms).map(move |(labels, _)| Sample::stale(labels, time_ms))
     }
 
-    /// Markers for the series of later turns that `result`, which is for `time_ms`, lacks.
+    /// For an evaluation at `time_ms` that runs after later ones: stale markers for the series that
+    /// those later evaluations had, but that `result` lacks.
     pub(super) fn markers_of_later(&self, time_ms: i64, result: &[Sample]) -> Vec<Sample> {
         let present: BTreeSet<_> = result.iter().map(|sample| &sample.labels).collect();
         self.ended(i64::MAX)
@@ -70,14 +74,20 @@ impl LiveSeries {
             .collect()
     }
 
-    /// Markers for all series, each after its last sample.
+    /// Stale markers for all series, at `time_ms` or just after the series' last sample if that is
+    /// later.
     pub(super) fn final_markers(&self, time_ms: i64) -> impl Iterator<Item = Sample> {
         self.ended(i64::MAX)
             .map(move |(labels, times)| Sample::stale(labels, time_ms.max(times.seen_ms + 1)))
     }
 
-    /// No query can detect a marker that follows its sample by more than the lookback, so the next
-    /// leader would restore a resolved alert. These additional ones lie just within the lookback.
+    /// Additional stale markers for ended series whose last stored sample is older than the
+    /// lookback.
+    ///
+    /// A restore detects a marker by an instant query that finds nothing although a sample is
+    /// within the lookback. With a lookback of 5 minutes, a marker 10 minutes after the last sample
+    /// cannot be detected, and the next leader would restore a resolved alert. So another marker is
+    /// written 1 ms before the lookback ends.
     pub(super) fn backdated_markers(
         &self,
         time_ms: i64,
@@ -88,7 +98,8 @@ impl LiveSeries {
             .filter(move |marker| marker.time_ms < time_ms)
     }
 
-    /// The samples and markers at `time_ms` are stored.
+    /// Records that the samples and stale markers for `time_ms` are stored, and forgets the series
+    /// that have ended.
     pub(super) fn confirm(&mut self, time_ms: i64) {
         self.forget_before(time_ms);
         self.0.values_mut().for_each(|times| times.stored_ms = times.stored_ms.max(time_ms));
@@ -134,7 +145,7 @@ pub(super) fn matchers<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> 
     labels.map(|(name, value)| format!("{}={},", quote(name), quote(value))).collect()
 }
 
-/// The times of its floats, then those of its histograms.
+/// The times of the series' float samples, followed by the times of its histogram samples.
 pub(super) fn times(series: &Series) -> impl Iterator<Item = i64> {
     let histograms = series.histograms.iter().map(|(time_ms, _)| *time_ms);
     series.points.iter().map(|(time_ms, _)| *time_ms).chain(histograms)

@@ -1,4 +1,5 @@
-//! Follows the selectors of a rule through recording rules to the series that somebody delivers.
+//! Follows the selectors of a rule through any recording rules, back to the series that are scraped
+//! or sent to the node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,30 +13,33 @@ use crate::compiled::{CompiledRule, Window, value_of};
 use crate::index::{IndexedRule, RuleIndex};
 use crate::limits::SOURCE_RULES_MAX;
 
-/// A turn of another group that has begun less than this ago may not have written its result yet.
+/// An evaluation of another group that began less than this long ago may not have written its
+/// result yet.
 const WRITTEN_WITHIN_MS: i64 = 2_000;
 
 /// A selector on whose series the result of a rule depends.
 pub(super) struct Source {
     rule: Arc<CompiledRule>,
     position: usize,
-    /// Where its window has ended in the last query that has gone into the result.
+    /// The end of the selector's range, in the latest query that has contributed to the result.
     pub(super) time_ms: i64,
-    /// How much of its distance to the query is due to `offset` modifiers.
+    /// The sum of the `offset` modifiers of this selector and of all rules in between.
     pub(super) offset_ms: i64,
-    /// How far before that its samples matter, through all rules in between.
+    /// How far before `time_ms` samples affect the result: the sum of the ranges of this selector
+    /// and of all rules in between.
     pub(super) reach_ms: i64,
-    /// Likewise for [`Window::averaged_ms`].
+    /// The sum of [`Window::averaged_ms`] over this selector and all rules in between.
     pub(super) averaged_ms: i64,
-    /// Likewise for [`Window::combined`].
+    /// Whether this rule or any rule in between mixes the series of several jobs or instances.
     pub(super) combined: Combined,
     /// The longest interval of the recording rules in between; zero if there is none.
     pub(super) recorded_every_ms: i64,
-    /// Whether rules record its metric. Targets may expose that too.
+    /// Whether recording rules write the selector's metric. Scrape targets may expose it too.
     pub(super) is_recorded: bool,
 }
 
-/// What the rules that read a recorded metric add to its sources.
+/// The offsets, ranges and aggregations that have accumulated on the way from the first rule to a
+/// recording rule that it depends on. They are added to each [`Source`] of that recording rule.
 #[derive(Clone, Copy, Default)]
 struct Readers {
     offset_ms: i64,
@@ -55,8 +59,9 @@ impl Source {
     }
 }
 
-/// The sources of a rule's query at `time_ms`. For `avg_over_time(r[10m])`, where `r` records
-/// `rate(x[5m])`, that is `x` at the last turn of `r`, with a reach of 15 minutes.
+/// All selectors on which a rule's query at `time_ms` depends, directly or through recording rules.
+/// For `avg_over_time(r[10m])`, where `r` records `rate(x[5m])`, they are `r` itself, and `x` at
+/// the time of the last sample of `r` with a reach of 15 minutes.
 pub(super) fn sources(
     group: &Definition,
     rule: &Arc<CompiledRule>,
@@ -64,7 +69,8 @@ pub(super) fn sources(
     index: &RuleIndex,
 ) -> Vec<Source> {
     let mut found = Vec::new();
-    // Each rule with the most that it was followed with. Rules may form a cycle.
+    // For each visited rule, the longest reach and the widest aggregation so far. A rule is visited
+    // again only if one of them grows, and `visits_left` ends any cycle of rules.
     let mut visited = BTreeMap::from([(Arc::as_ptr(rule), (i64::MAX, Combined::ALL))]);
     let mut visits_left = SOURCE_RULES_MAX;
     let mut open = vec![(Arc::clone(rule), time_ms, Readers::default())];

@@ -1,4 +1,5 @@
-//! One turn of a group: runs its rules in order, writes their output and sends their alerts.
+//! One turn (evaluation) of a group: runs its rules in order, writes their output and sends their
+//! alerts.
 //!
 //! Each write costs an fsync, so the output of consecutive rules is buffered until a rule may read
 //! it. A rule is finished, and its alerts are sent, once its write has succeeded or failed.
@@ -30,18 +31,18 @@ use crate::status::Health;
 const BUFFER_SAMPLES: usize = 10_000;
 /// The buffer is written when it is this old, so that alerts do not wait for a long group.
 const BUFFER_AGE_MS: i64 = 1_000;
-/// The buffer is written when it has 1/N of the tenant's memory.
+/// The buffer is written when its memory exceeds the tenant's share divided by this number.
 const BUFFER_PART: usize = 8;
-/// The samples whose series are noted between two pauses.
+/// How many samples have their series tracked before the task yields.
 const SLICE_SAMPLES: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// All rules run, and their status changes.
+    /// A regular evaluation: all rules run, and their health and alerts are updated.
     Live,
-    /// Only the recording rules run, for a turn that was missed.
+    /// A backfill of a missed evaluation: only the recording rules run.
     Fill,
-    /// Like a fill, without the rules that fail at present.
+    /// Like `Fill`, but the rules that are currently failing are skipped.
     PartialFill,
 }
 
@@ -49,9 +50,9 @@ pub(super) enum Mode {
 struct Output<'a> {
     rule: &'a ActiveRule,
     samples: Vec<Sample>,
-    /// Why it may be incomplete.
+    /// Why the result may be incomplete or wrong.
     warning: Option<RuleError>,
-    /// Whether the rule has the result of a later turn already.
+    /// Whether this is a backfill, and the rule already has the result of a later evaluation.
     is_late: bool,
     memory: Charge,
 }
@@ -60,7 +61,7 @@ pub(super) struct Turn<'a, B> {
     group: &'a Definition,
     backend: &'a B,
     time_ms: i64,
-    /// When it began, by the clock of the backend.
+    /// The uptime at which the evaluation began.
     started_ms: i64,
     mode: Mode,
     gaps: Option<Gaps<'a, B>>,
@@ -69,15 +70,16 @@ pub(super) struct Turn<'a, B> {
     buffered_samples: usize,
     buffered_bytes: usize,
     buffered_since_ms: i64,
-    /// The series of rules that share their name. One that moves between them gets no marker.
+    /// The series that rules with a shared name have produced in this evaluation. A series that
+    /// moves from one such rule to another must not get a stale marker.
     shared_series: BTreeSet<Box<[u8]>>,
     shared_memory: Charge,
     /// The metrics whose recording failed, and those that were computed from them.
     /// The values are as in [`Lag::Outdated`].
     outdated: BTreeMap<&'a str, u8>,
-    /// The metrics whose rules wait for their inputs.
+    /// The metrics whose recording rules were skipped because their inputs have gaps.
     postponed: BTreeSet<&'a str>,
-    /// The metrics whose recording failed in a way that filling the turn may repair.
+    /// The metrics that were not recorded in this evaluation, but that a later backfill may record.
     unavailable: BTreeSet<&'a str>,
     counts: Counts,
 }
@@ -115,8 +117,10 @@ impl<'a, B: Backend> Turn<'a, B> {
                 continue;
             }
 
-            // The next leader looks for gaps only in the series of the last rule. If that were
-            // filled at 120 s while an earlier rule fails, nobody would fill 120 s again.
+            // In a backfill, the last recording rule runs only if no earlier rule was unavailable,
+            // because a new leader looks for missed evaluations only in the last rule's series. If
+            // that series got its sample for 120 s while an earlier rule failed, a new leader would
+            // take 120 s for complete, and the earlier rule's gap would stay.
             if self.mode == Mode::Fill && last == Some(index) {
                 self.flush().await;
                 if !self.unavailable.is_empty() {
@@ -133,7 +137,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
         self.flush().await;
 
-        // An alert may have passed from one of these rules to a later one.
+        // Rules that share a name send their resolutions only after all rules have run, because an
+        // alert that has ended in one rule may have begun in a later one.
         for rule in self.group.rules.iter().filter(|rule| rule.shares_name && self.is_live()) {
             send_resolved(self.group, rule, self.now_ms(), self.backend).await;
             rule.state.borrow_mut().update_memory();
@@ -153,14 +158,16 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.time_ms - self.group.offset_ms
     }
 
-    /// The time of notifications. After a long pause, an expiry that counts from this turn would
-    /// resolve the alert.
+    /// The time from which the expiry of notifications counts: the evaluation's time, plus the
+    /// whole intervals that have passed since. After a long pause, an expiry that counted from the
+    /// evaluation's own time would be in the past, and Alertmanager would resolve the alert.
     fn now_ms(&self) -> i64 {
         let late_ms = self.elapsed_ms();
         self.time_ms + late_ms - late_ms % self.group.grid.interval_ms()
     }
 
-    /// The name of an input from this or another group that is incomplete.
+    /// The name and the lag of the rule's worst incomplete input, among the results of other rules
+    /// in this group or in other groups.
     fn late_input(&self, rule: &'a ActiveRule) -> Option<(&'a str, Lag)> {
         let of_others = self.backend.late_inputs().and_then(|all| all.of(rule.query_hash));
         let of_others = of_others.map(|input| (input.producer.source.name.as_str(), input.lag));
@@ -180,7 +187,8 @@ impl<'a, B: Backend> Turn<'a, B> {
             && self.awaits_replacement(rule).is_none()
     }
 
-    /// Skips a rule whose `input` has a gap. That is no failure, and its alerts stay as they are.
+    /// Skips a rule because the recorded metric `input` has a gap that is yet to be backfilled. The
+    /// rule does not count as failed, and its alerts stay as they are.
     async fn postpone(&mut self, rule: &'a ActiveRule, input: &str) {
         if rule.is_recording() {
             self.postponed.insert(&rule.source.name);
@@ -190,7 +198,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         self.skip(rule, RuleError::AwaitedInput(input.to_owned())).await;
     }
 
-    /// Leaves a rule without a result, and shows `why`.
+    /// Skips a rule. In a regular evaluation, `why` shows as the rule's last error, and its firing
+    /// alerts are still resent.
     async fn skip(&self, rule: &ActiveRule, why: RuleError) {
         if self.is_live() {
             rule.state.borrow_mut().error = Some(why);
@@ -198,7 +207,7 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
     }
 
-    /// Why a rule cannot run yet on a node that replaces a Prometheus.
+    /// Why a rule cannot run yet on a node that is taking over from a Prometheus; `None` if it can.
     fn awaits_replacement(&self, rule: &ActiveRule) -> Option<RuleError> {
         let sample_ms = self.sample_ms();
         let lookback_ms = self.group.settings.lookback_ms;
@@ -207,14 +216,18 @@ impl<'a, B: Backend> Turn<'a, B> {
         if let Some(stopped_ms) = self.backend.replaced_until_ms() {
             let replaced_ms = stopped_ms - self.group.prometheus_offset_ms;
 
-            // An earlier turn runs only if the clock was set back, and must not wait for that long.
+            // Prometheus has already evaluated this query time, so the rule waits. If Prometheus'
+            // last evaluation lies more than an interval in the future, the clock was set back, and
+            // the rule must not wait for that long.
             if (sample_ms + 1..=self.time_ms + self.group.grid.interval_ms()).contains(&replaced_ms)
             {
                 return Some(RuleError::Replaced);
             }
 
-            // Groups have other times here. With an interval of four minutes, eight may pass from
-            // the last sample of Prometheus to the first one here, which exceeds the lookback.
+            // Groups are evaluated at other times here than in Prometheus. For a recording rule
+            // with an interval of 4 minutes, 8 minutes may pass between Prometheus' last sample and
+            // the first one here. That exceeds the lookback, so a rule that reads the metric would
+            // find nothing.
             let since_ms = sample_ms - replaced_ms;
             let may_be_stale = |one: &Source| {
                 let every_ms = one.recorded_every_ms;
@@ -250,7 +263,8 @@ impl<'a, B: Backend> Turn<'a, B> {
             return self.postpone(rule, input).await;
         }
         if let Some(why) = self.awaits_replacement(rule) {
-            // Without its result, a rule may not have recognized its stored alerts.
+            // A rule recognizes its stored alerts by running its query, which may not have been
+            // possible yet. So an alerting rule without alerts restores again when it can run.
             let has_alerts = !rule.state.borrow().alerts.is_empty();
             rule.state.borrow_mut().needs_restore = !rule.is_recording() && !has_alerts;
             return self.skip(rule, why).await;
@@ -264,7 +278,7 @@ impl<'a, B: Backend> Turn<'a, B> {
             Err(error) => return self.finish(rule, Err(error)).await,
         };
 
-        if rule.inputs.is_open
+        if rule.inputs.reads_unnamed
             || rule.inputs.names().any(|name| self.buffered_names.contains(name))
             || self.buffered_samples >= BUFFER_SAMPLES
             || self.buffered_bytes > self.group.account().bytes_max() / BUFFER_PART
@@ -305,8 +319,9 @@ impl<'a, B: Backend> Turn<'a, B> {
             rule.state.borrow_mut().outdated_hops = hops;
         }
 
-        // It would record the input of an earlier turn, perhaps over the right value. Unlike a gap,
-        // that would not show the next leader that the turn must be filled.
+        // An input was not recorded in this evaluation, so the rule would compute from the input's
+        // previous value, and might overwrite a correct sample. It writes nothing instead: the gap
+        // shows a later leader that this evaluation must be backfilled.
         let unavailable = rule.inputs.names().find(|name| self.unavailable.contains(name));
         if let Some(name) = unavailable.filter(|_| rule.is_recording()) {
             self.note_unrecorded(rule);
@@ -335,20 +350,23 @@ impl<'a, B: Backend> Turn<'a, B> {
             let state = rule.state.borrow();
             samples.extend(state.series.markers(self.sample_ms()));
 
-            // The clock was set back. A series that a later turn had may end at this one.
+            // The clock was set back. A series that an evaluation with a later time had, and that
+            // this result lacks, ends here.
             if rule.is_recording() && state.newest_ms > Some(self.time_ms) {
                 samples.extend(state.series.markers_of_later(self.sample_ms(), &samples));
             }
         }
 
-        // The series of an unscraped target has a gap, and may go on after it.
+        // The series of a target that was not scraped gets no stale marker. It only has a gap, and
+        // may continue afterward.
         for marker in samples.extract_if(results.., |marker| is_unscraped(marker)) {
             if !is_late {
                 rule.state.borrow_mut().series.add(&marker.labels, self.sample_ms());
             }
         }
 
-        // Markers free memory, so they are written even if they exceed the tenant's share.
+        // Writing stale markers frees the memory of their series, so it is allowed even if the
+        // tenant exceeds its share.
         let mut memory = evaluator.memory;
         memory.set(memory.bytes() + series_bytes(&samples[results..]));
 
@@ -404,8 +422,9 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
         let result = evaluator.alerts(rule, &elements).await?;
 
-        // The series of a failing rule vanish after the lookback, which is no good news. So do
-        // those of senders while the storage accepts no writes.
+        // When a recording rule fails, its series vanish after the lookback. So do all series while
+        // storage accepts no writes. Neither means that an alert's condition has ended, so alerts
+        // keep firing for up to the outage tolerance.
         let lacks_writes = matches!(
             rule.state.borrow().error,
             Some(RuleError::Write(BackendError::Unavailable(_)))
@@ -416,7 +435,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         let count = rule.state.borrow().alerts.count_after(&result, keep_ms, self.time_ms);
         evaluator.check_limit(rule, count)?;
 
-        // The notifier may have dropped what was sent since the last result.
+        // If another node may have led the group since the last result, the notifier may have
+        // dropped this node's notifications. So all alerts are sent again.
         if self.backend.may_be_replaced(rule.state.borrow().alerts.next_turn_ms(self.group)) {
             rule.state.borrow_mut().alerts.mark_unsent();
         }
@@ -424,7 +444,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         let for_ms = rule.source.for_ms;
         rule.state.borrow_mut().alerts.advance(result, for_ms, keep_ms, self.time_ms, doubt_of);
 
-        // A new node may get the alerts of its predecessor by an import before its first scrape.
+        // A new node may still import the alerts of the Prometheus that it replaces. So until the
+        // first scrape, a rule without alerts keeps looking for stored ones.
         let has_alerts = !rule.state.borrow().alerts.is_empty();
         rule.state.borrow_mut().needs_restore = doubts.lacks_first_scrape && !has_alerts;
         rule.state.borrow_mut().writing_since_ms.get_or_insert(self.time_ms);
@@ -443,8 +464,9 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
     }
 
-    /// The markers of a turn that is filled after later ones. Only the storage knows the turns
-    /// before and after it. No marker replaces a sample.
+    /// The stale markers for a backfilled evaluation whose successors have run already. The rule's
+    /// state describes only the newest evaluation, so the results just before and after this one
+    /// are read from storage. No marker overwrites a sample.
     async fn late_markers(
         &self,
         rule: &ActiveRule,
@@ -461,7 +483,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         };
 
         let mut markers = Vec::new();
-        // On a shared grid the series could be those of a group that has yet to fill this turn.
+        // If other groups have the same evaluation times, a series that seems to end here could
+        // belong to a group that has yet to backfill this time. It then gets no marker.
         if !self.group.shares_grid {
             let mut present = stored_at(this_ms);
             present.extend(samples.iter().map(|sample| &sample.labels));
@@ -469,7 +492,8 @@ impl<'a, B: Backend> Turn<'a, B> {
             markers.extend(ended.into_iter().map(|labels| Sample::stale(labels.clone(), this_ms)));
         }
 
-        // If the next turn is missing too, a series that still exists is assumed to continue.
+        // If the next evaluation is missing too, a series that the rule still produces today is
+        // assumed to continue, and gets no marker.
         let next = stored_at(next_ms);
         let state = rule.state.borrow();
         let ending = samples.iter().map(|sample| &sample.labels).filter(|labels| {
@@ -539,7 +563,8 @@ impl<'a, B: Backend> Turn<'a, B> {
         }
     }
 
-    /// Counts a rule, updates its health and sends its alerts. A success may have a warning.
+    /// Ends a rule's evaluation: updates the counters and the rule's health, and sends its alerts.
+    /// An `outcome` of `Ok(Some(_))` is a success with a warning.
     async fn finish(
         &mut self,
         rule: &'a ActiveRule,

@@ -1,20 +1,23 @@
-//! The turns whose recording rules have yet to run, and whether they can be filled now.
+//! The missed evaluations whose recording rules have yet to run, and whether they can be backfilled
+//! now.
 
 use std::collections::BTreeSet;
 
 use crate::limits::INPUT_WAIT_MS_MAX;
 
-/// After so many turns with failing rules, the gaps of the others are filled without them. The next
-/// leader may then overlook what is left.
+/// After this many consecutive evaluations with unavailable recording rules, the gaps of the other
+/// rules are backfilled without them. A later leader may then overlook the gaps that remain.
 const PARTIAL_TURNS_MIN: u32 = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Filling {
     #[default]
     Running,
-    /// A recording rule is unavailable, so a fill would fail too. The next turn may end this.
+    /// A recording rule is unavailable, so a backfill would fail too. Backfilling resumes after an
+    /// evaluation in which no recording rule is unavailable.
     Paused {
-        /// The turns in a row in which it was unavailable without an outage of the node.
+        /// The number of consecutive evaluations in which a recording rule was unavailable although
+        /// the node itself had no outage.
         partial_turns: u32,
     },
 }
@@ -23,27 +26,30 @@ pub(super) enum Filling {
 pub(super) struct Missed {
     pub(super) turns_ms: BTreeSet<i64>,
     pub(super) filling: Filling,
-    /// The last turn that all rules have missed because of an outage.
+    /// The time of the last evaluation that all rules have missed because of an outage.
     pub(super) skipped_ms: Option<i64>,
-    /// The last of those that was filled without the failing rules.
+    /// The time of the last missed evaluation that was backfilled without the failing rules.
     pub(super) partly_filled_ms: i64,
 }
 
 impl Missed {
-    /// Adds turns, and takes all that are missed so far for those of an outage.
+    /// Adds missed evaluations. From now on, all that are missed so far count as missed by an
+    /// outage.
     pub(super) fn add_skipped(&mut self, turns_ms: impl IntoIterator<Item = i64>) {
         self.turns_ms.extend(turns_ms);
         self.skipped_ms = self.turns_ms.last().copied();
     }
 
-    /// The first turn that all rules still lack because of an outage. Readers wait for it.
+    /// The first evaluation that all rules have missed in an outage, and that is not backfilled
+    /// yet. Groups that read this group's results wait for it.
     pub(super) fn first_skipped_ms(&self, next_ms: i64) -> Option<i64> {
-        // A group that needs its whole interval never fills its gaps.
+        // A group that needs its whole interval to evaluate never has time to backfill. So its
+        // readers stop waiting for an outage that is long past.
         let last_ms = self.skipped_ms.filter(|ms| next_ms - ms < INPUT_WAIT_MS_MAX)?;
         self.turns_ms.range(self.partly_filled_ms + 1..).next().copied().filter(|ms| *ms <= last_ms)
     }
 
-    /// The turn to fill now.
+    /// The time of the missed evaluation to backfill now, if any.
     pub(super) fn due_ms(&self, next_ms: i64) -> Option<i64> {
         match self.filling {
             Filling::Running => self.turns_ms.first().copied(),
@@ -54,7 +60,7 @@ impl Missed {
         }
     }
 
-    /// After a turn in which a recording rule was unavailable.
+    /// Pauses backfilling after an evaluation in which a recording rule was unavailable.
     pub(super) fn pause(&mut self, is_cut_off: bool) {
         let partial_turns = match self.filling {
             _ if is_cut_off => 0,

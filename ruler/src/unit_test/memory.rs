@@ -186,8 +186,9 @@ fn within<T>(
     start..samples.partition_point(|sample| time_ms(sample) <= end_ms).max(start)
 }
 
-/// Sets the hint that Prometheus' storage gives to `next`, which comes after `before`: it keeps
-/// counters without a reset between them together, and only among these it is sure.
+/// Sets the counter reset hint of `next` as Prometheus' storage would, given the previous sample
+/// `before`. Prometheus keeps consecutive counter histograms without a reset in one chunk, and
+/// reports "no reset" only within a chunk. In all other cases the hint is "unknown".
 pub fn set_reset_hint(before: Option<&Histogram>, next: &mut Histogram) {
     if next.reset_hint == ResetHint::Gauge {
         return;

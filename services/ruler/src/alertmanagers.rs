@@ -1,4 +1,5 @@
-//! Makes Alertmanagers of what discoveries find, and relabels them as Prometheus does.
+//! Turns the results of service discovery into Alertmanager URLs, and relabels them as Prometheus
+//! does.
 
 use m3_config::ruler::{AlertmanagerConfig, alerts_url};
 use m3_coordinator::relabel::{RelabelError, Rules};
@@ -8,7 +9,8 @@ use m3_scrape::Group;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// The Alertmanagers of one entry, and its dropped ones that are listed. Each has a queue.
+/// The most Alertmanagers for one entry of `alerting.alertmanagers`, since each needs a queue. It
+/// also limits how many dropped ones are listed.
 const PER_ENTRY_MAX: usize = 256;
 
 const ADDRESS: &str = "__address__";
@@ -25,18 +27,19 @@ enum InvalidAlertmanager {
     TooMany,
 }
 
-/// The Alertmanagers of one entry of the configuration, by their endpoints for alerts.
+/// The Alertmanagers of one entry of `alerting.alertmanagers`, as the URLs that alerts are posted
+/// to.
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) active: Vec<Url>,
-    /// Those that relabeling drops.
+    /// The Alertmanagers that relabeling drops.
     pub(crate) dropped: Vec<Url>,
-    /// Describes the first one that is invalid.
+    /// The address and the error of the first invalid Alertmanager.
     pub(crate) invalid: Option<String>,
 }
 
 impl Found {
-    /// Takes long.
+    /// Relabels all discovered targets. This can be slow, so call it on a helper thread.
     pub(crate) fn new<'a>(
         config: &AlertmanagerConfig,
         groups: impl Iterator<Item = &'a Group>,

@@ -1,4 +1,5 @@
-//! Gives a group the queries, writes and notifications of its core, as its tenant.
+//! The backend of a rule group on a node: runs the group's queries and writes on its core,
+//! restricted to the group's tenant, and queues its notifications.
 
 use crate::forwarding::ambiguity;
 use crate::notifier::{FiringAlerts, Notifier, to_labels};
@@ -35,13 +36,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Samples in one write, so that a large result does not hold up its core.
+/// The most samples in one write, so that a large result does not hold up its core.
 const BATCH_SAMPLES_MAX: usize = 20_000;
-/// The labels in one write, which copies them several times.
+/// The most bytes of labels in one write. A write copies its labels several times.
 const BATCH_BYTES: usize = 4 << 20;
-/// How long a group runs before other tasks do, as for queries.
+/// How long a group runs before it yields to other tasks. Queries have the same time slice.
 const TIME_SLICE: Duration = Duration::from_micros(200);
-/// A larger jump of the time during a turn fails the rest of it.
+/// If the clock jumps by more than this during an evaluation, the remaining queries fail.
 const CLOCK_JUMP_MS_MAX: u64 = 2_000;
 
 /// The parts of a core that rules use.
@@ -56,7 +57,7 @@ pub struct Context {
     /// The node closes its commit logs only after everybody has left this gate.
     pub served: Gate,
     pub tasks: Tasks,
-    /// What the core's scraper knows.
+    /// Returns the current scrape targets, and when scraping was last interrupted.
     pub scraping: Box<dyn Fn() -> Scraping>,
     /// The port of the HTTP API.
     pub api_port: u16,
@@ -69,12 +70,13 @@ pub(crate) struct Environment {
     pub(crate) notifier: Notifier,
     pub(crate) outages: Rc<Outages>,
     pub(crate) index: RefCell<Arc<RuleIndex>>,
-    /// `ruler.concurrency`.
+    /// Limits concurrent evaluations on this core to `ruler.concurrency`.
     pub(crate) evaluations: Semaphore,
-    /// Held by offloaded work. The core's other helper threads stay free for reading files.
+    /// Lets rules use only one helper thread at a time, so that the core's other helper threads
+    /// stay free for reading files.
     helper: Semaphore,
-    /// The node's start by the cluster's time, as of the last read from a majority whose clocks
-    /// agreed.
+    /// The node's start time by the cluster's clock. It is updated by each query that has read from
+    /// a majority of replicas while the nodes' clocks agreed.
     agreed_start_ms: Cell<Option<i64>>,
 }
 
@@ -128,8 +130,9 @@ impl Environment {
         &self.core.shared.settings.config
     }
 
-    /// The cluster's time, which one wrong clock does not move. While the clocks are split evenly,
-    /// it runs on from the last time that they agreed on.
+    /// The cluster's time, which a single node with a wrong clock cannot shift. If the nodes'
+    /// clocks disagree and no side has a majority, it is the last agreed time plus the uptime since
+    /// then.
     pub(crate) fn now_ms(&self) -> i64 {
         let time = self.core.node.cluster_time();
         match self.agreed_start_ms.get().filter(|_| time.tie_ns().is_some()) {
@@ -144,7 +147,8 @@ impl Environment {
     }
 }
 
-/// The worst failure of some requests, apart from those that are the rules' own fault.
+/// How a query or write has failed, ordered by severity. Errors that are the rule's own fault, such
+/// as an invalid expression, do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Failure {
     /// A timeout, overload or partial data.
@@ -158,18 +162,19 @@ pub(crate) struct GroupBackend<'a> {
     env: &'a Environment,
     id: &'a GroupId,
     resumed: Cell<Monotonic>,
-    /// [`Environment::start_ms`] when the time of the turn was chosen.
+    /// The value of [`Environment::start_ms`] when the evaluation's time was chosen. If the current
+    /// value differs, the clock has jumped.
     start_ms: i64,
     /// If this is set, every query fails with it.
     pub(crate) error: Option<BackendError>,
-    /// Whether queries make do with the replicas that respond.
+    /// Whether queries succeed with whichever replicas respond, even without a majority.
     accepts_minority: bool,
     pub(crate) failure: Cell<Option<Failure>>,
     pub(crate) has_failed_write: Cell<bool>,
     pub(crate) has_failed_site: Cell<bool>,
     pub(crate) late_inputs: LateInputs,
     scraping: OnceCell<Scraping>,
-    /// The last query for firing alerts and its result, until the next write.
+    /// Caches the last selector for firing alerts and its result. Any write clears it.
     firing: Cell<Option<(String, FiringAlerts)>>,
 }
 
@@ -217,8 +222,9 @@ impl<'a> GroupBackend<'a> {
         BackendError::Unavailable(error.to_string())
     }
 
-    /// Rejects a result that may be for a wrong time. There would be no samples at that time, so
-    /// alerts would resolve.
+    /// Fails if the clock has jumped since the evaluation began, or if the cluster's time is
+    /// unknown. The query may then have run for a time without samples, and its empty result would
+    /// resolve alerts.
     fn check_time(&self) -> Result<(), BackendError> {
         let env = self.env;
         let start_ms = env.start_ms();
@@ -237,10 +243,11 @@ impl<'a> GroupBackend<'a> {
         Ok(())
     }
 
-    /// The options for what a query of the group's tenant sees.
+    /// The query options that restrict a query to what the group's tenant may see.
     fn tenant_fetch(&self) -> FetchOptions {
         let tenants = self.env.core.coordinator.scope_of(&self.id.tenant);
-        // With the header, the tenant `anonymous` also has the series without the label.
+        // If tenants are named by `X-Scope-OrgID`, the tenant `anonymous` also owns the series that
+        // have no tenant label, so its matcher is widened.
         let scope = tenants.as_ref().filter(|_| self.env.config().tenants.has_header);
         let widen = |own: Matcher| match scope {
             Some(scope) if scope.label == own.name => scope.matcher(),
@@ -257,7 +264,8 @@ impl<'a> GroupBackend<'a> {
         }
     }
 
-    /// The alerts of all rules that fire and match `selector`.
+    /// Reads from `ALERTS` the firing alerts, of any rule, that match `selector` and whose last
+    /// sample is within `age_ms` or the lookback.
     async fn read_firing(&self, selector: &str, age_ms: i64) -> Result<FiringAlerts, BackendError> {
         let lookback_ms = Some(age_ms.max(self.env.settings.lookback_ms));
         let fetch = FetchOptions { lookback_ms, ..state_fetch() };
@@ -271,7 +279,8 @@ impl<'a> GroupBackend<'a> {
             self.pause().await;
             let labels =
                 element.labels.filtered(|name| !matches!(name, METRIC_NAME | "alertstate"));
-            // A rule that was removed while the node was down has left no stale markers.
+            // A rule that was removed while the node was down has left no stale markers, so its
+            // alerts still seem to fire. They are ignored.
             if self.rules().may_fire(&labels) {
                 self.env.notifier.add_firing(&mut firing, &labels);
             }
@@ -320,7 +329,8 @@ impl<'a> GroupBackend<'a> {
         time_ms: i64,
         fetch: FetchOptions,
     ) -> Result<QueryResult, BackendError> {
-        // Small queries never wait, so a large group would otherwise keep the core to itself.
+        // Small queries complete without yielding, so a large group would otherwise monopolize the
+        // core.
         self.pause().await;
         if let Some(error) = &self.error {
             self.note(Failure::Outage);
@@ -346,7 +356,8 @@ impl<'a> GroupBackend<'a> {
         let canceled = |Canceled| BackendError::Rejected("query was canceled".to_owned());
         let output = listed.run(caught).await.map_err(canceled)?;
         let output = output.map_err(|error| self.error_of(&error))?;
-        // A query without selectors has waited for no replica, whose clock could be compared.
+        // The clock is checked only if the query has read from replicas. A query without selectors
+        // contacts none, so it learns nothing about their clocks.
         if output.notes.fetched.is_some() {
             self.check_time()?;
         }
@@ -367,7 +378,8 @@ impl<'a> GroupBackend<'a> {
         let source = Source { tenant: &self.id.tenant, has_pairs: false, skips_rules: true };
         let request = IngestRequest { source, ..IngestRequest::default() };
 
-        // A write that is half stored must end the process, although a group's other panics do not.
+        // A panic during a write may leave it half stored, so it must end the process. Other panics
+        // of a group are caught.
         let write = pin!(async {
             let outcome = self.env.core.coordinator.writer.ingest(request, &mut batch).await;
             outcome.map(|stored| stored.unwrap_or_else(|panicked| panic!("{panicked}")))
@@ -384,7 +396,8 @@ impl<'a> GroupBackend<'a> {
     }
 }
 
-/// The options for what the rules of this site have written. Only the memory of queries limits it.
+/// The query options for reading back what the rules of this site have written. The limits on
+/// series and on the range of time are off; only the memory limit of queries applies.
 fn state_fetch() -> FetchOptions {
     FetchOptions {
         series_max: Some(0),
@@ -394,7 +407,7 @@ fn state_fetch() -> FetchOptions {
     }
 }
 
-/// Each rule keeps its last error, which may quote whole series.
+/// Truncates an error message, which may quote whole series, since each rule keeps its last error.
 fn shorten(error: &str) -> String {
     format!("{error:.ERROR_CHARS_MAX$}")
 }
@@ -459,7 +472,8 @@ impl Backend for GroupBackend<'_> {
             Some((known, firing)) if known == selector => Ok(firing),
             _ => self.read_firing(&selector, age_ms).await,
         };
-        // After an error, the group sends them again or they expire.
+        // If the firing alerts cannot be read, the resolutions are dropped. The group resends them
+        // later, or the alerts expire in Alertmanager.
         if let Ok(firing) = firing {
             notifier.send(self.id, notifications, &firing, self.env.now_ms());
             self.firing.set(Some((selector, firing)));

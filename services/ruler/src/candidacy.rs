@@ -8,12 +8,13 @@ use twox_hash::XxHash64;
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Candidacy {
     pub(crate) can_lead: bool,
-    /// Whether it leads if no node `can_lead`.
+    /// Whether the node is impaired, and so leads groups only if no node has `can_lead` set.
     pub(crate) is_impaired: bool,
     pub(crate) lacks_quorum: bool,
     pub(crate) awaits_backlog: bool,
     pub(crate) receives_backlog: bool,
-    /// False on nodes of release 4205cfd.
+    /// Whether the node responds to requests for the lags of its groups. Nodes of older versions do
+    /// not send this field, so it is false for them.
     pub(crate) reports_lags: bool,
     pub(crate) groups_digest: u64,
 }

@@ -1,4 +1,4 @@
-//! The entry for all calls about rules, and Mimir's configuration API.
+//! Dispatches all API calls about rules, and implements Mimir's API for configuring rule groups.
 
 use crate::load::{Documents, LoadedGroup, Usage};
 use crate::manager::Manager;
@@ -22,20 +22,21 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Limits on what all users together create. The KV store must keep room for its other documents.
+/// This and the next two limits apply to the sum of what all users create through the API. They
+/// keep room in the KV store for its other documents.
 const NAMESPACES_MAX: usize = 1_000;
 const GROUPS_MAX: usize = 10_000;
 const YAML_BYTES_MAX: usize = FILE_BYTES_MAX;
 /// The length of the name of a namespace or a group.
 const NAME_BYTES_MAX: usize = 1_024;
-/// The most that a byte of YAML without aliases counts against the limit of expanded bytes.
+/// An upper bound on the parsed size of YAML without aliases, per byte of its text.
 const EXPANDED_PER_BYTE: usize = 64;
-/// The memory for parsing and compiling a group, for each of those expanded bytes.
+/// The memory for parsing and compiling a group, per byte of its parsed YAML.
 const PARSING_FACTOR: usize = 4;
 /// The memory for writing groups into a response or a document, for each byte of their text.
 const WRITING_FACTOR: usize = 4;
 
-/// Mimir's errors. Grafana searches for them.
+/// The exact texts of Mimir's errors, because Grafana looks for them in responses.
 const NO_GROUP: &str = "group does not exist";
 const NO_NAMESPACE: &str = "no rule groups found";
 
@@ -133,7 +134,7 @@ impl Manager {
         yaml: String,
     ) -> Result<RulerReply, ApiError> {
         let _body = self.pools.charge_request(&tenant, yaml.capacity())?;
-        let _turn = self.editing.acquire(1).await;
+        let _permit = self.editing.acquire(1).await;
         let documents = self.documents.borrow().clone().unwrap_or_default();
         let namespace = documents.get(&digest(&(&tenant, &file)));
 
@@ -159,7 +160,8 @@ impl Manager {
         Ok(accepted(&Vec::from_iter(warnings.iter().map(ToString::to_string))))
     }
 
-    /// Parses a posted group, if the node has the memory to add it to a namespace of that size.
+    /// Parses a posted group. It first reserves memory for the parsing, and for rewriting the
+    /// group's namespace, which has `namespace_bytes` of YAML; it fails if the node has no room.
     async fn parse(&self, yaml: String, namespace_bytes: usize) -> Result<Parsed<Group>, ApiError> {
         let bytes_max = bytes_of(Share::RuleYaml, self.env.budget()).min(FILE_EXPANDED_BYTES_MAX);
         let may_have_aliases = yaml.contains('&') && yaml.contains('*');
@@ -191,7 +193,7 @@ impl Manager {
         let Usage { own_bytes, others_bytes } = Usage::of(tenant, documents);
         let share =
             owner_of(tenant).share(bytes_of(Share::RuleGroups, self.env.budget()), others_bytes);
-        // A tenant whose share has shrunk can still replace a group by one that is no larger.
+        // A tenant whose share has shrunk can still replace a group with a group that is no larger.
         let bytes_max = share.saturating_sub(own_bytes) + replaced.map_or(0, |old| old.bytes);
 
         let loader = self.loader(tenant, share);
@@ -208,7 +210,7 @@ impl Manager {
         namespace: String,
         name: Option<String>,
     ) -> Result<RulerReply, ApiError> {
-        let _turn = self.editing.acquire(1).await;
+        let _permit = self.editing.acquire(1).await;
         let is_group = name.is_some();
         let remove = move |groups: &mut Vec<(String, String)>| {
             groups.retain(|(other, _)| name.as_ref().is_some_and(|name| name != other));
@@ -218,7 +220,8 @@ impl Manager {
         Ok(if was_there { accepted(&[]) } else { not_found(is_group) })
     }
 
-    /// Returns whether `edit` has changed the groups, of which it gets the names and the texts.
+    /// Applies `edit` to the stored groups of the namespace `name`, which it gets as pairs of a
+    /// group's name and YAML. Returns whether anything has changed.
     async fn edit_namespace(
         &self,
         tenant: Tenant,

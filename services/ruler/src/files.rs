@@ -1,10 +1,12 @@
-//! Reloads the node's rule files, and shares them with its cluster.
+//! Reloads the node's rule files, and shares them with its cluster through a document in etcd.
 //!
-//! A cluster has one set of files: that of the node on which they changed last. The document
-//! records what each node has, so a restart with unchanged files never brings older rules back.
+//! A cluster has one set of rule files: those of the node on which they changed last. The document
+//! has an entry for each node with a digest of that node's files, so a node that restarts with
+//! unchanged files never brings older rules back.
 //!
-//! Coordinators have no ids and share one entry. One without files cannot know whether another has
-//! some, so it removes only the entry. The rules go unless another puts it back in time.
+//! Coordinators have no ids and share one entry. A coordinator without files cannot know whether
+//! another coordinator has some, so it removes only the shared entry, not the rules. The rules are
+//! deleted if no node has an entry for [`UNCLAIMED_KEPT_FOR`].
 
 use crate::manager::Manager;
 use crate::memory::bytes_of;
@@ -21,15 +23,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a node checks whether the cluster needs its files.
+/// How often a node checks whether it must publish its rule files to the cluster.
 const SHARE_EVERY: Duration = Duration::from_secs(1);
-/// How long the cluster keeps files of which no node has an entry.
+/// How long the cluster keeps its rule files after the last node has stopped listing them as its
+/// own.
 const UNCLAIMED_KEPT_FOR: Duration = Duration::from_secs(30);
 /// How long a kubelet may take to update a mounted ConfigMap.
 const KUBELET_DELAY_MAX: Duration = Duration::from_secs(120);
 
 impl Manager {
-    /// The valid rule files of the operator. An error concerns all of them.
+    /// Reads the rule files that the Prometheus operator has generated, and returns the valid ones.
+    /// It fails only if the files cannot be read at all; a mistake in one file is reported as a
+    /// problem.
     async fn read_operator_files(&self) -> io::Result<Vec<Namespace>> {
         let output = self.discoverer.operator.output();
         if self.env.config().operator.file.is_some() && !output.is_loaded {
@@ -46,12 +51,12 @@ impl Manager {
     }
 
     pub(crate) async fn load_first_files(&self) {
-        let _turn = self.editing.acquire(1).await;
+        let _permit = self.editing.acquire(1).await;
         self.files.borrow_mut().are_fallback = self.node.shared_store().is_none();
         let config = self.env.config();
         if !config.ruler.files().is_empty() || config.operator.file.is_some() {
             let own = &self.env.core.shared.settings.rule_files;
-            // The next reload reports an error.
+            // An error is ignored here, since the next reload reports it.
             let of_operator = self.read_operator_files().await.ok();
             let are_incomplete = of_operator.is_none();
             let texts = own.iter().cloned().chain(of_operator.into_iter().flatten()).collect();
@@ -67,9 +72,10 @@ impl Manager {
         }
     }
 
-    /// Reads the files. After an error, which is returned as its text, the rules in force stay.
+    /// Reads the rule files again and applies them. On an error it returns the message, and the
+    /// previous rules stay loaded.
     pub(crate) async fn reload(&self) -> Result<(), String> {
-        let _turn = self.reloading.acquire(1).await;
+        let _permit = self.reloading.acquire(1).await;
         let read = async || {
             let mut texts = self.access_files(read_files).await.map_err(|why| why.to_string())?;
             texts.extend(self.read_operator_files().await.map_err(|why| why.to_string())?);
@@ -87,7 +93,7 @@ impl Manager {
                 self.access_files(move |patterns| check_complete(patterns, &before, &now));
             checked.await.map_err(|error| Rejection::Transient(error.to_string()))?;
 
-            let _turn = self.editing.acquire(1).await;
+            let _permit = self.editing.acquire(1).await;
             self.adopt_files(Arc::clone(texts)).await.map_err(|error| match error {
                 StoreError::Rules(RuleFilesError::Invalid { .. }) => {
                     Rejection::Invalid(error.to_string())
@@ -103,7 +109,8 @@ impl Manager {
         error.map_or(Ok(()), Err)
     }
 
-    /// Runs blocking `work` on the patterns of the rule files.
+    /// Calls the blocking `work` with the configured glob patterns of rule files, on a separate
+    /// thread and with a timeout.
     async fn access_files<T: Send + 'static>(
         &self,
         work: impl FnOnce(&[PathBuf]) -> Result<T, RuleFilesError> + Send + 'static,
@@ -127,8 +134,10 @@ impl Manager {
         let has_no_match = !patterns.is_empty() && texts.len() == of_operator;
         self.set_problem("patterns", has_no_match.then(problem));
 
-        // Kubelets update the operator's files at different times. A node that did not have the
-        // cluster's version may now have an older one, so it gives its kubelet time to catch up.
+        // Kubelets update the Prometheus operator's files at different times on different nodes. If
+        // neither this node's old files nor its new ones are the cluster's version, the new ones
+        // may be older than the cluster's. So the node delays publishing them until its kubelet has
+        // had time to catch up.
         let mut files = self.files.borrow_mut();
         let is_behind = self.env.config().operator.file.is_some()
             && self
@@ -163,13 +172,15 @@ impl Manager {
         }
     }
 
-    /// Whether the cluster has files, and the nodes with an entry for them meet a condition.
+    /// Whether the cluster has rule files, and `holds` is true for the ids of the nodes that have
+    /// published files.
     fn check_entries(&self, holds: impl Fn(&[String]) -> bool) -> bool {
         let documents = self.documents.borrow();
         documents.as_ref().and_then(|all| all.get(FILES)).is_some_and(|files| holds(&files.nodes))
     }
 
-    /// Deletes the cluster's files once no node has had an entry for [`UNCLAIMED_KEPT_FOR`].
+    /// Deletes the cluster's rule files once no node has listed them as its own for
+    /// [`UNCLAIMED_KEPT_FOR`].
     pub(crate) async fn delete_unclaimed_files(&self) {
         let is_unclaimed = || self.check_entries(<[String]>::is_empty);
         let delete = |document: &mut Document| {
@@ -187,9 +198,9 @@ impl Manager {
         }
     }
 
-    /// Writes the node's files to etcd, unless the cluster knows them.
+    /// Publishes the node's rule files to etcd, unless they are published already.
     pub(crate) async fn publish_files(&self) -> Result<(), StoreError> {
-        let _turn = self.editing.acquire(1).await;
+        let _permit = self.editing.acquire(1).await;
         self.files.borrow_mut().held_until.take_if(|until| *until <= time::now());
         if self.files.borrow().held_until.is_some() {
             return Ok(());
@@ -228,7 +239,8 @@ impl Manager {
         result
     }
 
-    /// `None` unless the node belongs to the cluster: it may be a machine that was removed.
+    /// The node's rule files, ready to be published. `None` unless the node currently belongs to
+    /// the cluster, so that a machine which was removed cannot overwrite the cluster's rules.
     fn offer(&self) -> Option<Offer> {
         let others = self.node.others()?;
         others.view.topology.as_ref()?;
@@ -245,16 +257,16 @@ impl Manager {
     }
 }
 
-/// The files of a node, for the cluster's document.
+/// The rule files of one node, to be merged into the cluster's document in etcd.
 #[derive(Clone)]
 struct Offer {
-    /// Empty for coordinators, which have no ids.
+    /// The node's id. Empty for coordinators, which have no ids.
     node: String,
     /// The nodes of the placement.
     placed: BTreeSet<Arc<str>>,
     files: Arc<[Namespace]>,
-    /// The names of the operator's files of which the node has no valid version. The cluster keeps
-    /// the one that it has.
+    /// The names of the Prometheus operator's files of which this node has no valid version. The
+    /// cluster keeps its current version of these files.
     invalid: Vec<String>,
     may_be_outdated: bool,
 }
@@ -262,7 +274,8 @@ struct Offer {
 impl Offer {
     fn apply(&self, document: &mut Document) {
         if self.files.is_empty() {
-            // The rules go with the last node that had them, not with one that lacks a mount.
+            // The rules are deleted only when the last node that had files no longer has any. A
+            // node that never had files, perhaps because a volume is not mounted, deletes nothing.
             if document.nodes.remove(&self.node).is_some() {
                 document.nodes.retain(|node, _| node.is_empty() || self.placed.contains(&**node));
                 if !self.node.is_empty() {
@@ -278,7 +291,8 @@ impl Offer {
             return;
         }
 
-        // A file's path is part of the identity of its groups, and nodes may differ in directories.
+        // A file's path is part of the identity of its groups, but nodes may keep the same file in
+        // different directories. So a file keeps its stored path if its base name is unambiguous.
         let before = std::mem::replace(&mut document.namespaces, self.files.to_vec());
         for file in &mut document.namespaces {
             let is_namesake = |other: &&Namespace| base_name(other) == base_name(file);

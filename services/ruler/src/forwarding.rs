@@ -1,18 +1,21 @@
-//! Reports recorded series that would merge with those of another site at a forwarding target.
+//! Warns about recorded series that would collide with those of another site at a forwarding
+//! target.
 //!
-//! Unlike Prometheus, forwarding adds no external labels, since a standby needs the same series.
+//! Unlike Prometheus' remote write, forwarding adds no external labels, since a standby site needs
+//! exactly the same series.
 
 use m3_config::Config;
 use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 
-/// The problem if a recorded series is forwarded without the labels that tell its site.
+/// A description of the problem, if the recorded `series` is forwarded although it lacks one of the
+/// external labels that identify this site.
 pub(crate) fn ambiguity(config: &Config, series: &Labels) -> Option<String> {
     let name = series.get(METRIC_NAME).filter(|name| !name.starts_with("ALERTS"))?;
     let (label, value) =
         config.external_labels.iter().find(|(label, _)| series.get(label).is_none())?;
 
-    // Sites that read each other compute the same results.
+    // A target that this site also reads from is no problem, since both compute the same results.
     let sites = &config.sites;
     let is_read = |name: &str| sites.remotes.iter().any(|remote| remote.name == name);
     let target =
@@ -25,9 +28,12 @@ pub(crate) fn ambiguity(config: &Config, series: &Labels) -> Option<String> {
     ))
 }
 
-/// Without external labels, nothing tells a standby from a center that several sites forward to.
+/// Logs a general warning if rule results are forwarded and no external labels are set. Without
+/// them the node cannot tell whether the target is a standby, which is fine, or a central site
+/// where the results of several sites collide.
 pub(crate) fn warn_if_unlabeled(config: &Config) {
-    // Prometheus sends its results to a `remote_write` in the same way.
+    // Targets from a Prometheus `remote_write` section get no warning: Prometheus would send the
+    // same unlabeled results to them.
     let has_site =
         config.sites.forwarding.targets.iter().any(|one| !one.connection.is_of_prometheus);
     if config.external_labels.is_empty() && has_site {

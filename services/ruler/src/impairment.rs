@@ -10,7 +10,7 @@ use m3_io::time;
 enum Impairment {
     #[error("is at its memory.limit")]
     Memory,
-    /// With the entries that a peer has reached.
+    /// Holds the entries of `alerting.alertmanagers` that a peer can reach.
     #[error("cannot reach an Alertmanager that other nodes reach")]
     Alertmanagers(Entries),
     #[error("has started without the operator's Alertmanagers and external labels")]
@@ -25,7 +25,8 @@ impl Manager {
 
         loop {
             self.wait_until(|| !self.groups.borrow().is_empty() || self.is_impaired.get()).await;
-            // Memory may be full for a moment before a flush.
+            // Memory may be full for a moment before a flush, so it must be full in two checks in a
+            // row.
             let is_full = self.is_memory_full();
             let stays_full = std::mem::replace(&mut was_full, is_full) && is_full;
 
@@ -51,7 +52,9 @@ impl Manager {
         self.env.core.shared.storage.memory.is_nearly_full()
     }
 
-    /// Its alerts would reach nobody, or have other labels than those of the other nodes.
+    /// Whether the node has not loaded the Prometheus operator's configuration, or loaded it too
+    /// late to apply its external labels. The node's alerts would then reach no Alertmanager, or
+    /// have other labels than those of the other nodes.
     fn lacks_operator_file(&self) -> bool {
         let operator = &self.env.config().operator;
         let output = self.discoverer.operator.output();
@@ -72,7 +75,8 @@ impl Manager {
         }
     }
 
-    /// Looks for a peer that reaches all that this node does, and more.
+    /// Returns an impairment if some peer reaches every Alertmanager that this node reaches, and
+    /// more.
     async fn compare_alertmanagers(&self) -> Option<Impairment> {
         let configured = self.entries.borrow().len();
         let own = self.env.notifier.probe(PROBE_WITHIN).await;

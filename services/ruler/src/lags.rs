@@ -1,6 +1,7 @@
-//! Asks the leaders of groups which of their results lag, for the groups that read those.
+//! Asks the leaders of rule groups which of their rules' results are incomplete or outdated (their
+//! lags), on behalf of the groups that read those results.
 //!
-//! A group that is missing in a response has no leader yet, so its readers wait.
+//! A group that is missing from a response has no leader yet, so its readers wait.
 
 use crate::leaders::PeerRequest;
 use crate::manager::Manager;
@@ -13,7 +14,8 @@ use m3_state::ruler::{GroupLags, RulerMessage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// For so long after an outage, nodes may differ in their leaders although all reach each other.
+/// For this long after an outage, nodes may disagree about who leads a group, even though they all
+/// reach each other again.
 const LEADERS_AGREE_AFTER_MS: i64 = 10_000;
 
 impl Manager {
@@ -46,14 +48,16 @@ impl Manager {
 
     pub(crate) async fn local_lags(&self, wanted: BTreeSet<GroupId>) -> GroupLags {
         let outages = &self.env.outages;
-        let is_settled = !outages.is_recovering()
+        let do_leaders_agree = !outages.is_recovering()
             && !outages.was_interrupted(outages.now_ms() - LEADERS_AGREE_AFTER_MS);
 
         let mut lags = GroupLags::new();
         let mut by_core = BTreeMap::<_, BTreeSet<_>>::new();
         for id in wanted {
-            // The caller cannot reach that leader, and would wait for as long as that lasts.
-            if is_settled && self.leader_of(&id).is_some_and(|leader| *leader != *self.me()) {
+            // The caller takes this node for the group's leader, so it cannot reach the real
+            // leader. No lag is reported, or the caller would wait for as long as that partition
+            // lasts.
+            if do_leaders_agree && self.leader_of(&id).is_some_and(|leader| *leader != *self.me()) {
                 lags.push((id, Lags::new()));
             } else {
                 by_core.entry(self.core_of(&id)).or_default().insert(id);

@@ -1,8 +1,9 @@
-//! Finds the nodes among which the groups are divided, by polling their candidacies. That works
-//! without etcd.
+//! Finds the nodes among which the rule groups are divided, by asking each peer whether it can lead
+//! groups (its candidacy). This works without etcd.
 //!
-//! A storage node that is cut off takes all groups, and reports that they fail: it cannot know
-//! whether any other node is left to do so. If the others can still call it, they tell it.
+//! A storage node that has lost its quorum takes all groups and reports that they fail, because it
+//! cannot know whether any other node is left to alert. If a healthy node can still reach it, the
+//! healthy node tells it to stop ([`PeerRequest::Relieve`]).
 
 use crate::candidacy::Candidacy;
 use crate::manager::Manager;
@@ -21,14 +22,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) const POLL_EVERY: Duration = Duration::from_secs(2);
-/// A node that has other groups for longer than this is not merely adopting a change.
+/// A peer whose set of groups differs from this node's for longer than this is not just applying a
+/// change. It is then left out when the groups are divided.
 const DIFFERS_FOR_MAX: Duration = Duration::from_secs(6);
-/// How long an Alertmanager may take for a probe. For a peer's probe it has half of that, so that
-/// one that is slow for all moves no groups.
+/// The timeout for probing an Alertmanager. A probe on behalf of a peer gets only half of it. So an
+/// Alertmanager that is equally slow for all nodes does not seem better from another node, and no
+/// groups move.
 pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
-/// How long a [`PeerRequest::Relieve`] holds.
+/// For how long a node without a quorum leads no groups after a [`PeerRequest::Relieve`].
 const RELIEVED_FOR: Duration = Duration::from_secs(10);
-/// The key, in the node's own store, of the last time at which it ran with rules.
+/// The key in the node's local KV store that holds the last time at which the node was running with
+/// rules.
 const UPTIME_KEY: &str = "_ruler.running";
 
 /// The body of [`CallRuler`].
@@ -37,13 +41,15 @@ const UPTIME_KEY: &str = "_ruler.running";
 pub(crate) enum PeerRequest {
     /// Returns a [`Candidacy`].
     Poll,
-    /// Returns the state of those of these groups that the node leads.
+    /// Returns the status of the listed groups, as far as the receiver leads them.
     Status(BTreeSet<GroupId>),
-    /// Returns the [`Entries`] of Alertmanagers that the node reaches; none unless it can lead.
+    /// Returns the [`Entries`] of Alertmanagers that the receiver can reach. The set is empty if
+    /// the receiver cannot lead groups.
     Probe,
-    /// Tells the nodes without a quorum that the sender has one.
+    /// Tells a receiver without a quorum that the sender has a quorum and can lead the groups, so
+    /// the receiver need not evaluate them.
     Relieve,
-    /// Returns the lags of those of these groups that have a leader.
+    /// Returns the lags of the listed groups. A group that has no leader yet is left out.
     Lags(BTreeSet<GroupId>),
 }
 
@@ -119,7 +125,7 @@ impl Manager {
         responses.collect()
     }
 
-    /// Whether this node has a part in the groups of its cluster.
+    /// Whether this node is a storage node of its cluster, and so may lead rule groups.
     pub(crate) fn is_placed(&self) -> bool {
         self.node.others().is_some_and(|all| is_storage_node(&all, &self.env.core.coordinator))
     }
@@ -153,7 +159,8 @@ impl Manager {
         loop {
             if self.groups.borrow().is_empty() {
                 self.wait_until(|| !self.groups.borrow().is_empty()).await;
-                // The first division must not rest on what the peers had before the groups came.
+                // The peers' cached candidacies date from before there were groups. They are
+                // dropped, so that the first division of the groups uses current ones.
                 self.candidacies.forget();
             }
 
@@ -168,7 +175,8 @@ impl Manager {
         }
     }
 
-    /// The nodes that are to lead. `differs_since` has since when each has other groups.
+    /// Returns the nodes among which the groups are to be divided. `differs_since` tracks since
+    /// when each peer has had a different set of groups than this node.
     async fn poll(&self, differs_since: &mut BTreeMap<Arc<str>, Monotonic>) -> Vec<Arc<str>> {
         let mut peers = self.peer_candidacies().await;
         let own = self.candidacy();
@@ -222,20 +230,23 @@ impl Manager {
         }
     }
 
-    /// A group without active alerts stores nothing that would show the downtime, and its `absent`
-    /// rules must not fire because of it.
+    /// How long the node was down before this start, according to the time that it last recorded.
+    /// Stored series cannot always tell: a group without active alerts writes nothing, yet its
+    /// `absent()` rules must not fire because of the downtime.
     pub(crate) async fn read_downtime_ms(&self) -> Option<i64> {
         let stored = self.node.own_store().get(UPTIME_KEY).await.ok()??;
         let last_ms = serde_json::from_slice::<i64>(&stored.value).ok()?;
         Some((self.env.start_ms() - last_ms.max(0)).max(0))
     }
 
-    /// Records that the node runs, while there are groups and the senders have no backlog.
+    /// Periodically stores the current time, from which the next start computes its downtime. It
+    /// does so only while the node has groups and a quorum, and expects no backlog from senders.
     pub(crate) async fn record_uptime(&self) {
         self.wait_until(|| self.documents.borrow().is_some()).await;
         let outages = &self.env.outages;
         loop {
-            // Groups that are added later need not wait.
+            // The node has no groups now, so groups that are added later need not wait because of
+            // the downtime before this start.
             if self.groups.borrow().is_empty() {
                 self.downtime_ms.take();
                 self.wait_until(|| !self.groups.borrow().is_empty()).await;
@@ -249,7 +260,8 @@ impl Manager {
                 && outages.awaited(0).is_none()
             {
                 let now = self.env.now_ms().to_string();
-                // Without the record, the next start only waits longer.
+                // If this write fails, the next start only overestimates its downtime and waits
+                // longer.
                 let _ = self.node.own_store().set(UPTIME_KEY, now.into_bytes()).await;
             }
             time::sleep(UPTIME_RECORDED_EVERY).await;

@@ -1,13 +1,15 @@
 //! Runs recording and alerting rules inside a node. `m3_ruler` evaluates a group; this crate
 //! decides where and when (decision 0059).
 //!
-//! Core 0 has the [`Manager`]. It follows the definitions (`store`, `files`), `load`s them
-//! within their part of the `memory`, chooses the leaders (`leaders`), finds the `alertmanagers`,
-//! and serves the endpoints (`status`, `config_api`).
+//! Core 0 has the [`Manager`]. It watches the definitions (`store`, `files`), compiles them
+//! (`load`) within their memory limits (`memory`), chooses the node that leads each group
+//! (`leaders`), discovers Alertmanagers (`alertmanagers`), and serves the endpoints (`status`,
+//! `config_api`).
 //!
-//! It assigns groups to the [`Scheduler`] of each core, which has a task for each
-//! (`runner`). Those query and write through `backend`, and send alerts through `notifier`.
-//! They wait for senders after `outages`, and for the `lags` of the groups that they read.
+//! The manager assigns groups to the [`Scheduler`] of each core, which runs a task for each group
+//! (`runner`). The tasks query and write through `backend`, and send alerts through `notifier`.
+//! They wait for senders after an outage (`outages`), and for the groups whose results they read
+//! (`lags`).
 //!
 //! Always holds: evaluation never waits for etcd. A group may have two leaders for a while, which
 //! write the same samples and send the same alerts.

@@ -1,9 +1,10 @@
-//! Compiles the groups of a document within a given memory, on a helper thread.
+//! Compiles the rule groups of a stored document within a memory limit, on a helper thread.
 //!
 //! The groups of the configuration API are parsed one at a time, and only if they have changed.
 //!
-//! Always holds: a group that does not fit is loaded as one that fails with the reason, and never
-//! displaces an unchanged one. So any stored namespace can be listed, read, edited and deleted.
+//! Always holds: a group that does not fit is replaced by a placeholder that fails with the reason,
+//! and never displaces an unchanged group. So any stored namespace can be listed, read, edited and
+//! deleted.
 
 use crate::memory::{bytes_of, owner_of};
 use crate::store::{Document, FILES, StoreError, digest_of_texts, named_groups};
@@ -17,7 +18,8 @@ use m3_state::settings::rule_files::RuleFilesError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A group's text is kept, and is copied so often in all while its namespace is edited.
+/// How many copies of a group's YAML exist at most: the one that is kept, and those made while its
+/// namespace is edited.
 const TEXT_COPIES: usize = 3;
 
 /// The documents of the KV store by their names.
@@ -33,9 +35,9 @@ pub(crate) struct Loaded {
     /// The keys of [`Document::nodes`].
     pub(crate) nodes: Vec<String>,
     pub(crate) yaml_bytes: usize,
-    /// The keys that have no effect.
+    /// Warnings about keys in the rule files that have no effect.
     pub(crate) warnings: Vec<String>,
-    /// The memory of the groups, and how much they could have taken.
+    /// The memory that the groups take. `bytes_max` is the limit under which they were loaded.
     pub(crate) bytes: usize,
     pub(crate) bytes_max: usize,
 }
@@ -43,9 +45,10 @@ pub(crate) struct Loaded {
 #[derive(Clone, Debug)]
 pub(crate) struct LoadedGroup {
     pub(crate) compiled: Arc<CompiledGroup>,
-    /// As the configuration API returns it. Empty for a group of a rule file that does not fit.
+    /// The group's YAML, as the configuration API returns it. Empty for a group from a rule file
+    /// that does not fit into memory.
     pub(crate) text: Arc<str>,
-    /// Zero for a group that does not fit.
+    /// The memory of the group. Zero for a group that does not fit.
     pub(crate) bytes: usize,
 }
 
@@ -75,7 +78,7 @@ impl Loaded {
     }
 }
 
-/// The memory of the definitions in the configuration API, as one tenant sees it.
+/// The memory of the groups in the configuration API: those of one tenant, and those of all others.
 #[derive(Default)]
 pub(crate) struct Usage {
     pub(crate) own_bytes: usize,
@@ -93,8 +96,9 @@ impl Usage {
     }
 }
 
-/// The memory for loading the document `name`. This is laxer than the share by which a new group is
-/// accepted: what was accepted must load again in any order, whatever others have added since.
+/// The memory limit for loading the stored document `name`. It is more generous than the limit for
+/// accepting a new group, because an accepted group must load again in any order, whatever other
+/// tenants have added since.
 pub(crate) fn room_for(
     name: &str,
     tenant: &Tenant,
@@ -115,16 +119,17 @@ pub(crate) fn room_for(
 pub(crate) struct Loader {
     pub(crate) tenant: Tenant,
     pub(crate) accounts: Accounts,
-    /// For all groups that it is given together.
+    /// The memory limit for all groups of one document together.
     pub(crate) bytes_max: usize,
-    /// For one group's YAML with its aliases expanded.
+    /// The memory limit for one group's parsed YAML, with its aliases expanded.
     pub(crate) yaml_bytes_max: usize,
 }
 
 impl Loader {
     pub(crate) fn load_files(&self, document: &Document) -> Result<Loaded, StoreError> {
         let mut loaded = Loaded::new(document, self.bytes_max);
-        // If not all fit, the largest fail. The operator's files are those of many teams.
+        // Small files are loaded first, so that the largest fail if not all fit. The Prometheus
+        // operator's files come from many teams, and one huge file must not displace the others.
         let mut files = Vec::from_iter(&document.namespaces);
         files.sort_by_key(|file| file.yaml.len());
 
@@ -163,7 +168,7 @@ impl Loader {
             }
         }
 
-        // If not all fit, the largest fail.
+        // Small groups are loaded first, so that the largest fail if not all fit.
         changed.sort_by_key(|(_, text)| text.len());
         for (id, text) in changed {
             let compiled = match parse_group_within(&text, self.yaml_bytes_max) {

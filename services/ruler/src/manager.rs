@@ -50,19 +50,20 @@ pub trait Node {
     fn others(&self) -> Option<Rc<OtherNodes>>;
 }
 
-/// The rule files of this node, as they were last valid.
+/// The last valid version of this node's own rule files.
 #[derive(Default)]
 pub(crate) struct OwnFiles {
     pub(crate) texts: Arc<[Namespace]>,
     pub(crate) loaded: Arc<Loaded>,
-    /// Whether they are in force while the KV store has none.
+    /// Whether these files are used while the KV store has no rule files.
     pub(crate) are_fallback: bool,
-    /// Whether the cluster knows of them.
+    /// Whether the node has published these files to the cluster.
     pub(crate) are_published: bool,
-    /// Whether the node has published them, has been outside the placement since it read them, or
-    /// could not read the operator's.
+    /// If set, these files do not replace rule files that the cluster already has. It is set once
+    /// the node has published them, has been outside the placement since it read them, or could not
+    /// read the Prometheus operator's files.
     pub(crate) may_be_outdated: bool,
-    /// Until when the node does not offer them: see `Manager::adopt_files`.
+    /// The node does not publish these files before this time: see `Manager::adopt_files`.
     pub(crate) held_until: Option<Monotonic>,
     /// Why the last reload failed.
     pub(crate) error: Option<String>,
@@ -76,7 +77,7 @@ pub struct Manager {
     pub(crate) documents: RefCell<Option<Documents>>,
     pub(crate) files: RefCell<OwnFiles>,
     pub(crate) watched: WatchedFile<Arc<[Namespace]>>,
-    /// The groups in force, and a digest of their names.
+    /// The loaded groups. The next field is a digest of their ids, for comparison with peers.
     pub(crate) groups: RefCell<Arc<Groups>>,
     pub(crate) groups_digest: Cell<u64>,
     /// The nodes among which the groups are divided.
@@ -86,19 +87,20 @@ pub struct Manager {
     /// See [`Assignment::downtime_ms`]. It is cleared when it no longer matters.
     pub(crate) downtime_ms: Cell<Option<i64>>,
     pub(crate) peers_backlog: Cell<PeersBacklog>,
-    /// Whether this node leads only if no healthy one can: see [`crate::impairment`].
+    /// Whether this node leads groups only if no healthy node can: see [`crate::impairment`].
     pub(crate) is_impaired: Cell<bool>,
-    /// When another node last said that the groups are led without this one.
+    /// When a node with a quorum last told this node that it need not lead any groups.
     pub(crate) relieved_at: Cell<Option<Monotonic>>,
     pub(crate) discoverer: Discoverer,
     pub(crate) operator_files: RefCell<Arc<OperatorFiles>>,
     /// See [`Assignment::entries`].
     pub(crate) entries: RefCell<Arc<[AlertmanagerConfig]>>,
-    /// For each of the `entries`.
+    /// The Alertmanagers that were found for each of the `entries`, in the same order.
     pub(crate) alertmanagers: RefCell<Vec<Found>>,
     /// Notified when something has changed that the assignment depends on.
     pub(crate) changed: Notify,
-    /// Admits one reload of the files at a time. Edits do not wait for files that hang.
+    /// Allows one reload of the rule files at a time. It is separate from `editing`, so that edits
+    /// through the API do not wait for a file read that hangs.
     pub(crate) reloading: Semaphore,
     /// Admits one change of the groups at a time.
     pub(crate) editing: Semaphore,
@@ -178,7 +180,8 @@ impl Manager {
         memory
     }
 
-    /// Works on a response on a helper thread. Other threads stay free for edits and files.
+    /// Runs `work` for an API response on a helper thread. Only a few threads are used for this at
+    /// once, so that others stay free for edits and for reading files.
     pub(crate) async fn offload_response<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -226,7 +229,8 @@ impl Manager {
 
         let texts = Some(document.namespaces).filter(|texts| !texts.is_empty());
         let digest = run_blocking(move || texts.map(|texts| store::digest_of_texts(&texts))).await;
-        // The change is durable in any case, and another node may have replaced it already.
+        // A timeout is no error: the change is stored anyway, and another node may have replaced it
+        // already, in which case its digest never shows up here.
         let _ =
             time::timeout(ADOPTED_WITHIN, self.wait_until(|| self.digest_of(name) == digest)).await;
         Ok(is_changed)
@@ -236,7 +240,8 @@ impl Manager {
         let prefix = self.prefix();
         let kv = self.node.shared_store().map_or(self.node.own_store(), |shared| shared);
         let mut watch = kv.watch(&prefix);
-        // The stored form of the documents that have groups which did not fit.
+        // The stored bytes of the documents with groups that did not fit into memory. They are
+        // loaded again when more memory is available to them.
         let mut incomplete = BTreeMap::<String, Vec<u8>>::new();
 
         loop {
@@ -246,7 +251,7 @@ impl Manager {
             });
             // Only the last change of a document counts.
             let mut changes = Vec::from_iter(BTreeMap::from_iter(changes));
-            // If not all fit, the largest fail.
+            // Small documents are loaded first, so that the largest fail if not all fit.
             changes.sort_by_key(|(_, stored)| stored.as_deref().map(store::decoded_bytes));
 
             let mut documents = self.documents.borrow().clone().unwrap_or_default();
@@ -278,7 +283,7 @@ impl Manager {
             None => Ok(documents.remove(name)),
         };
 
-        // A later release may have written it. The groups that were read before stay.
+        // An unreadable document may come from a later release. Its previous groups stay loaded.
         let problem = |why| format!("node {} cannot use stored rules: {why}", self.me());
         self.set_problem(&(self.prefix() + name), outcome.err().map(problem));
     }
@@ -326,7 +331,7 @@ impl Manager {
         namespaces.map(|(_, loaded)| Arc::clone(loaded)).chain([self.files_in_force()]).collect()
     }
 
-    /// Puts the groups of the documents and files in force.
+    /// Rebuilds the set of active groups from the stored documents and the rule files.
     pub(crate) fn collect_groups(&self) {
         let mut groups = Groups::new();
         for loaded in self.documents_in_force() {

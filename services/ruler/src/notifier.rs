@@ -1,8 +1,8 @@
-//! Sends the alerts of one core to every Alertmanager. Each has its own queue and task, so one that
-//! is down delays no other.
+//! Sends the alerts of one core to every Alertmanager. Each Alertmanager has its own queue and
+//! task, so one that is down delays no other.
 //!
-//! Always holds: if another node may have evaluated an alert since this one did, it is sent only to
-//! keep it from expiring (decision 0069).
+//! Always holds: if another node may have evaluated an alert since this node did, this node sends
+//! it only to keep it from expiring in Alertmanager (decision 0069).
 
 mod listing;
 mod queue;
@@ -38,23 +38,26 @@ use twox_hash::XxHash64;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 const FILES_RETRY_AFTER: Duration = Duration::from_secs(2);
-/// For how long the delivery of a resolved alert is retried. Its group repeats it anyway, and a
-/// late one could end the alert that another leader has fired since.
+/// For how long the delivery of a resolved alert is retried. Its group resends it anyway, and a
+/// late delivery could resolve the alert after another leader has fired it again.
 const RESOLVED_KEPT_FOR: Duration = Duration::from_secs(60);
-/// The memory of a queue at most, and what it may take even while the node has no more.
+/// The most memory for one queue. `QUEUE_BYTES_MIN` is what a queue may always take, even while the
+/// node is at its memory limit.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 const QUEUE_BYTES_MIN: usize = 256 << 10;
 
-/// Indexes of entries in the configuration. Each entry may get other alerts.
+/// Indexes into the list `alerting.alertmanagers`. Each entry has its own relabeling, and so may
+/// get different alerts.
 pub(crate) type Entries = BTreeSet<usize>;
 
-/// Hashes of firing alerts: the entry of the configuration, the labels that it gets, and the labels
-/// that the rule gave.
+/// A set of firing alerts. Each item is the index of an entry in `alerting.alertmanagers`, the hash
+/// of the labels that are sent to that entry, and the hash of the labels that the rule produced.
 #[derive(Default)]
 pub(crate) struct FiringAlerts(BTreeSet<(usize, u64, u64)>);
 
 impl FiringAlerts {
-    /// Whether an alert other than `own` reaches an Alertmanager with the labels `sent`.
+    /// Whether some other firing alert is sent to `entry` with the labels `sent`. `own` is the hash
+    /// of the caller's alert before relabeling.
     fn has_other(&self, entry: usize, sent: &Labels, own: u64) -> bool {
         let sent = hash(sent);
         self.0.range((entry, sent, 0)..=(entry, sent, u64::MAX)).any(|(_, _, of)| *of != own)
@@ -67,7 +70,8 @@ fn hash(labels: &Labels) -> u64 {
 
 pub(crate) struct Notifier {
     outages: Rc<Outages>,
-    /// Whether relabeling may change labels, and whether `alertname` is among them.
+    /// Whether alert relabeling may change labels. `is_renaming` is whether it may change
+    /// `alertname`.
     is_rewriting: Cell<bool>,
     is_renaming: Cell<bool>,
     entries: RefCell<Arc<[AlertmanagerConfig]>>,
@@ -79,12 +83,13 @@ pub(crate) struct Notifier {
     /// See [`Shared::has_failed_alerts`].
     has_failed: Arc<AtomicBool>,
     budget: Arc<Budget>,
-    /// The memory of this core's queues together.
+    /// The memory limit for all queues of this core together.
     bytes_max: usize,
 }
 
 struct Alertmanager {
-    /// The index of its entry in the configuration, and its endpoint for alerts.
+    /// The index of the Alertmanager's entry in the configuration, and the URL that alerts are
+    /// posted to.
     id: (usize, Url),
     server: Server,
     timeout: Duration,
@@ -126,7 +131,8 @@ impl Notifier {
         notifier
     }
 
-    /// Alertmanagers that stay keep their queues, unless their entry has changed.
+    /// Replaces the Alertmanagers with the `wanted` ones. An Alertmanager that remains keeps its
+    /// queue, unless its entry in the configuration has changed.
     pub(crate) fn set_alertmanagers(
         &self,
         entries: &Arc<[AlertmanagerConfig]>,
@@ -162,7 +168,9 @@ impl Notifier {
         }
     }
 
-    /// Selects the firing alerts that Alertmanager might not tell from one with these labels.
+    /// A selector on `ALERTS` for the firing alerts that might be sent with the same labels as the
+    /// alert `labels`, after external labels and relabeling. `None` if different alerts cannot
+    /// become equal.
     pub(crate) fn selector_of_equals(&self, labels: &Labels) -> Option<String> {
         let name = match labels.get(ALERT_NAME).filter(|_| !self.is_renaming.get()) {
             Some(name) => format!(",{ALERT_NAME}={}", quote(name)),
@@ -205,7 +213,8 @@ impl Notifier {
         labels.finish()
     }
 
-    /// Adds the external labels, relabels, and queues the alerts that then equal no `firing` one.
+    /// Adds the external labels to `alerts`, relabels them, and queues them for each Alertmanager.
+    /// An alert is left out if it then has the same labels as a different alert in `firing`.
     pub(crate) fn send(
         &self,
         group: &GroupId,
@@ -220,7 +229,8 @@ impl Notifier {
         let share = QUEUE_BYTES_MAX.min(self.bytes_max / alertmanagers.len().max(1));
         let is_full = self.budget.is_full();
 
-        // Another node may have discovered the Alertmanagers that this one lacks.
+        // An entry without any Alertmanager counts as a failure to send, because another node may
+        // have discovered some and should then lead the groups.
         let is_found = |entry| alertmanagers.iter().any(|to| to.id.0 == entry);
         if !alerts.is_empty() && !(0..self.entries.borrow().len()).all(is_found) {
             self.has_failed.store(true, Relaxed);
@@ -231,7 +241,8 @@ impl Notifier {
             let labels = self.with_external_labels(&alert.labels);
             let Some(common) = self.relabel(&self.relabeling, &labels) else { continue };
 
-            // A firing alert that arrived after its end would resolve what another leader has sent.
+            // A queued alert is dropped at its `endsAt`. Delivered later, it would count as
+            // resolved, and end the alert that another leader has sent meanwhile.
             let left_ms = u64::try_from(alert.ends_at_ms - now_ms).ok().filter(|ms| *ms > 0);
             let expires =
                 time::now().plus(left_ms.map_or(RESOLVED_KEPT_FOR, Duration::from_millis));
@@ -271,8 +282,9 @@ impl Notifier {
         alertmanagers.iter().for_each(|to| to.changed.notify_waiters());
     }
 
-    /// Removes the firing alerts of groups that another task evaluates now. That one sends them
-    /// again, and a late copy from here could undo its resolution.
+    /// Removes from the queues the firing alerts of groups that have moved to another task or node.
+    /// The new task sends them itself, and a late copy from here could revive an alert that it
+    /// resolved.
     pub(crate) fn withdraw(&self, group_hashes: &BTreeSet<u64>) {
         for to in self.alertmanagers.borrow().iter() {
             to.queue.borrow_mut().withdraw(group_hashes);
@@ -294,7 +306,8 @@ impl Notifier {
         self.has_failed.swap(false, Relaxed)
     }
 
-    /// The entries of which some Alertmanager accepts an empty list of alerts in time.
+    /// Posts an empty list of alerts to every Alertmanager. Returns the entries of the
+    /// configuration for which at least one Alertmanager accepts it in time.
     pub(crate) async fn probe(&self, within: Duration) -> Entries {
         let probe = |to: Rc<Alertmanager>| async move {
             let sent = time::timeout(within, Box::pin(to.post("[]"))).await;
@@ -341,7 +354,8 @@ impl Alertmanager {
         }
     }
 
-    /// Of its problem. Two entries may reach one URL with different credentials.
+    /// The key under which this Alertmanager's problems are reported. It includes the entry's
+    /// number, since two entries may reach one URL with different credentials.
     fn subject(&self) -> String {
         format!("{} of entry {}", self.id.1, self.id.0 + 1)
     }
@@ -351,7 +365,8 @@ impl Alertmanager {
         let subject = self.subject();
         let mut backoff = BACKOFF;
 
-        // Otherwise a missing password would show only with the first alert.
+        // The credentials are read before there are any alerts. Otherwise a missing password file
+        // would show only when the first alert cannot be sent.
         while self.queue.borrow().stats().length == 0 {
             let error = self.server.prepare().await.err();
             let text = error.map(|error| format!("cannot send alerts to {url}: {error}"));
@@ -384,7 +399,8 @@ impl Alertmanager {
                 None => self.queue.borrow_mut().delivered(&batch),
                 // The same alerts would be rejected again, and would block all later ones.
                 Some(error @ SendError::Status { status: 400 | 413 | 422, .. }) => {
-                    // This problem outlasts the next success, since the alerts are lost.
+                    // This problem has its own key, so that the next success does not clear it: the
+                    // alerts are lost.
                     let text = format!("alerts are dropped, since {url} rejects them: {error}");
                     problems.note(Topic::Rules, &format!("rejected by {url}"), text);
                     self.queue.borrow_mut().rejected(&batch);
@@ -402,8 +418,9 @@ impl Alertmanager {
     }
 
     async fn deliver(&self, batch: &mut Batch, outages: &Outages) -> Result<(), SendError> {
-        // The node may be cut off without knowing it yet. TCP would deliver the request after the
-        // partition, so an empty one goes first.
+        // For an alert that is older than its group's next evaluation, the node may be cut off
+        // without knowing it yet, and TCP would deliver the outdated alert when the partition ends.
+        // So an empty request first checks that Alertmanager is reachable.
         let old_until_ms = if outages.is_cluster() { outages.now_ms() } else { 0 };
         let is_old = |alert: &Alert| alert.next_turn_ms <= old_until_ms;
         if self.queue.borrow().labels_of(batch, is_old).is_empty() {
@@ -431,8 +448,9 @@ impl Alertmanager {
         self.in_time(self.post(&batch.body)).await
     }
 
-    /// `None` if the server accepts alerts, but does not list them. A repeated page is then better
-    /// than a false resolution.
+    /// Asks Alertmanager which of the `wanted` alerts fire. Returns `None` if it accepts alerts but
+    /// cannot list them. The caller then sends its firing alerts regardless, since a repeated page
+    /// is better than a false resolution.
     async fn list_if_possible(
         &self,
         wanted: &BTreeSet<Labels>,

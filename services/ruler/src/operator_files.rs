@@ -1,6 +1,6 @@
-//! Reads the rule files that the Prometheus operator makes of PrometheusRule objects.
+//! Reads the rule files that the Prometheus operator generates from `PrometheusRule` objects.
 //!
-//! Always holds: a file with a mistake keeps its last version, and affects no other file.
+//! Always holds: a file with a mistake keeps its last valid version, and affects no other file.
 
 use m3_config::expand_glob;
 use m3_config::operator::{Output, with_plain_line_breaks};
@@ -15,14 +15,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The operator names so many ConfigMaps even if it needs only the first one.
+/// The Prometheus operator always lists this many `ConfigMap` directories, even if only the first
+/// exists.
 const RESERVED_DIRECTORIES: usize = 3;
 /// The characters of a UID, as in `0a1b2c3d-0a1b-0a1b-0a1b-0a1b2c3d4e5f`.
 const UID_CHARS: usize = 36;
 
 #[derive(Default)]
 pub(crate) struct OperatorFiles {
-    /// What the others were made of.
+    /// The Prometheus operator's configuration from which the other fields were computed.
     output: Arc<Output>,
     contents: Contents,
     pub valid: Vec<Namespace>,
@@ -33,8 +34,8 @@ pub(crate) struct OperatorFiles {
 
 #[derive(Default, PartialEq)]
 struct Contents {
-    /// The texts, or why they cannot be read. The paths lack the directory of the ConfigMap, since
-    /// a file moves to another one when others grow.
+    /// Each file's text, or why it cannot be read. The keys omit the directory of the `ConfigMap`,
+    /// since the operator moves a file to another `ConfigMap` when other files grow.
     files: BTreeMap<PathBuf, Result<String, String>>,
     missing_directories: Vec<PathBuf>,
 }
@@ -63,7 +64,7 @@ const fn defaults_of(output: &Output) -> [Option<Duration>; 2] {
     [output.evaluation_interval, output.query_offset]
 }
 
-/// Blocks.
+/// Reads the files that match `patterns`, with blocking I/O.
 fn read(patterns: &[PathBuf]) -> io::Result<Contents> {
     let mut contents = Contents::default();
     let mut bytes_left = FILE_BYTES_MAX;
@@ -73,7 +74,8 @@ fn read(patterns: &[PathBuf]) -> io::Result<Contents> {
         let paths = expand_glob(pattern)?;
         let is_reserved = (1..RESERVED_DIRECTORIES).contains(&index);
         if paths.is_empty() && !is_reserved && !directory.try_exists()? {
-            // The operator always writes the first one, so all rules would be taken for deleted.
+            // The operator always creates the first directory. If it is missing, the mount is
+            // broken, and going on would treat all rules as deleted.
             if index == 0 {
                 return Err(io::Error::other(format!("{} is not mounted", directory.display())));
             }
@@ -95,8 +97,9 @@ fn read(patterns: &[PathBuf]) -> io::Result<Contents> {
     Ok(contents)
 }
 
-/// The operator names a file `NAMESPACE-NAME-UID.yaml`. Without the UID, an object that is deleted
-/// and created again has the same groups, and keeps their alerts.
+/// Removes the UID from a name of the form `NAMESPACE-NAME-UID.yaml`; `None` for any other name. An
+/// object that is deleted and created again gets a new UID, but this way it keeps the identity of
+/// its groups, and so their alerts.
 fn without_uid(path: &str) -> Option<String> {
     let stem = path.strip_suffix(".yaml")?;
     let (object, uid) = stem.split_at_checked(stem.len().checked_sub(UID_CHARS)?)?;
@@ -105,7 +108,8 @@ fn without_uid(path: &str) -> Option<String> {
 }
 
 impl OperatorFiles {
-    /// Takes long.
+    /// Validates the new `contents`, keeping the last valid version of each invalid file. This is
+    /// slow, so call it on a helper thread.
     fn updated(&self, output: Arc<Output>, contents: Contents) -> Self {
         let mut valid = Vec::new();
         let mut invalid = Vec::new();
@@ -113,7 +117,8 @@ impl OperatorFiles {
             format!("those in {} are missing: mount that ConfigMap", directory.display())
         }));
 
-        // The objects a-b/c and a/b-c differ only in their UIDs.
+        // Names can collide without the UID: namespace `a-b` with name `c`, and namespace `a` with
+        // name `b-c`. Such files keep their UIDs.
         let mut by_name = BTreeMap::<_, Vec<_>>::new();
         for (path, text) in &contents.files {
             let path = path.display().to_string();
@@ -143,8 +148,8 @@ impl OperatorFiles {
     }
 }
 
-/// Validates a file, and writes the operator's defaults into its groups. The node's own defaults
-/// are for its own files.
+/// Validates a rule file, and returns it with the Prometheus operator's default interval and query
+/// offset written into each group that sets none. The node's own defaults must not apply to it.
 fn with_defaults(text: &str, output: &Output) -> Result<String, String> {
     let [interval_ms, offset_ms] = defaults_of(output).map(|span| Some(span?.as_millis() as i64));
     let mut groups =
@@ -154,7 +159,8 @@ fn with_defaults(text: &str, output: &Output) -> Result<String, String> {
         group.query_offset_ms = group.query_offset_ms.or(offset_ms);
     }
 
-    // The defaults may conflict with other keys, and the result may be larger.
+    // The result is validated again: the defaults may conflict with other keys, and may push the
+    // file over its size limit.
     let written = write_file(&groups);
     parse_file(&written).map_err(|why| why.to_string())?;
     Ok(written)

@@ -1,8 +1,9 @@
-//! The times in which a core could not serve: the node was down, paused, suspended, or without a
-//! quorum. A suspension shows only as a jump of the wall clock, so every jump counts as one.
+//! Tracks the periods in which a core could not serve: the node was down, paused, suspended, or
+//! without a quorum. A suspension shows only as a jump of the wall clock, so every such jump counts
+//! as an outage.
 //!
-//! Senders then have a backlog that rules must wait for, and another node may have led the groups.
-//! Times are milliseconds since the start of the process.
+//! After an outage, senders have a backlog that rules must wait for, and another node may have led
+//! the groups. Times are milliseconds since the start of the process.
 
 use m3_coordinator::Coordinator;
 use m3_dbnode::DbNode;
@@ -18,31 +19,34 @@ use std::time::Duration;
 
 /// How often a node with rules stores the time, to know its downtime at the next start.
 pub(crate) const UPTIME_RECORDED_EVERY: Duration = Duration::from_secs(5);
-/// After a longer pause of a core, the other nodes may have taken its node for dead.
+/// If a core pauses for longer than this, the other nodes may have considered this node dead.
 const PAUSE_MS_MAX: i64 = 2_000;
-/// How long the links take to show that a quorum is lost. Writes fail meanwhile.
+/// How long it takes to detect that peers are gone and the quorum is lost. Writes already fail
+/// during that time, so it is added to an outage's length.
 const DETECTION_MS: i64 = 5_000;
-/// Checking a quorum visits every shard, so one that was found counts for this long.
+/// A successful quorum check is reused for this long, because a check visits every shard.
 const QUORUM_KEPT_MS: i64 = 100;
-/// How much longer rules wait while late samples keep arriving.
+/// The longest that rules keep waiting, beyond the senders' retries, while late samples still
+/// arrive.
 const DRAIN_MS_MAX: i64 = 240_000;
 
 pub(crate) struct Outages {
     shared: Arc<Shared>,
     node: Rc<DbNode>,
     coordinator: Rc<Coordinator>,
-    /// Without groups, nothing calls [`Self::observe`] regularly.
+    /// Whether there are rule groups. Without any, nothing calls [`Self::observe`] regularly, so
+    /// outages are not tracked.
     is_watching: Cell<bool>,
     /// When the core was last seen with a quorum.
     served_ms: Cell<Option<i64>>,
     lacks_quorum: Cell<bool>,
     /// The cluster's time at the start of the process. It moves if the machine was suspended.
-    epoch_ms: Cell<i64>,
+    start_ms: Cell<i64>,
     /// The end of the last outage whose length is known.
     resumed_ms: Cell<i64>,
     /// The last moment of any outage.
     interrupted_ms: Cell<i64>,
-    /// The outage whose backlog may be incomplete.
+    /// The outage from which senders may still have a backlog.
     awaited: Cell<Option<Outage>>,
     awaited_since_ms: Cell<i64>,
     peers: Cell<PeersBacklog>,
@@ -57,7 +61,7 @@ impl Outages {
             is_watching: Cell::new(false),
             served_ms: Cell::new(None),
             lacks_quorum: Cell::new(false),
-            epoch_ms: Cell::new(0),
+            start_ms: Cell::new(0),
             resumed_ms: Cell::new(0),
             interrupted_ms: Cell::new(0),
             awaited: Cell::new(None),
@@ -79,7 +83,7 @@ impl Outages {
         if !self.is_watching.replace(has_groups) {
             self.served_ms.set(assignment.downtime_ms.map(|ms| -ms));
             self.lacks_quorum.set(true);
-            self.epoch_ms.set(self.read_epoch_ms());
+            self.start_ms.set(self.read_start_ms());
         }
         self.peers.set(assignment.peers);
         self.observe();
@@ -107,9 +111,10 @@ impl Outages {
             self.note_interruption();
         }
 
-        // The outage begins earlier by the length of a jump, as if the monotonic clock had run on.
-        let epoch_ms = self.read_epoch_ms();
-        let jump_ms = (epoch_ms - self.epoch_ms.replace(epoch_ms)).abs();
+        // After a jump of the wall clock, the last time of service is moved back by the jump. The
+        // outage then includes the suspension, during which the monotonic clock stood still.
+        let start_ms = self.read_start_ms();
+        let jump_ms = (start_ms - self.start_ms.replace(start_ms)).abs();
         if jump_ms > PAUSE_MS_MAX {
             self.served_ms.update(|served_ms| served_ms.map(|ms| ms - jump_ms));
         }
@@ -131,7 +136,8 @@ impl Outages {
         self.served_ms.set(Some(now_ms));
         let mut awaited = self.awaited.take();
         if let Some(unseen_ms) = unseen_ms.filter(|_| was_out) {
-            // A sender may not have retried between two outages.
+            // A sender may not have retried between two outages in quick succession, so they are
+            // merged.
             let earlier = awaited.filter(|_| now_ms - self.awaited_since_ms.get() < DRAIN_MS_MAX);
             if earlier.is_none() {
                 self.awaited_since_ms.set(now_ms);
@@ -145,7 +151,7 @@ impl Outages {
         self.awaited.set(awaited.filter(|outage| self.may_have_backlog(*outage, now_ms)));
     }
 
-    fn read_epoch_ms(&self) -> i64 {
+    fn read_start_ms(&self) -> i64 {
         self.coordinator.now_ns() / NS_PER_MS - self.now_ms()
     }
 
@@ -164,21 +170,22 @@ impl Outages {
         self.shared.queries.late_writes.are_arriving(self.coordinator.now_ns())
     }
 
-    /// Whether this node would wait by its own knowledge, whatever its peers say.
+    /// Whether this node still expects a backlog from senders, ignoring what its peers report.
     pub(crate) fn is_recovering(&self) -> bool {
         self.observe();
         self.awaited.get().is_some()
     }
 
-    /// The outage whose backlog a group with this query offset may lack. Without a quorum there is
-    /// none, so that the group runs and fails visibly.
+    /// The outage after which a group with the query offset `offset_ms` must wait for senders.
+    /// `None` while the node has no quorum, so that the group runs and its failure is visible.
     pub(crate) fn awaited(&self, offset_ms: i64) -> Option<Outage> {
         self.observe();
         let awaited = self.awaited.get().filter(|one| one.retry_wait_ms(offset_ms) > 0);
         awaited.filter(|_| !self.lacks_quorum.get() && self.peers.get() != PeersBacklog::Absent)
     }
 
-    /// Requests may fail before the links show that the quorum is lost.
+    /// Records that the node is interrupted right now. Groups call it too, because their requests
+    /// may fail before the loss of the quorum is detected.
     pub(crate) fn note_interruption(&self) {
         self.interrupted_ms.set(self.now_ms());
     }
@@ -191,7 +198,9 @@ impl Outages {
         self.interrupted_ms.get() >= since_ms
     }
 
-    /// The previous process of this node counts too: it may have sent more than it has stored.
+    /// Whether someone else may have evaluated this node's groups since the uptime `since_ms`. A
+    /// negative uptime counts too, since this node's previous process may have sent alerts that it
+    /// did not store.
     pub(crate) fn may_be_replaced(&self, since_ms: i64) -> bool {
         since_ms < 0 || self.is_cluster() && self.was_interrupted(since_ms)
     }

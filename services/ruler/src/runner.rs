@@ -1,7 +1,7 @@
-//! The task of a group on its leader: restores its state, evaluates it at each turn, and fills
-//! missed turns while it waits for the next.
+//! The task that runs a group on its leader: restores the group's state, evaluates it on schedule,
+//! and backfills missed evaluations in between.
 //!
-//! Always holds: no rule is evaluated on state that another leader may have outdated.
+//! Always holds: no rule is evaluated on state that another leader may have made outdated.
 
 mod turns;
 
@@ -31,7 +31,7 @@ const RETRY_MS_MAX: i64 = 5_000;
 /// How often a group checks whether an import has delivered the state of its alerts.
 const IMPORT_POLL_MS: i64 = 200;
 const REMOVE_ATTEMPTS_MAX: usize = 12;
-/// The longest sleep, after which a step of the clock is noticed.
+/// The longest single sleep, so that a step of the wall clock is noticed within this time.
 const SLEEP_MS_MAX: i64 = 10_000;
 
 /// Why a core stops evaluating a group.
@@ -48,7 +48,8 @@ pub(crate) struct LedGroup {
     id: GroupId,
     pub(crate) definition: RefCell<Arc<CompiledGroup>>,
     state: RefCell<Rc<GroupState>>,
-    /// Whether the state says anything: it was restored, or has the error of an attempt.
+    /// Whether there is a status to report: the state was restored, or an attempt has left its
+    /// error.
     has_status: Cell<bool>,
     /// `None` until the state is restored.
     progress: Cell<Option<Progress>>,
@@ -152,7 +153,8 @@ impl LedGroup {
 
         match self.end.get() {
             Some(End::Deleted) => self.remove().await,
-            // The next leader has a quorum, and does not know of this node's failures.
+            // This node was cut off, and may have fired `M3ringRuleFailing`. The next leader does
+            // not know of that alert, so it is resolved here.
             Some(End::Moved) if is_cut_off => {
                 self.state().end_failure(self.env.now_ms(), &self.backend())
             }
@@ -160,7 +162,8 @@ impl LedGroup {
         }
     }
 
-    /// Returns the first turn too, or `None` if the group has ended before its state could be read.
+    /// Restores the group's state, retrying until that succeeds. Returns the time of the first
+    /// evaluation and what was restored, or `None` if the group has ended first.
     async fn restore(&self) -> Option<(i64, Restored)> {
         while !self.env.core.shared.import.has_alerts() && !self.has_ended() {
             self.sleep(IMPORT_POLL_MS).await;
@@ -178,13 +181,14 @@ impl LedGroup {
                 Ok(restored) => return Some((grid.after(now_ms - 1), restored)),
                 Err(error) => error,
             };
-            // The first attempt often fails because the node has just started.
+            // The first failure is not counted, since it is common on a node that has just started.
             if std::mem::replace(&mut has_failed, true) {
                 self.stats.borrow_mut().failures += 1;
             }
             tracing::debug!(file = self.id.file, group = self.id.name, %error, "not restored");
 
-            // The last leader may be among the nodes that are down, and its alerts would expire.
+            // The last leader may be among the nodes that are down, so nobody resends its alerts.
+            // They are read from whichever replicas respond, and resent so that they do not expire.
             if time::now().since(alerts_read) >= self.env.config().ruler.resend_delay
                 && self.restore_for_resending().await.is_ok()
             {
@@ -229,7 +233,8 @@ impl LedGroup {
         work.await
     }
 
-    /// Returns early if the group changes or the node stops.
+    /// Sleeps for `ms`, but at most [`SLEEP_MS_MAX`]. Returns early if the group changes or the
+    /// node stops.
     pub(crate) async fn sleep(&self, ms: i64) {
         let span = Duration::from_millis(ms.clamp(1, SLEEP_MS_MAX).unsigned_abs());
         race(race(self.changed.notified(), self.env.core.stop.closed()), time::sleep(span)).await;

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the core is checked for outages, and late groups for alerts to resend.
+/// How often the scheduler checks for outages, and resends the alerts of groups that are late.
 const RESEND_CHECKED_EVERY: Duration = Duration::from_secs(1);
 /// How long running turns and queued alerts may delay the node's shutdown.
 const DRAIN: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ pub struct Scheduler {
     assigned: Notify,
     /// Entered by the task of each group.
     running: Gate,
-    /// Closed when those tasks must end at once.
+    /// Closed when the tasks of the groups must end at once, even in the middle of an evaluation.
     abandoned: Gate,
 }
 
@@ -66,7 +66,8 @@ impl Scheduler {
             self.running.drained().await;
             self.env.notifier.drained().await;
         };
-        // The next leader repeats what is cut off here.
+        // If the timeout cuts off an evaluation or a notification, the group's next leader repeats
+        // it.
         let _ = time::timeout(DRAIN, drained).await;
         self.abandoned.close();
         self.env.notifier.set_alertmanagers(&Arc::default(), &[]);
@@ -137,7 +138,7 @@ impl Scheduler {
         led
     }
 
-    /// The state of those of the `wanted` groups that this core evaluates.
+    /// The status of the `wanted` groups, as far as this core evaluates them.
     #[boxed]
     pub async fn status(&self, wanted: &StatusRequest) -> Vec<(GroupId, Listing)> {
         let mut found = Vec::new();
@@ -149,7 +150,8 @@ impl Scheduler {
         found
     }
 
-    /// The lags of those of the `wanted` groups that this core evaluates and has restored.
+    /// The lags of the `wanted` groups, as far as this core evaluates them and has restored their
+    /// state.
     #[boxed]
     pub async fn lags(&self, wanted: BTreeSet<GroupId>) -> GroupLags {
         let mut found = Vec::new();
@@ -169,7 +171,8 @@ impl Scheduler {
     }
 }
 
-/// A panic that ended the process would end each next leader too, and so the whole cluster.
+/// Runs a group, and restarts it after a pause if it panics. If such a panic ended the process, the
+/// group would move to the next node and end that too, until the whole cluster was down.
 async fn run_past_panics(env: Rc<Environment>, name: String, group: Rc<LedGroup>) {
     while let Err(panicked) = panics::catch_future(Box::pin(group.run()).as_mut()).await {
         let text = format!("the rule group {name:?} cannot be evaluated: {panicked}");

@@ -1,8 +1,9 @@
 //! `/api/v1/rules`, `/api/v1/alerts` and `/api/v1/alertmanagers`, for the groups of all nodes.
 //!
-//! The rules and the JSON of a response are charged to the caller, who gets 503 if they do not fit.
-//! Alerts are charged to their own tenant, and left out with a warning. So a tenant with too many
-//! alerts can still see why its rules fail, and the operator sees the alerts of all others.
+//! The memory for the rules and the JSON of a response is charged to the caller, who gets 503 if it
+//! does not fit. The memory for alerts is charged to the tenant that owns them, and alerts that do
+//! not fit are left out with a warning. So a tenant with too many alerts can still see why its
+//! rules fail, and the operator sees the alerts of all other tenants.
 
 use crate::alertmanagers::Found;
 use crate::leaders::PeerRequest;
@@ -38,7 +39,7 @@ const PARSED_PER_BYTE: usize = 8;
 struct NodeStatus {
     groups: Vec<(GroupId, GroupStatus)>,
     problems: Vec<String>,
-    /// The rules whose alerts are left out for lack of memory.
+    /// The number of rules whose alerts are left out for lack of memory.
     rules_without_alerts: usize,
 }
 
@@ -54,7 +55,7 @@ struct ResponseMemory {
     of_alerts: Vec<Charge>,
 }
 
-/// Counts what is written to it.
+/// A writer that discards its input, and counts the bytes.
 struct Length(usize);
 
 impl io::Write for Length {
@@ -73,7 +74,7 @@ impl io::Write for Length {
 struct Listed {
     #[serde(flatten)]
     status: GroupStatus,
-    /// Only in a cluster.
+    /// The node that evaluates the group. It is set only in a cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<String>,
     #[serde(skip_serializing_if = "Tenant::is_operator")]
@@ -97,7 +98,8 @@ struct Envelope<T> {
 }
 
 impl ResponseMemory {
-    /// Blocks, since the value may have many megabytes.
+    /// Serializes `value` after charging its length to the caller. The JSON may have many
+    /// megabytes, so call this on a helper thread.
     fn encode(mut self, value: impl Serialize) -> Result<Vec<u8>, ApiError> {
         let mut length = Length(0);
         serde_json::to_writer(&mut length, &value).expect("texts and numbers are JSON");
@@ -165,7 +167,8 @@ impl Manager {
         self.offload_response(move || gathered.into_alerts()).await
     }
 
-    /// A tenant sees none, since their URLs may name other tenants.
+    /// Responds to `/api/v1/alertmanagers`. A tenant gets empty lists, since the URLs may name
+    /// other tenants.
     pub(crate) fn list_alertmanagers(&self, tenant: &Tenant) -> RulerReply {
         let all = self.alertmanagers.borrow();
         let list = |urls_of: fn(&Found) -> &[Url]| {
@@ -188,7 +191,8 @@ impl Manager {
         &self,
         groups: BTreeSet<GroupId>,
     ) -> Result<Vec<u8>, ApiError> {
-        // Only the operator asks for the groups of several tenants.
+        // The request does not name its caller, who must be charged. If all groups belong to one
+        // tenant, it is that tenant; only the operator asks for the groups of several.
         let ends =
             groups.first().zip(groups.last()).filter(|(first, last)| first.tenant == last.tenant);
         let caller = ends.map(|(first, _)| first.tenant.clone()).unwrap_or_default();
@@ -233,7 +237,8 @@ impl Manager {
         Ok(status)
     }
 
-    /// A peer whose status does not fit counts as one that does not respond.
+    /// Asks all peers for the status of the `wanted` groups. A response that does not fit into the
+    /// caller's memory is treated like a peer that does not respond.
     async fn peers_status(
         &self,
         wanted: &BTreeSet<GroupId>,
@@ -297,7 +302,8 @@ impl Manager {
         for (node, NodeStatus { groups: led, problems, .. }) in nodes {
             warnings.extend(problems.into_iter().filter(|_| tenant.is_operator()));
             for (id, status) in led {
-                // Of two leaders, one may be cut off or may have just begun.
+                // Two nodes may report the same group. One of them may be cut off or may have just
+                // begun, so the better report is used.
                 if groups.get(&id).is_none_or(|other| rank(&other.status) < rank(&status)) {
                     let leader = self.node.shared_store().map(|_| node.to_string());
                     groups.insert(id.clone(), Listed { status, leader, tenant: id.tenant });

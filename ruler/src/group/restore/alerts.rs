@@ -1,9 +1,12 @@
 //! Restores pending and firing alerts from `ALERTS_FOR_STATE` and `ALERTS`.
 //!
-//! An alert goes to the rule whose expression gives it again, which also yields its annotations.
-//! Late samples or an edit can prevent that. Then it is adopted only if it lies on the group's own
-//! grid, or if the only rule of its name cannot be run. Any other alert is left alone, and expires
-//! in Alertmanager unless its owner resends it.
+//! Stored alerts do not say which rule wrote them. So the rules are run again, and an alert goes to
+//! the rule whose result has it. That also yields the alert's annotations.
+//!
+//! After late samples or an edit, no result may have the alert. A rule then adopts it only if the
+//! alert's last sample lies at one of this group's evaluation times, or if the rule's query fails
+//! and no other group has a rule of that name. Any other alert is left alone, and expires in
+//! Alertmanager unless its own rule resends it.
 
 use crate::group::namesakes::by_identity;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +24,7 @@ use crate::group::origin::Origin;
 use crate::group::rule::ActiveRule;
 use crate::group::{Backend, RuleError};
 
-/// At how many of its alerts' last turns, and first turns, a rule is run again.
+/// The most evaluation times at which a rule is run again in one pass of the search for its alerts.
 const RERUNS_MAX: usize = 8;
 
 /// An alert that was active when it was last written.
@@ -30,12 +33,13 @@ struct Stored {
     sample_ms: i64,
     active_ms: i64,
     is_firing: bool,
-    /// Its last sample as a pending alert.
+    /// The time of the alert's last sample with `alertstate="pending"`.
     pending_ms: Option<i64>,
 }
 
 type StoredAlerts = BTreeMap<Labels, Stored>;
-/// A turn at which a rule would give a stored alert, if that is its own.
+/// A function that picks the time at which to run a rule again, to see whether it produces a stored
+/// alert. It returns `None` to skip the alert.
 type TurnOf<'a> = &'a dyn Fn(&ActiveRule, &Stored) -> Option<i64>;
 
 fn without_name(labels: &Labels) -> Labels {
@@ -43,7 +47,8 @@ fn without_name(labels: &Labels) -> Labels {
 }
 
 impl<B: Backend> Restorer<'_, B> {
-    /// Returns the last turn that wrote one of the alerts.
+    /// Restores the alerts of all rules, and returns the time of the last evaluation that wrote
+    /// any.
     pub(super) async fn restore_alerts(&self) -> Result<Option<i64>, RuleError> {
         let rules = self.rules(RuleKind::Alerting);
         let mut by_name: BTreeMap<String, StoredAlerts> = BTreeMap::new();
@@ -97,7 +102,8 @@ impl<B: Backend> Restorer<'_, B> {
             let Some(&active_ms) = active.get(&labels) else { continue };
             let last_ms =
                 |is_firing| states.get(&without_name(&state_series(&labels, is_firing))).copied();
-            // A write may be stored in part, so the two metrics need not end at the same turn.
+            // A write may be stored in part, so `ALERTS` and `ALERTS_FOR_STATE` need not end at the
+            // same evaluation.
             let since_ms = sample_ms.min(active_ms - self.group.offset_ms);
             let pending_ms = last_ms(false);
             let is_firing = last_ms(true) >= pending_ms.max(Some(since_ms));
@@ -120,14 +126,16 @@ impl<B: Backend> Restorer<'_, B> {
         Ok(found)
     }
 
-    /// Applies a function that gives seconds to the samples within the tolerance.
+    /// Runs the range function `function` on `metric` over the outage tolerance. The function must
+    /// return Unix times in seconds; they are converted to milliseconds.
     async fn read_times(
         &self,
         function: &str,
         metric: &str,
         matchers: &str,
     ) -> Result<BTreeMap<Labels, i64>, RuleError> {
-        // The range ends now, since the query offset may have been shorter before.
+        // The range ends now, not one query offset ago, since the samples may have been written
+        // with a shorter query offset.
         let range_ms = self.group.tolerance_ms() + self.group.offset_ms + 1;
         let expr = format!("{function}({metric}{{{matchers}}}[{range_ms}ms])");
         let elements = self.reader().vector(&expr, self.time_ms).await?;
@@ -138,13 +146,17 @@ impl<B: Backend> Restorer<'_, B> {
         Ok(elements.iter().map(|one| (without_name(&one.labels), to_ms(one.value))).collect())
     }
 
-    /// Recovers the milliseconds of a turn that `ALERTS_FOR_STATE` has in whole seconds.
+    /// `ALERTS_FOR_STATE` stores an evaluation's time in whole seconds. Returns the group's exact
+    /// evaluation time within that second, or `rounded_ms` if there is none.
     fn exact_turn(&self, rounded_ms: i64) -> i64 {
         let turn_ms = self.group.grid.after(rounded_ms - 1);
         if turn_ms < rounded_ms + 1000 { turn_ms } else { rounded_ms }
     }
 
-    /// Returns the rules that cannot be run at present, which must not hold up the others.
+    /// Runs the `rules` again, and moves each alert that a rule produces from `stored` to that
+    /// rule. It tries the time of the alert's last sample, then the present, and then, for rules
+    /// with `keep_firing_for`, the time at which the alert became active. Returns the rules whose
+    /// queries fail; they do not hold up the other rules.
     async fn adopt_reproduced<'r>(
         &self,
         rules: &[&'r ActiveRule],
@@ -161,7 +173,8 @@ impl<B: Backend> Restorer<'_, B> {
         let mut unavailable = Vec::new();
         let mut runnable = rules.to_vec();
         for turn_of in [&last_turn as TurnOf<'_>, &now, &first_turn] {
-            // Several rules may have the same alert.
+            // Several rules may produce the same alert, so it leaves `stored` only after all have
+            // run.
             let mut adopted = Vec::new();
             for rule in std::mem::take(&mut runnable) {
                 match self.rerun(rule, stored, turn_of, &mut adopted).await {
@@ -176,7 +189,8 @@ impl<B: Backend> Restorer<'_, B> {
         unavailable
     }
 
-    /// Runs a rule at the turns of the alerts that could be its own, and adopts what it gives.
+    /// Runs `rule` at the times that `turn_of` picks for the stored alerts that could be its own.
+    /// The rule adopts each stored alert that it produces, and its labels are added to `adopted`.
     async fn rerun(
         &self,
         rule: &ActiveRule,
@@ -185,14 +199,15 @@ impl<B: Backend> Restorer<'_, B> {
         adopted: &mut Vec<Labels>,
     ) -> Result<(), RuleError> {
         self.backend.pause().await;
-        // An edit may have changed only labels that Alertmanager does not see as different.
+        // An edit may have changed only labels that relabeling removes before the alert is sent. To
+        // Alertmanager it is still the same alert, so it is matched by the labels that are sent.
         let equals = by_identity(stored.keys(), self.backend).await;
         let candidates =
             stored.iter().filter(|(labels, _)| !equals.is_empty() || rule.may_produce(labels));
         let turns = candidates.filter_map(|(_, alert)| turn_of(rule, alert));
         let turns: BTreeSet<_> = turns.map(|ms| (self.group.grid.contains(ms), ms)).collect();
 
-        // The group's own turns come first, and of those the newest.
+        // This group's own evaluation times are tried first, newest first.
         for (_, turn_ms) in turns.into_iter().rev().take(RERUNS_MAX) {
             let mut evaluator = self.evaluator(turn_ms);
             let elements = evaluator.result(rule).await?;
@@ -213,14 +228,17 @@ impl<B: Backend> Restorer<'_, B> {
         Ok(())
     }
 
-    /// The value of these alerts is unknown, and their templates see the alert's own labels.
+    /// Gives the `rules` the stored alerts that no query has reproduced, if `is_own` accepts them
+    /// and their labels fit. Without a query result, an alert's value is NaN, and its annotations
+    /// are expanded with the alert's own labels.
     async fn adopt_unseen(
         &self,
         rules: &[&ActiveRule],
         stored: &mut StoredAlerts,
         is_own: &dyn Fn(&Stored) -> bool,
     ) {
-        // The likeliest owner has the most labels in common, and keeps firing without a result.
+        // Rules with more fixed labels choose first, and among equals the rule with the longest
+        // `keep_firing_for`, which best explains an alert without a result.
         let mut rules = rules.to_vec();
         rules.sort_by_key(|rule| (rule.fixed_labels().count(), rule.source.keep_firing_for_ms));
 
@@ -246,19 +264,22 @@ impl<B: Backend> Restorer<'_, B> {
         }
     }
 
-    /// When the Prometheus that the node replaces was stopped, if that has written the alert.
+    /// If `alert` was written by the Prometheus that this node replaces, the time at which that
+    /// Prometheus was found stopped.
     fn stopped_ms(&self, alert: &Stored) -> Option<i64> {
         let has_written = |ms: &i64| alert.sample_ms <= ms - self.group.prometheus_offset_ms;
         self.backend.replaced_until_ms().filter(has_written)
     }
 
-    /// Prometheus has no query offset by default. An alert that it saw begin at 100 s would have
-    /// begun here in the turn at 130 s.
+    /// For an alert that the replaced Prometheus wrote, how much longer this group's query offset
+    /// is than it was in Prometheus; otherwise zero. With the defaults of 30 s and 0, an alert that
+    /// Prometheus saw begin at 100 s would have begun here in the evaluation at 130 s.
     fn added_offset_ms(&self, alert: &Stored) -> i64 {
         self.stopped_ms(alert).map_or(0, |_| self.group.offset_ms - self.group.prometheus_offset_ms)
     }
 
-    /// `before` are the labels with which the alert is stored.
+    /// Adds a stored alert to the state of `rule` under `labels`. `before` are the labels with
+    /// which the alert is stored, which differ if the rule was edited.
     fn adopt(
         &self,
         rule: &ActiveRule,
@@ -273,13 +294,15 @@ impl<B: Backend> Restorer<'_, B> {
             let fired_ms = grid.after(stored.active_ms + rule.source.for_ms - 1).min(turn_ms);
             Alert::new(instance, stored.active_ms, Some(fired_ms))
         } else {
-            // No turn reads a time that Prometheus has evaluated.
+            // After a takeover from Prometheus, evaluation resumes only once the query time has
+            // passed the last time that Prometheus evaluated.
             let offset_ms = self.added_offset_ms(&stored);
             let resumed_ms = self
                 .stopped_ms(&stored)
                 .map_or(self.time_ms, |ms| self.time_ms.max(ms + offset_ms));
 
-            // Nobody saw whether the condition held during the gap.
+            // Nobody saw whether the condition held while the group was not evaluated. So that
+            // time, apart from two intervals, does not count toward the rule's `for`.
             let gap_ms = grid.after(resumed_ms - 1) - turn_ms;
             let delay_ms = offset_ms + (gap_ms - 2 * grid.interval_ms()).max(0);
             Alert::new(instance, stored.active_ms + delay_ms, None)
@@ -289,7 +312,8 @@ impl<B: Backend> Restorer<'_, B> {
         for sample in alert.samples(before, stored.sample_ms) {
             state.series.add(&sample.labels, sample.time_ms);
         }
-        // If it began to fire in the last write, the marker of its pending series may be missing.
+        // If the alert began to fire in the last write, the stale marker of its pending series may
+        // not have been stored. Tracking that series makes the next evaluation write the marker.
         if let Some(ms) = stored.pending_ms.filter(|ms| stored.sample_ms - ms <= grid.interval_ms())
         {
             state.series.add(&state_series(before, false), ms);

@@ -1,8 +1,8 @@
-//! Finds the series that the recording rules wrote last, and the turns that they missed.
+//! Finds the series that the recording rules wrote last, and the evaluations that they missed.
 //!
-//! The search goes back in short windows until it finds samples on the grid, so a failover reads
-//! only the last few turns. When in doubt a turn counts as missed, since filling it twice is
-//! harmless.
+//! The search goes back in short windows until it finds samples at the group's evaluation times, so
+//! a failover reads only the last few evaluations. When in doubt, an evaluation counts as missed,
+//! since backfilling it twice is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,10 +17,10 @@ use crate::group::{Backend, Definition, Restored, RuleError};
 use crate::memory::ENTRY_BYTES;
 
 const WINDOW_TURNS_MIN: i64 = 4;
-/// Into how many windows the tolerance is divided.
+/// The search goes back through the outage tolerance in about this many windows at most.
 const WINDOWS_MAX: i64 = 16;
 
-/// The series of a rule whose last sample on the grid is at the same time.
+/// Series of one rule that all have their last sample from this group at `sample_ms`.
 struct Written<'a> {
     rule: &'a ActiveRule,
     sample_ms: i64,
@@ -37,7 +37,9 @@ impl<'a, B: Backend> Restorer<'a, B> {
             return Ok(Restored::default());
         };
 
-        // An older series without a marker shows that its rule has missed the turns since.
+        // If a series ends before the newest evaluation and has no stale marker, its rule has
+        // missed the evaluations since. A series that has a marker ended normally, and is dropped
+        // here.
         for one in written.iter_mut().filter(|one| one.sample_ms < newest_ms) {
             let check_ms = self.visible_until(one.sample_ms, newest_ms);
             let visible = self.visible(&matchers(one.rule.fixed_labels()), check_ms).await;
@@ -46,7 +48,8 @@ impl<'a, B: Backend> Restorer<'a, B> {
         }
         written.retain(|one| !one.series.is_empty());
 
-        // Rules write in order, so only the last one can show that a turn reached its end.
+        // Rules write in order, so an evaluation is known to be complete only if the last recording
+        // rule has a sample from it.
         let position = |one: &&Written<'_>| group.rules.element_offset(one.rule);
         let last = written.iter().filter(|one| one.sample_ms == newest_ms).max_by_key(position);
         let last = last.expect("the newest series are retained");
@@ -54,14 +57,16 @@ impl<'a, B: Backend> Restorer<'a, B> {
         let ended_ms = if has_ended { newest_ms } else { newest_ms - group.grid.interval_ms() };
         let complete_ms = written.iter().map(|one| one.sample_ms).fold(ended_ms, i64::min);
 
-        // The last rule is filled last, even if the newest turn has not reached it.
+        // A backfill writes the last rule last, so that rule's series shows which times are still
+        // missing. It is used even if the newest evaluation did not get as far as that rule.
         let filled_last = written.iter().max_by_key(|one| (position(one), one.sample_ms));
         let labels = &filled_last.unwrap_or(last).series[0];
         let stored_ms = self.optional(self.read_sample_times(labels, oldest_ms).await)?;
         let mut missed_ms = self.optional(self.find_gaps(labels, &stored_ms, complete_ms).await)?;
         missed_ms.extend(group.grid.between(complete_ms + group.offset_ms, self.time_ms));
 
-        // The group may have had another name or interval meanwhile, and so other times.
+        // The group may have had another name or interval meanwhile, and so other evaluation times.
+        // An evaluation does not count as missed if such a sample lies within an interval of it.
         missed_ms.retain(|turn_ms| {
             let sample_ms = turn_ms - group.offset_ms;
             let interval_ms = group.grid.interval_ms();
@@ -88,7 +93,8 @@ impl<'a, B: Backend> Restorer<'a, B> {
         })
     }
 
-    /// The series of the last turn that wrote any, and at least of the turn before it.
+    /// Searches backward, down to `oldest_ms`, for the last evaluation that wrote any series.
+    /// Returns the series of that evaluation and of at least the one before it.
     async fn find_last_turns(
         &self,
         rules: &RulesByName<'a>,
@@ -139,8 +145,8 @@ impl<'a, B: Backend> Restorer<'a, B> {
         Ok(written)
     }
 
-    /// Divides series on the grid among the rules of their name. Rules are run again only where
-    /// their labels and the grid leave a doubt.
+    /// Finds out which of several `rules` of one name wrote each series in `left` at `sample_ms`. A
+    /// rule's query is run again only if its fixed labels and the time do not identify the writer.
     async fn assign(
         &self,
         rules: &[&'a ActiveRule],
@@ -181,8 +187,9 @@ impl<'a, B: Backend> Restorer<'a, B> {
         Ok(stored.iter().filter(|series| series.labels == *labels).flat_map(times).collect())
     }
 
-    /// The turns up to `end_ms` that an earlier leader still had to fill. They show as gaps without
-    /// a stale marker. Reading one series for this keeps it cheap.
+    /// The evaluations up to `end_ms` that an earlier leader had yet to backfill. They show as gaps
+    /// without a stale marker in the series `labels`, whose sample times are `stored_ms`. Only one
+    /// series is checked, to keep this cheap.
     async fn find_gaps(
         &self,
         labels: &Labels,

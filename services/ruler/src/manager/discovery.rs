@@ -1,4 +1,4 @@
-//! Runs the discoveries of Alertmanagers, which are those of scraping.
+//! Runs service discovery for Alertmanagers, with the same mechanisms as for scrape targets.
 //!
 //! Always holds: a discovery that fails keeps the Alertmanagers that it had.
 
@@ -28,7 +28,8 @@ impl Entry {
         self.sources.iter().all(|source| source.has_succeeded())
     }
 
-    /// What is wrong with its Alertmanagers. A static list may be empty on purpose.
+    /// A description of what is wrong with this entry's Alertmanagers, if anything. An empty static
+    /// list is not reported, since it may be intended.
     fn fault(&self, found: &Found) -> Option<String> {
         if let Some(invalid) = &found.invalid {
             return Some(format!("leaves out the Alertmanager {invalid}"));
@@ -44,7 +45,8 @@ impl Entry {
 }
 
 impl Manager {
-    /// Finds the first Alertmanagers, and then follows their discoveries and the operator's file.
+    /// Discovers the first Alertmanagers, and then starts a task that watches for changes in the
+    /// discoveries and in the Prometheus operator's configuration.
     pub(super) async fn find_alertmanagers(self: &Rc<Self>) {
         let config = self.env.config();
         if config.ruler.alertmanagers().is_empty() && config.operator.file.is_none() {
@@ -63,7 +65,8 @@ impl Manager {
         });
     }
 
-    /// Starts the discoveries of new entries, and adopts what has changed.
+    /// Brings `entries` in line with the configuration: starts the discoveries of new entries,
+    /// stops unused ones, and updates the Alertmanagers if anything has changed.
     async fn follow_entries(&self, entries: &mut Vec<Entry>, changed: &Rc<Notify>) {
         let mut configs = self.env.config().ruler.alertmanagers();
         configs.extend_from_slice(&self.discoverer.operator.output().alertmanagers);
@@ -91,7 +94,7 @@ impl Manager {
                 changed.notified().await;
             }
         };
-        // A discovery that fails reports that itself.
+        // The timeout is not reported here, because a failing discovery reports its own problem.
         let _ = time::timeout(FIRST_RESULTS_WITHIN, all_results).await;
 
         self.adopt_alertmanagers(entries).await;

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
-/// Proxies limit the length of a URL.
+/// A longer filter is left out of the request, since proxies limit the length of a URL.
 const FILTER_BYTES_MAX: usize = 2 << 10;
 
 /// The `endsAt` of alerts in milliseconds, including silenced and inhibited ones.
@@ -26,7 +26,8 @@ struct ListedAlert {
 }
 
 impl Alertmanager {
-    /// Lists at least those of the `wanted` alerts that fire.
+    /// Lists the alerts that fire in this Alertmanager. The result has every `wanted` alert that
+    /// fires, and may have others.
     pub(super) async fn list(&self, wanted: &BTreeSet<Labels>) -> Result<Listed, SendError> {
         let path = filter(wanted).unwrap_or_default();
         let request = ClientRequest { method: "GET", path: &path, headers: &[], body: &[] };
@@ -45,8 +46,9 @@ impl Alertmanager {
     }
 }
 
-/// A query for the names of the alerts. Releases of Alertmanager differ in how they unquote, so any
-/// character stands for those that would need an escape.
+/// The query string that filters alerts by the names in `wanted`; `None` if no such filter can be
+/// used. Releases of Alertmanager differ in how they unquote, so each character that might need an
+/// escape is replaced by `.` in the regular expression.
 fn filter(wanted: &BTreeSet<Labels>) -> Option<String> {
     let pattern = |labels: &Labels| {
         let name = labels.get(ALERT_NAME).filter(|name| !name.contains('\n'))?;

@@ -60,7 +60,8 @@ impl Server {
         prepare_credentials(&self.config.connection()).await
     }
 
-    /// Calls `read` with the response, if that is a success.
+    /// Sends `request`, following redirects, and calls `read` with the response if its status is
+    /// 2xx.
     pub(super) async fn send<T>(
         &self,
         mut request: ClientRequest<'_>,
@@ -79,7 +80,8 @@ impl Server {
             if (200..300).contains(&status) {
                 return read(&mut response).await;
             }
-            // After any other redirect the alerts would be left out of the request.
+            // Only 307 and 308 are followed. Other redirects drop the request's body, and so the
+            // alerts.
             let keeps_body = matches!(status, 307 | 308) && self.config.follows_redirects();
             if !keeps_body || !redirects.follow(&response.head)? {
                 return Err(SendError::Status { status, text: error_message(&mut response).await });

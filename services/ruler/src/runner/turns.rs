@@ -12,19 +12,20 @@ use m3_ruler::turns::{Action, Event, Outcome, Surroundings, Turns};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// What one action leaves for a later one.
+/// Performs the actions of one group, and keeps what one action leaves for a later one.
 struct Performer<'a> {
     group: &'a LedGroup,
-    /// That of the turn which has begun last.
+    /// The backend for the evaluation that has begun last.
     backend: GroupBackend<'a>,
-    /// The second state, which is read while another node may have led the group.
+    /// A second copy of the group's state, read from storage when another node may have led the
+    /// group.
     stored: Option<Rc<GroupState>>,
-    /// The selectors whose senders have caught up after an outage.
+    /// An outage, and the hashes of the selectors whose senders have caught up since.
     complete: (Option<Outage>, BTreeSet<u64>),
     was_failing: bool,
 }
 
-/// Runs the turns of a group until it ends. Returns whether the last one has failed because of an
+/// Evaluates a group until it ends. Returns whether its last evaluation failed because of an
 /// outage.
 pub(super) async fn run(group: &LedGroup, next_ms: i64, restored: Restored) -> bool {
     group.report_loss(&restored);
@@ -51,7 +52,8 @@ pub(super) async fn run(group: &LedGroup, next_ms: i64, restored: Restored) -> b
 fn surroundings(group: &LedGroup) -> Surroundings {
     let env = &group.env;
     let query_offset_ms = group.state().query_offset_ms();
-    // The time is read first, so that an outage which it follows is certain to be noticed.
+    // The time is read before the outages. In the other order, a pause between the two reads would
+    // give a time after the pause, without the outage that the pause is.
     let now_ms = env.now_ms();
     Surroundings {
         now_ms,
@@ -70,7 +72,7 @@ fn surroundings(group: &LedGroup) -> Surroundings {
 }
 
 impl Performer<'_> {
-    /// The long futures are boxed, so that a group which sleeps takes little memory.
+    /// Performs one action. Large futures are boxed, so that a sleeping group takes little memory.
     async fn perform(&mut self, action: Action) -> Event {
         let group = self.group;
         match action {
@@ -118,7 +120,8 @@ impl Performer<'_> {
         }
 
         let end_ms = group.env.start_ms() + outage.end_ms;
-        // A node may have run for a little after it last recorded that.
+        // The outage is measured from the last time that the node recorded as running, but the node
+        // may have run for up to one recording period after that.
         let start_ms =
             end_ms - (outage.length_ms - UPTIME_RECORDED_EVERY.as_millis() as i64).max(0);
 
@@ -155,8 +158,9 @@ impl Performer<'_> {
         group.state.replace(stored).end_failure(group.env.now_ms(), &group.backend());
     }
 
-    /// Two leaders may disagree on how long an alert was pending during an outage. If the other one
-    /// has fired it, it must not become pending again.
+    /// Fires the pending alerts that another leader has already fired. After an outage, two leaders
+    /// may disagree on how long an alert was pending, and a firing alert must not become pending
+    /// again.
     async fn adopt_firing(&self, turn_ms: i64) {
         let group = self.group;
         let state = group.state();
@@ -182,7 +186,8 @@ impl Performer<'_> {
         if stops_waiting {
             backend.late_inputs.stop_waiting();
         }
-        // A state that could not be read is kept, since it counts the attempts.
+        // If reading the stored state has failed, that copy is kept, since it counts the failed
+        // attempts.
         if backend.error.is_none() {
             self.stored = None;
         }
