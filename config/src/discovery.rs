@@ -31,7 +31,7 @@ pub struct DiscoveryConfig {
     pub endpoints: Vec<String>,
     pub tls: EtcdTls,
     pub login: EtcdLogin,
-    /// The long form; used only during loading.
+    /// The `etcdClusters` of M3's long form; used only during loading.
     pub(super) clusters: Vec<EtcdCluster>,
     /// The number of nodes in which M3 would embed etcd; used only during loading.
     pub(super) seeds: usize,
@@ -70,7 +70,7 @@ pub(super) struct EtcdCluster {
     endpoints: Vec<String>,
     tls: Option<EtcdTls>,
     auth: EtcdLogin,
-    // These tune M3's client.
+    // These keys tune M3's etcd client, and are ignored.
     keep_alive: Ignored,
     auto_sync_interval: Ignored,
     dial_timeout: Ignored,
@@ -117,8 +117,9 @@ impl DiscoveryConfig {
         Scope { environment: self.environment.clone(), zone: self.zone.clone() }
     }
 
-    /// Converts the loaded keys into the short form and validates them. Returns whether M3 would
-    /// embed etcd in several nodes, which this version does not do.
+    /// Converts the loaded keys into the short form and validates them. Returns true if the
+    /// configuration asks for an etcd that is embedded in several nodes, as M3 offers; this version
+    /// does not support that.
     pub(super) fn normalize(&mut self) -> Result<bool, ConfigError> {
         let clusters = std::mem::take(&mut self.clusters);
         let seeds = std::mem::take(&mut self.seeds);
@@ -179,7 +180,8 @@ pub struct ClientConfig {
     pub write_level: String,
     /// How many replicas must respond to a query.
     pub read_level: String,
-    /// `journal` or `raw`: what a query takes from a second replica.
+    /// When a query reads the samples of a second replica: with `journal` only if the first may
+    /// lack some, and with `raw` always.
     pub read_merge: String,
     pub write_timeout: Duration,
     /// How long a part of a query waits for another node.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 /// Where a setting was given.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
-    /// In a file, at a line from 1.
+    /// In a file, at a line number that starts at 1.
     File { file: PathBuf, line: u64 },
     /// On the command line, as this flag.
     Flag(String),
@@ -39,7 +39,7 @@ pub enum ConfigError {
     Variable { location: Location, name: String },
     #[error("{location}: unknown key {}; {}", without_hashes(.key), hint(.nearest.as_deref()))]
     UnknownKey { location: Location, key: String, nearest: Option<String> },
-    /// A key that identifies the file as another program's.
+    /// A key which shows that the file is meant for another program.
     #[error("{location}: unknown key {key}; this is {words}")]
     NotOurs { location: Location, key: String, words: &'static str },
     #[error("{location}: {} is {:?}, expected {}", without_hashes(.key), without_hashes(.value), without_hashes(.expected))]
@@ -143,7 +143,8 @@ fn hint(nearest: Option<&str>) -> String {
 
 /// Replaces password hashes in crypt's format: `$2y$10$…`, `$apr1$…$…`, `$6$…$…`.
 pub fn without_hashes(mut text: &str) -> String {
-    /// Bytes of the shortest such hash that is recognized, so that `$1$2$3` of a rule is not.
+    /// The shortest text that counts as a hash, so that a replacement such as `$1$2$3` is left
+    /// alone.
     const HASH_BYTES_MIN: usize = 20;
 
     let mut cleaned = String::with_capacity(text.len());

@@ -98,7 +98,7 @@ const EXEMPLARS_MAX: usize = 100_000;
 const SCRUB_EVERY: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Default of [`Config::free_after`]: a day, which is time enough to notice a mistake.
 const FREE_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// The default and the most of [`Config::period_max`].
+/// The default and the maximum of [`Config::period_max`].
 const PERIOD_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
 /// Default of [`Config::input_retention`]: a sender can deliver its backlog after a night's outage.
 const INPUT_RETENTION: Duration = Duration::from_secs(12 * 3600);
@@ -132,7 +132,8 @@ impl Sources {
     fn is_optional(&self, key: &str) -> bool {
         let setting = Setting::of_key(key).or(Setting::of_key(&format!("coordinator.{key}")));
         let (Some(setting), Some(needed)) = (setting, self.needed) else { return false };
-        // The role and the cluster decide what other settings mean.
+        // The role and the cluster's settings are always needed, since they decide what other
+        // settings mean.
         let is_needed = setting.is_under(needed) || setting.is_under(&["role", "db.discovery"]);
         !is_needed || self.flags.iter().any(|(flag, _)| flag.names == setting.names)
     }
@@ -143,17 +144,19 @@ impl Sources {
 pub struct Config {
     pub data_dir: PathBuf,
     pub http_listen: SocketAddr,
-    /// Further addresses of the API. None overlaps with another one.
+    /// Further listen addresses of the API. After loading, no two of them overlap.
     pub more_http_listen: Vec<SocketAddr>,
-    /// As it is written; see [`Config::route_prefix`].
+    /// The value of `http.routePrefix` as it is written. [`Config::route_prefix`] gives the path in
+    /// effect.
     pub route_prefix: String,
     pub metrics_listen: SocketAddr,
     pub aggregator_listen: Option<SocketAddr>,
-    /// Where a node with a coordinator serves the probes of M3DB's HTTP port.
+    /// Where a node that is also a coordinator serves the health probes that M3DB has on its HTTP
+    /// port.
     pub probes_listen: Option<SocketAddr>,
-    /// The CPUs that run a core; `None` means all that the process may use.
+    /// The CPUs to run worker threads on; `None` means all that the process may use.
     pub cores: Option<Vec<usize>>,
-    /// The number of cores; 0 means one for each CPU.
+    /// The number of worker threads; 0 means one for each CPU.
     pub workers: usize,
     pub io_driver: DriverChoice,
     pub ack: Ack,
@@ -167,11 +170,11 @@ pub struct Config {
     /// Retention while no unaggregated namespace has been created; zero means forever.
     pub retention: Duration,
     pub retention_size: Option<SizeLimit>,
-    /// The newest samples, which are never deleted for their size.
+    /// Samples younger than this are never deleted because of `retention_size`.
     pub retention_size_keep: Duration,
     /// How long expired data, deleted namespaces and shards that have moved away stay on disk.
     pub free_after: Duration,
-    /// The longest period into which old blocks are merged on the disk.
+    /// The longest range of time that one file may cover when old blocks are merged on disk.
     pub period_max: Duration,
     pub bucket: m3_bucket::BucketOptions,
     pub backup: BackupConfig,
@@ -211,7 +214,8 @@ pub struct Config {
     pub external_labels: BTreeMap<String, String>,
     /// See [`Config::federated_labels`].
     pub federation_labels: String,
-    /// What becomes of Prometheus' `remote_write`.
+    /// Whether the `remote_write` of a `prometheus.yml` is reported as a problem, ignored, or
+    /// forwarded.
     pub remote_write: String,
     pub role: Role,
     /// How long an aggregator keeps the samples that it aggregates.
@@ -238,7 +242,8 @@ pub struct Config {
     pub files: Vec<PathBuf>,
     /// The keys of the settings that flags have set.
     pub flag_keys: Vec<&'static str>,
-    /// The retention and its size unless a file sets them. See [`Sources::retention_flags`].
+    /// The retention time and size from Prometheus' flags, which apply unless a file sets them. See
+    /// [`Sources::retention_flags`].
     pub default_retention: (Duration, Option<SizeLimit>),
 }
 
@@ -270,9 +275,10 @@ pub struct QueryConfig {
     pub memory_max: u64,
     /// Maximum size of the results of all running queries; 0 means no limit.
     pub memory_of_all_max: u64,
-    /// The reads of clients that a core runs at a time.
+    /// The most client queries that a core runs at a time; 0 chooses a number automatically.
     pub concurrency: usize,
-    /// About how long further ones wait under lasting overload.
+    /// Under sustained overload, roughly the longest that a query waits in the queue. Queries that
+    /// would wait longer are rejected.
     pub queue_delay: Duration,
     /// Size of the cache for range query results.
     pub results_bytes_max: Option<u64>,
@@ -387,7 +393,8 @@ impl Default for Config {
             ruler: ruler::RulerConfig::default(),
             scrape: scrape::ScrapeConfig::default(),
             operator: operator::OperatorConfig::default(),
-            // Whoever reaches this port can read and write everything.
+            // The default is localhost, because whoever reaches this port can read and write
+            // everything.
             node_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9000)),
             ignored_keys: Vec::new(),
             unsupported_keys: Vec::new(),
@@ -501,8 +508,9 @@ impl Config {
         Ok(Self::load_with_misread(sources, env, read_file)?.0)
     }
 
-    /// Like [`Config::load`]. If the files have words such as `no` or `010`, it also returns the
-    /// configuration as earlier versions read it, which took them for `false` and `10` everywhere.
+    /// Like [`Config::load`], and also returns the configuration as earlier versions would have
+    /// read it, if that can differ. Those versions took unquoted words such as `no` and `010` for
+    /// `false` and `10`, even in settings that are text.
     pub fn load_with_misread(
         sources: &Sources,
         env: impl Fn(&str) -> Option<String>,
@@ -526,7 +534,7 @@ impl Config {
 
         let mut differs = false;
         trees.iter_mut().for_each(|tree| differs |= yaml::make_canonical(tree));
-        // If this fails, no earlier version has run with these files.
+        // If the old reading is invalid, no earlier version can have run with these files.
         let misread = differs.then(|| Self::from_trees(trees, sources, &env, &read_file).ok());
         Ok((config, misread.flatten()))
     }
@@ -609,9 +617,10 @@ impl Config {
         Ok(config)
     }
 
-    /// Removes the listeners whose work those of the API do.
+    /// Removes each listener whose address the API already listens on. Fails if `/metrics` has such
+    /// an address.
     fn merge_listeners(&mut self) -> Result<(), ConfigError> {
-        // Of addresses that overlap, the last one applies, as for any repeated flag.
+        // If listen addresses overlap, the one given last wins, as for any repeated flag.
         let mut api = vec![self.http_listen];
         for addr in self.more_http_listen.iter().rev() {
             if !api.iter().any(|other| values::overlap(*addr, *other)) {
@@ -632,7 +641,8 @@ impl Config {
         of_api(self.metrics_listen).map_or(Ok(()), |addr| Err(ConfigError::SameAddress(addr)))
     }
 
-    /// The path below which the API is served too, without a slash at its end; empty for none.
+    /// The path prefix under which the API is served in addition to `/`, without a trailing slash;
+    /// empty for none.
     #[must_use]
     pub fn route_prefix(&self) -> String {
         let url = self.ruler.external_url.split(['?', '#']).next().unwrap_or_default();
@@ -643,7 +653,8 @@ impl Config {
             None => "",
         };
 
-        // The paths of requests are compared after decoding, in which `+` is no space.
+        // The prefix is decoded, because it is compared with decoded request paths. In a path, `+`
+        // does not stand for a space.
         let decoded = m3_http::client::unescape(&path.replace('+', "%2B"));
         let path = decoded.as_deref().unwrap_or(path).trim_matches('/');
         if path.is_empty() { String::new() } else { format!("/{path}") }
@@ -654,7 +665,8 @@ impl Config {
         self.federated_labels_with(&self.scrape.jobs)
     }
 
-    /// Whether federation would add other labels after a start with these jobs.
+    /// Whether `/federate` would add different labels if the node were restarted with these scrape
+    /// jobs.
     #[must_use]
     pub fn changes_federation(&self, jobs: &scrape::Jobs) -> bool {
         self.federated_labels().ne(self.federated_labels_with(jobs))
@@ -664,7 +676,9 @@ impl Config {
         &self,
         jobs: &scrape::Jobs,
     ) -> impl Iterator<Item = (&String, &String)> {
-        // Senders have added their own labels, and the series of other sites are not this one's.
+        // With `auto`, labels are added only if the node acts like a Prometheus. Series that are
+        // pushed to it already have their sender's external labels, and series from other sites
+        // must not get this site's.
         let scrapes = jobs.is_configured || self.operator.file.is_some();
         let is_prometheus = scrapes && self.sites.remotes.is_empty();
         let mode = self.federation_labels.as_str();
@@ -728,7 +742,8 @@ impl Config {
         list_keys("this version does not support these keys", &self.unsupported_keys)
     }
 
-    /// A log line that lists the flags of Prometheus which are not followed, if there are any.
+    /// A log line that lists the given flags of Prometheus that have no effect here, if there are
+    /// any.
     #[must_use]
     pub fn unfollowed_flags_line(&self) -> Option<String> {
         let flags = &self.prometheus.unfollowed_flags;
@@ -743,7 +758,8 @@ pub fn read_file(path: &Path) -> io::Result<String> {
 }
 
 fn list_keys(introduction: &str, keys: &[String]) -> Option<String> {
-    // An unknown key can have any character, and a line break would end the comment of a dump.
+    // An unknown key may contain any character. A line break would end the YAML comment in which
+    // `m3ring config` prints this list.
     let listed = keys.join(", ").replace(|c: char| c.is_control() || c.is_whitespace(), " ");
     (!keys.is_empty()).then(|| format!("{introduction}: {listed}"))
 }

@@ -1,7 +1,8 @@
 //! Reads the configuration that the Prometheus operator writes for a `Prometheus` object.
 //!
-//! Its jobs come from the objects of many teams, so it is read differently from the node's files.
-//! Variables are not replaced, and `trust` limits what a job may name.
+//! Its jobs come from the objects of many teams, so it is read differently from the node's files:
+//! environment variables are not replaced, and the module `trust` limits which files a job may
+//! read.
 //!
 //! Always holds: a mistake in one job affects no other job.
 
@@ -25,17 +26,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The bytes of the file, before and after decompression.
+/// The most bytes of the file, both before and after decompression.
 const TEXT_BYTES_MAX: u64 = 32 << 20;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// The operator leaves it to each Prometheus pod to fill in these.
+/// This and the next constants are variables that the operator leaves for each Prometheus pod to
+/// fill in.
 const SHARD: &str = "$(SHARD)";
 const SHARD_IN_ZONE: &str = "$(INZONE_SHARD)";
 const OF_POD: [&str; 2] = ["$(POD_NAME)", "$(STATEFULSET_ORDINAL_NUMBER)"];
 
 const SECTIONS: [&str; 4] = ["global", "alerting", "rule_files", JOBS];
 const OWN_GLOBALS: [&str; 3] = ["evaluation_interval", "external_labels", "rule_query_offset"];
-/// The ignored sections on which data depend, each with what takes its place.
+/// Sections that are ignored although they affect data, each with advice on what to use instead.
 const DATA_SECTIONS: [(&str, &str); 2] = [
     ("remote_write", "put it into the node's own configuration"),
     ("remote_read", "use coordinator.rpc.remotes"),
@@ -44,9 +46,9 @@ const DATA_SECTIONS: [(&str, &str); 2] = [
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OperatorConfig {
     pub file: Option<PathBuf>,
-    /// Separated by commas.
+    /// The Kubernetes namespaces whose objects may read the node's files, separated by commas.
     pub trusted_namespaces: String,
-    /// What the file had when the node started.
+    /// The contents of the operator's file when the node started.
     pub at_start: Arc<Output>,
 }
 
@@ -57,17 +59,20 @@ pub struct Output {
     pub is_loaded: bool,
     pub jobs: Vec<Arc<Job>>,
     pub rule_files: Vec<PathBuf>,
-    /// The defaults of the groups in `rule_files`.
+    /// The default interval of the groups in `rule_files`. The next field is their default query
+    /// offset.
     pub evaluation_interval: Option<Duration>,
     pub query_offset: Option<Duration>,
-    /// Each has the file's `alert_relabel_configs` before its own.
+    /// The Alertmanagers. Each entry's relabeling begins with the file's global
+    /// `alert_relabel_configs`.
     pub alertmanagers: Vec<AlertmanagerConfig>,
-    /// Whether no entry is left out, so that each has the position that it has in the file.
+    /// Whether no entry was left out, so that positions in `alertmanagers` match those in the file.
     pub has_all_alertmanagers: bool,
     pub external_labels: BTreeMap<String, String>,
     /// The keys that have no effect.
     pub ignored_keys: Vec<String>,
-    /// What is not followed although it matters, such as a job with a mistake.
+    /// Messages about parts of the file that are not applied although they matter, such as an
+    /// invalid job.
     pub faults: Vec<String>,
 }
 
@@ -97,8 +102,9 @@ pub fn read_text(path: &Path) -> Result<String, ConfigError> {
     read().map_err(|reason| ConfigError::Read { file: path.to_owned(), reason })
 }
 
-/// Go takes the Unicode separators of lines and paragraphs for line breaks, and writes them so.
-/// For our parser they are text, so one of them in a value would change the rest of the file.
+/// Replaces Unicode's line and paragraph separators with `\n`. Go's YAML library, which has written
+/// the file, treats them as line breaks. This crate's parser treats them as text, so one of them in
+/// a value would make it misread the rest of the file.
 #[must_use]
 pub fn with_plain_line_breaks(text: &str) -> String {
     text.replace(['\u{2028}', '\u{2029}'], "\n")
@@ -119,7 +125,7 @@ impl Config {
 }
 
 impl OperatorConfig {
-    /// Parses the text of the file. A job with a mistake keeps the version that it had `before`.
+    /// Parses the text of the file. An invalid job keeps the version that it has in `before`.
     pub fn parse(
         &self,
         text: &str,
@@ -203,7 +209,8 @@ impl Output {
         Ok(())
     }
 
-    /// They are the administrator's, so `$(NAME)` is replaced as it is for a Prometheus pod.
+    /// Reads the external labels. The administrator writes them, not the teams, so `$(NAME)` is
+    /// replaced with the node's environment variable, as in a Prometheus pod.
     fn read_external_labels(
         &mut self,
         globals: &[Fields<'_>],
@@ -214,7 +221,8 @@ impl Output {
         };
 
         for (name, value) in read_labels("global.external_labels", labels)? {
-            // With the name or the number of its pod, each node would send other alerts.
+            // A label with the pod's name or number is left out. It would differ between nodes, so
+            // an alert would change its identity when its group moves.
             if OF_POD.contains(&value.as_str()) {
                 continue;
             }
@@ -245,7 +253,8 @@ impl Output {
         let Some(alerting) = file.map("alerting")? else { return Ok(()) };
         let common = read_list(alerting.list("alert_relabel_configs")?)?;
 
-        // An entry has no name, so only its position tells which was its last version.
+        // Entries have no names. So an invalid entry can keep its previous version only if the list
+        // has kept its length, and is matched by position.
         let items = alerting.list("alertmanagers")?;
         let is_aligned = before.has_all_alertmanagers && before.alertmanagers.len() == items.len();
 
@@ -267,7 +276,8 @@ impl Output {
         Ok(())
     }
 
-    /// The operator's sidecar would replace variables in all parts of the file.
+    /// Reports a `$(NAME)` in `tree`. The operator's sidecar would replace it anywhere in the file,
+    /// but the node does so only in external labels.
     fn note_variables(&mut self, subject: &str, tree: Option<&Tree>) {
         if tree.is_some_and(has_variable) {
             let words = "has a variable of the form $(NAME), which stays text: write its value";
@@ -299,10 +309,11 @@ impl Output {
     }
 }
 
-/// Parses the file, and returns its jobs too.
+/// Parses the file, and also returns its jobs one by one.
 ///
-/// One object can make the whole file unreadable, as by a password that is not UTF-8. Then each job
-/// is parsed by itself. The operator begins each one with a dash in the first column.
+/// One object can make the whole file invalid YAML, for example with a password that is not UTF-8.
+/// The text is then split into jobs, each of which the operator begins with a dash in the first
+/// column, and each job is parsed separately.
 fn parse_yaml(path: &Path, text: &str) -> Result<(Tree, Vec<JobItem>), ConfigError> {
     let mut texts: Vec<String> = Vec::new();
     let tree = yaml::parse_any_length(path, text).or_else(|_| {
@@ -342,8 +353,9 @@ fn parse_yaml(path: &Path, text: &str) -> Result<(Tree, Vec<JobItem>), ConfigErr
     Ok((tree, items))
 }
 
-/// With several shards, the operator hashes each target and keeps those of the pod's shard. Each
-/// node would take itself for the first one.
+/// Rejects a job of a `Prometheus` object with several shards. Such a job keeps only the targets
+/// whose hash belongs to the pod's shard. Every node would act as shard 0, so the other targets
+/// would never be scraped.
 fn check_one_shard(job: &Fields<'_>) -> Result<(), ConfigError> {
     for pair in job.items("relabel_configs")?.windows(2) {
         let regex = pair[1].text("regex")?.unwrap_or_default();
@@ -368,7 +380,8 @@ fn expand(mut rest: &str, env: m3_s3::Env<'_>) -> Result<String, String> {
     Ok(expanded + rest)
 }
 
-/// The operator writes this key if the object names a version of Prometheus 2.
+/// Renames `scrape_classic_histograms` to its name in Prometheus 3. The operator writes the old key
+/// if the `Prometheus` object names a version 2.
 fn rename_old_key(job: &mut Tree) {
     let Node::Map(entries) = &mut job.node else { return };
     for entry in Rc::make_mut(entries) {
@@ -378,7 +391,7 @@ fn rename_old_key(job: &mut Tree) {
     }
 }
 
-/// Whether any value has a `$(NAME)` other than the shard.
+/// Whether any value in `tree` contains a `$(NAME)` other than `$(SHARD)`.
 fn has_variable(tree: &Tree) -> bool {
     let is_name = |name: &str| {
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')

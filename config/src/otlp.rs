@@ -5,10 +5,12 @@ use m3_formats::otlp::{DeltaPolicy, Options, Translation};
 use std::net::SocketAddr;
 
 pub(super) const DELTA_POLICIES: &[&str] = &["auto", "store", "reject"];
-/// Translates usual input like Prometheus' default strategy. Unlike it, it stores the points whose
-/// attributes have no ASCII letter or digit in their names, on which existing senders depend.
+/// The default translation strategy. It translates ordinary names like Prometheus' default
+/// strategy. Unlike Prometheus, it accepts a point with an attribute whose name has no ASCII letter
+/// or digit, because existing senders rely on that.
 const AUTO_STRATEGY: &str = "auto";
-/// In place of `instanceAttributes`: the host and the process id of an SDK.
+/// The default of `otlp.instanceAttributes`: `instance` is built from the host and process id that
+/// an SDK reports.
 const AUTO_INSTANCE: &str = "auto";
 /// The default, and Prometheus' translation strategies.
 pub(super) const STRATEGIES: &[&str] = &[
@@ -19,7 +21,8 @@ pub(super) const STRATEGIES: &[&str] = &[
     "NoTranslation",
 ];
 
-/// The keys below `otlp`, as they are written. Lists have commas. [`Options`] explains the fields.
+/// The keys below `otlp`, as they are written. Lists are kept as comma-separated text. [`Options`]
+/// explains the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OtlpConfig {
     pub grpc_listen: Option<SocketAddr>,

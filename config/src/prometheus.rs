@@ -1,7 +1,8 @@
-//! The keys of a `prometheus.yml` that have no effect here, and values beyond the node's bounds.
+//! Handles the keys of a `prometheus.yml` that have no effect here, and values beyond the node's
+//! bounds.
 //!
-//! The node starts with them and names them in a warning, so that it can share a file with a
-//! Prometheus during a migration. For the same reason it rejects what that would reject.
+//! The node starts despite them and names them in a warning, so that it can share a file with a
+//! Prometheus during a migration. For the same reason it rejects what Prometheus would reject.
 
 mod flags;
 pub(crate) mod remotes;
@@ -28,14 +29,15 @@ const SECTIONS: [&str; 3] = ["global.", "otlp.", "storage."];
 /// The settings for which Prometheus takes zero to mean the default.
 const ZERO_IS_DEFAULT: [&str; 2] = ["coordinator.lookbackDuration", "global.evaluation_interval"];
 
-/// What a node was given in the forms of Prometheus.
+/// The flags of Prometheus that the node was started with, and the flags and keys that it ignores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     /// The last value of each flag, by its name without dashes.
     pub flags: BTreeMap<&'static str, String>,
-    /// The flags that are not followed, each with the reason.
+    /// The flags that have no effect, each with the reason.
     pub unfollowed_flags: Vec<String>,
-    /// The keys and flags that are ignored although data or access depend on them, likewise.
+    /// The ignored keys and flags that affect which data is stored or who has access, each with the
+    /// reason.
     pub problems: Vec<String>,
     /// See [`Sources::has_prometheus_file`].
     pub has_file: bool,
@@ -61,7 +63,7 @@ impl Findings {
 
 pub(super) struct Unfollowed {
     pub(super) key: &'static str,
-    /// Why it has no effect, or what takes its place.
+    /// Why the key has no effect, or what to use instead.
     advice: &'static str,
     check: fn(&str, &Tree) -> Result<(), ConfigError>,
 }
@@ -81,7 +83,7 @@ pub(super) const UNFOLLOWED: &[Unfollowed] = &[
     },
     unfollowed("storage.tsdb.stale_series_compaction_threshold", NO_TSDB),
     unfollowed("storage.tsdb.out_of_order_time_window", ANY_ORDER),
-    // Prometheus prints this internal copy of the previous key, and reads it again.
+    // Prometheus prints this internal duplicate of the previous key, and accepts it as input.
     unfollowed("storage.tsdb.outofordertimewindow", ANY_ORDER),
     unfollowed("global.query_log_file", "slow queries are in the node's log"),
     unfollowed("global.scrape_failure_log_file", NO_FAILURE_LOG),
@@ -98,7 +100,8 @@ impl Unfollowed {
     }
 }
 
-/// The valid value that takes the place of one which only Prometheus accepts, and a note about it.
+/// For a value that Prometheus accepts but that is beyond the node's bounds, returns the value to
+/// use instead and a note that says so.
 fn nearest_valid(setting: &Setting, text: &str) -> Option<(String, String)> {
     let is_default = ZERO_IS_DEFAULT.contains(&setting.names[0]) && parse_ms(text) == Ok(0);
     let nearest =
@@ -108,7 +111,8 @@ fn nearest_valid(setting: &Setting, text: &str) -> Option<(String, String)> {
     Some((nearest, why))
 }
 
-/// Adapts the value of a setting that is written under one of Prometheus' keys.
+/// Adapts a value that is written under one of Prometheus' keys: one that only Prometheus accepts
+/// is replaced by the nearest valid value, with a warning.
 pub(super) fn adapt(config: &mut Config, setting: &Setting, key: &str, value: &Tree) -> Tree {
     let mut adapted = value.clone();
     if !SECTIONS.iter().any(|section| key.starts_with(section)) {
@@ -135,7 +139,8 @@ fn check_headers(fields: &Fields<'_>) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Applies Prometheus' checks to the keys whose readers accept more than it does.
+/// Rejects values that Prometheus would reject, for the keys where the node's own parsing is more
+/// lenient.
 pub(super) fn check_shared(key: &str, tree: &Tree) -> Result<(), ConfigError> {
     match (key, &tree.node) {
         (remotes::READ | remotes::WRITE, _) => remotes::check(key, tree),
@@ -176,8 +181,9 @@ pub(super) fn duration(fields: &Fields<'_>, key: &str) -> Result<Option<Duration
     Ok(ms.filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.unsigned_abs())))
 }
 
-/// Parses a limit of disk space. It has a unit, so a tiny one is meant, and becomes the minimum,
-/// which no node fits into either.
+/// Parses a limit on disk space in Prometheus' format. A tiny value has a unit and so is intended;
+/// it is raised to the node's minimum. That changes nothing in practice, since no node fits into
+/// the minimum either.
 pub(super) fn read_retention_size(text: &str) -> Option<u64> {
     read_size(text).map(|bytes| if bytes == 0 { 0 } else { bytes.max(RETENTION_BYTES_MIN) })
 }

@@ -1,8 +1,8 @@
 //! The file of relabeling rules: read at the start, and again by core 0 while the node runs.
 //!
-//! Series that are stored under the wrong labels cannot be renamed. So a file that is being
-//! written must not take effect: a change has to settle, and an empty file does not remove the
-//! rules.
+//! Series that are stored under the wrong labels cannot be renamed, so a half-written file must not
+//! take effect. A change is applied only once the file has stopped changing, and an empty file does
+//! not remove the rules.
 
 use crate::watch::{Rejection, WatchedFile, poll_file};
 use crate::{ConfigError, FILE_BYTES_MAX, read_relabeling};
@@ -32,7 +32,7 @@ pub struct LoadedRules {
     pub loaded_ns: i64,
 }
 
-/// The rules that are in force, and why the file as it is now is not.
+/// The rules in effect, and the error if the file's current contents were rejected.
 #[derive(Clone, Debug, Default)]
 pub struct Relabeling {
     pub loaded: Arc<LoadedRules>,

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug)]
 pub struct Reloaded {
     pub jobs: Jobs,
-    /// The values that need a restart, by their keys.
+    /// All values other than the scrape jobs, by their keys. A change of them needs a restart.
     pub others: BTreeMap<String, Json>,
 }
 
@@ -31,7 +31,7 @@ impl Reloaded {
             schema::apply(&mut config, &tree)?;
             trees.push(tree);
         }
-        // A mistake in them would prevent the next start.
+        // The Alertmanagers are only validated. A mistake in them would prevent the next start.
         ruler::read_alertmanagers(&trees, &env)?;
 
         let mut others = BTreeMap::new();

@@ -13,7 +13,7 @@ pub(super) const PERCENTAGE: &str = "a number from 0 to 100";
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum SizeLimit {
     Bytes(u64),
-    /// Of the file system.
+    /// A percentage of the size of the data directory's file system.
     Percent(f64),
 }
 
@@ -26,7 +26,8 @@ impl SizeLimit {
         }
     }
 
-    /// Zero means no limit. The outer `None` means that `text` is invalid.
+    /// Parses a size or a percentage. Returns `Some(None)` for no limit, which zero also means, and
+    /// `None` if `text` is invalid.
     pub(super) fn read(text: &str) -> Option<Option<Self>> {
         if let Some(number) = text.strip_suffix('%') {
             let percent = number.trim().parse().ok().filter(|one| (0.0..=100.0).contains(one))?;

@@ -23,16 +23,16 @@ pub(super) const WORDS: &[&str] = &[AUTO, ALL, STORAGE, COORDINATOR, AGGREGATOR]
 const CLUSTERS: &str = "coordinator.clusters";
 /// M3's default port of [`STORAGE_LISTEN`].
 const STORAGE_PORT: u16 = 9002;
-/// The ID of every coordinator. It is no valid host name, so no coordinator is mistaken for a
-/// replica.
+/// The host ID of every coordinator. It is not a valid host name, so no coordinator is mistaken for
+/// a replica.
 const COORDINATOR_ID: &str = "(coordinator)";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Role {
     /// One of [`WORDS`].
     pub(super) word: String,
-    /// Whether the node is in a cluster for no other reason than `coordinator.clusters`, or an
-    /// aggregator's `kvClient`.
+    /// Whether the node is in a cluster only because its file has M3's `coordinator.clusters`, or
+    /// an aggregator's `kvClient`.
     pub is_by_clusters: bool,
 }
 
@@ -69,7 +69,7 @@ impl Role {
 }
 
 impl Config {
-    /// Keeps a node standalone that `coordinator.clusters` or `kvClient` would put in a cluster.
+    /// Makes the node standalone, even though `coordinator.clusters` or `kvClient` names a cluster.
     pub fn make_standalone(&mut self) {
         self.role = Role::default();
         self.discovery = DiscoveryConfig::default();
@@ -92,13 +92,14 @@ impl Sections {
         self.files.push(tree);
     }
 
-    /// A flag implies the section `coordinator` if its setting exists only there.
+    /// Records a setting that a flag gives. If the setting exists only under `coordinator`, the
+    /// flag counts as having that section.
     pub(super) fn add_flag(&mut self, setting: &Setting) {
         self.has_coordinator |= setting.names.iter().all(|name| name.starts_with("coordinator."));
         self.flags.push(setting.names[0]);
     }
 
-    /// Whether a file has the section `coordinator`, or is a coordinator's.
+    /// Whether some file has the section `coordinator`, or is M3's separate file for a coordinator.
     pub(super) fn has_coordinator_file(&self) -> bool {
         self.files.iter().any(schema::has_coordinator)
     }
@@ -137,7 +138,8 @@ impl Sections {
         config.role = Role { word: COORDINATOR.to_owned(), is_by_clusters };
         config.unsupported_keys.retain(|key| key != CLUSTERS);
 
-        // The namespaces come from etcd, and only the first cluster is used.
+        // The other keys are reported as unsupported: namespaces come from etcd, and only the first
+        // cluster is used.
         let unread = clusters[0].entries().iter().filter(|entry| entry.key != "client");
         config.unsupported_keys.extend(unread.map(|entry| format!("{CLUSTERS}[0].{}", entry.key)));
         config.unsupported_keys.extend((1..clusters.len()).map(|at| format!("{CLUSTERS}[{at}]")));
@@ -153,6 +155,10 @@ impl Sections {
             } else if ![AUTO, ALL].contains(&role.word.as_str()) {
                 return Err(ConfigError::RoleWithoutCluster(role.word.clone()));
             }
+            debug_assert!(
+                config.role.has_shards() && config.role.coordinates(),
+                "a standalone node both stores and coordinates"
+            );
             return Ok(());
         }
 
@@ -167,7 +173,8 @@ impl Sections {
             config.http_listen = self.storage_listen()?;
             config.unsupported_keys.retain(|key| key != STORAGE_LISTEN);
         } else if role.has_shards() && self.find(STORAGE_LISTEN).is_some() {
-            // An earlier release ignored any value, so a bad one stays a warning.
+            // Earlier releases ignored this key here. So an invalid or occupied address is only a
+            // warning, and does not prevent the start.
             let taken = [config.http_listen, config.metrics_listen, config.node_listen];
             let is_free = |addr: &SocketAddr| taken.iter().all(|one| one.port() != addr.port());
             config.probes_listen = self.storage_listen().ok().filter(is_free);

@@ -61,7 +61,8 @@ impl RulerConfig {
         [&self.rule_files[..], &self.more_files].concat()
     }
 
-    /// The patterns of `--rules`. Unlike in `rule_files`, a missing file is a mistake there.
+    /// The patterns of `--rules`. A missing file is an error for this flag, but not for
+    /// `rule_files`.
     #[must_use]
     pub fn required_files(&self) -> &[PathBuf] {
         &self.more_files
@@ -106,7 +107,8 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     if is_link_base(url) { Ok(()) } else { Err(ConfigError::ExternalUrl(url.clone())) }
 }
 
-/// Whether `url` and a path make an absolute URL or an absolute path.
+/// Whether `url` is valid as the base of the links in alerts: appending a path to it must give an
+/// absolute URL or an absolute path.
 fn is_link_base(url: &str) -> bool {
     let is_escape = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
     if url.contains(char::is_control) || !url.split('%').skip(1).all(is_escape) {

@@ -19,8 +19,8 @@ use m3_yaml::nearest;
 /// A section that enables its listener even if it is empty.
 const CARBON: &str = "coordinator.carbon.ingester";
 
-/// The sections of a node's file. A file that has one cannot have top-level keys of the other kinds
-/// of files.
+/// The top-level sections of a node's file. A file with any of them cannot also have the top-level
+/// keys of M3's separate coordinator or aggregator files.
 const NODE_SECTIONS: &[&str] = &["coordinator", "db", "m3aggregator"];
 /// Keys that only an aggregator's file has at its top.
 const AGGREGATOR_KEYS: &[&str] = &["aggregator", "kvClient", "m3msg", "rawtcp", "runtimeOptions"];
@@ -34,7 +34,7 @@ pub(super) const FIXED: [(&str, &str); 3] = [
 ];
 
 /// Sections in which an unknown key causes a warning instead of an error, because existing files
-/// may have any.
+/// may have arbitrary keys there.
 const OPEN: [&str; 5] = [
     "coordinator.filter.",
     "coordinator.ingest.",
@@ -44,7 +44,7 @@ const OPEN: [&str; 5] = [
 ];
 
 /// Prefixes of the settings whose invalid values cause a warning instead of an error, because M3
-/// accepts more values than can work here, or because existing files may have any.
+/// accepts values that cannot work here, or because existing files may have arbitrary values.
 const LENIENT: [&str; 10] = [
     "coordinator.carbon.aggregate",
     "coordinator.carbon.compile",
@@ -83,7 +83,7 @@ pub(super) fn apply(config: &mut Config, tree: &Tree) -> Result<(), ConfigError>
     Section { default_prefix: default_prefix(tree), prefix: String::new() }.apply(config, tree)
 }
 
-/// Rejects the unknown keys at the top of a file, whatever the values of the others are.
+/// Rejects unknown top-level keys of a file, without validating the values of the known keys.
 pub(super) fn check_top_keys(tree: &Tree) -> Result<(), ConfigError> {
     let top = Section { default_prefix: default_prefix(tree), prefix: String::new() };
     let is_unknown = |entry: &&Entry| {
@@ -102,14 +102,15 @@ pub(super) fn apply_in(
     Section { default_prefix: "", prefix: prefix.to_owned() }.apply_entry(config, entry)
 }
 
-/// Whether a file has the section `coordinator`, or keys of it at its top.
+/// Whether a file has the section `coordinator`, or has that section's keys at its top level.
 pub(super) fn has_coordinator(tree: &Tree) -> bool {
     let entries = tree.entries();
     let is_separate = default_prefix(tree) == "coordinator.";
     entries.iter().any(|entry| entry.key == "coordinator" || is_separate && !is_known(&entry.key))
 }
 
-/// The section that the file's top-level keys belong to, unless they are our own.
+/// The prefix that the file's top-level keys imply, such as `coordinator.` for M3's separate
+/// coordinator file. It is not applied to m3ring's own keys.
 fn default_prefix(tree: &Tree) -> &'static str {
     let Node::Map(entries) = &tree.node else { return "" };
     let has = |keys: &[&str]| entries.iter().any(|entry| keys.contains(&entry.key.as_str()));
@@ -157,7 +158,8 @@ impl Section {
             }
         };
 
-        // Defaults are applied first, because their siblings are validated against them.
+        // The StatsD key `defaults` is applied first, because the mappings beside it are validated
+        // against it.
         let is_default = |entry: &&Entry| DEFAULTS.rsplit('.').next() == Some(&entry.key);
         let first = entries.iter().filter(is_default);
         let others = entries.iter().filter(|entry| !is_default(entry));
@@ -200,11 +202,11 @@ impl Section {
             return (structured.read)(config, &written, &value);
         }
         if scrape::GLOBAL_KEYS.contains(&key.as_str()) {
-            // They are read with the jobs, whose defaults they are.
+            // These keys are defaults for scrape jobs, and are read together with the jobs.
             return Ok(());
         }
         if [remotes::READ, remotes::WRITE].contains(&key.as_str()) {
-            // What they mean depends on settings that may follow.
+            // These keys are read later, since their meaning depends on settings that may follow.
             return Ok(());
         }
         if prometheus::is_tracing(&written, &entry.value) {

@@ -31,7 +31,7 @@ use std::sync::Arc;
 
 pub(super) const JOBS: &str = "scrape_configs";
 pub(super) const JOB_FILES: &str = "scrape_config_files";
-/// The defaults of the keys of jobs that have the same names.
+/// The keys under `global` that are defaults for the scrape job keys of the same names.
 pub(super) const GLOBAL_KEYS: &[&str] = &[
     "global.always_scrape_classic_histograms",
     "global.body_size_limit",
@@ -68,15 +68,15 @@ impl Default for ScrapeConfig {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Jobs {
-    /// Their names are unique.
+    /// The jobs, whose names are unique.
     pub all: Vec<Arc<Job>>,
     /// The patterns of `scrape_config_files`.
     pub files: Vec<PathBuf>,
-    /// Those of the patterns that name one file, which does not exist.
+    /// The patterns without wildcards whose file does not exist.
     pub missing_files: Vec<PathBuf>,
     /// Notes about the unset variables in these files.
     unset_variables: Vec<String>,
-    /// Whether one of the two keys is present, be it without a job.
+    /// Whether `scrape_configs` or `scrape_config_files` is present, even if it is empty.
     pub is_configured: bool,
 }
 
@@ -107,7 +107,7 @@ impl Jobs {
                 |file: &Path, reason| ConfigError::Read { file: file.to_owned(), reason };
             for path in expand_glob(pattern).map_err(|reason| unreadable(pattern, reason))? {
                 let text = match read_file(&path) {
-                    // For Prometheus it is a pattern without a match.
+                    // As in Prometheus, a missing file is not an error.
                     Err(error) if error.kind() == io::ErrorKind::NotFound && path == *pattern => {
                         missing_files.push(path);
                         continue;
@@ -154,15 +154,16 @@ impl Jobs {
 }
 
 impl Job {
-    /// A hash of the keys on which the nodes of a cluster must agree. Their files may be in other
-    /// places, and each may have its own credentials and proxy.
+    /// A hash of the job's keys on which the nodes of a cluster must agree. It leaves out file
+    /// paths, credentials and proxies, which may differ between nodes.
     #[must_use]
     pub fn digest(&self) -> u32 {
         digest_of("", &self.document)
     }
 }
 
-/// The order of keys and of targets does not matter, and neither does a key without a value.
+/// Hashes `value`, which stands under `key`. The order of keys, targets and discoveries does not
+/// affect the hash, and neither do keys without a value.
 fn digest_of(key: &str, value: &Json) -> u32 {
     let is_local = |name: &str| {
         !matches!(key, "labels" | "params")
@@ -187,7 +188,8 @@ fn digest_of(key: &str, value: &Json) -> u32 {
     murmur3_32(seed, key.as_bytes())
 }
 
-/// Whether `yes` or `1_000` is no text as the value of `key`.
+/// Whether the value of `key` is a number or a boolean, so that `yes` and `1_000` must not be kept
+/// as text.
 fn is_number_or_flag(key: &str) -> bool {
     const BEGINNINGS: [&str; 7] =
         ["always_", "convert_", "enable_", "follow_", "honor_", "insecure_", "track_"];
@@ -204,7 +206,8 @@ fn is_number_or_flag(key: &str) -> bool {
         || BEGINNINGS.iter().any(|one| key.starts_with(one))
 }
 
-/// The value of `key` as it was written, but without secrets, and with the paths that it means.
+/// Converts the value of `key` to JSON for display, with secrets hidden and relative paths
+/// resolved.
 pub(super) fn document(key: &str, tree: &Tree) -> Json {
     const SECRETS: [&str; 7] = [
         "bearer_token",
@@ -248,7 +251,7 @@ pub(super) fn document(key: &str, tree: &Tree) -> Json {
     }
 }
 
-/// A boolean that is true unless it is set.
+/// Reads a boolean whose default is true.
 fn flag_or_true(fields: &Fields<'_>, key: &str) -> Result<bool, ConfigError> {
     Ok(fields.get(key).is_none() || fields.flag(key)?)
 }

@@ -17,9 +17,9 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const TEN_MINUTES: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
-/// The longest retention, which is that of a node without one.
+/// The longest retention, which also stands for keeping samples forever.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
-/// About 292 years, the longest time nanoseconds in 64 bits express.
+/// About 292 years, the longest duration that 64 bits of nanoseconds can express.
 const EVER: Duration = Duration::from_secs(9_223_372_036);
 
 #[derive(Debug)]
@@ -49,12 +49,13 @@ impl Setting {
         self.target.expected()
     }
 
-    /// The bound that `text` exceeds, if it is a duration or a whole number out of bounds.
+    /// If `text` is a duration or a whole number that is out of bounds, the bound that it exceeds.
     pub(super) fn nearest_bound(&self, text: &str) -> Option<String> {
         self.target.nearest_bound(text)
     }
 
-    /// Whether the value is a text, in which `no` and `010` are no boolean and no number.
+    /// Whether the value is text, so that `no` and `010` are kept as they are written instead of
+    /// being read as a boolean and a number.
     pub(super) const fn is_text(&self) -> bool {
         matches!(
             self.target,
@@ -174,19 +175,20 @@ pub static SETTINGS: &[Setting] = settings! {
     /// created through the API has its own retention.
     "retention" | "storage.tsdb.retention.time", flag "retention" =>
         Duration(retention, Duration::ZERO, CENTURY);
-    /// How much disk space a standalone node uses, as in 500GB, or 80% of the file system. Beyond
-    /// that it deletes its oldest blocks, even if they are within their retention.
+    /// Maximum disk space of a standalone node, as in 500GB, or as in 80% of the file system.
+    /// Beyond it the node deletes its oldest blocks, even if they are within their retention.
     "retentionSize", flag "retention.size" => Space(retention_size);
-    /// The newest samples, which are never deleted because of retentionSize.
+    /// Samples younger than this are never deleted because of retentionSize.
     "retentionSizeKeep" => Duration(retention_size_keep, MINUTE, CENTURY);
-    /// The data directory of a stopped Prometheus that this node replaces. The node imports
-    /// what is new in it, without changing it, and each rule waits for the history in its range.
+    /// The data directory of a stopped Prometheus that this node replaces. At its start the node
+    /// imports the samples that it does not have yet, and leaves the directory unchanged. Each rule
+    /// waits until the time range that it reads is imported.
     "import.prometheus", flag "import.prometheus" => File(import_prometheus);
     /// What the node does about the remote_write of a prometheus.yml: report it as a problem,
     /// ignore it, or forward all stored samples to its URLs.
     "remoteWrite", flag "remote-write" => OneOf(remote_write, prometheus::remotes::MODES);
     /// Whether /federate adds global.external_labels to the series that lack them. With auto it
-    /// does on a node that starts with scrape jobs and reads no other sites.
+    /// adds them if the node starts with scrape jobs and has no coordinator.rpc.remotes.
     "federation.externalLabels" => OneOf(federation_labels, super::FEDERATION_LABELS);
     /// Listen address of the HTTP API and the web UI.
     "coordinator.listenAddress", flag "http.listen" => Address(http_listen);
@@ -204,8 +206,9 @@ pub static SETTINGS: &[Setting] = settings! {
     /// The CPUs to run on, one worker thread each: a list such as 0-3,8, not a count. The default
     /// is all that the process may use, up to the CPU quota of its cgroup.
     "io.cores", flag "cores" => Cores(cores);
-    /// The number of worker threads; 0 is one for each CPU. Fewer run on CPUs that are chosen at
-    /// random, unless io.cores names them. More share the CPUs, which is slower.
+    /// The number of worker threads; 0 means one for each CPU. With fewer threads than CPUs, the
+    /// CPUs are chosen at random unless io.cores names them. With more, threads share CPUs, which
+    /// is slower.
     "io.workers", flag "io.workers" => Count(workers, 0, 1024);
     /// The I/O backend; auto uses io_uring if the kernel allows it, and epoll otherwise.
     "io.driver", flag "io.driver" => Driver(io_driver);
@@ -215,33 +218,36 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Whether a durable commit log uses direct I/O (O_DIRECT, O_DSYNC) on ext4, XFS, btrfs and
     /// f2fs. Otherwise it is written through the page cache and synced.
     "commitlog.direct" | "db.commitlog.direct", flag "commitlog.direct" => Flag(direct);
-    /// Syncs per second above which a node with three or more worker threads delays writes, so that
-    /// they share syncs. A write waits for at most a quarter of the time that its connection was
-    /// idle, and 250ms. So busy senders can exceed the rate. 0 disables this.
+    /// Rate of commit log (WAL) syncs above which a node with three or more worker threads delays
+    /// writes, so that several writes share one sync. A write is delayed by at most 250ms, and by
+    /// at most a quarter of the time that its connection was idle before it, so busy senders can
+    /// still exceed the rate. 0 disables the delay.
     "commitlog.syncsPerSecond", flag "commitlog.syncsPerSecond"
         => Count(syncs_per_second, 0, 1_000_000);
-    /// Size of a worker thread's commit log, not counting labels, at which its samples are flushed
-    /// to block files. Four or more threads share twice this size, down to 8MiB each. A thread gets
-    /// at least this size per million of its active series, as far as `memory.limit` allows. A
-    /// start after a crash replays about ten million samples per second.
+    /// Size of a worker thread's commit log (WAL), not counting labels, at which its samples are
+    /// flushed to block files. With four or more threads, twice this size is divided among them,
+    /// but each gets at least 8MiB. A thread also gets at least this size per million of its active
+    /// series, as far as `memory.limit` allows. A start after a crash replays the logs at about ten
+    /// million samples per second.
     "commitlog.flushBytes", flag "commitlog.flushBytes" => Size(flush_bytes, 1 << 16, 1 << 40);
     /// Period in which every block file is read once to detect corruption; 0s disables it.
     "blocks.scrubEvery", flag "blocks.scrubEvery" => Duration(scrub_every, Duration::ZERO, EVER);
     /// How long expired data, deleted namespaces and shards that have moved to other nodes stay on
-    /// disk. Until then a longer retention, a corrected clock or a namespace of the same name
-    /// recovers the first two. They are deleted earlier if the disk is nearly full; 0s deletes them
-    /// at once.
+    /// disk. During that time you can get expired data back by raising the retention or correcting
+    /// the clock, and a deleted namespace by creating it again. The data is deleted earlier if the
+    /// disk is nearly full; 0s deletes it at once.
     "blocks.freeAfter", flag "blocks.freeAfter" => Duration(free_after, Duration::ZERO, EVER);
-    /// The longest period into which old blocks are merged on the disk, which makes long queries
-    /// faster. A period is at most a tenth of the retention, and is freed as a whole.
-    /// 0s merges none.
+    /// The longest time range that one file covers when old blocks are merged on disk. Merging
+    /// makes long queries faster. A merged file covers at most a tenth of the retention, and is
+    /// deleted only when all of it has expired. 0s disables merging.
     "blocks.periodMax", flag "blocks.periodMax" =>
         Duration(period_max, Duration::ZERO, crate::PERIOD_MAX);
-    /// Object storage for old blocks: s3://BUCKET/PREFIX, with endpoint and credentials found as
-    /// the AWS tools find them. It then has the only copy of their samples. Empty keeps all blocks
-    /// on the local disk.
+    /// Object storage for old blocks: s3://BUCKET/PREFIX. The endpoint and credentials are found as
+    /// the AWS tools find them. Once a block has moved there, the bucket has the only copy of its
+    /// samples. Empty keeps all blocks on the local disk.
     "blocks.bucket.url", flag "bucket" => Text(bucket.url);
-    /// How long after its end a period of blocks moves from the local disk to the bucket.
+    /// The age at which blocks move from the local disk to the bucket. They move in groups that
+    /// cover a period of time, and the age counts from the end of that period.
     "blocks.bucket.after", flag "blocks.bucket.after" =>
         Duration(bucket.after, Duration::ZERO, CENTURY);
     /// Size of the disk cache for data from the bucket; 0 disables it. It shrinks if the disk is
@@ -282,10 +288,10 @@ pub static SETTINGS: &[Setting] = settings! {
     "logging.level" | "coordinator.logging.level" | "db.logging.level", flag "log.level" =>
         Level(log_level);
     /// Resident memory at which writes wait and then get 503, and queries fail. 0 means 90% of the
-    /// cgroup's or the machine's memory, or a smaller share if that is below 1 GiB.
+    /// cgroup's or the machine's memory, or a smaller share if there is less than 1 GiB.
     "memory.limit" => Size(memory_limit, 0, 1 << 50);
-    /// Limit on the estimated memory of all running queries' results; a query beyond it gets 429. 0
-    /// leaves only memory.limit.
+    /// Limit on the estimated memory of all running queries' results; a query beyond it gets 429.
+    /// With 0, only memory.limit applies.
     "memory.queriesLimit" => Bytes(query.memory_of_all_max);
     /// Size of the cache for range query results; 0 disables it. With auto it is 1/32 of the memory
     /// limit, from 32 MiB to 4 GiB.
@@ -302,28 +308,33 @@ pub static SETTINGS: &[Setting] = settings! {
     "limits.labelNameBytesMax" => Size(labels.name_bytes, 1, LABEL_LITERAL_BYTES_MAX);
     /// Maximum length of a label value in a new series; a longer one is rejected with 400.
     "limits.labelValueBytesMax" => Size(labels.value_bytes, 1, LABEL_LITERAL_BYTES_MAX);
-    /// Another listen address for OTLP, with the TLS and users of the HTTP API, which takes gRPC
-    /// too. The usual port is 4317.
+    /// An additional listen address for OTLP, usually with port 4317. It has the same TLS settings
+    /// and users as the HTTP API, whose own address also accepts OTLP over gRPC.
     "otlp.grpcListenAddress", flag "otlp.listen" => Listener(otlp.grpc_listen);
-    /// Whether OTLP points of delta temporality are stored or rejected. With auto they are stored,
-    /// by their start timestamps if the node keeps those.
+    /// What happens to OTLP points with delta temporality: store keeps them in series that are
+    /// labeled as deltas, and reject rejects them. auto is like store, except that with
+    /// coordinator.query.prometheus.startTimestamps, delta counters and classic histograms become
+    /// ordinary counters that reset at every point.
     "otlp.delta" => OneOf(otlp.deltas, otlp::DELTA_POLICIES);
-    /// OTLP resource attributes that form the label instance where service.instance.id is missing.
-    /// With auto, those are the host.name and process.pid of an SDK, by gRPC and at /v1/metrics.
+    /// OTLP resource attributes from which the label instance is built if service.instance.id is
+    /// missing. With auto, the host.name and process.pid that an SDK reports are used, but only for
+    /// requests over gRPC or to /v1/metrics.
     "otlp.instanceAttributes" => Names(otlp.instance_attributes);
     /// Whether OTLP names get underscores in place of dots, and suffixes for their unit and type.
-    /// With auto they get both, and attributes without a valid name are not rejected.
+    /// The values are those of Prometheus. auto is like UnderscoreEscapingWithSuffixes, but does
+    /// not reject attributes whose names are invalid.
     "otlp.translation_strategy" => OneOf(otlp.strategy, otlp::STRATEGIES);
     /// OTLP resource attributes that become labels of all the resource's series.
     "otlp.promoteResourceAttributes" | "otlp.promote_resource_attributes" => Names(otlp.promoted);
     /// Whether all OTLP resource attributes become labels of all the resource's series.
     "otlp.promote_all_resource_attributes" => Flag(otlp.promotes_all);
-    /// OTLP resource attributes that stay in target_info when all others are promoted.
+    /// OTLP resource attributes that otlp.promote_all_resource_attributes does not turn into
+    /// labels. They stay in target_info.
     "otlp.ignore_resource_attributes" => Names(otlp.ignored);
     /// Whether target_info also has service.name, service.namespace and service.instance.id.
     "otlp.keep_identifying_resource_attributes" => Flag(otlp.keeps_identifying);
-    /// Whether every OTLP series gets its scope as labels. If false, only series that would
-    /// otherwise collide do.
+    /// Whether every OTLP series gets labels for its instrumentation scope. If false, only series
+    /// that would otherwise collide get them.
     "otlp.promoteScopeMetadata" | "otlp.promote_scope_metadata" => Flag(otlp.promotes_scopes);
     /// Whether OTLP histograms with explicit bounds become native histograms with custom buckets.
     "otlp.convert_histograms_to_nhcb" => Flag(otlp.converts_histograms);
@@ -331,21 +342,22 @@ pub static SETTINGS: &[Setting] = settings! {
     "otlp.label_name_underscore_sanitization" => Flag(otlp.prefixes_underscore);
     /// Whether an escaped OTLP label name may have several underscores in a row.
     "otlp.label_name_preserve_multiple_underscores" => Flag(otlp.keeps_underscores);
-    /// The label that gets the database or bucket of an InfluxDB write, as in db. If it is empty,
-    /// equal series of different databases are one series.
+    /// The name of a label, as in db, that is set to the database or bucket of an InfluxDB write.
+    /// If it is empty, series that differ only in their database are merged.
     "influx.databaseLabel" => Text(influx_database_label);
-    /// Whether only one replica of each Prometheus HA pair is stored, without its replica label.
+    /// Whether Prometheus HA pairs are deduplicated: the samples of only one replica are stored,
+    /// without the replica label.
     "ha.enabled", flag "ha.enabled" => Flag(ha.is_enabled);
     /// Comma-separated labels that identify an HA pair. A series needs at least one of them.
     "ha.clusterLabels", flag "ha.clusterLabels" => Text(ha.cluster_labels);
-    /// Comma-separated labels that name a replica of an HA pair. The first one that a series has
-    /// counts, and all are removed.
+    /// Comma-separated labels that name a replica of an HA pair. The first of them that a series
+    /// has gives the replica's name. All of them are removed before the series is stored.
     "ha.replicaLabels", flag "ha.replicaLabels" => Text(ha.replica_labels);
     /// The longest silence of an HA pair's elected replica before another one may take over. It
     /// should be at least twice the scrape interval.
     "ha.failoverTimeout", flag "ha.failoverTimeout" =>
         Duration(ha.failover_timeout, Duration::from_secs(1), DAY);
-    /// Maximum number of HA pairs of each tenant, and of all other users together. The
+    /// Maximum number of HA pairs per tenant. Users without a tenant share one such limit. The
     /// samples of further pairs are rejected with 400.
     "ha.pairsMax", flag "ha.pairsMax" => Count(ha.pairs_max, 1, 2000);
     /// The label whose values are the tenants. Series without it belong to the tenant anonymous.
@@ -356,13 +368,13 @@ pub static SETTINGS: &[Setting] = settings! {
     /// A file with the limits of tenants, in the form of Mimir's overrides. It is reloaded when it
     /// changes.
     "tenants.file", flag "tenants.file" => File(tenants.file);
-    /// Whether the limits of tenants reject anything. Otherwise they only count what they would
-    /// reject. The key enforce in tenants.file takes precedence.
+    /// Whether the limits of tenants are enforced. If false, what exceeds a limit is only counted.
+    /// The key enforce in tenants.file takes precedence.
     "tenants.enforce", flag "tenants.enforce" => Flag(tenants.is_enforced);
     /// Maximum number of tenants with active series. The samples of further ones are rejected with
     /// 400, unless tenants.file lists them.
     "tenants.max", flag "tenants.max" => Count(tenants.max, 1, 100_000);
-    /// How long a series counts for its tenant after its last sample.
+    /// How long after its last sample a series still counts as one of its tenant's active series.
     "tenants.activeWindow" => Duration(tenants.active_window, Duration::from_secs(10), DAY);
     /// Files with recording and alerting rules, in addition to rule_files. They may have
     /// wildcards.
@@ -375,32 +387,32 @@ pub static SETTINGS: &[Setting] = settings! {
     /// The time after which a firing alert is sent to the Alertmanagers again.
     "ruler.resendDelay" => Duration(ruler.resend_delay, SECOND, DAY);
     /// The longest outage after which alerts keep their state and missed evaluations of recording
-    /// rules are repeated. The alerts of a failing rule keep firing for as long.
+    /// rules are backfilled. It is also how long the alerts of a failing rule keep firing.
     "ruler.outageTolerance" => Duration(ruler.outage_tolerance, SECOND, DAY);
-    /// Maximum number of rule groups that a worker thread evaluates at a time. A group stops
-    /// counting after 100ms, so that slow ones delay no others.
+    /// Maximum number of rule groups that a worker thread evaluates at a time. An evaluation that
+    /// has run for 100ms no longer counts, so that slow groups do not delay others.
     "ruler.concurrency" => Count(ruler.concurrency, 1, 1024);
-    /// Maximum number of scrapes that a worker thread runs at a time. A scrape stops counting after
-    /// 100ms, so that slow targets delay no others.
+    /// Maximum number of scrapes that a worker thread runs at a time. A scrape that has run for
+    /// 100ms no longer counts, so that slow targets do not delay others.
     "scrape.concurrency" => Count(scrape.concurrency, 1, 100_000);
-    /// Memory for scrapes that cannot be stored yet, as while a cluster has no quorum. Beyond that,
-    /// the oldest ones are dropped.
+    /// Memory for buffering scrapes that cannot be stored yet, for example while a cluster has no
+    /// quorum. When it is full, the oldest scrapes are dropped.
     "scrape.bufferBytes" => Size(scrape.buffer_bytes, 1, 1 << 40);
     /// The file prometheus.yaml.gz that the Prometheus operator writes. Its jobs, rule files and
     /// Alertmanagers are added to the node's. A change takes effect within seconds.
     "operator.configFile", flag "operator.config.file" => File(operator.file);
-    /// The namespaces whose ServiceMonitors and other objects may name the node's token and its
-    /// other files. * stands for all.
+    /// The Kubernetes namespaces whose ServiceMonitors and other objects may use the node's service
+    /// account token and its other files as credentials. * stands for all namespaces.
     "operator.trustedNamespaces" => Names(operator.trusted_namespaces);
-    /// The interval of rule groups that have none, and the step of subqueries that have none.
+    /// The default evaluation interval of rule groups, and the default step of subqueries.
     "global.evaluation_interval" => Duration(query.evaluation_interval, SECOND, DAY);
-    /// How far in the past rules are evaluated, so that the samples have arrived. A
-    /// group's query_offset replaces it.
+    /// How far in the past rules are evaluated, to give samples time to arrive. A group's
+    /// query_offset overrides it.
     "global.rule_query_offset" => Duration(ruler.query_offset, Duration::ZERO, DAY);
     /// Further listen addresses of the HTTP API and the web UI.
     "http.moreListenAddresses" => Addresses(more_http_listen);
-    /// A path below which the HTTP API and the web UI are served too, as in /metrics-eu. If it is
-    /// empty, that is the path of ruler.externalUrl.
+    /// A path prefix, as in /metrics-eu, under which the HTTP API and the web UI are served in
+    /// addition to their usual paths. If it is empty, the path of ruler.externalUrl is used.
     "http.routePrefix" => Text(route_prefix);
     /// Origins whose web pages may write, delete and administer through a browser, besides the
     /// node's own. Pages of every origin may read.
@@ -419,7 +431,8 @@ pub static SETTINGS: &[Setting] = settings! {
     "http.bodyTimeout" => Duration(http.body_timeout, MILLISECOND, DAY);
     /// Minimum average rate at which a client must send a request body; a slower one gets 408.
     "http.bodyBytesPerSecondMin" => Rate(http.body_bytes_per_second, 1, 1 << 30);
-    /// How far a request body may fall behind http.bodyBytesPerSecondMin.
+    /// How much time a request body may fall behind http.bodyBytesPerSecondMin before the request
+    /// gets 408.
     "http.bodyGrace" => Duration(http.body_grace, MILLISECOND, DAY);
     /// How long an HTTP connection may be idle between requests.
     "http.idleTimeout" => Duration(http.idle_timeout, MILLISECOND, DAY);
@@ -446,11 +459,13 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Whether Graphite's find lists a node that is both a leaf and a branch twice, instead of only
     /// as a branch.
     "coordinator.carbon.findResultsIncludeBothExpandableAndLeaf" => Flag(graphite.finds_both);
-    /// Whether a Graphite series begins with the step that contains from, instead of the next one.
+    /// Whether a Graphite series begins with the step that contains the query's from time, instead
+    /// of the next step.
     "coordinator.carbon.renderPartialStart" => Flag(graphite.engine.render_partial_start);
     /// Whether the number of steps of a Graphite series is rounded up instead of down.
     "coordinator.carbon.renderPartialEnd" => Flag(graphite.engine.render_partial_end);
-    /// Whether a Graphite series of only nulls has its points in JSON, instead of an empty list.
+    /// Whether a Graphite series that has only nulls is rendered in JSON with its null points,
+    /// instead of with an empty list.
     "coordinator.carbon.renderSeriesAllNaNs" => Flag(graphite.renders_all_nulls);
     /// Time that is added to the start of every Graphite fetch.
     "coordinator.carbon.shiftTimeStart" => Shift(graphite.engine.shift_time_start_ms);
@@ -488,23 +503,29 @@ pub static SETTINGS: &[Setting] = settings! {
     /// TCP listen address for m3msg, in which M3's aggregators send their output. The usual port is
     /// 7507.
     "coordinator.ingest.m3msg.server.listenAddress" => Listener(m3msg.listen);
-    /// M3's TLS mode for the m3msg listener. It has no TLS, so it stays closed with enforced.
+    /// M3's TLS mode for the m3msg listener. The listener does not support TLS, so with enforced it
+    /// is not opened.
     "coordinator.ingest.m3msg.server.tls.mode" => OneOf(m3msg.tls_mode, super::m3msg::TLS_MODES);
     /// Whether the listener and the remotes of coordinator.rpc are used.
     "coordinator.rpc.enabled" => Flag(sites.is_enabled);
-    /// Listen address for the reads of other sites, with the TLS and users of the HTTP API. It
-    /// serves only this site's data. M3 uses port 7202.
+    /// Listen address for queries from other sites (data centers). It has the TLS settings and
+    /// users of the HTTP API, and serves only this site's data. M3 uses port 7202.
     "coordinator.rpc.listenAddress" => Listener(sites.listen);
-    /// Whether a read fails or warns if a remote without its own errorBehavior fails. With auto it
-    /// fails for a remote that has a url, and warns for one in M3's form.
+    /// Whether a query fails or only warns when a remote site fails, for remotes that set no
+    /// errorBehavior of their own. With auto it fails if the remote is configured with url, and
+    /// warns if it has only M3's remoteListenAddresses.
     "coordinator.rpc.errorBehavior" => OneOf(sites.error_behavior, sites::BEHAVIORS);
-    /// Which sites are asked by queries, remote read, federation and series searches.
+    /// Whether queries, remote read, federation and series searches read this site (local_only),
+    /// the remote sites (remote_only), both (allow_all) or neither (allow_none).
     "coordinator.filter.read" => OneOf(sites.read_filter, sites::FILTERS);
-    /// Which sites are asked for label names and values.
+    /// Whether requests for label names and values read this site (local_only), the remote sites
+    /// (remote_only), both (allow_all) or neither (allow_none).
     "coordinator.filter.completeTags" => OneOf(sites.tags_filter, sites::FILTERS);
-    /// With remote_only or allow_none the HTTP API rejects writes. Writes never go to remotes.
+    /// Whether the HTTP API accepts writes: remote_only and allow_none reject them, and the other
+    /// values store them at this site. Writes never go to coordinator.rpc.remotes.
     "coordinator.filter.write" => OneOf(sites.write_filter, sites::FILTERS);
-    /// How often samples are forwarded to the targets, and how long they wait before that.
+    /// Interval at which stored samples are forwarded to the remote write targets. A sample is sent
+    /// one to two intervals after its timestamp.
     "coordinator.writeForwarding.promRemoteWrite.interval"
         => Duration(sites.forwarding.interval, MILLISECOND.saturating_mul(100), TEN_MINUTES);
     /// Timeout of one request to a forwarding target.
@@ -526,11 +547,11 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Timeout of a query that does not set its own.
     "coordinator.query.timeout" => Duration(query.timeout, MILLISECOND, DAY);
     /// Number of queries that run at a time for the connections of one worker thread. It is divided
-    /// among the clients or tenants that have any. Further queries wait. 0 chooses 4 to 16, by the
-    /// number of worker threads.
+    /// evenly among the clients or tenants that have queries running. Further queries wait in a
+    /// queue. 0 chooses 4 to 16, depending on the number of worker threads.
     "coordinator.query.concurrency" => Count(query.concurrency, 0, 100_000);
-    /// Time for which a client's queries may keep queuing. After it, those that would wait longer
-    /// are rejected with 429.
+    /// How long queries wait under overload. Once a client's queue has not been empty for this
+    /// long, its new queries get 429 if they would have to wait longer than this.
     "coordinator.query.queueDelay" => Duration(query.queue_delay, MILLISECOND, DAY);
     /// Queries that take longer than this are logged as slow; 0s means 1s.
     "coordinator.middleware.logging.threshold" => Duration(query.slow_after, Duration::ZERO, DAY);
@@ -540,20 +561,21 @@ pub static SETTINGS: &[Setting] = settings! {
     "coordinator.lookbackDuration" => Duration(query.lookback, SECOND, EVER);
     /// Maximum number of samples that a query holds in memory at once.
     "coordinator.query.prometheus.maxSamplesPerQuery" => Number(query.samples_max, 1, u64::MAX);
-    /// The PromQL semantics; auto uses Prometheus', except in namespaces that were created through
-    /// M3's API without the option promqlDialect.
+    /// Whether PromQL has the semantics of Prometheus or of M3. auto uses Prometheus', except in
+    /// namespaces that were created through M3's API without the option promqlDialect.
     "coordinator.query.dialect", flag "query.dialect" => Dialect(query.dialect);
     /// Whether functions that keep the meaning of a value, like max_over_time, keep the metric
     /// name, as in VictoriaMetrics.
     "coordinator.query.keepMetricNames", flag "query.keepMetricNames" =>
         Flag(query.keeps_metric_names);
-    /// Whether functions keep metric names until the end of a query, for label_replace and by
-    /// (__name__).
+    /// Whether metric names are removed only at the end of a query, so that label_replace and by
+    /// (__name__) can still use them after a function like rate().
     "coordinator.query.prometheus.delayedNameRemoval" => Flag(query.delays_names);
     /// Whether the start timestamps of counters are stored, and used by rate() and increase().
     "coordinator.query.prometheus.startTimestamps" => Flag(query.uses_starts);
-    /// Maximum number of series that a query fetches; 0 means no limit. With none it is 100,000,
-    /// except for queries with an aggregation in Prometheus' dialect, which have no limit.
+    /// Maximum number of series that a query fetches; 0 means no limit. With the value none the
+    /// limit is 100,000, except that queries with an aggregation have no limit in the prometheus
+    /// dialect.
     "coordinator.limits.perQuery.maxFetchedSeries" => OptionalNumber(query.series_max);
     /// Maximum number of index documents (series times blocks) that a query matches; 0 means no
     /// limit.
@@ -614,11 +636,13 @@ pub static SETTINGS: &[Setting] = settings! {
     "db.limits.maxRecentlyQueriedMetadata.lookback" =>
         Duration(query.recent.metadata.lookback, MILLISECOND, EVER);
     /// The node's role in a cluster: storage holds shards, coordinator serves writes and queries,
-    /// all does both, and aggregator downsamples for the others. auto derives it from the sections
-    /// db and coordinator, or from M3's aggregator file.
+    /// all does both, and aggregator downsamples for the other nodes. With auto, the role follows
+    /// from whether the configuration has the sections db and coordinator, or is M3's aggregator
+    /// file.
     "role", flag "role" => OneOf(role.word, role::WORDS);
-    /// How long an aggregator keeps its input samples, and at least three windows. Later samples
-    /// and deletions no longer change a window.
+    /// How long an aggregator keeps the raw samples that it downsamples; it always keeps at least
+    /// three downsampling windows. Writing or deleting samples older than this no longer changes
+    /// the downsampled values.
     "aggregator.inputRetention" | "m3aggregator.aggregator.inputRetention" =>
         Duration(input_retention, MINUTE, EVER);
     /// Listen address for the other nodes of a cluster. Without tls_cluster_config, anyone who
@@ -655,8 +679,8 @@ pub static SETTINGS: &[Setting] = settings! {
         client.read_level,
         &["none", "one", "unstrict_majority", "majority", "unstrict_all", "all"]
     );
-    /// When a query also reads a second replica's samples: journal only if the first replica may
-    /// lack some, raw always.
+    /// When a query also reads the samples of a second replica: with journal only if the first
+    /// replica may lack some, and with raw always.
     "db.client.readMerge" => OneOf(client.read_merge, &["journal", "raw"]);
     /// How long a write waits for the replicas on other nodes.
     "db.client.writeTimeout" => Duration(client.write_timeout, MILLISECOND, DAY);
@@ -665,12 +689,12 @@ pub static SETTINGS: &[Setting] = settings! {
     /// Whether replicas periodically compare all their blocks and repair differences. They catch up
     /// on missed writes even without it.
     "db.repair.enabled" => Flag(repair.is_enabled);
-    /// Whether repair fixes differences between replicas (default) or only counts them
+    /// Whether repair fixes differences between replicas (the value default) or only counts them
     /// (only_compare).
     "db.repair.type" => OneOf(repair.kind, repair::TYPES);
     /// Pause between two repair passes over all blocks; 0s means the default.
     "db.repair.checkInterval" => Duration(repair.interval, Duration::ZERO, EVER);
-    /// The longest pause after repair has read a block from disk.
+    /// The longest pause that repair makes after reading a block from disk.
     "db.repair.throttle" => Duration(repair.throttle, Duration::ZERO, EVER);
     /// Rate limit for fetching missing data from other replicas; 0 means no limit.
     "db.bootstrap.peers.streamBytesPerSecondMax" => Rate(repair.rate_max, 0, 1 << 40);

@@ -1,6 +1,6 @@
-//! The settings that must be the same on the nodes of a cluster, since a sample or a query must get
-//! the same treatment from whichever node receives it. Namespaces and downsampling rules are not
-//! among them: nodes that differ in those do not use each other.
+//! The settings that must be the same on all nodes of a cluster, since a sample or a query must be
+//! treated the same by whichever node receives it. Namespaces and downsampling rules are not
+//! checked here: nodes that differ in them do not use each other.
 
 use super::quoting::json;
 use super::ruler::ALERTMANAGERS;
@@ -9,7 +9,7 @@ use super::{Config, SETTINGS};
 use m3_metric::murmur3::murmur3_32;
 use std::collections::BTreeMap;
 
-/// The beginnings of the keys that concern the nodes which store samples.
+/// The key prefixes of the settings that must be equal on all nodes that store samples.
 const OF_REPLICAS: &[&str] = &[
     "alerting.",
     "blocks.bucket.url",
@@ -19,7 +19,7 @@ const OF_REPLICAS: &[&str] = &[
     "coordinator.writeForwarding.promRemoteWrite.interval",
     "coordinator.writeForwarding.promRemoteWrite.targets",
 ];
-/// The beginnings of the keys that concern the nodes which take writes and queries.
+/// The key prefixes of the settings that must be equal on all nodes that serve writes and queries.
 const OF_COORDINATORS: &[&str] = &[
     "coordinator.carbon.step",
     "coordinator.lookbackDuration",
@@ -42,13 +42,15 @@ const OF_COORDINATORS: &[&str] = &[
     "tenants.max",
 ];
 
-/// The key for the list of Alertmanagers. Release 0.3.0 prints the same list differently, so it
-/// must not be compared under the setting's key, unless it is empty.
+/// The name under which the list of Alertmanagers is compared. Release 0.3.0 prints the same list
+/// differently, so under the setting's own key it would seem to differ. Only an empty list is
+/// compared under that key too.
 const ENTRIES: &str = "the entries of alerting.alertmanagers";
 
 impl Config {
-    /// A digest of each such setting that this node's role uses, by its key. `rules` stands for
-    /// the relabeling rules. Secrets are not part of any.
+    /// A hash of each setting that must be equal across the cluster and that this node's role uses,
+    /// by its key. `rules` is a text that represents the relabeling rules. No hash includes a
+    /// secret.
     #[must_use]
     pub fn shared_digests(&self, rules: String) -> BTreeMap<String, u32> {
         if self.role.is_aggregator() {
@@ -72,7 +74,8 @@ impl Config {
         });
         let rules = self.role.coordinates().then_some(("relabel.configFile", rules));
 
-        // Other labels on the next leader of a rule group would make its alerts different ones.
+        // External labels must be equal too. Otherwise a group's alerts would change their identity
+        // when another node takes over the group.
         let sends_alerts = self.role.has_shards() && !self.ruler.alertmanagers().is_empty();
         let labels = sends_alerts.then(|| (EXTERNAL_LABELS, json(&self.external_labels)));
 

@@ -28,7 +28,7 @@ use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Entries of `remotes`, and of `targets`.
+/// The most entries in `remotes`, and the most in `targets`.
 const SITES_MAX: usize = 64;
 /// The timeout of a request to a target, as in M3.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(15);
@@ -67,7 +67,8 @@ pub struct RemoteConfig {
     /// Its remote read endpoint, if that is not at a usual path.
     pub read_url: Option<Url>,
     pub error_behavior: ErrorBehavior,
-    /// Whether `coordinator.rpc.errorBehavior` applies; only during loading.
+    /// Whether the remote has no `errorBehavior` of its own, so that
+    /// `coordinator.rpc.errorBehavior` applies. Used only during loading.
     inherits_behavior: bool,
     pub owns: Option<Owns>,
     pub timeout: Option<Duration>,
@@ -90,9 +91,9 @@ pub struct ForwardingConfig {
 #[derive(Clone, Debug, PartialEq)]
 pub struct TargetConfig {
     pub name: String,
-    /// What its progress is recorded under.
+    /// The key under which the progress of forwarding to this target is stored.
     pub key: String,
-    /// Whether the name was given, and is not its URL.
+    /// Whether `name` was configured. Otherwise it is the target's URL.
     pub is_named: bool,
     pub url: Url,
     pub method: String,
@@ -101,15 +102,15 @@ pub struct TargetConfig {
     pub matchers: Vec<Matcher>,
     pub shadow: Option<ShadowConfig>,
     pub no_retry: bool,
-    /// Whether it stores the valid samples of a request that it rejects.
+    /// Whether the target stores the valid samples of a request even if it responds with an error.
     pub has_partial_writes: bool,
     pub connection: Connection,
 }
 
-/// A fixed share of the series.
+/// M3's `shadow`: only a fixed fraction of the series is forwarded, chosen by their hashes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ShadowConfig {
-    /// From 0 to 1, despite M3's name for it.
+    /// The fraction of the series, from 0 to 1, although M3 calls it a percent.
     pub percent: f64,
     /// Whether series are chosen by murmur3 rather than xxhash.
     pub is_murmur3: bool,
@@ -152,8 +153,9 @@ impl SitesConfig {
         matches!(filter(&self.write_filter), Filter::LocalOnly | Filter::AllowAll)
     }
 
-    /// The problems of targets whose selector leaves out what a remote at the same site owns, each
-    /// with its subject. If a writer fails over to this site, such samples are visible nowhere.
+    /// Finds forwarding targets whose selector leaves out series that a remote at the same site
+    /// owns. If a writer of those series fails over to this site, its samples are never forwarded,
+    /// and later no query shows them. Returns the subject and the text of each problem.
     #[must_use]
     pub fn unforwarded_owned(&self) -> Vec<(String, String)> {
         let mut all = Vec::new();
@@ -186,7 +188,8 @@ impl SitesConfig {
         for remote in &mut self.remotes {
             remote.connection.choose_proxies(remote.urls.iter().chain(&remote.read_url), env)?;
         }
-        // A plain `remote_write` uses no proxy in Prometheus.
+        // Targets from Prometheus' `remote_write` ignore the proxy variables, as they do in
+        // Prometheus.
         let targets = self.forwarding.targets.iter_mut();
         for target in targets.filter(|target| !target.connection.is_of_prometheus) {
             target.connection.choose_proxies(std::iter::once(&target.url), env)?;
@@ -194,7 +197,8 @@ impl SitesConfig {
         Ok(())
     }
 
-    /// Applies the keys that concern all remotes, and the defaults that zero stands for.
+    /// Applies the keys that concern all remotes, and replaces zero timeouts and backoffs by their
+    /// defaults.
     pub(super) fn apply_defaults(&mut self) {
         self.remotes.splice(..0, self.unnamed.take());
         make_unique(self.remotes.iter_mut().map(|remote| &mut remote.name));
@@ -226,7 +230,7 @@ impl SitesConfig {
 }
 
 impl TargetConfig {
-    /// Whether the selector lets series with this value of a label through.
+    /// Whether the target's selector can match series in which `label` has `value`.
     fn selects(&self, label: &str, value: &str) -> bool {
         let of_label: Vec<_> = self.matchers.iter().filter(|m| m.name == label).cloned().collect();
         let labels = Labels::from_pairs([(label, value)]).ok();
@@ -264,7 +268,8 @@ fn make_unique<'a>(names: impl Iterator<Item = &'a mut String>) {
     }
 }
 
-/// Reads the entries of a list. `read` also gets the entries before its own.
+/// Reads the entries of a list of remotes or targets. `read` gets each entry, and the entries that
+/// were read before it. An invalid entry that has only M3's keys is left out with a warning.
 fn read_entries<T>(
     (key, tree): (&str, &Tree),
     (keys_of_m3, own_keys): (&[&'static str], &[&'static str]),
@@ -281,7 +286,8 @@ fn read_entries<T>(
             push_once(warnings, &unknown);
         }
 
-        // M3 rejects this mistake too.
+        // An invalid `errorBehavior` is an error even in an entry with only M3's keys, since M3
+        // rejects it too.
         error_behavior(&fields)?;
 
         let entry = match all.len() {
@@ -329,7 +335,7 @@ pub(super) fn read_unnamed(config: &mut Config, key: &str, tree: &Tree) -> Resul
 /// Reads an entry of `remoteListenAddresses`: M3's `HOST:PORT`, or a URL.
 fn address(key: &str, item: &Tree, is_tls: bool) -> Result<Url, ConfigError> {
     let text = item.describe();
-    // gRPC's way to name all addresses of a host.
+    // M3's files may have gRPC's prefix `dns:///`, which means all addresses of the host.
     let text = text.trim_start_matches("dns:///");
     let scheme = match (text.contains("://"), is_tls) {
         (true, _) => "",
@@ -431,7 +437,8 @@ pub(super) fn read_targets(config: &mut Config, key: &str, tree: &Tree) -> Resul
     let warnings = &mut config.unsupported_keys;
     let mut targets = read_entries((key, tree), keys, warnings, read_target)?;
 
-    // Targets with one URL are told apart by what they get, and not by their order.
+    // Targets with the same URL get keys from their selector, shadow and headers. So their stored
+    // progress does not depend on their order in the file.
     let names: Vec<_> = targets.iter().map(|target| target.name.clone()).collect();
     for target in &mut targets {
         target.key.clone_from(&target.name);
@@ -497,7 +504,8 @@ impl TargetConfig {
     }
 }
 
-/// Adds the target that `fields` describe, without changing the keys of the others.
+/// Adds `target`, without changing the progress keys of the existing targets. `fields` gives the
+/// location for errors.
 pub(super) fn add_target(
     targets: &mut Vec<TargetConfig>,
     target: TargetConfig,
@@ -528,7 +536,8 @@ fn read_shadow(fields: &Fields<'_>) -> Result<Option<ShadowConfig>, ConfigError>
     }))
 }
 
-/// Formats a list whose entries leave out what is null; `None` if it is empty.
+/// Formats a list of entries as JSON, leaving out fields that are null; `None` if the list is
+/// empty.
 fn print_entries(entries: impl Iterator<Item = Json>) -> Option<String> {
     fn without_nulls(mut value: Json) -> Json {
         if let Json::Object(fields) = &mut value {

@@ -43,7 +43,8 @@ pub static STRUCTURED: &[Structured] = &[
                 to. The first rule that matches a series applies.",
         expected: "a list of {selector, keep, then, force}",
         read: |config, key, tree| {
-            // An empty template leaves a key without a value. Only `[]` removes a cluster's rules.
+            // A key without a value, as an empty template leaves it, counts as not set. Only `[]`
+            // removes a cluster's retention rules.
             let has_value = !matches!(tree.node, Node::Null);
             config.retention_rules = has_value.then(|| retention::read(key, tree)).transpose()?;
             Ok(())
@@ -71,8 +72,8 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: graphite::LIMITS_FIND,
-        about: "Limits of Graphite's searches for paths and tags. Each replaces the one of \
-                coordinator.limits.perQuery.",
+        about: "Limits for Graphite's searches for paths and tags. Each overrides the limit of the \
+                same name in coordinator.limits.perQuery.",
         expected: graphite::LIMITS,
         read: |config, _, tree| {
             let limits = graphite::read_limits(config, graphite::LIMITS_FIND, tree);
@@ -83,7 +84,8 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: graphite::LIMITS_RENDER,
-        about: "Limits of Graphite's render. Each replaces the one of coordinator.limits.perQuery.",
+        about: "Limits for Graphite's render queries. Each overrides the limit of the same name in \
+                coordinator.limits.perQuery.",
         expected: graphite::LIMITS,
         read: |config, _, tree| {
             let limits = graphite::read_limits(config, graphite::LIMITS_RENDER, tree);
@@ -150,7 +152,7 @@ pub static STRUCTURED: &[Structured] = &[
                 Prometheus, global has their defaults, such as scrape_interval. A change takes \
                 effect within seconds.",
         expected: "a list of jobs in Prometheus' format",
-        // Jobs are read after all files, since any of those may have their defaults.
+        // Jobs are read after all files, since any file may have their defaults under `global`.
         read: |_, _, _| Ok(()),
         print: |config| config.scrape.jobs.print(),
     },
@@ -170,7 +172,8 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: "storage.tsdb.retention.percentage",
-        about: "Prometheus' form of retentionSize as a part of the file system. It overrides a size.",
+        about: "Prometheus' form of retentionSize as a percentage of the file system. It overrides \
+                a limit that is given as a size.",
         expected: retention_size::PERCENTAGE,
         read: retention_size::read_prometheus_percentage,
         print: |_| None,
@@ -178,7 +181,8 @@ pub static STRUCTURED: &[Structured] = &[
     Structured {
         key: "rule_files",
         about: "Files with recording and alerting rules. As in Prometheus, relative paths start at \
-                the file that has them. A change of the files takes effect within seconds.",
+                the directory of the configuration file. A change of the rule files takes effect \
+                within seconds.",
         expected: "a list of paths, which may have wildcards",
         read: ruler::read_rule_files,
         print: |Config { ruler, .. }| {
@@ -188,13 +192,14 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: ruler::ALERTMANAGERS,
-        about: "The Alertmanagers, each of which gets all alerts. An entry has the discoveries and \
-                the client settings of a scrape job, but does not follow redirects.",
+        about: "The Alertmanagers, each of which gets all alerts. An entry takes the same service \
+                discovery and HTTP client settings as a scrape job, but follows only redirects \
+                with status 307 or 308.",
         expected: "a list of {static_configs, file_sd_configs, dns_sd_configs, http_sd_configs, \
                    kubernetes_sd_configs, relabel_configs, scheme, path_prefix, timeout, \
                    basic_auth, authorization, oauth2, tls_config, proxy_url, http_headers, \
                    headers, alert_relabel_configs}",
-        // They are read after all files, since their proxies may be in the environment.
+        // The entries are read later, because their proxy settings need the environment variables.
         read: |_, _, _| Ok(()),
         print: ruler::print_alertmanagers,
     },
@@ -213,8 +218,9 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: EXTERNAL_LABELS,
-        about: "Labels that are added to alerts and in federation, and that identify this node to \
-                Thanos' sidecar. If there are none, the sidecar gets m3ring_node with the host name.",
+        about: "Labels that are added to alerts and to federated series, and that identify this \
+                node to Thanos' sidecar. If there are none, the sidecar gets the label m3ring_node \
+                with the host name.",
         expected: "a map of label names to values, as in {cluster: a}",
         read: |config, key, tree| {
             read_labels(key, tree).map(|labels| config.external_labels = labels)
@@ -223,12 +229,13 @@ pub static STRUCTURED: &[Structured] = &[
     },
     Structured {
         key: STORAGE_LISTEN,
-        about: "HTTP listen address of a storage node without a coordinator section, which \
-                otherwise uses 0.0.0.0:9002. A cluster's node with that section serves only the \
-                probes of m3db-operator there.",
+        about: "HTTP listen address of a storage node that has no coordinator section; if it is \
+                not set, 0.0.0.0:9002 is used. A cluster node that has that section serves only \
+                the health probes of m3db-operator on this address.",
         expected: "an IP address and a port",
         read: |config, _, _| {
-            // `role` reads the value, and withdraws this warning, once the role is known.
+            // The value is read in `role` once the node's role is known, which then removes this
+            // warning.
             push_once(&mut config.unsupported_keys, STORAGE_LISTEN);
             Ok(())
         },

@@ -7,7 +7,7 @@ use m3_coordinator::shared::Dialect;
 use m3_metric::go_duration;
 use m3_shard::commitlog::Ack;
 
-/// A smaller `retentionSize` is a number whose unit was forgotten.
+/// The smallest `retentionSize`. A smaller value is probably a number whose unit was forgotten.
 pub(super) const RETENTION_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,7 +154,7 @@ pub(super) fn read_address(text: &str) -> Option<SocketAddr> {
     let (host, port) = text.rsplit_once(':')?;
     let port = port.parse().ok()?;
     match host {
-        // This includes IPv4, and is only that on a machine without IPv6.
+        // Listening on `[::]` also accepts IPv4, and falls back to IPv4 on a machine without IPv6.
         "" => Some(SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port)),
         "localhost" => Some(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)),
         _ => text.parse().ok(),

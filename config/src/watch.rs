@@ -11,18 +11,20 @@ use std::time::Duration;
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// A change must last this long, so that a file which is being written has no effect.
 const SETTLED_AFTER: Duration = Duration::from_millis(200);
-/// A pattern with many files may never stop changing.
+/// The longest wait for the contents to stop changing, since a pattern with many files may never
+/// stop.
 const SETTLING_MAX: Duration = Duration::from_secs(5);
 
-/// Why the changed contents of a file are not in force.
+/// Why the changed contents of a file were not applied.
 pub enum Rejection {
-    /// They are not tried again, since parsing may take long.
+    /// The contents are invalid. They are not tried again until they change, since parsing may take
+    /// long.
     Invalid(String),
     /// The cause may end by itself, so the next reload tries again.
     Transient(String),
 }
 
-/// The contents of a file as they were last seen, and what became of them.
+/// The contents of a file as they were last seen, and the error if they were rejected.
 #[derive(Default)]
 pub struct WatchedFile<C> {
     seen: RefCell<Option<C>>,
@@ -30,13 +32,14 @@ pub struct WatchedFile<C> {
 }
 
 impl<C: PartialEq> WatchedFile<C> {
-    /// A file whose `contents` are in force.
+    /// A file whose `contents` have already been applied.
     pub const fn new(contents: C) -> Self {
         Self { seen: RefCell::new(Some(contents)), error: RefCell::new(None) }
     }
 
-    /// Reads the file, and has a change applied once it has settled. Returns why the file is not in
-    /// force. Calls must not overlap.
+    /// Reads the file, and if it has changed, calls `apply` once the contents have stopped
+    /// changing. Returns an error as long as the file's current contents are not applied. Calls
+    /// must not overlap.
     pub async fn reload(
         &self,
         read: impl AsyncFn() -> Result<C, String>,

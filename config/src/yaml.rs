@@ -11,13 +11,14 @@ pub(super) use m3_yaml::{Entry, Node, Tree};
 
 use super::{ConfigError, FILE_BYTES_MAX, Location};
 
-/// Encloses the name of an unset variable in the text that is parsed.
+/// A marker that is put before and after the name of an unset variable, so that the variable can be
+/// found again after parsing.
 const UNSET: &str = "m3ring_unset_";
 const TAKEN_AS_TEXT: &str = "the variable is not set, and is taken as text";
 pub(super) const EXTERNAL_LABELS: &str = "global.external_labels";
 
-/// The sections in which an unset variable stays as it is written, because Prometheus has no
-/// variables there and starts with such a text.
+/// The sections in which an unset `${NAME}` is kept as text. Prometheus does not expand variables
+/// there, so its files may contain such text.
 const VERBATIM: [&str; 4] = ["alerting.", "remote_read.", "remote_write.", "scrape_configs."];
 
 pub(super) fn location(file: &Path, line: usize) -> Location {
@@ -41,7 +42,7 @@ impl Located for Entry {
     }
 }
 
-/// What the errors of settings need of a value.
+/// Methods for reporting errors about a YAML value.
 pub(super) trait SettingErrors {
     /// The error for this value of `key`.
     fn bad_value(&self, key: &str, expected: &str) -> ConfigError;
@@ -85,8 +86,8 @@ impl SettingErrors for Tree {
     }
 }
 
-/// Replaces every number and boolean by its canonical form, as earlier versions did in texts too.
-/// Returns whether that changed anything.
+/// Replaces every number and boolean by its canonical form, such as `010` by `10`. Earlier versions
+/// did that even for settings that are text. Returns whether anything has changed.
 pub(super) fn make_canonical(tree: &mut Tree) -> bool {
     let resolved = tree.resolved().filter(|resolved| tree.text() != Some(resolved));
     let mut is_changed = resolved.is_some();
@@ -106,8 +107,9 @@ pub(super) fn make_canonical(tree: &mut Tree) -> bool {
     is_changed
 }
 
-/// Removes the values that contain an unset variable. Fails unless their keys are optional. In the
-/// sections [`VERBATIM`] it restores the variable instead, and adds to `notes`.
+/// Handles the values that contain an unset variable. A value whose key `is_optional` is removed,
+/// and any other is an error. In the [`VERBATIM`] sections the variable is kept as text instead,
+/// and reported in `notes`.
 fn remove_unset(
     tree: &mut Tree,
     key: &str,
@@ -120,7 +122,8 @@ fn remove_unset(
 
     match &mut tree.node {
         Node::Scalar(text) if is_template || is_verbatim => {
-            // In a relabeling rule it is a named group of the regular expression.
+            // In a relabeling rule, `${name}` refers to a group of the regular expression, and
+            // needs no note.
             for name in text.split(UNSET).skip(1).step_by(2).filter(|_| !is_template) {
                 let note = format!("${{{name}}} in {key} ({TAKEN_AS_TEXT})");
                 notes.extend((!notes.contains(&note)).then_some(note));
@@ -134,7 +137,7 @@ fn remove_unset(
         }
         Node::Scalar(text) => match text.split(UNSET).nth(1).map(str::to_owned) {
             Some(_) if is_optional(key) => tree.node = Node::Null,
-            // See `blank_unset`.
+            // `blank_unset` later makes unset variables in external labels empty.
             Some(_) if key.starts_with(EXTERNAL_LABELS) => {}
             Some(name) => {
                 return Err(ConfigError::Variable { location: tree.location(), name });
@@ -193,8 +196,8 @@ pub(super) fn parse(
         }
     };
 
-    // In external labels Prometheus also replaces `$NAME`, and `$$` by `$`. A value that the file
-    // does not have in this form comes from a variable, and is not expanded again.
+    // In external labels Prometheus also replaces `$NAME`, and `$$` by `$`. A value that does not
+    // appear literally in the file came from a `${NAME}`, and is not expanded a second time.
     change_labels(&mut tree, "", &mut |value| {
         if value.contains('$') && text.contains(&**value) {
             *value = expand(value, env, notes).into();
@@ -203,7 +206,8 @@ pub(super) fn parse(
     Ok(tree)
 }
 
-/// Calls `change` with the value of each external label. `key` is that of `tree`.
+/// Calls `change` with the value of each external label. `key` is the dotted path of `tree` in the
+/// file.
 fn change_labels(tree: &mut Tree, key: &str, change: &mut dyn FnMut(&mut Rc<str>)) {
     let Node::Map(entries) = &mut tree.node else { return };
     for entry in Rc::make_mut(entries) {
@@ -219,8 +223,9 @@ fn change_labels(tree: &mut Tree, key: &str, change: &mut dyn FnMut(&mut Rc<str>
     }
 }
 
-/// Replaces variables without braces, and adds the unset ones to `notes`. These stay as they are,
-/// since a label may have had such a value before the node knew this form.
+/// Replaces each `$NAME` by its variable, and `$$` by `$`. An unset variable stays as text and is
+/// added to `notes`, because earlier versions did not expand this form, and a label may rely on
+/// that.
 fn expand(text: &str, env: &impl Fn(&str) -> Option<String>, notes: &mut Vec<String>) -> String {
     let is_of_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
     let mut expanded = String::new();
@@ -267,7 +272,7 @@ pub(super) fn parse_any_length(file: &Path, text: &str) -> Result<Tree, ConfigEr
     })
 }
 
-/// Whether YAML reads `word` as this very text without quotes, and not as a number, a boolean or
+/// Whether YAML reads the unquoted `word` as exactly this string, and not as a number, a boolean or
 /// null.
 pub(super) fn is_plain_text(word: &str) -> bool {
     let parsed = parse_verbatim(Path::new(""), word);
@@ -329,7 +334,9 @@ fn replace_variables(
     Ok((replaced, unset))
 }
 
-/// Whether `line` belongs to a relabeling rule, and a regular expression of the file has the group.
+/// Whether `${name}` in `line` refers to a capture group instead of a variable: the line is a
+/// `replacement` or `target_label`, and some regular expression in the file has a group of that
+/// name.
 fn is_named_group(text: &str, line: &str, name: &str) -> bool {
     ["replacement", "target_label"].iter().any(|key| line.contains(key))
         && ["(?P<", "(?<"].iter().any(|open| text.contains(&format!("{open}{name}>")))

@@ -1,6 +1,8 @@
-//! Keeps the objects of a namespace from reading what belongs to the node or to other namespaces.
+//! Keeps the monitoring objects of one Kubernetes namespace from reading files that belong to the
+//! node or to other namespaces.
 //!
-//! Without this, whoever may create a ServiceMonitor could have the node's token sent to a pod.
+//! Without this, anyone who may create a `ServiceMonitor` could have the node's service account
+//! token sent to their own pod.
 
 use super::OperatorConfig;
 use crate::scrape::kubernetes::ApiServer;
@@ -9,7 +11,8 @@ use std::path::{Path, PathBuf};
 
 /// The operator names the job of an object `KIND/NAMESPACE/NAME`, sometimes with a number after it.
 const KINDS: [&str; 4] = ["serviceMonitor", "podMonitor", "probe", "scrapeConfig"];
-/// Each namespace of a Kubernetes discovery counts as one, since it needs connections of its own.
+/// The most discoveries of a job from an untrusted namespace. A Kubernetes discovery counts once
+/// for each namespace that it selects, since each needs its own connections.
 const DISCOVERIES_MAX: usize = 100;
 /// Where the operator expects the certificates and keys of all namespaces.
 const CERTIFICATES: &str = "/etc/prometheus/certs";
@@ -33,8 +36,9 @@ pub(super) enum Forbidden {
     TooMany(String),
 }
 
-/// Checks the job of an object in a namespace that is not trusted. Other jobs are those of
-/// `additionalScrapeConfigs`, which the administrator writes.
+/// Restricts a job that comes from an object in an untrusted namespace, and fails if it names
+/// something forbidden. Jobs whose names do not have the form `KIND/NAMESPACE/NAME` come from
+/// `additionalScrapeConfigs`, which the administrator writes, and are not restricted.
 pub(super) fn restrict(job: &mut Job, config: &OperatorConfig) -> Result<(), Forbidden> {
     let mut parts = job.name.split('/');
     let Some(namespace) = parts.next().filter(|kind| KINDS.contains(kind)).and(parts.next()) else {
@@ -44,7 +48,7 @@ pub(super) fn restrict(job: &mut Job, config: &OperatorConfig) -> Result<(), For
         return Ok(());
     }
 
-    // The first discovery is the static one.
+    // The first discovery is always the static one, which does not count.
     if job.discoveries.len() > 1 + DISCOVERIES_MAX {
         return Err(Forbidden::TooMany(namespace.to_owned()));
     }
@@ -58,7 +62,8 @@ pub(super) fn restrict(job: &mut Job, config: &OperatorConfig) -> Result<(), For
             Discovery::Files(pattern) => return Err(forbidden(pattern)),
             Discovery::Http { client, .. } => clients.push(client),
             Discovery::Kubernetes(kubernetes) => match &kubernetes.server {
-                // The node's token goes only to the server that has issued it.
+                // This is allowed, since the node's token is sent only to the API server that has
+                // issued it.
                 ApiServer::InCluster => {}
                 ApiServer::Given(access) => clients.push(&access.client),
                 ApiServer::Kubeconfig(path) => return Err(forbidden(path)),
@@ -84,11 +89,12 @@ pub(super) fn restrict(job: &mut Job, config: &OperatorConfig) -> Result<(), For
     Ok(())
 }
 
-/// The namespace from which the operator has copied a certificate or a key. It names the file
-/// `NUMBER_NAMESPACE_NAME_KEY`, and a namespace has no underscore.
+/// The namespace from which the operator has copied the certificate or key at `path`; `None` for
+/// any other file. The operator names such files `NUMBER_NAMESPACE_NAME_KEY`, and a namespace's
+/// name has no underscore.
 fn owner_of<'a>(path: &'a Path, config: &OperatorConfig) -> Option<&'a str> {
     let directory = path.parent()?;
-    // The operator's directories may be mounted together elsewhere.
+    // The operator's directories may all be mounted under another root than `/etc/prometheus`.
     let root = config.file.as_deref().and_then(Path::parent).and_then(Path::parent);
     if directory != Path::new(CERTIFICATES) && directory != root?.join("certs") {
         return None;

@@ -1,5 +1,5 @@
-//! Prometheus' command-line flags. Each sets its counterpart, or is accepted with a warning. If
-//! data or access depend on such a flag, it is a problem too.
+//! Prometheus' command-line flags. Each sets the corresponding setting, or is accepted with a
+//! warning. An ignored flag that affects data or access is also reported as a problem.
 
 use super::{NO_TSDB, nearest_valid, read_retention_size};
 use crate::{Config, Setting, Sources};
@@ -18,14 +18,14 @@ enum Meaning {
     Features,
     /// A switch, with the effects of `--NAME` and of `--no-NAME`.
     Switch(Effect, Effect),
-    /// Its value has no effect, for this reason.
+    /// The flag's value has no effect, for this reason.
     Idle(&'static str),
 }
 
 /// What a switch or a feature does here.
 #[derive(Clone, Copy, Debug)]
 enum Effect {
-    /// The node does that anyway.
+    /// The node already behaves that way.
     Same,
     Enables(&'static str),
     Warning(&'static str),
@@ -52,8 +52,8 @@ const fn idle_switch(why: &'static str) -> Meaning {
     Meaning::Switch(Effect::Warning(why), Effect::Warning(why))
 }
 
-/// The flags of Prometheus 3, and some that earlier versions had. `--config.file`,
-/// `--web.config.file` and `--log.*` are the node's own.
+/// The flags of Prometheus 3, and some from earlier versions. `--config.file`, `--web.config.file`
+/// and `--log.*` are not listed, since the node has them as its own flags.
 const FLAGS: &[(&str, Meaning)] = {
     use Effect::{Same, Warning};
     use Meaning::{Idle, Key, Switch};
@@ -190,12 +190,12 @@ pub enum FlagError {
     Host { flag: String, value: String, reason: std::io::Error },
 }
 
-/// A flag that the node does not follow.
+/// A flag of Prometheus that has no effect here, or not the effect that was asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnfollowedFlag {
     /// The flag as it was typed, with the reason.
     pub text: String,
-    /// Whether data or access depend on it.
+    /// Whether ignoring the flag affects which data is stored or who has access.
     pub is_problem: bool,
 }
 
@@ -330,13 +330,15 @@ fn listen_address(text: &str) -> std::io::Result<String> {
     })
 }
 
-/// The values in force of the flags that the node follows, by their names without dashes.
+/// The current values of the Prometheus flags that the node supports, by their names without
+/// dashes.
 #[must_use]
 pub fn flag_values(config: &Config) -> BTreeMap<&'static str, String> {
     let of_key = |key| Setting::of_key(key).expect("the table names settings").value(config);
     let value_of = |(name, meaning): &(&'static str, Meaning)| {
         let value = match *meaning {
-            // Clients take these two for signs of an agent and of Prometheus 2.
+            // These two flags are left out, because clients take them as signs of agent mode and of
+            // Prometheus 2.
             _ if matches!(*name, "storage.agent.path" | "storage.tsdb.retention") => return None,
             Meaning::Key("http.routePrefix") => {
                 format!("/{}", config.route_prefix().trim_start_matches('/'))

@@ -1,8 +1,8 @@
-//! `remote_write` and `remote_read`. Both are validated as Prometheus would, and are problems while
-//! they are ignored.
+//! Prometheus' `remote_write` and `remote_read`. Both are validated as Prometheus would, and are
+//! reported as problems while they are ignored.
 //!
 //! Invariant: `remote_write` becomes forwarding only with `remoteWrite: forward`, and only if the
-//! receiver then gets the series that Prometheus would send.
+//! receiver then gets the same series that Prometheus would send.
 
 use super::{check_headers, duration};
 use crate::findings::push_once;
@@ -18,7 +18,7 @@ pub(crate) const READ: &str = "remote_read";
 pub(crate) const MODES: &[&str] = &["report", "ignore", "forward"];
 
 const TARGETS: &str = "coordinator.writeForwarding.promRemoteWrite.targets";
-/// The keys of `remote_write` that forwarding follows.
+/// The keys of `remote_write` that forwarding supports.
 const FOLLOWED_KEYS: &[&str] = &[
     "authorization",
     "basic_auth",
@@ -43,7 +43,8 @@ const TUNING_KEYS: &[&str] = &[
     "send_native_histograms",
 ];
 
-/// Follows or reports both keys, once all other settings are known.
+/// Turns `remote_write` into forwarding targets or reports it, and reports `remote_read`. Call it
+/// once all other settings are known.
 pub(crate) fn apply(trees: &[Tree], config: &mut Config) -> Result<(), ConfigError> {
     let entries = |key| match trees.iter().rev().find_map(|tree| tree.child(&[key])) {
         Some(list) => items(key, list),
@@ -108,7 +109,7 @@ pub(super) fn check(key: &str, tree: &Tree) -> Result<(), ConfigError> {
     let mut names = Vec::new();
     for item in items(key, tree)? {
         let fields = Fields::new(key.to_owned(), item)?;
-        // Templates have an empty text there, with which Prometheus starts.
+        // An empty `url` is accepted, since templates produce it and Prometheus starts with it.
         if !matches!(item.child(&["url"]), Some(Tree { node: Node::Scalar(_), .. })) {
             return Err(fields.error("", "it needs a url"));
         }

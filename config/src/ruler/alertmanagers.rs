@@ -35,7 +35,7 @@ const KEYS: &[&str] = &[
 const HINTS: Hints =
     Hints { path_key: "path_prefix", alternative: "name each Alertmanager in --alertmanager" };
 
-/// Alertmanagers that are reached in the same way.
+/// One entry of `alerting.alertmanagers`, or one URL of `--alertmanager`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlertmanagerConfig {
     /// The endpoint for alerts, if the entry stands for a URL of `--alertmanager`.
@@ -45,13 +45,13 @@ pub struct AlertmanagerConfig {
     /// The path of the endpoint for alerts.
     pub path: String,
     pub timeout: Duration,
-    /// `None` for a flag.
+    /// `None` for a URL of `--alertmanager`.
     client: Option<HttpClient>,
     /// Valid relabeling rules for what the discoveries find.
     pub target_relabeling: Vec<RuleConfig>,
     /// Valid relabeling rules for the alerts that go to these Alertmanagers.
     pub alert_relabeling: Vec<RuleConfig>,
-    /// What a dump shows.
+    /// The entry as `m3ring config` prints it, without secrets.
     document: Json,
 }
 
@@ -133,7 +133,7 @@ impl AlertmanagerConfig {
             url: None,
             discoveries,
             scheme,
-            // As with the flag, the prefix may be the whole path.
+            // If `path_prefix` already ends in `/api/v2/alerts`, that is not added a second time.
             path: path.replace(&ALERTS_PATH.repeat(2), ALERTS_PATH),
             timeout,
             client: Some(HttpClient::read(&fields, env)?),
@@ -149,8 +149,8 @@ impl AlertmanagerConfig {
         alerts_url(self.scheme, "alertmanager", &self.path)
             .map_err(|why| fields.error("path_prefix", why.to_string()))?;
 
-        // Rules may change the addresses. Other mistakes in them leave out one Alertmanager, which
-        // is a problem.
+        // Addresses are checked only without relabeling, which might change them. Any other invalid
+        // address is found later: that Alertmanager is left out, and reported as a problem.
         for group in
             fields.items("static_configs")?.iter().filter(|_| self.target_relabeling.is_empty())
         {

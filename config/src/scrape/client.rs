@@ -27,7 +27,7 @@ pub(crate) const KEYS: &[&str] = &[
     "tls_config",
 ];
 
-/// Go sends these to no other host after a redirect.
+/// Headers that Go's client, and so Prometheus, does not send to another host after a redirect.
 const SENSITIVE_HEADERS: [&str; 5] =
     ["cookie", "cookie2", "proxy-authenticate", "proxy-authorization", "www-authenticate"];
 
@@ -38,7 +38,8 @@ pub struct HttpClient {
     pub oauth2: Option<Box<OAuth2>>,
     http_proxy: Option<Url>,
     https_proxy: Option<Url>,
-    /// The hosts that are reached directly, besides this machine. With `None`, not even that is.
+    /// The hosts that bypass the proxy, in addition to localhost. With `None`, even localhost goes
+    /// through the proxy.
     no_proxy: Option<String>,
     has_proxy_from_environment: bool,
 }
@@ -62,7 +63,7 @@ impl HttpClient {
         self.https_proxy = Some(proxy);
     }
 
-    /// All files that it reads.
+    /// All files that the client reads, such as certificates and secrets.
     pub(crate) fn paths(&self) -> Vec<&Path> {
         let mut paths = self.connection.paths();
         if let Some(oauth2) = &self.oauth2 {
@@ -82,7 +83,8 @@ impl HttpClient {
         let proxy = if url.is_tls { &self.https_proxy } else { &self.http_proxy };
         let Some(exceptions) = &self.no_proxy else { return proxy.as_ref() };
 
-        // Unlike curl, Go takes `.example.org` and `*.example.org` for the subdomains alone.
+        // In Go, unlike curl, `.example.org` and `*.example.org` match only subdomains, and not
+        // `example.org` itself.
         let is_only_below = |entry: &str| {
             let domain = entry.trim_start_matches('*').strip_prefix('.');
             let domain = domain.and_then(|domain| domain.split(':').next());
@@ -106,7 +108,8 @@ impl HttpClient {
         }
         fields.flag("enable_http2")?;
 
-        // Relabeling may choose the scheme, so `tls_config` is no mistake beside `http`.
+        // No URL is passed for checking: relabeling may change the scheme, so `tls_config` is valid
+        // even with `scheme: http`.
         let mut connection = Connection::read_as(&PROMETHEUS, fields, std::iter::empty())?;
         if let Some(headers) = fields.map("http_headers")? {
             read_headers(&headers, &mut connection)?;

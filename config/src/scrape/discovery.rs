@@ -26,11 +26,11 @@ const HTTP_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Prometheus' default.
 const DNS_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The parts of errors that depend on what is discovered.
+/// The parts of error messages that differ between scrape jobs and Alertmanagers.
 pub(crate) struct Hints {
-    /// The key with the path of the URL.
+    /// The key that sets the URL's path: `metrics_path` or `path_prefix`.
     pub path_key: &'static str,
-    /// What else to do about a discovery that is not supported.
+    /// The alternative to suggest if a kind of discovery is not supported.
     pub alternative: &'static str,
 }
 
@@ -61,7 +61,7 @@ pub struct DnsConfig {
     pub refresh_interval: Duration,
 }
 
-/// The type of the DNS records, with the port if they have none.
+/// The type of the DNS records. Types whose records have no port carry the configured port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DnsKind {
     Srv,
@@ -112,7 +112,8 @@ impl TargetGroup {
     }
 }
 
-/// The first discovery is the static one, which may be empty.
+/// Reads all discoveries of a job or an Alertmanager entry. The first is always the static one,
+/// which may be empty.
 pub(crate) fn read_all(
     job: &Fields<'_>,
     Hints { path_key, alternative }: &Hints,
@@ -189,7 +190,8 @@ fn read_dns(fields: &Fields<'_>) -> Result<Vec<DnsConfig>, ConfigError> {
 
 fn read_files(fields: &Fields<'_>) -> Result<Vec<PathBuf>, ConfigError> {
     fields.check_keys(&["files", "refresh_interval"], false)?;
-    // It is Prometheus' fallback for missed changes. Here the files are compared every few seconds.
+    // `refresh_interval` is only validated. Prometheus uses it as a fallback for missed changes;
+    // here the files are read every few seconds anyway.
     duration(fields, "refresh_interval")?;
 
     let list = fields.get("files");

@@ -64,7 +64,7 @@ pub struct Job {
     /// The value of the header `Accept`.
     pub accept: String,
     pub accepts_gzip: bool,
-    /// For a response without a known `Content-Type`.
+    /// The format of a response without a known `Content-Type` (`fallback_scrape_protocol`).
     pub fallback_syntax: Option<Syntax>,
     pub options: Options,
     pub honors_labels: bool,
@@ -72,14 +72,15 @@ pub struct Job {
     pub tracks_timestamps: bool,
     pub has_extra_metrics: bool,
     pub needs_legacy_names: bool,
-    /// Whether its targets may be Unix sockets, which are files of the node.
+    /// Whether the job's targets may be Unix sockets. Jobs from untrusted namespaces may not use
+    /// them, since they are files of the node.
     pub may_use_sockets: bool,
     pub limits: Limits,
     pub discoveries: Vec<Discovery>,
-    /// Valid rules, like the next.
+    /// The validated `relabel_configs`. The next field has the `metric_relabel_configs`.
     pub target_relabeling: Vec<RuleConfig>,
     pub metric_relabeling: Vec<RuleConfig>,
-    /// What a dump shows.
+    /// The job as `m3ring config` prints it, without secrets.
     pub(super) document: Json,
 }
 
@@ -96,14 +97,16 @@ pub struct Limits {
     pub histogram_schema: i8,
 }
 
-/// The keys of a job, and the sections `global` that have their defaults, the last file's first.
+/// A job's own keys, together with the `global` sections that provide its defaults. `globals` has
+/// the section of the last file first.
 struct Inherited<'a> {
     own: &'a Fields<'a>,
     globals: &'a [Fields<'a>],
 }
 
 impl<'a> Inherited<'a> {
-    /// The map whose value of `key` applies. As in Prometheus, zero is the same as no value.
+    /// The section whose value of `key` applies: the job itself, or a `global` section. As in
+    /// Prometheus, zero counts as not set.
     fn holder(&self, key: &str) -> &'a Fields<'a> {
         let has = |fields: &&Fields<'_>| {
             fields.get(key).is_some_and(|value| !matches!(value.text(), Some("0" | "0s" | "0B")))
@@ -127,7 +130,8 @@ impl<'a> Inherited<'a> {
             return Err(self.own.error("scrape_timeout", "it must not exceed scrape_interval"));
         }
 
-        // The default is limited by the interval of `global`, even if the job has a longer one.
+        // The default timeout is capped by the global interval, even if the job has a longer
+        // interval.
         let default = match self.globals.split_first() {
             Some((own, globals)) => Inherited { own, globals }.interval_and_timeout()?.1,
             None => TIMEOUT,
@@ -181,7 +185,7 @@ impl<'a> Inherited<'a> {
 
     fn escaping(&self) -> Result<&'static str, ConfigError> {
         let given = self.word(ESCAPING, &["allow-utf-8", "underscores", "dots", "values"])?;
-        // A job with a validation of its own does not inherit the escaping.
+        // A job that sets its own validation scheme does not inherit the global escaping scheme.
         let applies = self.own.get(ESCAPING).is_some() || self.own.get(VALIDATION).is_none();
         match (given.filter(|_| applies), self.needs_legacy_names()?) {
             (Some("allow-utf-8"), true) => {
@@ -231,7 +235,7 @@ impl<'a> Inherited<'a> {
         }
     }
 
-    /// The job with the values that it inherits.
+    /// The job as JSON for display, including the values that it inherits.
     fn document(&self, timeout: Duration) -> Result<Json, ConfigError> {
         let own = self.own.entries().iter().map(|entry| (entry.key.as_str(), &entry.value));
         let inherited = inherited_keys().filter_map(|key| Some((key, self.holder(key).get(key)?)));
@@ -253,14 +257,14 @@ fn media_type(protocol: &str) -> Option<&'static str> {
     PROTOCOLS.iter().find(|(name, _)| *name == protocol).map(|(_, media_type)| *media_type)
 }
 
-/// Whether a name is valid for Prometheus 2, if it may also have the characters `extra`.
+/// Whether a name is valid in Prometheus 2, allowing the characters in `extra` too.
 #[must_use]
 pub fn is_legacy_name(name: &str, extra: &str) -> bool {
     !name.starts_with(|c: char| c.is_ascii_digit())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || extra.contains(c))
 }
 
-/// Validates the defaults, which no job may use.
+/// Validates the defaults under `global`, so that a mistake is found even if no job uses them.
 pub(crate) fn check_globals(globals: &[Fields<'_>], config: &Config) -> Result<(), ConfigError> {
     let Some((own, globals)) = globals.split_first() else { return Ok(()) };
     let all = Inherited { own, globals };

@@ -28,14 +28,15 @@ pub struct KubernetesConfig {
     pub namespace: Namespace,
     pub selectors: BTreeMap<Role, Selector>,
     pub attached: Attached,
-    /// Whether an object outside the trusted namespaces has chosen its server or its selectors. It
-    /// then needs copies of objects that no other discovery shares.
+    /// Whether an object outside the trusted namespaces has chosen this discovery's API server or
+    /// selectors. The discovery then needs its own copies of objects, whose memory has a lower
+    /// limit.
     pub is_untrusted: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum ApiServer {
-    /// That of the pod in which the node runs.
+    /// The API server of the cluster in whose pod the node runs.
     InCluster,
     Given(Box<Access>),
     Kubeconfig(PathBuf),
@@ -61,12 +62,13 @@ pub enum Role {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Namespace {
     All,
-    /// That of the pod in which the node runs.
+    /// The namespace of the pod in which the node runs.
     Own,
     Named(String),
 }
 
-/// The API server applies and validates both parts. An empty one selects all objects.
+/// A label selector and a field selector. The API server validates and applies both. An empty
+/// selector matches all objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
     pub label: String,
@@ -98,7 +100,7 @@ impl Role {
         }
     }
 
-    /// The roles that its selectors may have.
+    /// The roles that the `selectors` of a discovery with this role may name.
     fn selectable(self) -> Vec<Self> {
         match self {
             Self::Pod => vec![Self::Pod, Self::Node],
@@ -116,7 +118,8 @@ impl Role {
 }
 
 impl Access {
-    /// `None` unless the variables of a pod name its API server.
+    /// Access to the API server from inside a pod. `None` if the environment variables that name
+    /// the server are not set.
     #[must_use]
     pub fn in_cluster(env: m3_s3::Env<'_>) -> Option<Self> {
         let host = env("KUBERNETES_SERVICE_HOST")?;
@@ -147,8 +150,8 @@ impl fmt::Display for ApiServer {
     }
 }
 
-/// Reads one entry. Each of its namespaces is discovered by itself, so that a missing permission
-/// in one does not stop the others.
+/// Reads one entry, and returns a separate discovery for each of its namespaces, so that a missing
+/// permission in one namespace does not stop the others.
 pub(super) fn read(
     fields: &Fields<'_>,
     env: m3_s3::Env<'_>,

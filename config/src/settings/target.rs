@@ -205,7 +205,7 @@ impl Target {
         Some(())
     }
 
-    /// The bound that `text` exceeds, if it is a duration or a whole number out of bounds.
+    /// If `text` is a duration or a whole number that is out of bounds, the bound that it exceeds.
     pub(super) fn nearest_bound(&self, text: &str) -> Option<String> {
         let of_numbers = |min: u64, max: u64| {
             let given: i128 = text.parse().ok()?;

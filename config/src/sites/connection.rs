@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 pub(super) const KEYS: &[&str] = &["basicAuth", "bearerToken", "bearerTokenFile", "tls"];
 /// What a dump shows in place of a secret, as in Prometheus.
 pub(crate) const HIDDEN: &str = "<secret>";
-/// Headers that describe a request's body or its connection, and so are the client's to set.
+/// Headers that describe a request's body or its connection. The HTTP client sets them, so they
+/// cannot be configured.
 pub(crate) const RESERVED_HEADERS: [&str; 5] =
     ["connection", "content-length", "expect", "transfer-encoding", "upgrade"];
 
@@ -29,7 +30,7 @@ pub(crate) struct Names {
     key_file: &'static str,
     server_name: &'static str,
     insecure_skip_verify: &'static str,
-    /// Whether the keys are those of Prometheus, which has more of them and takes more values.
+    /// Whether these are Prometheus' key names. Prometheus has more keys, and accepts more values.
     is_of_prometheus: bool,
 }
 
@@ -66,18 +67,19 @@ pub(crate) const PROMETHEUS: Names = Names {
 pub struct Connection {
     /// Valid names and values. The values may be secrets.
     pub headers: Vec<(String, String)>,
-    /// Those of them that are not declared as secrets, and follow a redirect to another host.
+    /// The `headers` that are not secret. They are still sent after a redirect to another host.
     pub public_headers: Vec<(String, String)>,
     /// Headers whose values are in files.
     pub header_files: Vec<(String, PathBuf)>,
     pub login: Option<Login>,
     pub tls: ClientTls,
-    /// The URLs that are reached through a proxy, each with that.
+    /// Each URL that is reached through a proxy, with that proxy.
     pub proxies: Vec<(Url, Url)>,
-    /// Headers for a proxy that is asked for a tunnel.
+    /// Headers for the `CONNECT` request to a proxy.
     pub connect_headers: Vec<(String, String)>,
-    /// Whether secret files and certificates mean what they mean in Prometheus: white space around
-    /// a secret does not count, and a trusted certificate is only good for its own names.
+    /// Whether secret files and certificates are treated as in Prometheus: whitespace around a
+    /// secret is removed, and a certificate in the CA file is valid only for the host names that it
+    /// contains.
     pub is_of_prometheus: bool,
 }
 
@@ -108,7 +110,7 @@ pub enum Secret {
 /// The TLS settings for `https` URLs.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ClientTls {
-    /// `None` is the system's list.
+    /// The CA certificates that verify the server. `None` uses the system's.
     pub ca: Option<Secret>,
     /// The client's certificate and its key.
     pub identity: Option<(Secret, Secret)>,
@@ -194,7 +196,7 @@ impl Connection {
         secrets.into_iter().filter_map(Secret::path).chain(headers).collect()
     }
 
-    /// The settings for a server that must get neither the login nor the headers.
+    /// A copy without the login and the secret headers, for a server that must not get them.
     #[must_use]
     pub fn without_credentials(&self) -> Self {
         let headers = self.public_headers.clone();
@@ -218,7 +220,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Adds its keys to `entry`, without the secrets.
+    /// Adds the connection's keys to `entry`, with the secrets hidden.
     pub(super) fn print(&self, entry: Json) -> Json {
         self.print_as(&OURS, entry)
     }
@@ -291,7 +293,8 @@ fn read_headers(fields: &Fields<'_>) -> Result<Vec<(String, String)>, ConfigErro
             return Err(section.error(name, "the value has a line break or a control character"));
         }
 
-        // M3 accepts these, and does not send them either.
+        // Reserved headers are dropped without an error, since M3 accepts them and does not send
+        // them either.
         if !RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
             headers.push((name.clone(), value.to_owned()));
         }
@@ -315,7 +318,8 @@ fn read_login(names: &Names, fields: &Fields<'_>) -> Result<Option<Login>, Confi
         return Err(basic.error("", format!("give either {} or a bearer token", names.basic_auth)));
     }
 
-    // Some services take a key as the password, or both parts in the name.
+    // Prometheus' keys allow a missing username, or one with a colon: some services take only an
+    // API key as the password, or `user:password` as the name.
     let is_name = basic.text("username")?.is_some_and(|name| !name.contains(':'));
     if !is_name && !names.is_of_prometheus {
         return Err(basic.error("", "it needs a username without a colon"));
@@ -328,7 +332,8 @@ fn read_login(names: &Names, fields: &Fields<'_>) -> Result<Option<Login>, Confi
 }
 
 fn read_authorization(names: &Names, header: &Fields<'_>) -> Result<Option<Login>, ConfigError> {
-    // The error quotes nothing, since people put a whole header here.
+    // The error does not quote the value, since people put a whole header, with its secret, in
+    // `type`.
     let scheme = header.text("type")?.map(str::trim).filter(|scheme| !scheme.is_empty());
     let is_valid =
         |word: &str| !word.contains(char::is_control) && !word.eq_ignore_ascii_case("basic");
@@ -347,8 +352,9 @@ fn read_authorization(names: &Names, header: &Fields<'_>) -> Result<Option<Login
     })
 }
 
-/// With the keys of Prometheus a secret may have several lines, which fails only those requests
-/// that need it in a header.
+/// Reads a secret that is given either inline under `key` or as a path under `file`. With
+/// Prometheus' key names, an inline secret may have several lines; only requests that need it in a
+/// header then fail.
 pub(crate) fn read_secret(
     names: &Names,
     fields: &Fields<'_>,
@@ -385,7 +391,7 @@ fn read_tls(names: &Names, fields: &Fields<'_>) -> Result<ClientTls, ConfigError
         return Err(tls.error("", words));
     }
 
-    // Older versions are never offered, so as a minimum they allow nothing more.
+    // The node never offers TLS 1.0 or 1.1, so as a minimum they mean the same as TLS 1.2.
     let lowest = |word: &str| match word {
         "TLS10" | "TLS11" => Some(Version::Tls12),
         _ => word.parse().ok(),

@@ -29,15 +29,18 @@ pub(super) fn bucket(text: &mut Exposition, s: &Scrape<'_>) {
     let mut of_node = |name, help, value: fn(&BucketStatus) -> u64| {
         optional(text, GAUGE, name, help, status.map(value));
     };
-    let help = "Size of the objects that this node reads. Replicas share them.";
+    let help = "Size of the objects in the bucket that hold this node's blocks. Replicas share \
+                objects, so do not add this up across nodes.";
     of_node("m3ring_bucket_stored_bytes", help, |status| {
         status.namespaces.iter().map(|namespace| namespace.bucket_bytes).sum()
     });
-    let help = "How long the oldest period that is still on the local disk has been due.";
+    let help = "Upload lag: how long the oldest blocks that are due to move to the bucket have \
+                been waiting.";
     of_node("m3ring_bucket_backlog_seconds", help, |status| status.backlog_seconds);
     let help = "Objects of this node that are missing from the bucket or corrupt.";
     of_node("m3ring_bucket_missing_objects", help, |status| status.missing_objects.len() as u64);
-    let help = "Claims that no node renews, and that keep their objects until they are forgotten.";
+    let help = "Claims (lists of the objects that a node or backup needs) that are no longer \
+                renewed. Their objects stay in the bucket until you run m3ring bucket forget.";
     of_node("m3ring_bucket_stale_claims", help, |status| {
         status.claims.iter().filter(|claim| claim.stale).count() as u64
     });

@@ -20,8 +20,8 @@ pub(super) fn membership(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_cluster_is_member", help, f64::from(state.is_full_member));
 
     let has_loss = state.has_unrecovered_loss || lost_files(s.cores) > 0;
-    let help = "Whether the node has lost samples that no replica could restore, until m3ring \
-                cluster accept-loss.";
+    let help = "Whether the node has lost samples that no replica could restore. Running m3ring \
+                cluster accept-loss resets it.";
     text.gauge("m3ring_cluster_unrecovered_loss", help, f64::from(has_loss));
 
     let stale_s = state.stale_for.map_or(0.0, |span| span.as_secs_f64());
@@ -32,7 +32,8 @@ pub(super) fn membership(text: &mut Exposition, s: &Scrape<'_>) {
 
     let help = "Shards that have moved to other nodes and stay on this one for blocks.freeAfter.";
     text.gauge("m3ring_shards_to_free", help, s.sum(|c| c.to_free.0) as f64);
-    let help = "Size of the block files that are yet to be rewritten without freed shards.";
+    let help = "Size of the block files that must still be rewritten to remove shards that have \
+                moved away.";
     text.gauge("m3ring_files_to_rewrite_bytes", help, s.sum(|c| c.to_free.1) as f64);
 }
 
@@ -40,8 +41,8 @@ pub(super) fn election(text: &mut Exposition, s: &Scrape<'_>) {
     let Some(core) = s.cores.iter().find(|core| core.cluster.is_some()) else { return };
     let ElectionStats { shard_set, is_leader, terms, .. } = core.election;
     let name = shard_set.map(|id| id.map_or("storage".to_owned(), |id| id.to_string()));
-    let help = "Whether the node is the elected leader of its shard set, or of the storage nodes. \
-                Only candidates have it.";
+    let help = "Whether the node is the elected leader of the storage nodes, or on an aggregator \
+                of its shard set. Only nodes that take part in an election have this metric.";
     let own = name.map(|name| ([name], f64::from(is_leader)));
     text.family(GAUGE, "m3ring_election_is_leader", ["shard_set"], help, own);
     text.counter("m3ring_election_terms_total", "How often the node was elected leader.", terms);
@@ -99,8 +100,8 @@ pub(super) fn links(text: &mut Exposition, s: &Scrape<'_>) {
     }
 
     let results = [("won", s.sum(|c| c.hedges.won)), ("lost", s.sum(|c| c.hedges.lost))];
-    let help = "Reads that were also sent to other replicas because one was slow: won if the \
-                others were faster, else lost.";
+    let help = "Reads that were also sent to other replicas because one replica was slow, by \
+                result: won if the other replicas responded first, otherwise lost.";
     text.by(COUNTER, "m3ring_read_hedges_total", "result", help, &results);
 
     let all = s.cores.iter().flat_map(|core| &core.heartbeats);
@@ -192,8 +193,8 @@ pub(super) fn repair(text: &mut Exposition, s: &Scrape<'_>) {
                 samples.";
     text.counter("m3ring_repair_digest_bytes_total", help, sum(|c| c.digest_bytes));
 
-    let help = "Reads served by one replica, after a digest read of a second showed that it lacks \
-                nothing.";
+    let help = "Reads that one replica served alone, after a comparison of checksums with a second \
+                replica showed that it lacks no samples.";
     text.counter("m3ring_replica_reads_witnessed_total", help, sum(|c| c.digest_reads));
     let help = "Reads that merged the samples of two replicas, because the first might lack some.";
     text.counter("m3ring_replica_reads_merged_total", help, sum(|c| c.merged_reads));

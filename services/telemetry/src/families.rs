@@ -158,9 +158,9 @@ fn queries(text: &mut Exposition, s: &Scrape<'_>) {
     text.counter("coordinator_fetch_success", "Successful queries.", s.sum(|c| c.calls.queries));
     text.counter("coordinator_fetch_errors", "Failed queries.", s.sum(|c| c.calls.query_errors));
     text.gauge("m3ring_queries_running", "Running queries.", s.sum(|c| c.queries.running) as f64);
-    let help = "Reads that wait because of coordinator.query.concurrency.";
+    let help = "Queries that wait in a queue because of coordinator.query.concurrency.";
     text.gauge("m3ring_queries_queued", help, s.sum(|c| c.admission.queued) as f64);
-    let help = "Reads that were rejected with 429 because the node was overloaded.";
+    let help = "Queries that were rejected with 429 because the node was overloaded.";
     text.counter("m3ring_queries_shed_total", help, s.sum(|c| c.admission.rejected));
     let help = "Queries that took longer than coordinator.middleware.logging.threshold.";
     text.counter("m3ring_slow_queries_total", help, s.sum(|c| c.queries.slow));
@@ -172,7 +172,7 @@ fn queries(text: &mut Exposition, s: &Scrape<'_>) {
     let per_limit = |of: fn(&ReadTotal) -> u64| {
         s.node.reads.iter().map(move |total| ([total.name], of(total) as f64))
     };
-    let help = "Amount that queries read, in the unit of each limit in db.limits.";
+    let help = "How much queries have read, for each limit in db.limits, in that limit's unit.";
     text.family(COUNTER, "m3ring_query_limit_read_total", ["limit"], help, per_limit(|t| t.read));
 
     let help = "Queries that a limit in db.limits rejected, counted once per worker thread.";
@@ -241,8 +241,8 @@ fn security(text: &mut Exposition, s: &Scrape<'_>) {
 
     let expiry_s = s.cores.iter().find_map(|core| core.access.certificate_expiry_s);
     let expiry = expiry_s.map(|seconds| ([""; 0], seconds as f64));
-    let help =
-        "When the first of the node's TLS certificates expires. Only nodes with TLS have it.";
+    let help = "Unix time at which the earliest of the node's TLS certificates expires. Only nodes \
+                with TLS have this metric.";
     text.family(GAUGE, "m3ring_tls_certificate_expiry_timestamp_seconds", [], help, expiry);
 
     let mut sum = HandshakeCounts::default();
@@ -273,7 +273,8 @@ fn lines(text: &mut Exposition, s: &Scrape<'_>) {
     let malformed = sum(|l| l.malformed + l.sockets.too_long + l.sockets.other_protocol);
     text.counter("m3ring_lines_malformed_total", help, malformed);
 
-    let help = "Carbon and StatsD samples that could not be stored, or totals that were lowered.";
+    let help = "Carbon and StatsD samples that could not be stored, and StatsD totals that were \
+                lowered because nodes that could not reach each other had stored different values.";
     text.counter("m3ring_lines_lost_total", help, sum(|l| l.lost));
     let open = sum(|l| l.sockets.connections_opened) - sum(|l| l.sockets.connections_closed);
     text.gauge("m3ring_lines_connections", "Open carbon and StatsD connections.", open as f64);
@@ -313,7 +314,8 @@ fn namespaces(text: &mut Exposition, s: &Scrape<'_>) {
 
     let help = "Duplicates of samples that were already stored.";
     each(COUNTER, "m3ring_samples_duplicate_total", help, |n| n.writes.duplicate);
-    let help = "Series lookups on write that the sender's usual order predicted (fastest).";
+    let help = "Series lookups on write that were predicted from the order of the sender's \
+                previous requests (the fastest kind).";
     each(COUNTER, "m3ring_series_followed_total", help, |n| n.writes.found.followed);
 
     let help = "Series lookups on write that used the hash table.";
@@ -329,14 +331,16 @@ fn namespaces(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Estimated memory of exemplars.";
     text.gauge("m3ring_exemplar_bytes", help, s.sum(|c| c.exemplars.1) as f64);
 
-    // Thanos' sidecar reads this. Without a sample it is the end of time, as in Prometheus.
+    // Thanos' sidecar reads this metric. If the node has no samples, its value is the largest
+    // possible time, as in Prometheus.
     let shown = s.namespaces().filter(|n| s.catalog.namespaces.iter().any(|one| one.id == n.id));
     let first_ms = shown.filter_map(|n| n.first_ns).min().map_or(i64::MAX, |ns| ns / NS_PER_MS);
     let help = "Start of the oldest block that has samples, as Unix time.";
     text.gauge("prometheus_tsdb_lowest_timestamp_seconds", help, first_ms as f64 / 1e3);
 }
 
-/// Expired and deleted data that is still on disk. Deleted namespaces may share a name.
+/// The metrics of expired and deleted data that is still on disk. Several deleted namespaces may
+/// have the same name, so their values are added up.
 fn hidden(text: &mut Exposition, s: &Scrape<'_>) {
     let mut all: BTreeMap<[&str; 2], (u64, u64)> = BTreeMap::new();
     let named = s.catalog.namespaces.iter().map(|namespace| (namespace, "retention"));
@@ -363,13 +367,16 @@ fn hidden(text: &mut Exposition, s: &Scrape<'_>) {
 fn retention_rules(text: &mut Exposition, s: &Scrape<'_>) {
     let rules = s.catalog.retention_policy().rules.len();
     text.gauge("m3ring_retention_rules", "Retention rules in force.", rules as f64);
-    let help = "Whether a configured change of retention by selector or tenant is not in force.";
+    let help = "Whether a configured change of retention by selector or tenant is waiting to take \
+                effect.";
     let is_pending = s.catalog.wanted_retention.is_some();
     text.gauge("m3ring_retention_change_pending", help, f64::from(is_pending));
 
-    let help = "Bytes past a retention rule and blocks.freeAfter that are not worth a rewrite yet.";
+    let help = "Bytes that a retention rule has expired, but that stay on disk beyond \
+                blocks.freeAfter because they are too few to be worth rewriting their files.";
     text.gauge("m3ring_retention_postponed_bytes", help, s.sum(|c| c.postponed_bytes) as f64);
-    let help = "Bytes past a retention rule and blocks.freeAfter that are not downsampled yet.";
+    let help = "Bytes that a retention rule has expired, but that stay on disk beyond \
+                blocks.freeAfter because they are not downsampled yet.";
     text.gauge("m3ring_retention_waiting_bytes", help, s.sum(|c| c.waiting_bytes) as f64);
 
     let size = s.cores.first().and_then(|core| core.size);
@@ -421,7 +428,8 @@ fn block_files(text: &mut Exposition, s: &Scrape<'_>) {
 }
 
 fn commit_log(text: &mut Exposition, s: &Scrape<'_>) {
-    let help = "Frames written to the commit log (WAL).";
+    let help = "Writes to the commit log (WAL). Each write stores one batch of samples, called a \
+                frame.";
     text.counter("m3ring_commitlog_frames_total", help, s.sum(|c| c.log.frames));
     let help = "Bytes written to the commit log (WAL).";
     text.counter("m3ring_commitlog_bytes_total", help, s.sum(|c| c.log.bytes));
@@ -501,8 +509,8 @@ fn downsampling(text: &mut Exposition, s: &Scrape<'_>) {
     let help = "Samples that arrived after their downsampling window closed. The window is \
                 recomputed.";
     text.counter("m3ring_downsample_late_samples_total", help, sum(|d| d.late));
-    let help =
-        "Late samples left out of aggregates, because their window's other samples are gone.";
+    let help = "Late samples that downsampling left out, because the other samples of their window \
+                are no longer stored.";
     text.counter("m3ring_downsample_too_late_samples_total", help, sum(|d| d.too_late));
 
     let help = "Closed downsampling windows that wait to be recomputed because their samples \
@@ -519,7 +527,7 @@ fn downsampling(text: &mut Exposition, s: &Scrape<'_>) {
 
     let flushed = resolutions()
         .filter_map(|one| Some(([one.resolution.to_string()], one.flushed_ns? as f64 / 1e9)));
-    let help = "The Unix time at which the last stored window of a resolution ends.";
+    let help = "Unix time up to which downsampled values are stored, for each resolution.";
     text.family(
         GAUGE,
         "m3ring_downsample_flushed_timestamp_seconds",
@@ -535,8 +543,8 @@ fn downsampling(text: &mut Exposition, s: &Scrape<'_>) {
     text.counter("m3ring_downsample_dropped_samples_total", help, sum(|d| d.dropped));
 
     let sources = [("memory", sum(|d| d.cached_series)), ("storage", sum(|d| d.read_series))];
-    let help = "Series whose windows the node computed, by source: memory, or storage if samples \
-                had to be read again.";
+    let help = "Series that the node has downsampled, by source: memory, or storage if their \
+                samples had to be read again.";
     text.by(COUNTER, "m3ring_downsample_computed_series_total", "source", help, &sources);
     let help = "Downsampled values written to aggregated namespaces.";
     text.counter("m3ring_downsample_values_total", help, sum(|d| d.values));

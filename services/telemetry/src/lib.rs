@@ -102,7 +102,7 @@ pub struct LinesStats {
     pub sockets: LineStatsSnapshot,
     /// Samples and values that were accepted.
     pub taken: u64,
-    /// Samples that match no rule, and values that a mapping drops.
+    /// Carbon samples that match no rule, and StatsD values that a mapping drops.
     pub unwanted: u64,
     /// Lines and messages that could not be read.
     pub malformed: u64,
@@ -137,27 +137,27 @@ pub struct RelabelStats {
 /// All counters of one core.
 #[derive(Clone, Debug, Default)]
 pub struct CoreStats {
-    /// How far windows are computed, and by whom; core 0 has it.
+    /// How far downsampling has come, and whether this node leads it. Only core 0 sets this.
     pub windows: WindowStats,
     pub election: ElectionStats,
     pub namespaces: Vec<NamespaceStats>,
     pub log: LogStats,
     pub replay: ReplayStats,
     pub calls: CallStats,
-    /// Queries that run, and slow ones.
+    /// The number of running queries, and of slow queries so far.
     pub queries: QueryCounts,
     pub admission: AdmissionCounts,
     /// Reads that were hedged to other replicas because one was slow.
     pub hedges: HedgeCounts,
-    /// The API's server.
+    /// The counters of the HTTP server of the API.
     pub api: StatsSnapshot,
-    /// The servers for operators: that of the metrics and that of the aggregator.
+    /// The counters of the other HTTP servers: the one for `/metrics`, and the aggregator's.
     pub metrics: StatsSnapshot,
     pub lines: LinesStats,
     pub ha: HaStats,
     pub ruler: RulerStats,
     pub scraping: ScrapingStats,
-    /// On core 0, with `retentionSize`.
+    /// The disk usage against `retentionSize`. Only core 0 sets this, and only if there is a limit.
     pub size: Option<m3_dbnode::retention::SizeReport>,
     pub access: AccessStats,
     pub relabeling: RelabelStats,
@@ -170,25 +170,27 @@ pub struct CoreStats {
     pub longest_stretch: Duration,
     /// Messages waiting in the core's inbox.
     pub backlog: u64,
-    /// Files that were missing at the start; core 0 has it.
+    /// The number of data files that were missing at the start. Only core 0 sets this.
     pub missing: u64,
-    /// Shards that have moved away and are not freed yet, and the bytes of files with freed ones.
+    /// The number of shards that have moved to other nodes and are still on disk, and the bytes of
+    /// the block files that must be rewritten to remove freed shards.
     pub to_free: (u64, u64),
-    /// The counters of scheduled backups; core 0 has them.
+    /// The counters of scheduled backups. Only core 0 sets this.
     pub backups: BackupStats,
     /// `None` if the node has no bucket.
     pub bucket: Option<StoreStats>,
-    /// The state of the bucket; core 0 has it.
+    /// The state of the bucket. Only core 0 sets this.
     pub bucket_status: Option<BucketStatus>,
-    /// The number and size of snapshots; core 0 has them.
+    /// The number and size of snapshots. Only core 0 sets this.
     pub snapshots: SnapshotUsage,
     /// Requests whose work panicked.
     pub panics: u64,
     /// Bytes that retention has freed.
     pub expired_bytes: u64,
-    /// Bytes past a retention rule that are not worth a rewrite yet.
+    /// Bytes that a retention rule has expired, but that are too few to be worth rewriting their
+    /// files yet.
     pub postponed_bytes: u64,
-    /// Bytes past a retention rule whose windows are missing.
+    /// Bytes that a retention rule has expired, but that are kept until they have been downsampled.
     pub waiting_bytes: u64,
     /// Block files in which corruption was found.
     pub corrupt_files: u64,
@@ -208,16 +210,17 @@ pub struct CoreStats {
     pub rejections: BTreeMap<u16, RejectionsByCause>,
     /// The counters of outgoing and incoming RPCs; `None` on a standalone node.
     pub peers: Option<(LinkCounts, ListenerCounts)>,
-    /// The last heartbeat to each peer; core 0 has them.
+    /// The last heartbeat to each peer. Only core 0 sets this.
     pub heartbeats: Vec<HeartbeatStats>,
-    /// The node's membership state; core 0 has it.
+    /// The node's membership state. Only core 0 sets this.
     pub cluster: Option<ClusterState>,
-    /// The placement, if there is one; core 0 has it.
+    /// The placement, if there is one. Only core 0 sets this.
     pub placement: Option<PlacementStats>,
     /// The counters of remotes and forwarding targets.
     pub sites: Sites,
     pub problems: Vec<Problem>,
-    /// The cluster's id, and the digests of the settings that its nodes share; core 0 has them.
+    /// The cluster's id, and the digests of the settings that must be equal on its nodes. Only core
+    /// 0 sets this.
     pub shared_settings: Option<(String, BTreeMap<String, u32>)>,
 }
 
@@ -233,7 +236,7 @@ pub struct PlacementStats {
     /// The node's id.
     pub me: Arc<str>,
     pub topology: Topology,
-    /// That of the storage nodes, also on an aggregator.
+    /// The replication factor of the storage nodes, even if this node is an aggregator.
     pub replication_factor: u32,
     /// `None` unless shards are moving to the node.
     pub progress: Option<Progress>,
@@ -242,12 +245,14 @@ pub struct PlacementStats {
 /// A node's state in its leader election.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ElectionStats {
-    /// `None` unless the node should be a candidate.
+    /// `None` unless the node should be a candidate. Otherwise the aggregator shard set whose
+    /// election it belongs to, or `Some(None)` for the election of the storage nodes.
     pub shard_set: Option<Option<u32>>,
     pub is_leader: bool,
     /// How often the node was elected.
     pub terms: u64,
-    /// The latest flush time of its election in etcd.
+    /// The time up to which downsampling windows are stored, as last recorded in etcd for this
+    /// election.
     pub flushed_ns: Option<i64>,
 }
 
@@ -257,7 +262,7 @@ pub struct HeartbeatStats {
     pub node: Arc<str>,
     /// How many seconds the peer's clock is ahead; `None` if it did not respond.
     pub clock_offset_s: Option<f64>,
-    /// Whether reads avoid it although it is up.
+    /// Whether reads avoid the peer although it is up.
     pub is_avoided: bool,
 }
 
@@ -267,7 +272,7 @@ pub struct ClusterState {
     pub is_full_member: bool,
     /// How long the watch on etcd has been failing; `None` if it works.
     pub stale_for: Option<Duration>,
-    /// Whether etcd lacks changes that the node has.
+    /// Whether etcd is older than the node's copy of it, as after etcd was restored from a backup.
     pub is_rolled_back: bool,
     /// Whether the node has lost samples that no other replica is known to have.
     pub has_unrecovered_loss: bool,
@@ -286,7 +291,8 @@ impl CoreStats {
             let kept_from_ns = store.kept_from(time::wall_ns());
             let kept = || store.volumes().all().filter(|name| name.last_ns >= kept_from_ns);
             let start_ns = kept().map(|name| name.start_ns).min();
-            // A period may begin with blocks that have expired.
+            // A file that holds several merged blocks may begin with blocks that have already
+            // expired.
             let visible_ns = start_ns.map(|ns| ns.max(store.block_bounds(kept_from_ns.max(ns)).0));
             let head_start_ns = store.head().range_ns.map(|(first, _)| first);
 

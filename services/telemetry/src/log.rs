@@ -54,7 +54,7 @@ fn open(config: &Config) -> Log {
     let lines = Lines { style, write: m3_io::log::write };
     tracing_subscriber::registry().with(filter).with(lines).init();
 
-    // It fails only if the log is gone, but the log lives as long as the process.
+    // Reloading fails only if the subscriber is gone, and that lives as long as the process.
     let change = Box::new(move |level| drop(handle.reload(self::filter(level))));
     Log { style, level: Mutex::new(config.log_level), change }
 }
@@ -86,7 +86,8 @@ fn timestamp() -> String {
     text
 }
 
-/// The line that takes the place of dropped `lines`, at every level.
+/// The log line that reports how many `lines` were dropped. It is written whatever the log level
+/// is.
 #[must_use]
 pub fn drop_notice(lines: u64) -> String {
     let time = timestamp();
@@ -96,7 +97,7 @@ pub fn drop_notice(lines: u64) -> String {
     line.render(LOG.get().map_or(Style::Text, |log| log.style))
 }
 
-/// The problem of the node with the id `node`, if its log is blocked or has lately dropped lines.
+/// A problem for the node with the id `node`, if its log is blocked or has recently dropped lines.
 #[must_use]
 pub fn problem(node: &str) -> Option<Problem> {
     let fault = describe_fault(m3_io::log::status())?;

@@ -23,7 +23,8 @@ pub(super) fn shares(text: &mut Exposition, s: &Scrape<'_>) {
     text.by(GAUGE, "m3ring_memory_share_limit_bytes", "purpose", help, &limits);
 }
 
-/// What a consumer holds; `None` for a threshold.
+/// The bytes in use for a share of the memory limit; `None` if the share is only a threshold, which
+/// holds no memory.
 pub(super) fn used_bytes(share: Share, s: &Scrape<'_>) -> Option<u64> {
     Some(match share {
         Share::UnflushedSamples => s.sum(|core| core.unflushed_bytes),
@@ -58,7 +59,7 @@ pub(super) fn used_bytes(share: Share, s: &Scrape<'_>) -> Option<u64> {
 }
 
 pub(super) fn reclaiming(text: &mut Exposition, s: &Scrape<'_>) {
-    let help = "Memory that new series must leave free for the next flush.";
+    let help = "Memory that is kept free for the next flush. New series cannot use it.";
     text.gauge("m3ring_memory_flush_reserve_bytes", help, s.node.flush_reserve_bytes as f64);
 
     let attempts = [

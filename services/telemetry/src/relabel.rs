@@ -16,13 +16,13 @@ pub(super) fn relabeling(text: &mut Exposition, s: &Scrape<'_>) {
     let dropped = s.sum(|core| core.relabeling.rewrites.dropped);
     text.counter("m3ring_relabel_dropped_samples_total", help, dropped);
 
-    let help = "Series that relabeling merged with another one, so that their samples mix. \
-                Each worker thread counts those that it sees.";
+    let help = "Series that relabeling has given the labels of another series, so that their \
+                samples mix. Each worker thread counts separately.";
     let merged = s.sum(|core| core.relabeling.rewrites.merged);
     text.counter("m3ring_relabel_merged_series_total", help, merged);
 
-    let help = "Series that were new to a worker thread, and for which it evaluated the relabeling \
-                rules and the labels of HA pairs.";
+    let help = "Series for which a worker thread evaluated the relabeling rules and the HA labels, \
+                because it had no cached result.";
     let evaluated = s.sum(|core| core.relabeling.rewrites.evaluated);
     text.counter("m3ring_relabel_evaluated_series_total", help, evaluated);
 

@@ -1,5 +1,5 @@
-//! The metric families of recording and alerting rules. They have Prometheus' names, with our
-//! prefix. A node has those of the groups that it leads.
+//! The metric families of recording and alerting rules. They have Prometheus' names, with the
+//! prefix `m3ring_`. A node reports only the groups that it leads.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::scrape::Scrape;
@@ -15,15 +15,15 @@ pub struct RulerStats {
     pub queues: BTreeMap<String, QueueStats>,
     /// The memory of the alerts in the queues.
     pub queued_bytes: u64,
-    /// The memory of the rules on all cores; core 0 has it.
+    /// The memory of the rules on all cores. Only core 0 sets this.
     pub memory: RulerMemory,
     /// Alerts that could not be relabeled.
     pub invalid_alerts: u64,
-    /// Whether the last reload of the rule files failed; core 0 has it.
+    /// Whether the last reload of the rule files failed. Only core 0 sets this.
     pub are_files_bad: bool,
 }
 
-/// What the rules of a node hold of their shares of the memory limit.
+/// The bytes that a node's rules use in each of their shares of the memory limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RulerMemory {
     pub group_bytes: u64,
@@ -48,7 +48,7 @@ pub struct GroupStats {
     pub last_samples: u64,
 }
 
-/// Counts of alerts.
+/// The counts of alerts for one Alertmanager's queue.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QueueStats {
     pub sent: u64,
@@ -94,13 +94,13 @@ const OF_GROUPS: &[Family<GroupStats>] = &[
     (
         COUNTER,
         "m3ring_rule_group_iterations_missed_total",
-        "Evaluations of a rule group that were skipped because an earlier one was slow.",
+        "Skipped evaluations of a rule group, usually because an earlier one was slow.",
         |of| of.missed as f64,
     ),
     (
         COUNTER,
         "m3ring_rule_group_iterations_filled_total",
-        "Missed or failed evaluations whose recording rules were evaluated later.",
+        "Missed or failed evaluations whose recording rules were backfilled later.",
         |of| of.filled as f64,
     ),
     (
@@ -177,7 +177,8 @@ pub(super) fn rules(text: &mut Exposition, s: &Scrape<'_>) {
     text.gauge("m3ring_notifications_alertmanagers_discovered", help, known as f64);
 }
 
-/// `FILE;GROUP` as in Prometheus, after the labels of a tenant.
+/// The value of the label `rule_group`: `FILE;GROUP` as in Prometheus, preceded by the tenant's
+/// labels if the group has a tenant.
 fn label_of(GroupId { tenant, file, name }: &GroupId) -> String {
     let tenant = if tenant.is_operator() { String::new() } else { tenant.to_labels().quoted_id() };
     format!("{tenant}{file};{name}")

@@ -26,14 +26,14 @@ pub struct NodeStats {
     pub(super) driver: [String; 2],
     pub(super) log_lines_dropped: u64,
     pub(super) memory_limit: u64,
-    /// The writes and the queries that the memory limit rejected.
+    /// The number of writes, and of queries, that the memory limit has rejected.
     pub(super) memory_rejected: (u64, u64),
     pub(super) reservations_rejected: u64,
     pub(super) queries_bytes: u64,
     /// The memory that is kept free for flushes.
     pub(super) flush_reserve_bytes: u64,
     pub(super) rejected_series_bytes: u64,
-    /// The unfinished bodies and unread responses of the client that has most.
+    /// The bytes in unfinished requests and unread responses of the client that has the most.
     pub(super) transfer_bytes: u64,
     pub(super) cache_bytes_max: u64,
     pub(super) reads: Vec<ReadTotal>,

@@ -1,4 +1,4 @@
-//! The metric families of scraping. A node has those of the targets that it owns.
+//! The metric families of scraping. A node reports only the targets that it scrapes itself.
 
 use super::exposition::{COUNTER, Exposition, GAUGE};
 use super::scrape::Scrape;
@@ -10,11 +10,11 @@ pub struct ScrapingStats {
     /// By the name of the job.
     pub pools: BTreeMap<String, PoolStats>,
     pub buffered_bytes: u64,
-    /// What the scrapes on all cores take beyond their usual size.
+    /// The memory that the running scrapes of all cores take beyond their targets' usual sizes.
     pub growth_bytes: u64,
-    /// The objects that discovery watches; core 0 has them.
+    /// The memory of the Kubernetes objects that discovery watches. Only core 0 sets this.
     pub kubernetes_bytes: u64,
-    /// Whether the last reload of the jobs failed; core 0 has it.
+    /// Whether the last reload of the scrape jobs failed. Only core 0 sets this.
     pub is_file_bad: bool,
 }
 
@@ -41,13 +41,15 @@ pub(super) fn scraping(text: &mut Exposition, s: &Scrape<'_>) {
     by_job(GAUGE, "m3ring_scrape_targets", "Targets that the node scrapes.", |of| of.targets);
     let help = "Targets whose last scrape failed.";
     by_job(GAUGE, "m3ring_scrape_targets_down", help, |of| of.targets_down);
-    by_job(COUNTER, "m3ring_scrapes_total", "Scrapes, with the failed ones.", |of| of.scrapes);
+    by_job(COUNTER, "m3ring_scrapes_total", "All scrapes, including failed ones.", |of| of.scrapes);
     by_job(COUNTER, "m3ring_scrape_failures_total", "Scrapes that failed.", |of| of.failures);
-    let help = "Scrapes that went through another node, since this one does not reach the target.";
+    let help = "Scrapes that another node made for this one, because this node cannot reach the \
+                target.";
     by_job(COUNTER, "m3ring_scrapes_through_peers_total", help, |of| of.through_peers);
-    let help = "Scrapes that were lost for lack of memory, or beyond scrape.bufferBytes.";
+    let help = "Scrapes that were dropped because memory was short or scrape.bufferBytes was full.";
     by_job(COUNTER, "m3ring_scrapes_dropped_total", help, |of| of.dropped);
-    let help = "Scraped samples that were rejected, as by a limit or for their timestamps.";
+    let help = "Scraped samples that were rejected, for example by a limit or because of their \
+                timestamps.";
     by_job(COUNTER, "m3ring_scrape_rejected_samples_total", help, |of| of.rejected_samples);
 
     let help = "Memory of the scrapes that wait to be stored.";

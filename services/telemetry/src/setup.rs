@@ -11,13 +11,14 @@ pub(super) fn setup(text: &mut Exposition, s: &Scrape<'_>) {
     // Those of the bucket are in its own status.
     let bucket = s.sum(|core| core.bucket_status.as_ref().map_or(0, |of| of.problems.len() as u64));
     let counts = [&counts[..], &[("bucket", bucket)]].concat();
-    let help = "Mistakes in the set-up that change results. The node's status and log have each.";
+    let help = "Current configuration or environment problems, by topic. The node's status and its \
+                log describe each problem.";
     text.by(GAUGE, "m3ring_problems", "topic", help, &counts);
 
     let shared = s.cores.iter().find_map(|core| core.shared_settings.as_ref());
     let digests = shared.into_iter().flat_map(|(cluster, digests)| {
         digests.iter().map(move |(name, digest)| ([cluster, name], f64::from(*digest)))
     });
-    let help = "A digest of each setting that all nodes of a cluster must share.";
+    let help = "A hash of each setting that must be equal on all nodes of a cluster.";
     text.family(GAUGE, "m3ring_setting_digest", ["cluster_id", "setting"], help, digests);
 }

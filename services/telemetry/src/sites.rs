@@ -27,8 +27,8 @@ pub(super) fn forwarding(text: &mut Exposition, s: &Scrape<'_>) {
     let targets = sites(s).targets;
     let now_ns = m3_io::time::wall_ns();
     let lags = targets.iter().filter_map(|target| Some(([&target.name], target.lag_s(now_ns)?)));
-    let help = "Forwarding lag: a target has been sent all samples that are older, except late \
-                ones.";
+    let help = "Forwarding lag: all samples older than this have been sent to the target, except \
+                samples that arrived late.";
     text.family(GAUGE, "m3ring_forwarding_lag_seconds", ["target"], help, lags);
 
     let mut each = |name: &str, help: &str, of: fn(&TargetStatus) -> u64| {
@@ -40,7 +40,8 @@ pub(super) fn forwarding(text: &mut Exposition, s: &Scrape<'_>) {
 
     let help = "Forwarded samples that a target has rejected. They are not sent again.";
     each("m3ring_forwarding_rejected_samples_total", help, |t| t.rejected_samples);
-    let help = "Forwarded samples of which a target does not say whether it has stored them.";
+    let help = "Forwarded samples for which the target's response does not say whether they were \
+                stored.";
     each("m3ring_forwarding_unconfirmed_samples_total", help, |t| t.unconfirmed_samples);
     let help = "Remote write requests to a forwarding target.";
     each("m3ring_forwarding_requests_total", help, |t| t.requests);

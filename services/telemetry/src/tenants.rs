@@ -112,7 +112,8 @@ pub(super) fn tenants(text: &mut Exposition, s: &Scrape<'_>) {
         help,
         f64::from(first.is_none_or(|of| !of.is_file_bad)),
     );
-    let help = "Entries of metric metadata that were dropped because all of it has reached 2 MiB.";
+    let help = "Entries of metric metadata that were dropped because the stored metadata has \
+                reached its limit of 2 MiB.";
     text.counter("m3ring_metadata_dropped_total", help, first.map_or(0, |of| of.dropped_metadata));
 
     let all = Labeled::new(s);
@@ -125,15 +126,16 @@ fn usage(text: &mut Exposition, all: &Labeled<'_>) {
         text.family(kind, name, ["tenant"], help, all.sums(of));
     };
 
-    let help = "Active series of a tenant in the whole cluster. Every node has this figure. Beyond \
-                the 1,000 largest tenants, all these metrics have the tenant other.";
+    let help = "Active series of a tenant in the whole cluster; every node reports the same total. \
+                In all tenant metrics, tenants beyond the 1,000 largest are summed up under the \
+                name other.";
     family(GAUGE, "m3ring_tenant_active_series", help, |of| of.active_series.load(Relaxed) as f64);
     let help = "Samples that were sent to this node, and have passed their tenant's limits.";
     family(COUNTER, "m3ring_tenant_samples_total", help, |of| of.samples.load(Relaxed) as f64);
     let help = "Bytes of a tenant in this node's block files.";
     family(GAUGE, "m3ring_tenant_stored_bytes", help, |of| of.stored_bytes.load(Relaxed) as f64);
 
-    let help = "Time for which a tenant's queries and rules have run on this node's cores.";
+    let help = "Time that a tenant's queries and rules have run on this node's worker threads.";
     family(COUNTER, "m3ring_tenant_query_seconds_total", help, |of| {
         of.account.busy_ns.load(Relaxed) as f64 / 1e9
     });
@@ -142,7 +144,8 @@ fn usage(text: &mut Exposition, all: &Labeled<'_>) {
 }
 
 fn limits(text: &mut Exposition, s: &Scrape<'_>, all: &Labeled<'_>) {
-    let help = "Samples beyond a limit of their tenant. If it is not enforced, they are stored.";
+    let help = "Samples that exceeded a limit of their tenant. If the limit is not enforced, they \
+                are counted but still stored.";
     let mut discarded = all.exceeded(s, REASONS);
     if s.node.beyond_tenants_max > 0 {
         discarded.insert([OTHER, "too_many_tenants"], s.node.beyond_tenants_max as f64);
@@ -150,8 +153,8 @@ fn limits(text: &mut Exposition, s: &Scrape<'_>, all: &Labeled<'_>) {
     let name = "m3ring_tenant_discarded_samples_total";
     text.family(COUNTER, name, ["tenant", "reason"], help, discarded);
 
-    let help = "Queries, rule groups and metadata entries beyond a limit, also one that is not \
-                enforced.";
+    let help = "Queries, rule groups and metadata entries that exceeded a limit of their tenant, \
+                whether or not the limit is enforced.";
     let others = Limit::ALL.iter().filter(|limit| {
         !matches!(limit, Limit::Burst | Limit::QueryWeight | Limit::Retention)
             && REASONS.iter().all(|(of_samples, _)| of_samples != *limit)
@@ -173,8 +176,8 @@ fn limits(text: &mut Exposition, s: &Scrape<'_>, all: &Labeled<'_>) {
     let help =
         "The limits that a tenant has, by their keys in tenants.file. Durations are seconds.";
     text.family(GAUGE, "m3ring_tenant_limit", ["tenant", "name"], help, values);
-    let help = "The present figure for each limit that has one: of this node for queries, and \
-                otherwise of the cluster.";
+    let help = "A tenant's current usage of each limit that has a usage. For query limits it \
+                covers this node, and for other limits the whole cluster.";
     text.family(GAUGE, "m3ring_tenant_usage", ["tenant", "name"], help, figures);
 
     let help = "Tenants whose series limits are suspended, since their stored series are not \

@@ -35,24 +35,27 @@ pub(super) const KEYS: &[&str] = &[
 const BY_SECRET: &str = "client_credentials";
 const BY_JWT: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 
-/// The grant of client credentials (RFC 6749, 4.4), or that of a JSON Web Token (RFC 7523).
+/// The settings of `oauth2`, for the client credentials grant (RFC 6749, 4.4) or the JSON Web Token
+/// grant (RFC 7523).
 #[derive(Clone, Debug, PartialEq)]
 pub struct OAuth2 {
     pub token_url: Url,
     pub form: BTreeMap<String, String>,
-    /// Without an `assertion`, it logs in with the client's id and secret.
+    /// The client for the token endpoint. Without an `assertion`, it authenticates with the
+    /// client's id and secret.
     pub client: HttpClient,
     pub assertion: Option<Assertion>,
 }
 
-/// What is signed for each access token.
+/// The JSON Web Token that is signed for each request of an access token.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Assertion {
     /// An RSA key, as PEM.
     pub key: Secret,
     pub hash: RsaHash,
     pub header: Map<String, Json>,
-    /// Without those that change with each token, unless the configuration sets them.
+    /// The claims. `jti`, `iat` and `exp` are added for each request, unless the configuration sets
+    /// them.
     pub claims: Map<String, Json>,
 }
 

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use m3_http::client::Url;
 use std::path::Path;
 
-/// The keys of a user that would run a program, or act as somebody else.
+/// The keys of a kubeconfig user that would run a program or impersonate another user.
 const UNSUPPORTED: [&str; 3] = ["exec", "auth-provider", "as"];
 
 /// `text` is the contents of the file at `path`.

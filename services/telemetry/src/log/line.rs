@@ -40,7 +40,7 @@ struct Value {
     text: String,
 }
 
-/// An event, with at most a line's worth of each value.
+/// A log event that is being formatted. Each value is cut to the length of the longest line.
 pub(super) struct Line<'a> {
     time: &'a str,
     level: Level,
@@ -63,7 +63,8 @@ impl<'a> Line<'a> {
 
     fn add(&mut self, name: &'static str, kind: Kind, value: impl fmt::Display) {
         let mut text = Bounded(String::new());
-        // It fails when the value is too long for any line, which `render` then marks.
+        // The write fails if the value is too long for any line. `render` later marks it as
+        // truncated.
         let _ = write!(text, "{value}");
         self.values.push(Value { name, kind, text: text.0 });
     }
