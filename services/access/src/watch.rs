@@ -1,7 +1,7 @@
 //! Reloads the web configuration file while the node runs: a change takes effect within seconds.
 //!
-//! Core 0 polls the file and the certificates that it names. A file that is invalid or would remove
-//! a protection (`reload`) is rejected.
+//! Core 0 polls the file and the certificates that it names. A file is rejected if it is invalid,
+//! or if it would remove a protection (see the module `reload`).
 
 use super::reload::{self, ReloadError};
 use super::{Access, Rules};
@@ -53,7 +53,7 @@ struct Loaded {
     rules: Arc<Rules>,
 }
 
-/// A secret of this process.
+/// A random key that is generated when the process starts. `Debug` does not print it.
 #[derive(Clone)]
 struct Key([u8; 32]);
 
@@ -150,7 +150,7 @@ impl Loaded {
     }
 }
 
-/// The other files that the file names.
+/// The certificate and key files that the web configuration names.
 fn files(config: &WebConfig) -> impl Iterator<Item = &Path> {
     config.tls.iter().chain(&config.cluster_tls).flat_map(TlsConfig::files)
 }

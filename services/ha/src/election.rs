@@ -1,27 +1,31 @@
-//! The election of one HA pair: which replica's samples are stored for which sample times. Pure.
+//! The election of one HA pair: which replica's samples are stored for which sample times. This
+//! module does no I/O and reads no clock.
 //!
 //! An election is a list of terms, each a range of sample time that belongs to one replica. A
-//! replica claims the free time of its samples, and the failover timeout beyond them. While it
-//! writes, it renews its term before the other replica's samples reach the end of it.
+//! replica claims the times of its samples that no term covers yet, plus the failover timeout after
+//! them. While it keeps writing, it renews its term before the other replica's samples reach the
+//! term's end. For example, with a timeout of 30 s, a sample of replica A at 100 s gives A a term
+//! until 130 s. If A then stops, the samples of B are stored from 135 s on, after a gap of 5 s.
 //!
-//! Invariants: terms do not overlap, and those of different replicas have a gap between them. A
-//! time never changes its replica, until [`TERMS_MAX`] later terms have displaced its term. So an
-//! outdated copy of an election may know too little, but is never wrong.
+//! Invariants: terms do not overlap, and terms of different replicas have a gap between them. Once
+//! a time belongs to a replica it never goes to another, until [`TERMS_MAX`] later terms have
+//! displaced its term. So an outdated copy of an election may know too little, but is never wrong.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Terms that an election keeps.
+/// The most terms that an election keeps.
 const TERMS_MAX: usize = 64;
-/// Replicas of one pair whose lag a core observes.
+/// The most replicas of one pair whose lag a core tracks.
 const OBSERVED_MAX: usize = 8;
-/// The largest error of a replica's clock that is allowed for. Samples that are later than this
-/// count as history, and those that are further ahead are rejected.
+/// The largest error of a replica's clock that is compensated. Samples that arrive later than this
+/// count as a backlog, not as a slow clock. Samples further in the future than this are rejected.
 pub const CLOCK_ERROR_MS_MAX: i64 = 600_000;
-/// Prometheus' default lookback. A staleness marker that is later than this ends nothing.
+/// Prometheus' default lookback. A staleness marker that comes more than this after a term's end
+/// has no effect on queries, so the term is not extended to it.
 const LOOKBACK_MS: i64 = 300_000;
-/// Beyond all timestamps, and small enough for sums.
+/// A time beyond all real timestamps, yet small enough that sums of such times do not overflow.
 const FOREVER_MS: i64 = 1 << 50;
 
 /// The failover timeout, and the times that follow from it.
@@ -41,8 +45,9 @@ impl Timing {
         self.timeout_ms
     }
 
-    /// The least time between the terms of two replicas. A scrape reads its values after its
-    /// timestamp, so two scrapes that are closer may have read a counter in the other order.
+    /// The least time between the terms of two replicas. A scrape reads its values a little after
+    /// its timestamp. So if two replicas' scrapes were closer, the one with the later timestamp
+    /// might have read a counter first, and the counter would seem to reset.
     const fn gap_ms(self) -> i64 {
         self.timeout_ms / 6
     }
@@ -52,23 +57,27 @@ impl Timing {
         self.timeout_ms / 2
     }
 
-    /// The longest silence of a replica that does not split its term.
+    /// If a replica resumes after its term has ended, the term is extended over a pause of up to
+    /// this length. After a longer pause, the replica gets a new term.
     const fn pause_ms_max(self) -> i64 {
         self.timeout_ms * 2
     }
 
-    /// Whether two lags are the same, but for the jitter of scrapes and queues.
+    /// Whether two lags are equal apart from the jitter of scrapes and queues.
     const fn are_alike(self, lag_ms: i64, other_ms: i64) -> bool {
         (lag_ms - other_ms).abs() <= self.gap_ms()
     }
 
-    /// A lag that lasts this long is a wrong clock, or a delay that cannot be told from one.
+    /// If a replica's lag stays the same for this long, it is treated as a clock that is behind. A
+    /// constant delay in delivery cannot be told from that.
     const fn steady_after_ms(self) -> i64 {
         self.timeout_ms / 4
     }
 
-    /// The gap between an earlier and a later term. It grows by as much as the earlier replica's
-    /// clock is behind the later one's, since its samples are that much younger than they seem.
+    /// The gap that is needed between a term of the replica with the clock `earlier` and a
+    /// following term of the replica with the clock `later`. If the first replica's clock is 20 s
+    /// behind the second's, its samples were taken 20 s later than they say, so the gap grows by 20
+    /// s.
     fn gap_between_ms(self, earlier: Clock, later: Clock) -> i64 {
         self.gap_ms() + (earlier.behind_ms() - later.lag_ms).max(0)
     }
@@ -78,14 +87,17 @@ impl Timing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Clock {
-    /// The least time from a timestamp to its arrival; negative if the clock is ahead.
+    /// The smallest observed delay from a sample's timestamp to its arrival. It is negative if the
+    /// replica's clock is ahead.
     lag_ms: i64,
-    /// Whether the lag has lasted. That of a backlog shrinks.
+    /// Whether the lag has stayed the same for a while. That suggests a slow clock, whereas the lag
+    /// of a backlog shrinks.
     is_steady: bool,
 }
 
 impl Clock {
-    /// How far the clock seems to be behind; negative if it is ahead.
+    /// How far the replica's clock seems to be behind; negative if it is ahead. Zero if the lag
+    /// looks like a backlog.
     #[must_use]
     pub const fn behind_ms(self) -> i64 {
         let is_wrong = self.lag_ms < 0 || self.is_steady && self.lag_ms <= CLOCK_ERROR_MS_MAX;
@@ -93,8 +105,8 @@ impl Clock {
     }
 }
 
-/// The lags of a pair's replicas, as one core observes them. So a standby's clock is known before
-/// it is elected.
+/// The lags of a pair's replicas (from a sample's timestamp to its arrival), as one core observes
+/// them. Standby replicas are tracked too, so that their clocks are known before they are elected.
 #[derive(Debug, Default)]
 pub struct Lags {
     all: Vec<Lag>,
@@ -111,7 +123,8 @@ struct Lag {
 }
 
 impl Lags {
-    /// Notes the newest sample time of a request. Returns whether the replica's lag is steady.
+    /// Records a request's newest sample time and its arrival time. Returns whether the replica's
+    /// lag has stayed the same for long enough to count as steady.
     pub fn observe(
         &mut self,
         replica: &str,
@@ -157,7 +170,7 @@ pub struct Term {
     pub clock: Clock,
 }
 
-/// The sample times of one replica in one request.
+/// A replica's request to be elected for the sample times in one of its writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Claim {
@@ -167,12 +180,13 @@ pub struct Claim {
     /// The time of the newest staleness marker.
     pub marker_ms: Option<i64>,
     pub arrived_ms: i64,
-    /// The result of [`Lags::observe`].
+    /// Whether the replica's lag has stayed the same for a while: the result of [`Lags::observe`].
     pub is_steady: bool,
 }
 
 impl Claim {
-    /// Whether all times are in the range that the election computes with.
+    /// Whether the times are in order, and small enough that the election's arithmetic cannot
+    /// overflow.
     pub(super) fn is_valid(&self) -> bool {
         let (oldest, newest) = self.samples_ms.unwrap_or_default();
         let times = [oldest, newest, self.marker_ms.unwrap_or_default(), self.arrived_ms];
@@ -193,11 +207,12 @@ impl Claim {
 pub struct Election {
     /// The labels that identify the pair.
     pub pair: BTreeMap<String, String>,
-    /// The labels of the user whose limit the pair counts against.
+    /// The tenant labels of the user against whose limit `ha.pairsMax` the pair counts.
     pub tenant: Vec<(String, String)>,
-    /// When it last changed. This grows with each change, whatever the clocks of the nodes say.
+    /// When the election last changed. It increases with every change, even if the nodes' clocks
+    /// differ.
     pub changed_ms: i64,
-    /// In order of time.
+    /// The terms, in order of time.
     pub terms: Vec<Term>,
 }
 
@@ -244,8 +259,9 @@ impl Election {
         Some(&self.terms[self.begun_by(time_ms)?]).filter(|term| time_ms <= term.until_ms)
     }
 
-    /// Whether the samples of `replica` between two times are stored. `None` unless one term
-    /// contains them all and needs no renewal.
+    /// Whether the samples of `replica` from `oldest` to `newest` are stored (`Some(true)`) or
+    /// dropped as duplicates (`Some(false)`). `None` if this copy cannot decide: no single term
+    /// contains all the samples, or the replica's own term is due for renewal.
     #[must_use]
     pub fn accepts_range(
         &self,
@@ -264,9 +280,10 @@ impl Election {
     pub fn grant(&self, claim: &Claim, timing: Timing) -> Option<Self> {
         let mut next = self.clone();
         if let Some(samples_ms) = claim.samples_ms {
-            // From the end, so that a new term does not move those that are still to come.
+            // The gaps between terms are visited from last to first, so that inserting a term does
+            // not shift the indexes of the gaps that are still to be visited.
             for at in (0..=self.terms.len()).rev() {
-                next.fill(at, claim, samples_ms, timing);
+                next.claim_free_time(at, claim, samples_ms, timing);
             }
         }
 
@@ -274,22 +291,24 @@ impl Election {
             next.reach_marker(&claim.replica, marker_ms, timing);
         }
         while next.terms.len() > TERMS_MAX {
-            next.shorten();
+            next.remove_one_term();
         }
 
         next.changed_ms = claim.arrived_ms.max(self.changed_ms + 1);
         (next.terms != self.terms).then_some(next)
     }
 
-    /// The election as if its leader had claimed all free time up to the samples of `claim`. It is
-    /// for when no change can be recorded.
+    /// The election as it would be if the current leader had claimed all free time up to the
+    /// samples of `claim`. It is used while the KV store cannot record changes, so that the leader
+    /// stays elected.
     #[must_use]
     pub fn hold(&self, claim: &Claim, timing: Timing) -> Self {
         let held = self.leader_claim(claim).and_then(|claim| self.grant(&claim, timing));
         held.unwrap_or_else(|| self.clone())
     }
 
-    /// The claim by which the leader goes on up to the samples of `claim`.
+    /// A claim on behalf of the current leader, which extends its term up to the samples of
+    /// `claim`.
     pub(super) fn leader_claim(&self, claim: &Claim) -> Option<Claim> {
         let last = self.terms.last()?;
         let samples_ms =
@@ -297,8 +316,16 @@ impl Election {
         Some(Claim { replica: last.replica.clone(), samples_ms, is_steady: false, ..*claim })
     }
 
-    /// Gives the claim what it needs of the free time before term number `at`.
-    fn fill(&mut self, at: usize, claim: &Claim, (oldest, newest): (i64, i64), timing: Timing) {
+    /// Gives the claiming replica the part of its sample times that lies in the unassigned time
+    /// just before the term at index `at`. The result is a new term, or is merged with an adjacent
+    /// term of the same replica.
+    fn claim_free_time(
+        &mut self,
+        at: usize,
+        claim: &Claim,
+        (oldest, newest): (i64, i64),
+        timing: Timing,
+    ) {
         let before = at.checked_sub(1).map(|at| &self.terms[at]);
         let after = self.terms.get(at);
         let is_own = |term: &&Term| term.replica == claim.replica;
@@ -318,7 +345,8 @@ impl Election {
 
         let mut term = Term {
             replica: claim.replica.clone(),
-            // The other queues of a sender are a little behind or ahead.
+            // The term begins a little before the oldest sample, because a Prometheus sends through
+            // several queues, and others may still hold slightly older samples.
             from_ms: first.max(oldest - timing.gap_ms()),
             until_ms: last.min(newest + timing.timeout_ms),
             renewed_ms: claim.arrived_ms,
@@ -340,7 +368,8 @@ impl Election {
         self.terms.splice(replaced, [term]);
     }
 
-    /// The last time before term number `at` that `replica` may have.
+    /// The latest time that `replica` may claim before the term at index `at`, leaving the required
+    /// gap.
     fn last_free_ms(&self, at: usize, replica: &str, clock: Clock, timing: Timing) -> i64 {
         self.terms.get(at).map_or(FOREVER_MS, |term| match term.replica == replica {
             true => term.from_ms - 1,
@@ -348,7 +377,8 @@ impl Election {
         })
     }
 
-    /// The clock of a claim's replica, for a term that continues one or stands before another.
+    /// Estimates the clock of the claiming replica for its new or extended term. `continued` is the
+    /// replica's own term that is being extended, and `after` is the next term.
     fn clock_of(
         &self,
         claim: &Claim,
@@ -366,14 +396,16 @@ impl Election {
 
         let is_steady = match self.terms.iter().rfind(|term| term.replica == claim.replica) {
             Some(term) => term.clock.is_steady && is_like(term),
-            // Few samples of an unknown replica, a little before a term, may be its present.
+            // A short span of samples from an unknown replica, with times before an existing term,
+            // may be current samples from a slow clock. So its lag is treated as steady.
             None => after.is_some() && newest - oldest < timing.timeout_ms,
         };
         Clock { lag_ms, is_steady: is_steady || claim.is_steady }
     }
 
-    /// Extends the term before a staleness marker up to it, if it is the replica's own. A marker
-    /// wins no election and no time beyond itself, because a replica that stops sends them too.
+    /// Extends the term that precedes a staleness marker up to the marker, if that term is the
+    /// replica's own. A marker never starts a term or claims time after itself, because a replica
+    /// that is shutting down sends markers too.
     fn reach_marker(&mut self, replica: &str, marker_ms: i64, timing: Timing) {
         let Some(at) = self.begun_by(marker_ms) else { return };
         let last = self.last_free_ms(at + 1, replica, self.terms[at].clock, timing);
@@ -383,8 +415,9 @@ impl Election {
         }
     }
 
-    /// Joins the two closest terms of one replica, or else forgets the longest unused term.
-    fn shorten(&mut self) {
+    /// Removes one term. It merges the two closest neighboring terms of the same replica, or else
+    /// drops the term that was renewed longest ago, but never the latest term.
+    fn remove_one_term(&mut self) {
         let neighbors = self.terms.array_windows().enumerate();
         let of_one = neighbors.filter(|(_, [a, b])| a.replica == b.replica);
         if let Some((at, _)) = of_one.min_by_key(|(_, [a, b])| b.from_ms - a.until_ms) {

@@ -1,13 +1,17 @@
-//! HA pairs: of the Prometheus servers that scrape the same targets, one is stored at a time.
+//! HA pairs: of the Prometheus servers that scrape the same targets, only one has its samples
+//! stored at a time.
 //!
 //! Suggested reading order: [`election`] (the rules), [`PairLabels`] (which series belong to a
 //! pair), [`Pairs`] (each core's copy of the elections), [`arbiter`] (how core 0 changes them).
 //!
-//! A core judges a request by its own copy if one term contains all its samples. Otherwise it asks
-//! core 0, about twice in a failover timeout. Nothing is sent to the cores (decision 0053).
+//! A term is a range of sample time for which one replica is elected. A core decides a request from
+//! its own copy of the election if one term contains all the request's samples. Otherwise it asks
+//! core 0, which happens about twice per failover timeout. Core 0 never pushes changes to the other
+//! cores (decision 0053).
 //!
-//! Samples that an exporter dates far from the scrape are *outliers*. They are stored if their
-//! replica is elected for its present, and those in the future extend no term.
+//! Samples to which an exporter gives a timestamp far from the time of the scrape are *outliers*.
+//! They are stored if their replica is elected for the current time by its own clock. Outliers in
+//! the future do not extend a term.
 
 pub mod arbiter;
 pub mod election;
@@ -24,9 +28,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::ops::Range;
 
-/// Bytes of a pair's labels and a replica's name together. They are stored in the KV.
+/// The most bytes of a pair's labels and a replica's name together, since they are stored in the KV
+/// store.
 const NAME_BYTES_MAX: usize = 1024;
-/// The label that tells the pairs of a sharded Prometheus apart. No series gets it.
+/// An internal label that tells apart the pairs of a sharded Prometheus. It is added to the pair's
+/// identity, and never to a series.
 const SHARD_LABEL: &str = "__shard__";
 /// The Prometheus operator's label for the name of the pod.
 const OPERATOR_REPLICA_LABEL: &str = "prometheus_replica";
@@ -45,8 +51,10 @@ impl PairLabels {
         Self { cluster: names(&config.cluster_labels), replica: names(&config.replica_labels) }
     }
 
-    /// The replica that has sent a series for a user with the labels `tenant`, and the series
-    /// without its replica labels. `None` unless it has both kinds of labels.
+    /// Identifies the HA replica that has sent `series`, and returns it with the labels to store,
+    /// which lack the replica labels. `tenant` are the labels of the writing user, and become part
+    /// of the pair's identity. `None` unless the series has both a cluster label and a replica
+    /// label.
     #[must_use]
     pub fn find(&self, series: &Labels, tenant: &Labels) -> Option<(Replica, Labels)> {
         let (label, name) =
@@ -83,9 +91,9 @@ pub struct HaStats {
     pub deduplicated: u64,
     /// Samples that belong to no pair.
     pub unpaired: u64,
-    /// How often this node has recorded a new leader; core 0 has it.
+    /// How often this node has recorded a new leader. Only core 0 counts this.
     pub failovers: u64,
-    /// Whether this node cannot record elections; core 0 has it.
+    /// Whether this node cannot record elections in the KV store. Only core 0 sets this.
     pub is_store_down: bool,
 }
 
@@ -95,22 +103,22 @@ pub type SampleTime = (usize, Timestamp, bool);
 /// What a request may write.
 #[derive(Debug)]
 pub struct Admission<'a> {
-    /// The labels that confine its user.
+    /// The tenant labels of the user who sends the request.
     pub tenant: &'a Tenant,
     pub now: Timestamp,
-    /// The sample times that its namespace accepts.
+    /// The sample times that the request's namespace accepts.
     pub accepted: Range<Timestamp>,
-    /// Whether the samples of a pair without an election are rejected, so that the others need not
-    /// wait for it.
+    /// If set, the samples of a pair without an election are rejected and the other samples are
+    /// stored. Otherwise the whole request fails, and must be sent again.
     pub skips_undecided: bool,
 }
 
-/// The samples of a request that are stored.
+/// The decision on which samples of a request are stored.
 #[derive(Debug, Default)]
 pub struct Verdicts {
     /// For each sender, the times for which it is elected.
     pub elected: Vec<Vec<Range<Timestamp>>>,
-    /// The samples that are neither stored nor duplicates.
+    /// The samples that are rejected with an error, as opposed to being dropped as duplicates.
     pub rejected: RejectedSamples,
 }
 
@@ -130,7 +138,8 @@ pub enum Undecided {
     NoNamespace,
 }
 
-/// Treats the pairs in a write that the node makes itself like those in a client's request.
+/// Deduplicates the HA pairs in a write that the node makes itself, such as a scrape, in the same
+/// way as in a client's request.
 pub trait Deduplicator {
     /// See [`m3_coordinator::Protocol::inspects`].
     fn inspects(&self, ingest: &Ingest<'_>, rewrite: &Rewrite<'_>, senders: &[Sender]) -> bool;
@@ -145,7 +154,7 @@ pub trait Deduplicator {
         skips_undecided: bool,
     ) -> BoxFuture<'a, Result<Removed, Undecided>>;
 
-    /// Counts what a finished write has removed.
+    /// Adds the samples that a finished write has dropped to the counters.
     fn count(&self, removed: &Removed);
 }
 
@@ -153,7 +162,8 @@ pub trait Deduplicator {
 #[derive(Debug)]
 pub struct Pairs {
     timing: Timing,
-    /// Only recorded elections, which are never wrong.
+    /// The elections as the KV store has recorded them, by the labels of their pairs. They may be
+    /// outdated, but are never wrong.
     elections: RefCell<HashMap<Labels, (Election, Lags)>>,
     stats: Cell<HaStats>,
 }
@@ -181,7 +191,8 @@ impl Pairs {
         self.stats.set(stats);
     }
 
-    /// Decides which samples of a request are stored. `ask` takes a claim to core 0.
+    /// Decides which samples of a request are stored. `ask` sends a claim to core 0 and returns its
+    /// decision.
     pub async fn judge(
         &self,
         (senders, samples): (&[Sender], impl Iterator<Item = SampleTime>),
@@ -216,7 +227,8 @@ impl Pairs {
                     }
                     self.add_outliers(&mut elected, &seen, newest_ms);
                     elected.iter_mut().for_each(|times| times.end = times.end.min(latest));
-                    // These go on to be rejected as too old.
+                    // Samples older than the namespace accepts are passed on, so that the write
+                    // path rejects them as too old instead of dropping them silently.
                     elected.push(Timestamp(i64::MIN)..admission.accepted.start);
                 }
                 _ => {}
@@ -253,8 +265,9 @@ impl Pairs {
         seen
     }
 
-    /// Adds the times of outliers to those of a replica's terms, if it is elected for its present.
-    /// `newest_ms` is its newest sample that is no outlier.
+    /// If the replica is elected for its current time, extends `elected` to cover its outliers: the
+    /// samples whose explicit timestamps are far from the time of the scrape. `newest_ms` is the
+    /// replica's newest sample that is not such an outlier in the future.
     fn add_outliers(
         &self,
         elected: &mut Vec<Range<Timestamp>>,
@@ -267,8 +280,9 @@ impl Pairs {
             return;
         };
 
-        // A replica without a backlog has scraped these within its term. The one before it had not
-        // got so far, or had them with the same timestamps.
+        // A replica without a backlog has scraped these old samples during its own term. The
+        // previously elected replica either never saw them, or sent them with the same timestamps,
+        // so storing them adds no duplicates.
         let recent = time(present_ms - self.timing.timeout_ms());
         if seen.is_caught_up && term.start <= recent {
             elected.push(Timestamp(i64::MIN)..recent);
@@ -357,15 +371,18 @@ fn times_of(election: &Election, replica: &str) -> Vec<Range<Timestamp>> {
 /// What a core knows of a sender when its request arrives.
 #[derive(Default)]
 struct Seen {
-    /// Whether it is elected for all its samples, if that is known.
+    /// Whether the sender is elected for all its samples, or for none. `None` if core 0 must
+    /// decide.
     is_elected: Option<bool>,
-    /// Whether its lag has lasted.
+    /// Whether the sender's lag has stayed the same for a while.
     is_steady: bool,
-    /// Whether this request and the one before have current samples.
+    /// Whether both this request and the sender's previous one have current samples, so it has no
+    /// backlog.
     is_caught_up: bool,
-    /// The time by its clock, unless all its samples are in the future and that is not known.
+    /// The current time by the sender's clock. `None` if all its samples are in the future, and its
+    /// clock is not known to be ahead.
     present_ms: Option<i64>,
-    /// Later samples are outliers.
+    /// Samples after this time are outliers with a timestamp in the future, and claim no time.
     horizon_ms: Option<i64>,
 }
 
@@ -374,7 +391,7 @@ struct SenderTimes {
     claim: Claim,
     /// How many samples the claim is for.
     count: u64,
-    /// How many are too far in the future, and the newest of them.
+    /// The number of samples that are too far in the future, and the newest time among them.
     ahead: (u64, Timestamp),
 }
 

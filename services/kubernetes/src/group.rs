@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// The targets of one object. Its addresses and its ports multiply.
+/// The most targets of one object. It has a target for each combination of an address and a port.
 const TARGETS_MAX: usize = 50_000;
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
@@ -26,9 +26,10 @@ const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 pub struct Group {
     pub(crate) object: Arc<Object>,
     pub(crate) attached: Attached,
-    /// Sorted by kind and name.
+    /// The objects that `object` refers to, including missing ones, sorted by kind and name.
     related: Box<[Related]>,
-    /// One more than [`TARGETS_MAX`] stands for any larger number.
+    /// The number of targets. Counting stops at [`TARGETS_MAX`] + 1, which stands for any larger
+    /// number.
     count: usize,
 }
 
@@ -113,7 +114,8 @@ impl Resolver<'_> {
     }
 }
 
-/// The service whose endpoints an object lists; empty for other objects.
+/// The name of the service that an `Endpoints` or `EndpointSlice` belongs to; empty for other
+/// objects.
 fn service_name_of(object: &Object) -> &str {
     match &object.0 {
         Body::Endpoints(endpoints) => &endpoints.metadata.name,
@@ -123,7 +125,8 @@ fn service_name_of(object: &Object) -> &str {
 }
 
 impl Group {
-    /// `find` returns the object of a kind that has a [`Name`].
+    /// Builds the group of `object`. `find` looks up the objects that it refers to, by kind and
+    /// [`Name`].
     pub fn new(
         object: Arc<Object>,
         attached: Attached,
@@ -143,7 +146,8 @@ impl Group {
         group
     }
 
-    /// Whether it has looked for one of these objects.
+    /// Whether the group refers to any of `objects`, even to one that was missing when the group
+    /// was built.
     #[must_use]
     pub fn depends_on(&self, objects: &BTreeSet<(Kind, Name)>) -> bool {
         if objects.len() > self.related.len() {
@@ -152,7 +156,7 @@ impl Group {
         objects.iter().any(|key| self.related.binary_search_by(|one| one.key.cmp(key)).is_ok())
     }
 
-    /// The versions that it has of these objects.
+    /// The group's own copies of those `objects` that it refers to.
     pub fn related_among<'a>(
         &'a self,
         objects: &'a BTreeSet<(Kind, Name)>,
@@ -167,7 +171,7 @@ impl Group {
         self.count.min(TARGETS_MAX)
     }
 
-    /// Calls `visit` for each target, until that breaks.
+    /// Calls `visit` for each target, until it returns `Break`.
     pub fn for_each_target(&self, visit: &mut Visit<'_>) {
         let mut left = self.count();
         let _ = self.visit_targets(&mut |labels| {
@@ -177,22 +181,24 @@ impl Group {
         });
     }
 
-    /// The value that a label has in all targets, if that is known without looking at them.
-    /// `shared` is the result of [`Self::shared_labels`].
+    /// The value that the label `name` has in all targets of the group, if that is known without
+    /// computing each target's labels. An empty value means that no target has the label. `shared`
+    /// is the result of [`Self::shared_labels`].
     #[must_use]
     pub fn shared_value<'a>(&self, shared: &'a LabelMap, name: &str) -> Option<&'a str> {
         if let Some(value) = shared.get(name) {
             return Some(value);
         }
 
-        // The labels and annotations of the object, its service and its namespace are all shared.
+        // Labels from the Kubernetes labels and annotations of the object, its service and its
+        // namespace are the same for all targets. So if `shared` lacks one, no target has it.
         let (owner, rest) = name.strip_prefix(PREFIX)?.split_once('_')?;
         let is_shared = [self.role_name(), "service", "namespace"].contains(&owner)
             && ["label", "annotation"].iter().any(|word| rest.starts_with(word));
         is_shared.then_some("")
     }
 
-    /// Why some of its targets are missing.
+    /// A warning that explains why some of the group's targets are missing, if they are.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
         let Metadata { namespace, name, labels, annotations, .. } = self.object.metadata();

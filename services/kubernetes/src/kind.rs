@@ -16,7 +16,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kind of which each object makes one group of targets.
+    /// The kind of object that a role discovers. Each such object gives one group of targets.
     #[must_use]
     pub const fn of_role(role: Role) -> Self {
         match role {
@@ -51,7 +51,8 @@ impl Kind {
         needed.map(|(kind, _)| with_selector(kind)).collect()
     }
 
-    /// Its API group, which is empty for the core group, and its name in paths and permissions.
+    /// The kind's API group, which is empty for the core group, and its resource name as used in
+    /// URL paths and RBAC rules.
     #[must_use]
     pub const fn resource(self) -> (&'static str, &'static str) {
         match self {

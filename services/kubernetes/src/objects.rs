@@ -1,7 +1,8 @@
-//! The fields of Kubernetes' objects that become labels. All others are skipped while parsing, such
-//! as `managedFields` and the variables of containers.
+//! The fields of Kubernetes' objects that become labels. All other fields are skipped while
+//! parsing, such as `managedFields` and the environment variables of containers.
 //!
-//! Always holds: an object whose other fields have changed is equal to its previous version.
+//! Always holds: if only skipped fields have changed, an object compares equal to its previous
+//! version.
 
 use crate::kind::Kind;
 use crate::pairs::Pairs;
@@ -65,7 +66,7 @@ json_structs! {
         pub status: Text,
     }
 
-    /// Of a container, a service or endpoints.
+    /// A port of a container, a service or endpoints.
     pub(crate) struct Port {
         pub name: Text,
         #[serde(alias = "containerPort")]
@@ -321,7 +322,8 @@ impl Object {
         }
     }
 
-    /// An estimate of its memory. Hashing visits every field, so no new field can be forgotten.
+    /// An estimate of the object's memory. It counts the bytes that the derived `Hash` feeds to a
+    /// hasher, so that a field which is added later is counted automatically.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let mut counter = ByteCounter(size_of::<Self>());
@@ -334,7 +336,8 @@ struct ByteCounter(usize);
 
 impl Hasher for ByteCounter {
     fn write(&mut self, bytes: &[u8]) {
-        // A text is written in two parts. Together they pay for its pointer and its length.
+        // Each write is charged one extra word. A string is hashed in two writes, which thus
+        // account for its pointer and its length.
         self.0 += bytes.len() + size_of::<usize>();
     }
 

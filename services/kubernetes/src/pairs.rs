@@ -1,4 +1,5 @@
-//! The labels or the annotations of an object, in two allocations instead of two for each.
+//! The labels or the annotations of an object. All pairs together take two allocations, instead of
+//! two allocations per pair.
 
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Pairs {
     /// All names and values, in the order of the names.
     text: Box<str>,
-    /// Where each name ends, and where its value ends.
+    /// For each pair, the offsets in `text` at which its name and its value end.
     ends: Box<[[usize; 2]]>,
 }
 

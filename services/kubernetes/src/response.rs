@@ -8,10 +8,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::sync::Arc;
 
-/// The bytes of an object or an event. A character that is escaped as `\u003c` counts once, since
-/// the API server accepts objects by their size before that.
+/// The most bytes of an object or an event. A character that is escaped as `\u003c` counts as one
+/// byte, since the API server limits the size of objects before escaping.
 const OBJECT_BYTES_MAX: usize = 4 << 20;
-/// The bytes of a list besides its items.
+/// The most bytes of a list's JSON outside its items.
 const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 /// The brackets that are open around the items of a list: `{"items": [`.
 const ITEMS_DEPTH: usize = 2;
@@ -36,12 +36,12 @@ pub struct Status {
     pub message: String,
 }
 
-/// What a piece of a response has completed.
+/// The objects that one piece of a response has completed.
 #[derive(Debug, Default)]
 pub struct Batch {
     /// Objects in their order; `None` for a deleted one.
     pub objects: Vec<(Name, Option<Arc<Object>>)>,
-    /// The resource version from which a watch continues after them.
+    /// The resource version from which a watch resumes after these objects.
     pub version: Option<String>,
 }
 
@@ -73,7 +73,7 @@ struct ObjectHead {
 pub struct Reader {
     kind: Kind,
     is_watch: bool,
-    /// The open brackets.
+    /// The number of brackets and braces that are currently open.
     depth: usize,
     is_in_text: bool,
     is_escaped: bool,
@@ -188,18 +188,19 @@ impl Reader {
         Ok(())
     }
 
-    /// Ends a watch.
+    /// Ends the response of a watch. Fails if it was cut off within an event.
     pub fn finish_watch(self) -> Result<(), ResponseError> {
         let cut = ResponseError::Malformed("it ends within an event");
         if self.object.is_empty() { Ok(()) } else { Err(cut) }
     }
 
-    /// Ends the page of a list.
+    /// Ends one page of a list, and returns its metadata.
     pub fn finish(self) -> Result<Page, ResponseError> {
         #[derive(Deserialize)]
         struct Envelope {
             metadata: Page,
-            /// Without this, any object would be an empty list, and remove all targets.
+            /// `items` must be present. Otherwise an unrelated JSON object could pass for an empty
+            /// list, and all targets would be removed.
             #[serde(rename = "items", deserialize_with = "Option::deserialize")]
             _items: Option<Vec<IgnoredAny>>,
         }

@@ -1,11 +1,12 @@
 //! StatsD: values are aggregated until the interval ends, each metric on one core.
 //!
 //! The senders of one metric may reach different cores, so the core that receives a value forwards
-//! it to the core that owns the metric. In a cluster they may also reach different nodes, so it
-//! goes to that core on every owner, and one of them stores the interval (decision 0025).
+//! it to the core that owns the metric. In a cluster they may also reach different nodes. Each
+//! metric then has several owner nodes, which all get its values, and one of them stores the
+//! interval's result (decision 0025).
 //!
 //! Suggested reading order: [`StatsdHandler`]; for clusters `owners`, `forward`, `intervals`,
-//! `owner`, `poll`, `choice`, `settle`.
+//! `owner`, `poll`, `choice`, `store`.
 
 mod choice;
 mod forward;
@@ -59,12 +60,13 @@ pub struct StatsdHandler {
     /// Reaches the handlers of other cores.
     port: Rc<Port<NodeMessage>>,
     member: OnceCell<Member>,
-    /// Whether this node aggregates what it receives, as it does without owners. It stops only at
-    /// the end of an interval, whose totals the owners then continue.
+    /// Whether this node aggregates the values that it receives by itself, as it does while no
+    /// owner nodes are known. It switches to forwarding only at the end of an interval, so that the
+    /// owners can continue from that interval's totals.
     is_local: Cell<bool>,
 }
 
-/// One core's part in a cluster.
+/// The parts with which one core takes part in a cluster's StatsD aggregation.
 struct Member {
     owners: Rc<Owners>,
     forwarder: Rc<Forwarder>,
@@ -152,20 +154,23 @@ impl StatsdHandler {
                 reply.send(member.owner.aggregate(&request));
             }
             (StatsdRequest::Status(request, reply), Some(member)) => {
-                // The other owners do without one that cannot store, instead of waiting for it.
+                // Without a write quorum this node responds with an error. The other owners then go
+                // on without it, instead of waiting for it to store an interval.
                 let cluster = self.store.coordinator.cluster();
                 let quorum = cluster.map_or(Ok(()), |cluster| cluster.check_write_quorum());
                 let status = quorum.map(|()| member.owner.status(&request));
                 reply.send(status.map_err(RpcError::handler));
             }
-            // The sender repeats it, and this core joins in a moment.
+            // This core has not joined the cluster yet, but will in a moment, and the sender
+            // retries.
             (StatsdRequest::Aggregate(_, reply), None) => reply.send(Err(RpcError::Canceled)),
             (StatsdRequest::Status(_, reply), None) => reply.send(Err(RpcError::Canceled)),
         }
     }
 
-    /// Where received values go, with the end of the present interval and the edition of the
-    /// owners; `None` if this node aggregates them.
+    /// The forwarder that sends received values to their owner nodes, with the end of the current
+    /// interval and the version of the set of owners. `None` if this node aggregates values by
+    /// itself.
     fn forwarder(&self) -> Option<(&Rc<Forwarder>, (i64, u64))> {
         let found = self.member.get().filter(|_| !self.is_local.get()).and_then(|member| {
             let end_ns = end_of(self.store.coordinator.now_ns(), self.settings.interval);
@@ -240,7 +245,8 @@ impl StatsdHandler {
         }
     }
 
-    /// Waits a moment until the owners have the values that this core has received, at shutdown.
+    /// At shutdown, waits briefly until the values that this core has received have reached their
+    /// owners.
     #[boxed]
     pub async fn drain(&self) {
         if let Some(member) = self.member.get() {

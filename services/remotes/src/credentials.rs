@@ -1,8 +1,8 @@
-//! The credentials and TLS settings of requests to another server, from the files that have them.
+//! The credentials and TLS settings for requests to another server, read from their files.
 //!
-//! The files are read again while they are in use, because tokens and certificates are rotated:
-//! regularly, and when a server has rejected a request. If they are unusable then, the previous
-//! contents stay in effect.
+//! Tokens and certificates are rotated, so the files are read again periodically, and whenever a
+//! server has rejected a request. If they are unusable at that time, the previous contents stay in
+//! effect.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -20,7 +20,8 @@ use std::time::Duration;
 
 /// How long the contents of the files are used before they are read again.
 const FRESH_FOR: Duration = Duration::from_secs(10);
-/// The same after a rejection. It bounds the reads if many servers reject their requests.
+/// After a server has rejected a request, the files are read again unless their contents are newer
+/// than this. That bounds the reads if many servers reject their requests.
 const FRESH_AFTER_REJECTION_FOR: Duration = Duration::from_millis(100);
 /// How long a request waits for the files, if it could use their previous contents.
 const RELOAD_WAIT: Duration = Duration::from_millis(200);
@@ -42,7 +43,7 @@ pub enum CredentialsError {
     System(io::Error),
 }
 
-/// What credentials are made of, besides the configuration.
+/// The contents of the files from which credentials are built.
 #[derive(Default, PartialEq)]
 struct Files {
     contents: BTreeMap<PathBuf, Vec<u8>>,
@@ -93,7 +94,8 @@ impl CredentialsCache {
         self.not_older_than(FRESH_FOR).await
     }
 
-    /// Other credentials than the `rejected` ones, if the files have changed.
+    /// Reads the files again after a server has `rejected` some credentials. Returns the new
+    /// credentials, or `None` if they have not changed.
     pub(super) async fn instead_of(
         self: &Rc<Self>,
         rejected: &Rc<Credentials>,
@@ -115,7 +117,8 @@ impl CredentialsCache {
             return Ok(known);
         }
 
-        // The task goes on if the files are slow, and its result serves later requests.
+        // The files are read in a separate task. If they are slow, this request uses the previous
+        // credentials, and the task's result serves later requests.
         self.read_at.set(time::now());
         let this = Rc::clone(self);
         let reloaded = spawn_join(async move {
@@ -129,7 +132,8 @@ impl CredentialsCache {
         Ok(time::timeout(RELOAD_WAIT, reloaded).await.ok().and_then(Result::ok).unwrap_or(known))
     }
 
-    /// Loads what other clients have read of the files, if they have read all.
+    /// Builds the credentials from the contents that the process has cached from earlier reads of
+    /// the same files. `None` unless all the files are cached.
     fn adopt_last_contents(&self) -> Option<Rc<Credentials>> {
         let mut files = Files::default();
         for path in self.connection.paths() {
@@ -151,7 +155,8 @@ impl CredentialsCache {
             return Ok(Rc::clone(known));
         }
 
-        // A file that is being rewritten is empty for a moment.
+        // A file that is being rewritten is empty for a moment, so a file that has become empty is
+        // an error, and the previous credentials stay in use.
         let emptied = files.contents.iter().find(|(path, bytes)| {
             let known = self.current.borrow();
             bytes.is_empty() && known.iter().any(|known| !known.files.contents[*path].is_empty())
@@ -179,8 +184,8 @@ impl CredentialsCache {
     }
 }
 
-/// The text of a secret that is not sent in a header, as Prometheus reads it. A file that is
-/// unreadable now has its last contents.
+/// Reads a secret that is not sent in a header. As in Prometheus, whitespace around a file's
+/// contents is removed. If the file is unreadable now, its last contents are used.
 pub async fn read_secret(secret: &Secret) -> Result<String, CredentialsError> {
     match secret {
         Secret::Text(text) => Ok(text.clone()),
@@ -193,7 +198,8 @@ pub async fn read_secret(secret: &Secret) -> Result<String, CredentialsError> {
     }
 }
 
-/// Reads the files of `connection` ahead of a request, which can then do without them.
+/// Reads and caches the files of `connection` in advance, so that a later request works even if
+/// they have become unreadable.
 pub async fn prepare(connection: &Connection) -> Result<(), CredentialsError> {
     let mut result = Ok(());
     for path in connection.paths() {
@@ -281,7 +287,8 @@ fn connector(connection: &Connection, files: &Files) -> Result<Connector, TlsErr
             Trust::SignedOrListed(Authorities::of_pem(files.bytes_of(ca))?)
         }
         Some(ca) => Trust::SignedOrPinned(Authorities::of_pem(files.bytes_of(ca))?),
-        // A check of the configuration does not read the system's.
+        // A check of the configuration does not read the system's CA certificates, so it uses the
+        // built-in ones.
         None => Trust::SignedOrListed(files.system.clone().unwrap_or_else(Authorities::built_in)),
     };
 
@@ -290,7 +297,8 @@ fn connector(connection: &Connection, files: &Files) -> Result<Connector, TlsErr
         identity: identity.map(|(chain, key)| (files.bytes_of(chain), files.bytes_of(key))),
         versions: tls.min_version.unwrap_or(Version::Tls12)
             ..=tls.max_version.unwrap_or(Version::Tls13),
-        // Prometheus never does, and OpenSSL servers with client certificates often fail at it.
+        // Prometheus never resumes TLS sessions, and OpenSSL servers that require client
+        // certificates often fail when a client tries.
         resumes_sessions: !connection.is_of_prometheus,
         ..ClientOptions::new(trust)
     };

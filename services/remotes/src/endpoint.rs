@@ -17,11 +17,12 @@ use std::time::Duration;
 const USER_AGENT: &str = concat!("m3ring/", env!("CARGO_PKG_VERSION"));
 /// How long a server may take to accept a connection, with the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the connection to a target may be idle, as in Prometheus. It outlasts usual intervals.
+/// How long an idle connection to a scrape target stays open, as in Prometheus. It is longer than
+/// usual scrape intervals.
 const TARGET_IDLE_MAX: Duration = Duration::from_secs(300);
-/// Bytes of a body that are read if only its status matters, or the error that it explains.
+/// The most bytes that are read of a body which is needed only for an error message, or not at all.
 const SHORT_BODY_BYTES_MAX: usize = 16 << 10;
-/// How long such a body may take.
+/// The timeout for reading a body which is needed only for an error message, or not at all.
 const SHORT_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Characters of another server's error or warning that are passed on.
 const MESSAGE_CHARS_MAX: usize = 1024;
@@ -87,17 +88,19 @@ fn may_be_rejection(sent: &Result<ClientResponse<'_>, ClientError>) -> bool {
     }
 }
 
-/// Ends when the endpoint that has these `credentials` is gone.
+/// Periodically resolves `addresses` and reads the credential files, to keep both cached. Ends when
+/// the endpoint that owns `credentials` is dropped.
 async fn keep_prepared(addresses: Vec<String>, credentials: Weak<CredentialsCache>) {
     while let Some(connection) = credentials.upgrade().map(|cache| cache.connection.clone()) {
         join_all(addresses.iter().map(|address| dns::prepare(address))).await;
-        // A request reports the error.
+        // An error is ignored here, since a request that needs the files reports it.
         let _ = prepare(&connection).await;
         time::sleep(dns::PREPARE_EVERY).await;
     }
 }
 
-/// Prefers the next server, unless the attempt is marked as successful before it is dropped.
+/// A guard for one request to one server. Unless it is marked as successful, dropping it makes the
+/// endpoint prefer the next server. That includes a request that is canceled by a timeout.
 struct Attempt<'a> {
     endpoint: &'a Endpoint,
     server: usize,
@@ -116,8 +119,9 @@ impl Drop for Attempt<'_> {
 }
 
 impl Endpoint {
-    /// An endpoint that lasts. Its first request may come when DNS or its files have failed, as the
-    /// alert about that does. So a task looks up its names and reads its files in advance.
+    /// Makes a long-lived endpoint, and starts a task that resolves its host names and reads its
+    /// files in advance. Its first request may come just when DNS or a mount has failed, for
+    /// example to send the alert about that failure.
     pub fn new(urls: &[Url], connection: &Connection) -> Self {
         let proxies = connection.proxies.iter().map(|(_, proxy)| proxy);
         let is_tls = urls.iter().chain(proxies).any(|url| url.is_tls);
@@ -139,8 +143,9 @@ impl Endpoint {
         self.servers[0].url()
     }
 
-    /// Sends `request` to the first server that is available, and returns the head of its response.
-    /// `deadline` only divides the time for connecting: the caller enforces it.
+    /// Sends `request` to the first server that is available, and returns the response with its
+    /// body still unread. `deadline` is used only to divide the time for connecting among the
+    /// servers; the caller must enforce it.
     pub async fn send(
         &self,
         request: ClientRequest<'_>,
@@ -188,8 +193,9 @@ impl Endpoint {
         }
     }
 
-    /// The headers of a request. Its own override the configured ones, and those the defaults. As
-    /// in Prometheus, a configured `Accept` adds to the request's.
+    /// All headers of a request. The request's `own` headers override the `configured` ones, which
+    /// override the defaults. As in Prometheus, a configured `Accept` is sent in addition to the
+    /// request's own.
     fn headers_of<'a>(
         &self,
         own: &[(&'a str, &'a str)],
@@ -216,8 +222,8 @@ impl Endpoint {
     }
 }
 
-/// The beginning of a body, as far as it arrives soon. If that is all of it, the connection can be
-/// reused.
+/// Reads the beginning of a body, within limits on size and time. If the whole body is read, the
+/// connection can be reused.
 pub async fn short_body(response: &mut ClientResponse<'_>) -> Vec<u8> {
     let mut body = Vec::new();
     let read = async {
@@ -244,7 +250,8 @@ pub async fn error_message(response: &mut ClientResponse<'_>) -> String {
     }
 }
 
-/// Makes another server's text fit for a log line or a header.
+/// Cuts another server's message to a limited length and replaces its control characters, so that
+/// it fits into a log line or a header.
 pub(super) fn one_line(text: &str) -> String {
     let chars = text.trim().chars().take(MESSAGE_CHARS_MAX);
     chars.map(|c| if c.is_control() { ' ' } else { c }).collect()

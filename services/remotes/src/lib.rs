@@ -51,7 +51,7 @@ pub const SAMPLES_REJECTED: &str = "M3-Samples-Rejected";
 pub struct SiteId(pub u64);
 
 impl SiteId {
-    /// The id of the site that `unique` describes.
+    /// Derives a site's id by hashing `unique`, a text that no other site has.
     #[must_use]
     pub fn of(unique: &str) -> Self {
         Self(u64::from_be_bytes(*Sha256::digest(unique).first_chunk().expect("it has 32 bytes")))
@@ -85,7 +85,8 @@ pub fn check_files(Config { sites, ruler, .. }: &Config) -> Result<(), SiteError
     let targets = sites.forwarding.targets.iter();
     let targets = targets.map(|one| ("forwarding target", &one.name, &one.connection));
     remotes.chain(targets).chain(alertmanagers).try_for_each(|(kind, name, connection)| {
-        // As in Prometheus, a password may be missing at the start. Requests then report that.
+        // As in Prometheus, a password file may be missing at the start, so it is not checked here.
+        // Requests report it later.
         let reduced = connection.is_of_prometheus.then(|| connection.without_credentials());
         credentials::check(reduced.as_ref().unwrap_or(connection)).map_err(|error| SiteError {
             kind,

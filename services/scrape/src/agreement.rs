@@ -3,7 +3,8 @@
 //! Each node follows its own files, and any target that some node has is scraped. So a target that
 //! two nodes label differently is scraped twice, and counts twice in every sum.
 //!
-//! A node that does not know the request, as one of an earlier release, is not compared.
+//! A peer that does not understand the request, such as a node of an earlier release, is not
+//! compared.
 
 use crate::environment::Environment;
 use crate::job_targets::Targets;
@@ -18,7 +19,8 @@ use std::time::Duration;
 use twox_hash::XxHash64;
 
 pub(crate) const COMPARED_EVERY: Duration = Duration::from_secs(10);
-/// A peer that differs in so many comparisons in a row is not merely adopting a change.
+/// A difference is reported only after this many consecutive comparisons, since a peer may just be
+/// applying a change.
 const COMPARISONS_MIN: u32 = 3;
 
 /// What a node scrapes, by the names of its jobs.
@@ -45,7 +47,8 @@ enum Difference {
 }
 
 impl JobSummary {
-    /// With `is_distributed`, a loopback address is another machine for each node.
+    /// If `is_distributed`, targets with a loopback address are left out, since such an address
+    /// means a different machine on each node.
     fn new(targets: &Targets, is_distributed: bool) -> Self {
         let mut summary = Self { digest: targets.pool.job.digest(), targets: BTreeMap::new() };
         for target in targets.active.values().map(|active| &active.target) {
@@ -82,7 +85,7 @@ impl Summary {
 
 pub(crate) struct Agreement {
     env: Rc<Environment>,
-    /// With the hash of its JSON.
+    /// This node's summary, and the hash of its JSON.
     own: RefCell<(Arc<Summary>, u64)>,
     /// In how many comparisons in a row each peer has differed.
     differing: RefCell<BTreeMap<Arc<str>, u32>>,
@@ -107,7 +110,8 @@ impl Agreement {
         self.own.replace(own);
     }
 
-    /// The response to a [`PeerRequest::Jobs`].
+    /// The response to a [`PeerRequest::Jobs`]: this node's summary as JSON, or nothing if the
+    /// peer's `hash` shows that it has the same summary.
     pub(crate) async fn respond(&self, hash: u64) -> Vec<u8> {
         let (summary, own_hash) = self.own.borrow().clone();
         if hash == own_hash { Vec::new() } else { self.env.offload(move || summary.encode()).await }

@@ -16,25 +16,25 @@ pub(crate) struct AllTargets {
     /// See [`m3_state::scrape::Assignment::twins`].
     pub twins: Arc<BTreeMap<u64, Duration>>,
     pub for_rules: Arc<scraped::Targets>,
-    /// The [`key_of`] each target, with its id.
+    /// A pair for each target: the hash of its `job` and `instance` ([`key_of`]), and its id.
     by_key: BTreeSet<(u64, u64)>,
     /// The keys of the last [`Update::undiscovered`].
     undiscovered_keys: Vec<u64>,
 }
 
 pub(crate) struct Update {
-    /// By their ids; `None` for one that is gone.
+    /// The changed targets by their ids. `None` marks a target that was removed.
     pub targets: BTreeMap<u64, Option<Arc<Target>>>,
-    /// Of all jobs, by their names.
+    /// The history of every job, changed or not, by the job's name.
     pub histories: BTreeMap<String, History>,
-    /// One for each job that waits for the first results of a discovery.
+    /// A placeholder target for each job that waits for the first results of a discovery.
     pub undiscovered: Vec<scraped::Target>,
     /// Whether the node has rules that relabel all writes.
     pub relabels_writes: bool,
 }
 
 impl AllTargets {
-    /// Takes long if many targets have changed.
+    /// Applies an update. This is slow if many targets have changed, so call it on a helper thread.
     pub(crate) fn apply(&mut self, update: Update) {
         let Update { targets, histories, undiscovered, relabels_writes } = update;
         let by_id = Arc::make_mut(&mut self.by_id);
@@ -56,7 +56,8 @@ impl AllTargets {
             }
         }
 
-        // Twins have equal labels, and so the same key.
+        // Twins are targets with identical labels. They have the same key, so only the targets with
+        // an affected key need to be checked for twins.
         let ids = keys.iter().flat_map(|key| self.by_key.range((*key, 0)..=(*key, u64::MAX)));
         let affected = Vec::from_iter(ids.map(|(_, id)| &by_id[id]));
         for target in &affected {

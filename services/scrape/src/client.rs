@@ -1,7 +1,7 @@
-//! The requests of a job or a discovery, with redirects and OAuth 2.0.
+//! The HTTP client of a scrape job or a discovery, with redirects and OAuth 2.0.
 //!
-//! Always holds: a redirect that is not trusted gets no credentials and no secret headers. The
-//! caller bounds the time.
+//! Always holds: after a redirect to another host or from HTTPS to HTTP, requests carry no
+//! credentials and no secret headers. The caller must enforce the timeout.
 
 use crate::error::ScrapeError;
 use crate::memory::Allowance;
@@ -14,20 +14,20 @@ use m3_io::yield_now;
 use m3_remotes::endpoint::{Endpoint, EndpointError, EndpointFactory, short_body};
 use std::time::Duration;
 
-/// The servers to which one target keeps connections: its own, and the one that it redirects to.
+/// To how many servers one target keeps a connection: its own server, and one that it redirects to.
 const SERVERS_KEPT_MAX: usize = 2;
 /// How long the body of a redirect or an error is awaited, so that its connection can be reused.
 const UNUSED_BODY_WAIT: Duration = Duration::from_millis(100);
 /// The bytes that are decompressed between two yields.
 const BYTES_AT_ONCE: usize = 512 << 10;
-/// A body beyond this gets capacity for its whole limit, so that it is not copied again. Only the
-/// filled pages take memory.
+/// Once a body exceeds this size, its buffer grows to the body size limit at once, so that it is
+/// not copied again. That is cheap, because untouched pages take no physical memory.
 const LARGE_BYTES: usize = 4 << 20;
 
 pub(crate) struct Client {
     config: HttpClient,
     endpoints: EndpointFactory,
-    /// For redirects that get no credentials.
+    /// Makes endpoints without credentials, for redirects to untrusted URLs.
     anonymous: EndpointFactory,
     token: Option<Token>,
 }
@@ -35,7 +35,8 @@ pub(crate) struct Client {
 /// The connections of one target or discovery, from one request to the next.
 #[derive(Default)]
 pub(crate) struct Connections {
-    /// Each with whether it gets credentials. The target's own server is the first.
+    /// Each endpoint, and whether its requests carry credentials. The first is the target's own
+    /// server.
     endpoints: Vec<(Endpoint, bool)>,
 }
 
@@ -44,7 +45,8 @@ pub(crate) struct Request<'a> {
     pub headers: &'a [(&'a str, &'a str)],
     pub deadline: Monotonic,
     pub usual_bytes: usize,
-    /// The size at which a body is rejected, and the name of that limit.
+    /// The size in bytes at which a body is rejected, and the name of that limit for the error
+    /// message.
     pub limit: (usize, &'static str),
 }
 

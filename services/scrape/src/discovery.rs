@@ -1,7 +1,7 @@
-//! Finds targets and Alertmanagers in files, in DNS, by HTTP and in Kubernetes. Equal discoveries
-//! of several jobs run once.
+//! Finds targets and Alertmanagers in files, in DNS, by HTTP and in Kubernetes. If several jobs
+//! have the same discovery configuration, that discovery runs only once.
 //!
-//! Always holds: a source that fails keeps the targets that it had.
+//! Always holds: a discovery that fails keeps the targets that it had.
 
 pub(crate) mod kubernetes;
 
@@ -29,9 +29,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The bytes of a list of targets.
+/// The largest file or HTTP response with a list of targets.
 const LIST_BYTES_MAX: usize = 16 << 20;
-/// The targets of one list, with those that relabeling drops.
+/// The most targets in one list, including those that relabeling drops.
 const LISTED_TARGETS_MAX: usize = 500_000;
 const FILES_READ_EVERY: Duration = Duration::from_secs(2);
 /// The longest pause after a failure.
@@ -71,33 +71,37 @@ pub enum Sought {
 pub struct Discoverer {
     env: Rc<Environment>,
     pub operator: Rc<OperatorFile>,
-    /// How many it has started.
+    /// How many discoveries have been started.
     count: Cell<u64>,
 }
 
-/// A running discovery. One task takes its changes.
+/// A running discovery. Only one task may take its changes, since taking them clears them.
 pub struct Source {
     pub config: Discovery,
-    /// Two discoveries may differ in nothing but a secret, so this tells them apart.
+    /// A unique number. It tells apart two discoveries whose configurations differ only in a
+    /// secret.
     pub(crate) number: u64,
     sought: Sought,
     /// `None` until the discovery has succeeded once.
     found: RefCell<Option<Arc<Found>>>,
-    /// The targets of all groups in `found`.
+    /// The number of targets in all groups of `found`.
     count: Cell<usize>,
-    /// The groups that have come, gone or changed since the changes were last taken.
+    /// The keys of the groups that were added, removed or changed since the last
+    /// [`Self::take_changes`].
     changed_keys: RefCell<Option<BTreeSet<Key>>>,
-    /// Since when it has not failed.
+    /// Since when the discovery has worked without a failure; `None` while it fails.
     current_since: Cell<Option<Monotonic>>,
-    /// For Kubernetes: all changes before this time are in `found`, even if its watches are silent.
+    /// For Kubernetes, when the objects were last listed in full. `found` has all changes before
+    /// this time, even if a watch has silently stopped delivering events.
     pub(crate) listed_at: Cell<Option<Monotonic>>,
-    /// See [`Self::doubt`].
+    /// Set when a Kubernetes discovery is asked to list its objects again: see [`Self::doubt`].
     pub(crate) is_doubted: Cell<bool>,
     pub(crate) doubted: Notify,
     stop: Gate,
 }
 
-/// All groups of a discovery, and which ones differ from the last time.
+/// All target groups of a discovery, and the keys of those that have changed since the changes were
+/// last taken.
 pub struct Changes {
     pub found: Arc<Found>,
     pub(crate) keys: BTreeSet<Key>,
@@ -113,7 +117,8 @@ impl Discoverer {
         }
     }
 
-    /// Runs a discovery until it or the node is stopped. It notifies `changed` of its news.
+    /// Starts a discovery, which runs until it or the node is stopped. It notifies `changed`
+    /// whenever its targets change.
     pub fn start(&self, config: &Discovery, sought: Sought, changed: &Rc<Notify>) -> Rc<Source> {
         self.count.update(|count| count + 1);
         let source = Rc::new(Source {
@@ -158,7 +163,8 @@ impl Source {
         self.found.borrow().is_some()
     }
 
-    /// The first success is a change, even without groups.
+    /// Whether there are changes to take. The first success counts as a change, even if it has
+    /// found no targets.
     #[must_use]
     pub fn has_changes(&self) -> bool {
         self.changed_keys.borrow().is_some()
@@ -185,7 +191,8 @@ impl Source {
         self.current_since.get().is_some_and(|since| time::now().since(since) >= span)
     }
 
-    /// Asks a discovery in Kubernetes to list its objects again.
+    /// Asks a Kubernetes discovery to list its objects again, because its watch may have missed
+    /// changes.
     pub(crate) fn doubt(&self) {
         self.is_doubted.set(true);
         self.doubted.notify_waiters();
@@ -195,7 +202,8 @@ impl Source {
         self.current_since.update(|since| is_current.then(|| since.unwrap_or_else(time::now)));
     }
 
-    /// Records a success. A key without a group is removed.
+    /// Applies the changed `groups` of a successful refresh. `None` removes the group with that
+    /// key.
     pub(crate) fn update(&self, groups: Vec<(Key, Option<Group>)>) {
         if groups.is_empty() && self.has_succeeded() {
             return;
@@ -274,7 +282,8 @@ impl Source {
         let is_empty = list.is_empty();
         self.set_listed(env, move || groups_of(list)).await?;
 
-        // A job may be without targets for a while, but alerts would be lost.
+        // An empty answer is fine for a scrape job. For Alertmanagers it is reported, since alerts
+        // would be lost.
         if is_empty && self.sought == Sought::Alertmanagers {
             return Err(DnsError::NoRecords.into());
         }
@@ -340,7 +349,7 @@ pub fn check_files(pattern: &Path) -> Result<bool, String> {
     error.map_or(Ok(!contents.is_empty()), Err)
 }
 
-/// A file that does not exist has no targets. Blocks.
+/// Reads the files that match `pattern`, with blocking I/O. A file that does not exist is left out.
 fn read_contents(pattern: &Path) -> io::Result<Contents> {
     let read = |path: PathBuf| match blocking::read_file(&path, LIST_BYTES_MAX as u64) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -349,7 +358,8 @@ fn read_contents(pattern: &Path) -> io::Result<Contents> {
     Ok(Arc::new(expand_glob(pattern)?.into_iter().filter_map(read).collect()))
 }
 
-/// Updates what was `found`, and returns the last error too.
+/// Parses `contents`, and returns the targets of each file and the last error. A file with an error
+/// keeps its previous targets from `found`.
 fn parse_files(contents: &Contents, mut found: ByFile) -> (ByFile, Option<String>) {
     let mut error = None;
     found.retain(|path, _| contents.contains_key(path));
@@ -382,7 +392,8 @@ fn parse_files(contents: &Contents, mut found: ByFile) -> (ByFile, Option<String
     (found, error)
 }
 
-/// A path without `.` and `..`, as far as its text tells, which is how Prometheus shows it.
+/// Removes `.` and `..` from a path without looking at the file system, as Prometheus does for
+/// `__meta_filepath`.
 fn clean(path: &Path) -> String {
     let mut cleaned = PathBuf::new();
     for part in path.components().filter(|part| *part != Component::CurDir) {

@@ -32,13 +32,14 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A larger change of the wall clock against the monotonic one is a jump.
+/// If the wall clock moves by this much relative to the monotonic clock, it has jumped.
 const JUMP_NS_MIN: u64 = 1_000_000_000;
-/// The requests that a core has other nodes send at a time. A link has room for more.
+/// The most scrapes that a core delegates to other nodes at a time. It is below the number of
+/// concurrent requests that a link allows.
 const PEER_FETCHES_MAX: usize = 512;
-/// The scrapes that a core writes with their labels at a time.
+/// The most scrapes that a core writes at a time with their full labels instead of fingerprints.
 const LABELED_WRITES_MAX: usize = 16;
-/// How often unchanged metadata is offered to core 0, where it expires.
+/// How often unchanged metric metadata is sent to core 0 again, so that it does not expire there.
 const METADATA_RENEWED_EVERY: Duration = Duration::from_secs(60);
 
 /// The parts of a core that scraping uses.
@@ -62,14 +63,16 @@ pub struct Context {
 /// A job on one core.
 pub(crate) struct LocalPool {
     pub shared: Arc<Pool>,
-    /// A clone, which has its own caches.
+    /// This core's own copy of the job's `metric_relabel_configs`, so that their caches are not
+    /// shared.
     pub metric_rules: Rules,
     pub client: Client,
-    /// They outlive a change of the job.
+    /// The job's counters, which are kept when its definition changes.
     pub stats: Rc<RefCell<PoolStats>>,
 }
 
-/// The metadata of some targets. Those that run the same exporter have one copy.
+/// The metric metadata (type, help, unit) that a target exposes. Targets with identical metadata
+/// share one copy.
 pub(crate) struct Families {
     pub all: Arc<[FamilyMetadata]>,
     offered_at: Cell<Option<Monotonic>>,
@@ -80,26 +83,28 @@ pub(crate) struct Environment {
     pub assignment: RefCell<Arc<Assignment>>,
     /// By the names of their jobs.
     pub pools: RefCell<BTreeMap<String, Rc<LocalPool>>>,
-    /// `scrape.concurrency`.
+    /// Limits concurrent scrapes on this core to `scrape.concurrency`.
     pub scrapes: Semaphore,
     pub peer_fetches: Semaphore,
     pub labeled_writes: Semaphore,
-    /// Held by a handover's read. Many targets move at once, and none of them is urgent.
+    /// Limits the queries that look for series to mark stale after a target has moved or gone. Many
+    /// targets move at once, and these queries are not urgent.
     pub reads: Semaphore,
-    /// Held by offloaded work. The core's other helper threads stay free for the disk.
+    /// Lets scraping use only one helper thread at a time, so that the core's other helper threads
+    /// stay free for the disk.
     helper: Semaphore,
     pub watches: Watches,
     pub buffered_bytes: Cell<usize>,
-    /// The scrapes that the queues have given up when the node stopped.
+    /// The number of buffered scrapes that could not be stored before the node stopped.
     pub lost_at_stop: Cell<u64>,
     /// Entered by each queue while it writes.
     pub writing: Gate,
     pub hasher: hashbrown::DefaultHashBuilder,
-    /// By their hashes.
+    /// The distinct sets of metadata, by the hash of their contents.
     families: RefCell<BTreeMap<u64, Weak<Families>>>,
     forwarded: ForwardedMetadata,
-    /// The cluster's time and the wall clock, each minus the monotonic clock, when the clocks last
-    /// had a majority.
+    /// The offsets of the cluster's time and of the wall clock from the monotonic clock, as of the
+    /// last moment at which a majority of the nodes' clocks agreed.
     agreed_offsets_ns: Cell<Option<(i64, i64)>>,
 }
 
@@ -173,7 +178,8 @@ impl Environment {
         }
     }
 
-    /// The cluster's time, which one wrong clock does not move.
+    /// The cluster's time, which a single node with a wrong clock cannot shift. Without a majority
+    /// of agreeing clocks, it runs on from the last agreed time.
     pub(crate) fn now(&self) -> Timestamp {
         let time = self.core.node.cluster_time();
         let uptime_ns = time::now().0.cast_signed();
@@ -184,7 +190,8 @@ impl Environment {
             self.agreed_offsets_ns.set(Some((time.now_ns() - uptime_ns, wall_offset_ns)));
         }
 
-        // A core without targets does not come here while a suspension puts the time in doubt.
+        // The agreed offset is discarded if the wall clock has jumped since, as after a suspension.
+        // The check above may have missed that: a core without targets rarely calls this function.
         let agreed = self.agreed_offsets_ns.get();
         let agreed = agreed.filter(|(_, then_ns)| then_ns.abs_diff(wall_offset_ns) < JUMP_NS_MIN);
         Timestamp(agreed.map_or(time.now_ns(), |(offset_ns, _)| offset_ns + uptime_ns))
@@ -242,7 +249,8 @@ impl Environment {
         Ok(families)
     }
 
-    /// Keeps `/api/v1/metadata` current.
+    /// Sends a target's metric metadata to core 0, which serves `/api/v1/metadata`, unless it was
+    /// sent recently.
     pub(crate) async fn offer(&self, families: &Families) {
         let now = time::now();
         if families.offered_at.get().is_some_and(|at| now.since(at) < METADATA_RENEWED_EVERY) {

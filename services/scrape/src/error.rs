@@ -1,4 +1,5 @@
-//! Why a scrape fails. Where Prometheus has a message, ours begins with its words.
+//! Why a scrape fails. Where Prometheus has a message for the same error, the message here begins
+//! with the same words.
 
 use m3_coordinator::relabel::RelabelError;
 use m3_formats::FormatError;
@@ -70,7 +71,9 @@ pub(crate) enum ScrapeError {
 pub struct TokenError(pub(crate) Box<ScrapeError>);
 
 impl ScrapeError {
-    /// Whether the same request may succeed from another node, with its routes, address and files.
+    /// Whether the failure may be specific to this node: the same request might succeed from
+    /// another node, which has other network routes, another source address and its own credential
+    /// files.
     pub(crate) const fn may_be_local(&self) -> bool {
         matches!(
             self,

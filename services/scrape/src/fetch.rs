@@ -1,10 +1,11 @@
 //! Gets the response of a target, if necessary through another node.
 //!
-//! An owner that does not reach its target has peers send the request. If one succeeds, the scrape
-//! does, and the next ones go through that peer for a while.
+//! If the node that owns a target cannot reach it, it asks peers to send the request. If a peer
+//! succeeds, the scrape succeeds, and the next scrapes go through that peer for a while.
 //!
-//! Invariant: a failure that may be local counts as the target's only on a node with a quorum, and
-//! after a peer that has the target has failed too. So a partition does not change `up`.
+//! Invariant: a failure that may be specific to this node sets `up` to 0 only if the node has a
+//! quorum, and a peer that knows the target, if there is one, has failed too. So a network
+//! partition does not change `up`.
 
 use crate::client::{Connections, Page, Request};
 use crate::environment::{Environment, LocalPool};
@@ -21,26 +22,28 @@ use std::time::Duration;
 
 /// The most that `body_size_limit` allows.
 pub(crate) const BODY_BYTES_MAX: usize = 1 << 30;
-/// The peers that are asked after one failure. The next time others are.
+/// How many peers are asked to try after one failure. The next failure asks other peers.
 const PEERS_ASKED_MAX: usize = 2;
-/// How long the failure of peers stands for further ones.
+/// Once peers have failed to reach a target too, further failures count as the target's for this
+/// long, without asking peers again.
 const CONFIRMED_FOR: Duration = Duration::from_secs(60);
 /// How long requests go through a peer until the owner tries by itself again.
 const DETOUR_FOR: Duration = Duration::from_secs(300);
-/// The time for the way to a peer and back.
+/// The time that is added to the scrape timeout for the round trip to a peer.
 const PEER_MARGIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct Fetched {
     pub page: Result<Page, ScrapeError>,
-    /// When the request was sent whose result this is, and how long it took.
+    /// When the request that gave this result was sent. The next field is how long it took.
     pub begun: Monotonic,
     pub duration: Duration,
     pub through: Option<Arc<str>>,
-    /// Whether a failure may be this node's alone.
+    /// Whether the failure may be this node's and not the target's, since no peer has confirmed it.
     pub is_in_doubt: bool,
 }
 
-/// The way to one target.
+/// Fetches the responses of one target, and remembers its connections and any detour through a
+/// peer.
 #[derive(Default)]
 pub(crate) struct Fetcher {
     connections: Option<(Rc<LocalPool>, Connections)>,
@@ -48,7 +51,8 @@ pub(crate) struct Fetcher {
     /// The peer that reaches the target, and until when it is preferred.
     detour: Option<(Arc<str>, Monotonic)>,
     confirmed_until: Option<Monotonic>,
-    /// Whether a peer had the last success. Only peers can then tell that the target is back.
+    /// Whether the last successful scrape went through a peer. This node's own failures then say
+    /// nothing, so peers are asked every time to find out whether the target is back.
     needs_peer: bool,
     peers_asked: usize,
 }
@@ -93,7 +97,9 @@ impl Fetcher {
         own
     }
 
-    /// The first response that a peer gets. Fails if no peer that was asked has responded.
+    /// Asks a few peers to scrape the target, and returns the first successful response. `Ok(None)`
+    /// means that a peer has failed to reach it too, or that there is no peer to ask. An error
+    /// means that none of the asked peers has answered.
     async fn ask_peers(
         &mut self,
         env: &Environment,
@@ -105,7 +111,8 @@ impl Fetcher {
         self.peers_asked += count;
         self.confirmed_until = None;
 
-        // A success ends the wait for the others, so it takes the place of the error.
+        // `try_join_all` stops at the first `Err`. So a success is returned as `Err`, to end the
+        // wait for the other peers.
         let ask = async |peer| match through_peer(env, peer, target).await {
             Ok(Some(fetched)) => Err(Box::new(fetched)),
             failed => Ok(failed.err()),
@@ -158,7 +165,8 @@ impl Fetcher {
             time::timeout(target.timeout, pool.client.get(&mut connections, &request, memory))
                 .await;
 
-        // Idle connections must leave file descriptors to the node's clients.
+        // Connections are kept open only if the core has few enough targets, so that file
+        // descriptors remain for the node's clients.
         let targets = env.assignment.borrow().by_core[env.core.port.core().index()].len();
         if targets < env.core.shared.settings.shares.connections / 2 {
             self.connections = Some((pool, connections));
@@ -170,7 +178,8 @@ impl Fetcher {
     }
 }
 
-/// `None` if the peer's request has failed.
+/// Has `peer` scrape the target. Returns `Ok(None)` if the peer has answered, but could not reach
+/// it.
 async fn through_peer(
     env: &Environment,
     peer: &Arc<str>,

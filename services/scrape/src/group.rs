@@ -1,4 +1,5 @@
-//! What a discovery finds: targets that come and go together, and their labels before relabeling.
+//! What a discovery finds: groups of targets that are added and removed together, and their labels
+//! before relabeling.
 
 use m3_config::scrape::TargetGroup;
 use m3_coordinator::relabel::{RelabelError, Rules, raw_labels};
@@ -18,7 +19,8 @@ pub type Found = BTreeMap<Key, Group>;
 
 #[derive(Clone, Debug)]
 pub enum Group {
-    /// One target of a list, so that a change of the list leaves its other targets alone.
+    /// One target from a static, file, DNS or HTTP list. Each such target is a group of its own, so
+    /// that a change of the list does not affect its other targets.
     Listed(Arc<ListedTarget>),
     Kubernetes(Arc<m3_kubernetes::Group>),
 }
@@ -30,7 +32,8 @@ pub struct ListedTarget {
     labels_hash: u64,
 }
 
-/// A group with the labels that all its targets have. They take memory only while this exists.
+/// A group together with the labels that all its targets share. For Kubernetes, those labels are
+/// computed on demand, and take memory only while this value exists.
 pub struct Expanded<'a> {
     group: &'a Group,
     shared: Cow<'a, LabelMap>,
@@ -40,7 +43,8 @@ impl Group {
     pub(crate) fn of_list(list: Vec<TargetGroup>) -> Vec<Self> {
         let mut groups = Vec::new();
         for TargetGroup { addresses, mut labels } in list {
-            // The address of each target replaces it, even an empty one.
+            // A group's `__address__` label is ignored: each target's own address replaces it, even
+            // if that is empty.
             labels.remove(ADDRESS);
             let texts = labels.iter().flat_map(|(name, value)| [name, value]);
             let labels_hash = texts.map(String::as_bytes).fold(0, XxHash64::oneshot);
@@ -53,8 +57,9 @@ impl Group {
         groups
     }
 
-    /// Gives the targets of lists keys that follow from their contents. Those with one address
-    /// keep their order, since the first of equal targets is scraped.
+    /// Gives each listed target a key that follows from its address and labels, so an unchanged
+    /// target keeps its key. Targets with the same address sort in their original order, since the
+    /// first of several equal targets is the one that is scraped.
     pub(crate) fn by_contents<'a>(groups: impl IntoIterator<Item = &'a Self>) -> Found {
         let mut repetitions = BTreeMap::new();
         let with_key = |group: &'a Self| {
@@ -75,7 +80,7 @@ impl Group {
         }
     }
 
-    /// Why some of its targets are missing.
+    /// A warning that explains why some of the group's targets are missing, if they are.
     pub(crate) fn warning(&self) -> Option<String> {
         match self {
             Self::Listed(_) => None,
@@ -94,7 +99,8 @@ impl Group {
 }
 
 impl Expanded<'_> {
-    /// Whether the rules are sure to drop all targets. Most jobs want few of all groups.
+    /// Whether the relabeling `rules` are certain to drop all targets of the group, judging only by
+    /// the shared labels. This saves much work, since most jobs keep few of all groups.
     #[must_use]
     pub fn is_dropped_by(&self, rules: &Rules) -> bool {
         rules.drops_all(|name| {
@@ -109,7 +115,8 @@ impl Expanded<'_> {
         })
     }
 
-    /// Calls `visit` for each target, until that breaks. Its own labels include its address.
+    /// Calls `visit` for each target, until it returns `Break`. `visit` gets a function that
+    /// computes the target's own labels, including `__address__`.
     pub fn for_each_target(&self, visit: &mut Visit<'_>) {
         match self.group {
             Group::Listed(target) => {
@@ -119,7 +126,8 @@ impl Expanded<'_> {
         }
     }
 
-    /// All labels of a target. Its `own` override the shared ones, and both the `defaults`.
+    /// All labels of a target before relabeling. Its `own` labels override the group's shared
+    /// labels, which override the job's `defaults`.
     pub fn labels_of(&self, own: &LabelMap, defaults: &LabelMap) -> Result<Labels, RelabelError> {
         let mut all = Vec::with_capacity(own.len() + self.shared.len() + defaults.len());
         for labels in [own, &self.shared, defaults] {

@@ -1,8 +1,12 @@
-//! What a target's owners learn of each other. Nothing is handed over: they read it from storage,
-//! so a crash takes the same path as a planned move.
+//! Writes the stale markers that are needed when a target moves between nodes or is removed.
 //!
-//! Targets with equal labels are *twins*. They share `up`, so storage does not say whose a series
-//! is. Always holds: a series that a twin still writes gets no stale marker.
+//! The old owner sends nothing to the new owner, which reads what it needs from storage. So a crash
+//! takes the same path as a planned move.
+//!
+//! Targets with equal labels are *twins*. They write the same `up` series, so storage does not say
+//! which twin a series came from.
+//!
+//! Always holds: a series that a twin still writes gets no stale marker.
 
 use crate::environment::Environment;
 use crate::timetable::Timetable;
@@ -29,12 +33,13 @@ pub(crate) fn duration_max(env: &Environment) -> Duration {
     if env.config().discovery.is_cluster() { HANDOVER_WITHIN } else { Duration::ZERO }
 }
 
-/// The time within which a target that has an owner stores its next scrape.
+/// The longest time until a target's next scrape is stored, provided that the target has an owner.
 pub(crate) fn round_of(target: &Target) -> Duration {
     target.interval + target.timeout + target.interval / 4
 }
 
-/// See [`m3_state::scrape::Assignment::twins`].
+/// Finds the targets whose labels equal those of another target. Maps the id of each to the time
+/// within which all targets with those labels are scraped once.
 pub(crate) fn find_twins<'a>(
     targets: impl Iterator<Item = &'a Arc<Target>>,
 ) -> BTreeMap<u64, Duration> {
@@ -49,7 +54,8 @@ pub(crate) fn find_twins<'a>(
     twins
 }
 
-/// The samples in `range_ms` of all series with a target's labels, or only of `up`.
+/// Reads the samples in `range_ms` of all series that have the target's labels, or with `only_up`
+/// just those of its `up`.
 #[boxed]
 async fn read(
     env: &Environment,
@@ -92,13 +98,15 @@ fn last_ms(series: &Series) -> Option<i64> {
     series.points.last().map(|(ms, _)| *ms).max(series.histograms.last().map(|(ms, _)| *ms))
 }
 
-/// The times of the stored scrapes in `range_ms`, of a target and its twins.
+/// The times of the stored scrapes in `range_ms`, of this target and of any target with the same
+/// labels.
 async fn scrapes_ms(
     env: &Environment,
     target: &Target,
     range_ms: (i64, i64),
 ) -> Result<Vec<i64>, CoordinatorError> {
-    // Another target may have more labels. So may this one, if the node relabels its writes.
+    // The selector also matches the `up` of targets with additional labels, which must not count.
+    // But if the node relabels its writes, this target's own `up` may have additional labels.
     let is_relabeled = env.config().relabel_config_file.is_some();
     let is_own =
         |up: &&Series| is_relabeled || up.labels.iter().count() == target.labels.iter().count() + 1;
@@ -106,7 +114,8 @@ async fn scrapes_ms(
     Ok(all.iter().filter(is_own).flat_map(|up| up.points.iter().map(|(ms, _)| *ms)).collect())
 }
 
-/// The time of the last stored scrape in `range_ms`, of a target or a twin.
+/// The time of the last stored scrape in `range_ms`, of this target or any target with the same
+/// labels.
 pub(crate) async fn last_scrape_ms(
     env: &Environment,
     target: &Target,
@@ -115,7 +124,8 @@ pub(crate) async fn last_scrape_ms(
     Ok(scrapes_ms(env, target, range_ms).await?.into_iter().max())
 }
 
-/// After an owner's first scrape, writes stale markers for the series that only the one before had.
+/// Runs after this node's first scrape of a target, at `time`. Writes stale markers for the series
+/// that were in the previous owner's last scrape, but not in this one.
 pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>, time: Timestamp) {
     let before = (time.to_ms() - env.config().query.lookback_ms(), time.to_ms() - 1);
     let mut scrapes_ms = match scrapes_ms(&env, &target, before).await {
@@ -124,8 +134,9 @@ pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>
     };
     let Some(last_ms) = scrapes_ms.iter().copied().max() else { return };
 
-    // The last scrape may be that of a twin, even of one that this node has not discovered. Only
-    // its next scrape shows which series go on.
+    // The last stored scrape may be that of a twin (a target with the same labels), even of one
+    // that this node has not discovered. Only the twin's next scrape shows which series continue,
+    // so that scrape is awaited.
     let timetable = Timetable::of(&target);
     let of_twins = env.assignment.borrow().twins.get(&target.id).copied();
     let wait = of_twins.or_else(|| (!timetable.is_due_at(last_ms)).then(|| round_of(&target)));
@@ -137,7 +148,8 @@ pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>
     }
 
     if let Some(round) = of_twins {
-        // A late scrape is not on its timetable, so any of the last round may be this twin's own.
+        // A late scrape has an irregular timestamp, so the time does not show which twin made it.
+        // Any scrape of the last round may be this target's.
         scrapes_ms.retain(|ms| last_ms - ms <= round.as_millis() as i64);
     } else {
         let is_own = |ms: &i64| timetable.is_due_at(*ms) && last_ms - ms <= timetable.interval_ms;
@@ -147,29 +159,31 @@ pub(crate) async fn end_missing_series(env: Rc<Environment>, target: Arc<Target>
     end_series_of(&env, &target, &scrapes_ms, time).await;
 }
 
-/// Whether this node or one that is up has the target.
+/// Whether this node, or a peer that is up, has discovered the target.
 pub(crate) fn is_wanted(env: &Environment, target: &Target) -> bool {
     env.assignment.borrow().targets.contains_key(&target.id)
         || !env.peers_with(target.id).is_empty()
 }
 
-/// The time of the stale markers of a target that was removed at the uptime `lost_ms`.
+/// The timestamp for the stale markers of a target that was removed at the uptime `lost_ms`. It is
+/// one interval after the last scrape, or two if all targets of the job were just replaced.
 pub(crate) fn end_of(
     env: &Environment,
     target: &Target,
     last_scrape: Timestamp,
     lost_ms: i64,
 ) -> Timestamp {
-    // The successors have their first scrapes up to an interval later, and a rule that read the
-    // time in between would find the whole job absent.
+    // The new targets are first scraped up to an interval later. Without the extra interval, a rule
+    // that reads the time in between would find the whole job absent.
     let interval_ms = target.interval.as_millis() as i64;
     let replaced_ms = env.assignment.borrow().replaced_ms.get(&target.pool.job.name).copied();
     let is_replaced = replaced_ms.is_some_and(|ms| ms >= lost_ms - interval_ms);
     last_scrape + Span::from_ms(interval_ms * (1 + i64::from(is_replaced)))
 }
 
-/// Ends the series of a target that was just removed, if its owner may not have lived to do that.
-/// A machine that fails or is drained takes a node and its neighboring targets away together.
+/// Marks the series of a removed target stale, in case the node that scraped it has died and cannot
+/// do so. That is common: a machine that fails or is drained takes down both a node and the targets
+/// beside it.
 pub(crate) async fn end_series_of_removed(env: Rc<Environment>, target: Arc<Target>) {
     let lost_ms = env.uptime_ms();
     let wait = 2 * duration_max(&env) + round_of(&target);
@@ -182,12 +196,14 @@ pub(crate) async fn end_series_of_removed(env: Rc<Environment>, target: Arc<Targ
         return;
     }
 
-    // Each node gets here. They all write the same markers, and so has an owner that is alive.
+    // Every node runs this. They all write identical markers, and so does the target's owner if it
+    // is alive, so the repetition is harmless.
     let write = async {
         let now_ms = env.now().to_ms();
         let range_ms = (now_ms - env.config().query.lookback_ms(), now_ms);
         let last_ms = last_scrape_ms(&env, &target, range_ms).await?;
-        // A scrape at another time is that of a twin, which goes on.
+        // If the last scrape is not at this target's regular time, it came from another target with
+        // the same labels, whose series continue.
         let Some(last_ms) = last_ms.filter(|ms| Timetable::of(&target).is_due_at(*ms)) else {
             return Ok(());
         };
@@ -199,7 +215,7 @@ pub(crate) async fn end_series_of_removed(env: Rc<Environment>, target: Arc<Targ
     }
 }
 
-/// What becomes of a target's `up` when other series of it end.
+/// Whether a target's `up` series is expected to end together with its other series.
 #[derive(Clone, Copy, PartialEq)]
 enum Up {
     Continues,
@@ -232,7 +248,8 @@ async fn write_markers(
     let Some(from_ms) = scrapes_ms.iter().copied().min() else { return Ok(()) };
     let all = read(env, target, false, (from_ms, env.now().max(time).to_ms())).await?;
 
-    // The exact time tells the target's series from others with its labels, such as recorded ones.
+    // Only a series whose last sample has the exact time of a scrape is marked. That excludes other
+    // series with the target's labels, such as the results of recording rules.
     let mut batch = WriteBatch::default();
     let mut up_count = 0;
     let mark = |series: Series| {

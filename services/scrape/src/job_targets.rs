@@ -1,5 +1,5 @@
-//! The targets of one job. A change of its discoveries relabels only the groups that have changed,
-//! and each of those is expanded once for all jobs.
+//! The targets of one job. When its discoveries change, only the changed groups are relabeled, and
+//! the labels of each such group are computed once for all jobs.
 //!
 //! Always holds: a dropped target takes no memory. A target that has not changed keeps its `Arc`.
 
@@ -17,23 +17,26 @@ use twox_hash::XxHash64;
 #[derive(Clone)]
 pub(crate) struct Targets {
     pub pool: Arc<Pool>,
-    /// By the index of their discovery and their key, the groups that are not dropped entirely.
+    /// The result of relabeling each group, by the index of its discovery and its key. Groups whose
+    /// targets are all dropped have no entry.
     pub outcomes: BTreeMap<(usize, Key), Outcome>,
-    /// By their ids. Of equal targets, this has the first.
+    /// The targets to scrape, by their ids. If several targets have the same id, this has the
+    /// first.
     pub active: BTreeMap<u64, Active>,
-    /// The targets in `outcomes`, valid or not, and the bytes of their labels.
+    /// The number of targets in `outcomes`, valid or not. The next field is the bytes of their
+    /// labels.
     count: usize,
     bytes: usize,
-    /// The targets that are left out because of a limit.
+    /// The number of targets that are left out because of a limit.
     beyond_limits: usize,
-    /// Describes those that are missing.
+    /// A message that says which targets are left out, and why.
     pub problem: Option<String>,
 }
 
 #[derive(Clone)]
 pub(crate) struct Active {
     pub target: Arc<Target>,
-    /// The uptime at which the job has first had it.
+    /// The uptime at which the job first had this target.
     found_ms: i64,
 }
 
@@ -43,7 +46,7 @@ pub(crate) struct Outcome {
     pub group: Group,
     pub kept: Vec<Kept>,
     invalid: usize,
-    /// The first invalid target, and why it is so.
+    /// The address and the error of the first invalid target.
     example: Option<Arc<str>>,
 }
 
@@ -51,14 +54,16 @@ pub(crate) struct Outcome {
 pub(crate) struct Kept {
     /// Its position in its group.
     pub index: usize,
-    /// Of its labels before relabeling. One changed pod leaves those of the other endpoints alone.
+    /// A hash of the target's labels before relabeling. If one pod of a service changes, the other
+    /// endpoints keep their hashes, and need no new relabeling.
     hash: u64,
     pub target: Arc<Target>,
 }
 
 /// A job's use of a discovery.
 pub(crate) struct Use {
-    /// The index of the job in the slice that is updated, and of the discovery in the job.
+    /// The job's index in the `jobs` that are passed to [`apply`]. The next field is the
+    /// discovery's index within that job.
     pub job: usize,
     pub discovery: usize,
     /// Whether all the job's targets are rebuilt, so that it needs the unchanged groups too.
@@ -68,14 +73,15 @@ pub(crate) struct Use {
 /// How the active targets of a job have changed.
 #[derive(Default)]
 pub(crate) struct Difference {
-    /// Those that were added, removed or changed.
+    /// The targets that were added, removed or changed.
     pub touched: Vec<Arc<Target>>,
-    /// Whether it has targets, none of which is sure to have been scraped yet.
+    /// Whether the job has targets, and all of them were found less than an interval ago. Possibly
+    /// none has been scraped yet.
     pub are_all_new: bool,
 }
 
-/// Applies the changes of one discovery. A job that it affects gets a new `Arc`, and must be
-/// [finished](Targets::finish).
+/// Applies the changes of one discovery to the `jobs` that use it. An affected job gets a new
+/// `Arc`, and the caller must then call [`Targets::finish`] on it.
 pub(crate) fn apply(changes: &Changes, uses: &[Use], jobs: &mut [Arc<Targets>]) {
     let (new, old): (Vec<_>, Vec<_>) = uses.iter().partition(|one| one.needs_all);
     for (key, group) in changes.found.iter().filter(|_| !new.is_empty()) {
@@ -90,7 +96,7 @@ pub(crate) fn apply(changes: &Changes, uses: &[Use], jobs: &mut [Arc<Targets>]) 
     }
 }
 
-/// Removes what a job has made of a group. Returns its targets by their [`Kept::hash`].
+/// Removes a group's relabeled targets from a job, and returns them by their [`Kept::hash`].
 fn take_outcome(key: &Key, one: &Use, jobs: &mut [Arc<Targets>]) -> BTreeMap<u64, Arc<Target>> {
     let place = (one.discovery, Arc::clone(key));
     if !jobs[one.job].outcomes.contains_key(&place) {
@@ -159,8 +165,8 @@ impl Outcome {
 }
 
 impl Targets {
-    /// A job without groups. It has the `active` targets of its previous version until it is
-    /// finished.
+    /// A job that has no groups yet. It keeps `active`, the targets of its previous version, until
+    /// [`Self::finish`] is called.
     pub(crate) const fn new(pool: Arc<Pool>, active: BTreeMap<u64, Active>) -> Self {
         Self {
             pool,
@@ -178,13 +184,14 @@ impl Targets {
         self.count + self.beyond_limits
     }
 
-    /// Such a job does not know which targets it has left out, so any change rebuilds them all.
+    /// Whether targets were left out because of a limit. The job does not remember which ones, so
+    /// any change must rebuild all its targets.
     pub(crate) const fn is_beyond_limits(&self) -> bool {
         self.beyond_limits > 0
     }
 
-    /// Makes the target at `index` of a group, unless it was there `before`. `None` if the rules
-    /// drop it.
+    /// Relabels the target at `index` of a group, or reuses the result from `before` if its
+    /// discovered labels are unchanged. `None` if relabeling drops it.
     fn make_target(
         &self,
         discovery: usize,
@@ -229,7 +236,7 @@ impl Targets {
         }
     }
 
-    /// Makes the active targets follow the outcomes.
+    /// Rebuilds `active` from `outcomes`, applies `target_limit`, and returns what has changed.
     pub(crate) fn finish(&mut self, uptime_ms: i64) -> Difference {
         let kept = self.outcomes.values().flat_map(|outcome| &outcome.kept);
         let mut targets = Vec::from_iter(kept.map(|one| (one.target.id, Arc::clone(&one.target))));

@@ -1,4 +1,4 @@
-//! The jobs that are in force, each with its running discoveries and its targets.
+//! The current scrape jobs, each with its running discoveries and its targets.
 
 use crate::discovery::{Changes, Discoverer, Sought, Source};
 use crate::environment::Environment;
@@ -16,35 +16,38 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long rules wait for the first targets of a discovery, as while the network comes up.
+/// The longest that rules wait for the first targets of a discovery, which may fail while the
+/// network comes up.
 const DISCOVERED_WITHIN: Duration = Duration::from_secs(120);
 /// How long an edited job keeps its previous targets while its new discoveries have no results.
 const EDIT_DELAY_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct RunningJob {
     pub targets: Arc<Targets>,
-    /// One for each of its discoveries.
+    /// The job's running discoveries, in the order of its configuration.
     pub sources: Vec<Rc<Source>>,
-    /// Whether no group has been relabeled with its present definition.
+    /// Whether the job was just added or edited, and its targets have yet to be relabeled.
     is_new: bool,
-    /// The number of sources that have had a success.
+    /// How many of the `sources` have succeeded at least once.
     succeeded: usize,
     pub history: History,
-    /// See [`m3_state::scrape::Assignment::replaced_ms`].
+    /// The uptime of the last change after which all targets of the job were new.
     pub replaced_ms: Option<i64>,
 }
 
 /// What rules need to know of a job's past.
 #[derive(Clone, Copy)]
 pub(crate) struct History {
-    /// The uptime at which it has begun, or at which a source has last had its first success.
+    /// The uptime at which the job was added or edited, or at which one of its discoveries had its
+    /// first success, whichever is latest.
     pub since_ms: i64,
-    /// The interval before its last change, or zero.
+    /// The job's scrape interval before its last edit, or zero.
     pub previous_interval_ms: i64,
 }
 
 impl RunningJob {
-    /// Stands for the targets that a discovery has yet to find, so that rules see their gaps.
+    /// A placeholder with only a `job` label, for the targets that a discovery has yet to find. It
+    /// lets rules notice that scrapes of this job are missing.
     pub(crate) fn undiscovered_target(&self) -> Option<scraped::Target> {
         let job = &self.targets.pool.job;
         Some(scraped::Target {
@@ -67,7 +70,8 @@ impl RunningJob {
     }
 }
 
-/// Identifies one discovery of one version of a job on all nodes, as an id identifies a target.
+/// An id for one discovery of one version of a job. Like the id of a target, it is the same on all
+/// nodes.
 pub(crate) const fn discovery_id(pool: &Pool, discovery: usize) -> u64 {
     pool.digest.wrapping_add(discovery as u64)
 }
@@ -86,9 +90,9 @@ pub(crate) fn may_rename(job: &Job) -> bool {
 /// What has changed in one round of the manager.
 #[derive(Default)]
 pub(crate) struct News {
-    /// The targets that were added, removed or changed, or whose job has another [`History`].
+    /// The targets that were added, removed or changed, or whose job's [`History`] has changed.
     pub touched: Vec<Arc<Target>>,
-    /// Whether a job has come, gone or changed, or a discovery has had its first success.
+    /// Whether a job was added, removed or changed, or a discovery has had its first success.
     pub has_other_jobs: bool,
 }
 
@@ -117,7 +121,7 @@ impl RunningJobs {
         self.by_name.borrow()
     }
 
-    /// The present version of a target, unless its job has lost it.
+    /// The current version of `target`, or `None` if its job no longer has it.
     pub(crate) fn current(&self, target: &Target) -> Option<Arc<Target>> {
         let all = self.all();
         let active = all.get(&target.pool.job.name)?.targets.active.get(&target.id)?;
@@ -181,7 +185,7 @@ impl RunningJobs {
                 self.changed.notified().await;
             }
         };
-        // A discovery that fails reports that itself.
+        // The timeout is not reported here, because a failing discovery reports its own problem.
         let _ = time::timeout(EDIT_DELAY_MAX, first_results).await;
 
         let uptime_ms = self.env.uptime_ms();
@@ -215,7 +219,7 @@ impl RunningJobs {
         news.has_other_jobs = true;
     }
 
-    /// Makes the targets follow what the discoveries have found.
+    /// Updates the jobs' targets with what their discoveries have found since the last call.
     pub(crate) async fn follow_sources(&self, news: &mut News) {
         let Plan { names, succeeded, mut targets, restarted, changes } = self.plan();
         if names.is_empty() {
@@ -224,7 +228,8 @@ impl RunningJobs {
 
         let uptime_ms = self.env.uptime_ms();
         let relabel = move || {
-            // A second reference makes every change copy the job, which shows that it has changed.
+            // While `before` holds a second reference, `Arc::make_mut` copies a job on its first
+            // change. So comparing pointers later shows which jobs have changed.
             let before = targets.clone();
             for at in restarted {
                 let old = &before[at];
@@ -297,7 +302,8 @@ impl RunningJobs {
     }
 }
 
-/// The work of one round. The first three fields have an entry for each affected job.
+/// The work for one call of `follow_sources`. The first three fields have an entry for each
+/// affected job.
 #[derive(Default)]
 struct Plan {
     names: Vec<String>,

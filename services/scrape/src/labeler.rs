@@ -9,13 +9,16 @@ use m3_metric::Labels;
 use m3_metric::labels::METRIC_NAME;
 use std::rc::Rc;
 
-/// Computing labels is as much work as so many items of a `Pace`.
+/// Computing the labels of one series counts as this many items of work for a `Pace`, which decides
+/// when to yield.
 pub(crate) const LABELING_ITEMS: usize = 16;
 
-/// A pure function from keys to labels.
+/// Computes the final labels of a scraped series from its key, which is the series as the target
+/// has exposed it. The same key always gives the same labels.
 pub(crate) struct Labeler {
     pub target: Labels,
-    /// `None` for `up` and the `scrape_*` series, to which neither rules nor limits apply.
+    /// `None` for `up` and the `scrape_*` series, to which neither metric relabeling nor limits
+    /// apply.
     pub pool: Option<Rc<LocalPool>>,
 }
 
@@ -41,7 +44,8 @@ impl Labeler {
         Ok(relabeled)
     }
 
-    /// Prefixes the labels that the target has too with `exported_`, the shortest first.
+    /// Adds the prefix `exported_` to each exposed label that collides with a target label,
+    /// repeatedly if necessary. As in Prometheus, shorter names are renamed first.
     fn rename_conflicts(&self, exposed: &mut Vec<(String, String)>) {
         exposed.retain(|(_, value)| !value.is_empty());
         let mut conflicts =

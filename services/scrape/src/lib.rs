@@ -1,13 +1,15 @@
 //! Scrapes the targets of Prometheus' `scrape_configs` (decision 0075).
 //!
-//! Core 0 has the [`Manager`]. It follows the `jobs` of the node's files (`reload`) and of the
-//! `operator`. Their `discovery` finds each `group`, in lists or in `kubernetes`. The manager
-//! relabels those (`job_targets`, `targets`), collects `all_targets`, divides them among the nodes
-//! (`owners`, `removals`), and serves the endpoints (`listing`).
+//! Core 0 has the [`Manager`]. It runs the `jobs` from the node's files (`reload`) and from the
+//! Prometheus operator (`operator`). Each `discovery` finds groups of targets (`group`). The
+//! manager relabels them (`job_targets`, `targets`), collects the targets of all jobs
+//! (`all_targets`), divides them among the nodes (`owners`, `removals`), and serves the endpoints
+//! (`listing`).
 //!
-//! The [`Scheduler`] of each core has a `runner` for each of its targets. That gets a response
-//! (`fetch`, `client`), compares its `series` with those of the last one, gives the new ones their
-//! labels (`labeler`), and leaves the `samples` to the target's `queue`, which does the `write`.
+//! The [`Scheduler`] of each core has a task for each of its targets (`runner`). The task gets a
+//! response (`fetch`, `client`), compares its `series` with those of the previous response, and
+//! computes labels for the new series (`labeler`). It puts the `samples` into the target's `queue`,
+//! which stores them (`write`).
 //!
 //! Always holds: scraping never waits for etcd. A target may have two owners for a while, which use
 //! the same timestamps. A change of the owner makes no series stale (`handover`).

@@ -18,19 +18,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// The bytes that one node contributes to a response.
+/// The most bytes that one node contributes to a response.
 pub(crate) const BYTES_MAX: usize = 32 << 20;
 /// Go's zero time, which Prometheus shows before the first scrape.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// What one node knows.
+/// A snapshot of one node's jobs and targets, from which a response is built.
 pub(crate) struct Snapshot {
     pub jobs: BTreeSet<String>,
-    /// Of the jobs that run already.
+    /// The targets of each job that has been started, by the job's name.
     pub targets: BTreeMap<String, JobSnapshot>,
-    /// The targets that it leaves out, since its peers have removed them.
+    /// The ids of the targets that this node does not scrape, since its peers have removed them.
     pub withheld: BTreeSet<u64>,
-    /// Of the targets that it owns.
+    /// The status of each target that this node scrapes, by its id.
     pub statuses: BTreeMap<u64, Arc<TargetStatus>>,
     pub division: Division,
     /// The name under which browsers reach this machine.
@@ -39,7 +39,7 @@ pub(crate) struct Snapshot {
 
 pub(crate) struct JobSnapshot {
     pub targets: Arc<Targets>,
-    /// The groups of each of its discoveries.
+    /// The target groups of each of the job's discoveries.
     pub found: Vec<Arc<Found>>,
     pub dropped_count: usize,
 }
@@ -55,7 +55,7 @@ struct Listing {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct PoolListing {
-    /// The entries of each target, by its URL and id.
+    /// The JSON entries for each target. The key is the target's URL followed by its id.
     active: BTreeMap<String, Vec<String>>,
     dropped: Vec<String>,
     dropped_count: usize,
@@ -65,7 +65,8 @@ pub(crate) fn labels_json(labels: &Labels) -> Json {
     labels.iter().collect()
 }
 
-/// The URL of a target for a browser, to which `localhost` is another machine.
+/// The URL of a target for links in a browser. `localhost` is replaced by `host`, since to the
+/// browser it would mean a different machine.
 fn global_url(target: &Target, host: &str) -> String {
     let is_local = |url: &&Url| ["localhost", "127.0.0.1", "::1"].contains(&url.host());
     let Some(url) = target.url.as_ref().ok().filter(is_local) else {
@@ -120,7 +121,8 @@ fn metadata_entries(
 }
 
 impl Listing {
-    /// Lists the node's own targets, and with `has_unowned` the others as not scraped yet.
+    /// Lists the targets that this node scrapes. With `has_unowned` it also lists the other targets
+    /// that it knows, as not scraped yet; their owners' listings replace these entries later.
     fn new(call: &ScrapeCall, snapshot: &Snapshot, has_unowned: bool) -> Result<Self, ApiError> {
         let mut matchers = None;
         if let ScrapeCall::Metadata { selector: Some(text), .. } = call {
@@ -140,7 +142,8 @@ impl Listing {
             ScrapeCall::Targets { pool, lists_active, lists_dropped } => {
                 let wanted =
                     || jobs().filter(|(name, _)| pool.as_ref().is_none_or(|pool| pool == *name));
-                // If the list must be cut, dropped targets go first. They may be millions.
+                // Active targets are added first, so that a cut list loses dropped targets, of
+                // which there may be millions.
                 for (_, job) in wanted().filter(|_| *lists_active) {
                     listing.add_active(&job.targets, snapshot, has_unowned);
                 }
@@ -167,7 +170,7 @@ impl Listing {
         Ok(listing)
     }
 
-    /// Returns whether it has added any.
+    /// Adds the `entries` of a target, as far as they fit. Returns whether any were added.
     fn add_entries(&mut self, target: &Target, entries: impl IntoIterator<Item = Json>) -> bool {
         let entries = self.encode(entries);
         let has_entries = !entries.is_empty();
@@ -216,7 +219,8 @@ impl Listing {
         }
     }
 
-    /// Nothing is kept of dropped targets, so this relabels the job's groups again.
+    /// Lists a job's dropped targets. They are not kept in memory, so all its groups are relabeled
+    /// again.
     fn add_dropped(&mut self, JobSnapshot { targets, found, dropped_count }: &JobSnapshot) {
         let Pool { job, default_labels, target_rules, .. } = &*targets.pool;
         let wanted = job.limits.dropped_targets.unwrap_or(usize::MAX).min(*dropped_count);
@@ -247,7 +251,7 @@ impl Listing {
         self.pools.entry(job.name.clone()).or_default().dropped = dropped;
     }
 
-    /// The entries that fit.
+    /// Encodes `entries` as JSON, and stops when the listing would exceed [`BYTES_MAX`].
     fn encode(&mut self, entries: impl IntoIterator<Item = Json>) -> Vec<String> {
         let texts = entries.into_iter().map(|entry| entry.to_string());
         let fitting = texts.take_while(|text| {
@@ -270,7 +274,8 @@ pub(crate) fn for_peer(call: &ScrapeCall, snapshot: &Snapshot) -> Result<Vec<u8>
     Ok(serde_json::to_vec(&Listing::new(call, snapshot, false)?).expect("texts are JSON"))
 }
 
-/// `of_peers` has each other node with its part, if it has responded.
+/// Builds the response from this node's `snapshot` and the listings of its peers. `of_peers` has
+/// `None` for a peer that has not responded.
 pub(crate) fn respond(
     call: &ScrapeCall,
     snapshot: &Snapshot,

@@ -27,11 +27,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a node of a cluster looks which peers are up.
+/// How often a node of a cluster checks which peers are up, to divide the targets again.
 const DIVIDE_EVERY: Duration = Duration::from_millis(500);
 /// The pause after a change of targets. The changes of many discoveries then share one assignment.
 const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(250);
-/// The calls that a node handles at a time. Each may list all targets.
+/// The most API calls that are handled at a time, since each may list all targets.
 const CALLS_MAX: usize = 2;
 
 pub struct Manager {
@@ -42,9 +42,11 @@ pub struct Manager {
     owners: Rc<Owners>,
     standby: Rc<Standby>,
     agreement: Rc<Agreement>,
-    /// Whether the agreement's summary lacks a change of jobs or targets.
+    /// Whether jobs or targets have changed since the summary for comparing with peers was
+    /// computed.
     is_summary_old: Rc<Cell<bool>>,
-    /// See [`crate::removals`].
+    /// The targets that this node has discovered, but does not scrape because its peers have
+    /// removed them. See [`crate::removals`].
     withheld: RefCell<BTreeMap<u64, Arc<Target>>>,
     /// Notified when the jobs, their targets or the candidates have changed.
     changed: Rc<Notify>,
@@ -71,7 +73,7 @@ impl Manager {
         }
     }
 
-    /// The node's own jobs, and those of the operator that have other names.
+    /// The node's own jobs, plus the Prometheus operator's jobs whose names differ from those.
     #[must_use]
     pub fn jobs(&self) -> Jobs {
         let mut jobs = self.files.jobs.borrow().clone();
@@ -91,14 +93,15 @@ impl Manager {
         self.files.is_bad.get() || self.operator.is_bad.get()
     }
 
-    /// Reads the jobs again, and returns whether any file configures them.
+    /// Reads the scrape jobs again. Returns whether any file configures scraping.
     #[boxed]
     pub async fn reload(&self) -> Result<bool, String> {
         let own = self.files.reload().await;
         own.and(self.operator.reload().await).map(|()| self.is_configured())
     }
 
-    /// Keeps the assignments of the cores current. Without jobs it does nothing.
+    /// Keeps the cores' assignments of targets current, forever. It sleeps until scraping is
+    /// configured.
     #[boxed]
     pub async fn run(&self) {
         while !self.is_configured() {
@@ -120,7 +123,8 @@ impl Manager {
                 self.running.set_jobs(&self.jobs().all, &mut news).await;
             }
 
-            // Read first, so that no discovery is called current before its targets are.
+            // This is read before the targets are updated. Otherwise a discovery could be announced
+            // to peers as up to date while its latest targets are still missing.
             let current = self.running.current_discoveries();
             self.running.follow_sources(&mut news).await;
             self.follow_removals(&mut news);
@@ -191,7 +195,8 @@ impl Manager {
         self.env.set_problem("names of jobs", problem);
     }
 
-    /// Adds the targets that the node begins or ceases to withhold.
+    /// Updates the set of targets that are withheld because peers have removed them, and adds to
+    /// `news` each target that enters or leaves that set.
     fn follow_removals(&self, news: &mut News) {
         let before = self.withheld.replace(self.owners.withheld(&self.running));
         let now = self.withheld.borrow();
@@ -234,8 +239,9 @@ impl Manager {
         all
     }
 
-    /// `changed` has the ids of the targets that differ from the last assignment's. `moved_ms` is
-    /// the uptime at which the nodes that scrape have last changed.
+    /// Divides this node's targets among its cores, and sends them the assignment. `changed` has
+    /// the ids of the targets that differ from the last assignment. `moved_ms` is the uptime at
+    /// which the set of scraping nodes last changed.
     async fn assign(
         &self,
         all: &AllTargets,
@@ -320,7 +326,8 @@ impl Manager {
                 return response;
             }
 
-            // A coordinator lists the targets of jobs that only its peers have.
+            // This node lacks the job, so its peers are asked. A coordinator, for example, lists
+            // the targets of jobs that only the storage nodes have.
             let of_peer = self.ask_peers(&call).await.into_iter().find_map(|(_, body)| body);
             return of_peer.ok_or_else(|| {
                 ApiError::bad_parameter("scrapePool", "no node with this job accepts the labels")
@@ -332,7 +339,8 @@ impl Manager {
         self.env.offload(move || listing::respond(&call, &snapshot, &of_peers)).await
     }
 
-    /// Each other node with its response, if it has one.
+    /// Sends `call` to all other nodes. Returns each node with its response, or `None` if that
+    /// failed.
     async fn ask_peers(&self, call: &ScrapeCall) -> Vec<(Arc<str>, Option<Vec<u8>>)> {
         let Some(others) = (self.env.core.others)() else { return Vec::new() };
         let all = others.call_all(|| PeerRequest::List(call.clone()).encode()).await;

@@ -1,13 +1,14 @@
-//! The memory of one scrape.
+//! Limits the memory of one scrape.
 //!
-//! A target may take about as much as its last good scrape did. More comes from a budget that all
-//! targets share, so endless responses fail each other, but no target that has worked so far.
+//! A scrape may take 1 MiB plus twice what the target's last successful scrape took. Anything more
+//! comes from a budget that all targets share. So targets with endless responses exhaust that
+//! budget and fail, but do not affect targets whose responses have their usual size.
 
 use crate::error::ScrapeError;
 use m3_io::budget::{Budget, MemoryReservation, Share};
 use std::sync::Arc;
 
-/// What any scrape may take.
+/// The bytes that any scrape may take without using the shared budget.
 const FREE_BYTES: usize = 1 << 20;
 
 pub(crate) fn growth_budget(node: &Budget) -> Arc<Budget> {
@@ -22,7 +23,7 @@ pub(crate) struct Allowance {
 }
 
 impl Allowance {
-    /// `usual` is what the last good scrape has used.
+    /// `usual` is the bytes that the target's last successful scrape has used.
     pub(crate) fn new(node: &Arc<Budget>, growth: &Arc<Budget>, usual: usize) -> Self {
         Self {
             used: 0,

@@ -28,7 +28,8 @@ const ASSERTION_VALID_S: i64 = 600;
 /// Gets tokens from one endpoint.
 pub(crate) struct Issuer {
     config: OAuth2,
-    /// Whether the server has last taken the client's secret in the body instead of a header.
+    /// Whether the server last accepted the client secret in the request's body instead of the
+    /// `Authorization` header.
     prefers_body: Cell<bool>,
     last_secret: RefCell<String>,
 }
@@ -38,7 +39,7 @@ pub(crate) struct Issued {
     /// The value of `Authorization`.
     pub header: String,
     pub until: Monotonic,
-    /// See [`Issuer::secret`].
+    /// The client secret or private key with which the token was obtained.
     pub secret: String,
 }
 
@@ -60,7 +61,7 @@ impl Issuer {
         }
     }
 
-    /// The client's secret or private key, as it is now.
+    /// Reads the client's current secret or private key.
     pub(crate) async fn secret(&self) -> Result<String, EndpointError> {
         let secret = match (&self.config.assertion, &self.config.client.connection.login) {
             (Some(Assertion { key: secret, .. }), _)
@@ -68,7 +69,8 @@ impl Issuer {
             (None, _) => String::new(),
         };
 
-        // A file that is being rewritten is empty for a moment.
+        // A file that is being rewritten is empty for a moment, so the previous secret is used
+        // then.
         if !secret.is_empty() {
             self.last_secret.replace(secret);
         }
@@ -93,7 +95,9 @@ impl Issuer {
         Ok(Issued { header, until, secret })
     }
 
-    /// A server that takes the secret only in the other place may fail in any way.
+    /// Requests a token with the client secret. Servers expect the secret either in a header or in
+    /// the body, and may fail in any way if it is in the wrong place. So after any error the other
+    /// place is tried.
     async fn get_by_secret(
         &self,
         secret: &str,
@@ -184,7 +188,8 @@ impl Grant {
             if !redirects.follow(&response.head)? {
                 return Granted::read(&mut response).await;
             }
-            // The form may have the secret.
+            // The redirect is followed without the form, which may contain the secret, unless it is
+            // a 307 or 308 that does not go from HTTPS to HTTP.
             if response.head.status < 307 || redirects.has_left_tls() {
                 request = ClientRequest { method: "GET", body: &[], ..request };
             }
@@ -214,7 +219,7 @@ impl Granted {
         }
     }
 
-    /// Takes JSON or a form, whatever the response calls it.
+    /// Parses the body as JSON, or else as a URL-encoded form, regardless of its `Content-Type`.
     fn parse(body: &[u8]) -> Self {
         let body = String::from_utf8_lossy(body);
         if let Ok(object) = serde_json::from_str::<Map<String, Json>>(&body) {

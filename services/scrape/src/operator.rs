@@ -1,4 +1,5 @@
-//! Follows `operator.configFile`, for the scrape jobs and for the rules.
+//! Watches `operator.configFile`, the configuration that the Prometheus operator generates. Both
+//! scraping and rules use it.
 //!
 //! Always holds: a file that is missing or invalid changes nothing.
 
@@ -11,7 +12,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The faults that a problem names. A wrong number of shards is one in every job.
+/// The most faults that one problem's message lists. A single mistake, such as a wrong number of
+/// shards, can cause a fault in every job.
 const NAMED_FAULTS_MAX: usize = 20;
 
 pub struct OperatorFile {
@@ -21,10 +23,10 @@ pub struct OperatorFile {
     pub changed: Notify,
     pub(crate) is_bad: Cell<bool>,
     watched: WatchedFile<Arc<String>>,
-    turn: Semaphore,
+    reloading: Semaphore,
 }
 
-/// The text of one problem for many faults, or `None` if there are none.
+/// Joins `faults` into the message of one problem. `None` if there are no faults.
 #[must_use]
 pub fn summary_of(faults: &[String]) -> Option<String> {
     let (named, others) = faults.split_at(faults.len().min(NAMED_FAULTS_MAX));
@@ -40,11 +42,12 @@ impl OperatorFile {
             changed: Notify::new(),
             is_bad: Cell::new(false),
             watched: WatchedFile::default(),
-            turn: Semaphore::new(1),
+            reloading: Semaphore::new(1),
         }
     }
 
-    /// It is empty without a file, and the same `Arc` until it changes.
+    /// The parsed configuration, which is empty if there is no file. The same `Arc` is returned
+    /// until the configuration changes.
     #[must_use]
     pub fn output(&self) -> Arc<Output> {
         Arc::clone(&self.output.borrow())
@@ -52,14 +55,14 @@ impl OperatorFile {
 
     pub(crate) async fn watch(&self) {
         let Some(path) = &self.env.config().operator.file else { return };
-        // The polls report an error.
+        // An error is ignored here, since the polling below reports it.
         let _ = self.reload().await;
         poll_file(path, &self.env.core.stop, async || self.reload().await, async |_| {}).await;
     }
 
     pub(crate) async fn reload(&self) -> Result<(), String> {
         let Some(path) = &self.env.config().operator.file else { return Ok(()) };
-        let _turn = self.turn.acquire(1).await;
+        let _permit = self.reloading.acquire(1).await;
         let read = async || {
             let subject = path.display().to_string();
             let path = path.clone();

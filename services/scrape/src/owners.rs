@@ -1,8 +1,9 @@
 //! Finds the nodes among which the targets are divided, as for rule groups (decision 0059).
 //!
-//! Each node discovers by itself, and tells the others what it has found. A target belongs to one
-//! of the nodes that have it, so none is left out while their files differ. A storage node that is
-//! cut off takes all of its targets, since it may be the last one.
+//! Each node runs its own discovery, and tells the others which targets it has found. A target is
+//! owned by one of the nodes that have found it, so no target is left out while the nodes' files
+//! differ. A storage node that is cut off scrapes all targets that it knows, since it may be the
+//! last node left.
 
 use crate::environment::Environment;
 use crate::jobs::RunningJobs;
@@ -23,7 +24,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a node that has started waits for a quorum, which also confirms its clock.
+/// How long a node that has just started waits for a quorum before it scrapes without one. A quorum
+/// also confirms that its clock is right.
 const FIRST_QUORUM_WITHIN: Duration = Duration::from_secs(10);
 
 /// The body of [`CallScraper`].
@@ -32,9 +34,9 @@ const FIRST_QUORUM_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) enum PeerRequest {
     /// Returns whether the node scrapes, and the ids of its targets.
     Poll,
-    /// Returns the node's part of a response.
+    /// Returns the receiver's part of the response to an API call.
     List(ScrapeCall),
-    /// Returns a summary of the node's jobs, or nothing if that has this hash.
+    /// Returns a summary of the receiver's jobs, or nothing if the summary has the given hash.
     Jobs(u64),
 }
 
@@ -47,10 +49,10 @@ impl PeerRequest {
 #[derive(Clone, Default)]
 struct Candidacy {
     can_scrape: bool,
-    /// The ids of its targets, and of its discoveries that are current. An earlier release takes
-    /// the latter for targets that it does not have.
+    /// The ids of the node's targets, and of its discoveries that are up to date. A node of an
+    /// earlier release takes the ids of discoveries for unknown targets, which is harmless.
     targets: Arc<BTreeSet<u64>>,
-    /// Of the ids, which are hashes.
+    /// The wrapping sum of `targets`. The ids are hashes, so their sum serves as a digest.
     sum: u64,
 }
 
@@ -70,11 +72,12 @@ impl Digested for Candidacy {
     }
 }
 
-/// The nodes that scrape, as this one sees them.
+/// This node's view of which nodes scrape, and which targets each knows. It decides who owns a
+/// target.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Division {
     pub me: Arc<str>,
-    /// The targets of the other nodes, whether they are candidates or not.
+    /// The target ids of each peer, including peers that cannot scrape at present.
     pub of_peers: BTreeMap<Arc<str>, Arc<BTreeSet<u64>>>,
     pub candidates: Vec<Arc<str>>,
     has_storage_role: bool,
@@ -83,7 +86,7 @@ pub(crate) struct Division {
 }
 
 impl Division {
-    /// The owner of a target that this node has.
+    /// The node that scrapes the target `id`, which this node must have discovered.
     pub(crate) fn owner_of(&self, id: u64) -> Option<Arc<str>> {
         let has_it = |node: &&Arc<str>| **node == self.me || self.of_peers[*node].contains(&id);
         Work::Target(id)
@@ -91,9 +94,10 @@ impl Division {
             .cloned()
     }
 
-    /// Whether this node owns a target that it has.
+    /// Whether this node scrapes the target `id`, which it must have discovered.
     pub(crate) fn owns(&self, id: u64) -> bool {
-        // A peer that it would lose the target to matters only if that has the target.
+        // A peer that ranks higher for this target takes it only if that peer has discovered it
+        // too.
         let loses_to = |node: &Arc<str>| {
             *node != self.me
                 && Work::Target(id).prefers(node, &self.me)
@@ -102,7 +106,7 @@ impl Division {
         self.candidates.contains(&self.me) && !self.candidates.iter().any(loses_to)
     }
 
-    /// Describes a target that cannot work in this cluster.
+    /// A message about the first target that cannot be scraped correctly in this cluster, if any.
     pub(crate) fn problem_with<'a>(
         &self,
         mut targets: impl Iterator<Item = &'a Arc<Target>>,
@@ -121,7 +125,8 @@ impl Division {
                 ));
             }
 
-            // With relabeling it may be an exporter on each node that probes the real target.
+            // The `instance` label is checked instead of the URL. A loopback URL with another
+            // `instance` is fine: it is an exporter on each node that probes the real target.
             let is_ambiguous = self.is_distributed
                 && target.labels.get("instance").is_some_and(is_loopback)
                 && is_shared();
@@ -145,7 +150,8 @@ pub(crate) struct Owners {
     own: RefCell<Candidacy>,
     peers: Candidates<Candidacy>,
     removals: Removals,
-    /// Until when the node scrapes only with a quorum; `None` before its first division.
+    /// The time until which a starting node does not scrape without a quorum. `None` before the
+    /// first call of `division`.
     starting_until: Cell<Option<Monotonic>>,
 }
 
@@ -205,7 +211,8 @@ impl Owners {
         serde_json::to_vec(&(own.can_scrape, &*own.targets)).expect("numbers are JSON")
     }
 
-    /// Waits for the peers that were never asked, since this node would take their targets.
+    /// The current division of the targets. It first asks the peers that were never asked, since
+    /// this node would otherwise take over their targets.
     pub(crate) async fn division(&self) -> Division {
         let Some(others) = (self.env.core.others)() else { return self.known_division() };
         self.peers.refresh(&others, self).await;

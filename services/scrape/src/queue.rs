@@ -1,8 +1,8 @@
 //! The scrapes of one target that wait to be stored.
 //!
-//! No sender would retry them, so they are kept while the node has no quorum, memory or disk space.
-//! Beyond the core's share of `scrape.bufferBytes`, a target's oldest ones are dropped. While
-//! memory is scarce, the limit may be lower.
+//! Unlike a remote write, a scrape has no sender that would retry it. So scrapes are kept while the
+//! node has no quorum, memory or disk space. Beyond the core's share of `scrape.bufferBytes`, a
+//! target's oldest scrapes are dropped. While memory is scarce, the limit may be lower.
 
 use crate::environment::Environment;
 use crate::handover;
@@ -19,25 +19,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
-/// Scrapes are written at multiples of this, so that those of many targets share a sync.
+/// Writes of scrapes are delayed until a multiple of this time, so that many targets share one
+/// fsync.
 const WRITE_EVERY: Duration = Duration::from_millis(500);
-/// A scrape waits for at most 1/N of its interval.
+/// A scrape's write is delayed by at most its interval divided by this number.
 const WAIT_PART: u32 = 10;
 
 pub(crate) struct Entry {
     pub scrape: Scrape,
     pub target: Arc<Target>,
-    /// Whether another node or an earlier run may have made the scrape before it.
+    /// Whether this is the first scrape since this core got the target. The previous scrape may
+    /// then be from another node, or from before a restart.
     pub is_first: bool,
 }
 
 pub(crate) struct Queue {
     env: Rc<Environment>,
     pub stats: Rc<RefCell<PoolStats>>,
-    /// Without the one that is being written.
+    /// The waiting scrapes, oldest first, except the one that is being written.
     entries: RefCell<VecDeque<Entry>>,
     is_writing: Cell<bool>,
-    /// Why the last write was not complete.
+    /// Why the last write has failed, or has not stored all samples.
     pub error: RefCell<Option<String>>,
 }
 
@@ -75,8 +77,9 @@ impl Queue {
         }
     }
 
-    /// What the queues of all cores may hold, and the name of that limit. Scrapes of new series
-    /// must not take the memory that storing them needs.
+    /// The most bytes that the queues of all cores may hold, and the name of that limit. It is
+    /// lower while memory is scarce, so that buffered scrapes do not take the memory that is needed
+    /// to store their series.
     fn bytes_max(&self) -> (usize, &'static str) {
         let configured = self.env.config().scrape.buffer_bytes;
         let memory = &self.env.core.shared.storage.memory;
@@ -122,7 +125,7 @@ impl Queue {
         self.is_writing.set(false);
     }
 
-    /// Returns false if it has to be retried.
+    /// Writes one scrape. Returns false if the write must be retried.
     async fn write(&self, Entry { scrape, target, is_first }: &Entry) -> bool {
         if !self.env.has_quorum() {
             self.error.replace(Some("the node has no quorum".to_owned()));
@@ -139,7 +142,8 @@ impl Queue {
         }
 
         self.stats.borrow_mut().rejected_samples += outcome.bad.count + outcome.exhausted.count;
-        // The next scrape replaces the target's error at once, so nobody would see this one.
+        // While a backlog is written, the next write replaces the target's error at once, and
+        // nobody would see it. So the error is also reported as a problem of the node.
         if let Some(why) = outcome.exhausted.last.as_ref().filter(|_| has_backlog) {
             let node = &self.env.config().host.id;
             let text = format!("node {node} has lost samples of buffered scrapes: {why}");

@@ -1,5 +1,5 @@
-//! The response of `/api/v1/targets/relabel_steps`, in Prometheus' format: what each rule of a job
-//! makes of a target's labels. It is computed on a helper thread.
+//! The response of `/api/v1/targets/relabel_steps`, in Prometheus' format: a target's labels after
+//! each relabeling rule of a job. It is computed on a helper thread.
 
 use crate::listing::{BYTES_MAX, labels_json};
 use m3_config::scrape::Job;
@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-/// `labels` is a JSON object.
+/// Builds the response for the discovered `labels` of a target, which are given as a JSON object.
 pub(crate) fn respond(job: &Job, labels: &str) -> Result<Vec<u8>, ApiError> {
     let pairs: BTreeMap<String, String> = serde_json::from_str(labels).map_err(invalid)?;
     let pairs = pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -38,7 +38,8 @@ fn invalid(why: impl Display) -> ApiError {
     ApiError::bad_parameter("labels", &why.to_string())
 }
 
-/// Prometheus leaves out the keys whose defaults are empty, unless they are set.
+/// A relabeling rule as Prometheus shows it, which omits `source_labels`, `modulus` and
+/// `target_label` if they are not set.
 fn rule_json(rule: &RuleConfig) -> Json {
     let mut entry = json!({
         "action": rule.action,

@@ -28,11 +28,12 @@ pub(crate) struct JobFiles {
     pub are_new: Cell<bool>,
     pub is_bad: Cell<bool>,
     watched: WatchedFile<Texts>,
-    /// The files that had contents when they were last accepted.
-    filled: RefCell<BTreeSet<PathBuf>>,
-    /// The other settings when the files were first read.
+    /// The files that were not empty at the last successful reload.
+    nonempty_files: RefCell<BTreeSet<PathBuf>>,
+    /// All settings other than the scrape jobs, as they were first read. A change of them needs a
+    /// restart.
     at_start: OnceCell<BTreeMap<String, Json>>,
-    turn: Semaphore,
+    reloading: Semaphore,
     changed: Rc<Notify>,
 }
 
@@ -44,22 +45,22 @@ impl JobFiles {
             are_new: Cell::new(true),
             is_bad: Cell::new(false),
             watched: WatchedFile::default(),
-            filled: RefCell::new(env.config().files.iter().cloned().collect()),
+            nonempty_files: RefCell::new(env.config().files.iter().cloned().collect()),
             at_start: OnceCell::new(),
-            turn: Semaphore::new(1),
+            reloading: Semaphore::new(1),
             changed: Rc::clone(changed),
         }
     }
 
     pub(crate) async fn watch(&self) {
         let Some(path) = self.env.config().files.last() else { return };
-        // The polls report an error.
+        // An error is ignored here, since the polling below reports it.
         let _ = self.reload().await;
         poll_file(path, &self.env.core.stop, async || self.reload().await, async |_| {}).await;
     }
 
     pub(crate) async fn reload(&self) -> Result<(), String> {
-        let _turn = self.turn.acquire(1).await;
+        let _permit = self.reloading.acquire(1).await;
         let read = async || {
             let mut paths = self.env.config().files.clone();
             let patterns = self.jobs.borrow().files.clone();
@@ -71,7 +72,8 @@ impl JobFiles {
             external::run(&subject, FILE_TIMEOUT, read).await.map_err(|error| error.to_string())
         };
 
-        // The files of a node that does not scrape are read only at its start, and may be gone.
+        // A node that does not scrape needs its configuration files only at its start. They may be
+        // gone by now, which must not be reported as an error.
         let is_configured =
             self.jobs.borrow().is_configured || self.at_start.get().is_some() || self.is_bad.get();
         if !is_configured
@@ -80,7 +82,8 @@ impl JobFiles {
             return Ok(());
         }
 
-        // The mistake may be in a file that only the new patterns name, so it is read again.
+        // An error counts as transient, so that the reload is retried even if the watched files do
+        // not change. The mistake may be in a file that only the new `scrape_config_files` name.
         let apply = async |texts: &Texts| self.apply(texts).await.map_err(Rejection::Transient);
         let result = self.watched.reload(read, apply).await;
 
@@ -99,12 +102,13 @@ impl JobFiles {
         let loaded = loaded.map_err(|error| error.to_string())?;
         let Reloaded { jobs, others } = loaded.map_err(|error| error.to_string())?;
 
-        // A deployment that has failed halfway must not end all series.
+        // A file that has become empty or has vanished is probably a half-finished deployment. The
+        // reload is rejected, so that the file's jobs keep running.
         let is_empty = |path: &&PathBuf| {
             texts.get(*path).and_then(Option::as_ref).is_some_and(|text| text.trim().is_empty())
         };
         if jobs.all.len() < self.jobs.borrow().all.len()
-            && let Some(path) = self.filled.borrow().iter().find(is_empty)
+            && let Some(path) = self.nonempty_files.borrow().iter().find(is_empty)
         {
             return Err(format!(
                 "{} is empty; to remove its jobs, write scrape_configs: []",
@@ -112,13 +116,13 @@ impl JobFiles {
             ));
         }
         if let Some(path) =
-            jobs.missing_files.iter().find(|path| self.filled.borrow().contains(*path))
+            jobs.missing_files.iter().find(|path| self.nonempty_files.borrow().contains(*path))
         {
             let path = path.display();
             return Err(format!("{path} is gone; to remove its jobs, remove it from the list too"));
         }
-        let is_filled = |path: &&PathBuf| !is_empty(path) && !jobs.missing_files.contains(path);
-        self.filled.replace(texts.keys().filter(is_filled).cloned().collect());
+        let has_contents = |path: &&PathBuf| !is_empty(path) && !jobs.missing_files.contains(path);
+        self.nonempty_files.replace(texts.keys().filter(has_contents).cloned().collect());
 
         let at_start = self.at_start.get_or_init(|| others.clone());
         let keys = BTreeSet::from_iter(at_start.keys().chain(others.keys()).map(String::as_str));

@@ -1,11 +1,12 @@
-//! Keeps a node whose list is outdated from scraping the targets that its peers have removed.
+//! Keeps a node whose discovery is outdated from scraping the targets that its peers have removed.
+//! Otherwise it would be the only node that knows them, take them over, and report them as down.
 //!
-//! Otherwise it would be the only node that has them, take them over, and report them as down.
+//! A peer's removal counts only if the peer has the same version of the job, and its discovery is
+//! up to date. So a peer that restarts removes nothing. Files may differ between nodes, so a target
+//! that no peer has ever had is still scraped.
 //!
-//! A removal counts only if the peer has the same version of the job, and its discovery is current.
-//! So a peer that restarts removes nothing. Files may differ between nodes, so a target that no
-//! peer has ever had stays. In Kubernetes all nodes see the same objects, which allows more: a
-//! silent watch looks healthy, so a peer's removal counts until the node has listed them again.
+//! In Kubernetes all nodes see the same objects, but a watch that has silently stopped still looks
+//! healthy. So there a peer's removal counts until this node has listed the objects again.
 
 use crate::jobs::{RunningJobs, discovery_id};
 use m3_config::scrape::Discovery;
@@ -17,10 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a healthy discovery may be behind that of a peer, also after it has recovered.
+/// How long a healthy discovery may lag behind the same discovery on a peer. A discovery that has
+/// just recovered from a failure gets this time too.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
 
-/// The targets of this node that a peer has had, and has no more.
+/// The targets that this node still has, but that a peer has removed.
 #[derive(Default)]
 pub(crate) struct Removals {
     by_id: RefCell<BTreeMap<u64, Removal>>,
@@ -29,13 +31,14 @@ pub(crate) struct Removals {
 struct Removal {
     target: Arc<Target>,
     peer: Arc<str>,
-    /// When the peer has first lacked it with a current discovery.
+    /// When the peer first reported that it lacks the target while its discovery is up to date.
     confirmed_at: Option<Monotonic>,
 }
 
 impl Removals {
-    /// Compares two responses of a peer. They have the ids of its targets and of its current
-    /// discoveries. `own` are this node's targets.
+    /// Records the targets that `peer` has removed between two of its responses, `before` and
+    /// `now`. Each has the ids of the peer's targets and of its up-to-date discoveries. `own` are
+    /// this node's targets.
     pub(crate) fn compare(
         &self,
         peer: &Arc<str>,
@@ -79,7 +82,8 @@ impl Removals {
 
             let is_watched = matches!(source.config, Discovery::Kubernetes(_));
             if source.listed_at.get() > Some(confirmed_at) && !source.has_changes() {
-                // A later list has the target, so the peer is the one that is behind.
+                // This node has listed the objects after the removal and still has the target, so
+                // it is the peer that is outdated.
                 return false;
             }
             if is_watched && time::now().since(confirmed_at) >= CAUGHT_UP_WITHIN {
@@ -94,8 +98,9 @@ impl Removals {
     }
 }
 
-/// The targets of failing discoveries in Kubernetes that a peer with a current one lacks. It may
-/// never have had them, since an edit of a job makes new targets of outdated objects.
+/// The targets of this node's failing Kubernetes discoveries that a peer with an up-to-date
+/// discovery does not have. The peer may never have had them: if a job is edited during the
+/// failure, this node makes new targets from its outdated objects.
 fn lacking_in_kubernetes(
     jobs: &RunningJobs,
     of_peers: &[Arc<BTreeSet<u64>>],

@@ -16,14 +16,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a scrape counts for `scrape.concurrency`.
+/// A scrape stops counting against `scrape.concurrency` after this time, so that slow targets do
+/// not hold up others.
 const COUNTED_FOR: Duration = Duration::from_millis(100);
-/// A scrape that is late by more than 1/N of its interval has its real time, since rates would be
-/// wrong otherwise.
+/// A scrape that is late by more than its interval divided by this number gets its real time as its
+/// timestamp instead of the scheduled one. Rates would be wrong otherwise.
 const LATE_PART: i64 = 10;
-/// How often a target that is overdue checks whether the time is known again.
+/// While the cluster's time is uncertain, how often an overdue target checks whether it can scrape.
 const DOUBT_POLL: Duration = Duration::from_millis(250);
-/// Characters of an error that a target keeps.
+/// A target's error message is cut to this many characters.
 const ERROR_CHARS_MAX: usize = 512;
 
 /// What the scheduler sees of a runner.
@@ -40,13 +41,13 @@ pub(crate) struct Runner {
     target: Arc<Target>,
     fetcher: Fetcher,
     sampler: Sampler,
-    /// When the last scrape was due, or made if it was late; `None` if this core has not owned the
-    /// target ever since.
+    /// The scheduled time of the last scrape, or its real time if it was late. `None` if there was
+    /// no scrape since this core last got the target.
     due_ms: Option<i64>,
-    /// The time of the last scrape with samples.
+    /// The timestamp of the last scrape that was queued for storing.
     stored: Option<Timestamp>,
     is_successor: bool,
-    /// The memory of the last good scrape.
+    /// The memory that the last successful scrape has used.
     usual_bytes: usize,
 }
 
@@ -65,7 +66,8 @@ impl Runner {
         }
     }
 
-    /// Returns when the core has lost the target, and nothing is left to do for it.
+    /// Scrapes the target on schedule. Returns once this core no longer owns the target, and has
+    /// queued any stale markers for it.
     pub(crate) async fn run(&mut self) {
         loop {
             let changed = self.handle.changed.notified();
@@ -88,7 +90,8 @@ impl Runner {
                 wait = wait.max(DOUBT_POLL);
             }
             if matches!(race(changed, time::sleep(wait)).await, Either::Right(()))
-                // After a suspension, the samples would get times that have long passed.
+                // No scrape is made while the cluster's time is uncertain, as after a suspension.
+                // Its samples could get timestamps that have long passed.
                 && !self.env.core.node.cluster_time().is_in_doubt()
                 && let Some(target) = self.env.owned(self.target.id)
             {
@@ -113,7 +116,7 @@ impl Runner {
         let env = Rc::clone(&self.env);
         let target = Arc::clone(&self.target);
         if env.budget().is_full() {
-            // If no flush makes room, the scrape is dropped below.
+            // This waits for a flush to free memory. If none does, the scrape is dropped below.
             let _ = env.core.shared.storage.memory.admit_write().await;
         }
 
@@ -129,7 +132,8 @@ impl Runner {
 
         let Fetched { page, begun, duration, through, is_in_doubt } = fetched;
         let time = self.time_of(due, begun);
-        // After a pause, the scrapes that were due before this one would get earlier times.
+        // A late scrape counts from its real time. Otherwise, after a pause, the scrapes that were
+        // missed would follow it with earlier timestamps.
         self.due_ms = Some(due.max(time).to_ms());
         let sampled = match page {
             Err(error) if is_in_doubt => Err(error),
@@ -194,9 +198,10 @@ impl Runner {
         self.handle.status.replace(Arc::new(status));
     }
 
-    /// Ends the series of a target that no node has any more, except those that another node or a
-    /// target with the same labels has written since. As in Prometheus, the series of a job that
-    /// has been removed get no markers, so the job can move to another scraper without a gap.
+    /// Marks the target's series stale if no node knows the target any more. Series that another
+    /// node, or a target with the same labels, has written since are left alone. As in Prometheus,
+    /// the series of a removed job get no markers, so that the job can move to another scraper
+    /// without a gap.
     async fn retire(&self) {
         let Self { env, target, .. } = self;
         let Some(stored) = self.stored else { return };
@@ -205,7 +210,8 @@ impl Runner {
         let handover = handover::duration_max(env);
         time::sleep(handover + handover::round_of(target)).await;
 
-        // After the lookback a marker changes no result.
+        // Once the lookback has passed, a stale marker would change no query result, so this gives
+        // up.
         let until = time::now().plus(env.config().query.lookback);
         while time::now() < until && env.assignment.borrow().jobs.contains(&target.pool.job.name) {
             let is_wanted = handover::is_wanted(env, target);

@@ -18,16 +18,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The core of a target. The low bits of its id decide when it is due.
+/// The core that scrapes a target. It uses the high bits of the id, since the low bits decide at
+/// which time in the interval the target is scraped.
 pub(crate) const fn core_of(id: u64, core_count: usize) -> usize {
     (id >> 32) as usize % core_count
 }
 
 pub struct Scheduler {
     pub(crate) env: Rc<Environment>,
-    /// Only core 0 follows it.
+    /// The Prometheus operator's configuration. Only core 0 keeps it up to date.
     pub(crate) operator: Rc<OperatorFile>,
-    /// By the ids of their targets. Some have lost theirs, and are about to end.
+    /// The tasks of the targets, by their ids. A task stays for a while after the core has lost its
+    /// target, to write stale markers.
     runners: RefCell<BTreeMap<u64, Rc<Handle>>>,
 }
 
@@ -73,7 +75,8 @@ impl Scheduler {
             slices::for_each(removed.filter_map(|id| before.targets.get(id)), end).await;
 
             if Arc::ptr_eq(&assignment, &this.env.assignment.borrow()) {
-                // Runners hold the counters of their job.
+                // A removed job is kept while the queue of one of its targets still holds its
+                // counters.
                 this.env.pools.borrow_mut().retain(|name, pool| {
                     assignment.jobs.contains(name) || Rc::strong_count(&pool.stats) > 1
                 });
@@ -96,7 +99,7 @@ impl Scheduler {
         });
     }
 
-    /// Waits for the node's stop, and has core 0 record the scrapes that could not be stored.
+    /// Waits until the node stops, and then has core 0 record how many scrapes could not be stored.
     #[boxed]
     pub async fn report_losses(&self) {
         let env = &self.env;
@@ -108,7 +111,8 @@ impl Scheduler {
         let count = env.lost_at_stop.get();
         if count > 0 {
             let lost = |back| ScrapeMessage::Lost(count, back).into();
-            // Core 0 closes only after this core has been served.
+            // Core 0 is still there to respond, since it closes only after this core has left
+            // `served`.
             let _ = env.core.port.call(CoreId::FIRST, lost).await;
         }
     }
@@ -154,8 +158,8 @@ impl Scheduler {
         }
     }
 
-    /// Sends a request for a peer that does not reach its target. Only this node's own files decide
-    /// where it goes.
+    /// Scrapes a target for a peer that cannot reach it. The peer sends only the target's id; the
+    /// URL and the credentials come from this node's own configuration.
     #[boxed]
     pub async fn fetch_for_peer(
         &self,
@@ -171,7 +175,9 @@ impl Scheduler {
                 content_type: page.content_type,
                 body: page.body,
             }),
-            // Such a failure confirms nothing: this node may be as badly off as its peer.
+            // This node lacks memory or a quorum, so its failure says nothing about the target. It
+            // responds with an error, which does not count as a confirmation that the target is
+            // down.
             Err(error) if matches!(error, ScrapeError::NoMemory(_)) || !env.has_quorum() => {
                 Err(RpcError::handler(error))
             }

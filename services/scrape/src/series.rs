@@ -1,11 +1,13 @@
-//! Compares the series of a response with those of the target's previous one.
+//! Compares the series of a response with those of the target's previous response.
 //!
-//! Usually they are the same, which a hash of their keys shows. Otherwise only the new keys are
-//! given labels, and the series that have gone get stale markers. Of each series a target keeps its
-//! compressed key and the fingerprint of its labels, by which the router knows it.
+//! A series' *key* is the series as the target has exposed it, before target labels and relabeling.
+//! Usually a response has the same keys as the previous one, which a hash of all keys shows.
+//! Otherwise labels are computed only for the new keys, and the series that have gone get stale
+//! markers. For each series a target keeps only the compressed key, and the fingerprint of the
+//! final labels, by which the write path recognizes the series.
 //!
-//! A response with an error stores no sample. As in Prometheus, the series before the error do not
-//! become stale.
+//! A response with an error stores no sample. As in Prometheus, the series that precede the error
+//! in the response are not marked stale.
 
 use crate::error::ScrapeError;
 use crate::labeler::{LABELING_ITEMS, Labeler};
@@ -27,9 +29,9 @@ pub(crate) const COMPARED_BYTES: usize = 160;
 #[derive(Default)]
 pub(crate) struct Parsed {
     pub pieces: Vec<Piece>,
-    /// Of the keys.
+    /// A hash of the keys of all series, which shows whether they are the same as last time.
     pub hash: u64,
-    /// What has ended it before its end.
+    /// The error at which parsing has stopped, if any.
     pub error: Option<ScrapeError>,
 }
 
@@ -48,14 +50,14 @@ pub(crate) struct Outcome {
     pub error: Option<ScrapeError>,
 }
 
-/// What a target has exposed.
+/// The series that a target has exposed in its recent responses.
 #[derive(Default)]
 pub(crate) struct KnownSeries {
     /// The series that are not stale.
     pub live: Vec<Rc<Part>>,
-    /// Those of the last good response, while the scrapes fail.
+    /// While scrapes fail, the series of the last successful response.
     earlier: Vec<Rc<Part>>,
-    /// The hash and the counts of the last response, if it was good.
+    /// The hash of the keys and the counts of the last response, if that scrape was successful.
     last: Option<(u64, Counts)>,
 }
 
@@ -65,19 +67,20 @@ pub(crate) struct Comparison<'a> {
     pub limits: Limits,
     pub tracks_timestamps: bool,
     pub key: &'a FingerprintKey,
-    /// The series that the node writes for the target, which the target cannot replace.
+    /// The series that the node itself writes for the target, such as `up`. The target cannot
+    /// overwrite them by exposing the same series.
     pub reserved: &'a [Fingerprint],
 }
 
-/// The state of a comparison that has found a difference.
+/// The working state for comparing a response series by series, once its hash has differed.
 struct Pass<'a> {
     of: &'a Comparison<'a>,
-    /// The previous keys, each with its part and row.
+    /// The keys of the previous response, each with the part and the row at which it stands.
     known: HashMap<Key<'a>, (&'a Part, usize)>,
     /// The series that get a stale marker when they end.
     tracked: HashSet<Fingerprint>,
     counts: Counts,
-    /// The samples that count for `sample_limit`.
+    /// The number of samples that count against `sample_limit`.
     distinct: usize,
     has_oversized: bool,
 }
@@ -95,7 +98,7 @@ pub(crate) fn fingerprint(key: &FingerprintKey, labels: &Labels) -> Fingerprint 
 }
 
 impl KnownSeries {
-    /// The counts of a response that has the same series as the last one.
+    /// If `parsed` has exactly the same series as the last response, its counts; otherwise `None`.
     fn counts_if_same(&self, parsed: &Parsed, labeler: &Rc<Labeler>) -> Option<Counts> {
         let (hash, counts) = self.last?;
         let is_same = hash == parsed.hash
@@ -109,7 +112,8 @@ impl KnownSeries {
         is_same.then_some(Counts { added: 0, ..counts })
     }
 
-    /// Takes the values out of a response. A computation in slices.
+    /// Compares a response with the previous one, and moves its values out of `parsed` into rows to
+    /// store. It yields regularly, so run it with `in_slices`.
     pub(crate) async fn update(&mut self, parsed: &mut Parsed, of: &Comparison<'_>) -> Outcome {
         let mut do_all_fit = true;
         for (_, histogram) in
@@ -142,7 +146,8 @@ impl KnownSeries {
             let mut part = Part::new(of.labeler, &piece.keys, piece.values.floats.len());
             let new_rows = pass.read(&piece.keys, &piece.values, &mut part).await;
             let part = Rc::new(part);
-            // A target far beyond its limit must not keep the memory of all its series.
+            // Parts that lie wholly beyond `sample_limit` are not kept, so that a target far above
+            // its limit does not hold memory for all its series.
             live.extend((!part.ids.is_empty() || !pass.is_over_limit()).then(|| Rc::clone(&part)));
 
             match new_rows {
@@ -249,7 +254,7 @@ impl<'a> Pass<'a> {
         Ok(new_rows)
     }
 
-    /// Counts a sample that relabeling has kept.
+    /// Decides how a sample that relabeling has kept is stored, and counts it.
     fn role_of(&mut self, id: Fingerprint, key: Key<'_>, histogram: Option<&Histogram>) -> Role {
         self.counts.kept += 1;
         let is_oversized = histogram.is_some_and(|histogram| !fits(histogram, &self.of.limits));

@@ -1,7 +1,8 @@
-//! Looks up the names and reads the secrets of all targets of a cluster, whichever node owns them.
+//! Resolves the host names and reads the secrets of all targets in advance, including the targets
+//! that other nodes own.
 //!
-//! A node may have to take over targets while DNS or a mount fails: the outage of a rack can do
-//! both. Without last addresses and last contents, it would report those targets as down.
+//! A node may have to take over targets just when DNS or a mount fails: the outage of a rack can
+//! cause both. Without cached addresses and secrets, it would report those targets as down.
 
 use m3_io::net::dns;
 use m3_io::{Notify, join_all, race, time, yield_now};
@@ -30,7 +31,7 @@ impl Standby {
         self.changed.notify_waiters();
     }
 
-    /// Never returns.
+    /// Prepares all targets whenever they change, and periodically. Never returns.
     pub(crate) async fn run(&self) {
         loop {
             if !self.are_new.get() {
@@ -61,7 +62,7 @@ async fn prepare(targets: &[&Arc<Target>]) {
     }
 
     for client in clients.into_values() {
-        // A request reports the errors.
+        // Errors are ignored here, since a scrape that needs these files reports them.
         let _ = m3_remotes::prepare_credentials(&client.connection).await;
         if let Some(oauth2) = &client.oauth2 {
             let url = &oauth2.token_url;

@@ -1,4 +1,4 @@
-//! Makes one target of its labels after relabeling, as Prometheus does.
+//! Builds a target from its labels after relabeling, as Prometheus does.
 
 use crate::group::ADDRESS;
 use m3_config::scrape::Job;
@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use twox_hash::XxHash64;
 
-/// The targets of one job, without the dropped ones.
+/// The most targets of one job, not counting those that relabeling drops.
 pub(crate) const TARGETS_MAX: usize = 50_000;
-/// The bytes of their labels and URLs.
+/// The most bytes of labels and URLs of all targets of one job.
 pub(crate) const LABEL_BYTES_MAX: usize = 64 << 20;
 
 const SOCKET: &str = "__unix_socket__";
@@ -75,7 +75,8 @@ fn default_labels(job: &Job) -> BTreeMap<String, String> {
     all
 }
 
-/// `discovery` is the index of the one that has found it.
+/// Builds a target from its `relabeled` labels. `discovery` is the index, within the job, of the
+/// discovery that has found it.
 pub(crate) fn target_of(
     pool: &Arc<Pool>,
     discovery: usize,
@@ -111,7 +112,8 @@ pub(crate) fn target_of(
         return Err(invalid(TIMEOUT, "at most the interval"));
     }
 
-    // With the longest name that the node adds, since its series must be valid.
+    // The labels are validated together with the longest metric name that the node writes for a
+    // target, so that `up` and all `scrape_*` series are certain to be valid.
     let public = relabeled.iter().filter(|(name, _)| !name.starts_with("__"));
     let instance = value("instance").is_empty().then_some(("instance", address));
     let name = (METRIC_NAME, "scrape_samples_post_metric_relabeling");
@@ -159,7 +161,7 @@ fn url_of(job: &Job, labels: &Labels) -> String {
         }
     }
 
-    // A label replaces only the first value of its parameter.
+    // A `__param_NAME` label replaces only the first value of that URL parameter.
     let mut params = job.params.clone();
     for (name, value) in
         labels.iter().filter_map(|(name, value)| Some((name.strip_prefix(PARAM)?, value)))

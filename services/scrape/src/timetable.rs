@@ -5,7 +5,8 @@ use m3_state::scrape::Target;
 
 /// Offsets are multiples of this, so that a core wakes once for several targets.
 const OFFSET_STEP_MS: i64 = 250;
-/// A short interval has smaller steps, so that its targets are still spread evenly.
+/// The least number of distinct offsets in an interval. A short interval gets smaller steps than
+/// [`OFFSET_STEP_MS`], so that its targets are still spread evenly.
 const OFFSETS_MIN: i64 = 60;
 
 #[derive(Clone, Copy)]
@@ -34,7 +35,8 @@ impl Timetable {
         self.latest_ms(time_ms) == time_ms
     }
 
-    /// The time of the scrape after the one at `last_ms`. It is in the past if that has been slow.
+    /// When the scrape after the one at `last_ms` is due. The result is in the past if the last
+    /// scrape took longer than the interval.
     pub(crate) const fn next_due_ms(self, last_ms: Option<i64>, now_ms: i64) -> i64 {
         let interval_ms = self.interval_ms;
         let latest_ms = self.latest_ms(now_ms);
@@ -42,7 +44,8 @@ impl Timetable {
         match last_ms {
             // The last scrape has taken longer than its interval.
             Some(last_ms) if last_ms + interval_ms <= latest_ms => latest_ms,
-            // The clock is slightly behind the timer.
+            // The timer fired slightly before the wall clock reached `last_ms`. That scrape must
+            // not be repeated.
             Some(last_ms) if last_ms == latest_ms + interval_ms => last_ms + interval_ms,
             _ => latest_ms + interval_ms,
         }

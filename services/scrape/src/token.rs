@@ -17,13 +17,16 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-/// How long the token endpoint may take. Its request outlasts the one that has needed the token.
+/// The timeout of a request to the token endpoint. That request continues even if the scrape that
+/// needed the token has timed out.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a request waits for a new token or for the secret's file, if it has a valid token.
+/// If a request still has a valid token, it waits at most this long for a new token or for reading
+/// the secret's file.
 const OPTIONAL_WAIT: Duration = Duration::from_millis(500);
-/// A rejected token may have been revoked. It is replaced at most this often.
+/// A token that a server rejects may have been revoked, so it is replaced, but at most this often.
 const REPLACED_EVERY: Duration = Duration::from_secs(60);
-/// How often the client's secret is compared with that of the token, also after rejections.
+/// How often the client secret is read again, to see whether it has changed since the token was
+/// issued. The next constant applies after a server has rejected the token.
 const COMPARED_EVERY: Duration = Duration::from_secs(10);
 const COMPARED_AFTER_REJECTION_EVERY: Duration = Duration::from_secs(1);
 
@@ -32,7 +35,8 @@ type Slots = Vec<(OAuth2, Weak<Slot>)>;
 
 static SLOTS: ProcessWide<Mutex<Slots>> = ProcessWide::new();
 
-/// The place of the token that is issued for `config`, on any core.
+/// The slot that holds the token for `config`. All clients with equal settings share it, on all
+/// cores.
 fn slot_of(config: &OAuth2) -> Arc<Slot> {
     let slots = SLOTS.get();
     let mut slots = lock(&slots);
@@ -51,12 +55,12 @@ pub struct Token {
     current: Arc<Slot>,
     renewal: RefCell<Option<JoinHandle<Result<String, ScrapeError>>>>,
     /// Held while a request decides on a renewal or waits for one.
-    turn: Semaphore,
+    renewing: Semaphore,
     replaced_at: Cell<Option<Monotonic>>,
     compared_at: Cell<Option<Monotonic>>,
 }
 
-/// Whether the `last` time is at least `period` ago. If so, it becomes the present.
+/// Whether `last` is unset or at least `period` ago. If so, `last` is set to now.
 fn is_due(last: &Cell<Option<Monotonic>>, period: Duration) -> bool {
     let now = time::now();
     let is_due = last.get().is_none_or(|last| now.since(last) >= period);
@@ -71,7 +75,7 @@ impl Token {
             issuer: Rc::new(Issuer::new(config)),
             current: slot_of(config),
             renewal: RefCell::new(None),
-            turn: Semaphore::new(1),
+            renewing: Semaphore::new(1),
             replaced_at: Cell::new(None),
             compared_at: Cell::new(None),
         }
@@ -82,15 +86,17 @@ impl Token {
         self.get(None).await.map_err(|error| TokenError(error.into()))
     }
 
-    /// Another value than the one that a server has rejected, if there is one.
+    /// A new value for `Authorization` after a server has `rejected` one. `None` if no different
+    /// token can be had now.
     pub async fn instead_of(&self, rejected: &str) -> Option<String> {
         self.get(Some(rejected)).await.ok().filter(|header| header != rejected)
     }
 
     #[boxed]
     async fn get(&self, rejected: Option<&str>) -> Result<String, ScrapeError> {
-        let _turn = self.turn.acquire(1).await;
-        // Nobody waits for the result of a renewal that has ended meanwhile.
+        let _permit = self.renewing.acquire(1).await;
+        // A renewal that has finished meanwhile has already stored any new token, so its handle is
+        // dropped.
         self.renewal.borrow_mut().take_if(|renewal| renewal.is_finished());
 
         let valid = lock(&self.current).clone().filter(|token| time::now() < token.until);
@@ -119,7 +125,7 @@ impl Token {
         matches!(secret, Ok(Ok(secret)) if secret != token.secret)
     }
 
-    /// Waits for the renewal, which it starts unless an earlier caller has.
+    /// Gets a new token, or waits for a renewal that an earlier caller has started.
     async fn renew(&self) -> Result<String, ScrapeError> {
         let start = || {
             let issuer = Rc::clone(&self.issuer);

@@ -14,18 +14,18 @@ use std::sync::Arc;
 pub(crate) struct Resource {
     pub server: ApiServer,
     pub kind: Kind,
-    /// `None` stands for all.
+    /// The namespace to watch. `None` stands for all namespaces.
     pub namespace: Option<String>,
     pub selector: Selector,
-    /// Whether an object outside the trusted namespaces has asked for it.
+    /// Whether a custom resource outside `operator.trustedNamespaces` has asked for this watch.
     pub is_untrusted: bool,
 }
 
-/// What the watches of one discovery have to tell it.
+/// The changes that the watches of one discovery have seen, until the discovery takes them.
 #[derive(Default)]
 pub(crate) struct Inbox {
     pub changed: RefCell<BTreeSet<(Kind, Name)>>,
-    /// Also notified when a watch begins or ceases to be current.
+    /// Notified when `changed` grows, and also when a watch starts failing or recovers.
     pub notify: Notify,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Watches {
     pub all: RefCell<Vec<Rc<Watch>>>,
     /// The memory of their objects.
     pub bytes: Cell<usize>,
-    /// The part of it that belongs to untrusted resources.
+    /// The part of `bytes` that belongs to watches with [`Resource::is_untrusted`].
     pub untrusted_bytes: Cell<usize>,
 }
 
@@ -45,14 +45,14 @@ pub(crate) struct Watch {
     pub objects: RefCell<Option<Objects>>,
     /// When the request for the last complete list was sent.
     pub listed_at: Cell<Monotonic>,
-    /// Ends the present request to watch, and has the objects listed again.
+    /// Notifying this ends the current watch request, and has all objects listed again.
     pub doubted: Notify,
-    /// Since when its requests fail.
+    /// Since when the watch's requests have been failing; `None` while they work.
     pub failing_since: Cell<Option<Monotonic>>,
     /// Whether the reported failure is transient, and its text.
     pub problem: RefCell<Option<(bool, String)>>,
     pub inboxes: RefCell<Vec<Rc<Inbox>>>,
-    /// Closed with its last subscription.
+    /// Closed when the last discovery that uses the watch has ended.
     pub stop: Gate,
 }
 

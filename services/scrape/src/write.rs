@@ -1,7 +1,7 @@
-//! Stores the samples of a scrape, through the same steps as those of any client.
+//! Stores the samples of a scrape, through the same steps as the samples of any client.
 //!
-//! Series are written by their fingerprints. If the router does not know one, their labels are
-//! computed from their keys again.
+//! Series are written by their fingerprints alone. If the write path does not know a fingerprint,
+//! the labels of that batch are computed again from the series' keys, and written too.
 
 use crate::environment::Environment;
 use crate::labeler::{LABELING_ITEMS, Labeler};
@@ -19,20 +19,23 @@ use m3_status::problems::Topic;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The series after which a batch ends.
+/// A batch is written once it has this many series.
 const BATCH_SERIES: usize = 8192;
-/// The label bytes after which a batch ends.
+/// A batch is written once it has this many bytes of labels.
 const BATCH_BYTES: usize = 4 << 20;
-/// How long a scrape waits for the election of an HA pair. It is less than the rules' query offset.
+/// How long a scrape's write waits for an HA pair to elect a replica. It is less than the default
+/// query offset of rules, so that `up` is stored before rules read it.
 const ELECTION_WAIT_MAX: Span = Span::from_s(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// By relabeling.
+    /// Dropped by metric relabeling.
     Dropped,
-    /// It repeats an earlier row, or has too many buckets.
+    /// Not stored, because it repeats an earlier series of the response, or its histogram has too
+    /// many buckets.
     Skipped,
-    /// It gets a stale marker when it ends.
+    /// Stored, and gets a stale marker when it ends. An `Untracked` series is stored, but gets
+    /// none.
     Tracked,
     Untracked,
 }
@@ -43,7 +46,8 @@ impl Role {
     }
 }
 
-/// The series of one piece of a response. After an error it has more keys than rows.
+/// The series of one piece of a response. `ids` and `roles` have a row for each key, unless an
+/// error or `sample_limit` has ended them early.
 pub(crate) struct Part {
     pub labeler: Rc<Labeler>,
     pub keys: PackedKeys,
@@ -65,11 +69,11 @@ impl Part {
 /// Samples of some series of a part.
 pub(crate) struct Rows {
     part: Rc<Part>,
-    /// Ascending; `None` for all that are stored.
+    /// The indexes of the rows, ascending. `None` selects all rows whose role is stored.
     selected: Option<Vec<usize>>,
-    /// `None` for stale markers.
+    /// The sample values. `None` means that the rows get stale markers.
     values: Option<Rc<Values>>,
-    /// Whether the router cannot know the series.
+    /// Whether the series are new, so that they must be written with their labels.
     are_new: bool,
 }
 
@@ -94,7 +98,8 @@ impl Rows {
         Some(Self { part: Rc::clone(part), selected: Some(rows), values: None, are_new: false })
     }
 
-    /// Separates the new series from the others, which then need no labels.
+    /// Splits the rows into the new series, which need their labels, and the known series, which
+    /// are written by their fingerprints.
     pub(crate) fn split(self, new_rows: Vec<usize>) -> [Self; 2] {
         let others = self.rows().filter(|row| new_rows.binary_search(row).is_err()).collect();
         let new = Self {
@@ -112,7 +117,8 @@ impl Rows {
             .chain(self.selected.iter().flatten().copied())
     }
 
-    /// The metric of each row, after `+` if it is new and `-` if it is a stale marker.
+    /// For tests: the metric name of each row, prefixed with `+` if the series is new and with `-`
+    /// if it gets a stale marker.
     #[cfg(test)]
     pub(crate) fn describe(&self) -> Vec<String> {
         let keys = self.part.keys.unpack();
@@ -134,7 +140,7 @@ impl Rows {
         self.part.labeler.pool.is_none()
     }
 
-    /// Whether these are the report of a scrape whose `up`, which is its first series, is 1.
+    /// Whether these rows are `up` and the `scrape_*` series, and `up`, which comes first, is 1.
     fn report_success(&self) -> bool {
         self.are_report() && self.values.as_ref().is_some_and(|values| values.floats[0] == 1.0)
     }
@@ -143,7 +149,8 @@ impl Rows {
         self.selected.as_ref().map_or(self.part.ids.len(), Vec::len)
     }
 
-    /// A part counts for the scrape that has made it.
+    /// The memory of these rows. The keys of a part are shared by many scrapes, so they count only
+    /// for the scrape in which the part is new.
     fn memory_bytes(&self) -> usize {
         let own = match &self.values {
             _ if self.are_new => self.part.keys.memory_bytes() + size_of_val(&*self.part.ids),
@@ -169,12 +176,12 @@ impl Rows {
     }
 }
 
-/// Which series of HA pairs a write stores.
+/// Which scraped series of HA pairs a write stores.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OfPairs {
-    /// Those of the elected replicas. The write fails if a pair has no election.
+    /// The series of the elected replicas. The write fails if a pair has no elected replica yet.
     Elected,
-    /// Likewise, but such a pair is left out.
+    /// The series of the elected replicas. A pair without an elected replica is left out.
     Decided,
     None,
 }
@@ -195,17 +202,20 @@ impl Scrape {
         self.rows.iter().map(Rows::memory_bytes).chain(exemplars).sum()
     }
 
-    /// Stores the scrape, up to the first batch that has to be retried. A retry changes nothing
-    /// that is stored. `idle` is the time between the target's writes.
+    /// Stores the scrape, stopping at the first batch that must be retried. Retrying the whole
+    /// scrape is safe, since it writes the same samples again. `idle` is the time between the
+    /// target's writes.
     pub(crate) async fn write(&self, env: &Environment, idle: Duration) -> WriteOutcome {
-        // The other replica continues the series of a pair, so a failed one does not end them.
+        // If the scrape has failed, its stale markers for the series of an HA pair are not stored,
+        // because the pair's other replica continues those series.
         let is_up = self.rows.iter().any(Rows::report_success);
         let first =
             self.attempt(env, idle, if is_up { OfPairs::Elected } else { OfPairs::None }).await;
         let is_late = env.now() - self.time > ELECTION_WAIT_MAX;
         let Some(undecided) = first.undecided.filter(|_| is_late) else { return first.outcome };
 
-        // Otherwise `up` and all later scrapes of the target would wait too.
+        // The pair's series are given up. Otherwise `up` and all later scrapes of the target would
+        // keep waiting for the election.
         let node = &env.config().host.id;
         let text = format!("node {node} drops the scraped series of an HA pair: {undecided}");
         env.core.problems.note(Topic::Scraping, &format!("undecided on {node}"), text);
@@ -218,7 +228,8 @@ impl Scrape {
         idle: Duration,
         of_pairs: OfPairs,
     ) -> Write<'a> {
-        // If a target is a replica of an HA pair, its `up` would keep it elected while it is down.
+        // If the target itself is a replica of an HA pair, its `up` bypasses deduplication.
+        // Otherwise writing `up` would keep the replica elected while it is down.
         let report = || self.rows.iter().filter(|rows| rows.are_report());
         let is_replica = env.core.pairs.is_some() && {
             let pairs = PairLabels::new(&env.config().ha);
@@ -266,7 +277,8 @@ impl Scrape {
             rest = &rest[taken..];
         }
 
-        // Without `up`, no alert would fire for a target of a tenant at its limit.
+        // `up` and the `scrape_*` series are written again, exempt from the tenant's limits.
+        // Without `up`, no alert would fire for the targets of a tenant that is at its limit.
         if is_replica || write.outcome.exceeds_tenant_limit || write.outcome.exhausted.count > 0 {
             write.request = IngestRequest { is_exempt: true, ..IngestRequest::default() };
             let exhausted = write.outcome.exhausted.count;
@@ -288,7 +300,7 @@ struct Write<'a> {
     env: &'a Environment,
     request: IngestRequest<'a>,
     time: Timestamp,
-    /// They go with the first batch.
+    /// The scrape's exemplars, which are written with the first batch.
     exemplars: &'a [SeriesExemplar],
     of_pairs: OfPairs,
     undecided: Option<Undecided>,
@@ -300,7 +312,8 @@ impl Write<'_> {
         self.outcome.retryable_count() > 0
     }
 
-    /// The node's own limit of series applies to `up` too.
+    /// Reports that `up` could not be stored. It is exempt from a tenant's limits, but not from the
+    /// node's own limit on series.
     fn note_missing_up(&self, target: &Labels) {
         let node = &self.env.config().host.id;
         let text = format!(
@@ -313,7 +326,8 @@ impl Write<'_> {
     }
 
     async fn with_labels(&mut self, all: &[&Rows]) {
-        // After a restart or an outage all targets are here at once, and labels take much memory.
+        // The concurrency is limited, because after a restart or an outage all targets write their
+        // labels at once, and labels take much memory.
         let _permit = self.env.labeled_writes.acquire(1).await;
         let mut batch = WriteBatch::default();
         self.request.idle = Duration::ZERO;
@@ -327,7 +341,9 @@ impl Write<'_> {
                 let fill = async {
                     let mut pace = Pace::default();
                     while let Some(row) = left.next_if(|_| !is_full(&batch)) {
-                        // They were valid before, but a pattern's cost depends on its cache.
+                        // Relabeling has succeeded for this key before. It can still fail now,
+                        // since a regular expression's cost depends on its cache; the sample is
+                        // then skipped.
                         if let Ok(Some(labels)) = rows.part.labeler.labels(keys[row]) {
                             let series = batch.series(&labels).expect("a batch is small");
                             rows.append(row, series, self.time, &mut batch);
@@ -348,7 +364,8 @@ impl Write<'_> {
         }
     }
 
-    /// Returns false if the batch needs labels.
+    /// Writes one batch, and adds the result to `outcome`. Returns false if the batch has only
+    /// fingerprints and some are unknown, so that it must be written again with labels.
     async fn store(&mut self, mut batch: WriteBatch, has_labels: bool) -> bool {
         let ingest = match self.env.core.coordinator.writer.admit(self.request).await {
             Ok(ingest) => ingest,
@@ -383,17 +400,18 @@ impl Write<'_> {
 
         let sent = std::mem::take(&mut self.exemplars).len() as u64;
         stored.response.counts.note_exemplars(sent, stored.exemplars);
-        // A write that is half stored must end the process.
+        // A panic during a write may leave it half stored, so it must end the process.
         self.outcome += ingest
             .finish(stored.response, &stored.removed)
             .unwrap_or_else(|panicked| panic!("{panicked}"));
-        // Only the first batch waits for others, or a large target would take a whole interval.
+        // Only the first batch may wait to share an fsync with other writes. If each batch waited,
+        // a large target would take a whole interval to store.
         self.request.idle = Duration::ZERO;
         true
     }
 }
 
-/// What a scrape adds to the steps of a write.
+/// The steps of the write path that are specific to scrapes, which is the handling of HA pairs.
 struct Scraped<'a> {
     ingest: &'a Ingest<'a>,
     pairs: Option<&'a dyn Deduplicator>,

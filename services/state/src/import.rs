@@ -1,17 +1,18 @@
-//! How far the import of `import.prometheus` is, which decides what rules may read.
+//! The progress of the import that `import.prometheus` configures. It decides which times rules may
+//! read.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// What the node has of the history of the Prometheus that it replaces.
+/// How much of the replaced Prometheus' history the node has imported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Imported {
     Nothing,
     /// The series from which alerts are restored.
     Alerts,
-    /// Also all samples from this time on.
+    /// The series for alerts, and all samples from this time on.
     Since(i64),
-    /// Rules wait for nothing more.
+    /// The import is finished or there is none, so rules do not wait.
     All,
 }
 
@@ -19,7 +20,7 @@ pub enum Imported {
 pub struct ImportProgress {
     /// An encoded [`Imported`].
     imported: AtomicI64,
-    /// When the import found Prometheus stopped. It is set before rules get its alerts.
+    /// When the import found Prometheus stopped. It is set before the progress reaches `Alerts`.
     pub begun_ms: OnceLock<i64>,
 }
 
@@ -48,7 +49,8 @@ impl ImportProgress {
         self.imported.load(Ordering::Acquire) != NOTHING
     }
 
-    /// The time from which on all samples are there; `None` if that holds for any time.
+    /// The time from which on all samples are imported. `None` if rules need not wait for any
+    /// import.
     pub fn complete_since_ms(&self) -> Option<i64> {
         Some(self.imported.load(Ordering::Acquire)).filter(|ms| *ms != ALL)
     }

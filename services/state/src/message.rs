@@ -42,7 +42,7 @@ pub const ADOPTED_WITHIN: Duration = Duration::from_secs(5);
 pub struct DeletedNamespace {
     pub id: NamespaceId,
     pub name: String,
-    /// How long its data stay on disk, in milliseconds of uptime.
+    /// How much longer its data stays on disk, in milliseconds of the node's uptime.
     pub left_ms: u64,
 }
 
@@ -108,14 +108,15 @@ pub enum NodeMessage {
     CheckSize(ReplyTo<()>),
     /// Return what this `retentionSize` and `retentionSizeKeep` would do. To core 0.
     TrySize(SizeLimit, Duration, ReplyTo<io::Result<SizeReport>>),
-    /// Return a time before which no window waits for recomputation. From core 0 to all.
+    /// Return a time before which no downsampling window needs to be recomputed. From core 0 to
+    /// all.
     DirtyFrom(ReplyTo<i64>),
     /// Return the blocks with samples that are in no file yet; `None` during the replay. From core
     /// 0 to all.
     UnflushedBlocks(ReplyTo<Option<Vec<Period>>>),
-    /// Return the most that compactions can free. From core 0 to all.
+    /// Return an upper bound on the disk space that compactions can free. From core 0 to all.
     CompactableBytes(ReplyTo<u64>),
-    /// Do this for `retentionSize` from now on. From core 0 to all.
+    /// From now on, act on this pressure from `retentionSize`. From core 0 to all.
     SizePressure(SizePressure, ReplyTo<()>),
     /// Free what has expired now. From core 0 to all.
     Expire(ReplyTo<()>),
@@ -131,8 +132,8 @@ pub enum NodeMessage {
     Serve(Option<Arc<ClusterView>>),
     /// Respond when all cores have sent this. To core 0.
     Barrier(ReplyTo<()>),
-    /// The node is about to stop: flush until the commit log has at most so many bytes, or until
-    /// this time, and respond with its size. From core 0 to all.
+    /// The node is about to stop: flush until the commit log has at most the given number of bytes,
+    /// or until the given deadline, and respond with the log's size. From core 0 to all.
     ShortenLog(u64, Monotonic, ReplyTo<u64>),
     /// Accept no more requests, and respond when those in progress are done. From core 0 to all.
     Drain(ReplyTo<()>),
@@ -148,11 +149,11 @@ impl From<ScrapeMessage> for NodeMessage {
 
 /// StatsD values that another core of this node has received.
 pub enum StatsdRequest {
-    /// For the present interval of a node that aggregates by itself.
+    /// Add these values to the current interval, on a node that aggregates by itself.
     Values(Values),
-    /// For an owner in a cluster.
+    /// Add forwarded values, on a node that owns their metrics in a cluster.
     Aggregate(AggregateStatsd, ReplyTo<Result<StatsdRejections, RpcError>>),
-    /// A poll of another owner.
+    /// Respond to another owner's poll for the status of intervals.
     Status(GetStatsdStatus, ReplyTo<Result<StatsdStatus, RpcError>>),
 }
 
@@ -168,7 +169,8 @@ pub enum HaRequest {
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Deletion {
-    /// Empty if the site took no part in forwarding then.
+    /// The selectors of the deleted series. Empty if the site was not involved in forwarding at the
+    /// time.
     pub selectors: Vec<String>,
     pub start_ms: i64,
     /// Inclusive, and not after `at_ns`.
@@ -176,11 +178,11 @@ pub struct Deletion {
     pub at_ns: i64,
 }
 
-/// What a core needs of the deletions that forwarded samples are checked against.
+/// A request about the recorded deletions, against which samples from other sites are checked.
 pub enum DeletionRequest {
-    /// Record one.
+    /// Record a deletion.
     Record(Deletion, ReplyTo<()>),
-    /// Return those that cover samples from this millisecond on.
+    /// Return the deletions that cover any time at or after this one, in milliseconds.
     List(i64, ReplyTo<Vec<Deletion>>),
 }
 
@@ -260,7 +262,7 @@ impl NodeMessage {
     }
 }
 
-/// What a node has given up.
+/// The lost data that a node has stopped trying to recover, at an operator's request.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AcceptedLoss {

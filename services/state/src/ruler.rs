@@ -19,13 +19,14 @@ pub type GroupLags = Vec<(GroupId, Lags)>;
 pub enum RulerMessage {
     /// From core 0 to all.
     Assign(Arc<Assignment>),
-    /// Return the state of those of these groups that the core evaluates. From core 0 to all.
+    /// Return the status of the listed groups, as far as the core evaluates them. From core 0 to
+    /// all.
     Status(Arc<StatusRequest>, ReplyTo<Vec<(GroupId, Listing)>>),
-    /// Return the lags of those of these groups that the core evaluates. From core 0.
+    /// Return the lags of the listed groups, as far as the core evaluates them. From core 0.
     OwnLags(BTreeSet<GroupId>, ReplyTo<GroupLags>),
     /// Return the lags of these groups from their leaders. To core 0.
     Lags(BTreeSet<GroupId>, ReplyTo<GroupLags>),
-    /// To core 0.
+    /// Handle an API call about rules. To core 0.
     Call(RulerCall, ReplyTo<Result<RulerReply, ApiError>>),
 }
 
@@ -43,9 +44,9 @@ pub struct Assignment {
     pub index: Arc<RuleIndex>,
     /// For each core, the groups that it evaluates.
     pub by_core: Vec<BTreeSet<GroupId>>,
-    /// The configured entries of Alertmanagers: the node's own, and then the operator's.
+    /// The entries of `alerting.alertmanagers`: the node's own, and then the Prometheus operator's.
     pub entries: Arc<[AlertmanagerConfig]>,
-    /// Their endpoints for alerts, each with the index of its entry.
+    /// The URL of each discovered Alertmanager, with the index of its entry in `entries`.
     pub alertmanagers: Vec<(usize, Url)>,
     /// For how long the node was down before it started, if it has had rules before.
     pub downtime_ms: Option<i64>,
@@ -58,7 +59,7 @@ pub enum PeersBacklog {
     #[default]
     Unknown,
     Arriving,
-    /// One of them has had no outage, or has finished waiting.
+    /// Some peer has had no outage, or has finished waiting for the backlog.
     Absent,
 }
 

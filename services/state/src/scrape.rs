@@ -22,15 +22,15 @@ pub enum ScrapeMessage {
     Assign(Arc<Assignment>),
     /// Return the state of the core's targets, by their ids. From core 0 to all.
     Status(ReplyTo<Vec<(u64, Arc<TargetStatus>)>>),
-    /// Return the body of the response. To core 0, like those below.
+    /// Handle an API call, and return the body of the response. To core 0, like the variants below.
     Call(ScrapeCall, ReplyTo<Result<Vec<u8>, ApiError>>),
-    /// Read the jobs again, and return whether any file configures them.
+    /// Read the scrape jobs again, and return whether any file configures scraping.
     Reload(ReplyTo<Result<bool, String>>),
     /// Return the jobs that are in force.
     Jobs(ReplyTo<Jobs>),
     /// Return what the node takes from `operator.configFile`.
     Operator(ReplyTo<Arc<Output>>),
-    /// Record that the stop of the node loses so many scrapes.
+    /// Record that this many buffered scrapes are lost because the node stops.
     Lost(u64, ReplyTo<()>),
 }
 
@@ -56,7 +56,7 @@ pub struct Target {
     /// The labels that its series get.
     pub labels: Labels,
     pub url_text: String,
-    /// Or why every scrape fails without a request.
+    /// The URL to scrape, or the error with which every scrape fails without sending a request.
     pub url: Result<Url, String>,
     pub interval: Duration,
     pub timeout: Duration,
@@ -66,14 +66,15 @@ pub struct Target {
 /// What a node is to scrape.
 #[derive(Debug)]
 pub struct Assignment {
-    /// The names of its jobs, with targets or without.
+    /// The names of the node's jobs, including those without targets.
     pub jobs: BTreeSet<String>,
-    /// All that it has discovered, whichever node owns them.
+    /// All targets that the node has discovered, by their ids, including those that other nodes
+    /// scrape.
     pub targets: Arc<HashTree<Arc<Target>>>,
-    /// The ids of those that differ from the previous assignment's.
+    /// The ids of the targets that were added, removed or changed since the previous assignment.
     pub changed: BTreeSet<u64>,
-    /// The targets whose labels another one has too, each with the time within which all of those
-    /// are scraped.
+    /// The ids of the targets whose labels equal those of another target. Each maps to the time
+    /// within which all targets with those labels are scraped once.
     pub twins: Arc<BTreeMap<u64, Duration>>,
     /// For each core, the targets that it scrapes.
     pub by_core: Vec<BTreeSet<u64>>,
@@ -92,12 +93,13 @@ pub struct Assignment {
 pub struct TargetStatus {
     pub time: Option<Timestamp>,
     pub duration: Duration,
-    /// `None` before the first scrape, and if a failure may be that of the node.
+    /// The value of `up`. `None` before the first scrape, and after a failure that may be this
+    /// node's and not the target's.
     pub is_up: Option<bool>,
     pub error: String,
     /// Why some of the samples are not stored.
     pub write_error: Option<String>,
-    /// The peer that has sent the request.
+    /// The peer that has scraped the target on behalf of this node, if any.
     pub through: Option<Arc<str>>,
     pub families: Arc<[FamilyMetadata]>,
 }

@@ -19,15 +19,17 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// However many cores there are, a smaller commit log is not worth a flush.
+/// Dividing the flush threshold among many cores does not lower it below this size, since a smaller
+/// commit log is not worth a flush.
 const LOG_BYTES_MIN: u64 = 8 << 20;
-/// A flush also begins when the commit logs reach 1/N of `retentionSize`. They may take twice that.
+/// A flush also begins when the commit logs reach `retentionSize` divided by this number. They may
+/// grow to twice that size.
 pub const FLUSH_DISK_PART: u64 = 16;
 /// How long a start waits for the check of `backup.to`.
 const BACKUP_CHECK_WAIT_MAX: Duration = Duration::from_secs(3);
-/// The least that `memory.limit` leaves to a segment of the commit log.
+/// The smallest size to which a low `memory.limit` reduces a segment of the commit log.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
-/// The least that `retentionSize` leaves to a core's commit log.
+/// The smallest size to which a low `retentionSize` reduces a core's flush threshold.
 const LIMITED_LOG_BYTES_MIN: u64 = 64 << 10;
 
 /// Why a configuration cannot be used on this machine.
@@ -85,7 +87,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The flush options, with a threshold that shrinks with the memory limit and with the cores.
+    /// The flush options of one core. The size of the commit log that triggers a flush is smaller
+    /// with a lower memory limit, and with more cores.
     #[must_use]
     pub fn flush_options(&self) -> FlushOptions {
         // Samples take about as much space in memory as in the commit log. Memory holds the samples
@@ -94,7 +97,8 @@ impl Settings {
         let most = of_node / self.cpus.len().max(1) as u64;
         let most = most.min(self.flush.grown_log_bytes_max);
 
-        // More than two cores share the size of two logs. It grows again with a core's series.
+        // With more than two cores, all logs together get about twice the configured size. A core
+        // with many series may exceed its part, up to `grown_log_bytes_max`.
         let part =
             (self.cpus.len() as u64 / 2).min(self.flush.log_bytes_max / LOG_BYTES_MIN).max(1);
         FlushOptions {
@@ -108,7 +112,8 @@ impl Settings {
     /// Resolves a configuration for this machine, and reads the files that it names.
     pub fn from_config(config: &Config) -> Result<Self, SettingsError> {
         if !config.backup.to.is_empty() {
-            // It may be on a mount that hangs. Each backup repeats the check.
+            // The destination may be on a mount that hangs, so the start does not wait long for
+            // this check. Each backup repeats it.
             let data_dir = config.data_dir.clone();
             let to = config.backup.to.clone();
             let check = move || m3_backup::check_destination(&data_dir, &to);
@@ -158,7 +163,8 @@ impl Settings {
                 grown_log_bytes_max: log_bytes_max,
                 look_every: Duration::from_millis(100),
                 files_per_block_max: 8,
-                // With a bucket, the upload merges them.
+                // With a bucket, local blocks are not merged into periods, because the upload
+                // merges them.
                 period_max: m3_metric::Span::from_s(if config.bucket.url.is_empty() {
                     config.period_max.as_secs() as i64
                 } else {
@@ -176,13 +182,14 @@ impl Settings {
     }
 }
 
-/// The size of a segment of the commit log. After a crash, all cores read whole segments at once.
+/// The size of a segment of the commit log. It is limited by memory, because after a crash each
+/// core reads a whole segment into memory, all at the same time.
 fn segment_bytes(memory_limit: u64, cores: usize) -> u64 {
     let of_memory = Share::UnflushedSamples.of_or_unlimited(memory_limit) / cores as u64;
     m3_shard::commitlog::writer::segment_bytes(cores).min(of_memory.max(SEGMENT_BYTES_MIN))
 }
 
-/// The size of a core's commit log that leaves most of `retentionSize` to block files.
+/// The largest commit log per core that still leaves most of `retentionSize` to block files.
 fn log_bytes_max(config: &Config, cores: usize) -> u64 {
     let Some(limit) = config.retention_size else { return u64::MAX };
     // The data directory may not exist yet.
@@ -192,9 +199,9 @@ fn log_bytes_max(config: &Config, cores: usize) -> u64 {
     (bytes / FLUSH_DISK_PART / cores as u64).max(LIMITED_LOG_BYTES_MIN)
 }
 
-/// Nodes without shards ignore the key, so that all nodes of a cluster can share one file.
-/// A mistake in the operator's file must not keep the database from starting. The running node
-/// reads the file again, and reports it.
+/// Returns `config` with the Prometheus operator's file loaded, or unchanged if that fails. A
+/// mistake in that file must not keep the database from starting; the running node reads the file
+/// again, and reports the mistake.
 fn with_operator_file(config: &Config) -> Config {
     let mut copy = config.clone();
     let load = move || {
@@ -209,6 +216,8 @@ fn with_operator_file(config: &Config) -> Config {
     loaded.flatten().unwrap_or_else(|| config.clone())
 }
 
+/// Sets up the bucket, if one is configured. Nodes without shards ignore the setting, so that all
+/// nodes of a cluster can share one configuration file.
 fn bucket(config: &Config) -> Result<Option<Arc<BucketSetup>>, BucketError> {
     if config.bucket.url.is_empty() || !config.role.has_shards() {
         return Ok(None);

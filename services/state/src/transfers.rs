@@ -7,8 +7,9 @@ use m3_io::budget::{Budget, Share};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A client may always have so many transfers, or [`Share::ClientTransfers`] in them. It may have
-/// more as long as they leave [`Share::TransferRoom`] free.
+/// A client may always have this many large transfers in progress, or any number that stay within
+/// [`Share::ClientTransfers`]. It may have more only while [`Share::TransferRoom`] of the memory
+/// limit stays free.
 const CLIENT_TRANSFERS: u32 = 4;
 
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +31,7 @@ struct Usage {
 #[derive(Clone, Debug, Default)]
 pub struct Transfers(Arc<Mutex<BTreeMap<u64, Usage>>>);
 
-/// Counts a body until it is dropped.
+/// One large request or response body, which counts against its client until this is dropped.
 pub struct Transfer {
     all: Transfers,
     client: u64,
@@ -42,7 +43,7 @@ impl Transfers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The bytes of the client that has most.
+    /// The bytes in progress of the client that has the most.
     #[must_use]
     pub fn largest_bytes(&self) -> u64 {
         self.lock().values().map(|usage| usage.bytes).max().unwrap_or(0)
@@ -61,7 +62,8 @@ impl Transfers {
         let usage = by_client.entry(client).or_default();
         let is_beyond_share =
             usage.count >= CLIENT_TRANSFERS && usage.bytes > budget.share(Share::ClientTransfers);
-        // The bytes of requests may have yet to arrive.
+        // The client's bytes are added to the required room, because request bodies that have not
+        // arrived yet do not show in the used memory.
         if limit > 0 && is_beyond_share && free < budget.share(Share::TransferRoom) + usage.bytes {
             return Err(TooManyTransfers(*usage));
         }

@@ -40,13 +40,13 @@ pub fn is_storage_node(others: &OtherNodes, coordinator: &Coordinator) -> bool {
 }
 
 impl<C: Digested> Candidates<C> {
-    /// `changed` is notified when a peer gives another response than before, or none.
+    /// `changed` is notified when a peer's response changes, or the peer stops responding.
     #[must_use]
     pub fn new(changed: &Rc<Notify>) -> Self {
         Self { peers: RefCell::default(), changed: Rc::clone(changed) }
     }
 
-    /// `None` unless the peer responds.
+    /// The last response of the peer `node`, or `None` if it does not currently respond.
     #[must_use]
     pub fn of(&self, node: &str) -> Option<C> {
         let peers = self.peers.borrow();
@@ -73,8 +73,9 @@ impl<C: Digested> Candidates<C> {
         }
     }
 
-    /// Follows the placement and the links. It waits for the peers that were never asked, since
-    /// this node would otherwise take their work.
+    /// Updates the table for the current placement, and marks peers whose link is down as not
+    /// responding. It first asks the peers that were never asked, since this node would otherwise
+    /// take over their work.
     pub async fn refresh(&self, others: &OtherNodes, polled: &dyn Polled) {
         let nodes = &others.view.addresses;
         let is_new =

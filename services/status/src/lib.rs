@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// Why a node does not count as the replica that has its id.
+/// The message for a node whose address in the placement does not lead to this process, so that it
+/// does not count as that replica.
 pub fn address_problem(id: &str, address: &str) -> String {
     format!(
         "the placement has node {id} at {address}, which does not lead to this process, so it stores \
@@ -30,7 +31,7 @@ pub fn address_problem(id: &str, address: &str) -> String {
     )
 }
 
-/// What to do about a node whose bootstrap could not restore all samples.
+/// The message for a node whose bootstrap could not restore all samples, with what to do about it.
 pub fn loss_problem(id: &str) -> String {
     format!(
         "node {id} has lost samples that no other replica is known to have, so queries warn and \
@@ -39,7 +40,7 @@ pub fn loss_problem(id: &str) -> String {
     )
 }
 
-/// What an aggregator waits for while its cluster has no tier.
+/// The message with which an aggregator waits while its cluster has no aggregator tier.
 const NO_TIER: &str = "the cluster has no aggregator tier: create one with m3ring placement init \
     --service m3aggregator, or stop this node if the tier was deleted. A placement of m3aggregator \
     that was created before its aggregators ran has no effect: delete it first";
@@ -55,10 +56,10 @@ enum Unusable {
     OldEpoch { epoch: i64, own: i64 },
 }
 
-/// The last change of the side that computes windows.
+/// The last time that downsampling moved from the storage nodes to an aggregator tier, or back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Switch {
-    /// Windows that begin before this time belong to the other side.
+    /// Downsampling windows that begin before this time are still computed by the previous nodes.
     pub at_ns: i64,
     pub to_tier: bool,
 }
@@ -72,7 +73,8 @@ pub struct ClusterView {
     pub id: ClusterId,
     /// Which storage node has which shard; `None` without a placement.
     pub topology: Option<Topology>,
-    /// The highest epoch that the node has adopted, also if the placement is deleted.
+    /// The highest epoch (version) of the placement that the node has adopted. It is kept even if
+    /// the placement is deleted.
     pub epoch: i64,
     /// Which aggregator has which shard; `None` without a tier. A deleted tier stays until its last
     /// windows are emitted.
@@ -81,11 +83,12 @@ pub struct ClusterView {
     pub tier_epoch: i64,
     /// The shard set of each aggregator.
     pub shard_sets: BTreeMap<Arc<str>, u32>,
-    /// `None` if the cluster never had a tier.
+    /// The last move of downsampling to or from an aggregator tier; `None` if the cluster never had
+    /// one.
     pub switch: Option<Switch>,
-    /// Where the nodes in both placements listen for each other.
+    /// The address on which each storage node and aggregator listens for other nodes.
     pub addresses: BTreeMap<Arc<str>, String>,
-    /// The isolation groups of the nodes in both placements.
+    /// The isolation group of each storage node and aggregator.
     pub isolation_groups: BTreeMap<Arc<str>, String>,
     /// The replication factor of storage; 0 without a placement.
     pub replication_factor: u32,
@@ -93,20 +96,21 @@ pub struct ClusterView {
     pub incomplete: BTreeSet<Arc<str>>,
     /// Whether this node lacks samples that no replica could restore.
     pub has_unrecovered_loss: bool,
-    /// The levels that were set at run time.
+    /// The write consistency level, if it was set at run time. The next field is the same for
+    /// reads.
     pub write_level: Option<WriteLevel>,
     pub read_level: Option<ReadLevel>,
     /// Whether this node is meant to have shards; otherwise it is a coordinator.
     pub needs_shards: bool,
-    /// Whether those are shards of the tier.
+    /// Whether this node is an aggregator, whose shards are those of the aggregator tier.
     pub is_aggregator: bool,
     /// What this node waits for before it is a full member; `None` if it is one.
     pub waits_for: Option<String>,
 }
 
 impl ClusterView {
-    /// The view of node `host_id` from the documents of a scope. If the placement cannot be used,
-    /// that of the previous view `before` stays.
+    /// Builds the view of the node `host_id` from the documents in etcd. If a placement there
+    /// cannot be used, the view keeps the placement of the previous view `before`.
     #[must_use]
     pub fn new(
         id: ClusterId,
@@ -193,7 +197,8 @@ impl ClusterView {
             },
         };
 
-        // Another tier has epochs of its own.
+        // A newly created tier counts its epochs from the start, so they are not compared with
+        // those of the previous tier.
         let same = before.filter(|before| before.switch == self.switch);
         let topology = self.add_placement(&placement, same.map_or(0, |same| same.tier_epoch))?;
         let set = |one: &Instance| (Arc::from(one.id.as_str()), one.shard_set);
@@ -203,7 +208,8 @@ impl ClusterView {
         Ok(())
     }
 
-    /// Adds the addresses of a placement, unless it is invalid or older than the epoch `own`.
+    /// Adds the addresses of a placement and returns its topology. Fails if the placement is
+    /// invalid, or its epoch is below `own`, which is the epoch that this node has adopted.
     fn add_placement(&mut self, placement: &Placement, own: i64) -> Result<Topology, Unusable> {
         let epoch = placement.cutover_ns;
         if epoch < own && own > 0 {
@@ -223,8 +229,8 @@ impl ClusterView {
         self.addresses.extend(known);
     }
 
-    /// The placement in which this node has its shards: the tier's on an aggregator, and else that
-    /// of storage.
+    /// The placement in which this node has its shards: the aggregator tier's on an aggregator, and
+    /// otherwise the storage nodes'.
     #[must_use]
     pub const fn own(&self) -> Option<&Topology> {
         if self.is_aggregator { self.tier.as_ref() } else { self.topology.as_ref() }
@@ -236,7 +242,8 @@ impl ClusterView {
         if self.is_aggregator { self.tier_epoch } else { self.epoch }
     }
 
-    /// Adds what node `host_id` knows best itself: whether it has all that it acknowledged.
+    /// Overrides etcd's record of whether this node (`host_id`) has all samples that it has
+    /// acknowledged, since the node itself knows that best.
     #[must_use]
     pub fn with_own_state(mut self, host_id: &str, is_complete: bool) -> Self {
         self.incomplete.remove(host_id);
@@ -253,7 +260,7 @@ impl ClusterView {
         self.needs_shards && self.own().is_some_and(|own| !names(own, host_id))
     }
 
-    /// What `host_id` lacks to be a full member.
+    /// A message that says why the node `host_id` is not a full member yet; `None` if it is one.
     fn lacks(&self, host_id: &str) -> Option<String> {
         let (other, service, role) = match self.is_aggregator {
             true => (&self.topology, Service::M3db, "without"),
@@ -299,7 +306,8 @@ impl ClusterView {
             replicas.any(|replica| *replica.instance == *host_id && !replica.holds())
         };
 
-        // A node that copies shards coordinates requests like any other.
+        // Shards that the node is still copying in a shard move do not count, since it coordinates
+        // requests like any other node meanwhile.
         let joining = topology.moves().iter().filter(|one| *one.to == *host_id).count();
         match shards.filter(is_waiting).count() - joining {
             0 => None,
@@ -312,7 +320,8 @@ fn names(topology: &Topology, id: &str) -> bool {
     topology.instances().any(|instance| **instance == *id)
 }
 
-/// A level that was set over `kvstore`. An unknown one is ignored.
+/// Parses a consistency level that was set through the `kvstore` endpoint. An unknown level is
+/// ignored.
 fn read_level<L: FromStr>(stored: &Versioned) -> Option<L> {
     let document: serde_json::Value = serde_json::from_slice(&stored.value).ok()?;
     document["value"].as_str()?.parse().ok()

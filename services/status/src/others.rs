@@ -37,14 +37,16 @@ pub struct RoundTrip {
 }
 
 impl RoundTrip {
-    /// The reading of a clock that showed `wall_ns` during the round trip.
+    /// Combines `wall_ns`, the time that a peer's clock showed during this round trip, with the
+    /// round trip's local times.
     #[must_use]
     pub const fn reading(self, wall_ns: i64) -> ClockReading {
         let Self { sent, received, sent_wall_ns } = self;
         ClockReading { wall_ns, sent, received, sent_wall_ns }
     }
 
-    /// By how many seconds a clock that showed `wall_ns` is ahead at least; negative if behind.
+    /// A lower bound, in seconds, on how far a peer's clock is from this node's, given that it
+    /// showed `wall_ns` during this round trip. Positive means ahead, and negative means behind.
     #[must_use]
     pub fn clock_offset_s(self, wall_ns: i64) -> f64 {
         let own_ns = time::wall_ns();

@@ -1,7 +1,8 @@
 //! Mistakes in a set-up that change results, and that no single response can report.
 //!
-//! Whatever detects one notes it here. It then shows in the log, in the status and the web UI, and
-//! in the metric `m3ring_problems`, until it is cleared or has not been noted for a while.
+//! The code that detects such a problem records it here. It then shows in the log, in the status
+//! and the web UI, and in the metric `m3ring_problems`, until it is cleared or has not been
+//! recorded again for a while.
 
 use m3_io::time::{self, Monotonic};
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,8 @@ use std::time::Duration;
 
 /// How long a problem shows after it was last noted.
 pub const SHOWN_FOR: Duration = Duration::from_secs(600);
-/// The passing problems that one core keeps of a topic. Further ones show when those are gone.
+/// The most expiring problems that one core keeps per topic. Further ones are ignored until some
+/// have expired.
 const PROBLEMS_MAX: usize = 32;
 
 /// The feature that a problem is about.
@@ -33,9 +35,10 @@ pub enum Topic {
     Upgrade,
     /// What the node needs from its host, such as name servers and mounted files.
     Host,
-    /// A key or a flag of Prometheus is ignored, although data or access depend on it.
+    /// A key or a flag of Prometheus is ignored, and that affects which data is stored or who has
+    /// access.
     Config,
-    /// One that a later release reports.
+    /// A topic that this release does not know, reported by a peer with a later release.
     #[serde(other)]
     Other,
 }
@@ -79,7 +82,8 @@ impl Topic {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     pub topic: Topic,
-    /// Identifies the problem within its topic, whatever example the text has.
+    /// Identifies the problem within its topic. It stays the same when the text changes, for
+    /// example to name another series.
     pub subject: String,
     /// What is wrong, and what to do.
     pub text: String,
@@ -105,7 +109,8 @@ impl Entry {
 }
 
 impl Problems {
-    /// Notes a problem whose end may go unnoticed. It expires unless it is noted again.
+    /// Records a problem whose end cannot be detected. It expires after [`SHOWN_FOR`] unless it is
+    /// recorded again.
     pub fn note(&self, topic: Topic, subject: &str, text: String) {
         self.insert(topic, subject, Entry { text, expires_at: Some(time::now().plus(SHOWN_FOR)) });
     }
@@ -129,7 +134,8 @@ impl Problems {
 
         let key = (topic, subject.to_owned());
         if !all.contains_key(&key) {
-            // A lasting problem is set only once, so it must not be dropped or displace others.
+            // Only expiring problems count against the limit. A lasting problem is set only once,
+            // so it must never be dropped, and it takes no room from the expiring ones.
             let passing =
                 all.iter().filter(|((of, _), one)| *of == topic && one.expires_at.is_some());
             let is_full = passing.count() >= PROBLEMS_MAX;
@@ -146,7 +152,7 @@ impl Problems {
         self.select(Entry::is_current)
     }
 
-    /// The problems that were set, without those that were noted.
+    /// The problems that last until they are cleared ([`Self::set`]), without the expiring ones.
     #[must_use]
     pub fn lasting(&self) -> Vec<Problem> {
         self.select(|entry| entry.expires_at.is_none())

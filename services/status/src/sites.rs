@@ -1,7 +1,8 @@
 //! The status of remotes and forwarding targets: the response of `/api/v1/status/sites`.
 //!
-//! Every core counts its own requests. The status of a node, and that of a cluster, merges those of
-//! its parts by name. Times are Unix seconds.
+//! Every core counts its own requests. The status of a node merges those of its cores, and the
+//! status of a cluster those of its nodes, by the name of the remote or target. Times are Unix
+//! seconds.
 
 use crate::problems::{Problem, Topic};
 use m3_coordinator::forward::{DELTAS, NAMELESS, TargetStats};
@@ -11,11 +12,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A failure that is older by more seconds is no problem: nothing has needed the site since.
+/// A failure that is older than this many seconds is no longer reported as a problem, since no
+/// request has been made to the site since.
 const FAILURE_AGE_S_MAX: f64 = 300.0;
-/// A target that lags by more seconds, and [`LAG_INTERVALS`], is a problem.
+/// A forwarding target is reported as lagging if its lag exceeds this many seconds plus
+/// [`LAG_INTERVALS`] forwarding intervals.
 const LAG_S_MAX: f64 = 60.0;
-/// A window is sent two intervals after it begins, and has one more to arrive.
+/// The normal lag of forwarding, in intervals: a window of samples is sent two intervals after it
+/// begins, and gets one more interval to arrive.
 const LAG_INTERVALS: f64 = 3.0;
 
 /// The other sites, in the order of the configuration.
@@ -35,7 +39,7 @@ pub struct RemoteStatus {
     pub name: String,
     pub url: String,
     pub error_behavior: String,
-    /// The values of a label, by its name.
+    /// The label whose values the remote is responsible for, with those values.
     pub owns: Option<BTreeMap<String, Vec<String>>>,
     pub requests: u64,
     pub failures: u64,
@@ -50,7 +54,7 @@ pub struct RemoteStatus {
 pub struct TargetStatus {
     pub name: String,
     pub url: String,
-    /// `None` for all series.
+    /// The selector of the forwarded series; `None` if all series are forwarded.
     pub selector: Option<String>,
     /// All samples before this time have been sent, except for late ones and backlogs.
     pub forwarded_until: Option<f64>,
@@ -62,11 +66,13 @@ pub struct TargetStatus {
     pub rejected_samples: u64,
     pub last_rejection: Option<String>,
     pub last_rejection_at: Option<f64>,
-    /// Samples of which the target does not say whether it has stored them.
+    /// The number of samples for which the target's response does not say whether it has stored
+    /// them.
     pub unconfirmed_samples: u64,
-    /// When it was last sent series without a metric name, which it may drop.
+    /// When the target was last sent series without a metric name, which it may drop.
     pub last_nameless_at: Option<f64>,
-    /// When it was last sent deltas, if it is no m3ring.
+    /// When the target was last sent OTLP delta series, if it is not an m3ring and may misread
+    /// them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_deltas_at: Option<f64>,
     pub requests: u64,
@@ -183,7 +189,8 @@ impl From<&TargetStats> for TargetStatus {
 }
 
 impl TargetStatus {
-    /// The age at `now_ns` of the oldest samples that wait; `None` if it is unknown.
+    /// The age at `now_ns`, in seconds, of the oldest samples that have yet to be forwarded; `None`
+    /// if it is unknown.
     #[must_use]
     pub fn lag_s(&self, now_ns: i64) -> Option<f64> {
         let oldest_s = self.backlogs.values().copied().fold(self.forwarded_until?, f64::min);
@@ -203,7 +210,7 @@ impl Sites {
         }
     }
 
-    /// The targets that have lately been sent series which they may drop or misread.
+    /// A problem for each target that has recently been sent series which it may drop or misread.
     pub fn series_problems(&self, now_ns: i64) -> impl Iterator<Item = Problem> {
         let is_recent = move |at: f64| seconds(now_ns) - at <= FAILURE_AGE_S_MAX;
         self.targets.iter().flat_map(move |target| {
@@ -221,7 +228,7 @@ impl Sites {
         })
     }
 
-    /// The targets to which a core of `node` has lately been unable to send.
+    /// A problem for each target to which a core of `node` has recently been unable to send.
     pub fn node_problems(
         node: &str,
         targets: &[TargetStats],
@@ -267,7 +274,8 @@ impl Sites {
             return self.targets.push(other);
         };
 
-        // Nodes hear of progress at different times.
+        // Nodes learn of forwarding progress at different times, so the latest value is the right
+        // one.
         target.forwarded_until = later(target.forwarded_until, other.forwarded_until);
         for (tenant, from_s) in other.backlogs {
             let known_s = target.backlogs.entry(tenant).or_insert(from_s);
@@ -289,8 +297,8 @@ impl Sites {
         target.health.merge(other.health);
     }
 
-    /// Sets the states and lags as of `now_ns`, and adds the problems in them. `interval` is that
-    /// of forwarding.
+    /// Sets the states and lags as of `now_ns`, and adds a problem for each failing or lagging
+    /// site. `interval` is the forwarding interval.
     pub fn evaluate(&mut self, interval: Duration, now_ns: i64) {
         let now_s = seconds(now_ns);
         for remote in &mut self.remotes {

@@ -24,14 +24,16 @@ impl Builder {
         self.0.insert([PREFIX, name].concat(), value.into());
     }
 
-    /// Sets a label whose name ends in `text`, such as `app.kubernetes.io/name`.
+    /// Sets the label [`PREFIX`] + `beginning` + `text`. Characters of `text` that are invalid in a
+    /// label name become `_`, so `app.kubernetes.io/name` gives `app_kubernetes_io_name`.
     pub(crate) fn set_named(&mut self, beginning: &str, text: &str, value: impl Into<String>) {
         let mut name = [PREFIX, beginning].concat();
         name.extend(text.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }));
         self.0.insert(name, value.into());
     }
 
-    /// Sets one label with the value of each pair, and one that says that the pair is present.
+    /// Sets two labels for each pair: `of_value` + its name has its value, and `of_presence` + its
+    /// name is `true`.
     pub(crate) fn set_pairs(&mut self, of_value: &str, of_presence: &str, pairs: &Pairs) {
         for (name, value) in pairs.iter() {
             self.set_named(of_value, name, value);
@@ -102,7 +104,7 @@ impl Group {
         labels.0
     }
 
-    /// Adds nothing unless `attach_metadata` asks for nodes.
+    /// Adds the labels of the node `name`. It adds nothing unless `attach_metadata` asks for nodes.
     pub(crate) fn describe_node(&self, name: &str, labels: &mut Builder) {
         if let Some(node) = self.related(Kind::Node, "", name) {
             labels.set_metadata("node", node.metadata());

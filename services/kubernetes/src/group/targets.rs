@@ -13,7 +13,8 @@ use std::ops::ControlFlow::{self, Continue};
 const NODE_ADDRESSES: [&str; 6] =
     ["InternalIP", "InternalDNS", "ExternalIP", "ExternalDNS", "LegacyHostIP", "Hostname"];
 
-/// Gets a target as a function that computes its own labels, which counting does not need.
+/// A callback for each target. It gets a function that computes the target's own labels, so a
+/// caller that only counts targets does not pay for the labels.
 pub type Visit<'a> = dyn FnMut(&dyn Fn() -> LabelMap) -> ControlFlow<()> + 'a;
 
 /// The pods behind some endpoints by namespace and name, each with the ports that have a target.
@@ -59,7 +60,8 @@ fn cover<'a>(covered: &mut CoveredPorts<'a>, pod: Option<&'a Pod>, port: &Port) 
 }
 
 impl Group {
-    /// Each innermost loop visits a target in every round, so that `visit` can bound the work.
+    /// Calls `visit` for each target, until it returns `Break`. Every iteration of an innermost
+    /// loop calls `visit`, so `visit` can bound the total work.
     pub(crate) fn visit_targets(&self, visit: &mut Visit<'_>) -> ControlFlow<()> {
         match &self.object.0 {
             Body::Pod(pod) => self.visit_pod(pod, visit),
@@ -73,7 +75,8 @@ impl Group {
     }
 
     fn visit_pod(&self, pod: &Pod, visit: &mut Visit<'_>) -> ControlFlow<()> {
-        // This is how a selector of nodes limits the pods.
+        // With attached node metadata, a pod whose node is unknown has no targets. That is how a
+        // selector on nodes restricts the pods.
         let lacks_node =
             self.attached.node && self.related(Kind::Node, "", &pod.spec.node_name).is_none();
         if pod.status.pod_ip.is_empty() || lacks_node {
@@ -137,7 +140,8 @@ impl Group {
     }
 
     fn visit_slice(&self, slice: &EndpointSlice, visit: &mut Visit<'_>) -> ControlFlow<()> {
-        // A service with two address families has each pod in two slices.
+        // A dual-stack service lists each pod in an IPv4 slice and an IPv6 slice. Only the slice of
+        // its first address family gives targets.
         if let Some(Service { spec, .. }) = self.service()
             && spec.ip_family_policy.ends_with("DualStack")
             && spec.ip_families.first().is_some_and(|first| *first != slice.address_type)
@@ -190,8 +194,8 @@ impl Group {
         self.visit_other_ports(&covered, visit)
     }
 
-    /// Describes the pod behind an endpoint, and its container that declares the endpoint's `port`.
-    /// Returns whether there is such a container.
+    /// Adds the labels of the pod behind an endpoint, and of the pod's container that declares the
+    /// endpoint's `port`. Returns whether there is such a container.
     fn describe_backend(&self, target: &Reference, port: &Port, labels: &mut Builder) -> bool {
         let Some(pod) = self.pod_of(target) else { return false };
         self.describe_pod(pod, labels);
@@ -259,7 +263,8 @@ fn visit_node(Node { metadata, status, .. }: &Node, visit: &mut Visit<'_>) -> Co
         let port = status.daemon_endpoints.kubelet_endpoint.port;
         let mut labels = Builder::with_address(address_of(&host.address, Some(port)));
         labels.0.insert("instance".to_owned(), metadata.name.to_string());
-        // The first address of each type remains.
+        // Later values overwrite earlier ones, so the reverse order keeps the first address of each
+        // type.
         for one in status.addresses.iter().rev() {
             labels.set_named("node_address_", &one.r#type, &*one.address);
         }

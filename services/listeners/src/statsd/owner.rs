@@ -1,7 +1,9 @@
-//! One core of an owner: it aggregates the values of all receivers, and closes their intervals.
+//! One core of a node that owns StatsD metrics: it aggregates the values that all receiving nodes
+//! forward, and stores each interval when it ends.
 //!
-//! A node needs no StatsD settings for this. A stream has a task from its first value until its
-//! last metric has expired, which closes one interval after the other.
+//! The node needs no StatsD settings of its own, since each request carries them. A *stream* is a
+//! combination of a storage policy and a kind of counters. Each stream has a task that stores one
+//! interval after the other, from the stream's first value until its last metric has expired.
 
 use super::intervals::{AGE_MAX, GRACE, Intervals};
 use super::owners::Owners;
@@ -21,10 +23,12 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The most combinations of storage policy and kind of counters at a time.
+/// The most streams at a time. A stream is a combination of a storage policy and the setting
+/// `cumulativeCounters`.
 const STREAMS_MAX: usize = 16;
 const INTERVAL_NS: RangeInclusive<i64> = 1_000_000..=86_400_000_000_000;
-/// How long a silent sender's last chunk is remembered; longer than any chunk is resent.
+/// How long the number of an idle sender's last chunk is remembered, to recognize duplicates. It is
+/// longer than any sender retries a chunk.
 const SENDER_KEPT_FOR: Duration = Duration::from_secs(120);
 /// How often a stream looks for intervals that were opened while it slept.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -144,7 +148,8 @@ impl Owner {
             };
             let is_stopping = self.running.is_closed();
 
-            // Without owners the receivers store their values themselves, in the same series.
+            // Idle metrics are repeated only while the cluster has owners. Otherwise the receiving
+            // nodes store their values themselves, in the same series.
             let repeats = writer.has_metrics() && !is_stopping && self.owners.edition().is_some();
             let repeat = repeats.then_some(repeat);
             let next = open.filter(|open| repeat.is_none_or(|repeat| open.0 <= repeat.0));
@@ -155,7 +160,8 @@ impl Owner {
                     continue;
                 }
                 Some((_, due_ns)) => due_ns.max(closes_from_ns) - now_ns,
-                // Until then other owners may ask what is stored.
+                // The task stays for `AGE_MAX` after its last interval, since other owners may
+                // still ask what it has stored.
                 None if !is_stopping && closed_ns > now_ns - AGE_MAX.0 => i64::MAX,
                 None => break,
             };
@@ -163,8 +169,9 @@ impl Owner {
             let begun = time::now();
             race(self.running.closed(), time::sleep(pause.min(CHECK_EVERY))).await;
 
-            // After a stall of the process, the values of that time are still on their way. A
-            // second stall does not extend that wait, or an overloaded node would close nothing.
+            // If the process has stalled, the values from that time are still on their way, so
+            // closing intervals is delayed. A second stall does not extend the delay, or an
+            // overloaded node would never close an interval.
             if time::now().since(begun) > 3 * CHECK_EVERY && closes_from_ns < now_ns {
                 closes_from_ns = self.store.coordinator.now_ns() + GRACE.0;
             }

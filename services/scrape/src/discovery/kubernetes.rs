@@ -1,8 +1,9 @@
-//! Keeps the groups of a Kubernetes discovery current. `watch` has the objects, which it gets from
-//! the `api` server.
+//! Keeps the target groups of a Kubernetes discovery current. The module `watch` keeps copies of
+//! the objects, and `api` sends the requests to the API server.
 //!
-//! Always holds: nothing is published before all kinds of the discovery are listed. Otherwise
-//! endpoints would first lack the labels of their pods, and then become other series.
+//! Always holds: no target is published before all kinds of objects that the discovery needs are
+//! listed. Otherwise endpoints would first lack the labels of their pods, and their series would
+//! change when those labels arrive.
 
 mod api;
 mod watch;
@@ -29,13 +30,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use watch::Subscription;
 
-/// A rollout changes many objects, whose groups are then made once.
+/// The least time between two rebuilds of target groups. A rollout changes many objects in quick
+/// succession, and the pause lets one rebuild cover them.
 const REGROUP_EVERY: Duration = Duration::from_millis(500);
-/// A pod is deleted a moment before the endpoints that name it change. Without its labels, their
-/// targets would become other series, so it still counts for this long.
+/// How long a deleted pod still provides labels. A pod is deleted a moment before the endpoints
+/// that refer to it change, and without the pod's labels their targets would get different series.
 const DELETED_POD_KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// Returns only if the node cannot tell its own namespace.
+/// Runs a Kubernetes discovery forever. It returns only if `own_namespace` is set and the node
+/// cannot read the name of its namespace.
 pub(crate) async fn follow(
     source: &Source,
     env: &Rc<Environment>,
@@ -85,7 +88,7 @@ pub(crate) async fn follow(
     }
 }
 
-/// `None` stands for all namespaces.
+/// The namespace that the discovery watches. `None` stands for all namespaces.
 async fn namespace_of(config: &KubernetesConfig) -> Result<Option<String>, CredentialsError> {
     match &config.namespace {
         Namespace::All => Ok(None),
@@ -101,9 +104,9 @@ async fn namespace_of(config: &KubernetesConfig) -> Result<Option<String>, Crede
 struct Follower<'a> {
     source: &'a Source,
     config: &'a KubernetesConfig,
-    /// One for each kind that the discovery needs.
+    /// One watch for each kind of object that the discovery needs.
     watches: Vec<Subscription>,
-    /// Each with the time at which it is forgotten.
+    /// Recently deleted pods, each with the time at which it is forgotten.
     deleted_pods: BTreeMap<Name, (Arc<Object>, Monotonic)>,
 }
 
@@ -112,8 +115,12 @@ impl Follower<'_> {
         self.watches.iter().find(|watch| watch.kind() == kind).expect("the role needs this kind")
     }
 
-    /// Makes the `outdated` groups again, and those that depend on the `changed` objects.
+    /// Rebuilds the `outdated` target groups, and the groups that depend on the `changed` objects.
     async fn regroup(&mut self, mut outdated: Vec<Name>, mut changed: BTreeSet<(Kind, Name)>) {
+        debug_assert!(
+            self.watches.iter().all(Subscription::is_listed),
+            "no target is published before all kinds of objects are listed"
+        );
         let own_kind = Kind::of_role(self.config.role);
         let own = changed.extract_if(.., |(kind, _)| *kind == own_kind);
         outdated.extend(own.map(|(_, name)| name));

@@ -39,7 +39,7 @@ impl Namespace {
     }
 }
 
-/// Those of `patterns` that name one file, which does not exist. Blocks.
+/// The `patterns` without wildcards whose file does not exist. Uses blocking I/O.
 pub fn missing_files(patterns: &[PathBuf]) -> impl Iterator<Item = &PathBuf> {
     patterns.iter().filter(|pattern| {
         !pattern.to_string_lossy().contains(['*', '?', '['])
@@ -47,8 +47,8 @@ pub fn missing_files(patterns: &[PathBuf]) -> impl Iterator<Item = &PathBuf> {
     })
 }
 
-/// The files that match `patterns`, each once and in the order of their paths. As in Prometheus,
-/// the name of a missing file is a pattern without a match. Blocks.
+/// Reads the files that match `patterns`, each once and in the order of their paths. As in
+/// Prometheus, a missing file is not an error. Uses blocking I/O.
 pub fn read_files(patterns: &[PathBuf]) -> Result<Vec<Namespace>, RuleFilesError> {
     let mut paths = BTreeSet::new();
     let missing = Vec::from_iter(missing_files(patterns));
@@ -71,8 +71,9 @@ pub fn read_files(patterns: &[PathBuf]) -> Result<Vec<Namespace>, RuleFilesError
     Ok(files)
 }
 
-/// Rejects a file that has become empty, and a directory or a file without wildcards that has gone.
-/// These happen during a deployment, and would resolve alerts. Blocks.
+/// Rejects a reload in which a rule file has become empty, a file that is named without wildcards
+/// has vanished, or a directory has vanished. These states occur during a deployment, and applying
+/// them would resolve alerts. Uses blocking I/O.
 pub fn check_complete(
     patterns: &[PathBuf],
     before: &[Namespace],

@@ -14,9 +14,10 @@ use m3_remotes::endpoint::{Endpoint, EndpointError, EndpointFactory, short_body}
 use std::path::Path;
 use std::time::Duration;
 
-/// How long a request may take with its response. A watch asks the server to end it sooner.
+/// The timeout of a request, including its whole response. Watch requests ask the server to end
+/// them sooner than this.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The longest pause that a server can ask for.
+/// The longest `Retry-After` that is honored.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
@@ -73,7 +74,7 @@ impl ApiError {
         }
     }
 
-    /// Whether it probably ends by itself, as during a restart of the API server.
+    /// Whether the error is likely to go away by itself, as during a restart of the API server.
     pub(super) const fn is_transient(&self) -> bool {
         matches!(self.status(), Some(401 | 408 | 410 | 429 | 500..))
             || matches!(
@@ -104,7 +105,8 @@ pub(super) struct Api {
 }
 
 impl Api {
-    /// Reads a kubeconfig file each time, so that a new token in it takes effect after a rejection.
+    /// Prepares a connection. A kubeconfig file is read anew by each call, so a new token in that
+    /// file takes effect when the watch reconnects after a rejection.
     pub(super) async fn new(server: &ApiServer) -> Result<Self, ApiError> {
         let Access { url, client } = match server {
             ApiServer::Given(access) => (**access).clone(),
@@ -126,7 +128,8 @@ impl Api {
         })
     }
 
-    /// Gets the head of a successful response. The caller bounds the time.
+    /// Sends a GET request, and returns the response with its body still unread if the status
+    /// is 200. The caller must enforce the timeout.
     pub(super) async fn get(&self, path: &str) -> Result<ClientResponse<'_>, ApiError> {
         let deadline = time::now().plus(REQUEST_TIMEOUT);
         let mut response = match &self.token {
@@ -135,7 +138,8 @@ impl Api {
                 let header = Box::pin(token.header()).await?;
                 let response = self.send(path, Some(&header), deadline).await?;
                 if response.head.status == 401 {
-                    // The next attempt has the new token.
+                    // This only fetches a new token for the next attempt. The request is not
+                    // repeated here.
                     Box::pin(token.instead_of(&header)).await;
                 }
                 response
@@ -172,7 +176,7 @@ impl Api {
 /// The body of a response, which is parsed on a helper thread.
 pub(super) struct Body<'a> {
     response: ClientResponse<'a>,
-    /// `None` while the helper thread has it.
+    /// The parser. `None` while it is moved to the helper thread.
     reader: Option<Reader>,
 }
 
@@ -181,7 +185,8 @@ impl<'a> Body<'a> {
         Self { response, reader: Some(reader) }
     }
 
-    /// Waits for at least `bytes_min` more bytes, or for the end. Returns `None` after the end.
+    /// Reads at least `bytes_min` more bytes, or up to the end of the body, and returns the objects
+    /// that they complete. Returns `None` after the end.
     pub(super) async fn next(
         &mut self,
         env: &Environment,

@@ -1,7 +1,8 @@
-//! Keeps a copy of the objects of one kind: it lists them, and then watches for changes. All
-//! discoveries that need the same objects share one watch.
+//! Keeps a copy of the Kubernetes objects of one kind: it lists them, and then watches for changes.
+//! All discoveries that need the same objects share one watch.
 //!
-//! Always holds: a failure keeps the objects, and a list replaces them only after its last page.
+//! Always holds: a failure keeps the known objects, and a new list replaces them only after its
+//! last page has arrived.
 
 use super::api::{Api, ApiError, Body, REQUEST_TIMEOUT};
 use crate::environment::Environment;
@@ -21,26 +22,32 @@ use std::time::Duration;
 const PAGE_OBJECTS: usize = 500;
 /// The bytes of a list that are parsed at once.
 const PIECE_BYTES: usize = 256 << 10;
-/// The limits of a list with all its pages. The server forgets a list after about five minutes.
+/// The most pages of one list, and below the most time for all its pages. The API server's continue
+/// tokens expire after about five minutes.
 pub(super) const PAGES_MAX: usize = 10_000;
 pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(300);
-/// The least time between two lists, if the second is only to confirm the objects.
+/// The least time between two lists, if the second only checks that the watch has missed nothing.
 const CONFIRMED_EVERY: Duration = Duration::from_secs(15);
-/// The server ends a watch after 40 to 50 seconds, so a longer silence is a lost connection.
+/// The shortest `timeoutSeconds` of a watch request, and its random spread. The server thus ends a
+/// watch after 40 to 50 seconds, and a longer silence means that the connection is lost.
 const WATCH_SECONDS: (u64, u64) = (40, 10);
-/// A watch that has lasted this long has worked.
+/// A watch request that has stayed open for this long counts as successful.
 const WORKING_AFTER: Duration = Duration::from_secs(1);
-/// A server that is restored from a backup may not tell its watches. The time varies by a quarter.
+/// How often all objects are listed again, give or take a quarter. An API server that is restored
+/// from a backup may not report its changed state to existing watches.
 const RELIST_EVERY: Backoff = Backoff::new(Duration::from_secs(1800), Duration::from_secs(3600));
 const RETRY: Backoff = Backoff::new(Duration::from_millis(500), RETRY_MAX);
 const RETRY_MAX: Duration = Duration::from_secs(15);
-/// A transient failure is a problem only after this time.
+/// A transient failure is reported as a problem only once it has lasted this long.
 const REPORTED_AFTER: Duration = Duration::from_secs(30);
-/// Untrusted resources together get 1/N of the memory for objects.
+/// The watches that objects outside `operator.trustedNamespaces` ask for may together use the
+/// memory for Kubernetes objects divided by this number.
 const UNTRUSTED_PART: usize = 4;
-/// Each watch has a connection. Further ones fail until others have ended.
+/// The most watches of a node, since each needs a connection. Further watches fail until others
+/// have ended.
 pub(super) const WATCHES_MAX: usize = 2000;
-/// The failures that the problem names. A lost server fails hundreds of watches.
+/// The most failing watches that the problem's message names. An unreachable server fails hundreds
+/// of them.
 const NAMED_FAILURES_MAX: usize = 5;
 
 /// A discovery's use of a watch.
@@ -79,7 +86,8 @@ impl Subscription {
         self.watch.listed_at.get()
     }
 
-    /// Lists the objects again, since a silent connection may have hidden changes.
+    /// Has the objects listed again, since a dead connection may have hidden changes. Does nothing
+    /// if they were listed within [`CONFIRMED_EVERY`].
     pub(super) fn doubt(&self) {
         if time::now().since(self.listed_at()) >= CONFIRMED_EVERY {
             self.watch.doubted.notify_waiters();
@@ -106,7 +114,8 @@ impl Drop for Subscription {
 }
 
 impl Resource {
-    /// The path of its list, with the selectors. More parameters can be appended.
+    /// The URL path for listing the resource, with its selectors. It ends in `?` or `&`, so that
+    /// more parameters can be appended.
     fn path(&self) -> String {
         let (group, resource) = self.kind.resource();
         let mut path =
@@ -143,7 +152,8 @@ impl Resource {
 }
 
 impl Watches {
-    /// The oldest watches are those within the limit.
+    /// Whether `watch` is not among the [`WATCHES_MAX`] oldest watches, which are the ones that may
+    /// run.
     fn is_beyond_limit(&self, watch: &Watch) -> bool {
         self.all.borrow().iter().skip(WATCHES_MAX).any(|other| std::ptr::eq(&**other, watch))
     }
@@ -213,7 +223,7 @@ impl Watch {
     }
 }
 
-/// A part of the memory for all objects.
+/// Bytes that count against the node's memory for Kubernetes objects until this is dropped.
 struct Charge<'a> {
     env: &'a Environment,
     is_untrusted: bool,
@@ -257,16 +267,17 @@ impl Drop for Charge<'_> {
 struct Session<'a> {
     watch: &'a Watch,
     env: &'a Environment,
-    /// For the watch's objects.
+    /// The memory of the watch's objects.
     charge: Charge<'a>,
     /// The resource version that the objects have; `None` if they must be listed.
     version: Option<String>,
     relist_at: Monotonic,
-    /// Whether the last watch has ended before its time, as when the server stops.
+    /// Whether the last watch request has ended before its `timeoutSeconds`, as when the server
+    /// stops.
     was_interrupted: bool,
-    /// The watches in a row that have ended in silence.
+    /// The number of consecutive watch requests that have timed out without the server ending them.
     silent_count: u32,
-    /// Of the current request, for errors.
+    /// The verb of the current request, `list` or `watch`, for error messages.
     verb: &'static str,
     backoff: Backoff,
 }
@@ -299,7 +310,8 @@ impl<'a> Session<'a> {
                 self.version = None;
             }
 
-            // One silent watch may have worked until a moment ago.
+            // A watch may have worked until just before it broke or first timed out, so its failure
+            // counts from now. Any other failure counts from the start of the request.
             let is_first_silence = self.verb == "watch" && self.silent_count <= 1;
             let since = if is_first_silence { time::now() } else { begun };
             let since = self.watch.failing_since.get().unwrap_or(since);
@@ -320,8 +332,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Uses one connection until it is doubted or a request fails. `begun` gets the time of the
-    /// last request.
+    /// Lists and watches over one connection, until a request fails or a new list is asked for.
+    /// `begun` is set to the start of each request, so the caller knows when the failed one began.
     async fn connect_and_follow(&mut self, begun: &mut Monotonic) -> Result<(), ApiError> {
         self.verb = "list";
         if self.env.watches.is_beyond_limit(self.watch) {
@@ -344,7 +356,8 @@ impl<'a> Session<'a> {
             let doubted = self.watch.doubted.notified();
             let watching = time::timeout(REQUEST_TIMEOUT, self.follow(&api));
             let Either::Left(watched) = race(watching, doubted).await else {
-                // The list needs a new connection.
+                // A new list was asked for. The connection may be dead, so the caller makes a new
+                // one.
                 self.version = None;
                 return Ok(());
             };
@@ -364,8 +377,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Whether the server has lost changes that the objects have, as after a restore of its etcd.
-    /// A watch from a version that the server has not reached yet would be silent.
+    /// Whether the server's resource version is older than this watch's, as after a restore of its
+    /// etcd. A watch from a version that the server has not reached yet would get no events.
     async fn is_server_behind(&self, api: &Api) -> Result<bool, ApiError> {
         let page = self.read_page(api, "limit=1", |_, _| Ok(())).await?;
         let number = |version: &str| version.parse::<u64>().ok();
@@ -460,7 +473,8 @@ impl<'a> Session<'a> {
         );
         let mut body = Body::new(api.get(&path).await?, Reader::new(watch.resource.kind, true));
 
-        // Something on the way may accept every watch, and pass on nothing.
+        // A proxy may accept every watch request and pass on nothing. So after two timeouts in a
+        // row, a request that merely stays open no longer counts as a success.
         let is_trusted = self.silent_count <= 1;
         let confirm = async {
             time::sleep(WORKING_AFTER).await;
