@@ -138,7 +138,7 @@ impl Writer {
     /// Pauses a write that does not fit, if memory may become free before `until`. Returns whether
     /// it did; otherwise the write must be rejected.
     pub async fn wait_for_memory(&self, until: Monotonic) -> bool {
-        self.node.flusher.update_relief();
+        self.node.flusher.update_pending_release();
         self.shared.storage.memory.budget().delay_write(until).await
     }
 

@@ -246,7 +246,7 @@ impl Replica {
     /// Reserves memory for what another replica sends.
     pub(super) fn reserve(&self, bytes: u64) -> Result<MemoryReservation, ReplicaError> {
         self.cluster.shared.storage.memory.budget().reserve(bytes).ok_or_else(|| {
-            self.node.flusher.update_relief();
+            self.node.flusher.update_pending_release();
             ReplicaError::NoMemory
         })
     }

@@ -152,7 +152,7 @@ impl Writer {
         let begun = time::now();
 
         loop {
-            self.node.flusher.update_relief();
+            self.node.flusher.update_pending_release();
             match self.shared.storage.memory.admit_write().await {
                 Ok(()) => break,
                 Err(_) if time::now().since(begun) < memory_wait => time::sleep(ADMIT_EVERY).await,

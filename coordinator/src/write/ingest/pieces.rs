@@ -50,7 +50,7 @@ impl Ingest<'_> {
             m3_io::yield_now().await;
 
             budget.read_again();
-            self.writer.node.flusher.update_relief();
+            self.writer.node.flusher.update_pending_release();
             if !for_flush.extend_soon(flush_bytes(&piece)).await {
                 counts.unavailable.add(left, budget.rejection("the write is rejected for now"));
                 break;
