@@ -1,9 +1,11 @@
 //! Runs the commands of the manual, and checks the names and error messages that it quotes.
 //!
 //! The manual is the README and the pages in `docs`. Each `sh` block runs in a shell, in order, and
-//! a `json` or `text` block after it must match its output; `...` matches anything. Every `##`
-//! section gets its own node. A `yaml` block that begins with `# NAME.yml` is saved as that file.
-//! The `bash` blocks of the pages on clusters and scaling are run by the cluster tests.
+//! a `json` or `text` block after it must match its output; `...` matches anything. An `output`
+//! block shows one real run: its numbers, ids and paths may differ, but the commands must succeed.
+//! Every `##` section gets its own node. A `yaml` block that begins with `# NAME.yml` is saved as
+//! that file. The `bash` blocks of the pages on clusters and scaling are run by the cluster tests,
+//! and those of `production.md` and `three-machines.md` by `deploy/test/recipes.sh`.
 
 use crate::graphite::GRAPHITE;
 use crate::harness::{
@@ -21,6 +23,8 @@ use std::time::{Duration, Instant};
 const MINUTE_MS: i64 = 60_000;
 /// Pages that are checked by the tests that generate them.
 const GENERATED: [&str; 3] = ["configuration.md", "graphite-functions.md", "metrics.md"];
+/// Pages whose reader already has data. Their nodes start with the series `up` of two targets.
+const SEEDED: [&str; 4] = ["backup.md", "durability.md", "operations.md", "security.md"];
 /// Blocks that begin with these build or install something, and are not run.
 const BUILD_COMMANDS: [&str; 6] = ["cargo ", "docker ", "deploy/", "helm ", ".ci/", "target/"];
 /// The programs that the manual uses besides the base system.
@@ -65,6 +69,15 @@ impl Reader {
         fs::write(reader.dir.path().join(".curlrc"), "silent\nshow-error\nfail-with-body\n")
             .unwrap();
         Some(reader)
+    }
+
+    /// Stores what a Prometheus with two targets would have sent.
+    fn seed(&self) {
+        for (instance, value) in [("web1:9100", 1.0), ("retired:9100", 0.0)] {
+            let labels = [("__name__", "up"), ("instance", instance), ("job", "node")];
+            let body = write_body(&[(&labels, &[(now_ms(), value)])]);
+            self.node.client().remote_write(&body).expect(200);
+        }
     }
 
     /// Saves a file under the name in its first line. Its ports are replaced by free ones.
@@ -171,8 +184,14 @@ fn is_like(shown: &str, expected: &str) -> bool {
     })
 }
 
+/// Turns the output of one run into a pattern for [`is_like`]. Words with a digit or a slash vary.
+fn pattern_of(example: &str) -> String {
+    let varies = |word: &str| word.contains(|c: char| c.is_ascii_digit() || c == '/');
+    example.split_whitespace().map(|word| if varies(word) { "..." } else { word }).collect()
+}
+
 /// Runs all blocks of a section.
-fn follow(section: &str) {
+fn follow(section: &str, is_seeded: bool) {
     let is_build = |block: &str| BUILD_COMMANDS.iter().any(|start| block.starts_with(start));
     let is_file =
         |kind: &str, block: &str| kind == "yaml" && !block.starts_with("# prometheus.yml");
@@ -188,6 +207,9 @@ fn follow(section: &str) {
         commands.push_str(CREATE_PROMETHEUS_SNAPSHOT);
     }
     let Some(mut reader) = Reader::new(&commands) else { return };
+    if is_seeded {
+        reader.seed();
+    }
 
     let mut blocks = blocks.into_iter().peekable();
     while let Some((kind, block)) = blocks.next() {
@@ -207,6 +229,10 @@ fn follow(section: &str) {
         } else {
             let typed = reader.run(block);
             assert!(typed.status.success(), "{block}\n{typed:?}");
+            if let Some((_, example)) = blocks.next_if(|(kind, _)| *kind == "output") {
+                let shown = String::from_utf8_lossy(&typed.stdout);
+                assert!(is_like(&shown, &pattern_of(example)), "{block}\nshows\n{shown}");
+            }
         }
     }
 }
@@ -221,8 +247,9 @@ fn every_command_does_what_its_page_says() {
     std::thread::scope(|scope| {
         for (path, text) in pages() {
             let name = path.file_name().unwrap().to_string_lossy().into_owned();
-            let page = std::thread::Builder::new().name(name);
-            page.spawn_scoped(scope, move || text.split("\n## ").for_each(follow)).unwrap();
+            let is_seeded = SEEDED.contains(&name.as_str());
+            let read = move || text.split("\n## ").for_each(|section| follow(section, is_seeded));
+            std::thread::Builder::new().name(name).spawn_scoped(scope, read).unwrap();
         }
     });
 }
@@ -284,9 +311,9 @@ fn metrics_and_settings_have_the_names_that_the_manual_uses() {
         let names = names.filter(|name| name.starts_with("m3ring_") && !others.contains(name));
         let unknown = names.filter(|name| !metrics.contains(*name));
         let keys = words(&text).filter_map(|word| word.split([':', ' ', '*']).next());
-        // A dashboard may be named after a section.
+        // A file may be named after a section, as `web.yml` is.
         let keys = keys
-            .filter(|key| key.rsplit('.').next() != Some("json"))
+            .filter(|key| ![".json", ".yml", ".token"].iter().any(|end| key.ends_with(*end)))
             .filter(|key| key.split_once('.').is_some_and(|(first, _)| sections.contains(first)));
         let unknown =
             unknown.chain(keys.filter(|key| !settings().any(|name| name.starts_with(key))));
