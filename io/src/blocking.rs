@@ -52,7 +52,7 @@ pub(crate) fn device(path: &Path) -> io::Result<u64> {
     Ok(fs::metadata(path)?.dev())
 }
 
-/// Where `path` leads, if it is a symbolic link. A simulated host has none.
+/// The target of `path`, if it is a symbolic link. A simulated host has no symbolic links.
 pub(crate) fn link_target(path: &Path) -> Option<PathBuf> {
     #[cfg(debug_assertions)]
     if crate::sim::current().is_some() {
@@ -163,7 +163,8 @@ fn make_dirs(path: &Path) -> io::Result<()> {
 
     make_dirs(parent_of(path))?;
     match fs::create_dir(path) {
-        // Another thread was faster. Sync anyway, since its sync may not be done.
+        // Another thread has created the directory first. Sync the parent anyway, since that thread
+        // may not have synced it yet.
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
         other => other?,
     }
@@ -182,7 +183,8 @@ fn sync_ancestors(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A directory that this process may not read or cannot write to was created by someone else.
+/// Whether the error shows that this process cannot read or write the directory, and so cannot have
+/// created it.
 fn is_foreign(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
     matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput)

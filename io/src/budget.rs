@@ -1,13 +1,15 @@
 //! A memory budget for the process: resident bytes plus bytes that are reserved but not resident
 //! yet.
 //!
-//! Resident bytes count regardless of who allocated them. A core that needs the figure rereads it
-//! from the kernel if it is older than [`FRESH_FOR`], so no busy core can delay it. Code that is
-//! about to allocate a lot first reserves it ([`Budget::reserve`]) and shrinks the reservation as
-//! the memory becomes resident. So concurrent requests cannot all count on the same free memory.
+//! Resident bytes count regardless of who allocated them. A core that needs the resident size reads
+//! it from the kernel again if the last reading is older than [`FRESH_FOR`], so the figure does not
+//! depend on one core that may be busy. Code that is about to allocate a lot first reserves the
+//! bytes ([`Budget::reserve`]) and shrinks the reservation as the memory becomes resident. So
+//! concurrent requests cannot all count on the same free memory.
 //!
-//! Code that can free memory announces it ([`Budget::relief`]). While a release is pending, and for
-//! a while after it, writes wait instead of being rejected ([`Budget::delay_write`]).
+//! Code that can free memory, such as a flush, announces that ([`Budget::announce_release`]). While
+//! a release is pending, and for a while after it, writes that do not fit wait instead of being
+//! rejected ([`Budget::delay_write`]).
 
 mod share;
 #[cfg(test)]
@@ -21,12 +23,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long a reading is used. A reading costs some ten microseconds.
+/// How long a reading of the resident size is reused. A reading costs tens of microseconds.
 pub const FRESH_FOR: Duration = Duration::from_millis(5);
 
-/// How long a write waits for memory that is about to become free: once for its body, once to be
-/// read, and once to be stored. All together is less than the 30 seconds after which Prometheus,
-/// the OpenTelemetry Collector and most others retry a request.
+/// How long a write waits for memory that is about to become free. A write can wait three times: to
+/// receive its body, to decode it, and to store it. The 24 seconds in total are less than the 30
+/// after which Prometheus, the OpenTelemetry Collector and most others retry a request.
 pub const WAIT_MAX: Duration = Duration::from_secs(8);
 /// How often a task that waits for memory checks again.
 pub const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -82,14 +84,14 @@ impl Budget {
         self.limit
     }
 
-    /// The bytes of a share of the limit ([`Share::of`]).
+    /// The size of `share` in bytes, under this budget's limit ([`Share::of`]).
     #[inline]
     #[must_use]
     pub fn share(&self, share: Share) -> u64 {
         share.of(self.limit)
     }
 
-    /// Resident bytes by a fresh reading, plus reserved bytes.
+    /// Resident plus reserved bytes. The resident size is at most [`FRESH_FOR`] old.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.renew();
@@ -125,14 +127,16 @@ impl Budget {
         MemoryReservation { budget: Arc::clone(self), bytes: 0, headroom: 0 }
     }
 
-    /// An empty reservation that leaves room to others. A large write keeps what it has while it
-    /// waits for more, and would make ordinary ones wait as long.
+    /// An empty reservation that can only grow while [`Share::LargeWriteRoom`] stays free. A large
+    /// write keeps its reservation while it waits for more memory, so without that headroom it
+    /// would make all ordinary writes wait too.
     pub fn for_large_write(self: &Arc<Self>) -> MemoryReservation {
         let headroom = self.share(Share::LargeWriteRoom);
         MemoryReservation { budget: Arc::clone(self), bytes: 0, headroom }
     }
 
-    /// Announces that memory is freed as soon as it is scarce, until the result is dropped.
+    /// Announces that the caller will free memory as soon as memory is scarce. Until the result is
+    /// dropped, writes that do not fit wait for that instead of being rejected.
     pub fn announce_release(self: &Arc<Self>) -> PendingRelease {
         self.pending_releases.fetch_add(1, Ordering::Relaxed);
         PendingRelease(Arc::clone(self))
@@ -143,8 +147,8 @@ impl Budget {
         self.pending_releases.load(Ordering::Acquire) > 0
     }
 
-    /// Pauses briefly if memory is about to be freed and `until` has not passed. Returns whether it
-    /// did, in which case the caller should check again.
+    /// Sleeps briefly if memory is about to be freed and `until` has not passed. Returns whether it
+    /// slept, in which case the caller should check again for free memory.
     pub async fn wait(&self, until: Monotonic) -> bool {
         let is_worth_it = self.is_release_pending() && time::now() < until;
         if is_worth_it {
@@ -153,12 +157,14 @@ impl Budget {
         is_worth_it
     }
 
-    /// Pauses a write that does not fit and may wait [`WAIT_MAX`], which ends at `until`. Returns
-    /// whether it should check again; otherwise it is counted as rejected.
+    /// Sleeps briefly on behalf of a write that does not fit into memory. `until` is the write's
+    /// deadline, [`WAIT_MAX`] after it began to wait. Returns `true` if the write should check
+    /// again for free memory, and `false` if it must be rejected, which is then counted.
     ///
-    /// A write is rejected early only if there was nothing to free during the [`WAIT_MAX`] before
-    /// it began either. Between two flushes no release is pending, although requests in flight and
-    /// the allocators of other cores are about to return memory.
+    /// Before its deadline, a write is rejected only if no release is pending and none has ended
+    /// since [`WAIT_MAX`] before the write began to wait. Recent releases count because none is
+    /// pending between two flushes, although requests in flight and the allocators of other cores
+    /// are about to return memory.
     pub async fn delay_write(&self, until: Monotonic) -> bool {
         let is_recent = |at| until < self.begun.plus(Duration::from_micros(at) + 2 * WAIT_MAX);
         let may_get_room = self.is_release_pending()
@@ -246,7 +252,7 @@ pub struct PendingRelease(Arc<Budget>);
 impl Drop for PendingRelease {
     fn drop(&mut self) {
         self.0.released_at.fetch_max(self.0.micros_since_begun().max(1), Ordering::Relaxed);
-        // Whoever sees no pending release also sees when the last one ended.
+        // Release ordering: a thread that sees no pending release also sees the new `released_at`.
         self.0.pending_releases.fetch_sub(1, Ordering::Release);
     }
 }
@@ -266,7 +272,7 @@ impl Drop for WaitingWrite<'_> {
 pub struct MemoryReservation {
     budget: Arc<Budget>,
     bytes: u64,
-    /// What must stay free when it is extended.
+    /// The bytes of the limit that must stay free after this reservation is extended.
     headroom: u64,
 }
 
@@ -274,9 +280,11 @@ impl MemoryReservation {
     /// Reserves `more` bytes if they are within the limit. Returns whether they are.
     #[must_use]
     pub fn extend(&mut self, more: u64) -> bool {
-        // Bytes that do not fit must not count even for a moment, or others would be rejected.
+        // Check before adding: bytes that do not fit must not count even for a moment, or other
+        // reservations would be rejected because of them.
         if self.budget.has_room(more.saturating_add(self.headroom)) {
-            // Of two cores that do this at the same moment, at least one sees the other's bytes.
+            // Check again after adding: if two cores reserve at the same moment, at least one of
+            // them sees the other's bytes.
             self.budget.reserved.fetch_add(more, Ordering::Relaxed);
             if self.budget.limit == 0 || self.budget.used_by_last_reading() <= self.budget.limit {
                 self.bytes += more;
@@ -289,7 +297,7 @@ impl MemoryReservation {
         false
     }
 
-    /// Like [`Self::extend`], for a write, which waits for memory that may become free.
+    /// Like [`Self::extend`], but waits up to [`WAIT_MAX`] if memory is about to be freed.
     pub async fn extend_soon(&mut self, more: u64) -> bool {
         let until = time::now().plus(WAIT_MAX);
         loop {

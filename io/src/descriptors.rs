@@ -19,14 +19,16 @@ const OWN: u64 = 16;
 /// Descriptors of each core besides block files: its ring, listeners, commit log, lookups, and
 /// connections that are about to be rejected.
 const OWN_PER_CORE: u64 = 16 + connection_limit::REJECTED_MAX as u64;
-/// The descriptors per core that are reserved for storage before connections get any more.
+/// The descriptors per core that go to storage and the core's own needs, if the limit is high
+/// enough. Connections get the rest.
 const STORAGE_PER_CORE: u64 = 512;
-/// Block files get 1/N of what a core has beyond [`HIGH_PER_CORE`], so that a query over years does
-/// not open them again. The default number of connections fits into that.
+/// With a high limit on open files, block files get 1/16 of the descriptors that a core has beyond
+/// [`HIGH_PER_CORE`], so that a query over years does not keep reopening files. The default number
+/// of connections fits into the first [`HIGH_PER_CORE`].
 const FILES_PART: u64 = 16;
 const HIGH_PER_CORE: u64 = 10_000;
 const FILES_MAX: u64 = 8192;
-/// With fewer files than this, a core mostly opens and closes them.
+/// With fewer open block files than this, a core would spend most of its time reopening them.
 const FILES_MIN: u64 = 4;
 const CONNECTIONS_MIN: u64 = 4;
 
@@ -40,8 +42,8 @@ pub struct DescriptorShares {
 }
 
 impl DescriptorShares {
-    /// Divides `open_files`, the process's limit, among `cores` cores: connections get what storage
-    /// does not need. With few descriptors each has its part.
+    /// Divides `open_files`, the process's limit, among `cores` cores: connections get the
+    /// descriptors that block files do not need. Under a low limit, block files get a quarter.
     pub fn new(open_files: u64, cores: usize) -> Self {
         let cores = cores.max(1) as u64;
         let each = open_files.saturating_sub(OWN + OWN_PER_CORE * cores) / cores;
@@ -64,12 +66,13 @@ impl DescriptorShares {
     /// Applies the limits to the calling core.
     pub fn apply(self) {
         connection_limit::limit(self.connections);
-        // Flushes and compactions have as many files open to write as there are to read.
+        // Half of the share is for files that are read, half for those that flushes and compactions
+        // write.
         crate::file::keep_open(self.files.div_ceil(2), self.files / 2);
     }
 }
 
-/// How long an operation waits for a descriptor.
+/// How many times an operation sleeps for [`WAIT`] while no descriptor is free.
 const WAITS_MAX: u32 = 500;
 const WAIT: Duration = Duration::from_millis(10);
 

@@ -1,14 +1,17 @@
 //! Blocking calls that can hang on something outside the data directory: the files that settings
 //! name, the system's resolver, and sources of credentials.
 //!
-//! Each call has a thread of its own, so it takes nothing that disk I/O, TLS or another call needs.
-//! Calls with the same subject, such as a path, take turns within the whole process. A caller waits
-//! for a limited time. After that the call is overdue, and further callers fail at once.
+//! Each call has a thread of its own, so it takes no thread from disk I/O, TLS or another call. A
+//! call's subject is what it reads, such as a path. Calls with the same subject run one at a time
+//! in the whole process. A caller waits until its timeout. After that the call is overdue, and
+//! further callers for that subject fail at once.
 //!
-//! A call may never return, although a new one would: its mount or its pipe was replaced. So an
-//! overdue subject is tried again whenever the time since its first call has doubled.
+//! A call may hang forever although a new call would return, because its mount or its pipe was
+//! replaced. So an overdue subject is tried again whenever the time since its first call has
+//! doubled: with a timeout of 10 s, after 10, 20, 40 and 80 s, and so on.
 //!
-//! Always holds: a call counts for its subject until it returns, whatever its caller does.
+//! Always holds: a call counts as running for its subject until it returns, even if its caller has
+//! timed out or was dropped.
 
 mod contents;
 mod mounts;
@@ -33,9 +36,10 @@ pub use mounts::{check_directory_mounted, check_mounted, responds};
 
 /// How long a caller waits for files.
 pub const FILE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The threads that one subject may have. With [`FILE_TIMEOUT`] the last starts after three hours.
+/// The most calls, and so threads, that may hang on one subject. Retries come at doubling
+/// intervals, so with [`FILE_TIMEOUT`] the last call starts after about three hours.
 const CALLS_PER_SUBJECT_MAX: usize = 12;
-/// The pauses of a caller that waits for its turn.
+/// The pauses of a caller that waits for another call with the same subject to return.
 const TURN_PAUSES: Backoff = Backoff::new(Duration::from_micros(500), Duration::from_millis(50));
 
 /// Why a call has no result.
@@ -75,11 +79,12 @@ static SUBJECTS: ProcessWide<Subjects> = ProcessWide::new();
 #[derive(Default)]
 struct Subject {
     running_calls: usize,
-    /// `None` if the latest attempt has returned, even if calls from before it still hang.
+    /// The current run of calls that have not returned. `None` once any call of that run has
+    /// returned, even if other calls still hang.
     attempts: Option<Attempts>,
 }
 
-/// Consecutive calls of which none has returned.
+/// Consecutive calls for one subject, none of which has returned yet.
 #[derive(Clone, Copy)]
 struct Attempts {
     first_at: Monotonic,
@@ -104,7 +109,7 @@ enum Admission {
     Overdue,
 }
 
-/// Counts a call for its subject until it is dropped.
+/// Counts a call as running for its subject until this value is dropped.
 struct RunningCall {
     subjects: Arc<Subjects>,
     subject: String,
@@ -168,8 +173,9 @@ pub fn subject_of(paths: &[PathBuf]) -> String {
     }
 }
 
-/// Runs `work`, and waits for at most `timeout`. `subject` names what it reads, for messages and to
-/// take turns. A panic in `work` continues in the caller.
+/// Runs `work` on a thread of its own, and waits for at most `timeout`. `subject` names what `work`
+/// reads: it appears in errors, and calls with the same subject run one at a time. A panic in
+/// `work` is resumed in the caller.
 pub async fn run<T: Send + 'static>(
     subject: &str,
     timeout: Duration,
@@ -230,7 +236,7 @@ impl RunningCall {
         let (reply_to, reply) = oneshot();
         let started = thread::Builder::new().name("external".to_owned()).spawn(move || {
             let result = catch_unwind(AssertUnwindSafe(work));
-            // Before the reply, so that the caller's next call does not have to wait.
+            // End the call before replying, so that the caller's next call does not wait for it.
             drop(self);
             reply_to.send(result);
         });

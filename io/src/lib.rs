@@ -72,7 +72,8 @@ pub use task::{
     try_join_all, try_spawn, yield_now,
 };
 
-/// One pinned thread with its ring, counted from 0. Neither a CPU number nor a shard.
+/// The number of a core, counted from 0. A core is a pinned thread with its own runtime. This is
+/// neither a CPU number nor a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct CoreId(pub u16);
 

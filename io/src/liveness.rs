@@ -1,10 +1,11 @@
-//! Finds the cores whose event loop no longer turns, for the health check.
+//! Finds the cores whose event loop no longer runs, for the health check.
 //!
-//! Time is counted in ticks that some core has lived through, not read from a clock. So it stands
-//! still while the whole process is paused or the machine is suspended. At each turn of its event
-//! loop a core copies the count. A core whose copy is [`STUCK_AFTER`] behind is stuck.
+//! Time is counted in one-second ticks of the running cores, not read from a clock. So the count
+//! stands still while the whole process is paused or the machine is suspended. In each iteration
+//! (turn) of its event loop, a core copies the node's count. A core whose copy is [`STUCK_AFTER`]
+//! behind is stuck.
 //!
-//! A core that is busy turns its loop between its tasks, and one that is idle does at each tick.
+//! A busy core iterates its loop between its tasks, and an idle core does so at each tick.
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ use crate::{CoreId, runtime, time};
 
 const TICK_EVERY: Duration = Duration::from_secs(1);
 
-/// A core is stuck if its event loop has not turned for this long, while that of another has.
+/// A core is stuck if its event loop has not run for this long, while another core's has.
 pub const STUCK_AFTER: Duration = Duration::from_secs(10);
 const STUCK_AFTER_TICKS: u64 = STUCK_AFTER.as_secs() / TICK_EVERY.as_secs();
 
@@ -26,11 +27,11 @@ const STUCK_AFTER_TICKS: u64 = STUCK_AFTER.as_secs() / TICK_EVERY.as_secs();
 #[repr(align(128))]
 struct Ticks(AtomicU64);
 
-/// When each core of a node has last turned its event loop.
+/// When each core of a node has last run an iteration of its event loop.
 #[derive(Debug)]
 pub struct Liveness {
     latest: Ticks,
-    /// For each core, the value of `latest` at its last turn.
+    /// For each core, the value of `latest` in the last iteration of its event loop.
     turned_at: Box<[Ticks]>,
 }
 
@@ -58,7 +59,8 @@ impl Liveness {
 
     /// The task that each core runs from its start to its end.
     pub async fn run(self: Arc<Self>, core: CoreId) {
-        // Simulated cores share a thread, and only tick.
+        // Simulated cores share a thread and have no event loop to observe, so only their ticks
+        // show that they are alive.
         if runtime::core::current().is_some() {
             let this = Arc::clone(&self);
             runtime::core::observe_turns(move || this.note_turn(core));
@@ -71,8 +73,9 @@ impl Liveness {
         }
     }
 
-    /// Counts a tick of `core`, which had counted `before`, and returns its new count. Only the
-    /// first core to reach a count raises the node's, so that is independent of their number.
+    /// Counts a tick of `core`, whose count was `before`, and returns the core's new count. The
+    /// node's count is the maximum over the cores, so it grows by one per second however many cores
+    /// tick.
     fn tick(&self, core: CoreId, before: u64) -> u64 {
         let ticks = before + 1;
         let latest = self.latest.0.fetch_max(ticks, Ordering::Relaxed);

@@ -35,7 +35,7 @@ const EXIT_STEPS: [ExitStep; 3] = [
     ExitStep { bytes_kept: 2 << 10, until: EXIT_WAIT_MAX },
 ];
 
-/// Makes the line that says how many lines were dropped before the next one.
+/// Formats the log line that reports how many lines were dropped at that point of the log.
 pub type DropNotice = fn(lines: u64) -> String;
 
 static WRITER: OnceLock<Arc<Writer>> = OnceLock::new();
@@ -68,7 +68,7 @@ pub fn write(line: String) {
     }
 }
 
-/// Returns the line if the process has no queue.
+/// Adds `line` to the queue. Returns the line as an error if [`start`] was not called.
 fn enqueue(line: String) -> Result<(), String> {
     #[cfg(debug_assertions)]
     if let Some(world) = crate::sim::current() {
@@ -115,7 +115,8 @@ pub(crate) fn finish_in_signal_handler() {
     }
 }
 
-/// Standard error without the lock of the standard library, which a blocked write would hold.
+/// Writes to standard error without taking the standard library's lock, which a blocked write would
+/// hold indefinitely.
 struct Stderr;
 
 impl Write for Stderr {

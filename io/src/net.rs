@@ -47,20 +47,21 @@ impl Default for Options {
 
 /// Holds a TCP address for this process until it is dropped, while its cores bind it together.
 ///
-/// The cores' listeners share the address by SO_REUSEPORT, which any process of the same user could
-/// use to take a part of the connections. So the address is taken before the cores start, in a way
-/// that no second node gets past, although nobody listens until the log is replayed:
+/// The cores' listeners share the address by `SO_REUSEPORT`, which any process of the same user
+/// could use to take a part of the connections. So the address is reserved before the cores start.
+/// The reservation keeps a second node out, although nobody listens until the log is replayed:
 ///
-/// 1. The socket binds with SO_REUSEADDR, so that connections of the last run in TIME_WAIT do not
-///    block it, and listens for a moment. Only one socket can do that without SO_REUSEPORT, so of
-///    two processes that come at the same time at most one proceeds.
-/// 2. It clears SO_REUSEADDR. A bound socket without that option, even one that does not listen,
-///    makes step 1 fail for every other process.
-/// 3. It sets SO_REUSEPORT, which lets our cores in, and stops listening: connections are rejected
-///    until the cores listen, and then it gets none.
+/// 1. The socket binds with `SO_REUSEADDR`, so that connections of the last run in `TIME_WAIT` do
+///    not block it, and listens for a moment. Only one socket can do that without `SO_REUSEPORT`,
+///    so if two processes start at the same time, at most one proceeds.
+/// 2. The socket clears `SO_REUSEADDR`. A bound socket without that option, even one that does not
+///    listen, makes step 1 fail for every other process.
+/// 3. The socket sets `SO_REUSEPORT`, which lets our cores bind the address, and stops listening.
+///    Connections are rejected until the cores listen, and then all go to the cores.
 ///
-/// The kernel compares the options of sockets at each `bind` and `listen`, not those that they had
-/// when they were bound (socket(7); `inet_csk_bind_conflict`).
+/// This works because the kernel compares the current options of sockets at each `bind` and
+/// `listen`, not the options that they had when they were bound (socket(7);
+/// `inet_csk_bind_conflict`).
 #[derive(Debug)]
 pub struct Reservation {
     _holder: Holder,
@@ -106,7 +107,7 @@ impl Reservation {
     }
 }
 
-/// Takes an address as [`Reservation`] describes it.
+/// Reserves `addr` by the three steps that [`Reservation`] describes.
 fn hold(addr: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
@@ -136,10 +137,11 @@ fn take_any(addr: SocketAddr) -> io::Result<Socket> {
     }
 }
 
-/// A new socket, in the mode that the thread's driver wants.
+/// A new socket, blocking or non-blocking as the thread's I/O driver requires.
 fn new_socket(addr: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), kind, Some(protocol))?;
-    // epoll tries first and then waits; a ring waits in the kernel and needs a blocking socket.
+    // With epoll, an operation is tried first and must not block. With io_uring, the operation
+    // waits in the kernel, which needs a blocking socket.
     socket.set_nonblocking(core::driver() == Driver::Epoll)?;
     Ok(socket)
 }

@@ -71,7 +71,8 @@ fn run<T>(scope: Scope, work: impl FnOnce() -> T) -> Result<T, Panicked> {
         work()
     }));
     caught.map_err(|payload| {
-        // In a real process the hook has ended it before this; a simulated one ends by unwinding.
+        // A fatal panic is not caught. In a real process the panic hook has aborted already; a
+        // simulated process ends by unwinding, so the panic must continue.
         if ENDS.get() {
             resume_unwind(payload);
         }

@@ -71,7 +71,8 @@ async fn run_file_operation<T: 'static>(
     }
 }
 
-/// A thread cannot be interrupted, so the operation and its permit belong to a task of their own.
+/// Runs `operation` with one of `permits`. A pool thread cannot be interrupted, so the operation
+/// runs in a task of its own, which keeps the permit even if the caller is dropped.
 async fn run_with_permit<T: 'static>(
     permits: &Semaphore,
     operation: impl Future<Output = T> + 'static,
@@ -93,7 +94,8 @@ pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 pub(crate) type AnyValue = Box<dyn Any + Send>;
 pub(crate) type BoxedWork = Box<dyn FnOnce() -> AnyValue + Send>;
 
-/// Without type parameters, so that the runtime's code is compiled once, not for each closure.
+/// The body of [`run`]. It has no type parameters, so that the runtime's code is compiled once, not
+/// for each closure.
 async fn run_boxed(work: BoxedWork) -> AnyValue {
     #[cfg(debug_assertions)]
     if let Some(world) = crate::sim::current() {

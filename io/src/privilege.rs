@@ -17,9 +17,11 @@ use std::path::Path;
 /// CAP_CHOWN's number.
 const CHOWN_BIT: u32 = 0;
 
-/// Takes over `dir` if it is empty, belongs to someone else and the process may change its owner;
-/// then drops every capability. Returns whether it was taken over. Must be called before there are
-/// threads, except those that drop their own. Does nothing as root.
+/// Makes the process's user the owner of `dir`, if `dir` is empty, belongs to someone else and the
+/// process may change its owner. Then drops every capability. Returns whether the owner was
+/// changed. Does nothing as root.
+///
+/// Capabilities are per thread, so any thread started before this call must drop its own.
 pub fn take_empty_dir(dir: &Path) -> io::Result<bool> {
     let user = rustix::process::geteuid();
     let group = rustix::process::getegid();
@@ -46,7 +48,8 @@ pub fn take_empty_dir(dir: &Path) -> io::Result<bool> {
 
 /// Drops every capability of the calling thread. Does nothing as root.
 pub(crate) fn drop_capabilities() -> io::Result<()> {
-    // A sandbox may end a process that sets capabilities, even to none.
+    // Skip the call if there is nothing to drop: a sandbox may kill a process that sets
+    // capabilities, even to none.
     if rustix::process::geteuid().is_root() || capabilities(None)?.permitted.is_empty() {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! State of which a process has one copy. Each program of a simulated world has its own.
+//! Global state of the process. In a simulated world, each simulated program has its own copy.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -21,7 +21,7 @@ impl<T: Default + 'static> ProcessWide<T> {
     }
 }
 
-/// Locks a table whose changes cannot panic halfway, so that it is valid even if poisoned.
+/// Locks `table`, ignoring poisoning. Only for data that a panic cannot leave half changed.
 pub fn lock<T>(table: &Mutex<T>) -> MutexGuard<'_, T> {
     table.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,10 +3,13 @@
 //! [`run_cores`] runs the node. [`run_here`] runs one core on the calling thread, for tests and
 //! tools.
 //!
-//! Four guards make the underlying runtime fit for this, and each has a test: only rings of the
-//! probed shape; cooperative task running, never deferred; a wake queue larger than the number of
-//! tasks, so that two cores that wake each other cannot block each other; a bound on tasks
-//! ([`crate::try_spawn`]).
+//! Four precautions adapt the underlying runtime to this use, and each has a test:
+//!
+//! - Rings are created only with the size and flags that the probe has tried.
+//! - The kernel runs the rings' task work cooperatively, never deferred.
+//! - The wake queue is larger than the number of tasks, so that two cores that wake each other
+//!   cannot block each other.
+//! - The number of tasks is bounded ([`crate::try_spawn`]).
 //!
 //! Always holds: a panic on a core aborts the process, unless it is caught as described in
 //! [`crate::panics`]. The other cores never continue without a core that has ended.
@@ -75,16 +78,17 @@ pub fn affinity() -> Vec<usize> {
 fn usable(status: &str, online: &str) -> Option<Vec<usize>> {
     let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
     let mut allowed = parse_cpu_list(list.trim()).ok()?;
-    // A sandbox may hide what is online.
+    // A sandbox may hide the list of online CPUs. Then all allowed CPUs are used.
     if let Ok(online) = parse_cpu_list(online.trim()) {
         allowed.retain(|cpu| online.contains(cpu));
     }
     Some(allowed)
 }
 
-/// Chooses as many of the `allowed` CPUs as the cgroup `quota` covers in full. With more, the
-/// kernel would throttle all cores together for a good part of each 100 ms period. `place` is any
-/// number; it spreads the nodes of a machine over its CPUs.
+/// Chooses as many of the `allowed` CPUs as the cgroup `quota` covers in full, but at least one: a
+/// quota of 2.5 gives 2. With more, the kernel would throttle all cores together for a good part of
+/// each 100 ms period. `place` is any number, and selects the first CPU, so that several nodes on
+/// one machine use different CPUs.
 pub fn within_quota(allowed: &[usize], quota: Option<f64>, place: u64) -> Vec<usize> {
     let Some(quota) = quota.filter(|quota| *quota < allowed.len() as f64) else {
         return allowed.to_vec();
@@ -329,7 +333,8 @@ fn build(
 
     match report.driver {
         Driver::IoUring => {
-            // Cooperative, not deferred: deferred work starves while the core stays awake.
+            // Use COOP_TASKRUN, not DEFER_TASKRUN: deferred completions starve while the core is
+            // busy and never sleeps.
             proactor.driver_type(DriverType::IoUring);
             proactor.coop_taskrun(report.cooperative).taskrun_flag(report.cooperative);
         }
@@ -346,8 +351,8 @@ fn build(
     Ok(runtime)
 }
 
-/// The kernel frees the locked memory of dropped rings (those of the probe) with a short delay. So
-/// if there is too little, this retries.
+/// Calls `build`, and retries for about a second while it fails with ENOMEM. The kernel frees the
+/// locked memory of dropped rings, such as the probe's, with a short delay.
 fn retry_out_of_memory<T>(mut build: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 0..50 {
         match build() {
@@ -397,8 +402,8 @@ pub fn run_here<T>(driver: Driver, future: impl Future<Output = T>) -> Result<T,
     Ok(block_on(&runtime, future))
 }
 
-/// Installs a panic hook, once per process: a panic is logged with what a person needs, and one on
-/// a core ends the process.
+/// Installs a panic hook, once per process. The hook logs each panic with its thread and source
+/// location, and aborts the process for an uncaught panic on a core.
 pub(crate) fn watch_panics() {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
@@ -440,7 +445,7 @@ fn report_panic(core: Option<CoreId>, info: &PanicHookInfo<'_>) {
         }
     };
 
-    // There is no subscriber before the configuration is loaded.
+    // `tracing` is not set up before the configuration is loaded, so write to the log directly.
     if !tracing::enabled!(tracing::Level::ERROR) {
         return log::write(text + "\n");
     }

@@ -96,7 +96,7 @@ pub struct Faults {
     pub short: u32,
 }
 
-/// Whether the file system supports direct writes.
+/// Whether the simulated file system supports direct writes (`O_DIRECT`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Direct {
     /// Direct writes work.
@@ -108,7 +108,8 @@ pub enum Direct {
     NotWritten,
 }
 
-/// A simulated world; see the module.
+/// A simulation of machines with their clocks, disks and network, on one thread. The seed
+/// determines the whole run.
 pub struct World {
     seed: u64,
     rng: RefCell<Rng>,
@@ -199,12 +200,12 @@ impl World {
         &self.hosts[usize::from(id.0)]
     }
 
-    /// The machine on which the current task runs; the first one between tasks.
+    /// The machine on which the current task runs, or the first machine if no task runs.
     pub(crate) fn here(&self) -> &Host {
         self.host(self.executor.here().host)
     }
 
-    /// The address of the machine here.
+    /// The address of the machine on which the current task runs.
     pub(crate) fn own_ip(&self) -> std::net::IpAddr {
         self.here().id.ip()
     }
@@ -257,7 +258,8 @@ impl World {
         }
     }
 
-    /// A program is at failpoint `name`.
+    /// Called when the current program passes the failpoint `name`. Charges the failpoint's CPU
+    /// cost, and schedules the crash that [`Host::crash_at`] has requested, if any.
     pub(crate) fn reach(self: &Rc<Self>, name: &str) {
         self.charge_cpu(name);
         let host = self.here();
@@ -288,18 +290,18 @@ impl World {
         self.executor.core()
     }
 
-    /// The time of the world, which no clock in it shows exactly.
+    /// The true time of the world in nanoseconds. The machines' clocks may differ from it.
     fn now(&self) -> u64 {
         self.now.get()
     }
 
-    /// What the monotonic clock shows here.
+    /// The monotonic clock of the current task's machine.
     pub(crate) fn monotonic(&self) -> u64 {
         self.pass_work();
         self.here().monotonic(self.now_at(self.executor.here()))
     }
 
-    /// What the wall clock shows here.
+    /// The wall clock of the current task's machine.
     pub(crate) fn wall_ns(&self) -> i64 {
         self.here().wall_ns(self.now_at(self.executor.here()))
     }
@@ -333,7 +335,7 @@ impl World {
         number
     }
 
-    /// Adds to the trace.
+    /// Mixes `what` into the hash that [`World::trace`] returns.
     pub(crate) fn note(&self, what: u64) {
         let mixed = (self.trace.get().rotate_left(5) ^ what).wrapping_mul(0x517c_c1b7_2722_0a95);
         self.trace.set(mixed);
@@ -343,7 +345,7 @@ impl World {
     pub(crate) fn fails(&self, per_mille: impl Fn(&Faults) -> u32) -> bool {
         let host = self.here();
         let per_mille = per_mille(&host.faults());
-        // Only the node's operations fail. A client's failure would show nothing.
+        // Only the node's operations fail. A failure in a test's client would not test the node.
         let fails =
             per_mille > 0 && self.core().is_some() && self.with_rng(|r| r.chance(per_mille));
         if fails {
@@ -352,7 +354,8 @@ impl World {
         fails
     }
 
-    /// How much of `len` an operation does: all, unless [`Faults::short`] makes it short.
+    /// How many of `len` bytes a read or write transfers: all, unless [`Faults::short`] makes it
+    /// short.
     pub(crate) fn portion(&self, len: usize) -> usize {
         let per_mille = self.here().faults().short;
         self.with_rng(
@@ -366,16 +369,17 @@ impl World {
         self.executor.spawn(self.executor.here(), work);
     }
 
-    /// Lets `span` pass while nothing runs: the node does not run yet and blocks its only thread.
+    /// Advances the clock by `span` without running a task. This simulates a blocking sleep of a
+    /// node whose cores have not started yet.
     pub(crate) fn pass(&self, span: Duration) {
         let span = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
         self.now.set(self.now.get().saturating_add(span));
         self.executor.fire(self.now.get());
     }
 
-    /// Waits until the monotonic clock here shows `when`.
+    /// Waits until the monotonic clock of the current task's machine shows `when`.
     pub(crate) async fn sleep_until_shown(self: Rc<Self>, when: u64) {
-        // A suspension of the host moves the time.
+        // Check again after each sleep: a suspension of the host postpones the wakeup.
         while self.now() < self.here().world_time(when) {
             let until = self.here().world_time(when);
             Rc::clone(&self).sleep_until(until).await;

@@ -1,7 +1,8 @@
-//! Every part of `memory.limit`: what each consumer may take, and the thresholds of free memory.
+//! Every share of `memory.limit`: what each consumer may take, and the thresholds of free memory.
 //!
-//! No other file divides the limit. The shares of consumers add up to more than all of it, since
-//! each of them also checks the resident memory. `docs/limits.md` has a table made from this one.
+//! No other file divides the limit. The consumers' shares add up to more than the limit, which is
+//! safe because each consumer also checks the resident memory. The table in `docs/limits.md` is
+//! generated from the table in this file.
 
 const MIB: u64 = 1 << 20;
 
@@ -43,11 +44,11 @@ pub enum Share {
 pub struct Definition {
     /// For a consumer, the value of the label `purpose` in metrics.
     pub name: &'static str,
-    /// The share is the limit divided by this, within the bounds.
+    /// The share is the limit divided by this number, clamped to `bytes_min` and `bytes_max`.
     pub divisor: u64,
     pub bytes_min: Option<u64>,
     pub bytes_max: Option<u64>,
-    /// For the manual.
+    /// The description of the share in the manual.
     pub about: &'static str,
 }
 
@@ -65,7 +66,7 @@ impl Definition {
     }
 }
 
-/// In the order of the variants.
+/// The definition of each share, in the order of the variants of [`Share`].
 const TABLE: [(Share, Definition); 28] = {
     use Share::*;
 
@@ -150,7 +151,8 @@ impl Share {
         TABLE[self as usize].1
     }
 
-    /// The bytes of this share. A `limit` of 0 is none, and gives the lower bound or 0.
+    /// The size of this share in bytes. A `limit` of 0 means that memory is unlimited; the result
+    /// is then the share's `bytes_min`, or 0 if it has none.
     #[inline]
     #[must_use]
     pub fn of(self, limit: u64) -> u64 {
@@ -160,7 +162,8 @@ impl Share {
         if self == Self::OpenFiles && limit > 0 { bytes.min(2 * part) } else { bytes }
     }
 
-    /// Like [`Self::of`], but without a limit the share is more than any machine has.
+    /// Like [`Self::of`], but a `limit` of 0 (unlimited) gives the share's `bytes_max`, or more
+    /// than any machine has if there is no such bound.
     #[must_use]
     pub fn of_or_unlimited(self, limit: u64) -> u64 {
         self.of(if limit == 0 { u64::MAX } else { limit })

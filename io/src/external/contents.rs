@@ -1,7 +1,7 @@
-//! The last contents of small files such as secrets, for all cores.
+//! The last contents of small files such as secrets, shared by all cores.
 //!
-//! A client that is created while such a file hangs, after a reload or the move of a target, has
-//! read nothing itself.
+//! A client that is created while such a file hangs, after a reload or after a scrape target has
+//! moved to another core, has never read the file. It uses the contents kept here.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,7 +10,8 @@ use std::sync::Mutex;
 
 use crate::process_wide::{ProcessWide, lock};
 
-/// Beyond this the table is cleared. Files that are still in use return with their next read.
+/// The table is cleared when it would exceed this size. Files that are still in use are added again
+/// by their next read.
 const KEPT_BYTES_MAX: usize = 32 << 20;
 
 static CONTENTS: ProcessWide<Mutex<BTreeMap<PathBuf, Vec<u8>>>> = ProcessWide::new();

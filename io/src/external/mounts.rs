@@ -1,7 +1,7 @@
-//! Notices a file system that hangs, and tells files that were deleted from unmounted ones.
+//! Detects a file system that hangs, and distinguishes deleted files from unmounted ones.
 //!
-//! An operator unmounts a network mount that hangs. Until it is back, the mount point is an empty
-//! directory, which would look like the removal of all rules or targets.
+//! An operator may unmount a network file system that hangs. Until it is mounted again, the mount
+//! point is an empty directory, which would look as if all rules or targets had been removed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,14 +12,15 @@ use super::{CallError, FILE_TIMEOUT};
 use crate::blocking;
 use crate::process_wide::{ProcessWide, lock};
 
-/// For each pattern of the configuration, the device on which it last had files.
+/// For each file pattern of the configuration, the device on which it last matched files.
 static DEVICES: ProcessWide<Mutex<BTreeMap<PathBuf, u64>>> = ProcessWide::new();
 
-/// Notes the `paths` that `pattern` matches now. Blocks.
+/// Checks that the file system of `pattern` is still mounted, and remembers its device. `paths` are
+/// the files that `pattern` matches now. Blocks.
 ///
 /// # Errors
-/// None of them exists, and the pattern leads to another file system than when it last had files.
-/// The same applies to the target of each symbolic link among them.
+/// None of `paths` exists, and the pattern's directory is on another device than when it last had
+/// files. The same check applies to the target of each symbolic link in `paths`.
 pub fn check_mounted(pattern: &Path, paths: &[PathBuf]) -> io::Result<()> {
     let exists = |path: &PathBuf| blocking::device(path).is_ok();
     for target in paths.iter().filter_map(|path| blocking::link_target(path)) {
@@ -52,11 +53,13 @@ fn check_device(pattern: &Path, has_files: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the file system at `path` responds within [`FILE_TIMEOUT`], be it with an error.
+/// Whether the file system at `path` responds within [`FILE_TIMEOUT`]. An error counts as a
+/// response.
 pub async fn responds(path: &Path) -> bool {
     let subject = path.display().to_string();
     let path = path.to_owned();
-    // The kernel caches the attributes of files, but asks the server for the free space.
+    // Query the free space: the kernel asks the file server for that, whereas it caches the
+    // attributes of files.
     let probed = super::run(&subject, FILE_TIMEOUT, move || drop(blocking::disk_space(&path)));
     !matches!(probed.await, Err(CallError::Overdue(_)))
 }

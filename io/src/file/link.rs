@@ -86,7 +86,7 @@ pub async fn remove_all(path: impl AsRef<Path>) -> io::Result<()> {
         at += 1;
     }
 
-    // A directory's entries follow it in the list.
+    // In the list each directory precedes its subdirectories, so remove in reverse order.
     for dir in dirs.iter().rev() {
         remove_dir(dir).await?;
     }

@@ -163,14 +163,14 @@ impl File {
 
         let into = &mut [io::IoSliceMut::new(&mut buf[begin..])];
         let read = rustix::io::preadv2(self.real(), into, offset, ReadWriteFlags::NOWAIT);
-        // The read that follows a failure reports it.
+        // An error is ignored here: the caller then does an ordinary read, which reports it.
         if read != Ok(len) {
             buf.truncate(begin);
         }
         read == Ok(len)
     }
 
-    /// Asks the kernel to read no more than it is asked for.
+    /// Turns off the kernel's readahead for this file.
     pub(super) fn disable_readahead(&self) -> io::Result<()> {
         in_world!(self, _sim => Ok(()));
         Ok(rustix::fs::fadvise(self.real(), 0, None, rustix::fs::Advice::Random)?)

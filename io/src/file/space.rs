@@ -36,7 +36,7 @@ pub(crate) fn statvfs(path: &Path) -> io::Result<DiskSpace> {
         return Err(io::Error::last_os_error());
     }
 
-    // As ramfs and many FUSE file systems do. That does not mean that it is full.
+    // ramfs and many FUSE file systems report a size of 0. That does not mean that they are full.
     if found.f_blocks == 0 {
         return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system reports no size"));
     }

@@ -94,7 +94,8 @@ pub async fn read_file(path: impl AsRef<Path>, max_bytes: u64) -> io::Result<Vec
         return Err(too_large());
     }
 
-    // One byte more than the file has, so that the first read shows its end.
+    // Room for one byte more than the file has, so that the read that finds the end of the file
+    // needs no larger buffer.
     let mut buf = Vec::with_capacity(usize::try_from(len).unwrap_or(usize::MAX - 1) + 1);
 
     loop {
@@ -125,7 +126,7 @@ pub async fn replace_file(path: impl AsRef<Path>, bytes: Vec<u8>) -> Result<(), 
     let path = path.as_ref();
     let temporary: PathBuf = blocking::temporary_beside(path);
     if let Err(error) = write_whole(&temporary, bytes).await {
-        // Frees the space on a full disk; the error above is the one that counts.
+        // Frees the space on a full disk. The caller gets the write's error, not the removal's.
         let _ = remove(&temporary).await;
         return Err(ReplaceError::Unchanged(error));
     }
@@ -135,8 +136,8 @@ pub async fn replace_file(path: impl AsRef<Path>, bytes: Vec<u8>) -> Result<(), 
 
 async fn write_whole(path: &Path, bytes: Vec<u8>) -> io::Result<()> {
     let file = match File::create_new(path).await {
-        // A power cut can undo a rename, so the file that is left may have a link in a snapshot,
-        // which must not change.
+        // Remove a leftover temporary file instead of overwriting it. If a power cut has undone its
+        // rename, a snapshot may have a hard link to it, and snapshots must not change.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             remove(path).await?;
             File::create_new(path).await?
@@ -156,7 +157,7 @@ pub enum ReplaceError {
     /// The old file is still there.
     #[error("{0}")]
     Unchanged(io::Error),
-    /// Readers may find the old file or the new one, and the other after a power cut.
+    /// Readers may find the old file or the new one, and a power cut may change which of the two.
     #[error("{0}; the old file or the new one is there")]
     InDoubt(io::Error),
 }

@@ -1,7 +1,7 @@
 //! The lines that wait for standard error, and the count of those that were dropped.
 //!
-//! A full queue drops its oldest lines. So the gap is always at its front, and the last lines
-//! before an exit are always in it. It does no I/O and reads no clock.
+//! A full queue drops its oldest lines. So the missing lines always precede all queued lines, and
+//! the last lines before an exit are always kept. The queue does no I/O and reads no clock.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,7 +23,7 @@ pub enum DropCause {
 pub struct LogStatus {
     /// The lines that were dropped since the start.
     pub dropped: u64,
-    /// How long ago the last one was dropped, and why.
+    /// How long ago the last line was dropped, and why.
     pub last_drop: Option<(Duration, DropCause)>,
     /// How long the write in progress has taken so far.
     pub blocked_for: Duration,
@@ -33,7 +33,7 @@ pub struct LogStatus {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
     Line(Box<str>),
-    /// The notice of so many dropped lines.
+    /// A notice that this number of lines was dropped.
     Notice(u64),
 }
 
@@ -48,8 +48,9 @@ pub(crate) struct Queue {
     last_drop: Option<(Monotonic, DropCause)>,
     /// When the entry that is being written was taken.
     taken_at: Option<Monotonic>,
-    /// Whether a line is next even if some are unreported. Otherwise a slow reader of a queue that
-    /// keeps overflowing would get nothing but notices.
+    /// Whether the last entry taken was a notice. The next entry is then a line, even if more lines
+    /// were dropped meanwhile. Otherwise a slow reader of a queue that keeps overflowing would get
+    /// nothing but notices.
     is_after_notice: bool,
 }
 
@@ -91,8 +92,9 @@ impl Queue {
         self.last_drop = Some((now, cause));
     }
 
-    /// Takes the next entry, which must be passed to [`Self::complete`] before another is taken.
-    /// A notice comes only before a line, so that one that fails is not retried in a loop.
+    /// Takes the next entry, which must be passed to [`Self::complete`] before another is taken. A
+    /// notice is returned only if a line waits behind it, so that a notice whose write fails is not
+    /// retried in an endless loop.
     pub(crate) fn take(&mut self, now: Monotonic) -> Option<Entry> {
         debug_assert!(self.taken_at.is_none(), "one entry is written at a time");
         if self.lines.is_empty() {
@@ -109,6 +111,7 @@ impl Queue {
 
     /// Records the result of writing the entry that was taken.
     pub(crate) fn complete(&mut self, entry: &Entry, written: io::Result<()>, now: Monotonic) {
+        debug_assert!(self.taken_at.is_some(), "only an entry that was taken is completed");
         self.taken_at = None;
         match (entry, written) {
             (Entry::Notice(lines), Ok(())) => self.unreported -= lines,

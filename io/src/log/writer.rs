@@ -1,4 +1,5 @@
-//! The thread that empties the log's queue, and the waits for it at an exit.
+//! The thread that writes the queued log lines, and the wait for that thread when the process
+//! exits.
 //!
 //! Invariant: the lock of the queue is never held during a write.
 
@@ -13,16 +14,18 @@ use super::queue::{Entry, LogStatus, Queue};
 use crate::runtime::mask;
 use crate::{blocking, privilege, time};
 
-/// The pause before a condition is checked again that wakes nobody.
+/// The pause between checks of a condition for which there is no wakeup.
 const POLL_EVERY: Duration = Duration::from_millis(5);
 
-/// The signals by which a write would end or stop the process: a file has reached `ulimit -f`, or
-/// a terminal is written from the background. If they are blocked, the write fails or succeeds.
+/// The signals with which a write could end or stop the process: SIGXFSZ when a file reaches
+/// `ulimit -f`, and SIGTTOU when a background process writes to its terminal. The log's thread
+/// blocks both, so the first write just fails and the second succeeds.
 const WRITE_SIGNALS: [libc::c_int; 2] = [libc::SIGXFSZ, libc::SIGTTOU];
 
-/// One step of the wait at an exit.
+/// One step of the wait for the queue to drain when the process exits.
 pub(super) struct ExitStep {
-    /// Only so many of the last bytes stay in the queue.
+    /// At the start of the step, the oldest lines are dropped until at most this many bytes are
+    /// left.
     pub(super) bytes_kept: usize,
     /// When the step ends, from the start of the wait.
     pub(super) until: Duration,
@@ -32,7 +35,8 @@ pub(super) struct Writer {
     queue: Mutex<Queue>,
     has_lines: Condvar,
     is_idle: Condvar,
-    /// Other cores go on logging after a panic, which must not displace its report.
+    /// Once set, new lines are ignored. Other cores go on logging after a panic, and their lines
+    /// must not push the panic's report out of the queue.
     is_finished: AtomicBool,
 }
 
@@ -52,7 +56,8 @@ impl Writer {
 
         let own = Arc::clone(&writer);
         let work = move || {
-            // The main thread drops its own a little later, and reports if that is not possible.
+            // Capabilities are per thread. An error is ignored here: the main thread drops its own
+            // capabilities a little later, and reports if that is not possible.
             let _ = privilege::drop_capabilities();
             own.run(Output { sink, is_within_line: false }, notice);
         };
@@ -61,7 +66,7 @@ impl Writer {
         Ok(writer)
     }
 
-    /// The report of a panic must get through, even if that panic has poisoned the lock.
+    /// Locks the queue even if it is poisoned, so that the report of the panic is still logged.
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -116,7 +121,8 @@ impl Writer {
         }
     }
 
-    /// Waits until the queue is empty, also if the calling thread holds its lock.
+    /// Waits up to `wait_max` until the queue is empty. Only tries the lock, so it cannot deadlock
+    /// in a signal handler that has interrupted the lock's holder.
     pub(super) fn poll_until_idle(&self, wait_max: Duration) {
         let is_idle = || self.queue.try_lock().is_ok_and(|queue| queue.is_idle());
         for _ in 0..wait_max.as_millis() / POLL_EVERY.as_millis() {
@@ -128,7 +134,7 @@ impl Writer {
     }
 }
 
-/// Writes whole lines to something that may take only a part, or fail.
+/// Writes whole lines to a sink that may accept only part of a write, or fail.
 struct Output<W> {
     sink: W,
     /// Whether a write has failed in the middle of a line.

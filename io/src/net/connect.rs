@@ -23,8 +23,8 @@ pub async fn connect(to: &str, tls: Option<&Connector>, most: Duration) -> io::R
     Rotation::default().connect(to, tls, most).await
 }
 
-/// Takes the addresses of one name in turn. A server that hangs still accepts connections, so a
-/// client that reconnects starts with another address, unless it has said to keep the last one.
+/// Rotates through the addresses of one name. A server that hangs still accepts connections, so a
+/// client that reconnects starts with another address, unless it has called [`Self::keep_last`].
 #[derive(Debug, Default)]
 pub struct Rotation {
     /// The addresses of the last lookup, the least recently tried one first.
@@ -67,7 +67,8 @@ impl Rotation {
         Err(last)
     }
 
-    /// Starts the next connection with the address of the last one, whose server has responded.
+    /// Makes the next connection start with the most recently tried address. Call this when that
+    /// server has responded.
     pub fn keep_last(&mut self) {
         self.kept = self.addresses.last().copied();
     }
@@ -78,7 +79,9 @@ impl Rotation {
         v4.max(self.addresses.len() - v4) > 1
     }
 
-    /// Adopts a lookup. Its order only counts among new addresses, since DNS servers shuffle it.
+    /// Replaces the addresses by those of a new lookup. The kept address comes first, then new
+    /// addresses, then known addresses in their previous order. The lookup's own order applies only
+    /// to new addresses, since DNS servers shuffle it.
     fn update(&mut self, mut resolved: Vec<SocketAddr>) {
         let kept = self.kept.take();
         let position = |addr: &SocketAddr| self.addresses.iter().position(|known| known == addr);
@@ -93,8 +96,8 @@ impl Rotation {
     }
 }
 
-/// Closes a connection to one of the last addresses of `name`, if the name turns out to have lost
-/// it. It may belong to another host by now.
+/// Closes a connection that was made to the cached address `ip`, if a later lookup shows that
+/// `name` no longer has that address. The address may belong to another host by now.
 async fn close_if_moved(connection: AbortHandle, name: String, ip: IpAddr) {
     if dns::has_lost(&name, ip, || connection.is_open()).await {
         connection.end();
@@ -105,10 +108,11 @@ fn left(deadline: Monotonic) -> Duration {
     deadline.since(time::now())
 }
 
-/// Encrypts a stream to `to` by `deadline`, if there is `tls`.
+/// Performs the TLS handshake with the server `to` on `stream`, by `deadline`. Does nothing if
+/// `tls` is `None`.
 ///
 /// # Errors
-/// That of the handshake, which names `to`.
+/// The handshake's error, which names `to`.
 pub async fn secure(
     stream: &TcpStream,
     to: &str,

@@ -1,12 +1,14 @@
 //! The node's resolver: addresses for connections, and records for service discovery.
 //!
-//! It reads `/etc/hosts`, `resolv.conf` and `nsswitch.conf` as the C library does, and sends its
-//! requests from the core that needs them. So a silent name server blocks no thread.
+//! The resolver reads `/etc/hosts`, `resolv.conf` and `nsswitch.conf` as the C library does, and
+//! sends its requests from the core that needs them. So a silent name server blocks no thread.
 //!
-//! Suggested reading order: `lookups` (one at a time for each name, and the last records), `search`
-//! (sources, domains and servers), `exchange` (one request), `config` (the system's files).
+//! Suggested reading order: `lookups` (one lookup at a time for each name, and the cached records),
+//! `search` (sources, domains and servers), `exchange` (one request), `config` (the system's
+//! files).
 //!
-//! Always holds: a name has no records only if a server has said so. A failure removes none.
+//! Always holds: a name loses its records only if a server has said that it has none. A failed
+//! lookup keeps the cached records.
 
 mod config;
 mod exchange;
@@ -24,9 +26,9 @@ use lookups::{Lookup, Query};
 
 pub use lookups::{FailingName, failing_names, retry_failing_names};
 
-/// How long a connection waits for a lookup if it could use the last addresses instead.
+/// How long a connection waits for a lookup if it could use the name's cached addresses instead.
 const FRESH_ADDRESSES_WAIT: Duration = Duration::from_millis(500);
-/// How often the addresses of a name are renewed that no connection has needed yet.
+/// How often [`prepare`] refreshes the cached addresses of a name.
 pub const PREPARE_EVERY: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,7 +62,7 @@ impl Record {
     }
 }
 
-/// Why it is unknown which records a name has.
+/// Why a lookup has failed. A name that does not exist is a result, not an error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LookupError {
     #[error("the name server {0} did not respond")]
@@ -80,16 +82,16 @@ pub enum LookupError {
     Unfinished(Duration),
 }
 
-/// The records of one type that `name` has now. None is a valid result: the name does not exist,
-/// or has only other records.
+/// The records of one type that `name` has now. An empty list is a valid result: the name does not
+/// exist, or has only records of other types.
 #[boxed]
 pub async fn look_up(name: &str, record_type: RecordType) -> Result<Vec<Record>, LookupError> {
     let outcome = Lookup::join(name, Query::Records(record_type)).outcome().await;
     outcome.failure.map_or(Ok(outcome.records), Err)
 }
 
-/// Looks up `host:port` ahead of a connection, which then has last addresses if DNS fails. Does
-/// nothing within [`PREPARE_EVERY`] of another lookup of that name.
+/// Looks up the host of `host_port` in advance, so that a later connection has cached addresses if
+/// DNS fails by then. Does nothing within [`PREPARE_EVERY`] of another lookup of that name.
 #[boxed]
 pub async fn prepare(host_port: &str) {
     let name = host_port.rsplit_once(':').map(|(host, _)| host);
@@ -99,18 +101,20 @@ pub async fn prepare(host_port: &str) {
     }
 }
 
-/// The address to listen on for `NAME:PORT`, of IPv4 if there is one. It asks the C library and
-/// blocks, since it is needed before any core runs.
+/// The address to listen on for `NAME:PORT`, preferring IPv4. Uses the C library's resolver and
+/// blocks, since the address is needed before any core runs.
 pub fn listen_address(host_port: &str) -> io::Result<SocketAddr> {
     let found = std::net::ToSocketAddrs::to_socket_addrs(host_port)?;
     found.min_by_key(SocketAddr::is_ipv6).ok_or(io::ErrorKind::NotFound.into())
 }
 
-/// Whether `name` has lost the address `ip`. Waits for a lookup that succeeds, while `is_needed`.
+/// Whether `name` no longer resolves to `ip`. Retries failed lookups as long as `is_needed` returns
+/// true, and returns `false` if that ends first.
 pub(super) async fn has_lost(name: &str, ip: IpAddr, is_needed: impl Fn() -> bool) -> bool {
     while is_needed() {
         let outcome = Lookup::join(name, Query::Addresses).outcome().await;
-        // A failure removes no address, so the lookup for the other family may have failed.
+        // A failed lookup keeps the cached addresses. So a missing `ip` is really gone, even if the
+        // lookup for the other address family has failed.
         let is_lost = !outcome.records.contains(&Record::Address(ip));
         if is_lost || outcome.failure.is_none() {
             return is_lost;
@@ -125,12 +129,13 @@ pub(super) async fn has_lost(name: &str, ip: IpAddr, is_needed: impl Fn() -> boo
 pub(super) struct Resolved {
     /// IPv4 first; never empty.
     pub addresses: Vec<SocketAddr>,
-    /// The name, if they are from an earlier lookup of it.
+    /// The host name, if the addresses are cached ones that the latest lookup has not confirmed.
     pub unconfirmed: Option<String>,
 }
 
-/// The addresses of `host:port`. The host is a name, an IPv4 address or an
-/// IPv6 address in brackets. While lookups fail or are slow, a name has its last addresses.
+/// The addresses of `host:port`. The host is a name, an IPv4 address or an IPv6 address in
+/// brackets. While lookups fail or are slow, the addresses of the last successful lookup are
+/// returned.
 ///
 /// # Errors
 /// `NotFound` if the name has no address, or `TimedOut` after `most`. Each quotes `host_port`.

@@ -124,7 +124,7 @@ impl TcpListener {
     }
 
     /// Waits for a connection. A connection that arrives while the future is being dropped may be
-    /// closed at once. When the core has too many, one that is idle makes room
+    /// closed at once. When the core has too many connections, an idle one is closed to make room
     /// (`net/connection_limit.rs`).
     pub async fn accept(&self) -> Result<(TcpStream, SocketAddr), AcceptError> {
         match &self.backend {
@@ -170,7 +170,7 @@ pub(super) struct Shared {
     idle: RefCell<Option<IdleGuard>>,
     /// Whether the connection is exempt from idle eviction.
     is_kept: Cell<bool>,
-    /// `None` for an outgoing connection.
+    /// The connection's slot under the core's connection limit; `None` for an outgoing connection.
     place: Option<ConnectionSlot>,
     /// Set after the handshake of a connection with TLS.
     tls: OnceCell<Box<RefCell<Session>>>,
@@ -223,7 +223,8 @@ impl Shared {
         }
     }
 
-    /// Marks an accepted connection as idle, if it is.
+    /// Marks an accepted connection as idle, and so as evictable, if nothing was read since its
+    /// last write and it is not exempt.
     fn note_idle(self: &Rc<Self>) {
         if self.place.is_some() && self.is_quiet.get() && !self.is_kept.get() {
             self.idle.borrow_mut().get_or_insert_with(|| IdleGuard::begin(self));
@@ -255,7 +256,7 @@ impl Shared {
     }
 }
 
-/// Aborts a connection without keeping it open.
+/// A weak handle that can abort a connection, but does not keep it open.
 #[derive(Debug)]
 pub(super) struct AbortHandle(Weak<Shared>);
 
@@ -295,7 +296,8 @@ impl Drop for InFlight<'_> {
 const KEEPALIVE_PROBES: u32 = 3;
 /// Time between two checks whether the peer has closed.
 const PEER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Time until the first check. Most queries end sooner, and save its system call.
+/// Time until the first check whether the peer has closed. Most queries end sooner, and so avoid
+/// the check's system call.
 const PEER_CHECK_DELAY: Duration = Duration::from_millis(10);
 
 impl TcpStream {
@@ -326,7 +328,8 @@ impl TcpStream {
             return Err(context(io::ErrorKind::Unsupported.into()));
         }
 
-        // The connection is established at once or never, but the path's mount may hang.
+        // The non-blocking connect does not wait for the server, but resolving the path can hang on
+        // its mount. So it runs as an external call.
         let address = SockAddr::unix(path).map_err(context)?;
         let connect = move || {
             let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
@@ -512,7 +515,8 @@ impl TcpStream {
         if let Some(session) = self.shared.tls.get()
             && !self.shared.is_awaited.get()
         {
-            // The close is an encrypted record, so pending bytes must be read.
+            // With TLS the peer closes by an encrypted record, so the pending bytes must be read
+            // and decrypted.
             return session.borrow_mut().is_peer_closed(&self.shared.socket());
         }
 

@@ -49,13 +49,13 @@ pub use signing::{RsaHash, sign_with_rsa};
 pub enum Protocols {
     #[default]
     Http1,
-    /// HTTP/2 only for clients that offer nothing else, as those of gRPC do.
+    /// Uses HTTP/2 only for clients that offer nothing else, such as gRPC clients.
     PreferHttp1,
     PreferHttp2,
 }
 
 impl Protocols {
-    /// Their ALPN names, the preferred one first.
+    /// The ALPN names of the versions, the preferred one first.
     fn names(self) -> Vec<Vec<u8>> {
         let names: &[&[u8]] = match self {
             Self::Http1 => &[b"http/1.1"],
@@ -189,7 +189,7 @@ fn certificates_of(
 
 /// The first private key of a PEM text.
 fn key_of(text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    // The second one is how OpenSSL wrote it in older files.
+    // The second marker is that of OpenSSL's older format for encrypted keys.
     let marks: [&[u8]; 2] = [b"BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
     if marks.iter().any(|mark| text.windows(mark.len()).any(|part| part == *mark)) {
         return Err(TlsError::EncryptedKey);

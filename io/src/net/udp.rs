@@ -47,7 +47,8 @@ impl UdpSocket {
 
         let open = || {
             let socket = new_socket(addr, Type::DGRAM, Protocol::UDP)?;
-            // The kernel gives what it may; a smaller buffer only loses more of a flood.
+            // The kernel may grant less. That is no error: a smaller buffer only drops more
+            // datagrams in a burst.
             let _ = socket.set_recv_buffer_size(WAITING_BYTES);
             bind(&socket, addr, options.reuse_port)?;
             let inner = compio::net::UdpSocket::from_std(socket.into())?;
@@ -132,7 +133,7 @@ impl UdpSocket {
         (Ok(count), buf)
     }
 
-    /// Appends a datagram that has arrived already; one system call.
+    /// Appends a datagram to `buf` without waiting. Returns whether one had arrived.
     fn recv_now(&self, buf: &mut Vec<u8>) -> bool {
         match &self.backend {
             Backend::Real(inner) => loop {
@@ -183,7 +184,8 @@ impl UdpReservation {
 
         let open = || {
             let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
-            // Without SO_REUSEPORT this fails if anybody has the address. With it our cores get in.
+            // Binding without SO_REUSEPORT fails if any other socket has the address. Setting the
+            // option afterwards lets our cores bind it.
             bind(&socket, addr, false)?;
             socket.set_reuse_port(true)?;
             Ok(socket)
@@ -192,8 +194,9 @@ impl UdpReservation {
         Ok(UdpReservation(Mutex::new(Some(socket))))
     }
 
-    /// Releases the address. Call this as soon as a core has bound it: that core's socket then
-    /// keeps others out, and some datagrams would otherwise arrive here.
+    /// Releases the reservation. Call this as soon as a core has bound the address: that core's
+    /// socket then keeps other processes out, and the reservation's socket, which nobody reads,
+    /// would otherwise receive a part of the datagrams.
     pub fn release(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
@@ -207,7 +210,7 @@ pub fn datagrams_dropped(port: u16) -> u64 {
     tables.map(text).iter().flat_map(|text| text.lines()).filter_map(|row| drops(row, port)).sum()
 }
 
-/// The last field of a socket's row, if the socket has that port.
+/// The count of dropped datagrams in a row of `/proc/net/udp`, if the row's socket has `port`.
 fn drops(row: &str, port: u16) -> Option<u64> {
     let (_, local_port) = row.split_whitespace().nth(1)?.rsplit_once(':')?;
     let is_it = u16::from_str_radix(local_port, 16) == Ok(port);

@@ -34,13 +34,13 @@ pub(super) fn note_runtime(driver: Driver, tasks_max: usize) {
     PANICKED.set(false);
 }
 
-/// From now on calls `observer` at each turn of this thread's event loop.
+/// From now on calls `observer` in each iteration of this thread's event loop.
 pub(crate) fn observe_turns(observer: impl Fn() + 'static) {
     let is_first = TURN_OBSERVER.with(|slot| slot.set(Box::new(observer)).is_ok());
     assert!(is_first, "a core has one observer");
 }
 
-/// Tells the observer of a turn of the event loop.
+/// Calls the observer, if there is one, for an iteration of the event loop.
 pub(super) fn note_turn() {
     TURN_OBSERVER.with(|slot| {
         if let Some(observer) = slot.get() {
@@ -73,7 +73,7 @@ pub(super) fn panicked() -> bool {
     PANICKED.get()
 }
 
-/// One live task.
+/// Counts one live task of this thread until it is dropped.
 pub(crate) struct TaskGuard(());
 
 impl TaskGuard {
@@ -82,7 +82,7 @@ impl TaskGuard {
         TaskGuard(())
     }
 
-    /// Counts a task; the bound as an error if it is reached.
+    /// Counts a new task, or returns the limit on tasks as an error if that is reached.
     pub(crate) fn try_enter() -> Result<Self, usize> {
         let max = TASKS_MAX.get();
         if LIVE.get() >= max { Err(max) } else { Ok(TaskGuard::enter()) }

@@ -10,9 +10,10 @@ const HANDLED: [libc::c_int; 3] = [libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
 /// Calls `spawn` with the node's signals blocked, so that the new threads and their children never
 /// handle them.
 ///
-/// A signal is handled by any thread that may take it, whatever it does at the moment. The handler
-/// wakes a task, for which a thread that is just being started is not ready, and it may need memory
-/// while the thread's own allocation is half done. The main thread only waits for the others.
+/// The kernel runs a signal's handler on any thread that does not block the signal, at any moment.
+/// Our handler wakes a task, which a thread that is just starting cannot do yet. The handler may
+/// also allocate, which is unsafe if it has interrupted the allocator. The main thread has neither
+/// problem, since it only waits for the other threads.
 pub(crate) fn without_signals<T>(spawn: impl FnOnce() -> T) -> T {
     with_blocked(&HANDLED, spawn)
 }
@@ -32,7 +33,7 @@ pub(crate) fn with_blocked<T>(signals: &[libc::c_int], spawn: impl FnOnce() -> T
     };
     let started = spawn();
 
-    // SAFETY: as above.
+    // SAFETY: `before` is the mask that `pthread_sigmask` has filled in, and is on this stack.
     unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &before, std::ptr::null_mut()) };
     started
 }

@@ -29,7 +29,7 @@ extern "C" fn end(_signal: libc::c_int) {
     // SAFETY: all are safe in a signal handler (signal-safety(7)). The text is static, and the
     // other pointer is to this stack.
     unsafe {
-        // A write to a full pipe would block.
+        // Write only if standard error has room: a write to a full pipe would block.
         if libc::poll(&mut stderr, 1, 0) == 1 {
             libc::write(libc::STDERR_FILENO, TEXT.as_ptr().cast(), TEXT.len());
         }

@@ -1,8 +1,8 @@
 //! Cores that are busy or paused, for tests of overload and stalls.
 //!
-//! Work is charged at a failpoint. The clock of that core then runs ahead of the world's, and its
-//! tasks wait until the world has caught up. So each core has a capacity of its own, and a second
-//! of overload takes few polls.
+//! A test assigns a CPU cost to a failpoint. When a core passes that failpoint, its clock advances
+//! ahead of the world's by the cost, and its tasks wait until the world has caught up. So each core
+//! has a capacity of its own, and simulating a second of overload takes few polls.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,7 +17,8 @@ pub(super) struct Cpus {
     /// The failpoint that costs time, and how much.
     cost: Cell<Option<(&'static str, Duration)>>,
     spent: Cell<Duration>,
-    /// By core, or for all cores of a host.
+    /// The time of the world until which each core is busy. `None` stands for all cores of the
+    /// host.
     busy_until: RefCell<BTreeMap<(HostId, Option<CoreId>), u64>>,
 }
 
@@ -63,7 +64,8 @@ impl World {
         self.cpus.spent.update(|spent| spent + cost);
     }
 
-    /// The time of the world, or the later one at which the core of a task is free again.
+    /// The time as a task at this location sees it: the time of the world, or the end of its core's
+    /// busy period if that is later.
     pub(super) fn now_at(&self, TaskLocation { host, core }: TaskLocation) -> u64 {
         let busy_until = self.cpus.busy_until.borrow();
         if core.is_none() || busy_until.is_empty() {
@@ -73,7 +75,7 @@ impl World {
         ends.into_iter().flatten().fold(self.now(), u64::max)
     }
 
-    /// Puts a ready task off if its core is busy, and returns whether it is.
+    /// Postpones the ready task `id` if its core is busy. Returns whether it was postponed.
     pub(super) fn defer_if_busy(&self, id: u64) -> bool {
         let later = |place| Some(self.now_at(place)).filter(|when| *when > self.now());
         !self.cpus.busy_until.borrow().is_empty() && self.executor.defer(id, later)

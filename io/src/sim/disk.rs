@@ -35,7 +35,8 @@ struct Inode {
     content: Vec<u8>,
     durable: Vec<u8>,
     changes: Vec<Change>,
-    /// Number of changes before `changes`: made durable, or lost by a failed sync.
+    /// The number of earlier changes that have left `changes`, because a sync made them durable or
+    /// a failed sync lost them.
     settled: u64,
 }
 
@@ -186,7 +187,7 @@ impl Disk {
         self.change_dir(&from_dir, DirChange::Unset(from_name))
     }
 
-    /// Gives a file a further name.
+    /// Creates the hard link `to` to the file `from`.
     pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let entry = self.find(from)?;
         if entry == Entry::Dir {
@@ -252,7 +253,8 @@ impl Disk {
         self.inodes.get(&inode).map_or(&[], |inode| &inode.content)
     }
 
-    /// Leaves room for `left` bytes more than all files have now; `None` is plenty.
+    /// Sets the disk's size so that `left` bytes are free. `None` makes the disk practically
+    /// unlimited.
     pub(super) fn limit(&mut self, left: Option<u64>) {
         self.size = left.map_or(DISK_BYTES, |left| self.used() + left);
     }
@@ -266,7 +268,7 @@ impl Disk {
         DiskSpace { total: self.size, available: self.size.saturating_sub(self.used()) }
     }
 
-    /// Whether a file may have `len` bytes. Overwriting needs no space.
+    /// Fails with ENOSPC if the disk has no room for the file to grow to `len` bytes.
     pub(super) fn may_grow(&self, inode: u64, len: u64) -> io::Result<()> {
         let more = len.saturating_sub(self.len(inode));
         let is_full = more > 0 && self.size < DISK_BYTES && more > self.space().available;
@@ -295,7 +297,7 @@ impl Disk {
         inode.changes.push(Change::Len(len));
     }
 
-    /// The point up to which a sync that begins now works.
+    /// The mark for a sync that begins now: it covers all changes of the file so far.
     pub(super) fn mark(&self, inode: u64) -> Mark {
         Mark(self.inodes.get(&inode).map_or(0, |i| i.settled + i.changes.len() as u64))
     }
@@ -318,7 +320,8 @@ impl Disk {
         Mark(self.dirs.get(path).map_or(0, |dir| dir.settled + dir.changes.len() as u64))
     }
 
-    /// Like [`Disk::finish_sync`]. The changes of a failed sync stay: a directory's are in the journal.
+    /// Like [`Disk::finish_sync`], for a directory. If the sync has failed, the changes stay
+    /// pending and a later sync can make them durable, as in a file system's journal.
     pub(super) fn finish_dir_sync(&mut self, path: &Path, mark: Mark, is_durable: bool) {
         let Some(dir) = self.dirs.get_mut(path).filter(|_| is_durable) else { return };
         let count = mark.0.saturating_sub(dir.settled) as usize;
@@ -374,8 +377,8 @@ impl Disk {
         }
 
         for (path, dir) in dirs {
-            // If the entry of a directory is lost, everything in it is lost. Parents come first
-            // here.
+            // If a directory's entry in its parent is lost, everything in the directory is lost.
+            // The map's order visits parents first.
             let is_named = match split(&path) {
                 Err(_) => true,
                 Ok(_) if path == Path::new(".") => true,
@@ -389,7 +392,7 @@ impl Disk {
             }
         }
 
-        // A directory that was removed may be there again.
+        // A directory whose removal was not durable reappears, empty.
         let named = |(path, dir): (&PathBuf, &Dir)| {
             let dirs = dir.names.iter().filter(|(_, entry)| **entry == Entry::Dir);
             dirs.map(|(name, _)| path.join(name)).collect::<Vec<_>>()
@@ -431,7 +434,7 @@ fn move_dirs(dirs: &mut BTreeMap<PathBuf, Dir>, from: &Path, to: &Path) {
 enum Survivors {
     Nothing,
     Everything,
-    /// Each sector and entry on its own, with this chance in thousandths.
+    /// Each sector and directory entry survives independently, with this chance in thousandths.
     Some(u32),
 }
 
@@ -458,7 +461,8 @@ impl Survivors {
         self.keeps(rng)
     }
 
-    /// Which of its `states` a sector has; 0 is the durable one.
+    /// How many of the `states` unsynced writes to a sector survive, counted from the first. 0
+    /// leaves the sector's durable content.
     fn state(self, states: u64, rng: &mut Rng) -> u64 {
         match self {
             Self::Nothing => 0,
@@ -511,7 +515,7 @@ fn sectors(change: &Change) -> std::ops::Range<u64> {
     }
 }
 
-/// The part of a write that falls into `sector`, and its offset there.
+/// The part of a write that falls into `sector`, with the file offset at which that part begins.
 fn part_of(sector: u64, at: u64, bytes: &[u8]) -> (u64, &[u8]) {
     let from = at.max(sector * SECTOR);
     let to = (at + bytes.len() as u64).min((sector + 1) * SECTOR);

@@ -47,7 +47,8 @@ impl SimFile {
         Ok(SimFile { world, path: path.to_owned(), entry, is_direct })
     }
 
-    /// The contents of files are not memory of the node.
+    /// Applies `change` to the disk. Its allocations are not charged to the node, since file
+    /// contents are not the node's memory.
     fn change(&self, change: impl FnOnce(&mut Disk)) {
         self.world.charge(Activity::Outside, || change(&mut self.world.disk().borrow_mut()));
     }
@@ -96,7 +97,8 @@ impl SimFile {
 
     async fn write_part(&self, bytes: &[u8], at: u64, count: usize) -> io::Result<usize> {
         let inode = self.inode()?;
-        // The kernel copies page by page, so a half-copied sector is never seen.
+        // Split the write at a sector boundary: the kernel copies page by page, so a crash of the
+        // process never leaves half a sector.
         let parting = at + self.world.with_rng(|rng| rng.below(count as u64 + 1));
         let first = (parting - parting % SECTOR).saturating_sub(at) as usize;
         self.world.may_write()?;

@@ -96,7 +96,7 @@ impl World {
         self.disk().borrow().find(path).is_ok()
     }
 
-    /// `None` if another process has locked it.
+    /// Locks the directory. `None` if another process has locked it.
     pub(crate) fn lock_dir(&self, path: &Path) -> Option<SimLock> {
         let number = self.disk().borrow_mut().lock(path)?;
         Some(SimLock { host: self.here().id, dir: path.to_owned(), number })
@@ -109,7 +109,7 @@ impl World {
         self.disk().borrow_mut().rename(from, to)
     }
 
-    /// Gives a file a further name; takes simulated time.
+    /// Creates a hard link; takes simulated time.
     pub(crate) async fn link(self: Rc<Self>, from: &Path, to: &Path) -> io::Result<()> {
         self.take(1_000, 50_000).await;
         self.may_write()?;

@@ -1,8 +1,7 @@
-//! A machine of a simulated world: its disk, its clock, its faults, and the incarnations of its
-//! program.
+//! A machine of a simulated world: its disk, its clock, its faults, and the runs of its program.
 //!
-//! A world has one or more. Every task runs on one of them: on a core of its program, and then it
-//! ends with the program, or beside it, and then it survives.
+//! A world has one or more machines, and every task runs on one of them. A task on a core of the
+//! machine's program ends with that program. Any other task, such as a test's client, survives it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -27,7 +26,8 @@ impl HostId {
     /// The machine of a world that has only one.
     pub const FIRST: Self = Self(0);
 
-    /// The address at which the other machines reach it. Loopback addresses are its own.
+    /// The address at which the other machines reach this machine. A loopback address always means
+    /// the local machine.
     #[must_use]
     pub fn ip(self) -> IpAddr {
         IpAddr::V4(Ipv4Addr::new(10, 0, 0, self.0.saturating_add(1)))
@@ -45,9 +45,10 @@ pub struct Host {
     pub(super) log: HostLog,
     /// How far the wall clock is ahead, in nanoseconds.
     ahead_ns: Cell<i64>,
-    /// How much faster both of its clocks run, in millionths.
+    /// How much faster the machine's monotonic and wall clocks run, in millionths.
     drift: Cell<i32>,
-    /// The times of the world in which its monotonic clock stands still.
+    /// The periods, in the time of the world, during which the machine's monotonic clock stands
+    /// still.
     pub(super) suspensions: RefCell<Vec<Range<u64>>>,
     faults: Cell<Faults>,
     direct: Cell<Direct>,
@@ -121,12 +122,14 @@ impl Host {
         self.crash.set(Some(how));
     }
 
-    /// Ends the program `after` it has reached [`crate::failpoint`] `name`.
+    /// Crashes the program when the time `after` has passed since it reached the
+    /// [`crate::failpoint`] `name`.
     pub fn crash_at(&self, name: &str, how: Crash, after: Duration) {
         *self.crash_at.borrow_mut() = Some((name.to_owned(), how, after));
     }
 
-    /// What [`Host::crash_at`] wants at failpoint `name`.
+    /// Takes the kind and the delay of the crash that [`Host::crash_at`] has set for the failpoint
+    /// `name`, if any.
     pub(super) fn reach(&self, name: &str) -> Option<(Crash, Duration)> {
         let wanted = self.crash_at.borrow_mut().take_if(|(at, ..)| at == name);
         wanted.map(|(_, how, after)| (how, after))
@@ -139,8 +142,8 @@ impl Host {
         waiting.into_values().for_each(Waker::wake);
     }
 
-    /// From now on the program panics at [`crate::failpoint`] `name` whenever `bytes` are in what
-    /// it works on there; nothing in `bytes` is in everything.
+    /// From now on the program panics at the [`crate::failpoint`] `name` whenever the data passed
+    /// to that failpoint contains `bytes`. Empty `bytes` match all data.
     pub fn arm(&self, name: &str, bytes: &[u8]) {
         self.armed.borrow_mut().insert(name.to_owned(), bytes.to_vec());
     }
@@ -189,7 +192,7 @@ impl Host {
         *self.disk.borrow_mut() = Disk::new();
     }
 
-    /// The disk as it is at this instant, as a snapshot of a volume has it.
+    /// A copy of the disk at this instant, like a snapshot of a volume.
     #[must_use]
     pub fn snapshot_disk(&self) -> DiskSnapshot {
         DiskSnapshot(self.disk.borrow().clone())

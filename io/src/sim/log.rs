@@ -1,7 +1,7 @@
 //! The standard error of a simulated machine, whose reader may stall.
 //!
-//! The queue is the real one. Its thread is simulated by emptying it whenever it is looked at, so
-//! the log adds no task to a run.
+//! This uses the real log queue, but no writer thread: the queue is drained whenever a line is
+//! added or its status is read. So the log adds no task to a simulation.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::log::queue::{Entry, Queue};
 use crate::log::{DropNotice, LogStatus};
 use crate::time::Monotonic;
 
-/// So small that a few lines fill it.
+/// The queue is so small that a few lines fill it, and tests reach the dropping of lines.
 const QUEUE_BYTES_MAX: usize = 256;
 
 pub(super) struct HostLog {
@@ -36,7 +36,7 @@ impl HostLog {
     }
 }
 
-/// Whether the current task runs on a core of a machine that has [`World::start_log`].
+/// Whether the current task runs on a core of a machine for which [`World::start_log`] was called.
 #[must_use]
 pub fn has_log() -> bool {
     super::current()
@@ -49,7 +49,7 @@ impl World {
         self.host(host).log.notice.set(Some(notice));
     }
 
-    /// The standard error of `host` is a full pipe for `span`.
+    /// Blocks writes to the standard error of `host` for `span`, like a full pipe.
     pub fn stall_stderr(&self, host: HostId, span: Duration) {
         self.host(host).log.stalled_until.set(self.now() + span.as_nanos() as u64);
     }
@@ -82,7 +82,8 @@ impl World {
         host.log.read.borrow_mut().push_str(text);
     }
 
-    /// Reading the clock of a task would count as its work.
+    /// The machine's monotonic time. The ordinary clock is not used here, because reading it also
+    /// charges simulated time for the current task's work.
     fn log_time(&self) -> Monotonic {
         Monotonic(self.here().monotonic(self.now()))
     }

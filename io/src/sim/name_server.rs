@@ -17,7 +17,7 @@ const PLAIN_DATAGRAM_BYTES_MAX: u16 = 512;
 /// What a [`NameServer`] does with a request.
 #[derive(Clone, Debug)]
 pub enum NameServerReply {
-    /// Responds with those of the requested type.
+    /// Responds with those of these records that have the requested type.
     Records(Vec<Record>),
     NoSuchName,
     ServerFailure,

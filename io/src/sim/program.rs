@@ -47,7 +47,7 @@ impl Program {
 }
 
 impl World {
-    /// Starts a program on `cores` cores of the machine here.
+    /// Starts a program on `cores` cores of the current machine.
     pub(crate) fn start_cores<F>(self: &Rc<Self>, cores: usize, body: &F) -> Program
     where
         F: Fn(CoreId) -> Pin<Box<dyn Future<Output = ()>>>,

@@ -1,7 +1,8 @@
 //! Blocking calls of a simulated program, and the state that its threads share.
 //!
-//! A call runs at once. If it has read a file that hangs, its result is withheld until the file is
-//! back. Meanwhile it keeps what it holds, such as a permit of the pool, as a real thread would.
+//! A call's closure runs at once. If the closure has read a file that is set to hang, its result is
+//! withheld until the file no longer hangs. Meanwhile the call keeps its resources, such as a
+//! permit of the pool, as a real thread would.
 
 use std::any::{Any, TypeId};
 use std::cell::{Cell, RefCell};
@@ -12,7 +13,7 @@ use std::rc::Rc;
 use super::{Activity, Host, World};
 use crate::{CoreId, Notify, spawn_join};
 
-/// The type of a state, and its core unless the whole program shares it.
+/// The key of a piece of simulated global state: its type, and its core if it is thread-local.
 type StateKey = (TypeId, Option<CoreId>);
 
 /// What one host knows about blocking calls.
@@ -64,15 +65,16 @@ impl Host {
 }
 
 impl World {
-    /// A handle of what the program here would have in a `static`, or with a `core` in a
-    /// thread-local variable.
+    /// The simulated program's instance of the global state `T`, which a real process keeps in a
+    /// `static`. With a `core`, it is that core's instance, like a thread-local variable.
     pub(crate) fn program_state<T: Clone + Default + 'static>(&self, core: Option<CoreId>) -> T {
         let mut all = self.here().threads.state.borrow_mut();
         let state = all.entry((TypeId::of::<T>(), core)).or_insert_with(|| Box::new(T::default()));
         state.downcast_ref::<T>().expect("the key has its type").clone()
     }
 
-    /// Runs `work` as if on another thread, and drops `held` when it returns.
+    /// Runs `work` as if on another thread. `held` is dropped when that thread would finish, even
+    /// if the caller is dropped while `work` hangs.
     pub(crate) async fn run_blocking<T>(
         self: Rc<Self>,
         held: impl Any,

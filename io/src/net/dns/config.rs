@@ -16,7 +16,7 @@ use crate::{blocking, external};
 
 /// How long the files are used before they are read again.
 const FRESH_FOR: Duration = Duration::from_secs(1);
-/// Lists of blocked domains make a hosts file large.
+/// The limit is high because lists of blocked domains make a hosts file large.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const PORT: u16 = 53;
 /// The limits of resolv.conf(5).
@@ -24,7 +24,8 @@ const SERVERS_MAX: usize = 3;
 const NDOTS_MAX: usize = 15;
 const TIMEOUT_SECONDS_MAX: usize = 30;
 const ATTEMPTS_MAX: usize = 5;
-/// A static program cannot safely load the system's modules, which need another C library.
+/// Whether the C library's resolver can load the modules that `nsswitch.conf` names. A statically
+/// linked program cannot do so safely, since the modules need the system's own C library.
 const CAN_LOAD_MODULES: bool = !cfg!(target_feature = "crt-static");
 
 /// Where addresses are looked up.
@@ -39,7 +40,7 @@ pub(super) enum Source {
 #[derive(Debug)]
 pub(super) struct Config {
     pub sources: Vec<Source>,
-    /// By name, in lower case and without a final dot.
+    /// The addresses in `/etc/hosts` by name. Names are in lower case and have no final dot.
     pub hosts: BTreeMap<String, Vec<IpAddr>>,
     pub resolv: ResolvConf,
     texts: Texts,
@@ -49,19 +50,21 @@ pub(super) struct Config {
 struct Texts {
     nsswitch: String,
     hosts: String,
-    /// With lines for the defaults before it, and for the environment variables after it.
+    /// The text of `resolv.conf`, preceded by a line with the default search domain, and followed
+    /// by lines for `LOCALDOMAIN` and `RES_OPTIONS`.
     resolv: String,
 }
 
 #[derive(Debug)]
 pub(super) struct ResolvConf {
-    /// At least one.
+    /// The name servers; never empty.
     servers: Vec<SocketAddr>,
     domains: Vec<String>,
-    /// A name with fewer dots is tried in the `domains` first.
+    /// A name with fewer dots than this is tried with the search `domains` before it is tried as
+    /// is.
     ndots: usize,
     pub timeout: Duration,
-    /// At least one.
+    /// How many times each server is asked; at least 1.
     pub attempts: usize,
     pub requires_tcp: bool,
     pub has_edns: bool,
@@ -75,14 +78,16 @@ pub(super) struct ResolvConf {
 pub(super) struct ConfigCache(Mutex<Option<(Arc<Config>, Monotonic)>>);
 
 impl ConfigCache {
-    /// While the files cannot be read, the previous configuration stays.
+    /// The configuration, read again if it is older than [`FRESH_FOR`]. While the files cannot be
+    /// read, the previous configuration is returned.
     pub(super) async fn current(&self) -> Result<Arc<Config>, LookupError> {
         let now = time::now();
         let before = match &mut *lock(&self.0) {
             Some((config, read_at)) if now.since(*read_at) < FRESH_FOR => {
                 return Ok(Arc::clone(config));
             }
-            // Other lookups use this one while the files are read.
+            // Mark the old configuration as fresh, so that other lookups use it while this call
+            // reads the files.
             Some((config, read_at)) => {
                 *read_at = now;
                 Some(Arc::clone(config))
@@ -105,7 +110,7 @@ impl ConfigCache {
 }
 
 impl Config {
-    /// Blocks.
+    /// Reads the system's files, and blocks. Returns `before` if their contents are unchanged.
     fn read(before: Option<Arc<Self>>) -> io::Result<Arc<Self>> {
         let own_name = read_text("/proc/sys/kernel/hostname")?;
         let own_domain = own_name.trim().split_once('.').map_or("", |(_, domain)| domain);
@@ -146,7 +151,9 @@ fn lines(text: &str) -> impl Iterator<Item = impl Iterator<Item = &str>> {
     text.lines().map(|line| line.split(['#', ';']).next().unwrap_or("").split_whitespace())
 }
 
-/// The sources that only the C library has come last, since it repeats all the others.
+/// The sources of the `hosts:` line of `nsswitch.conf`, in order. If the line names modules that
+/// only the C library can use, [`Source::System`] comes last, since the C library then asks all the
+/// other sources again.
 pub(super) fn parse_sources(nsswitch: &str, can_load_modules: bool) -> Vec<Source> {
     let line = nsswitch.lines().find_map(|line| line.trim_start().strip_prefix("hosts:"));
     let names = lines(line.unwrap_or("files dns")).flatten();
@@ -158,7 +165,7 @@ pub(super) fn parse_sources(nsswitch: &str, can_load_modules: bool) -> Vec<Sourc
         let read_directly: &[Source] = match name {
             "files" => &[Source::Files],
             "dns" => &[Source::Dns],
-            // systemd-resolved has the hosts file, and is usually the server in resolv.conf too.
+            // systemd-resolved also reads the hosts file, and is usually the server in resolv.conf.
             "resolve" => &[Source::Files, Source::Dns],
             _ => &[],
         };
@@ -188,14 +195,14 @@ fn parse_hosts(text: &str) -> BTreeMap<String, Vec<IpAddr>> {
     hosts
 }
 
-/// An IP address. That of IPv6 may have a zone, such as `%eth0`.
+/// Parses an IP address and adds `port`. An IPv6 address may have a zone, such as `%eth0`.
 pub(super) fn parse_address(text: &str, port: u16) -> Option<SocketAddr> {
     let Some((address, zone)) = text.split_once('%') else {
         return Some(SocketAddr::new(text.parse().ok()?, port));
     };
 
     let address = address.parse().ok()?;
-    // `/sys` would show the interfaces of whichever network namespace has mounted it.
+    // Ask through a socket: `/sys` may show the interfaces of another network namespace.
     let index_of_interface = || {
         let socket =
             socket2::Socket::new(socket2::Domain::IPV6, socket2::Type::DGRAM, None).ok()?;
@@ -267,7 +274,9 @@ impl ResolvConf {
         servers
     }
 
-    /// The complete names that `name` may stand for, without a final dot.
+    /// The fully qualified names to look up for `name`, in order and without a final dot. With
+    /// `search a.com` and `ndots:1`, `db` gives `db.a.com` and `db`, and `db.eu` gives `db.eu` and
+    /// `db.eu.a.com`. A name with a final dot gives only itself.
     pub(super) fn names_to_try(&self, name: &str) -> impl Iterator<Item = String> {
         if let Some(complete) = name.strip_suffix('.') {
             return vec![complete.to_owned()].into_iter();

@@ -13,10 +13,10 @@ use super::{LookupError, Record, RecordType};
 use crate::blocking;
 use crate::net::{TcpStream, UdpSocket};
 
-/// The size of a response by UDP that the server is told to keep to, as in Prometheus. Consul drops
-/// the records beyond it, and by default does not say so.
+/// The largest UDP response that a request advertises by EDNS, as in Prometheus. Consul drops the
+/// records beyond that size, and by default does not mark the response as truncated.
 const DATAGRAM_BYTES_OFFERED: u16 = 4096;
-/// The size that is accepted, since some servers send more than they were told.
+/// The size of the receive buffer, which is larger because some servers exceed the advertised size.
 const DATAGRAM_BYTES_ACCEPTED: usize = 16 << 10;
 const HEADER_BYTES: usize = 12;
 
@@ -40,7 +40,7 @@ struct Request<'a> {
     record_type: RecordType,
 }
 
-/// `name` must be valid, and has no final dot.
+/// Asks `server` for the records of one type. `name` must be valid, and have no final dot.
 pub(super) async fn ask(
     server: SocketAddr,
     name: &str,
@@ -51,7 +51,8 @@ pub(super) async fn ask(
     let unreachable = |why: io::Error| LookupError::Unreachable { server, why: why.to_string() };
 
     let mut response = request.send(transport).await.map_err(unreachable)?;
-    // That is how a server without EDNS responds (RFC 6891, section 7).
+    // A server without EDNS responds with one of these codes (RFC 6891, section 7), so retry
+    // without EDNS.
     let code = header_buffer::rcode(&response);
     if transport.has_edns && matches!(code, Ok(RCODE::FormatError | RCODE::NotImplemented)) {
         transport.has_edns = false;
@@ -59,7 +60,7 @@ pub(super) async fn ask(
     }
 
     match request.decode(&response) {
-        // Some forwarders cut a response without saying so.
+        // Some forwarders truncate a response without setting the flag, so retry by TCP.
         Err(invalid @ LookupError::InvalidResponse { .. }) if !transport.requires_tcp => {
             let again = request.send(Transport { requires_tcp: true, ..transport }).await;
             request.decode(&again.map_err(|_| invalid)?)
@@ -108,7 +109,8 @@ impl Request<'_> {
             return false;
         }
 
-        // A length before the first label, a zero after the last, the type and the class.
+        // The question is the name plus 6 bytes: the first label's length, the zero after the last
+        // label, and two bytes each for the type and the class.
         let question = HEADER_BYTES..HEADER_BYTES + self.name.len() + 6;
         let repeated = response.get(question.clone());
         let is_repeated = repeated.is_some_and(|of| of.eq_ignore_ascii_case(&request[question]));
@@ -131,7 +133,7 @@ impl Request<'_> {
         }
     }
 
-    /// Over TCP, a message has its length before it.
+    /// Sends the request by TCP, where each message is prefixed with its length in two bytes.
     async fn send_by_tcp(&self, request: &[u8]) -> io::Result<Vec<u8>> {
         let length = u16::try_from(request.len()).expect("a request has one short name");
         let stream = TcpStream::connect(self.server).await?;
@@ -159,21 +161,23 @@ impl Request<'_> {
         let server = self.server;
         let packet = Packet::parse(response)
             .map_err(|why| LookupError::InvalidResponse { server, why: why.to_string() })?;
-        // The parser takes the extended code from other bits than RFC 6891 does.
+        // Prefer the header's code: the parser builds the extended code from other bits than RFC
+        // 6891 specifies.
         match header_buffer::rcode(response).unwrap_or(packet.rcode()) {
             RCODE::NoError => {}
             RCODE::NameError => return Ok(Response::NoSuchName),
             other => return Err(LookupError::Rejected { server, code: code_name(other) }),
         }
 
-        // A referral to other servers says nothing about the name.
+        // An empty response without these flags is a referral to other servers. It does not mean
+        // that the name has no records.
         let is_final = packet.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
             || packet.has_flags(PacketFlag::RECURSION_AVAILABLE);
         if packet.answers.is_empty() && !is_final {
             return Err(LookupError::NoRecursion(server));
         }
 
-        // The records of an alias follow its CNAME record, under another name.
+        // Do not filter by name: after a CNAME record, the records carry the name of its target.
         let records = packet.answers.iter().filter_map(|answer| record_of(&answer.rdata));
         let records = records.filter(|record| record.record_type() == self.record_type);
         Ok(Response::Records(records.collect()))
@@ -189,7 +193,7 @@ fn code_name(code: RCODE) -> String {
 }
 
 fn record_of(data: &RData<'_>) -> Option<Record> {
-    // The root as a host means that the domain has no such service (RFC 2782, RFC 7505).
+    // The root (".") as the host means that the domain has no such service (RFC 2782, RFC 7505).
     let host = |name: &Name<'_>| Some(name.to_string()).filter(|host| !host.is_empty());
     Some(match data {
         RData::A(a) => Record::Address(Ipv4Addr::from(a.address).into()),

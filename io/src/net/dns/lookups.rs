@@ -1,7 +1,7 @@
-//! The table of names that all cores share: the running lookup of each, and its last outcome.
+//! The table of names that all cores share: for each name, its running lookup and its last outcome.
 //!
-//! A lookup is a task on the core that needed it first. It goes on when its callers give up, so a
-//! lookup that is slower than their timeout still serves the next caller.
+//! A lookup is a task on the core that needed it first. The task goes on when its callers give up,
+//! so a lookup that is slower than their timeout still serves the next caller.
 //!
 //! Always holds: a name has at most one lookup of each [`Query`] at a time.
 
@@ -17,26 +17,28 @@ use crate::process_wide::{ProcessWide, lock};
 use crate::task::spawn;
 use crate::time::{self, Monotonic};
 
-/// The names whose last records are kept. Beyond that, the half that was used least recently goes.
+/// The most names whose records are cached. At this limit, the least recently used half is evicted.
 const NAMES_MAX: usize = 100_000;
-/// The lookups that wait for name servers at the same time, of names without records.
+/// The most concurrent lookups for service discovery and for names without cached addresses.
 const FIRST_LOOKUPS_MAX: usize = 256;
-/// Those of names whose last addresses can be used meanwhile.
+/// The most concurrent lookups of names that have cached addresses to use meanwhile.
 const REPEATED_LOOKUPS_MAX: usize = 128;
-/// Those of names that have such addresses, and whose last lookup has failed.
+/// The most concurrent lookups of names that have cached addresses, and whose last lookup has
+/// failed.
 const FAILING_LOOKUPS_MAX: usize = 64;
-/// A lookup that takes longer counts as failing before it has ended.
+/// A lookup that runs for longer than this is reported as failing, even before it has ended.
 const FAILING_AFTER: Duration = Duration::from_secs(8);
-/// The pause between lookups of a failing name that nobody asks for.
+/// The pause between the background lookups of a failing name.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// An older failure does not suggest that the next lookup fails too.
+/// For this long after a failed lookup, callers expect the next lookup to fail too, and use the
+/// cached addresses without waiting for it.
 const FAILURE_KEPT_FOR: Duration = Duration::from_secs(30);
 /// How long after its last use a failing name is retried and reported.
 const REPORTED_FOR: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Query {
-    /// Those of both families, for a connection.
+    /// The IPv4 and IPv6 addresses, for a connection.
     Addresses,
     Records(RecordType),
 }
@@ -53,7 +55,7 @@ type Key = (String, Query);
 /// What is known about a name after a lookup.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outcome {
-    /// For a type whose lookup has failed, those from before.
+    /// The records found. For a record type whose lookup has failed, the previous records are kept.
     pub records: Vec<Record>,
     pub failure: Option<LookupError>,
 }
@@ -76,8 +78,9 @@ struct Running {
 struct Resolver {
     names: Mutex<BTreeMap<Key, Entry>>,
     config: ConfigCache,
-    /// Separate, so that a new name does not wait behind the many that have addresses, nor one of
-    /// those behind a zone that is silent.
+    /// The limits on concurrent lookups. They are separate, so that a new name does not wait behind
+    /// the many names with cached addresses, and those do not wait behind the names of a zone whose
+    /// server is silent.
     first_lookups: Slots,
     repeated_lookups: Slots,
     failing_lookups: Slots,
@@ -108,12 +111,13 @@ pub(super) struct Lookup {
 }
 
 impl Lookup {
-    /// Joins the lookup of `name`, which it starts unless one runs.
+    /// Joins the running lookup of `name`, or starts one.
     pub(super) fn join(name: &str, query: Query) -> Self {
         Self::join_for(name, query, Purpose::Use)
     }
 
-    /// Joins a lookup of the addresses of `name`, unless one has ended within `fresh_for`.
+    /// Joins or starts a lookup of the addresses of `name`. `None` if a lookup has ended within
+    /// `fresh_for`.
     pub(super) fn ahead_of_use(name: &str, fresh_for: Duration) -> Option<Self> {
         let key = (name.to_ascii_lowercase(), Query::Addresses);
         let ended_at = lock(&RESOLVER.get().names).get(&key).and_then(|entry| entry.ended_at);
@@ -232,7 +236,8 @@ impl Outcome {
             |record: &&Record| failures.iter().any(|(of, _)| *of == record.record_type());
         let kept = Vec::from_iter(self.records.iter().filter(has_failed).cloned());
 
-        // Some servers fail every request for AAAA. That is harmless if the name had none before.
+        // Some servers fail every request for AAAA. Ignore the failure of one record type if the
+        // other type was found, and the name had no records of the failed type before.
         let is_harmless = !records.is_empty() && kept.is_empty();
         let failure = failures.into_iter().next().filter(|_| !is_harmless).map(|(_, why)| why);
 
@@ -247,13 +252,14 @@ impl Outcome {
 pub struct FailingName {
     pub name: String,
     pub why: LookupError,
-    /// Whether connections use addresses from before.
+    /// Whether connections can use cached addresses meanwhile.
     pub has_addresses: bool,
 }
 
 impl Entry {
     fn failure(&self, query: Query, now: Monotonic) -> Option<LookupError> {
-        // Service discovery reports its own failures.
+        // Only names of recent connections are reported. Service discovery reports its own
+        // failures.
         let is_used = self.used_at.is_some_and(|at| now.since(at) < REPORTED_FOR);
         if query != Query::Addresses || !is_used {
             return None;
@@ -275,8 +281,8 @@ pub fn failing_names() -> Vec<FailingName> {
     lock(&RESOLVER.get().names).iter().filter_map(failing).collect()
 }
 
-/// Starts lookups of the [`failing_names`]. A connection that lasts needs no further lookup, so the
-/// end of the failure would otherwise go unnoticed.
+/// Starts lookups of the [`failing_names`]. A long-lived connection causes no further lookup, so
+/// without these retries the end of the failure would go unnoticed.
 pub fn retry_failing_names() {
     let resolver = RESOLVER.get();
     let now = time::now();

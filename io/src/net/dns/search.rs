@@ -11,11 +11,13 @@ use super::{LookupError, Record, RecordType};
 use crate::task::{Either, race};
 use crate::{external, time};
 
-/// The threads that wait in the C library's resolver at the same time.
+/// The most threads that may wait in the C library's resolver at the same time.
 pub(super) const SYSTEM_LOOKUPS_MAX: usize = 32;
-/// How long such a lookup may take. It keeps its slot until it returns.
+/// How long a caller waits for the C library's resolver. A call that takes longer keeps its slot
+/// until it returns.
 const SYSTEM_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the response for AAAA may take after that for A. Some firewalls drop its request.
+/// How long to wait for the AAAA response once the A response has arrived. Some firewalls drop AAAA
+/// requests.
 const AAAA_WAIT: Duration = Duration::from_millis(300);
 const NAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
@@ -48,25 +50,26 @@ impl Drop for Slot {
     }
 }
 
-/// The result of a search. Without records and failures, the name has no such records.
+/// The result of a search. If `records` and `failures` are both empty, the name has no records of
+/// the requested types.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     pub records: Vec<Record>,
     pub failures: Vec<(RecordType, LookupError)>,
-    /// `None` unless the records are from DNS.
+    /// Where the records were found; `None` unless they are from DNS.
     pub origin: Option<Origin>,
 }
 
 /// Where a lookup has found records.
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
-    /// With its search domain.
+    /// The fully qualified name, including the search domain.
     name: String,
     server: SocketAddr,
 }
 
 impl Found {
-    /// Whether all failures are responses of a server.
+    /// Whether every failure is an error response of a server, such as SERVFAIL or REFUSED.
     fn is_rejected(&self) -> bool {
         self.failures.iter().all(|(_, why)| matches!(why, LookupError::Rejected { .. }))
     }
@@ -78,11 +81,11 @@ impl Found {
 
 pub(super) struct Search<'a> {
     pub config: &'a Config,
-    /// In lower case. With a final dot it is not searched in other domains.
+    /// The name to look up, in lower case. With a final dot, the search domains are not tried.
     pub name: &'a str,
-    /// That of the last lookup that found records.
+    /// Where the last successful DNS lookup of this name found its records.
     pub origin: Option<&'a Origin>,
-    /// One type, or A and AAAA.
+    /// One record type for service discovery, or A and AAAA for a connection.
     pub types: &'a [RecordType],
     pub dns: &'a Slots,
     pub system: &'a Slots,
@@ -90,9 +93,9 @@ pub(super) struct Search<'a> {
 
 /// What one lookup has learned about the servers.
 struct Servers {
-    /// The order in which they are asked.
+    /// The order in which the servers are asked.
     order: RefCell<Vec<SocketAddr>>,
-    /// The last one that has responded with records.
+    /// The last server that has responded with records.
     with_records: Cell<Option<SocketAddr>>,
 }
 
@@ -106,17 +109,18 @@ impl Search<'_> {
         if let Ok(address) = name.parse() {
             return self.with_addresses(&[address]);
         }
-        // RFC 6761 reserves the name, and an image may have no hosts file.
+        // RFC 6761 reserves this name for loopback, and a container image may have no hosts file.
         if name == "localhost" {
             let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
             return self.with_addresses(self.config.hosts.get(name).map_or(&loopback, |of| of));
         }
-        // The C library takes these for addresses: 127.1 is 127.0.0.1.
+        // Leave short forms of addresses to the C library, which reads 127.1 as 127.0.0.1.
         if name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
             return self.in_system().await;
         }
 
-        // The hosts file usually has the host's own name, which would hide that name's records.
+        // Service discovery asks DNS first. The hosts file usually has the machine's own name,
+        // which would hide the DNS records of that name.
         let mut sources = self.config.sources.clone();
         sources.sort_by_key(|source| self.is_for_discovery() && *source != Source::Dns);
 
@@ -131,7 +135,8 @@ impl Search<'_> {
                 Source::System => self.in_system().await,
             };
 
-            // The C library would go on to other domains, whose records are those of other hosts.
+            // If DNS had the name before and fails now, try no further source. The C library would
+            // go on to other search domains, and could return the addresses of another host.
             let is_outage = self.origin.is_some() && !found.failures.is_empty();
             if !found.records.is_empty() || is_outage {
                 return found;
@@ -153,8 +158,9 @@ impl Search<'_> {
         Found { records: records.collect(), ..Found::default() }
     }
 
-    /// Asks the C library, for sources such as mDNS. Its errors do not tell a missing name from a
-    /// failure, so they count as a missing name, and the result of DNS decides.
+    /// Asks the C library, for sources such as mDNS. Its errors do not distinguish a missing name
+    /// from a failure, so all count as a missing name. Only the DNS source can then report a
+    /// failure.
     async fn in_system(&self) -> Found {
         let name = self.name.to_owned();
         let slot = self.system.acquire().await;
@@ -171,11 +177,15 @@ impl Search<'_> {
         }
     }
 
-    /// The first domain with records wins. Otherwise a failure in any domain leaves the result
-    /// open, unless a server has said before that the name exists with other records only.
+    /// Tries the name in each search domain, and returns the records of the first domain that has
+    /// any. If no domain has records, the result is either "no records" or a failure:
     ///
-    /// The domain that had the records last time decides between a failure and a missing name. If
-    /// it fails, a later domain is not asked, since its records would be those of another host.
+    /// - If the name had records before, the domain that had them decides. If that domain fails,
+    ///   the lookup fails at once, since a later domain could return another host: after a timeout
+    ///   for `db.a.com`, `db.b.com` is not tried. If that domain says that the records are gone,
+    ///   failures in other domains are ignored.
+    /// - Otherwise a failure in any domain makes the lookup fail, unless a server has said for an
+    ///   earlier domain that the name exists with other record types only.
     async fn in_dns(&self) -> Found {
         let _slot = self.dns.acquire().await;
         let servers = Servers {
@@ -192,7 +202,8 @@ impl Search<'_> {
             for (record_type, response) in self.ask_all_types(&servers, &name).await {
                 match response {
                     Ok(Response::Records(records)) => found.records.extend(records),
-                    // Some servers say so for any request for AAAA (RFC 4074, section 4.2).
+                    // Believe NXDOMAIN only for the first type: some servers send it for every AAAA
+                    // request (RFC 4074, section 4.2).
                     Ok(Response::NoSuchName) => is_missing |= record_type == self.types[0],
                     Err(why) => found.failures.push((record_type, why)),
                 }
@@ -212,7 +223,8 @@ impl Search<'_> {
                 continue;
             }
 
-            // systemd-resolved refuses every name without a dot.
+            // systemd-resolved refuses every name without a dot. If a search domain has already
+            // said that the name is missing, count that refusal as missing too, not as a failure.
             is_missing |= is_missing_in_a_domain && !name.contains('.') && found.is_rejected();
             is_missing_in_a_domain |= is_missing;
             if !is_missing && !is_decided && failures.is_empty() {
@@ -246,8 +258,9 @@ impl Search<'_> {
         vec![(RecordType::A, a), (RecordType::Aaaa, aaaa)]
     }
 
-    /// The first response wins. But only the server that had the records can say that they are
-    /// gone, since another may just not know the internal names.
+    /// Asks the servers one after the other, and returns the first valid response. But if the name
+    /// had records before, only the server that returned them can say that they are gone. Another
+    /// server, such as a public fallback, may just not know internal names.
     async fn ask(
         &self,
         servers: &Servers,
@@ -257,7 +270,8 @@ impl Search<'_> {
         let resolv = &self.config.resolv;
         let order = servers.order.borrow().repeat(resolv.attempts);
         let origin = self.origin.filter(|of| of.name == name && order.contains(&of.server));
-        // Discovery needs many records. Some servers fail for EDNS, so it is an option in glibc.
+        // Discovery always uses EDNS, since its responses are large. Other lookups use EDNS only if
+        // resolv.conf says so, as in glibc, because some servers fail on it.
         let has_edns = self.is_for_discovery() || resolv.has_edns;
         let transport = Transport { has_edns, requires_tcp: resolv.requires_tcp };
 
@@ -273,7 +287,8 @@ impl Search<'_> {
                 Ok(_) if origin.is_some_and(|origin| origin.server != server) => {}
                 Ok(response) => return Ok(response),
                 Err(why @ LookupError::Timeout(_)) => {
-                    // The remaining domains of this lookup do not wait for that server again.
+                    // Move the silent server to the end, so that the remaining search domains of
+                    // this lookup do not wait for it first.
                     servers.order.borrow_mut().sort_by_key(|other| *other == server);
                     failure.get_or_insert(why);
                 }
@@ -284,7 +299,7 @@ impl Search<'_> {
     }
 }
 
-/// Whether a request can hold the name (RFC 1035, section 2.3.4).
+/// Whether the name is within the length limits of DNS (RFC 1035, section 2.3.4).
 fn is_valid(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX
         && name.split('.').all(|label| (1..=LABEL_BYTES_MAX).contains(&label.len()))

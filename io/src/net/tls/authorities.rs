@@ -38,7 +38,7 @@ static SYSTEM: ProcessWide<Mutex<Option<(Authorities, Monotonic)>>> = ProcessWid
 #[derive(Clone, Debug)]
 pub struct Authorities {
     pub(super) roots: Arc<RootCertStore>,
-    /// A server may also present one of these itself.
+    /// The trusted certificates in full, since a server may present one of them as its own.
     pub(super) listed: Arc<[CertificateDer<'static>]>,
 }
 
@@ -91,7 +91,7 @@ impl Authorities {
     }
 
     /// The system's certificates, or else the built-in ones. All cores share one copy, which stays
-    /// in use while the files hang.
+    /// in use while reading the files hangs or fails.
     #[boxed]
     pub async fn of_system() -> io::Result<Self> {
         let shared = SYSTEM.get();
@@ -102,7 +102,8 @@ impl Authorities {
             return Ok(last.clone());
         }
 
-        // Other callers use the last ones meanwhile.
+        // Mark the cached certificates as fresh, so that other callers use them while this call
+        // reads the files.
         lock(&shared).iter_mut().for_each(|(_, read_at)| *read_at = time::now());
         let read = || Self::read_system(&|name| std::env::var(name).ok());
         let read = external::run("the system's certificates", external::FILE_TIMEOUT, read).await;
@@ -130,7 +131,8 @@ impl Authorities {
         lock(&SYSTEM.get()).clone().map(|(last, _)| last)
     }
 
-    /// The roots that `is_usable` accepts. The built-in ones have no certificates, and all count.
+    /// The roots whose certificate `is_usable` accepts. The built-in roots come without their
+    /// certificates, so they are never filtered.
     pub(super) fn roots_among(&self, is_usable: impl Fn(&[u8]) -> bool) -> Arc<RootCertStore> {
         if self.listed.iter().all(|certificate| is_usable(certificate)) {
             return Arc::clone(&self.roots);
@@ -142,7 +144,8 @@ impl Authorities {
     }
 
     fn of(mut listed: Vec<CertificateDer<'static>>) -> Option<Self> {
-        // A system has each certificate in its bundle, in a file, and behind a link to that.
+        // Remove duplicates: a system has each certificate in its bundle, in a file of its own, and
+        // behind a link to that file.
         listed.sort_unstable_by(|a, b| a[..].cmp(&b[..]));
         listed.dedup();
 
@@ -152,8 +155,9 @@ impl Authorities {
     }
 }
 
-/// Each block is parsed by itself, so that one without an end does not hide the next. It must
-/// begin at the start of a line, so a commented one does not count.
+/// The certificates of a PEM text that can be parsed. Each block is parsed separately, so that a
+/// block without an END line does not hide the next block. The BEGIN marker must be at the start of
+/// a line, so a block that is commented out is skipped.
 fn parsable_blocks(text: &[u8]) -> Vec<CertificateDer<'static>> {
     const BEGIN: &str = "\n-----BEGIN ";
     let text = format!("\n{}", String::from_utf8_lossy(text).trim_start_matches('\u{feff}'));

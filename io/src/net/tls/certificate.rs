@@ -18,9 +18,9 @@ const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa3;
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
-/// 2.5.29.17.
+/// The object identifier 2.5.29.17.
 const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
-/// 2.5.29.19.
+/// The object identifier 2.5.29.19.
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
 
 /// The e-mail addresses, DNS names, URIs and IP addresses of a certificate, as texts.
@@ -40,7 +40,7 @@ pub(super) fn addresses(certificate: &[u8]) -> impl Iterator<Item = IpAddr> {
 
 /// The `SubjectPublicKeyInfo` of a certificate.
 pub(super) struct PublicKey<'a> {
-    /// All of it, with its tag and length.
+    /// The whole structure in DER, with its tag and length.
     pub(super) encoded: &'a [u8],
     /// The contents of its `AlgorithmIdentifier`.
     pub(super) algorithm: &'a [u8],
@@ -49,7 +49,8 @@ pub(super) struct PublicKey<'a> {
 
 pub(super) fn public_key(certificate: &[u8]) -> Option<PublicKey<'_>> {
     let mut signed = Elements(inside(SEQUENCE, inside(SEQUENCE, certificate)?)?);
-    // The signature algorithm, the issuer, the validity and the subject are before it.
+    // Skip the four sequences before the key: the signature algorithm, the issuer, the validity and
+    // the subject.
     signed.by_ref().filter(|(tag, _)| *tag == SEQUENCE).nth(3)?;
     let from_key = signed.0;
     signed.next()?;
@@ -85,7 +86,8 @@ fn time((tag, value): (u8, &[u8])) -> Option<String> {
     Some(format!("{century}{time}"))
 }
 
-/// Whether a certificate says that it is a CA's, or has version 1, which cannot say so.
+/// Whether a certificate may sign others: it is marked as a CA, or it has X.509 version 1, which
+/// has no such mark.
 pub(super) fn may_sign(certificate: &[u8]) -> bool {
     let signed = inside(SEQUENCE, certificate).and_then(|whole| inside(SEQUENCE, whole));
     let constraints = extension(certificate, BASIC_CONSTRAINTS);
@@ -109,7 +111,7 @@ fn extension<'a>(certificate: &'a [u8], id: &[u8]) -> Option<&'a [u8]> {
     inside(SEQUENCE, value)
 }
 
-/// A name as text, if it is of a kind that has one.
+/// An entry of `subjectAltName` as text; `None` for the kinds of names that have no text form.
 fn name((tag, value): (u8, &[u8])) -> Option<String> {
     match tag {
         // rfc822Name, dNSName, uniformResourceIdentifier
@@ -125,7 +127,7 @@ fn address(value: &[u8]) -> Option<IpAddr> {
     v4.or_else(|_| v6()).ok().map(|ip| ip.to_canonical())
 }
 
-/// What is in the first element, if that has this tag.
+/// The contents of the first DER element in `bytes`, if that element has the tag `tag`.
 fn inside(tag: u8, bytes: &[u8]) -> Option<&[u8]> {
     Elements(bytes).next().filter(|(found, _)| *found == tag).map(|(_, value)| value)
 }

@@ -28,7 +28,7 @@ impl Client {
         Self(options.config().expect("only a client certificate or versions can be invalid"))
     }
 
-    /// A connector for cores that trusts the same servers.
+    /// A non-blocking connector, for use on cores, that trusts the same servers as this client.
     #[must_use]
     pub fn for_cores(&self) -> super::Connector {
         super::Connector::with_config(Arc::clone(&self.0))

@@ -89,7 +89,8 @@ impl ClientOptions<'_> {
     }
 }
 
-/// Unlike rustls' own function, it takes any version of X.509: judging that is up to the server.
+/// Parses a client certificate and checks that `key` belongs to it. Unlike the function of rustls,
+/// this accepts any X.509 version, and leaves it to the server to reject old ones.
 fn certified_key(
     chain: &[u8],
     key: &[u8],
@@ -117,9 +118,9 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Accepts servers whose certificate matches their host name and is signed by one of `signers`.
-    /// `shown` is the client certificate and its key. All are PEM texts. `protocols` are ALPN
-    /// names.
+    /// A connector that accepts servers whose certificate is one of `signers`, or matches their
+    /// host name and is signed by one of `signers`. `shown` is the client certificate and its key.
+    /// All are PEM texts. `protocols` are ALPN names.
     pub fn new(
         signers: &[u8],
         shown: Option<(&[u8], &[u8])>,
@@ -135,7 +136,7 @@ impl Connector {
         Arc::ptr_eq(&self.config, &other.config)
     }
 
-    /// Asks servers for `name`, and verifies their certificates against it.
+    /// Sends `name` as the server name (SNI), and verifies the server's certificate against it.
     #[must_use]
     pub fn with_server_name(self, name: Option<&str>) -> Self {
         Self { server_name: name.map(Arc::from), ..self }
@@ -145,7 +146,7 @@ impl Connector {
         Self { config, server_name: None, accepts_any: false }
     }
 
-    /// The name that a server is asked for, and that its certificate must have.
+    /// The server name to send (SNI), which the server's certificate must also have.
     fn name_of(&self, host: &str) -> io::Result<ServerName<'static>> {
         // An IPv6 address stands in brackets before its port.
         let name = self.server_name.as_deref().unwrap_or(host);
@@ -154,7 +155,8 @@ impl Connector {
 
         match ServerName::try_from(name.to_owned()) {
             Ok(name) => Ok(name),
-            // An address is not sent to the server.
+            // The name is not verified, so use a placeholder address: TLS sends no server name for
+            // an IP address.
             Err(_) if self.accepts_any => Ok(Ipv4Addr::UNSPECIFIED.into()),
             Err(_) => {
                 let why = format!(
@@ -173,7 +175,7 @@ impl Connector {
         let mut session = Box::new(session);
 
         loop {
-            // Signatures are too slow to run on a core.
+            // Run each step on the thread pool: its signatures are too slow for a core.
             let stepped;
             (session, stepped) = pool::run(move || {
                 let stepped = session.step();
@@ -182,7 +184,7 @@ impl Connector {
             .await;
 
             if let Err(error) = stepped {
-                // An alert, if the socket has room for it.
+                // Send the TLS alert to the server, if the socket has room for it.
                 let _ = session.flush(&stream.socket());
                 let is_untrusted = matches!(error, rustls::Error::InvalidCertificate(_));
                 let error = HandshakeError { why: explain_to_client(&error), is_untrusted };

@@ -5,7 +5,7 @@ use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 use super::TlsError;
 
-/// The keys that the cryptography can sign with.
+/// The key types that the crypto provider can sign with, for error messages.
 pub(super) const KEY_TYPES: &str =
     "ECDSA on the curves P-256 and P-384, Ed25519, and RSA with 2048, 3072 or 4096 bits";
 
@@ -17,7 +17,7 @@ pub(super) fn explain(error: &Error) -> String {
     }
 }
 
-/// Like [`explain`], with the causes that only a client meets.
+/// Like [`explain`], but adds causes and remedies for the errors that only a client gets.
 pub(super) fn explain_to_client(error: &Error) -> String {
     use AlertDescription as Alert;
     let remedy = match error {
@@ -77,7 +77,8 @@ fn cause(error: &Error) -> Option<String> {
         _ => return None,
     };
 
-    // The verifier's own errors arrive as opaque values, which only their names tell apart.
+    // The errors of the certificate verifier are opaque values, so they are recognized by their
+    // `Debug` text.
     let name = format!("{error:?}");
 
     let cause = match error {

@@ -27,9 +27,10 @@ pub struct Options {
     pub min_version: Version,
     /// The highest version.
     pub max_version: Version,
-    /// Cipher suites of TLS 1.2, by Go's names. None: all. Those of TLS 1.3 are always there.
+    /// Cipher suites of TLS 1.2, by Go's names. An empty list allows all. The suites of TLS 1.3 are
+    /// always enabled.
     pub cipher_suites: Vec<String>,
-    /// Curves for the exchange of keys, by Go's names. None: X25519 and P-256.
+    /// Curves for the key exchange, by Go's names. An empty list means X25519 and P-256.
     pub curve_preferences: Vec<String>,
 }
 
@@ -98,7 +99,7 @@ impl FromStr for ClientAuth {
     type Err = TlsError;
 
     fn from_str(text: &str) -> Result<Self, TlsError> {
-        // The exporters have two more ways to write it.
+        // Prometheus' exporters also accept these two spellings.
         let name = match text {
             "" => "NoClientCert",
             "RequireClientCert" => "RequireAnyClientCert",
@@ -154,7 +155,7 @@ pub(super) fn versions_in(
 }
 
 impl Options {
-    /// The cryptography, with the chosen suites and curves.
+    /// The crypto provider, restricted to the configured cipher suites and curves.
     pub(super) fn provider(&self) -> Result<CryptoProvider, TlsError> {
         let all = cryptography();
         let (modern, older): (Vec<_>, Vec<_>) =
@@ -193,7 +194,8 @@ fn choose<T: Copy>(
     names.iter().map(find).collect()
 }
 
-/// Go names the suites of TLS 1.3 like all others.
+/// Go's name of a cipher suite. The suites of TLS 1.3 begin with `TLS_` in Go, and with `TLS13_` in
+/// rustls.
 fn suite_name(suite: SupportedCipherSuite) -> String {
     let name = format!("{:?}", suite.suite());
     name.replacen("TLS13_", "TLS_", 1)

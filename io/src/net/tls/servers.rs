@@ -19,11 +19,13 @@ use super::{Authorities, cryptography};
 #[derive(Clone, Debug)]
 pub enum Trust {
     Any,
-    /// Those with the right name that one of these has signed, and those that present one of these,
-    /// whatever it says.
+    /// Accepts a server whose certificate has the right name and is signed by one of the
+    /// authorities. Also accepts a server that presents one of the authorities' certificates
+    /// itself, regardless of its names and validity.
     SignedOrPinned(Authorities),
-    /// Likewise, but a listed certificate counts only while it is valid, and for its own names. It
-    /// signs others only if it is a CA's. These are the rules of Go.
+    /// Like [`Self::SignedOrPinned`], with the stricter rules of Go: a server that presents a
+    /// listed certificate is accepted only while that is valid, and only for its names. A listed
+    /// certificate can sign others only if it is valid and a CA's.
     SignedOrListed(Authorities),
 }
 
@@ -62,11 +64,12 @@ impl ServerCertVerifier for ServerVerifier {
             }),
         };
 
-        // It fails only without any root.
+        // Building the verifier fails only if there is no root certificate.
         let signed = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&self.provider));
         let signed = signed.build().map_err(|_| CertificateError::UnknownIssuer)?;
         match signed.verify_server_cert(shown, between, name, ocsp, now) {
-            // The name is checked after the chain. rustls takes no wildcard as short as `*.lan`.
+            // A name error means that the chain is valid, since rustls checks the name last. Check
+            // the name again, because rustls rejects wildcards as short as `*.lan`.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if has_name(shown, name) => accepted,
@@ -74,7 +77,8 @@ impl ServerCertVerifier for ServerVerifier {
         }
     }
 
-    /// Unlike rustls' own function, it reads only the key, so any version of X.509 will do.
+    /// Verifies the server's handshake signature. Unlike the function of rustls, this reads only
+    /// the certificate's key, and so accepts any X.509 version.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -115,7 +119,8 @@ fn public_key<'a>(shown: &'a CertificateDer<'_>) -> Result<PublicKey<'a>, Certif
     certificate::public_key(shown).ok_or(CertificateError::BadEncoding)
 }
 
-/// A certificate without any names stands for whichever server has its key.
+/// Checks the validity and the names of a trusted certificate that the server itself presents. A
+/// certificate without any names is accepted for every name.
 fn check_listed(
     shown: &CertificateDer<'_>,
     name: &ServerName<'_>,
@@ -154,7 +159,8 @@ fn has_name(shown: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
     }
 }
 
-/// A wildcard stands for exactly one label, the first.
+/// Whether a certificate's name `pattern` matches the host `name`. A wildcard stands for exactly
+/// one label: `*.a.com` matches `x.a.com`, but neither `a.com` nor `x.y.a.com`.
 fn matches(pattern: &str, name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     match (pattern.strip_prefix("*."), name.split_once('.')) {

@@ -34,7 +34,8 @@ const SENT_EXTRA_BYTES: usize = 1024;
 const RECEIVED_BYTES_MAX: usize = 128 << 10;
 /// Most bytes of an incomplete handshake message. Certificate chains take a few thousand.
 const MESSAGE_BYTES_MAX: usize = 32 << 10;
-/// The same for a client. A Java server that asks for a certificate lists all CAs that it trusts.
+/// Most bytes of an incomplete handshake message from a server. This is higher because a Java
+/// server that asks for a client certificate lists all CAs that it trusts.
 const SERVER_MESSAGE_BYTES_MAX: usize = 96 << 10;
 
 thread_local! {
@@ -44,7 +45,7 @@ thread_local! {
 
 fn with_buffer<T>(work: impl FnOnce(&mut [u8]) -> T) -> T {
     BUFFER.with_borrow_mut(|buffer| {
-        // Nothing is taken on a core without TLS.
+        // The buffer is allocated at its first use, so a core without TLS needs no memory for it.
         buffer.resize(RECEIVED_BYTES_MAX, 0);
         work(buffer)
     })
@@ -92,9 +93,9 @@ enum Content<'a> {
 /// The session of one connection.
 pub(in crate::net) struct Session {
     connection: Connection,
-    /// The beginning of a record, or of a message of the handshake.
+    /// Received bytes of an incomplete record or handshake message.
     incoming: Vec<u8>,
-    /// Plain bytes that nobody has read yet, from `read` on.
+    /// Decrypted bytes. Those from the index `read` on have not been delivered to a caller yet.
     plain: Vec<u8>,
     read: usize,
     /// Records that the socket had no room for.
@@ -152,7 +153,7 @@ impl Session {
         self.connection.state().handshake_kind() == Some(HandshakeKind::Resumed)
     }
 
-    /// Takes more of the handshake from the socket, for [`Self::step`]. False if nothing is there.
+    /// Reads more handshake bytes from the socket, for [`Self::step`]. False if none have arrived.
     pub(super) fn receive(&mut self, socket: &Socket) -> io::Result<bool> {
         let bytes_max = match self.connection {
             Connection::Server(_) => MESSAGE_BYTES_MAX,
@@ -174,13 +175,13 @@ impl Session {
         })
     }
 
-    /// The first byte that has come and was not used.
+    /// The first received byte that has not been processed.
     pub(super) fn first(&self) -> Option<u8> {
         self.incoming.first().copied()
     }
 
-    /// Works on what [`Self::receive`] has taken. This is where keys are agreed on and signatures
-    /// are made.
+    /// Processes the handshake bytes that [`Self::receive`] has read. This does the key exchange
+    /// and the signatures, so it is expensive.
     pub(super) fn step(&mut self) -> Result<(), Error> {
         let mut bytes = std::mem::take(&mut self.incoming);
         let used = self.advance(&mut bytes, &mut Vec::new())?;
@@ -190,8 +191,9 @@ impl Session {
         Ok(())
     }
 
-    /// Appends to `buf` what has come, as far as it has room. 0 is the end; `None` means that the
-    /// socket has to become readable first.
+    /// Appends the plaintext that has arrived to the spare capacity of `buf`, and returns its
+    /// length. 0 means that the peer has closed; `None` means that the socket has to become
+    /// readable first.
     pub(in crate::net) fn read(
         &mut self,
         socket: &Socket,
@@ -203,7 +205,8 @@ impl Session {
             if buf.len() > before || self.is_ended {
                 return Ok(Some(buf.len() - before));
             }
-            // Saves a system call after each request.
+            // If the last read emptied the socket, do not read again: that saves a system call
+            // after each request.
             if std::mem::take(&mut self.is_drained) || !self.fill(socket, buf)? {
                 return Ok(None);
             }
@@ -257,13 +260,14 @@ impl Session {
 
         let filled = with_buffer(|buffer| {
             let begun = self.incoming.len();
-            // Enough for a whole record, or else for as many as the caller has room for.
+            // Read as much as the caller has room for, but at least enough for a whole record.
             let room = (buf.capacity() - buf.len()).max(RECORD_BYTES_MAX);
             let end = buffer.len().min(begun + room);
             let Some(count) = receive(socket, &mut buffer[begun..end])? else { return Ok(false) };
             if count == 0 && begun == 0 && matches!(self.connection, Connection::Client(_)) {
-                // Many small servers just close, and Go accepts that between two records. Callers
-                // that must notice a cut rely on the lengths in their protocol.
+                // Many small servers close without `close_notify`, and Go accepts that between two
+                // records. Callers that must detect truncation rely on the lengths in their
+                // protocol.
                 self.is_ended = true;
                 return Ok(true);
             }
@@ -281,15 +285,15 @@ impl Session {
         });
 
         if !self.outgoing.is_empty() {
-            // An alert, or the response to a key update. What cannot be sent now goes before the
-            // next write.
+            // Send an alert, or the response to a key update. What cannot be sent now is sent
+            // before the next write.
             let _ = self.flush(socket);
         }
         filled
     }
 
-    /// Works on records. Plain bytes go to `buf` as far as it has room. Returns how many bytes were
-    /// used.
+    /// Processes the records in `bytes`. Plaintext goes to the spare capacity of `buf`, and the
+    /// rest of it is kept in `self.plain`. Returns how many of `bytes` were consumed.
     fn advance(&mut self, bytes: &mut [u8], buf: &mut Vec<u8>) -> Result<usize, Error> {
         let mut used = 0;
         loop {
@@ -323,7 +327,7 @@ impl Session {
             });
 
             if !has_more {
-                // Nothing that comes after the end counts.
+                // Bytes after `close_notify` are discarded.
                 return Ok(if self.is_ended { bytes.len() } else { used });
             }
         }
@@ -380,7 +384,7 @@ impl Session {
         }
         let mut record = [0; 64];
         let len = self.encrypt(Content::End, &mut record);
-        // Nothing is written if it was already sent.
+        // The length is 0 if `close_notify` was already sent.
         if let Ok(len @ 1..) = len {
             let _ = send(socket, &record[..len]);
         }
@@ -390,7 +394,7 @@ impl Session {
     fn encrypt(&mut self, content: Content<'_>, room: &mut [u8]) -> io::Result<usize> {
         self.check()?;
 
-        // rustls keeps offsets into incomplete input, and reads from it.
+        // rustls must get the incomplete input here too: it keeps offsets into those bytes.
         let mut incoming = std::mem::take(&mut self.incoming);
         let mut used = 0;
 
