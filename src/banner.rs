@@ -49,7 +49,7 @@ fn retention(configured: Duration) -> String {
     format!("{span} (--retention), unless a namespace was created with its own")
 }
 
-/// Where else the API is served.
+/// The further URLs of the API: under the route prefix, and on the other listen addresses.
 fn other_urls(announcement: &Announcement, scheme: &str) -> impl Iterator<Item = String> {
     let prefix = announcement.settings.config.route_prefix();
     let below = (!prefix.is_empty()).then(|| format!("{scheme}://{}{prefix}", announcement.api));

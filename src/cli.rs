@@ -49,7 +49,7 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 /// The result of a command: whether it found everything in order, or why it could not run.
 type Outcome = Result<bool, Box<dyn Error>>;
 
-/// Lets a node's last log lines arrive, also if the main thread panics.
+/// When dropped, waits for a node's last log lines to be written, even if the main thread panics.
 struct FinishLog;
 
 impl Drop for FinishLog {
@@ -64,8 +64,9 @@ pub fn main() -> ExitCode {
     let _finish_log = FinishLog;
     let parsed = Invocation::parse(std::env::args().skip(1));
     if parsed.is_err() {
-        // It may have been meant to start a node, which must exit even if its log is not read.
-        // Without the thread, the error is written directly.
+        // The invalid command line may have been meant to start a node, which must exit even if
+        // nobody reads its standard error. So log through the log's thread. If that cannot be
+        // started, the error is written directly.
         let _ = m3_io::log::start(m3_telemetry::log::drop_notice);
     }
 
@@ -125,7 +126,8 @@ fn print(text: &str) {
 }
 
 fn write_output(text: &str) {
-    // A command finishes its work even if the reader of its output has left, as `head` does.
+    // Ignore a broken pipe: a command finishes its work even if its reader, such as `head`, has
+    // exited.
     let written = io::Write::write_all(&mut io::stdout(), text.as_bytes());
     if let Some(error) = written.err().filter(|of| of.kind() != io::ErrorKind::BrokenPipe) {
         eprintln!("m3ring: cannot write to the standard output: {error}");

@@ -11,8 +11,8 @@ use m3_shard::commitlog::segment;
 use m3_shard::volumes::BLOCKS_DIR;
 use std::path::{Path, PathBuf};
 
-/// The entries that a node creates. A later version may create more, but only after
-/// [`has_node_data`] has become true.
+/// The entries that a node creates. A later version may create others, but only after
+/// [`has_node_data`] has become true, so that this version still accepts the directory.
 const OURS: [&str; 10] = [
     LOCK_FILE,
     "commitlog",

@@ -202,7 +202,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
         (is_cluster && settings.config.role.has_shards()).then_some(settings.config.node_listen);
     let nodes = reserve(nodes)?;
     let core_count = u16::try_from(cores).map_err(|_| NodeError::TooManyCores(cores))?;
-    // A standalone node has no peers that need an incarnation.
+    // The incarnation tells peers that this node has restarted. A standalone node has no peers.
     let incarnation = if is_cluster { new_incarnation()? } else { 0 };
     let shared = Arc::new(shared(settings, (core_count, incarnation), report.clone()));
     let [api_addr, metrics_addr] = [&api, &metrics].map(Reservation::addr);
@@ -270,7 +270,7 @@ pub fn start(settings: &Settings, announce: impl FnOnce(&Announcement)) -> Resul
     Ok(Node { cores, failure, _reserved: reserved, _lock: lock })
 }
 
-/// Random bits, by which other nodes notice a restart.
+/// A random number that identifies this run of the node, so that other nodes notice a restart.
 fn new_incarnation() -> Result<u64, NodeError> {
     let random = blocking::random().map_err(NodeError::Random)?;
     Ok(u64::from_le_bytes(*random.first_chunk().expect("there are 32 bytes")))
@@ -309,7 +309,8 @@ fn shared(
         import: ImportProgress::new(settings.config.import_prometheus.is_some()),
         started: m3_io::time::now(),
         incarnation,
-        // Two sites may have the same names and paths, but do not start in the same nanosecond.
+        // The start time makes the id unique: two sites may have the same host name and address,
+        // but do not start in the same nanosecond.
         standalone_site: SiteId::of(&format!(
             "{hostname:?} {} {}",
             settings.config.http_listen,

@@ -11,13 +11,13 @@ use m3_state::settings::Settings;
 use m3_state::settings::rule_files::{missing_files, read_files};
 use std::path::Path;
 
-/// Connections above which no warning is given: many cores alone do not mean that so many are
-/// needed.
+/// The number of connections up to which a low limit on open files causes a warning. Many cores
+/// alone do not mean that more connections are needed.
 const CONNECTIONS_WANTED_MAX: u64 = 65_536;
 
 /// The file that Prometheus reads if no flag names another.
 const PROMETHEUS_FILE: &str = "prometheus.yml";
-/// The beginnings of the metrics by which alerts usually watch a Prometheus.
+/// The prefixes of the metrics with which alerts usually monitor a Prometheus server.
 const PROMETHEUS_METRICS: [&str; 5] = [
     "prometheus_config_",
     "prometheus_notifications_",
@@ -26,7 +26,8 @@ const PROMETHEUS_METRICS: [&str; 5] = [
     "prometheus_tsdb_",
 ];
 
-/// The warnings about what was given and has no effect. Blocks.
+/// The warnings about files, keys and flags that were given but have no effect, or not the expected
+/// one. Blocks.
 #[must_use]
 pub fn about_unused(config: &Config) -> Vec<String> {
     let rule_files = config.ruler.files();
@@ -83,7 +84,8 @@ fn about_rules_on_prometheus(config: &Config) -> Option<String> {
     })
 }
 
-/// The file that Prometheus would read with this command line, and the remedy. Blocks.
+/// If no configuration file was given but `prometheus.yml` exists, which Prometheus would read by
+/// default: a text that names the file and says how to load it. Blocks.
 #[must_use]
 pub fn unread_file(config: &Config) -> Option<String> {
     (config.files.is_empty() && Path::new(PROMETHEUS_FILE).exists()).then(|| {
@@ -91,8 +93,9 @@ pub fn unread_file(config: &Config) -> Option<String> {
     })
 }
 
-/// A warning if Prometheus' flag restricts the API to some addresses, since the port of the
-/// metrics is one that its user does not expect.
+/// A warning if `--web.listen-address` restricts the API to some addresses, while the node's
+/// metrics port is still open on all interfaces. A user of Prometheus does not expect that second
+/// port.
 #[must_use]
 pub fn about_metrics_port(config: &Config) -> Option<String> {
     let mut api = [&config.http_listen].into_iter().chain(&config.more_http_listen);
@@ -124,7 +127,7 @@ pub fn about_cpus(settings: &Settings, allowed: usize) -> Option<String> {
     })
 }
 
-/// A warning if the web configuration grants access by omission.
+/// A warning if the web configuration grants access only because something was left out of it.
 #[must_use]
 pub fn about_access(settings: &Settings) -> Option<String> {
     settings.web.as_ref()?.rules().config.warning()
@@ -143,7 +146,8 @@ pub fn about_limits(
     let configured = settings.config.http.connections as u64;
     let wanted = configured.saturating_mul(cores as u64).min(CONNECTIONS_WANTED_MAX);
 
-    // The default is generous, so half of it is no problem. A configured value must be reached.
+    // The default number of connections is generous, so room for half of it is enough. A configured
+    // number must fit in full.
     let is_default = settings.config.http.connections == ServerLimits::default().connections;
     let enough = if is_default { wanted / 2 } else { wanted };
     if limits.open_files < DescriptorShares::wanted(enough, cores) {

@@ -62,7 +62,7 @@ pub(super) enum UsageError {
 
 /// A parsed command line.
 pub(super) struct Invocation {
-    /// The name of the command, or of its group if the words name no more.
+    /// The name of the command, or of its group (such as `kv`) if no subcommand was given.
     name: &'static str,
     /// What to do: the command's action, unless a flag such as `--help` replaces it.
     pub(super) run: fn(&Self) -> Outcome,
@@ -70,7 +70,8 @@ pub(super) struct Invocation {
     pub(super) args: Vec<String>,
     pub(super) sources: Sources,
     pub(super) is_json: bool,
-    /// For each flag that the command does not have. They are no errors, since scripts pass them.
+    /// A warning for each flag of a setting that the command does not use. Such flags are no
+    /// errors, since scripts pass them.
     pub(super) warnings: Vec<String>,
     /// The command's own flags with their values, in the order given.
     flags: Vec<(&'static str, String)>,
@@ -136,7 +137,8 @@ impl Invocation {
         let (flags, others): (Vec<_>, Vec<_>) =
             given.into_iter().partition(|(name, _)| command.flags().any(|own| own.name == *name));
         for (flag, value) in others {
-            // A command's own flag may have the name of a setting.
+            // The flag belongs to other commands. It is still valid if a setting has the same name,
+            // as with `--retention`.
             let setting = setting_of(&format!("--{flag}")).map_err(|_| for_other_commands(flag))?;
             sources.flags.push((setting, value));
         }
@@ -203,7 +205,8 @@ impl Invocation {
         self.args.get(index).map(String::as_str)
     }
 
-    /// The configuration, with the names under which this machine has stored data.
+    /// Loads the configuration. If an earlier version misread a name in it (such as an unquoted
+    /// `010` as `10`) and stored data under that name, the misread name is kept.
     pub(super) fn config(&self) -> Result<Config, ConfigError> {
         let (mut config, misread) = self.load()?;
         if let Some(misread) = misread {
@@ -212,8 +215,9 @@ impl Invocation {
         Ok(config)
     }
 
-    /// Loads the configuration from the files, the flags and the process's environment. The second
-    /// one is that of [`Config::load_with_misread`].
+    /// Loads the configuration from the files, the flags and the process's environment. Also
+    /// returns the configuration as earlier versions would have misread it, if that can differ
+    /// ([`Config::load_with_misread`]).
     pub(super) fn load(&self) -> Result<(Config, Option<Config>), ConfigError> {
         Config::load_with_misread(&self.sources, env, m3_config::read_file)
     }
@@ -223,7 +227,7 @@ impl Invocation {
 /// `kv`, the group's first command.
 fn command_of(words: &[String]) -> Result<&'static Command, UsageError> {
     let Some(first) = words.first() else { return Ok(&NODE) };
-    // These are commands of promtool.
+    // `check config` and `check web-config` are commands of promtool, so suggest our equivalents.
     if let ("check", Some(what)) = (first.as_str(), words.get(1)) {
         match what.as_str() {
             "config" => return Err(UsageError::CheckCommand(what.clone(), "-f")),
@@ -266,7 +270,8 @@ fn for_other_commands(flag: &'static str) -> UsageError {
     UsageError::ForOtherCommands { flag, commands }
 }
 
-/// The command whose help explains a flag of these commands.
+/// The command to name in the hint "see m3ring ... --help" for a flag of `commands`: the only one,
+/// or else a placeholder.
 const fn help_for(commands: &[&'static str]) -> &'static str {
     if let [only] = commands { only } else { "COMMAND" }
 }

@@ -71,7 +71,8 @@ pub(super) fn create(invocation: &Invocation) -> Outcome {
     Ok(taken.is_intact() && missing.is_empty())
 }
 
-/// Like [`prepare`] for a `command` that only reads, where the location defaults to `backup.to`.
+/// Loads the configuration, starts the log, and opens the backups for reading. Their location is
+/// the first argument, or else `backup.to`. `command` is named in the usage error.
 fn open_for_reading(
     invocation: &Invocation,
     command: &'static str,
@@ -146,8 +147,9 @@ pub(super) fn restore(invocation: &Invocation) -> Outcome {
     show(&report::restored(&m3_backup::restore(&store, wanted, dir, choose, &env)?, dir, only))
 }
 
-/// Backs up the configured data directory, whether or not a node runs on it. Also returns what
-/// the directory of a stopped node lacks; a running node marks such files in its snapshot.
+/// Backs up the configured data directory, whether or not a node runs on it. Also returns
+/// descriptions of the files that are missing from a stopped node's directory. For a running node
+/// that list is empty, since the node marks missing files in its snapshot.
 fn take(config: &Config, to: &str) -> Result<(BackupReport, Vec<String>), Box<dyn Error>> {
     let dir = &config.data_dir;
     crate::data_dir::check(dir)?;
@@ -157,7 +159,8 @@ fn take(config: &Config, to: &str) -> Result<(BackupReport, Vec<String>), Box<dy
 
     m3_backup::check_destination(dir, to)?;
     let lock_file = dir.join(LOCK_FILE);
-    // A node would have created the file, so a read-only directory without it has none.
+    // Creating the lock file may fail in a read-only directory. If the file is then missing, no
+    // node runs there, since a node would have created it.
     let _ = helper::ensure_file(&lock_file);
     let _lock = match ReadLock::take(&lock_file) {
         Ok(None) => {
@@ -170,7 +173,8 @@ fn take(config: &Config, to: &str) -> Result<(BackupReport, Vec<String>), Box<dy
 
     let store = Store::open(to, Access::Change, &env)?;
     let path = dir.canonicalize()?;
-    // A backup job may still name the directory that the node was moved from.
+    // Log this, since a backup job may by mistake still name the directory that the node was moved
+    // from.
     tracing::info!("no node runs on {}: its files are backed up as they are", path.display());
 
     // A manual snapshot is backed up under the identity of the data directory that contains it.
@@ -180,7 +184,8 @@ fn take(config: &Config, to: &str) -> Result<(BackupReport, Vec<String>), Box<dy
         tracing::warn!(%error, "it is not known whether files are missing");
         inspect::MissingFiles::default()
     });
-    // The list of a directory's files is in that folder too. Only a node that has run has a KV.
+    // The check above cannot notice that all of `commitlog/` is missing, since the list of expected
+    // files is in there too. A directory with a KV has been used by a node, and must have a log.
     let has = |name: &str| helper::metadata(&dir.join(name)).is_ok();
     if has("kv/store.kv") && !has("commitlog") {
         missing.lines.push("all namespaces may lack samples: there is no commitlog/".to_owned());

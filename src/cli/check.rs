@@ -1,10 +1,11 @@
 //! `--check` and `--check-start`, which validate a configuration without starting a node.
 //!
-//! A node starts although some of the files that it reloads are invalid or missing. `--check` is
-//! for the person who has edited them, and fails for those too. `--check-start` is for whatever
-//! runs before a start, and only warns of them.
+//! A node starts even if some of the files that it reloads, such as lists of targets, are invalid
+//! or missing. `--check` is for the person who has edited the configuration, and fails for those
+//! files too. `--check-start` is for a script or service manager before a start, and only warns of
+//! them.
 //!
-//! Invariant: `--check-start` fails only if the start would, and a file that the start does not
+//! Invariant: `--check-start` fails only if the start would fail. A file that the start does not
 //! wait for delays it by at most [`FILES_WAIT_MAX`]. Like a node, it writes only to the log.
 
 use super::args::Invocation;
@@ -26,7 +27,8 @@ const FILES_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A mistake in a file that the node reloads.
 #[derive(Debug, thiserror::Error)]
 enum FileError {
-    /// Like the next, with the job, Alertmanager or forwarding target that names the file.
+    /// The first field names the job, Alertmanager or forwarding target that uses the file, as in
+    /// `Targets`.
     #[error("{0}: {1}")]
     Credentials(String, m3_remotes::CredentialsError),
     #[error("{0}: {1}")]
@@ -41,7 +43,7 @@ enum FileError {
 #[derive(Default)]
 struct Findings {
     errors: Vec<FileError>,
-    /// Lines about what has no effect.
+    /// Notes about keys and file patterns that have no effect.
     notes: Vec<String>,
 }
 

@@ -54,13 +54,15 @@ impl Command {
         self.settings.is_none_or(|prefixes| !prefixes.is_empty())
     }
 
-    /// Whether a flag for `setting` is probably meant for the node, or for another command. Scripts
-    /// give every command the flags that locate a node, and its probe all of the node's flags.
+    /// Whether to warn of a flag for `setting`, because this command does not use it. There is no
+    /// warning for the flags that locate a node, which scripts pass to every command, nor for
+    /// `health`, which gets all of the node's flags.
     pub(super) fn is_foreign(&self, setting: &Setting) -> bool {
         let is_listed = self.settings.is_none_or(|prefixes| setting.is_under(prefixes));
         let is_common = setting.is_under(&[DATA_DIR, LISTEN, WEB, LOGGING, BUCKET, "role"])
             || setting.flag == "metrics.listen";
-        // Among these is `token`, whose standard error is appended to a configuration file.
+        // Commands without settings never warn. One of them is `token`, whose standard error users
+        // append to a configuration file.
         let reads_no_settings = !self.has_settings();
         !is_listed && !is_common && !reads_no_settings && self.name != "health"
     }

@@ -29,16 +29,16 @@ const FILES_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The status line must end within this many bytes of the response.
 const HEAD_BYTES_MAX: usize = 4096;
 
-/// The status line with which a listener with TLS responds to plain HTTP.
+/// The status line with which a TLS listener responds to plain HTTP.
 const NEEDS_TLS: &str = "HTTP/1.0 400 Bad Request";
 
 /// How a healthy node has responded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Healthy {
-    /// With 200, at this address.
+    /// With status 200, at this address.
     Responded(SocketAddr),
-    /// By demanding a client certificate that the check does not have. The threads that serve
-    /// requests also do the handshakes, so the node is alive.
+    /// By demanding a client certificate that the check does not have. That counts as healthy,
+    /// because the threads that serve requests also do the handshakes.
     DemandedCertificate(SocketAddr),
 }
 
@@ -93,7 +93,8 @@ fn check(
         status_line(addr, path, Some(&client), deadline)
     };
 
-    // The likely protocol goes first, because the node counts and logs the wrong one.
+    // Try the likely protocol first, because the node counts and logs an attempt with the wrong
+    // one.
     let response = match if tls.is_some() { secured() } else { plain() } {
         Ok(line) if tls.is_none() && line == NEEDS_TLS => secured(),
         Err(error) if tls.is_some() && !is_client_rejected(&error) => {
@@ -118,7 +119,7 @@ fn check(
 
 /// The address by which this machine reaches a server that listens on `listen`.
 pub(super) fn local_address(listen: SocketAddr) -> SocketAddr {
-    // [::] includes IPv4, and the machine may have no IPv6.
+    // Use IPv4 even for [::]: such a listener accepts IPv4 too, and the machine may have no IPv6.
     let ip = if listen.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { listen.ip() };
     SocketAddr::new(ip, listen.port())
 }
@@ -128,7 +129,8 @@ trait Stream: Read + Write {}
 
 impl<T: Read + Write> Stream for T {}
 
-/// The error in the body of a response. A node sends so short a body together with the head.
+/// The error message in the JSON body of a response. The body is so short that a node sends it
+/// together with the head, so no further read is needed.
 fn reason(response: &[u8]) -> Option<String> {
     let (_, body) = str::from_utf8(response).ok()?.split_once("\r\n\r\n")?;
     let document: serde_json::Value = serde_json::from_str(body).ok()?;
@@ -149,7 +151,8 @@ fn status_line(
     let socket = TcpStream::connect_timeout(&addr, left()?)?;
     socket.set_write_timeout(Some(left()?))?;
 
-    // A handshake reads while the request is written.
+    // The read timeout is needed already: with TLS, writing the request performs the handshake,
+    // which reads.
     socket.set_read_timeout(Some(left()?))?;
 
     let own = socket.try_clone()?;
@@ -182,7 +185,8 @@ fn status_line(
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(read) => len += read,
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            // The kernel's text for a timeout of a blocking socket would mislead the reader.
+            // A blocking socket reports a timeout as `WouldBlock`, whose text would mislead the
+            // user.
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                 return Err(io::ErrorKind::TimedOut.into());
             }

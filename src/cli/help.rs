@@ -8,7 +8,7 @@ use m3_config::{Config, SETTINGS};
 
 /// The width to which paragraphs are wrapped.
 const COLUMNS: usize = 100;
-/// The description of a longer flag or command begins on the next line.
+/// If a flag or command is longer than this, its description begins on the next line.
 const NAME_COLUMNS_MAX: usize = 34;
 
 /// What is typed, and its description.

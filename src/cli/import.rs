@@ -95,7 +95,8 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
     }
 }
 
-/// Rejects a flag of another kind, which would have no effect. Its help begins with that kind.
+/// Rejects a flag that belongs to another KIND of import, since it would have no effect. Such a
+/// flag's help text begins with its kind, as in `csv:`.
 fn check_flags(invocation: &Invocation, kind: &str) -> Result<(), UsageError> {
     for flag in FLAGS.iter().filter(|flag| invocation.has(flag.name)) {
         let is_owner = |known: &&str| flag.about.split(':').next() == Some(known);
@@ -146,7 +147,8 @@ fn identity(invocation: &Invocation, target: &Target) -> String {
     let name = &invocation.args[1];
     let source = Path::new(name).canonicalize().unwrap_or_else(|_| name.into());
     let flags: Vec<_> = invocation.flags().filter(|(name, _)| !MODES.contains(name)).collect();
-    // A user's labels are added to the series. The text is only stored as a hash.
+    // The login counts because the node adds the user's labels to the series. The token is not
+    // exposed: this text is only stored as a hash.
     let login = ["M3RING_USER", "M3RING_TOKEN"].map(env);
     let version = env!("CARGO_PKG_VERSION");
     format!("{version} {kind} {source:?} {flags:?} {login:?} {}", target.identity)

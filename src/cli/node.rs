@@ -43,7 +43,8 @@ pub(super) fn run(invocation: &Invocation) -> Outcome {
         config.make_standalone();
     }
 
-    // Without flags of Prometheus, the file is probably that of one which writes to the node.
+    // Report an unread `prometheus.yml` as a problem only if Prometheus' flags were given.
+    // Otherwise the file probably belongs to a Prometheus that writes to this node.
     if !config.prometheus.flags.is_empty() {
         config.prometheus.problems.extend(start_warnings::unread_file(&config));
     }

@@ -97,7 +97,8 @@ pub(super) fn list(invocation: &Invocation) -> Outcome {
     Ok(true)
 }
 
-/// The node's status has no retention for a namespace that keeps samples forever.
+/// The retention of the implicit namespace, from the node's status. The status omits the retention
+/// if samples are kept forever.
 fn implicit_retention_ns(overview: &Value) -> i64 {
     let mut namespaces = overview["namespaces"].as_array().into_iter().flatten();
     let implicit = namespaces.find(|namespace| namespace["name"] == IMPLICIT_NAME);
@@ -142,7 +143,8 @@ pub(super) fn set(invocation: &Invocation) -> Outcome {
     Ok(true)
 }
 
-/// The namespace that is `named`, or else the only one, if that has the raw samples.
+/// The namespace that is `named`. Without a name, the node's only namespace, provided that it is
+/// unaggregated.
 fn choose<'a>(
     all: &'a Namespaces,
     named: Option<&str>,
@@ -199,7 +201,7 @@ pub(super) fn parse_namespaces(response: &Value) -> Result<Namespaces, ClientErr
     Ok(registry.namespaces)
 }
 
-/// The first namespace for raw samples. Without one they are in the implicit namespace.
+/// The first unaggregated namespace. If there is none, raw samples are in the implicit namespace.
 pub(super) fn unaggregated(all: &Namespaces) -> Option<(&String, &NamespaceOptions)> {
     all.iter().find(|(_, options)| options.aggregated().is_none())
 }

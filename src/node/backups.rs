@@ -20,7 +20,8 @@ use std::time::Duration;
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 /// How often a destination on a mount is checked during a backup.
 const PROBE_EVERY: Duration = Duration::from_secs(10);
-/// A backup is abandoned after so many failed checks in a row. A server's failover takes fewer.
+/// A backup is abandoned after this many failed checks of its destination in a row. The failover of
+/// a file server takes less time than that.
 const FAILED_PROBES_MAX: u32 = 12;
 
 #[derive(Debug, thiserror::Error)]
@@ -45,8 +46,9 @@ async fn on_helper_thread<T: Send + 'static>(
     reply.await.map_err(|_| ScheduledBackupError::Panicked)
 }
 
-/// Runs `work` on the destination `to`. If its mount hangs, the thread is left behind, so that the
-/// backup's snapshot does not fill the disk.
+/// Runs `work`, which accesses the backup destination `to`, on a helper thread. If the
+/// destination's mount hangs, this fails and abandons the thread, so that the caller can remove the
+/// backup's snapshot before that fills the disk.
 async fn on_destination<T: Send + 'static>(
     to: &str,
     work: impl FnOnce() -> T + Send + 'static,
@@ -56,7 +58,8 @@ async fn on_destination<T: Send + 'static>(
         return Err(ScheduledBackupError::Hangs);
     }
 
-    // Otherwise a backup would go to the disk below the mount point.
+    // Check the mount before and after the work. If the destination is unmounted, the backup would
+    // go to the local disk below the mount point.
     let own = directory.to_owned();
     let while_mounted = move || {
         external::check_directory_mounted(&own)?;
@@ -126,7 +129,8 @@ impl Backups {
                         tracing::warn!("{warning}");
                     }
 
-                    // A retry would not help, so the schedule goes on.
+                    // A backup that is not intact counts as a failure, but is not retried early: a
+                    // retry would find the same corrupt files and lost objects.
                     stats.failures += u64::from(!taken.is_intact());
 
                     let BackupReport { name, files, new_bytes, .. } = taken;
@@ -174,7 +178,7 @@ impl Backups {
     }
 }
 
-/// How long it is until the next backup, after one at `last_ns`.
+/// The time left until the next backup, if the last one was at `last_ns`.
 fn until_due(last_ns: i64, every: Duration) -> Duration {
     let ago_ns = u64::try_from(time::wall_ns().saturating_sub(last_ns)).unwrap_or(0);
     every.saturating_sub(Duration::from_nanos(ago_ns))

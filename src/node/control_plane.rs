@@ -1,7 +1,8 @@
 //! The KV store and the state derived from it, on core 0, which sends changes to all other cores.
 //!
-//! A standalone node keeps all documents itself. In a cluster, those that concern every node are in
-//! etcd, and [`cluster_store`] copies them here; the node's own documents are only here.
+//! A standalone node keeps all documents in its local store. In a cluster, the documents that
+//! concern every node are in etcd, and [`cluster_store`] copies them into the local store. The
+//! node's own documents are only in the local store.
 
 mod carbon;
 mod cluster_store;
@@ -75,8 +76,9 @@ const FAMILIES_KEY: &str = "_m3ring/metric-metadata";
 const USAGE_KEY: &str = "_m3ring/metric-usage";
 /// The key of the grace periods: for how long data have been hidden.
 const GRACE_KEY: &str = "_m3ring/holds";
-/// The grace periods and the total uptime are saved this many times in `blocks.freeAfter`, within
-/// the two limits below. A crash loses the uptime since the last save.
+/// The grace periods and the total uptime are saved this many times per `blocks.freeAfter` (every 5
+/// minutes for one day), but at an interval between `GRACE_SAVED_EVERY_MIN_MS` and
+/// `GRACE_SAVED_EVERY_MAX_MS`. A crash loses the uptime since the last save.
 const GRACE_SAVES: u64 = 288;
 const GRACE_SAVED_EVERY_MIN_MS: u64 = 10_000;
 const GRACE_SAVED_EVERY_MAX_MS: u64 = 300_000;
@@ -95,9 +97,10 @@ pub(super) struct ControlPlane {
     numbers: RefCell<NamespaceNumbers>,
     registered: RefCell<Vec<NamespaceMetadata>>,
     documents: DocumentWriter,
-    /// What cores share of each namespace.
+    /// The time range that each namespace's samples cover, which all cores share.
     extents: RefCell<BTreeMap<NamespaceId, Arc<Extent>>>,
-    /// For how long data have been hidden, and when that was saved.
+    /// For how long deleted and expired data has been hidden. `grace_saved_ms` is the uptime at
+    /// which this was last saved.
     grace_periods: RefCell<GracePeriods>,
     grace_saved_ms: Cell<u64>,
     /// How long hidden data stay on disk.
@@ -113,23 +116,26 @@ pub(super) struct ControlPlane {
     query_limits: Cell<QueryLimits>,
     /// The last switch to or from an aggregator tier.
     switch: RefCell<Option<TierSwitch>>,
-    /// Set on an aggregator.
+    /// How long the raw samples for downsampling are kept, and since when; `None` unless this node
+    /// is an aggregator.
     inputs: Cell<Option<AggregatorInputs>>,
-    /// When this process adopted new rules; `None` while they are those from before the start.
+    /// When this process last adopted new rules; `None` while it still has the rules that it
+    /// started with.
     rules_adopted_at: Cell<Option<Monotonic>>,
-    /// The storage of core 0, which has the other nodes' clocks. Set at the end of the startup.
+    /// The storage of core 0, which knows the other nodes' clocks. Set at the end of the startup.
     node: Option<Rc<DbNode>>,
     /// The downsampling progress.
     written: RefCell<WindowProgress>,
     /// Metric metadata.
     pub(super) families: RefCell<Families>,
     /// Whether a write of the metadata to the KV is scheduled.
-    are_families_saved: Cell<bool>,
+    is_families_save_scheduled: Cell<bool>,
     /// Which metrics queries read.
     usage: RefCell<Usage>,
     /// Whether the usage has changed since it was saved.
     is_usage_new: Cell<bool>,
-    /// The KV may be ahead of the numbers, the catalog and the cores.
+    /// Whether the KV may have changes that are not yet applied to the namespace numbers, the
+    /// catalog and the cores.
     is_behind: Cell<bool>,
     /// Admits one admin request at a time, so that each sees the effects of the one before it.
     turn: Semaphore,
@@ -168,8 +174,9 @@ impl ControlPlane {
                 cluster_store.published_checkpoint().await
             };
 
-            // An empty etcd may get its documents back. But another cluster's samples must not mix
-            // with this node's.
+            // An etcd without a cluster identity is no error, since its documents may yet be
+            // restored. An etcd of another cluster is: that cluster's samples must not mix with
+            // this node's.
             match time::timeout(ETCD_STARTUP_WAIT, checked).await {
                 Ok(Err(error @ Error::OtherCluster { found: Some(_), .. })) => {
                     return Err(error.into());
@@ -201,7 +208,8 @@ impl ControlPlane {
         let usage = usage.and_then(|found| Usage::decode(&found.value));
         let usage = usage.unwrap_or_else(Self::no_usage);
 
-        // A replica that was a standalone node must serve the same as its peers.
+        // Cutoffs from `retentionSize` apply only to a standalone node. A replica that once was
+        // standalone ignores them, since it must serve the same data as its peers.
         let size_cutoffs = if cluster_store.is_none() {
             SizeCutoffs::load(&kv).await?
         } else {
@@ -213,7 +221,7 @@ impl ControlPlane {
             usage: RefCell::new(usage),
             is_usage_new: Cell::new(false),
             families: RefCell::new(families.unwrap_or_default()),
-            are_families_saved: Cell::new(false),
+            is_families_save_scheduled: Cell::new(false),
             configured: Box::new(Configured::new(config)),
             tenants: Box::new(TenantsFile::new(config)),
             written: RefCell::new(written),
@@ -257,14 +265,16 @@ impl ControlPlane {
         Ok(control_plane)
     }
 
-    /// Takes the time from the clocks that `node` knows from now on, and gives it the saved uptime.
+    /// From now on uses the cluster time that `node` derives from all nodes' clocks. Also restores
+    /// the saved total uptime in `node`.
     pub(super) fn with_time_of(self, node: &Rc<DbNode>) -> Self {
         node.shared().uptime.load(Duration::from_millis(self.uptime_ms()));
         Self { node: Some(Rc::clone(node)), ..self }
     }
 
-    /// The time for admin requests, first windows and an aggregator's inputs, so that one wrong
-    /// clock cannot move the switch to or from a tier.
+    /// The time by the clocks of all nodes. Admin requests, the first downsampling windows and an
+    /// aggregator's inputs use it, so that one wrong clock cannot shift the switch to or from an
+    /// aggregator tier.
     fn time(&self) -> ClusterTime {
         let own = || ClusterTime::of_one_clock(time::wall_ns());
         self.node.as_deref().map_or_else(own, DbNode::cluster_time)
@@ -293,7 +303,7 @@ impl ControlPlane {
             None => CompiledRules::new(&rules),
         };
 
-        // One line, because there may be thousands, and all change together.
+        // Log only the first problem: there may be thousands, and they all change together.
         if let Some(first) = rules.problems.first() {
             let count = rules.problems.len();
             tracing::warn!(count, %first, "rules are not used; /api/v1/rules/explain lists them");
@@ -316,10 +326,12 @@ impl ControlPlane {
         catalog
     }
 
-    /// A digest of the rules, and of the side that applies them.
+    /// A digest of the downsampling rules, and of the last switch between downsampling on the
+    /// storage nodes and on the aggregator tier.
     fn rules_digest(&self) -> u32 {
         let digest = self.configured.digest(&self.rules.borrow());
-        // A node that has missed a switch would send samples to the wrong side.
+        // Include the switch, since a node that has missed it would send samples to the wrong
+        // nodes.
         self.switch.borrow().as_ref().map_or(digest, |switch| {
             murmur3_32(digest ^ u32::from(switch.to_tier), &switch.at_ns.to_le_bytes())
         })
@@ -327,12 +339,12 @@ impl ControlPlane {
 
     /// Adds metric metadata. Returns whether the caller must schedule [`Self::save_families`].
     pub(super) fn add_families(&self, add: impl FnOnce(&mut Families) -> bool) -> bool {
-        add(&mut self.families.borrow_mut()) && !self.are_families_saved.replace(true)
+        add(&mut self.families.borrow_mut()) && !self.is_families_save_scheduled.replace(true)
     }
 
     /// Writes the metric metadata to the KV.
     pub(super) async fn save_families(&self) {
-        self.are_families_saved.set(false);
+        self.is_families_save_scheduled.set(false);
         let document = self.families.borrow().encode();
         if let Err(error) = self.kv.set(FAMILIES_KEY, document).await {
             tracing::warn!(%error, "metric metadata is not saved; a restart will lose it");
@@ -375,7 +387,7 @@ impl ControlPlane {
     async fn reload(&self) -> Result<(), Error> {
         let registered = Registry::load(&self.kv).await?;
         let numbers = match &self.cluster_store {
-            // The numbers were copied together with the registry.
+            // In a cluster, the namespace numbers were copied from etcd together with the registry.
             Some(_) => numbers_of(self.kv.get(NUMBERS_KEY).await?.as_ref())?,
             None => self.renumber(&registered).await?,
         };
@@ -384,7 +396,8 @@ impl ControlPlane {
             self.configured.reload(&self.kv).await?;
             let key = TierSwitch::key(&Scope::default());
             let stored = self.kv.get(&key).await?;
-            // The view logs a document that cannot be read.
+            // A document that cannot be decoded is skipped here. The code that builds the cluster
+            // view logs it.
             if let Ok(switch) = stored.map(|stored| TierSwitch::decode(&key, &stored)).transpose() {
                 self.switch.replace(switch);
             }
@@ -415,8 +428,9 @@ impl ControlPlane {
         Ok(numbers)
     }
 
-    /// Records where the windows of new resolutions begin before any core computes them. Otherwise
-    /// a node that soon ends would begin later after its next start, and a window would be missing.
+    /// Saves where the downsampling windows of new resolutions begin, before any core computes
+    /// them. Otherwise a node that stops soon afterwards would choose a later beginning at its next
+    /// start, and a window would be missing.
     async fn begin_windows(&self, resolutions: impl Iterator<Item = Span>) -> Result<(), Error> {
         let mut written = self.written.borrow().clone();
         written.begin(&resolutions.collect(), self.time().now_ns());
@@ -477,8 +491,8 @@ impl ControlPlane {
         self.turn.acquire(1).await
     }
 
-    /// Removes the block files of deleted namespaces. A core may still be writing some; these are
-    /// removed after the next change or start.
+    /// Removes the block files of deleted namespaces in the background. Files that a core is still
+    /// writing are removed after the next change of the namespaces, or the next start.
     pub(super) fn remove_deleted(&self, catalog: &Arc<Catalog>) {
         let below = catalog.numbers_below;
         let catalog = Arc::clone(catalog);
@@ -492,7 +506,7 @@ impl ControlPlane {
         });
     }
 
-    /// Applies the KV to this node, if it may have changed since.
+    /// If the KV may have changed (`is_behind`), reloads it and sends the new catalog to all cores.
     async fn follow(&self, port: &Port<NodeMessage>) -> Result<(), ControlError> {
         if !self.is_behind.get() {
             return Ok(());

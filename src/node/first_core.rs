@@ -40,7 +40,7 @@ pub(super) struct FirstCore {
     retention: Rc<Retention>,
     size: Rc<SizeRetention>,
     snapshots: Rc<Snapshots>,
-    /// Files that were missing at the start.
+    /// The number of files that were missing from the data directory at the start.
     missing: u64,
 }
 
@@ -81,7 +81,7 @@ impl FirstCore {
         }
     }
 
-    /// Starts the tasks that run once for each node. All samples must be in memory.
+    /// Starts the tasks that run once for each node. The commit log must have been replayed.
     pub(super) fn start(self: &Rc<Self>) {
         let Core { tasks, coordinator, shared, .. } = &*self.core;
         let every = shared.settings.tick_every;
@@ -197,13 +197,15 @@ impl FirstCore {
                 bootstrap::accept_loss(&this.core, &this.control_plane).await
             }),
             NodeMessage::ForceRetention(back) => respond(back, self, async |this| {
-                // One confirmation is for one change, since that of the size cannot be undone.
+                // One request confirms one change: a pending retention policy, or else a new
+                // `retentionSize`. The latter deletes for good, so it must not be confirmed as a
+                // side effect.
                 match this.retention.change_retention(true).await {
                     Err(NotInForce::Unchanged) => this.size.check(true).await,
                     outcome => outcome,
                 }
             }),
-            // The periodic check reports failures.
+            // The result is dropped, since the periodic check reports failures.
             NodeMessage::CheckSize(back) => {
                 respond(back, &self.size, async |size| drop(size.check(false).await))
             }
@@ -244,8 +246,8 @@ pub(super) fn log_unexpected(message: &NodeMessage) {
     tracing::error!(name = message.name(), "a serving core received an unexpected message");
 }
 
-/// Tells all cores whenever the web configuration or the file of relabeling rules changes. That
-/// fails only while the node stops.
+/// Watches the web configuration and the file of relabeling rules, and sends their changes to all
+/// cores. Errors of sending are ignored, since they occur only while the node stops.
 pub(super) fn watch_files(core: &Rc<Core>, access: Option<Rc<Access>>) {
     core.tasks.spawn("web-file", core, async move |core| {
         let Some((web, access)) = core.shared.settings.web.clone().zip(access) else { return };

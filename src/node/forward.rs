@@ -1,6 +1,7 @@
-//! Core 0's tasks of write forwarding: one closes windows by the clock, and one for each target has
-//! them sent if this node leads, and records the progress. So no target waits for another.
-//! Further tasks send the backlogs of the tenants that a target has throttled.
+//! Core 0's tasks for write forwarding. One task closes the windows of samples as the clock
+//! advances. Each target has a task of its own, so that no target waits for another: it sends the
+//! closed windows if this node is the leader, and records the progress. Further tasks send the
+//! backlogs of the tenants that a target has throttled.
 
 use super::control_plane::ControlPlane;
 use super::control_plane::forwarded::{begin_forwarding, record_forwarded};
@@ -28,14 +29,16 @@ const REMOTE_WRITE: Encoding = Encoding {
     compress,
     split,
 };
-/// How long a node that stops waits for its job, which would otherwise be sent again.
+/// How long a stopping node waits for a forwarding job in progress. An unfinished job has to be
+/// sent again.
 const FINISH_WITHIN: Duration = Duration::from_secs(1);
 
-/// Sets the targets of any core.
+/// Gives this core's forwarder the configured targets. Every core calls this.
 pub(super) async fn set_targets(core: &Core) {
     let config = &core.shared.settings.config;
     let mut clients = forward_clients(&config.sites.forwarding, core.membership.site());
-    // An aggregator has only what rules need. The storage nodes forward.
+    // An aggregator does not forward, since it has only the samples that downsampling rules need.
+    // The storage nodes forward.
     if config.role.is_aggregator() {
         clients.clear();
     }

@@ -1,7 +1,7 @@
 //! Core 0 tracks the grace periods of hidden data, and decides what may be freed.
 //!
-//! Each core frees what retention hides, up to the time in the namespace's extent. A deleted
-//! namespace is purged here, together with its files.
+//! Core 0 sets a time in each namespace's shared `Extent`, and each core frees the expired data
+//! before that time. A deleted namespace is purged here, together with its files.
 
 use super::control_plane::ControlPlane;
 use super::core::Core;
@@ -14,7 +14,7 @@ const CLOCK_STEP: Span = Span::from_s(60);
 
 /// Advances the grace periods while the node runs.
 pub(super) async fn run_grace_periods(core: &Core, control_plane: &ControlPlane) {
-    // The node exits only after the last save.
+    // Holding this pass makes the shutdown wait for the last save.
     let _pass = core.served.enter();
     core.node.shared().uptime.start();
     let mut clock_ns = time::wall_ns();
@@ -39,7 +39,8 @@ pub(super) async fn run_grace_periods(core: &Core, control_plane: &ControlPlane)
         control_plane.note_retention_time(&catalog, core.earliest_clock_ns());
         for store in core.node.store().namespaces() {
             let is_for_inputs = catalog.downsampling.has_only_inputs(store.id());
-            // Inputs are of no use to people, only to the recomputation of windows.
+            // A namespace with only the inputs of downsampling serves only to recompute windows, so
+            // its grace period need not be longer than its retention.
             let most = if is_for_inputs { store.options().retention.0 } else { i64::MAX };
             let limit_ns = store.kept_from(time::wall_ns());
             let free_before_ns = control_plane.note_limit(store.id(), limit_ns, most);

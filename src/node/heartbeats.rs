@@ -1,15 +1,15 @@
 //! Heartbeats: core 0 sends one to every other node of the placement every few seconds, and at once
-//! when that has started. A replica is used only after one has succeeded.
+//! when a node has started. A replica is used only after a heartbeat to it has succeeded.
 //!
-//! A heartbeat reads the other's clock, has both data directories checked for a rollback
-//! ([`super::checkpoints`]), and compares namespaces and rules. A node with older documents takes
-//! the newer ones, so nodes agree also without etcd. A node outside the placement gets no
-//! heartbeats, so it sends its documents if they are the newer ones.
-//! The response also says how healthy the node is, so that reads can avoid it, and has the digests
-//! of [`m3_coordinator::polls`].
+//! A heartbeat reads the peer's clock, checks both data directories for a rollback
+//! ([`super::checkpoints`]), and compares namespaces and rules. The node with the older copy of
+//! etcd fetches the newer copy, so nodes agree even while etcd is down. A node outside the
+//! placement receives no heartbeats, so it pushes its copy if that is the newer one. The response
+//! also says how healthy the peer is, so that reads can avoid it, and has the digests of
+//! [`m3_coordinator::polls`].
 //!
-//! Metric metadata travel in a second request, whole, but only after a change. A
-//! coordinator gets no requests, so it sends its own metadata along.
+//! Metric metadata is exchanged in a second request, in full, but only after it has changed. A
+//! coordinator receives no requests, so it includes its own metadata in that request.
 
 use super::address::AddressCheck;
 use super::control_plane::ControlPlane;
@@ -35,14 +35,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
-/// The interval for a node whose namespaces or rules differ, and while shards move: if etcd fails
-/// then, requests wait until the nodes have the same epoch.
+/// The shorter heartbeat interval for a peer whose namespaces or rules differ, and for all peers
+/// while shards move. If etcd fails during a move, requests wait until heartbeats have brought the
+/// nodes to the same placement epoch.
 const DIFFERING_EVERY: Duration = Duration::from_millis(400);
-/// The interval for a node that is up and has not responded since its start.
+/// The heartbeat interval for a peer that is connected, but has not responded to a heartbeat since
+/// it started.
 const UNVERIFIED_EVERY: Duration = Duration::from_millis(40);
 /// How often core 0 looks for due heartbeats while all nodes have the usual interval.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// Settings that differ for longer than this are not merely a change in flight.
+/// A peer counts as having other settings once they have differed for longer than this. A shorter
+/// difference is just a change that has not reached both nodes yet.
 const DIFFERS_FOR_MAX: Duration = Duration::from_secs(3);
 
 /// The state of the heartbeats with another node.
@@ -50,20 +53,23 @@ const DIFFERS_FOR_MAX: Duration = Duration::from_secs(3);
 struct PeerHeartbeats {
     is_in_flight: bool,
     finished_at: Option<Monotonic>,
-    /// The incarnation that responded to the last heartbeat, and how far its clock is ahead.
+    /// The peer's incarnation in its response to the last heartbeat, and by how many seconds its
+    /// clock is ahead. `None` if the last heartbeat has failed.
     responded: Option<(u64, f64)>,
     differs_since: Option<Monotonic>,
-    /// Whether the last heartbeat has shown a release that is rejected.
+    /// Whether the last heartbeat has shown that the peer runs a release too old to work with.
     is_outdated: bool,
-    /// Whether its last response was from a release that merges old blocks too.
+    /// Whether the peer's release supports merging old blocks into periods, by its last response.
     knows_periods: bool,
-    /// The version of the peer's metadata that this node has, and of this node's that it was sent.
+    /// The version of the peer's metric metadata that this node has received. `sent` is the version
+    /// of this node's metadata that the peer was sent.
     received: Option<MetadataVersion>,
     sent: Option<MetadataVersion>,
 }
 
 impl PeerHeartbeats {
-    /// The time between two heartbeats; `up` is the incarnation that the node's link has.
+    /// The time between two heartbeats to this peer. `up` is the peer's incarnation according to
+    /// its link, or `None` if the link is down.
     fn interval(&self, up: Option<u64>, is_moving: bool) -> Duration {
         if self.is_outdated {
             HEARTBEAT_EVERY
@@ -90,8 +96,9 @@ pub(super) struct Heartbeats {
     peers: RefCell<BTreeMap<Arc<str>, PeerHeartbeats>>,
 }
 
-/// Brings the newer copy of etcd to the node that is behind. That of `node` includes `theirs`
-/// changes. After a failure the next heartbeat tries again.
+/// Fetches the copy of etcd from `node` if that is newer than this node's. If it is older, and this
+/// node is outside the placement, sends this node's copy. `theirs` is the number of changes in the
+/// copy of `node`. After a failure the next heartbeat tries again.
 async fn exchange_documents(
     control_plane: &ControlPlane,
     others: &OtherNodes,
@@ -150,19 +157,23 @@ impl Heartbeats {
         }
     }
 
-    /// Returns whether some node has a shorter interval than usual.
+    /// Starts the heartbeats that are due. Returns whether some peer has a shorter interval than
+    /// usual.
     fn start_due_heartbeats(self: &Rc<Self>, others: &Rc<OtherNodes>) -> bool {
         let nodes = &others.view.addresses;
         self.peers.borrow_mut().retain(|node, _| nodes.contains_key(node));
         let sides = [&others.view.topology, &others.view.tier];
         let is_moving = sides.into_iter().flatten().any(|of| !of.moves().is_empty());
 
-        // A move copies files by their names, and would copy merged ones sample by sample.
+        // Merge old blocks into periods only if all nodes support that and no shard is moving. A
+        // move copies files by their names, and would have to copy newly merged files sample by
+        // sample.
         let is_upgraded =
             |node: &Arc<str>| *node == others.me || self.change(node, |peer| peer.knows_periods);
         self.core.shared.storage.periods.allow(!is_moving && nodes.keys().all(is_upgraded));
 
-        // Replicas must learn of each other's uploads as often as they plan their own.
+        // Heartbeats tell replicas of each other's uploads to the bucket, so they must be at least
+        // as frequent as the planning of uploads.
         let bucket = self.core.shared.settings.bucket.as_ref();
         let longest = bucket.map_or(HEARTBEAT_EVERY, |bucket| bucket.timing.look_every);
 
@@ -203,7 +214,8 @@ impl Heartbeats {
         });
     }
 
-    /// Sends one heartbeat and tells all cores. Returns the version of the node's metadata.
+    /// Sends one heartbeat to `node`, and passes the result to all cores. Returns the version of
+    /// that node's metric metadata.
     async fn send_heartbeat(
         &self,
         others: &OtherNodes,
@@ -225,7 +237,8 @@ impl Heartbeats {
             Ok::<_, RpcError>((response, trip))
         };
 
-        // What this node has seen of the other is outdated if its own directory was rolled back.
+        // On the first contact, check this node's own directory for a rollback before sending the
+        // peer's last known checkpoint. After a rollback here, that checkpoint would be outdated.
         if before.responded.is_none() && seen().is_some() {
             exchange(None).await?;
         }
@@ -267,7 +280,7 @@ impl Heartbeats {
             Heartbeat { incarnation, clock: trip.reading(response.clock_ns), has_other_settings };
 
         for core in self.core.port.peers() {
-            // Only a core that has stopped takes no messages.
+            // Sending fails only if that core has stopped.
             let _ = self
                 .core
                 .port
@@ -282,8 +295,9 @@ impl Heartbeats {
         Ok(response.version)
     }
 
-    /// Gets the metadata of `node` if its version `theirs` is new, and sends it a coordinator's
-    /// own.
+    /// Fetches the metric metadata of `node` if its version `theirs` is new. If this node is
+    /// outside the placement, like a coordinator, it also sends its own metadata when that has
+    /// changed.
     async fn exchange_families(
         &self,
         others: &OtherNodes,
@@ -312,7 +326,8 @@ impl Heartbeats {
         }
     }
 
-    /// Responds to a heartbeat of `from`. It comes to core 0, because it is sent from there.
+    /// Responds to a heartbeat from the node `from`. Heartbeats are sent by the peer's core 0, and
+    /// so arrive on this node's core 0.
     pub(super) async fn receive_heartbeat(
         &self,
         from: &str,

@@ -1,4 +1,5 @@
-//! Core 0 reports what fails around the node: name lookups, and reads of files that hang.
+//! Core 0 reports failures of the machine's services as problems: DNS lookups that fail, and file
+//! reads that hang.
 
 use super::core::Core;
 use m3_io::background::Schedule;

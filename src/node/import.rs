@@ -1,8 +1,9 @@
 //! Imports the data directory of the Prometheus that this node replaces (`import.prometheus`).
 //!
-//! Scraping begins at once. The import makes several passes, newest first, and each rule runs as
-//! soon as its range is there. So the alerts of Prometheus continue within seconds, and a rule on
-//! five minutes does not wait for years of history.
+//! Scraping begins at once. The import makes several passes: first the state of alerts, then the
+//! samples from the newest to the oldest. Each rule starts as soon as the time range that it reads
+//! is imported. So the alerts of Prometheus continue within seconds, and a rule over five minutes
+//! does not wait for years of history.
 //!
 //! Invariant: the directory is only read. A pass that has ended is not repeated after a restart,
 //! unless Prometheus has run again since.
@@ -24,24 +25,27 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// In the node's own store.
+/// The key of the import's [`Record`] in the node's local store.
 const RECORD_KEY: &str = "import/prometheus";
 const HOUR_MS: i64 = 3_600_000;
-/// How far the passes after that for alerts reach back: a little beyond the usual ranges of rules,
-/// which are minutes, a day, a week and a month. The last pass has all that is older.
+/// How far back each pass reaches, after the first pass, which imports only the alerts. The ages
+/// are a little beyond the usual ranges of rules: minutes, a day, a week and a month. One last pass
+/// imports everything older.
 const AGES_MS: [i64; 4] = [HOUR_MS / 2, 25 * HOUR_MS, 8 * 24 * HOUR_MS, 32 * 24 * HOUR_MS];
 const PASSES: usize = AGES_MS.len() + 2;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a start waits to learn whether the directory has changed.
 const VERSION_WITHIN: Duration = Duration::from_secs(5);
-/// After so long without progress, rules no longer wait: a false page is better than none at all.
+/// After this long without progress, rules stop waiting for the import: a false alert is better
+/// than no alerting at all.
 const STALLED_MAX: Duration = Duration::from_secs(180);
 
 #[derive(Debug, thiserror::Error)]
 #[error("--import.prometheus (import.prometheus) cannot be imported: {0}")]
 pub struct ImportError(MigrationError);
 
-/// Rejects a wrong directory at the first start. Later, it may have been imported and removed.
+/// Rejects an invalid `import.prometheus` directory, but only at the node's first start. At later
+/// starts the directory may have been imported and removed.
 pub fn check_import(config: &Config) -> Result<(), ImportError> {
     let Some(dir) = &config.import_prometheus else { return Ok(()) };
     let entries = blocking::list_dir(&config.data_dir).unwrap_or_default();
@@ -51,22 +55,24 @@ pub fn check_import(config: &Config) -> Result<(), ImportError> {
     PrometheusSource::new(dir).check().map_err(ImportError)
 }
 
-/// What is stored after each pass.
+/// The progress of the import, which is stored after each pass.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Record {
     dir: PathBuf,
-    /// See [`reader::version`]. `None` until the first pass has ended.
+    /// A hash of the directory's contents when the import began ([`reader::version`]); `None` if
+    /// that is unknown.
     #[serde(default)]
     version: Option<u32>,
-    /// When Prometheus was found stopped, and the time from which [`AGES_MS`] count.
+    /// When the first pass began, with Prometheus stopped. [`AGES_MS`] count back from this time.
     begun_ms: i64,
-    /// An earlier import has all samples before this time, which may have been deleted since.
+    /// Samples before this time are skipped. An earlier, complete import has stored them, and a
+    /// user may have deleted them since.
     #[serde(default)]
     first_ms: Option<i64>,
     passes: usize,
     stored: u64,
-    /// What is left out, of which the last case is shown.
+    /// Why samples were left out, if any were. Only the last reason is kept.
     loss: Option<String>,
 }
 
@@ -75,7 +81,8 @@ impl Record {
         Self { dir, version: None, begun_ms: 0, first_ms, passes: 0, stored: 0, loss: None }
     }
 
-    /// Begins again if Prometheus has run since, as after a way back to it.
+    /// This record, or a new one if Prometheus has run in the directory since, as after a rollback
+    /// to Prometheus.
     async fn renewed(self) -> Self {
         let versions = self.version.zip(read_version(&self.dir).await);
         if versions.is_none_or(|(then, now)| then == now && now != reader::IN_USE) {
@@ -85,7 +92,8 @@ impl Record {
         Self::new(self.dir, first_ms)
     }
 
-    /// The time from which on all samples are imported after so many passes.
+    /// The time from which all samples are imported after this number of passes. `None` before the
+    /// second pass has ended, and after the last.
     fn since_ms(&self, passes: usize) -> Option<i64> {
         AGES_MS.get(passes.checked_sub(2)?).map(|age_ms| self.begun_ms - age_ms)
     }
@@ -116,9 +124,10 @@ impl Record {
 struct Import<'a> {
     core: &'a Core,
     record: Record,
-    /// Since when it has made no progress.
+    /// Since when the import has made no progress.
     stalled: Option<time::Monotonic>,
-    /// Since when the current pass has been failing. Each attempt makes the same progress again.
+    /// Since when the current pass has been failing. This is separate from `stalled`, because each
+    /// new attempt repeats the same progress before it fails.
     failing: Option<time::Monotonic>,
     are_rules_released: bool,
 }
@@ -158,14 +167,14 @@ pub(super) async fn run(core: &Core, control_plane: &ControlPlane) {
         import.failing = None;
         import.record.passes += 1;
         import.publish();
-        // Without the record, a restart only repeats the pass.
+        // A failure to store the record is harmless: a restart then repeats the pass.
         let json = serde_json::to_vec(&import.record).unwrap_or_default();
         let _ = store.set(RECORD_KEY, json).await;
     }
 }
 
 impl Import<'_> {
-    /// Tells the rules and the operator how far it is.
+    /// Reports the import's progress to the rules that wait for it, and to the operator.
     fn publish(&mut self) {
         let Record { dir, passes, stored, loss, .. } = &self.record;
         let dir = dir.display();
@@ -210,7 +219,7 @@ impl Import<'_> {
         time::sleep(RETRY_AFTER).await;
     }
 
-    /// Fails if the pass has to be repeated.
+    /// Imports the samples of the next pass. Fails if the pass has to be repeated.
     async fn read_pass(&mut self, dir: &Path) -> Result<(), String> {
         let pass = self.record.next_pass(&self.core.shared.settings.config);
         if pass.times_ms.is_empty() {
@@ -244,7 +253,8 @@ impl Import<'_> {
         let request = IngestRequest { traffic: Traffic::Import, ..IngestRequest::default() };
         loop {
             let Some(pass) = core.served.enter() else { return std::future::pending().await };
-            // Relabeling changes a batch, which a retry must not repeat.
+            // Ingest a clone: relabeling changes the batch in place, and a retry must not relabel
+            // it twice.
             let written = core.coordinator.writer.ingest(request, &mut batch.clone()).await;
             drop(pass);
 
@@ -260,7 +270,8 @@ impl Import<'_> {
                 continue;
             }
 
-            // Prometheus keeps a block until all of it is past the retention.
+            // Samples beyond the node's retention are no loss. Prometheus has such samples too,
+            // since it keeps a block until all of it has expired.
             let is_expired = outcome.bad_timestamp == Some(BadTimestamp::TooOld)
                 && !core.shared.settings.config.retention.is_zero();
             let rejection = outcome.exhausted.last.or(outcome.bad.last.filter(|_| !is_expired));

@@ -49,7 +49,8 @@ impl Member {
     }
 }
 
-/// The consistency levels: those of the configuration, unless they were set at run time.
+/// The consistency levels in force: those that were set at run time, or else those of the
+/// configuration.
 fn levels(config: &ClientConfig, view: &ClusterView) -> Levels {
     const CHECKED: &str = "the configuration has one of M3's words";
     Levels {
@@ -95,7 +96,8 @@ impl Worker {
 
         if let Some(cluster) = self.core.coordinator.cluster() {
             cluster.set_levels(levels);
-            // First: nobody may read a node that lacks samples for a moment.
+            // Before the topologies, so that no read goes to a replica that lacks samples, not even
+            // for a moment.
             cluster.set_incomplete(view.incomplete.clone());
             cluster.set_topologies(view.topology.clone(), view.tier.clone());
         }
@@ -154,7 +156,8 @@ impl Worker {
 
         let port = Rc::clone(&self.core.port);
         let hand_over = move |core, handed| {
-            // The other node connects again if the inbox is full.
+            // If that core's inbox is full, the connection is dropped, and the other node connects
+            // again.
             let _ = port.try_send(CoreId(core), NodeMessage::Adopt(handed));
         };
 
@@ -249,7 +252,7 @@ impl Worker {
             Ok(QueryCanceled { was_running })
         });
 
-        // These come from core 0 of the other node, and so to core 0 of this one.
+        // The following requests are sent by the other node's core 0, and so arrive on core 0 here.
         if let Some(manager) = &self.ruler.manager {
             rpcs.on(manager, async |manager, request: CallRuler, _| {
                 manager.serve_peer(request).await

@@ -18,17 +18,19 @@ use std::time::Duration;
 
 /// How often core 0 looks for a change.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// After a failed check, the node pauses so many times as long as it took, within a limit.
+/// After a failed check, the node pauses this many times as long as the check took, up to
+/// `PAUSE_MAX`.
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// How long reads wait at startup for the check of new rules, and how often they look.
+/// How long reads wait at startup for new retention rules to be checked. They poll every
+/// `STARTUP_POLL`.
 const STARTUP_WAIT: Duration = Duration::from_secs(2);
 const STARTUP_POLL: Duration = Duration::from_millis(5);
-/// How many of the rules and tenants that lose samples a message names.
+/// The most rules, tenants or namespaces that one message about hidden samples names.
 const NAMED_LOSSES_MAX: usize = 20;
 
-/// Lets the reads of any core through. A standalone node that starts with new rules first gives
-/// them a moment to come into force, so that its first responses follow them.
+/// Opens this core for reads. A standalone node that starts with new retention rules first waits a
+/// moment for them to come into force, so that its first responses already apply them.
 pub(super) fn serve_once_checked(core: &Rc<Core>) {
     let is_pending = |core: &Core| core.node.catalog().wanted_retention.is_some();
     if !is_pending(core) || core.shared.settings.config.discovery.is_cluster() {
@@ -48,7 +50,8 @@ pub(super) fn serve_once_checked(core: &Rc<Core>) {
 pub(super) struct Retention {
     pub core: Rc<Core>,
     pub control_plane: Rc<ControlPlane>,
-    /// Whether the last check of a configured change has not put it into force.
+    /// Whether the last check has failed to put the configured change into force, for example
+    /// because the change needs a confirmation.
     pub is_change_refused: Cell<bool>,
 }
 
@@ -106,7 +109,8 @@ impl Retention {
         }
     }
 
-    /// Puts the configured policy into force, if that is safe.
+    /// Puts the configured retention policy into force. Unless `is_forced`, fails if the policy
+    /// would hide so many samples that it needs a confirmation.
     pub(super) async fn change_retention(&self, is_forced: bool) -> Result<(), NotInForce> {
         let catalog = self.core.node.catalog();
         let wanted = catalog.wanted_retention.as_ref().ok_or(NotInForce::Unchanged)?;
@@ -116,8 +120,9 @@ impl Retention {
         let Measurement { report, mut failures } =
             measured.map_err(|error| NotInForce::Failed(error.into()))?;
 
-        // A node of an earlier release would be left with other settings, and drop out. Later
-        // changes wait for no node, since they may take back a mistake.
+        // The first policy needs a response from every node: a node of an earlier release would be
+        // left with different settings, and be excluded. Later changes do not wait for missing
+        // nodes, since such a change may be undoing a mistake.
         if let Some(why) = failures.pop().filter(|_| catalog.retention_policy().is_empty()) {
             return Err(NotInForce::NodeMissing(why));
         }
@@ -135,7 +140,8 @@ impl Retention {
             "a change of retention is in force"
         );
 
-        // A small tenant can lose all its samples in a change that needs no confirmation.
+        // Always log who loses samples: a small tenant can lose all of them in a change that is too
+        // small to need a confirmation.
         let losses = report.losses();
         if !losses.is_empty() {
             tracing::warn!(
@@ -148,7 +154,8 @@ impl Retention {
         Ok(())
     }
 
-    /// Has a problem for as long as a change that hides samples can be undone.
+    /// Reports a problem for as long as samples that a retention change or a deleted namespace
+    /// hides can still be brought back.
     async fn report_hidden_samples(&self) {
         while !self.core.stop.is_closed() {
             while let Some(change) = self.control_plane.unmeasured_change().await {
@@ -179,7 +186,8 @@ impl Retention {
         }
     }
 
-    /// What a change hides on this node, as text. The last one names the shortened namespaces.
+    /// Describes what `change` hides on this node, one text for each rule or tenant. The namespaces
+    /// whose retention was shortened are appended to the last text.
     async fn measure_losses(&self, change: Change) -> Result<Vec<String>, CoordinatorError> {
         let change = Arc::new(change);
         let report = self.core.coordinator.deleter.measure_node(&change, Precision::Bytes).await?;

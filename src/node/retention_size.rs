@@ -1,9 +1,10 @@
 //! Core 0 keeps a standalone node within `retentionSize` (decision 0076). It checks after each
 //! flush of any core.
 //!
-//! A check measures the disk ([`usage`]), leaves out what can be freed at a lower price
-//! ([`reclaim`]), deletes the oldest blocks for the rest, and reports ([`problems`]). It never
-//! waits for a rewrite, since a flush waits for it.
+//! A check has four steps. It measures the disk ([`usage`]), subtracts the space that can be freed
+//! without losing visible samples ([`reclaim`]), deletes the oldest blocks to free the rest, and
+//! reports ([`problems`]). A check never waits for blocks to be rewritten, since the flush waits
+//! for the check.
 
 mod problems;
 mod reclaim;
@@ -29,9 +30,11 @@ use std::rc::Rc;
 use std::time::Duration;
 use usage::Measured;
 
-/// How often the clock is stored. After a start it is behind by that much more.
+/// How often the [`SteadyClock`] is saved. A restart sets that clock back by up to this much, in
+/// addition to the downtime.
 const SAVE_EVERY: Duration = Duration::from_secs(300);
-/// A file system that shrinks so long after a deletion does so for another reason.
+/// If the file system shrinks within this time after a deletion, the deletion is taken as the cause
+/// (ZFS does that while snapshots keep the files). Later, the smaller size is accepted.
 const SHRINKS_WITHIN: Duration = Duration::from_secs(600);
 /// The pause between two steps of freeing hidden and deleted samples.
 const RECLAIM_PAUSE: Duration = Duration::from_millis(500);
@@ -39,9 +42,9 @@ const RECLAIM_PAUSE: Duration = Duration::from_millis(500);
 pub(super) struct SizeRetention {
     core: Rc<Core>,
     control_plane: Rc<ControlPlane>,
-    /// Of the last check.
+    /// The report of the last check.
     pub report: Cell<Option<SizeReport>>,
-    /// As of the last check, with the time of that.
+    /// The clock as of the last check, and when that check ran.
     clock: Cell<(SteadyClock, Monotonic)>,
     /// When the state was last stored in this run.
     saved_at: Cell<Option<Monotonic>>,
@@ -91,7 +94,7 @@ impl SizeRetention {
             let mut blocks = ExpiredBlocks::default();
             while !this.core.stop.is_closed() {
                 this.reclaimer.free_some(&mut blocks).await;
-                // The periodic check reports failures.
+                // The result is dropped, since the periodic check reports failures.
                 let _ = this.check(false).await;
                 time::sleep(RECLAIM_PAUSE).await;
             }
@@ -102,7 +105,9 @@ impl SizeRetention {
         SizeCutoffs::settings_of(&self.core.shared.settings.config)
     }
 
-    /// Deletes what exceeds the limit. Succeeds if that has put a new limit into force.
+    /// Deletes the oldest blocks that exceed the limit. `is_forced` is the operator's confirmation
+    /// of a new limit. Returns `Ok` only if a new limit has come into force; an ordinary check
+    /// returns `NotInForce::Unchanged`.
     pub(super) async fn check(&self, is_forced: bool) -> Result<(), NotInForce> {
         let Core { port, shared, .. } = &*self.core;
         let config = &shared.settings.config;
@@ -118,7 +123,8 @@ impl SizeRetention {
             return self.control_plane.set_size_cutoffs(port, stored).await.map_err(failed);
         };
 
-        // New settings and a confirmation accept the size that the file system reports.
+        // With new settings or a confirmation, forget the remembered size of the file system, and
+        // use the size that it reports now.
         let known = stored.file_system.unwrap_or_default();
         let file_system = stored.file_system.filter(|_| !is_new && !is_forced).unwrap_or_default();
         let settings = (limit, config.retention_size_keep);
@@ -145,8 +151,8 @@ impl SizeRetention {
                 self.deleted_at.set(time::now());
             }
 
-            let is_settled = time::now().since(self.deleted_at.get()) >= SHRINKS_WITHIN;
-            if is_new || is_deleting || is_settled || stored.file_system.is_none() {
+            let is_long_after_deletion = time::now().since(self.deleted_at.get()) >= SHRINKS_WITHIN;
+            if is_new || is_deleting || is_long_after_deletion || stored.file_system.is_none() {
                 let deleted_bytes = plan.report.deleted_bytes * u64::from(is_deleting);
                 stored.file_system = Some(file_system.accept(total_bytes, deleted_bytes));
             }
@@ -160,7 +166,9 @@ impl SizeRetention {
         if is_new { Ok(()) } else { Err(NotInForce::Unchanged) }
     }
 
-    /// Starts to free what costs no visible sample, and plans the deletion of the rest.
+    /// Starts to free the space that holds no visible samples, and returns the plan for deleting
+    /// the rest of the excess. Fails if the limit `is_unconfirmed` and would delete so much that it
+    /// needs a confirmation.
     async fn decide(
         &self,
         measured: &Measured,
@@ -186,7 +194,8 @@ impl SizeRetention {
 
         if is_unconfirmed && whole.report.needs_force() {
             let error = NotInForce::SizeNeedsForce { percent: whole.report.deleted_percent };
-            // Until then, freeing other space may make the confirmation needless.
+            // Report the problem only if the deletion would need a confirmation even after the
+            // other space is freed.
             let is_certain = plan.report.needs_force();
             problems.set(Topic::Retention, "size", is_certain.then(|| error.to_string()));
             return Err(error);
@@ -233,7 +242,7 @@ impl SizeRetention {
         Ok(())
     }
 
-    /// What these settings would delete now, if nothing else could be freed.
+    /// A dry run: what `limit` and `keep` would delete now, if no other space could be freed.
     pub(super) async fn try_out(&self, limit: SizeLimit, keep: Duration) -> io::Result<SizeReport> {
         let is_in_force = self.core.shared.settings.config.retention_size == Some(limit);
         let known = self.control_plane.size_cutoffs().file_system.filter(|_| is_in_force);

@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// A core's part in the evaluation of rules.
 pub(super) struct Ruler {
     scheduler: Rc<Scheduler>,
-    /// On core 0.
+    /// `None` on all cores but core 0.
     pub(super) manager: Option<Rc<Manager>>,
 }
 
@@ -72,7 +72,7 @@ impl Ruler {
         Self { scheduler, manager }
     }
 
-    /// Begins to evaluate rules. All samples must be in memory.
+    /// Begins to evaluate rules. The commit log must have been replayed.
     pub(super) fn start(&self, tasks: &Tasks) {
         tasks.spawn("rule-scheduler", &self.scheduler, async |scheduler| scheduler.run().await);
         if let Some(manager) = &self.manager {
@@ -80,7 +80,8 @@ impl Ruler {
         }
     }
 
-    /// Adds the groups of each value of the tenant `label`.
+    /// Adds the number of rule groups and rules of each tenant to `stats`. `label` is the tenant
+    /// label.
     pub(super) fn count_groups(&self, label: &str, stats: &mut TenantStats) {
         let Some(manager) = &self.manager else { return };
         for (id, group) in manager.groups().iter() {

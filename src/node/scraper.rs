@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// A core's part in scraping.
 pub(super) struct Scraper {
     pub(super) scheduler: Rc<Scheduler>,
-    /// On core 0, like the next.
+    /// `manager` and `losses` are `None` on all cores but core 0.
     manager: Option<Rc<Manager>>,
     losses: Option<Rc<Losses>>,
 }

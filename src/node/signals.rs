@@ -15,9 +15,14 @@ use std::time::Duration;
 /// How long after the signal shutdown waits for flushes. Docker kills a process after ten seconds.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(8);
 
-/// On SIGTERM or SIGINT, hands downsampling over, has long logs flushed and then stops all cores:
-/// first their servers, then what lines have left to be stored. The logs are flushed and closed
-/// after all are done, because a write may involve two cores.
+/// On SIGTERM or SIGINT, shuts the node down in steps:
+///
+/// 1. Hands the leadership of downsampling to another node.
+/// 2. Flushes long commit logs, while the node still serves.
+/// 3. Stops the servers of all cores, and stores what the line protocols have buffered.
+/// 4. Flushes the rest if that is worthwhile, and closes the logs.
+///
+/// Each step ends on all cores before the next begins, because a write may involve two cores.
 pub(super) fn stop_all(port: Rc<Port<NodeMessage>>, node: Rc<DbNode>) {
     spawn(async move {
         match m3_io::signal::terminate().await {
@@ -31,11 +36,11 @@ pub(super) fn stop_all(port: Rc<Port<NodeMessage>>, node: Rc<DbNode>) {
             sizes.into_iter().flatten().sum::<u64>()
         };
 
-        // Core 0 responds unless it has stopped.
+        // The call fails only if core 0 has stopped.
         let _ = port.call(CoreId::FIRST, NodeMessage::Withdraw).await;
         let bytes = shorten_logs(node.flusher.serving_bytes_max()).await;
         for step in [NodeMessage::Drain, NodeMessage::FinishLines] {
-            // A core that has stopped has nothing left to do.
+            // An error means that a core has stopped already, and has nothing left to do.
             let _ = port.call_all(step).await;
         }
 
@@ -51,7 +56,7 @@ pub(super) fn stop_all(port: Rc<Port<NodeMessage>>, node: Rc<DbNode>) {
 }
 
 /// On SIGHUP, reads the scrape jobs and the rule files again. Other settings are read only at the
-/// start, and a terminal that closes must not stop the node.
+/// start. SIGHUP never stops the node, since a closing terminal sends it too.
 pub(super) fn reload_on_hangups(port: Rc<Port<NodeMessage>>, config: &Config) {
     let has_rules = !config.ruler.files().is_empty() || config.operator.file.is_some();
     let mut hangups = match m3_io::signal::Hangups::new() {

@@ -1,13 +1,13 @@
 //! The startup of a core: from its first message until it is ready to serve.
 //!
 //! Core 0 leads. It opens the KV, sends every core the catalog, prepares its own store, waits until
-//! all have, and sends `Serve`. The others wait for the catalog, prepare, report that, and wait for
-//! `Serve`. A core that serves already may send a request to one that has not received `Serve` yet;
-//! such messages are kept and handled once it serves. `Close` at any time means that some core
-//! could not start, and that core reports why.
+//! all cores have prepared theirs, and sends `Serve`. The other cores wait for the catalog,
+//! prepare, report that, and wait for `Serve`. A core that serves already may send a request to a
+//! core that has not received `Serve` yet; such messages are kept and handled once that core
+//! serves. `Close` at any time means that some core could not start, and that core reports why.
 //!
-//! A replica replays its logs while it prepares, since its peers take the writes. A standalone node
-//! leaves that for later (`replay.rs`).
+//! A replica replays its logs while it prepares, since its peers accept the writes meanwhile. A
+//! standalone node defers the replay, and accepts writes during it (`replay.rs`).
 
 use super::CorePlan;
 use super::bucket;
@@ -50,7 +50,7 @@ pub(super) struct StartedCore {
     pub(super) early: Vec<NodeMessage>,
 }
 
-/// How far a core is with the logs of earlier runs.
+/// Whether a core has replayed the commit logs of earlier runs, or has deferred that.
 pub(super) enum Replay {
     Done(ReplayStats),
     Pending(ReplayOptions),
@@ -76,7 +76,7 @@ async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> 
 
     let control_plane = ControlPlane::open(&plan.shared, is_new).await?;
     if let Err(error) = snapshots::remove_unfinished(&settings.config.data_dir).await {
-        // It takes space and does no other harm.
+        // Only a warning: an unfinished snapshot takes space, but does no other harm.
         tracing::warn!(%error, "cannot remove an unfinished snapshot");
     }
 
@@ -106,7 +106,8 @@ async fn lead(plan: &CorePlan, defers: bool) -> Result<StartedCore, StartError> 
     }
 
     control_plane.check_for_loss().await;
-    // All cores have new registers, and none has changed anything yet.
+    // Remove the registers (lists of files) of cores that no longer exist. That is safe now: every
+    // core has written a new register, and none has changed a file yet.
     let core_count = plan.shared.storage.shards.core_count;
     if let Err(error) = register::remove_others(&plan.log_dir, core_count).await {
         tracing::warn!(%error, "registers of an earlier run are left");
@@ -226,7 +227,8 @@ struct Prepared {
     register: RegisterFile,
 }
 
-/// Finds the block files and writes the core's register of them and of the logs.
+/// Finds the block files, and writes the core's register: the list of its block files and commit
+/// logs, by which a later start detects missing files.
 async fn find_files(
     plan: &CorePlan,
     files: &BlockListing,
@@ -240,10 +242,11 @@ async fn find_files(
         store.find_volumes(files).await.map_err(|error| StartError::ListBlocks(id, error))?;
     bucket::check_stubs(&plan.shared.settings, &store).await?;
 
-    // Above that of every block file, even if someone has removed the commit log.
+    // This run's number must be higher than that in every block file's name, even if someone has
+    // removed the commit log, from which `epoch` comes.
     let volume_epoch = epoch.max(last_epoch.saturating_add(1));
     let core_count = plan.shared.storage.shards.core_count;
-    // One core is responsible for each old log, the same one as when it is released.
+    // Each old segment is listed in the register of one core: the core that later releases it.
     let is_kept = |segment: &&SegmentId| segment.core % core_count == id.0;
     let segments: Vec<_> = plan.listing.segments.iter().filter(is_kept).copied().collect();
     let mut logs = register::all_of(&segments);
@@ -284,19 +287,21 @@ async fn prepare(
         dir: plan.log_dir.clone(),
         core: id.0,
         shards: plan.shared.storage.shards,
-        // The clock may be wrong when a machine boots. Everything in the commit log goes to block
-        // files, and retention applies there.
+        // The replay applies no retention, since the clock may be wrong when a machine boots. All
+        // samples of the log go to block files, and retention applies there.
         now_ns: i64::MIN,
         namespaces_below: catalog.numbers_below,
         is_direct: config.direct && config.ack == Ack::Durable,
     };
 
-    // The replay ignores limits: samples that were acknowledged are served.
+    // The limit applies to new writes only. The replay ignores it, since acknowledged samples must
+    // be served.
     store.set_series_max(series_per_core(&plan.shared));
 
     let settings = &plan.shared.settings;
     if plan.shared.storage.shards.core_count == 1 && !settings.config.discovery.is_cluster() {
-        // Otherwise the router of the core that has the request validates new series.
+        // Only a single standalone core validates new series in its store. In all other cases the
+        // router of the core that has received the request validates them.
         store.set_label_limits(settings.config.labels);
     }
 
@@ -367,7 +372,8 @@ async fn open(
     Ok((node, replay))
 }
 
-/// Releases the old segments that hold nothing. All cores have replayed.
+/// Releases the old commit log segments that have no data. Call this only after all cores have
+/// replayed.
 pub(super) async fn recycle(
     id: CoreId,
     node: &DbNode,
@@ -375,7 +381,7 @@ pub(super) async fn recycle(
     replay: &ReplayStats,
 ) -> Result<(), StartError> {
     match node.recycle(listing, &replay.recyclable).await {
-        // The next start finds them again.
+        // A full disk is no reason to fail: the next start finds these segments again.
         Err(error) if file::is_full(&error) => tracing::warn!(%error, "old segments are kept"),
         done => done.map_err(|error| StartError::Recycle(id, error))?,
     }

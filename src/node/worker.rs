@@ -143,7 +143,8 @@ pub(super) async fn run(id: CoreId, plan: CorePlan) -> Result<(), StartError> {
     worker.serve(begun.early, begun.replay, &plan.listing).await
 }
 
-/// Tells the other cores, which wait for this one, that it will not start.
+/// Tells the other cores, which wait for this core, that it has failed to start. Returns `Ok` if
+/// `error` only says that another core has failed.
 async fn give_up(port: &Port<NodeMessage>, error: StartError) -> Result<(), StartError> {
     if matches!(error, StartError::Closed) {
         return Ok(());
@@ -291,7 +292,8 @@ impl Worker {
             std::future::pending().await
         };
 
-        // A replay that is abandoned leaves the old logs as a crash would.
+        // If the node closes during the replay, the replay is abandoned. That is safe: it leaves
+        // the old logs as a crash would.
         let ended = match race(start, self.handle_messages(early)).await {
             Either::Left(failed) => failed,
             Either::Right(()) => Ok(()),
@@ -305,7 +307,7 @@ impl Worker {
         ended
     }
 
-    /// Starts everything that needs all samples in memory.
+    /// Starts the tasks that need the commit log to be replayed.
     fn spawn_tasks(self: &Rc<Self>) {
         let Core { tasks, node, shared, .. } = &*self.core;
         let tick_every = shared.settings.tick_every;
@@ -346,7 +348,8 @@ impl Worker {
 
     /// Writes samples to block files as long as the node runs.
     async fn flush(&self) {
-        // Without a sample from the old logs there is nothing to write, perhaps never.
+        // If the old logs had no samples, report them as flushed at once: a first flush might never
+        // come.
         let ReplayStats { samples, exemplars, .. } = *self.replay.borrow();
         let mut is_reported = samples == 0 && exemplars == 0;
         if is_reported {

@@ -1,10 +1,10 @@
-//! `m3ring rules backfill`: an import whose parts are recording rules.
+//! `m3ring rules backfill`: an import in which each recording rule is one part of the source.
 //!
-//! The command queries as another site does: the node evaluates the fragments, and the command
-//! combines them. `/api/v1/query_range` would not do, since its JSON lacks the layout of native
-//! histograms, and its dialect depends on the namespace.
+//! The command queries the node as another site does: the node evaluates the query's fragments, and
+//! the command combines their results. `/api/v1/query_range` would not do, since its JSON lacks the
+//! bucket layout of native histograms, and its PromQL dialect depends on the namespace.
 //!
-//! Always holds: a rule's samples are stored before the next rule reads.
+//! Always holds: a rule's samples are stored before the next rule is evaluated.
 
 use super::recording::{self, Recording, RecordingError, Steps};
 use crate::cli::args::{Invocation, UsageError};
@@ -30,11 +30,11 @@ use std::io::{self, Read as _};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-/// The steps of one query. They are halved whenever a query fails.
+/// The most steps of one range query. The number is halved whenever a query fails.
 const QUERY_STEPS_MAX: i64 = 512;
-/// The size of a response, and its memory once it is decoded.
+/// The limit on the size of a response, and on its memory once it is decoded.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
-/// As for the rules that a node evaluates.
+/// The headers of each query. They demand the same consistency as a node's own rule evaluations.
 const HEADERS: &[(&str, &str)] = &[
     ("Content-Type", FRAGMENTS),
     ("M3-Read-Consistency-Level", "majority"),
@@ -99,7 +99,7 @@ pub(in crate::cli) fn run(invocation: &Invocation) -> Outcome {
         match client::sites(&node) {
             Ok(sites) if sites.remotes.is_empty() => {}
             Ok(_) => return Err(BackfillError::Remotes.into()),
-            // A tenant may not ask.
+            // A tenant's user has no permission to list the remotes, so only warn.
             Err(_) => eprintln!("warning: if the node has remotes, their data is not read"),
         }
     }
@@ -112,7 +112,7 @@ pub(in crate::cli) fn run(invocation: &Invocation) -> Outcome {
         target: &target,
         observer: &mut view,
     };
-    // Parts without a version leave no checkpoint.
+    // The import needs a checkpoint, but never saves it, since the rules' parts have no version.
     let mut checkpoint = Checkpoint::new(&import::state_dir(), "rules backfill");
     let result = backfill.run(&mut checkpoint, invocation.has("force"), &mut counts);
     view.erase();
@@ -126,7 +126,8 @@ pub(in crate::cli) fn run(invocation: &Invocation) -> Outcome {
     Ok(counts.rejected.count == 0)
 }
 
-/// The times within `times_ms` at which a node would have written the group's samples by now.
+/// The timestamps within `times_ms`, up to now, that a node's evaluations of `group` would have
+/// given its samples.
 fn steps_of(path: &Path, group: &Group, config: &Config, times_ms: &RangeInclusive<i64>) -> Steps {
     let interval_ms =
         group.interval_ms.unwrap_or(config.query.evaluation_interval.as_millis() as i64);
@@ -263,7 +264,8 @@ impl Source for Backfill {
         Ok(parts.collect())
     }
 
-    /// This makes the import wait for its writes before each part.
+    /// Returning `false` makes the import wait for its writes before each part, so that a rule can
+    /// read the results of earlier rules.
     fn is_ordered(&self) -> bool {
         false
     }

@@ -1,11 +1,12 @@
 //! One node's view of the documents that all nodes of a cluster share.
 //!
-//! They are in etcd, and a watch reports changes. The node copies namespaces, rules and limits into
-//! its own store, under the keys of a standalone node. So code that reads them there, at startup
-//! and in tools, need not know about the cluster, and the node can start without etcd.
+//! The documents are in etcd, and a watch reports changes. The node copies namespaces, rules and
+//! limits into its local store, under the keys that a standalone node uses. So code that reads the
+//! local store, at startup and in tools, need not know about the cluster, and the node can start
+//! without etcd.
 //!
-//! Invariant: a change takes effect when this node has adopted it, which is when all cores know it.
-//! A namespace is adopted with its cluster-wide number.
+//! Invariant: a change takes effect when this node has adopted it, which means that all its cores
+//! have received it. A namespace is adopted together with its cluster-wide number.
 
 use super::error::{ControlError, EtcdOptionsError};
 use super::membership::Membership;
@@ -34,7 +35,7 @@ use std::time::Duration;
 pub(super) const NUMBERS: &str = "namespace-numbers";
 /// The services whose placements nodes follow.
 const PLACED: [Service; 2] = [Service::M3db, Service::M3aggregator];
-/// Attempts of a compare-and-set that conflicts with other nodes.
+/// The most attempts of a compare-and-set that conflicts with the writes of other nodes.
 const ATTEMPTS_MAX: usize = 16;
 /// The size limit of a file with a key or a certificate chain.
 const PEM_BYTES_MAX: u64 = 1 << 20;
@@ -42,7 +43,8 @@ const PEM_BYTES_MAX: u64 = 1 << 20;
 const PASSWORD_BYTES_MAX: u64 = 4096;
 /// How often a lasting problem is logged.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// How long a change waits for one listing of etcd to be adopted.
+/// How long [`ClusterStore::catch_up`] waits for the node to adopt one listing of etcd, before it
+/// lists etcd again.
 const RELIST_AFTER: Duration = Duration::from_millis(100);
 
 /// The store that all nodes of a cluster share.
@@ -52,14 +54,16 @@ pub(super) struct ClusterStore {
     host_id: String,
     pub(super) membership: RefCell<Membership>,
     pub(super) marker: CompleteMarker,
-    /// Whether the complete marker is set.
+    /// Whether `marker` is set, which says that this replica has every write that it has
+    /// acknowledged.
     pub(super) is_complete: Cell<bool>,
     /// Held while the marker or the view changes.
     pub(super) changing: Semaphore,
-    /// `None` on a coordinator, which has no shards.
+    /// The checkpoints that detect a rolled back data directory; `None` on a coordinator, which has
+    /// no shards.
     pub(super) checkpoints: Option<Checkpoints>,
     owns_address: Arc<AtomicBool>,
-    /// Taken out while a task reads it.
+    /// The watch on etcd; `None` while a task has taken it to wait for events.
     pub(super) watch: Cell<Option<Watch>>,
     /// The documents that the watch has delivered.
     pub(super) watched: RefCell<Documents>,
@@ -68,7 +72,7 @@ pub(super) struct ClusterStore {
     pub(super) has_adopted: Notify,
     /// Whether documents were adopted since the node last checked what it has to publish.
     pub(super) has_news: Cell<bool>,
-    /// The view that all cores have.
+    /// The view of the cluster that was last sent to all cores.
     pub(super) view: RefCell<Option<Arc<ClusterView>>>,
     /// Since when the watch has been failing.
     pub(super) stale_since: Cell<Option<Monotonic>>,
@@ -76,8 +80,8 @@ pub(super) struct ClusterStore {
 }
 
 impl ClusterStore {
-    /// Starts to connect to etcd, as the node that the data directory belongs to. A directory that
-    /// `is_new` is claimed for this node.
+    /// Starts to connect to etcd, under the node identity that the data directory records. If the
+    /// directory `is_new`, this node's identity is recorded in it first.
     pub(super) async fn enter(
         shared: &Shared,
         own: &dyn Kv,
@@ -145,13 +149,14 @@ impl ClusterStore {
         if self.membership.borrow().is_aggregator { Service::M3aggregator } else { Service::M3db }
     }
 
-    /// Whether this process is known to be the instance that has its id in the placement.
+    /// Whether this process is known to be the one that the placement means by its node id, and not
+    /// another process that was started with the same id.
     pub(super) fn owns_address(&self) -> bool {
         self.owns_address.load(Ordering::Relaxed)
     }
 
-    /// Whether the node is meant to have shards, and the cluster has no place for it: it was
-    /// removed, or is not added yet. Before the first placement, no node is outside.
+    /// Whether the node is meant to have shards but is not in the placement, because it was removed
+    /// or has not been added yet. False for a new node while the cluster has no placement.
     pub(super) fn is_outside(&self) -> bool {
         let Some(view) = self.view.borrow().clone().filter(|_| self.has_shards()) else {
             return false;
@@ -162,22 +167,24 @@ impl ClusterStore {
         }
     }
 
-    /// Whether this node's own configuration may change what holds for the whole cluster. The view
-    /// that it has after a start may be outdated, so call [`Self::catch_up`] before acting on this.
+    /// Whether this node is a member whose configuration may change cluster-wide settings. Its view
+    /// of the cluster may be outdated after a start, so call [`Self::catch_up`] before acting on
+    /// this.
     pub(super) fn is_member(&self) -> bool {
         let Some(view) = self.view.borrow().clone() else { return false };
         let is_placed = self.has_shards() && view.own().is_some();
         !self.is_outside() && (!is_placed || self.owns_address())
     }
 
-    /// The id of the cluster that etcd has, if it has one.
+    /// The cluster id that is stored in etcd, if there is one.
     pub(super) async fn find_identity(&self) -> Result<Option<ClusterId>, Error> {
         let known = self.membership.borrow().cluster;
         identity::find(self.etcd(), &self.scope.environment, known).await
     }
 
-    /// The cluster's id, which the node's own store keeps once it is known. `None` for a new
-    /// coordinator while etcd has no cluster: it cannot tell a new etcd from an emptied one.
+    /// The cluster's id, which the node saves in its local store once it is known. `None` for a new
+    /// coordinator while etcd has no cluster id: a coordinator cannot tell a new etcd from one that
+    /// has lost its data, so it does not create an id.
     pub(super) async fn identity(&self, own: &dyn Kv) -> Result<Option<ClusterId>, Error> {
         let mut next = self.membership.borrow().clone();
         if next.cluster.is_some() {
@@ -195,7 +202,7 @@ impl ClusterStore {
         Ok(self.membership.borrow().cluster)
     }
 
-    /// Whether etcd lacks changes that this node has.
+    /// Whether etcd lacks changes that this node has seen, as after a restore of an old snapshot.
     pub(super) fn is_rolled_back(&self) -> bool {
         matches!(self.store.sync_error(), Some(Error::RolledBack))
     }
@@ -207,7 +214,8 @@ impl ClusterStore {
             || PLACED.iter().any(|service| key == self.scope.placement_key(*service))
     }
 
-    /// Applies an event of the watch. Returns whether anything concerns this node.
+    /// Applies an event of the watch to `watched`. Returns whether the event is a full resync, or
+    /// changes a document that concerns this node.
     pub(super) fn take(&self, event: Event) -> bool {
         if let Event::Stale { since } = event {
             self.stale_since.set(Some(since));
@@ -215,7 +223,8 @@ impl ClusterStore {
             return false;
         }
 
-        // Other events may come from the copy of another node, while etcd is down.
+        // Only a resync shows that etcd is reachable again. Other events may come from another
+        // node's copy of etcd, while etcd is down.
         let is_first = matches!(event, Event::Resynced(_));
         if is_first && self.stale_since.take().is_some() {
             tracing::info!("etcd is followed again");
@@ -246,7 +255,8 @@ impl ClusterStore {
         }
     }
 
-    /// Whether this node has adopted all of `there`, or something newer.
+    /// Whether this node has adopted the state in `there`, a listing of etcd, or a newer state.
+    /// That includes the deletion of keys that the listing lacks.
     fn has(&self, there: &[(String, Versioned)]) -> bool {
         let newest = there.iter().map(|(_, value)| value.revision).max().unwrap_or_default();
         let adopted = self.adopted.borrow();
@@ -259,7 +269,7 @@ impl ClusterStore {
         !there.iter().any(is_old) && !adopted.iter().any(is_gone)
     }
 
-    /// Everything that concerns this node, as the store has it now.
+    /// All documents that concern this node, read from etcd itself.
     async fn list(&self) -> Result<Vec<(String, Versioned)>, Error> {
         let mut all = self.etcd().list(&self.scope.setting_key("")).await?;
         all.extend(self.etcd().list(&self.scope.own_key("")).await?);
@@ -269,12 +279,12 @@ impl ClusterStore {
         Ok(all)
     }
 
-    /// Waits until this node has adopted what the store has now.
+    /// Waits until this node has adopted the current contents of etcd.
     pub(super) async fn catch_up(&self) -> Result<(), ControlError> {
         let until = time::now().plus(ADOPTED_WITHIN);
         loop {
-            // A listing takes several requests. If keys change between them, no adopted state ever
-            // matches it, but one matches a later listing.
+            // A listing takes several requests. If keys change between them, the listing is a mix
+            // of states that the node never adopts. So list again after a short wait.
             let there = self.list().await?;
             let relist_at = until.min(time::now().plus(RELIST_AFTER));
             match self.wait_until(relist_at, || self.has(&there)).await {
@@ -328,7 +338,8 @@ impl ClusterStore {
             }
 
             let version = |found: &Option<Versioned>| found.as_ref().map_or(0, |one| one.version);
-            // Compare both, or a node with an older registry would take new namespaces for deleted.
+            // Compare the versions of both documents. Otherwise a node that has read an older
+            // registry would mark newly created namespaces as deleted.
             let when = vec![
                 Compare::version(registry_key.as_str(), version(&registry)),
                 Compare::version(numbers_key.as_str(), version(&found)),

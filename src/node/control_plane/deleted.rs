@@ -21,7 +21,8 @@ impl ControlPlane {
         u64::try_from(self.free_after.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Advances the grace periods to the total uptime. Returns by how many milliseconds.
+    /// Advances the grace periods to the node's current total uptime. Returns how many milliseconds
+    /// of uptime have passed since the last call.
     pub(in crate::node) fn advance_grace_periods(&self) -> u64 {
         let passed_ms = self.exact_uptime_ms().saturating_sub(self.uptime_ms());
         self.grace_periods.borrow_mut().add_uptime(passed_ms);
@@ -43,13 +44,14 @@ impl ControlPlane {
         deleted.collect()
     }
 
-    /// Whether this node has samples of a namespace, which may be deleted.
+    /// Whether this node has samples of the namespace `id`. That may be a deleted namespace.
     pub(in crate::node) fn has_samples(&self, id: NamespaceId) -> bool {
         self.extents.borrow().get(&id).is_some_and(|extent| !extent.is_empty())
     }
 
-    /// Records that a namespace hides data before `limit_ns`, and returns the time before which
-    /// data may be freed. The grace period is at most `most_ns`.
+    /// Records that a namespace hides its data before `limit_ns`. Returns the time before which
+    /// data has been hidden for the whole grace period, and so may be freed. The grace period is
+    /// `blocks.freeAfter`, but at most `most_ns`.
     pub(in crate::node) fn note_limit(
         &self,
         namespace: NamespaceId,
@@ -60,11 +62,12 @@ impl ControlPlane {
         self.grace_periods.borrow_mut().note(namespace.0, limit_ns, free_after_ms)
     }
 
-    /// Saves the grace periods to the KV if that is due, or if this `is_last`.
+    /// Saves the grace periods to the KV if a save is due. `is_last` forces the save, as at
+    /// shutdown.
     pub(in crate::node) async fn save_grace_periods(&self, is_last: bool) {
         let uptime_ms = self.grace_periods.borrow().uptime_ms();
         let every_ms = match self.free_after_ms() {
-            // Other periods count the uptime too.
+            // Save even without a grace period: other timers also depend on the saved uptime.
             0 => GRACE_SAVED_EVERY_MAX_MS,
             ms => (ms / GRACE_SAVES).clamp(GRACE_SAVED_EVERY_MIN_MS, GRACE_SAVED_EVERY_MAX_MS),
         };
@@ -88,8 +91,8 @@ impl ControlPlane {
     }
 
     /// Purges the deleted namespaces whose grace period is over, with their data. If disk space
-    /// `is_short`, the one that was deleted first is purged now. Also drops an implicit namespace
-    /// that is empty and no longer written to.
+    /// `is_short`, also purges the namespace that was deleted first, before its grace period is
+    /// over. Also drops an implicit namespace that is empty and no longer written to.
     pub(in crate::node) async fn purge_deleted(
         &self,
         port: &Port<NodeMessage>,
@@ -109,7 +112,7 @@ impl ControlPlane {
                 return Err(error.into());
             }
 
-            // A full disk has no space for the KV until files are removed.
+            // The disk is too full to write the KV, so remove the block files first and try again.
             let kept: Vec<_> = numbers.deleted.iter().map(|deleted| deleted.number).collect();
             let before = self.numbers.borrow().deleted.clone();
             let is_gone = |id: NamespaceId| {
@@ -131,8 +134,9 @@ impl ControlPlane {
         self.follow(port).await
     }
 
-    /// Purges the deleted namespaces that this node knows and `kept` lacks. Every node frees them
-    /// when its watch delivers the change, so only one that stores them may decide.
+    /// Purges, for the whole cluster, the deleted namespaces that this node knows and `kept` lacks.
+    /// Every node frees their data when its watch delivers the change. So only a node that stores
+    /// samples may decide that; on any other node this does nothing.
     async fn purge_in_cluster(
         &self,
         cluster_store: &ClusterStore,
@@ -160,7 +164,7 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// The numbers without the namespaces to purge; `None` if there are none to purge.
+    /// The namespace numbers without the namespaces to purge; `None` if there are none to purge.
     fn without_purged(&self, is_short: bool) -> Option<NamespaceNumbers> {
         let mut numbers = self.numbers.borrow().clone();
         let uptime_ms = self.grace_periods.borrow().uptime_ms();
@@ -169,7 +173,8 @@ impl ControlPlane {
             numbers.deleted.remove(0);
         }
 
-        // In a cluster another node may have samples of it.
+        // Only a standalone node drops an empty implicit namespace. In a cluster, another node may
+        // have samples in it.
         let is_standalone = self.cluster_store.is_none();
         let has_other = is_standalone && numbers.kinds.values().any(|kind| !kind.is_aggregated);
         numbers.implicit =
@@ -241,7 +246,7 @@ impl ControlPlane {
         Ok((files, bytes, range))
     }
 
-    /// The total uptime at this moment.
+    /// The node's uptime at this moment, summed over all its runs.
     pub(super) fn exact_uptime_ms(&self) -> u64 {
         let total = self.node.as_ref().map(|node| node.shared().uptime.total());
         total.map_or_else(|| self.uptime_ms(), |total| total.as_millis() as u64)

@@ -13,7 +13,9 @@ use m3_io::driver::Driver;
 use m3_io::{IoError, blocking, file, runtime};
 use std::path::{Path, PathBuf};
 
-/// `m3ring placement init` would also give a retention to a cluster that has no namespace.
+/// The advice if the placement cannot be restored. It names the endpoint because
+/// `m3ring placement init` would also create a namespace with a retention, in a cluster that had
+/// none.
 const NO_PLACEMENT: &str = "The directory has no copy of the placement. Start the nodes, and create \
     it exactly as it was with POST /api/v1/services/m3db/placement/init\n";
 
@@ -45,8 +47,8 @@ pub enum RestoreKvError {
 }
 
 /// `m3ring kv restore`: writes the node's copy of the cluster's documents into an etcd that has
-/// lost them, or was restored from an older snapshot. The node may run meanwhile. Returns what to
-/// show.
+/// lost them, or was restored from an older snapshot. The node may run meanwhile. Returns the text
+/// to print.
 pub fn restore_kv(config: &Config) -> Result<String, RestoreKvError> {
     if !config.discovery.is_cluster() {
         return Err(RestoreKvError::NoEtcd);
@@ -74,8 +76,8 @@ pub fn restore_kv(config: &Config) -> Result<String, RestoreKvError> {
     runtime::run_here(Driver::Epoll, work)?
 }
 
-/// The namespaces and rules in a data directory without a copy of etcd, such as one from a backup
-/// of an earlier release.
+/// Reads the namespaces and rules from the local store, for a data directory that has no copy of
+/// etcd, such as one restored from a backup of an earlier release.
 async fn read_settings(config: &Config) -> Result<RestoreSource, RestoreKvError> {
     let path = config.data_dir.join("kv").join("store.kv");
     let scope = config.discovery.scope();
@@ -104,8 +106,8 @@ async fn read_settings(config: &Config) -> Result<RestoreSource, RestoreKvError>
     source?.ok_or_else(|| RestoreKvError::NotOfCluster(config.data_dir.clone()))
 }
 
-/// Whether a standalone node has run in this directory. An unreadable directory counts as no: the
-/// startup reports it.
+/// Whether a standalone node has run in this directory. Returns `false` if the directory cannot be
+/// read, and leaves it to the startup to report that error.
 #[must_use]
 pub fn was_standalone(data_dir: &Path) -> bool {
     if !blocking::list_dir(data_dir.join("commitlog")).is_ok_and(|files| !files.is_empty()) {
@@ -118,12 +120,12 @@ pub fn was_standalone(data_dir: &Path) -> bool {
     matches!(runtime::run_here(Driver::Epoll, membership), Ok(Ok(None)))
 }
 
-/// Whether the node's own store is known not to have `key`. An unreadable store counts as no: the
-/// startup reports it.
+/// Whether the node's local store is known not to have `key`. Returns `false` if the store cannot
+/// be read, and leaves it to the startup to report that error.
 pub(super) fn lacks_key(data_dir: &Path, key: &str) -> bool {
     let path = data_dir.join("kv").join("store.kv");
     let stored = async {
-        // Opening a store would create its directory.
+        // Check first, since opening a missing store would create its directory.
         if !file::exists(&path).await.unwrap_or(true) {
             return Ok(None);
         }

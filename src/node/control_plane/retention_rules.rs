@@ -1,7 +1,8 @@
 //! The retention policy in force, and what may be freed under it (`cluster/FORMAT.md`).
 //!
-//! The configuration says which policy is wanted. It is in force once a node has checked it and
-//! stored it as a setting, so all nodes switch together and none checks it again.
+//! The configuration says which policy is wanted. That policy comes into force once one node has
+//! checked how much it hides, and has stored it as a setting in the KV. So all nodes switch
+//! together, and none repeats the check.
 
 use super::{ControlError, ControlPlane};
 use m3_cluster::{Error, Kv, Scope};
@@ -22,18 +23,21 @@ use std::sync::Arc;
 const POLICY_SETTING: &str = "m3ring.retention";
 /// The key of this node's [`Holds`].
 const HOLDS_KEY: &str = "_m3ring/retention-holds";
-/// Among the grace periods of namespaces, the number for the time from which rules count back.
+/// A pseudo namespace number. The grace period of the retention rules is tracked under it, beside
+/// the grace periods of the real namespaces.
 pub(super) const RULES_NUMBER: u32 = u32::MAX;
 
 #[derive(Default)]
 pub(super) struct RetentionRules {
     in_force: RefCell<Arc<Policy>>,
-    /// See [`Catalog::downsampled_until_ns`].
+    /// For each aggregated namespace, the time before which earlier rules may have freed the raw
+    /// samples ([`Catalog::downsampled_until_ns`]).
     downsampled_until_ns: RefCell<BTreeMap<u32, i64>>,
     freed_until: RefCell<FreedUntil>,
-    /// `None` until they are loaded.
+    /// When the policy last changed, which delays freeing; `None` until that is loaded from the KV.
     holds: RefCell<Option<Holds>>,
-    /// The earliest time from which the rules have counted back in the grace period.
+    /// The earliest "now" that the rules have used during the last grace period. Samples that are
+    /// expired as of this time have been hidden for the whole grace period.
     earliest_now_ns: Cell<Option<i64>>,
 }
 
@@ -48,8 +52,9 @@ struct PolicyDocument {
     freed: FreedUntil,
 }
 
-/// The document that puts `policy` into force. It records how far the rules that end may have freed
-/// raw samples, since queries of those times need the windows from now on.
+/// The document that puts `policy` into force. For the rules that `policy` removes, the document
+/// records up to which time they may have freed raw samples, since queries of those times must keep
+/// reading the downsampled namespaces.
 fn policy_document(catalog: &Catalog, policy: &Policy, clock_ns: i64) -> Vec<u8> {
     let mut downsampled = catalog.downsampled_until_ns.clone();
     let mut freed = catalog.freed_until.clone();
@@ -74,8 +79,9 @@ fn policy_document(catalog: &Catalog, policy: &Policy, clock_ns: i64) -> Vec<u8>
     document.to_string().into_bytes()
 }
 
-/// Has queries of the past read these namespaces, after a recovery from the bucket. It is not
-/// known whether former rules have left only their windows.
+/// Makes queries of all times before now read the aggregated namespaces with these `numbers`. This
+/// is for a recovery from the bucket, after which it is unknown whether earlier retention rules
+/// have freed the raw samples and left only downsampled ones.
 pub(super) async fn assume_downsampled(
     kv: &dyn Kv,
     numbers: impl Iterator<Item = u32>,
@@ -102,12 +108,13 @@ impl ControlPlane {
         catalog.with_retention_policy(in_force, Policy { rules, tenants })
     }
 
-    /// Reads the policy in force, and starts the grace period of a change. `catalog` needs to have
-    /// only the namespaces.
+    /// Loads the policy in force from the KV, and starts a grace period if the policy has changed.
+    /// Only the namespaces of `catalog` are used.
     pub(super) async fn reload_retention(&self, catalog: &Catalog) -> Result<(), Error> {
         let key = Scope::default().setting_key(POLICY_SETTING);
         let stored = self.kv.get(&key).await?.map(|found| serde_json::from_slice(&found.value));
-        // Without the policy, the samples of its longer rules would expire.
+        // A corrupt document is an error. With the default policy in its place, the samples that
+        // its rules keep for longer would expire.
         let stored = stored
             .transpose()
             .map_err(|error| Error::BadDocument { key, reason: error.to_string() })?;
@@ -137,8 +144,9 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// Durably restarts the grace period of the whole blocks within `retention`. The periodic
-    /// record would miss a longer rule that was in force only briefly, or until a crash.
+    /// Records that the blocks within `retention` were visible until now, so that each gets a full
+    /// grace period before it is freed, and saves that at once. The periodic update would miss a
+    /// rule with a longer retention that was in force only briefly, or until a crash.
     async fn hold_blocks(&self, catalog: &Catalog, retention: Span) {
         for namespace in catalog.under_retention_rules() {
             let extent = self.extents.borrow().get(&namespace).cloned().unwrap_or_default();
@@ -148,7 +156,8 @@ impl ControlPlane {
         self.save_grace_periods(true).await;
     }
 
-    /// Puts a policy into force on all nodes, unless another one is wanted by now.
+    /// Puts `policy` into force on all nodes. Does nothing if the configuration wants a different
+    /// policy by now.
     pub(in crate::node) async fn enforce_retention(
         &self,
         port: &Port<NodeMessage>,
@@ -177,7 +186,8 @@ impl ControlPlane {
         self.follow(port).await
     }
 
-    /// Advances the grace period of what retention rules hide at `clock_ns`.
+    /// Records the time `clock_ns` in the grace period of the retention rules, and updates
+    /// `earliest_now_ns`.
     pub(in crate::node) fn note_retention_time(&self, catalog: &Catalog, clock_ns: i64) {
         let note = |_| {
             self.note_limit(NamespaceId(RULES_NUMBER), catalog.retention_now_ns(clock_ns), i64::MAX)
@@ -185,7 +195,8 @@ impl ControlPlane {
         self.retention_rules.earliest_now_ns.set(catalog.retentions.as_ref().map(note));
     }
 
-    /// What the rules of `catalog` have hidden for the whole grace period, if anything.
+    /// Describes the samples that the rules of `catalog` have hidden for the whole grace period,
+    /// and that may be freed. `None` if nothing may be freed now.
     pub(in crate::node) fn expiry(&self, catalog: &Catalog, clock_ns: i64) -> Option<Expiry> {
         let in_force = &catalog.retentions.as_ref().filter(|_| !self.is_behind.get())?.policy;
         let wanted = catalog.wanted_retention.as_ref().unwrap_or(in_force);

@@ -1,7 +1,9 @@
-//! What `retentionSize` has deleted, in the node's store (`cluster/FORMAT.md`).
+//! The cutoffs before which `retentionSize` has deleted samples, as kept in the node's local store
+//! (`cluster/FORMAT.md`).
 //!
-//! Invariant: a cutoff only moves forward. Unless the disk is full, it is stored before any file is
-//! removed, so a crash between the removals of two cores leaves no half of a block visible.
+//! Invariant: a cutoff only moves forward. Unless the disk is full, a cutoff is stored before any
+//! file is removed. So a crash after only some cores have removed their files leaves no block
+//! partly visible.
 
 use super::{ControlError, ControlPlane};
 use m3_cluster::{Error, Kv};
@@ -20,23 +22,26 @@ const KEY: &str = "_m3ring/size-cutoffs";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(in crate::node) struct SizeCutoffs {
-    /// The settings that are in force. Others may need a confirmation.
+    /// The size settings that are in force, as text. Different settings may need the operator's
+    /// confirmation before they delete anything.
     pub settings: Option<String>,
-    /// By the number of the namespace.
+    /// For each namespace number, the time before which its samples are deleted.
     pub cutoffs_ns: BTreeMap<u32, i64>,
     pub clock: Option<SteadyClock>,
-    /// Only while the limit is a percentage.
+    /// The file system size from which the limit is computed; `None` unless the limit is a
+    /// percentage.
     pub file_system: Option<FileSystemSize>,
 }
 
 impl SizeCutoffs {
-    /// The configured settings; `None` without a limit.
+    /// The configured `retentionSize` and `retentionSizeKeep` as text; `None` without a limit.
     pub(in crate::node) fn settings_of(config: &Config) -> Option<String> {
         Some(format!("{} {}s", config.retention_size?, config.retention_size_keep.as_secs()))
     }
 
-    /// Puts the limit of a node without samples into force. Otherwise an import could exceed it
-    /// before the first check, and it would wait for a confirmation.
+    /// Puts the configured limit into force on a new node, which has no samples yet. Otherwise an
+    /// import could exceed the limit before the first check, and the limit would then wait for the
+    /// operator's confirmation.
     pub(super) async fn store_first_limit(kv: &dyn Kv, config: &Config) -> Result<(), Error> {
         if let settings @ Some(_) = Self::settings_of(config) {
             let clock = Some(SteadyClock::new(time::wall_ns()));
@@ -69,13 +74,15 @@ impl ControlPlane {
         self.size_cutoffs.borrow().clone()
     }
 
-    /// Takes a state that differs from the last only in its clock and its file system.
+    /// Replaces the state in memory, without saving it. `state` may differ from the current state
+    /// only in its clock and its file system size.
     pub(in crate::node) fn note_size_state(&self, state: SizeCutoffs) {
         let before = self.size_cutoffs.replace(state);
         debug_assert_eq!(before.cutoffs_ns, self.size_cutoffs.borrow().cutoffs_ns);
     }
 
-    /// A failure is harmless: with an older clock, the next run keeps more samples for a while.
+    /// Saves the state to the KV. A failure is harmless: the next run then starts with an older
+    /// clock, and keeps more samples for a while.
     pub(in crate::node) async fn save_size_state(&self) {
         let document = self.size_cutoffs.borrow().encode();
         if let Err(error) = self.kv.set(KEY, document).await {
@@ -83,19 +90,26 @@ impl ControlPlane {
         }
     }
 
-    /// Stores the cutoffs, sends them to all cores as any change of retention, and frees the files.
+    /// Stores the cutoffs, sends them to all cores in a new catalog, and removes the files before
+    /// the cutoffs.
     pub(in crate::node) async fn set_size_cutoffs(
         &self,
         port: &Port<NodeMessage>,
         cutoffs: SizeCutoffs,
     ) -> Result<(), ControlError> {
         let _turn = self.turn.acquire(1).await;
+        debug_assert!(
+            self.size_cutoffs.borrow().cutoffs_ns.iter().all(|(number, before_ns)| {
+                cutoffs.cutoffs_ns.get(number).is_some_and(|cutoff_ns| cutoff_ns >= before_ns)
+            }),
+            "a cutoff only moves forward"
+        );
         // This fails only while the node stops.
         let expire = async || drop(port.call_all(NodeMessage::Expire).await);
 
         let document = cutoffs.encode();
         if self.kv.set(KEY, document.clone()).await.is_err() {
-            // A full disk has no space for the store until files are removed.
+            // The disk may be too full to write the store, so remove the files first and try again.
             cutoffs.apply(&mut self.catalog());
             expire().await;
             self.kv.set(KEY, document).await?;

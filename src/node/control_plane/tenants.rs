@@ -1,8 +1,9 @@
-//! The overrides file of tenants: read at the start, reloaded while the node runs, and shared with
-//! the cluster as the rules of a configuration are.
+//! The file with the tenants' overrides (`tenants.file`): read at the start, reloaded while the
+//! node runs, and shared with the cluster through etcd, like the rules in a configuration.
 //!
-//! The node's own store has the last valid file. So a node starts although its file has become
-//! invalid, and a restart with an unchanged file does not replace newer limits of another node.
+//! The node's local store keeps the last valid contents of the file. So a node starts although its
+//! file has become invalid, and a restart with an unchanged file does not replace newer limits from
+//! another node.
 
 use super::ControlPlane;
 use super::offline::lacks_key;
@@ -22,9 +23,10 @@ use std::path::{Path, PathBuf};
 
 /// The key of the [`LastValid`] file.
 const LAST_VALID_KEY: &str = "_m3ring/tenant-overrides";
-/// The limits must fit into a request to etcd.
+/// The most bytes of the limits as JSON, which must fit into one request to etcd.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
-/// A file that is not in force for more polls than this is not merely being rolled out.
+/// A problem is reported if the node's file is not in force for more polls than this. A shorter
+/// difference is normal while a new file is rolled out.
 const DIFFERING_POLLS_MAX: u32 = 3;
 
 /// Why the overrides file cannot be used.
@@ -48,7 +50,8 @@ pub(crate) enum OverridesError {
 }
 
 impl OverridesError {
-    /// Whether a node on `data_dir` does not start with such a file. The node may run meanwhile.
+    /// Whether this error would prevent a node on `data_dir` from starting: the file is not merely
+    /// empty, and the node has no earlier valid file. May be called while the node runs.
     pub(crate) fn prevents_start(&self, data_dir: &Path) -> bool {
         !matches!(self, Self::Empty(_)) && lacks_key(data_dir, LAST_VALID_KEY)
     }
@@ -58,7 +61,7 @@ impl OverridesError {
 #[serde(default, rename_all = "camelCase")]
 struct LastValid {
     file: Overrides,
-    /// Whether the node has given it to its cluster.
+    /// Whether the node has already published this file to its cluster, or need not publish it.
     is_shared: bool,
 }
 
@@ -100,7 +103,8 @@ fn ignored_keys_line(file: &OverridesFile) -> Option<String> {
     (!keys.is_empty()).then(|| format!("these keys of tenants.file have no effect: {keys}"))
 }
 
-/// Validates the file of a configuration, and returns a line about its keys that have no effect.
+/// Validates the `tenants.file` of `config`. Returns a line that lists the file's keys that have no
+/// effect, if there are any.
 pub(crate) fn check_overrides(config: &Config) -> Result<Option<String>, OverridesError> {
     let Some(path) = &config.tenants.file else { return Ok(None) };
     let bytes = blocking::read_file(path, FILE_BYTES_MAX as u64)?;
@@ -108,8 +112,8 @@ pub(crate) fn check_overrides(config: &Config) -> Result<Option<String>, Overrid
 }
 
 impl ControlPlane {
-    /// The limits in force. A node without a tenant label has that of its cluster's file, so that
-    /// all replicas apply the same retention.
+    /// The tenants' limits in force. A node that has no tenant label configured uses the label in
+    /// the cluster's shared limits, so that all replicas apply the same retention.
     pub(super) fn tenancy(&self) -> Option<Tenancy> {
         let config = &self.tenants.config;
         let mut file = self.configured.overrides.in_force().unwrap_or_default();
@@ -124,8 +128,8 @@ impl ControlPlane {
         self.tenants.is_bad.get()
     }
 
-    /// Reads the file at the start. That fails only if the node has never had a valid one, and
-    /// the file is not merely empty.
+    /// Reads the overrides file at the start. An invalid or unreadable file is an error only if the
+    /// node has never had a valid one. An empty file is never an error here.
     pub(super) async fn load_overrides(&self) -> Result<(), OverridesError> {
         let Some(path) = &self.tenants.config.file else { return Ok(()) };
         let stored = self.kv.get(LAST_VALID_KEY).await?;
@@ -140,7 +144,7 @@ impl ControlPlane {
             Ok(bytes) => self.adopt_overrides(path, bytes).await,
             Err(error) => Err(error.into()),
         };
-        // The first reload reports the error.
+        // The error is not logged here: the first reload reports it.
         self.tenants.is_bad.set(loaded.is_err());
         if last.is_none() && !matches!(loaded, Err(OverridesError::Empty(_))) {
             loaded?;
@@ -150,7 +154,8 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// Makes `bytes` the node's own file. Returns whether its limits have changed.
+    /// Parses `bytes` as the new contents of this node's overrides file. Returns whether its limits
+    /// have to be applied.
     async fn adopt_overrides(&self, path: &Path, bytes: Vec<u8>) -> Result<bool, OverridesError> {
         let name = path.to_owned();
         let parsed = run_blocking(move || parse(&name, &bytes)).await?;
@@ -161,15 +166,16 @@ impl ControlPlane {
         let label = self.tenants.config.label.clone();
         let file = json!(Overrides { label, ..parsed.content.unwrap_or_default() });
         let section = &self.configured.overrides;
-        // Any edit applies a file that is not in force, also that of a comment.
+        // If another node's limits are in force, any edit of this node's file applies it again,
+        // even an edit of a comment.
         let is_edited = self.tenants.watched.has_been_read();
         let is_reapplied = is_edited && section.is_overridden();
         if section.own.borrow().as_ref() == Some(&file) && !is_reapplied {
             return Ok(false);
         }
 
-        // A node may join with an outdated file. So its first one applies only if the cluster has
-        // none.
+        // A node may join with an outdated file. So the first file that it ever reads is marked as
+        // already shared, and applies only if the cluster has no limits yet.
         let is_first = section.own.replace(Some(file)).is_none() && !is_edited;
         section.is_shared.set(is_first);
         self.tenants.is_saved_as_shared.set(None);
@@ -201,7 +207,8 @@ impl ControlPlane {
 
         let apply = async |bytes: &Vec<u8>| {
             let adopted = self.adopt_overrides(path, bytes.clone()).await;
-            // In a cluster the limits come back from etcd, to all nodes alike.
+            // Only a standalone node applies the limits directly. In a cluster they are published
+            // to etcd, and all nodes, this one too, adopt them from there.
             if self.cluster_store.is_none() {
                 let _turn = self.turn.acquire(1).await;
                 self.is_behind.update(|is_behind| is_behind || matches!(adopted, Ok(true)));
@@ -212,7 +219,8 @@ impl ControlPlane {
         self.tenants.watched.reload(read, apply).await
     }
 
-    /// Reloads the file until `stop` closes, and notes why it is not in force.
+    /// Keeps reloading the overrides file until `stop` closes. Reports a problem while the file is
+    /// not in force.
     pub(in crate::node) async fn watch_overrides(
         &self,
         port: &Port<NodeMessage>,

@@ -22,14 +22,15 @@ use std::sync::{Arc, Mutex};
 /// Proof that block files have all samples of the earlier runs.
 pub(super) struct Flushed {
     log_dir: PathBuf,
-    /// The run that flushed. Its own commit log has only exemplars.
+    /// The number of the run that did the flush. That run's commit log has only exemplars.
     pub(super) epoch: u32,
     corrupt: Vec<SegmentId>,
 }
 
 impl Flushed {
-    /// Releases the commit logs of earlier runs. The registers go too, since compaction will
-    /// replace files that they list; the next start writes new ones.
+    /// Releases the commit logs of earlier runs. Also removes the registers (each core's list of
+    /// its files), since compaction will replace files that they list. The next start writes new
+    /// registers.
     pub(super) async fn release_logs(&self) -> io::Result<()> {
         register::remove_others(&self.log_dir, 0).await?;
         release::old_logs(&self.log_dir, self.epoch, &self.corrupt).await
@@ -47,7 +48,7 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
     let cores = settings.cpus.len();
     let driver = driver::probe(config.io_driver, cores, runtime::RING_ENTRIES_DEFAULT)?;
 
-    // The runtime rejects a count that does not fit.
+    // No error is needed here: `start_cores` rejects a count that is too large.
     let core_count = u16::try_from(cores).unwrap_or(u16::MAX);
     let shared = Arc::new(shared(settings, (core_count, 0), driver.clone()));
     let ports = mesh(cores, MESH_CAPACITY).into_iter().zip(mesh(cores, MESH_CAPACITY));
@@ -94,13 +95,13 @@ pub(super) fn flush_logs(settings: &Settings) -> Result<Flushed, FoundError> {
     cores?.join();
 
     let mut results = std::mem::take(&mut *results.lock().expect("no core panicked"));
-    // `Closed` only follows from the error of another core.
+    // Sort `Closed` last, so that the cause is reported: it only follows from another core's error.
     results.sort_by_key(|result| matches!(result, Err(FoundError::Start(StartError::Closed))));
     let corrupt = results.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
     Ok(Flushed { log_dir, epoch: listing.next_epoch(), corrupt })
 }
 
-/// Returns the corrupt segments that the replay found.
+/// Replays and flushes on core `id`. Returns the corrupt segments that the replay found.
 async fn flush_core(id: CoreId, plan: &CorePlan) -> Result<Vec<SegmentId>, FoundError> {
     plan.shared.settings.shares.apply();
     let started = match Box::pin(start::begin(id, plan, false)).await {
@@ -114,7 +115,7 @@ async fn flush_core(id: CoreId, plan: &CorePlan) -> Result<Vec<SegmentId>, Found
     };
     let log = started.node.log().clone();
 
-    // A failure also ends the flush or the closing, which report it.
+    // The result is dropped: a failure of the log also fails the flush or the close below.
     spawn(async move { drop(log.run().await) });
     started.node.flusher.flush().await?;
     started.node.log().close().await?;

@@ -7,7 +7,8 @@ use m3_migration::{MigrationError, PrometheusSource, Selection, Sink, Source};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-/// A batch is handed over with so many samples, or bytes of labels and histograms.
+/// A batch is sent to core 0 once it has this many samples, or `BATCH_BYTES` of labels and
+/// histograms.
 const BATCH_SAMPLES: usize = 20_000;
 const BATCH_BYTES: usize = 1 << 20;
 const RUNNING: &str = "Prometheus is still running: stop it";
@@ -21,11 +22,12 @@ pub(super) enum Message {
     Samples(WriteBatch),
     /// Why some samples are left out.
     Loss(String),
-    /// It is reading what the pass does not select.
+    /// The reader is making progress, even if it has found no samples that the pass selects.
     Progress,
 }
 
-/// Fails if another attempt may succeed. A corrupt part is a loss, and the others are still read.
+/// Reads the samples of `pass` and sends them to `sender`. Fails only if another attempt may
+/// succeed. A corrupt block or log is reported as a loss, and the others are still read.
 pub(super) fn read(dir: &Path, pass: &Pass, sender: flume::Sender<Message>) -> Result<(), String> {
     let mut source = PrometheusSource::new(dir).skipping_unreadable_blocks();
     if source.is_in_use() {
@@ -50,15 +52,17 @@ pub(super) fn read(dir: &Path, pass: &Pass, sender: flume::Sender<Message>) -> R
     }
     sink.flush().map_err(|error| error.to_string())?;
 
-    // A Prometheus without a lock file shows only by what it writes.
+    // A Prometheus that runs without a lock file can only be detected by its writes, so check that
+    // the directory has not changed during the pass.
     let later = source.parts(&selection, &mut sink).map_err(|error| error.to_string())?;
     if later == parts { Ok(()) } else { Err(RUNNING.to_owned()) }
 }
 
-/// The version of a directory in which Prometheus is running.
+/// The [`version`] of a directory in which Prometheus is running.
 pub(super) const IN_USE: u32 = 0;
 
-/// A hash that changes when Prometheus writes to its directory. `None` if that cannot be read.
+/// A hash that changes when Prometheus writes to its directory. `None` if the directory cannot be
+/// read.
 pub(super) fn version(dir: &Path) -> Option<u32> {
     let mut source = PrometheusSource::new(dir).skipping_unreadable_blocks();
     if source.is_in_use() {
@@ -90,7 +94,7 @@ impl Batches<'_> {
         sent.map_err(|_| MigrationError::Request("the node stops".to_owned()))
     }
 
-    /// Adds the selected ones of a series' samples.
+    /// Adds the samples of one series that are in the selected time range.
     fn add<T>(
         &mut self,
         labels: &[u8],
@@ -139,7 +143,8 @@ impl Sink for Batches<'_> {
         self.warn(why);
     }
 
-    // These sends fail only if the node stops, which the next batch notices.
+    // `warn` and `progress` ignore failed sends. If the node is stopping, the send of the next
+    // batch fails too, and ends the pass.
     fn warn(&mut self, text: &str) {
         let _ = self.sender.send(Message::Loss(text.to_owned()));
     }

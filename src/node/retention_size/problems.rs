@@ -1,4 +1,4 @@
-//! Tells the operator when `retentionSize` keeps less than they would expect, or frees nothing.
+//! Tells the operator when `retentionSize` keeps less history than expected, or frees nothing.
 
 use super::usage::{Block, Measured};
 use crate::node::core::Core;
@@ -11,25 +11,30 @@ use m3_status::problems::Topic;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Deleting old samples so soon after they were written is a problem.
+/// A problem is reported if backfilled samples are deleted within this time after they were
+/// written.
 const BACKFILL_RECENT: Duration = Duration::from_secs(3600);
-/// Some file systems free the space of a deleted file seconds later.
+/// How long after a deletion its effect is checked. Some file systems free the space of a deleted
+/// file only seconds later.
 const FREED_WITHIN: Duration = Duration::from_secs(15);
-/// Less than 1/N of a file system is lost among the writes of its other users.
+/// A change of less than 1/100 of the file system is ignored, since it cannot be told from the
+/// writes of other programs.
 const NOTICEABLE_PART: u64 = 100;
 
 /// A deletion whose effect is yet to be checked.
 struct Deletion {
     at: Monotonic,
     bytes: u64,
-    /// The node's files and the free space together. A deletion that frees space keeps their sum.
+    /// The bytes of the node's files plus the free space, before the deletion. This sum stays the
+    /// same if the deletion really frees space.
     capacity_bytes: u64,
 }
 
 /// What earlier checks have seen.
 #[derive(Default)]
 pub(super) struct SizeProblems {
-    /// For each block [`Measured::flushes`], and when that last grew while the block was old.
+    /// For each block, its last value in [`Measured::flushes`], and when it was last flushed to, if
+    /// the block was already old then.
     backfills: BTreeMap<(NamespaceId, Block), (u64, Option<Monotonic>)>,
     deletion: Option<Deletion>,
 }
@@ -62,7 +67,8 @@ impl SizeProblems {
         }
     }
 
-    /// Notes the flushes to blocks that had ended before `old_before_ns`.
+    /// Records which blocks were backfilled: flushed to since the last check, although they end
+    /// before `old_before_ns`.
     fn note_backfills(&mut self, measured: &Measured, old_before_ns: i64) {
         self.backfills.retain(|block, _| measured.flushes.contains_key(block));
         for (key @ (_, (last_ns, _)), flushes) in &measured.flushes {
@@ -169,7 +175,9 @@ fn short_history(core: &Core, report: &SizeReport) -> Option<String> {
     })
 }
 
-/// Reports a deletion of raw samples that [`short_history`] does not, since the retention fits.
+/// Reports a deletion of unexpired raw samples although the limit has room for the whole retention,
+/// a case that [`short_history`] does not report. It happens because a merged period is deleted as
+/// a whole.
 fn deleted_period(measured: &Measured, plan: &SizePlan) -> Option<String> {
     let raw = measured.usage.namespaces.iter().find(|namespace| !namespace.is_aggregated)?;
     let cutoff_ns = *plan.cutoffs_ns.get(&raw.id)?;
@@ -186,7 +194,8 @@ fn deleted_period(measured: &Measured, plan: &SizePlan) -> Option<String> {
 }
 
 fn above_disk(limit: Option<SizeLimit>, measured: &Measured) -> Option<String> {
-    // A percentage of a file system that has shrunk has a problem of its own.
+    // Only a fixed size is checked here. For a percentage, `shrunk` reports a file system that has
+    // become smaller.
     let is_fixed = matches!(limit, Some(SizeLimit::Bytes(_)));
     (is_fixed && measured.limit_bytes > measured.space.total).then(|| {
         format!(

@@ -1,10 +1,11 @@
-//! Frees the space that costs no visible sample, and says how long a deletion waits for that.
+//! Frees the space that holds no visible samples, and decides how long the deletion of visible
+//! samples waits for that.
 //!
-//! Deleted series and what retention rules hide are removed by rewriting their blocks. Flushes
-//! shorten the commit log, and compactions remove duplicates. All that takes time, and meanwhile
-//! the node may exceed its limit.
+//! Deleted series, and samples that retention rules hide, are removed by rewriting their blocks.
+//! Flushes shorten the commit log, and compactions remove duplicates. All that takes time, and
+//! meanwhile the node may exceed its limit.
 //!
-//! Invariant: a wait ends after [`WAIT_MAX`], or when the node has grown by a part of its limit.
+//! Invariant: a wait ends after [`WAIT_MAX`], or when the node has grown by a quarter of its limit.
 
 use super::usage::Measured;
 use crate::node::retention::Retention;
@@ -19,14 +20,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const WAIT_MAX: Duration = Duration::from_secs(3600);
-/// After this wait, a nearly full disk gets the space that it lacks.
+/// If the disk is nearly full, visible samples are deleted after this shorter wait, but only as
+/// many as the disk needs.
 const FULL_DISK_WAIT_MAX: Duration = Duration::from_secs(30);
-/// During a wait the node may grow by 1/N of its limit, and by half of the disk's free space.
+/// During a wait the node may grow by 1/4 of its limit, but by at most half of the disk's free
+/// space.
 const GROWTH_PART: u64 = 4;
-/// After so many failed attempts, the hidden and deleted samples are given up for this wait.
+/// After this many failed attempts, the current wait no longer tries to free hidden and deleted
+/// samples.
 const FAILURES_MAX: u32 = 3;
 
-/// A time during which visible samples would have to be deleted.
+/// A period in which the node exceeds its limit, and postpones deleting visible samples while it
+/// frees other space.
 struct Wait {
     since: Monotonic,
     used_bytes_max: u64,
@@ -57,7 +62,9 @@ impl Reclaimer {
         }
     }
 
-    /// How much may still be freed in time, so that `plan` should not delete samples for it.
+    /// How many bytes may still be freed by other means before the wait ends, so that no visible
+    /// samples should be deleted for them. `u64::MAX` if the amount is unknown. Starts a wait if
+    /// `plan` would delete visible samples.
     pub(super) fn awaited_bytes(&self, measured: &Measured, plan: &SizePlan) -> u64 {
         if plan.lost_bytes == 0 || plan.frees_nothing {
             self.end_wait();
@@ -89,11 +96,13 @@ impl Reclaimer {
         self.has_work.set(has_work && !measured.is_replaying);
         self.wakeup.notify_waiters();
 
-        // How much is hidden shows only when it is freed.
+        // The size of hidden and deleted samples is known only once they are freed, so assume that
+        // it is enough.
         let is_unknown = has_work || self.retention.is_checking_change();
         let awaited_bytes = if is_unknown { u64::MAX } else { measured.transient_bytes };
 
-        // A rewrite needs free space too, so a failure is a reason not to wait for that.
+        // Rewriting blocks needs free space too. So on a nearly full disk, stop waiting for the
+        // bytes that the disk lacks as soon as a rewrite has failed, or after a short wait.
         let lacking_bytes = lacking_bytes(measured.space);
         if lacking_bytes > 0 && (waited >= FULL_DISK_WAIT_MAX || wait.has_failed) {
             return awaited_bytes.min(plan.over_bytes.saturating_sub(lacking_bytes));
@@ -113,7 +122,8 @@ impl Reclaimer {
         })
     }
 
-    /// What the rules in force hide now, unless that was freed during this wait.
+    /// The samples that the retention rules in force hide now. `None` if there are no rules, or if
+    /// those samples were already freed during this wait.
     fn expiry(&self, wait: &Wait) -> Option<Expiry> {
         let catalog = self.retention.core.node.catalog();
         let retentions = catalog.retentions.clone()?;
@@ -124,13 +134,15 @@ impl Reclaimer {
         })
     }
 
-    /// Waits for work, and does the next step of it. A check must follow.
+    /// Waits until a check has found hidden or deleted samples, and frees a part of them. The
+    /// caller must then run another check, which decides whether more has to be freed.
     pub(super) async fn free_some(&self, blocks: &mut ExpiredBlocks) {
         while !self.has_work.take() {
             self.wakeup.notified().await;
         }
 
-        // Deleted samples cannot be brought back anyway, so they go before hidden ones.
+        // Free deleted samples before hidden ones: a change of retention can still bring hidden
+        // samples back.
         let core = &self.retention.core;
         let freed = if self.has_tombstones() {
             core.coordinator.deleter.lead_cleaning().await

@@ -22,7 +22,8 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
-/// A jump of the clock is accepted at once if the blocks after it take 1/N of the limit.
+/// A jump of the wall clock is accepted at once if the blocks after the jump take more than 1/4 of
+/// the limit.
 const AFTER_JUMP_PART: u64 = 4;
 
 /// The last and the first instant of a block.
@@ -33,12 +34,12 @@ pub(super) struct Measured {
     pub usage: DiskUsage,
     pub space: DiskSpace,
     pub limit_bytes: u64,
-    /// The most that the flushes and compactions which are due can free.
+    /// The most bytes that the pending flushes and compactions can free.
     pub transient_bytes: u64,
     pub is_log_long: bool,
     pub is_replaying: bool,
     pub clock: SteadyClock,
-    /// The wall clock, or an earlier time if that has just jumped ahead.
+    /// The wall clock, or the earlier trusted time if the wall clock has recently jumped ahead.
     pub now_ns: i64,
     /// For the blocks that this run has flushed samples to, a number that grows with each flush.
     pub flushes: BTreeMap<(NamespaceId, Block), u64>,
@@ -46,7 +47,7 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    /// What the limit deletes, if other means may yet free `awaited_bytes`.
+    /// Plans which blocks to delete, assuming that `awaited_bytes` will be freed by other means.
     pub(super) fn plan(&self, awaited_bytes: u64) -> SizePlan {
         let mut plan = self.usage.plan_awaiting(self.limit_bytes, awaited_bytes);
         plan.report.effective_seconds.take_if(|_| self.has_bucket || self.is_replaying);
@@ -59,11 +60,13 @@ impl Measured {
 struct Files {
     blocks: BTreeMap<Block, u64>,
     linked: BTreeMap<Block, u64>,
-    /// The number of the last flush of this run that wrote each part of a block.
+    /// For each block and range of shards, the number of the last flush of this run that wrote to
+    /// it.
     flushes: BTreeMap<(Block, ShardRange), u32>,
     /// The end of the newest block that an earlier run wrote.
     inherited_until_ns: Option<i64>,
-    /// The plan leaves room for unfinished files, so they are not among these.
+    /// The bytes of files that are not block files. Unfinished block files are not counted, since
+    /// the plan already reserves room for them.
     other_bytes: u64,
 }
 
@@ -74,7 +77,8 @@ struct LogFiles {
     open_bytes: u64,
     /// Segments that wait for a flush, or are kept for reuse.
     closed_bytes: u64,
-    /// Segments that were written under another limit. A flush follows, and they are removed.
+    /// Segments from an earlier run, or all segments if the limit is only being tried out. They may
+    /// have been written under another limit, and the next flush removes them.
     inherited_bytes: u64,
 }
 
@@ -91,8 +95,9 @@ impl SizeRetention {
         let space = file::disk_space(data_dir).await?;
         let limit_bytes = limit.bytes(file_system_bytes(space.total));
 
-        // Before the files are listed: a flush in between must not make a block seem complete, nor
-        // a compaction its inputs seem to stay.
+        // Ask the cores before listing the files. In the other order, a flush in between could make
+        // a block look complete without its new file, and a compaction could make its input files
+        // look permanent.
         let downsampled_ns = self.downsampled_ns(&catalog).await?;
         let of_cores =
             port.call_all(NodeMessage::UnflushedBlocks).await.map_err(io::Error::other)?;
@@ -182,14 +187,16 @@ impl SizeRetention {
     fn clock_for(&self, listed: &[Listed], limit_bytes: u64, wall_ns: i64) -> SteadyClock {
         let (mut clock, read_at) = self.clock.get();
         if self.control_plane.size_cutoffs().clock.is_none() {
-            // The last run has stored no time, but its files show how far it got.
+            // No earlier run has saved a clock, so start from the end of the newest block that an
+            // earlier run wrote.
             let ends_ns = listed.iter().filter_map(|(.., files)| files.inherited_until_ns);
             clock = SteadyClock::new(clock.now_ns(ends_ns.max().unwrap_or(i64::MAX)));
         }
         let clock = clock.advanced(time::now().since(read_at), wall_ns);
 
-        // So many samples cannot wait for the clock to settle. The first block after the trusted
-        // time is left out, since that time may be a little behind.
+        // If the blocks after a clock jump take much of the limit, accept the jump now: so many
+        // samples cannot be kept until the jump has lasted long enough. The first block after the
+        // trusted time is not counted, since the trusted time may be a little behind.
         let after_jump = clock.now_ns(wall_ns)..=wall_ns;
         let bytes_after_jump = listed.iter().flat_map(|(.., files)| {
             let blocks = files.blocks.iter().filter(|((_, first), _)| after_jump.contains(first));
@@ -229,7 +236,8 @@ impl SizeRetention {
 
 type Listed = (NamespaceId, StoreOptions, Files);
 
-/// The usage of a namespace of which all samples must stay.
+/// The disk usage of a namespace, with all its samples marked as needed. The caller then sets
+/// `needed_from_ns`.
 fn usage_of(
     catalog: &Catalog,
     (id, options, files): Listed,
@@ -257,7 +265,7 @@ fn entries_of(dir: &Path) -> io::Result<Vec<DirEntry>> {
     }
 }
 
-/// Lists the directory of a namespace during the run `epoch`. Blocks.
+/// Lists the directory of a namespace. `epoch` is the number of the current run. Blocks.
 fn files_in(dir: &Path, epoch: u32) -> io::Result<Files> {
     let mut files = Files::default();
     let mut by_part: BTreeMap<ShardRange, Vec<(BlockName, DirEntry)>> = BTreeMap::new();
@@ -269,7 +277,8 @@ fn files_in(dir: &Path, epoch: u32) -> io::Result<Files> {
         }
     }
 
-    // A period comes before its late files, which are freed with it.
+    // Sort a merged period's file before the files of late samples within that period. Those files
+    // are counted with the period, since they are deleted together.
     by_part
         .values_mut()
         .for_each(|all| all.sort_by_key(|(of, _)| (of.start_ns, Reverse(of.last_ns))));

@@ -1,7 +1,7 @@
-//! Reports the scrapes that a stop has lost, because the node could not store them.
+//! Reports the scrapes that were lost at shutdown because the node could not store them.
 //!
-//! A node that has stopped shows no problem, so their number waits in its own store for the next
-//! start.
+//! A stopped node cannot show a problem, so it saves the number in its local store, and reports it
+//! after the next start.
 
 use crate::node::control_plane::ControlPlane;
 use m3_status::problems::{Problems, Topic};
@@ -14,7 +14,7 @@ pub(super) struct Losses {
     pub control_plane: Rc<ControlPlane>,
     pub problems: Rc<Problems>,
     pub node: String,
-    /// Of all cores so far.
+    /// The scrapes that all cores together have lost so far.
     pub count: Cell<u64>,
 }
 
@@ -24,7 +24,7 @@ impl Losses {
         self.count.update(|sum| sum + count);
 
         let text = self.count.get().to_string();
-        // If the disk is full, only the log has them.
+        // An error is ignored: if the disk is full, only the log line above reports the loss.
         let _ = self.control_plane.own_store().set(KEY, text.into_bytes()).await;
     }
 
@@ -40,7 +40,7 @@ impl Losses {
             String::from_utf8_lossy(&stored.value)
         );
         self.problems.note(Topic::Scraping, &format!("lost by {node}"), text);
-        // After a failure, the next start repeats the report.
+        // If the key cannot be deleted, the next start repeats the report.
         let _ = store.delete(KEY).await;
     }
 }
