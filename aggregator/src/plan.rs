@@ -1,10 +1,10 @@
 //! What is stored for one series: the outcome of all rules.
 //!
-//! An [`Output`] takes the series' own value of a window ([`Source::Value`]) and applies its
+//! For each window, an [`Output`] takes the series' own value ([`Source::Value`]) and applies its
 //! transformations. The result is stored, or goes into a [`Rollup`] together with the values of
 //! other series for the same window. The rollup computes one value for each of its aggregations and
-//! applies its own transformations to each. These are stored, or go into the next rollup. All
-//! values have the window's end as their timestamp.
+//! applies its own transformations to each. These values are stored, or go into the next rollup.
+//! All values have the window's end as their timestamp.
 
 use crate::kinds::Aggregation;
 use crate::summary::Summary;
@@ -13,11 +13,12 @@ use m3_metric::labels::{DELTA_STATISTIC, TEMPORALITY, is_delta};
 use m3_metric::time::NS_PER_S;
 use m3_metric::{Labels, Span, StoragePolicy};
 
-/// The label of a series that a rule stores with one of several aggregations.
+/// The label that names the aggregation, if a rule stores several aggregations of one series.
 pub const AGGREGATION_LABEL: &str = "agg";
 /// The label that every rolled up series has, with the value `true`.
 pub const ROLLUP_LABEL: &str = "__rollup__";
-/// The label of a hidden series with a running sum that is not the last step of its rule.
+/// The label of the hidden series that stores a running sum, if that sum is not the last step of
+/// its rule.
 pub const SUM_LABEL: &str = "__m3_sum__";
 
 /// What is stored and computed for one series.
@@ -42,13 +43,14 @@ pub struct Output {
     /// The aggregated namespace; its resolution is the windows' length.
     pub policy: StoragePolicy,
     pub source: Source,
-    /// Transformations of the series' own values. None is a running sum.
+    /// Transformations of the series' own values. These never include a running sum, which only a
+    /// rollup can have.
     pub transforms: Vec<Transform>,
     pub target: Target,
 }
 
 impl Output {
-    /// The series that are stored in the end.
+    /// The labels of the series that this output finally stores, after all its rollups.
     #[must_use]
     pub fn stored(&self) -> Vec<Labels> {
         match &self.target {
@@ -66,9 +68,9 @@ pub enum Reach {
     /// Only that window.
     #[default]
     Window,
-    /// Also the next window with a value, which has a rate or an increase.
+    /// That window, and the next one with a value, whose rate or increase is computed from it.
     Next,
-    /// All later windows: they have a running sum, which continues from the stored value.
+    /// That window and all later ones, since they continue a running sum.
     Later,
 }
 
@@ -100,9 +102,10 @@ impl Output {
 pub enum Source {
     /// All samples: merge the window's [`crate::Summary`] into that of the rollup.
     Samples,
-    /// One value, which counts as one sample at the window's end.
+    /// One aggregate of the window, which counts as one sample at the window's end.
     Value(Aggregation),
-    /// Likewise: the sum of deltas, divided by the window's seconds.
+    /// The sum of the window's deltas divided by its length in seconds, which counts as one sample
+    /// at the window's end.
     SumPerSecond,
 }
 
@@ -140,7 +143,7 @@ pub struct Rollup {
     pub aggregations: Vec<Aggregation>,
     /// Transformations of each result, with a state for each aggregation.
     pub transforms: Vec<Transform>,
-    /// Where all results go. Without a next rollup they are stored.
+    /// The rollup that gets all results of this one. If there is none, the results are stored.
     pub next: Option<Box<Self>>,
 }
 

@@ -30,7 +30,8 @@ pub struct RuleSet {
     rollup_index: FilterIndex,
     /// The policies of the namespaces that store every series.
     automatic: Vec<StoragePolicy>,
-    /// The filters of rules that are left out until a namespace has their policy.
+    /// The filters of the rules that are inactive because no namespace has their storage policy
+    /// yet.
     waiting: Vec<(RuleKind, Filter)>,
 }
 
@@ -86,8 +87,9 @@ impl RuleSet {
         })
     }
 
-    /// Adds the filters of rules that are left out until a namespace has their policy. A series
-    /// that one of them would aggregate is not dropped, or its samples would be stored nowhere.
+    /// Adds the filters of the rules that are inactive because no namespace has their storage
+    /// policy yet. The raw samples of a series that such a rule would aggregate are not dropped,
+    /// since they would then be stored nowhere.
     #[must_use]
     pub fn with_waiting(self, waiting: Vec<(RuleKind, Filter)>) -> Self {
         Self { waiting, ..self }
@@ -106,7 +108,7 @@ impl RuleSet {
         Reach::of(self.rollup.iter().flat_map(|rule| transforms_of(&rule.steps)))
     }
 
-    /// Whether a [`Rollup`] takes rates or increases of what it has summed up.
+    /// Whether any [`Rollup`] applies a rate or an increase to its aggregated results.
     #[must_use]
     pub fn has_rates_of_rollups(&self) -> bool {
         self.rollup.iter().any(|rule| {
@@ -117,7 +119,8 @@ impl RuleSet {
         })
     }
 
-    /// Adds the series that are aggregated at this resolution.
+    /// Adds the series that are aggregated at `resolution` to `cover`, a selector that matches a
+    /// superset of them.
     pub fn cover(&self, resolution: Span, cover: &mut Cover) {
         let is_in = |all: &[StoragePolicy]| all.iter().any(|one| one.resolution_ns == resolution.0);
         if is_in(&self.automatic) {
@@ -129,8 +132,9 @@ impl RuleSet {
             .for_each(|(filter, _)| cover.add_filter(filter));
     }
 
-    /// Whether a rollup may need what only the inputs namespace has: samples that a rule keeps out
-    /// of storage, or a running sum that is not its rule's last step.
+    /// Whether a rollup may need data that only the namespace of downsampling inputs has: raw
+    /// samples that a rule drops from ordinary storage, or a running sum that is not its rule's
+    /// last step.
     #[must_use]
     pub fn needs_inputs(&self) -> bool {
         let drops = self.mapping.iter().any(|rule| rule.drop != Drop::No);
@@ -138,8 +142,8 @@ impl RuleSet {
         self.rollup.iter().any(|rule| drops || !rule.keep_original || hides_sum(&rule.steps))
     }
 
-    /// Labels shared by all inputs of the rollup with these `labels`. Other series may have them
-    /// too.
+    /// The labels that every input series of a rollup has, given the rollup's result `labels`. They
+    /// are those that no rule adds or changes. Series that are no inputs may have them too.
     #[must_use]
     pub fn common_labels<'a>(&self, labels: &'a Labels) -> Vec<(&'a str, &'a str)> {
         let is_added = |name: &str| {
@@ -175,13 +179,13 @@ impl RuleSet {
         let would_aggregate = |(kind, filter): &(RuleKind, Filter)| {
             (*kind == RuleKind::Rollup || !disables_mapping) && filter.matches(labels)
         };
-        // Only a series that some rule matches can be dropped.
+        // Skip this check if no rule matches: such a series is not dropped anyway.
         let has_rules = !mapping.is_empty() || !rollup.is_empty();
         let is_waiting = has_rules && self.waiting.iter().any(would_aggregate);
         Matched { mapping, rollup, is_waiting }
     }
 
-    /// The rule that keeps the samples themselves out of storage.
+    /// The rule that drops the series' raw samples, if there is one.
     fn dropped_by(&self, matched: &Matched) -> Option<Origin> {
         if matched.is_waiting {
             return None;
@@ -224,7 +228,7 @@ impl RuleSet {
             let none = rule.aggregations.is_empty();
             let aggregations = if none { &defaults[..] } else { &rule.aggregations };
             let mut aggregations = adapted(aggregations, has_deltas);
-            // Without their sums, deltas would have no rate.
+            // Always store the sum of deltas, since their rate is computed from it.
             if has_deltas && !aggregations.contains(&Aggregation::Sum) {
                 aggregations.push(Aggregation::Sum);
             }
@@ -258,7 +262,8 @@ impl RuleSet {
 struct Matched {
     mapping: Vec<usize>,
     rollup: Vec<usize>,
-    /// Whether a rule that waits for its namespace would aggregate the series.
+    /// Whether a rule would aggregate the series, but is inactive because no namespace has its
+    /// storage policy yet.
     is_waiting: bool,
 }
 
@@ -274,7 +279,8 @@ fn distinct(rows: &[Row]) -> Vec<(Origin, Output)> {
         };
         let is_shared = rows.iter().any(shares);
         let own = match (is_delta(labels.as_bytes()), *aggregation) {
-            // It continues the raw series, so that queries count each window once.
+            // The sum of deltas keeps the labels of the raw series, so that queries treat both as
+            // one series and count each window once.
             (true, Aggregation::Sum) => labels.clone(),
             (true, other) => with_temporality(&with_aggregation(labels, other), DELTA_STATISTIC),
             (false, any) if is_shared => with_aggregation(labels, any),
@@ -288,7 +294,8 @@ fn distinct(rows: &[Row]) -> Vec<(Origin, Output)> {
     rows.iter().map(output).collect()
 }
 
-/// The default aggregation of the metric's kind. Prometheus' samples are gauges.
+/// The default aggregation for a series: that of counters for counters and deltas, and otherwise
+/// that of gauges. Prometheus' samples count as gauges.
 fn default_aggregation(labels: &Labels) -> Aggregation {
     let is_counter = labels.get(labels::TYPE_LABEL) == Some(MetricKind::Counter.name())
         || is_delta(labels.as_bytes());
@@ -296,8 +303,9 @@ fn default_aggregation(labels: &Labels) -> Aggregation {
     kind.defaults()[0]
 }
 
-/// A rule's aggregations for its input. `Last` preserves a cumulative counter, and `Sum` does the
-/// same for deltas.
+/// A rule's aggregations, adapted to its input. For deltas, `Last` becomes `Sum`, unless `Sum` is
+/// listed too: `Last` preserves the increase of a cumulative counter, and `Sum` does the same for
+/// deltas.
 fn adapted(aggregations: &[Aggregation], has_deltas: bool) -> Vec<Aggregation> {
     let mut adapted = aggregations.to_vec();
     if has_deltas && !adapted.contains(&Aggregation::Sum) {
@@ -318,22 +326,26 @@ fn has_sum(steps: &[Step]) -> bool {
     steps.contains(&Step::Transform(Transform::Add))
 }
 
-/// The steps of a rollup rule for one series: up to the first rollup, and from there.
+/// Translates the steps of a rollup rule for one series. Returns the value to take from each
+/// window, the transformations before the first rollup, and the chain of rollups.
 fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Rollup) {
     let default = default_aggregation(series);
     let mut source = Source::Value(default);
     let mut transforms = Vec::new();
     let mut rollups: Vec<Rollup> = Vec::new();
-    // Whether the values at the current step are sums of deltas, or include those.
+    // Whether the values at the current step are still deltas, or sums of deltas. With several
+    // aggregations, it is enough that one is a sum.
     let mut has_deltas = is_delta(series.as_bytes());
-    // Whether they are other aggregates of deltas, which a cumulative counter would not have.
+    // Whether the values are another aggregate of deltas, such as their maximum. Such a result has
+    // no counterpart for a cumulative counter.
     let mut is_statistic = false;
 
     for (index, step) in rule.steps.iter().enumerate() {
         match step {
             Step::Aggregate(aggregation) => {
                 let aggregation = match (aggregation, rule.steps.get(index + 1)) {
-                    // Only the growth of the counter is used, whichever of its samples is taken.
+                    // A rule that takes Max or Min before a rate is written for a cumulative
+                    // counter, and only wants its growth. For deltas, the growth is their sum.
                     (Aggregation::Max | Aggregation::Min, Some(Step::Transform(next)))
                         if has_deltas && next.is_rate() =>
                     {
@@ -346,7 +358,8 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
                 has_deltas &= aggregation == Aggregation::Sum;
             }
             Step::Transform(Transform::Increase) if has_deltas => has_deltas = false,
-            // The division commutes with the aggregations so far, so it may come first.
+            // Dividing by the window's seconds before the aggregations so far gives the same result
+            // as dividing after them, so the source does it.
             Step::Transform(Transform::PerSecond) if has_deltas => {
                 source = Source::SumPerSecond;
                 has_deltas = false;
@@ -366,7 +379,8 @@ fn pipeline(rule: &RollupRule, series: &Labels) -> (Source, Vec<Transform>, Roll
                 let aggregations =
                     if none { vec![default] } else { adapted(&step.aggregations, has_deltas) };
 
-                // A rollup gets all results of the one before it.
+                // A rollup's input is all results of the previous rollup. If that has several
+                // aggregations, the sum of its results is no longer a sum of deltas.
                 let is_mixed = rollups.last().is_some_and(|last| last.aggregations.len() > 1);
                 let has_sums = aggregations.contains(&Aggregation::Sum) && !is_mixed;
                 is_statistic |= has_deltas && !has_sums;

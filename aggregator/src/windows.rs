@@ -2,22 +2,25 @@
 //!
 //! A series that a rule matches has a [`Slot`], its index in every window. So a known series finds
 //! its summary without hashing. Summaries are allocated in chunks of [`CHUNK_SLOTS`], only where a
-//! slot has samples: a client whose clock is ahead opens windows that take little memory.
+//! slot has samples. So the windows that a client with a fast clock opens take little memory.
 //!
 //! A window `[start, end)` is identified by its end, which is the timestamp of its value. Ends are
-//! multiples of the resolution since the epoch. A window is open, then closed, then retired. Of
-//! retired windows only the last summary of each slot remains, for rates.
+//! multiples of the resolution since the epoch. A window is first open, then closed (further
+//! samples are late), then retired (its summaries are freed). Of retired windows only the last
+//! summary of each slot remains, for rates.
 //!
-//! Always holds: a summary that may differ from the stored samples is reported as in doubt.
+//! Always holds: a summary that may differ from the stored samples is reported as [`InDoubt`], and
+//! the caller then reads the samples from storage.
 
 use crate::summary::Summary;
 use m3_metric::Span;
 
 /// Slots per chunk of summaries.
 pub const CHUNK_SLOTS: usize = 16;
-/// Windows of one resolution in memory. If samples need more, the latest are not kept, and all
-/// windows up to them are in doubt. A namespace limits how far in the future samples can be, so
-/// only a long `bufferFuture` with a short resolution reaches this.
+/// The most windows of one resolution in memory. If samples need more, the latest windows are
+/// dropped, and all windows up to those are in doubt: their values must be computed from storage. A
+/// namespace limits how far in the future samples can be, so only a long `bufferFuture` with a
+/// short resolution reaches this limit.
 pub const WINDOWS_MAX: usize = 1024;
 
 type Chunk = Box<[Summary; CHUNK_SLOTS]>;
@@ -44,19 +47,20 @@ pub enum Observed {
     Later,
 }
 
-/// The samples have to be read from storage.
+/// A summary may differ from the stored samples, so the samples have to be read from storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InDoubt;
 
 /// One summary for each slot.
 #[derive(Default)]
 struct Summaries {
-    /// By [`Slot::split`]; those beyond the end are empty, too.
+    /// Indexed by [`Slot::split`]. A chunk that is `None`, or beyond the end of the list, has only
+    /// empty summaries.
     chunks: Vec<Option<Chunk>>,
 }
 
 impl Summaries {
-    /// The slot's summary, unless it is empty and clean.
+    /// The slot's summary; `None` if it has no samples and is not marked dirty.
     #[inline]
     fn get(&self, slot: Slot) -> Option<&Summary> {
         let (chunk, within) = slot.split();
@@ -95,7 +99,7 @@ pub struct Windows {
     closed_ns: i64,
     /// The end of the latest window that is retired, or being retired.
     retired_ns: i64,
-    /// Windows that end at or before this time are in doubt for all slots.
+    /// The summaries of windows that end at or before this time may be incomplete, for all slots.
     doubt_ns: i64,
     /// Sorted by end.
     windows: Vec<(i64, Summaries)>,
@@ -145,7 +149,8 @@ impl Windows {
         ts_ns.saturating_add(self.resolution_ns - ts_ns.rem_euclid(self.resolution_ns))
     }
 
-    /// Sets whether [`Self::before`] is needed. It knows only windows that are retired from now on.
+    /// Sets whether the last retired summary of each slot is kept, which [`Self::before`] needs.
+    /// Discards the summaries that were kept so far.
     pub fn keep_previous(&mut self, is_needed: bool) {
         self.previous = is_needed.then(Summaries::default);
     }
@@ -209,12 +214,14 @@ impl Windows {
         all.chain(&mut self.previous).filter_map(move |summaries| summaries.get_mut(slot))
     }
 
-    /// Notes that any series may have samples until `ts_ns` that were not observed.
+    /// Notes that any series may have samples up to `ts_ns` that were not observed, so that the
+    /// windows up to that time must be computed from storage.
     pub fn doubt_until(&mut self, ts_ns: i64) {
         self.doubt_ns = self.doubt_ns.max(self.end_of(ts_ns));
     }
 
-    /// Puts every window in doubt that has had samples so far.
+    /// Marks all closed windows, and all windows that have had samples so far, as in doubt: they
+    /// must be computed from storage.
     pub fn doubt_all(&mut self) {
         let last_ns = self.windows.last().map_or(i64::MIN, |(end_ns, _)| *end_ns);
         self.doubt_ns = self.doubt_ns.max(self.closed_ns).max(last_ns);
@@ -226,8 +233,8 @@ impl Windows {
         self.windows.iter().any(|(_, summaries)| summaries.get(slot).is_some())
     }
 
-    /// The index of the window that ends at `end_ns`, which is created if necessary. `None` if it
-    /// cannot be kept.
+    /// The index of the window that ends at `end_ns`, which is created if necessary. `None` if the
+    /// window is dropped at once because of [`WINDOWS_MAX`].
     fn index_of(&mut self, end_ns: i64) -> Option<usize> {
         let index = match self.windows.binary_search_by_key(&end_ns, |(end_ns, _)| *end_ns) {
             Ok(index) => return Some(index),
@@ -249,25 +256,28 @@ impl Windows {
         self.current = usize::MAX;
     }
 
-    /// Reopens the windows that end after `until_ns`: the clock was ahead when they were closed.
-    /// `newest_ns` is the last instant that they may have samples of.
+    /// Reopens the windows that end after `until_ns`, which were closed while the clock was ahead.
+    /// `newest_ns` is the latest time at which they may have samples; the windows up to it must be
+    /// computed from storage.
     pub fn reopen(&mut self, until_ns: i64, newest_ns: i64) {
         self.doubt_until(newest_ns.max(until_ns - 1));
         self.closed_ns = self.closed_ns.min(until_ns);
         self.retired_ns = self.retired_ns.min(until_ns);
     }
 
-    /// Retires at most `chunks` chunks of the closed windows that end by `until_ns`, and calls
-    /// `each` with every used slot and the end of its window. Returns whether more may be left.
+    /// Retires closed windows that end by `until_ns`, which frees their summaries. One call handles
+    /// at most `chunks` chunks of the oldest window, and calls `each` with every used slot and the
+    /// window's end. Returns whether the caller should call again.
     pub fn retire(
         &mut self,
         until_ns: i64,
         chunks: usize,
         mut each: impl FnMut(Slot, i64),
     ) -> bool {
+        debug_assert!(self.retired_ns <= self.closed_ns, "only a closed window is retired");
         let until_ns = until_ns.min(self.closed_ns);
         if self.retired_ns < until_ns {
-            // What the last window left unused is not needed.
+            // Free the spare chunks that no window has reused since the last retirement.
             self.spare.clear();
             self.retired_ns = until_ns;
         }
@@ -302,7 +312,8 @@ impl Windows {
         first_ns > self.retired_ns && first_ns > self.doubt_ns && last_ns <= self.closed_ns
     }
 
-    /// Appends the ends and summaries of a slot's windows in a range of [`Self::has_closed`].
+    /// Appends the end and the summary of each of the slot's windows that end from `first_ns` to
+    /// `last_ns`. [`Self::has_closed`] must hold for that range. Fails if a summary is dirty.
     #[inline]
     pub fn between(
         &self,
@@ -320,8 +331,9 @@ impl Windows {
         Ok(())
     }
 
-    /// The slot's last window with samples before the one that ends at `first_ns`, which is not
-    /// retired. Windows that end before `since_ns` may be left out.
+    /// The end and the summary of the slot's last window with samples before the window that ends
+    /// at `first_ns`. The latter must not be retired. A window that ends before `since_ns` is too
+    /// old to matter, so the result may be `None` in its place.
     #[inline]
     pub fn before(
         &self,

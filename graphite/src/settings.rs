@@ -13,9 +13,11 @@ pub struct Request {
     pub now_ms: i64,
     pub zone: Zone,
     pub max_data_points: Option<usize>,
-    /// Whether longer series are averaged as in graphite-web. M3 picks some of their points.
+    /// Whether a series with more than `max_data_points` points is reduced by averaging, as in
+    /// graphite-web. Otherwise some of its points are picked, as in M3.
     pub averages_points: bool,
-    /// The share of values that must be present where a function has no factor of its own.
+    /// The default `xFilesFactor`: the fraction of values that must be present for an aggregate to
+    /// have a value.
     pub x_files_factor: f64,
     /// The variables of `template()`.
     pub template: Vec<(String, String)>,
@@ -24,7 +26,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Whether a target names a function that is meant for the totals of a counter.
+    /// Whether a target uses a function that expects a cumulative counter, such as `perSecond`.
     #[must_use]
     pub fn expects_totals(&self) -> bool {
         let functions = ["derivative", "nonNegativeDerivative", "perSecond"];
@@ -33,7 +35,7 @@ impl Request {
     }
 }
 
-/// A boundary is a multiple of the step.
+/// M3's `carbon.*` settings. In their names, a boundary is a time that is a multiple of the step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// Moves the start of the range that is read, but not the steps.
@@ -67,8 +69,8 @@ impl Settings {
         }
     }
 
-    /// The steps of a fetch for `range`. Their number depends on the length of the range alone, so
-    /// that a dashboard gets equally many at every refresh.
+    /// The steps of a fetch for `range`. Apart from the configured shifts, their number depends
+    /// only on the length of the range, so that a dashboard gets equally many at every refresh.
     pub(crate) fn grid(&self, range: Range, step_ms: i64) -> Result<Grid> {
         let is_boundary = |ms: i64| ms.rem_euclid(step_ms) == 0;
         let (start_shift, end_shift) =

@@ -2,9 +2,9 @@
 //!
 //! A batch is a buffer and a list of samples that point into it. For remote write the buffer is the
 //! decompressed body itself. So the labels of a known series need not be decoded: their bytes are
-//! compared with the stored ones. A sample's label bytes are therefore *unchecked* until someone
-//! finds them equal to a known series' canonical bytes, or parses them with
-//! [`crate::Labels::parse`]. A batch that was read without label bytes has fingerprints instead.
+//! compared with the stored ones. A sample's label bytes are therefore *unchecked* until they are
+//! found equal to a known series' canonical bytes, or are parsed with [`crate::Labels::parse`]. A
+//! batch that was read without label bytes has fingerprints instead.
 
 use crate::{
     ExemplarBatch, Fingerprint, Histogram, HistogramRef, Labels, Sample, Samples, SeriesRef, Span,
@@ -25,7 +25,8 @@ pub struct WriteBatch {
     pub histogram_markers: u64,
     /// The exemplars, each with its own copy of its series' labels.
     pub exemplars: ExemplarBatch,
-    /// Whether it has deltas of OTLP, which add up if they have the same series and time.
+    /// Whether the batch has OTLP deltas. Deltas with the same series and time add up, instead of
+    /// overwriting each other.
     pub has_deltas: bool,
 }
 
@@ -81,14 +82,15 @@ impl WriteBatch {
     }
 
     /// Sets missing timestamps to `now`. In protobuf a missing timestamp is zero, the start of
-    /// 1970, where no query would find it. A request with other samples from that year keeps its
-    /// zeros.
+    /// 1970, where no query would find the sample. If the request has other samples from 1970, its
+    /// zeros are taken as real timestamps and kept.
     pub fn date(&mut self, now: Timestamp) {
         const NONE: Timestamp = Timestamp(0);
         const YEAR: Span = Span::from_s(365 * 24 * 3600);
 
         let samples = self.samples.as_mut_slice();
-        // Without a branch for each sample, because nearly no request has one without a time.
+        // A fold without an early exit has no branch per sample. That is faster, since nearly no
+        // request has a missing timestamp.
         if samples.iter().fold(false, |any, one| any | (one.timestamp == NONE)) {
             let is_early = |time| time != NONE && (NONE..NONE + YEAR).contains(&time);
             if samples.iter().any(|one| is_early(one.timestamp)) {

@@ -1,29 +1,32 @@
-//! How deltas are stored (decision 0073).
+//! How OTLP deltas are stored (decision 0073).
 //!
 //! A series of deltas has the label [`TEMPORALITY`](crate::labels::TEMPORALITY). The nanoseconds
-//! of a point within its millisecond identify the export that it came with, and
-//! [`Details::start_ms`](crate::Details::start_ms) has the length of its interval. Unlike the
-//! start, the length is the same for all points, and so takes no space.
+//! within the millisecond of a point's timestamp identify the export that the point came with, so
+//! points of different writers do not overwrite each other.
+//! [`Details::start_ms`](crate::Details::start_ms) holds the length of the point's interval instead
+//! of its start. The length is usually the same for all points, and so compresses to nothing.
 
 use crate::labels::{DELTA, TEMPORALITY};
 use crate::time::NS_PER_MS;
 use crate::{Histogram, MatchOp, Matcher, Span, Timestamp};
 
-/// Senders omit intervals without events, so a series without points counts as zero for this long.
+/// After its last point, a series of deltas counts as zero for this long instead of absent, since
+/// senders omit intervals without events.
 pub const IDLE_MAX: Span = Span::from_s(3 * 3600);
-/// The stored interval of a point without a start, or whose start is its time.
+/// The interval that is stored for a point without a start time, or whose start equals its time.
 pub const INSTANT_MS: i64 = 1;
-/// A stored start up to this is a length of about a year. A later one is a time, which remote write
-/// may deliver.
+/// A stored `start_ms` below this value (about a year) is the length of an interval. A higher value
+/// is a start time since the epoch, which remote write may deliver.
 const INTERVAL_MAX_MS: i64 = 1 << 35;
-/// An interval within 1/N of whole seconds is taken for those, since timers jitter.
+/// An interval within 1% of a whole number of seconds is rounded to that number, since timers
+/// jitter.
 const JITTER_PART: i64 = 100;
 
 /// One writer's point. Reads add up the points of a millisecond.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeltaPoint {
     pub time: Timestamp,
-    /// As it is stored.
+    /// The point's `start_ms` as it is stored: usually the length of its interval.
     pub start_ms: i64,
     /// Meaningless for a native histogram.
     pub value: f64,
@@ -36,16 +39,18 @@ pub fn matcher() -> Matcher {
     Matcher::new(MatchOp::Equal, TEMPORALITY, DELTA)
 }
 
-/// The nanoseconds by which a point is after its millisecond. They are zero for the sum of a
-/// millisecond, which an import has delivered, and for nearly all samples that are no deltas.
+/// The nanoseconds of `time` within its millisecond, which identify the export of a delta. They are
+/// zero for an imported sum of all deltas of a millisecond, and for nearly all samples that are not
+/// deltas.
 #[must_use]
 #[inline]
 pub const fn export_of(time: Timestamp) -> i64 {
     time.0.rem_euclid(NS_PER_MS)
 }
 
-/// What is stored as the start of a point that counts from `start_ms`, or from an unknown time if
-/// that is zero.
+/// The interval length to store for a delta from `start_ms` to `time_ms`. A `start_ms` of zero
+/// means unknown, and gives [`INSTANT_MS`]. Jitter is rounded away: 60,020 ms become 60,000 ms, but
+/// 1,500 ms stay.
 #[must_use]
 pub fn stored_interval_ms(start_ms: i64, time_ms: i64) -> i64 {
     let exact_ms = time_ms.saturating_sub(start_ms);
@@ -63,8 +68,8 @@ pub const fn is_interval(start_ms: i64) -> bool {
     0 < start_ms && start_ms < INTERVAL_MAX_MS
 }
 
-/// The length of a point's interval by its stored start. Zero for a point without one, which was
-/// imported or stored by an earlier release.
+/// The length of a delta's interval, given its stored `start_ms`, which may be a length or a start
+/// time. Zero if the point has neither, because it was imported or stored by an earlier release.
 #[must_use]
 pub fn interval_ms(start_ms: i64, time_ms: i64) -> i64 {
     match start_ms {
@@ -74,9 +79,10 @@ pub fn interval_ms(start_ms: i64, time_ms: i64) -> i64 {
     }
 }
 
-/// The millisecond that decides to which window of downsampling a point belongs. A point at the
-/// end of a window has counted the time before. One without an interval stays in the next window,
-/// where earlier releases have added it up.
+/// The millisecond that decides to which downsampling window a delta belongs. A delta counts the
+/// events before its time, so a point at exactly 12:01:00 belongs to the window that ends then. A
+/// point without an interval belongs to the window that begins then, where earlier releases have
+/// counted it.
 #[must_use]
 pub const fn counted_ms(start_ms: i64, time_ms: i64) -> i64 {
     if is_interval(start_ms) { time_ms.saturating_sub(1) } else { time_ms }

@@ -6,7 +6,7 @@
 use crate::{Labels, LabelsBuilder, Timestamp};
 use std::cmp::Ordering;
 
-/// Characters of an exemplar's label names and values together, as OpenMetrics has it.
+/// The most characters of an exemplar's label names and values together, as in OpenMetrics.
 pub const EXEMPLAR_CHARS_MAX: usize = 128;
 /// Bytes that the exemplars of one request may take in memory. Those beyond are left out.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
@@ -20,8 +20,8 @@ pub struct Exemplar {
 }
 
 impl Exemplar {
-    /// An exemplar with the labels `pairs`, of which those without a value do not exist. `None` if
-    /// they have too many characters or one has no name.
+    /// An exemplar with the labels `pairs`. Labels with an empty value are omitted. `None` if the
+    /// labels have too many characters, or one has an empty name.
     pub fn new<'a>(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
         timestamp: Timestamp,
@@ -99,13 +99,13 @@ impl ExemplarBatch {
         }
     }
 
-    /// Counts an exemplar that is skipped because its series has `bytes` of invalid labels, which
-    /// took time to read.
+    /// Charges `bytes` to the request's limit for an exemplar that is skipped because its series
+    /// has invalid labels. Reading those labels took time, which the limit also bounds.
     pub const fn leave_out(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// Whether further ones will be left out.
+    /// Whether further exemplars will be left out.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         self.bytes > REQUEST_BYTES_MAX

@@ -12,7 +12,7 @@
 use crate::Timestamp;
 use std::ops::Range;
 
-/// The samples of a usual request.
+/// The most extras for which memory is reserved in advance: the samples of a usual request.
 const EXTRAS_RESERVED_MAX: usize = 2048;
 
 /// How a sample names its series.
@@ -24,7 +24,8 @@ pub struct SeriesRef {
     len: u32,
 }
 
-/// Label bytes are never so long: a request has less than 4 GiB.
+/// The `len` that marks a reference by ordinal. Label bytes are never so long, since a request has
+/// less than 4 GiB.
 const BY_ORDINAL: u32 = u32::MAX;
 
 impl SeriesRef {
@@ -35,7 +36,7 @@ impl SeriesRef {
         Self { at: offset, len }
     }
 
-    /// The series that its owner knows by this ordinal.
+    /// A reference to the series that has this ordinal on the core that owns it.
     #[must_use]
     pub const fn ordinal(ordinal: u32) -> Self {
         Self { at: ordinal, len: BY_ORDINAL }
@@ -171,7 +172,7 @@ impl Samples {
         self.all.is_empty()
     }
 
-    /// How many of them are native histograms.
+    /// How many of the samples are native histograms.
     #[must_use]
     pub fn histogram_count(&self) -> usize {
         self.extras.iter().filter(|placed| placed.extra.histogram.is_some()).count()
@@ -214,8 +215,13 @@ impl Samples {
     /// If there are 2^32 samples.
     fn push_extra(&mut self, extra: Extra) {
         let position = u32::try_from(self.all.len()).expect("a request's samples are bounded");
+        debug_assert!(
+            self.extras.last().is_none_or(|last| last.position < position),
+            "extras are in the order of their samples, at most one entry for each"
+        );
         if position == 0 {
-            // If the first sample has one, then usually all do, as the stamps of a backlog.
+            // If the first sample has extras, usually all have, like the stamps of late samples in
+            // a backlog.
             self.extras.reserve(self.all.capacity().min(EXTRAS_RESERVED_MAX));
         }
         self.extras.push(PositionedExtra { position, extra });
@@ -249,9 +255,11 @@ impl Samples {
         self.extras[found.expect("the sample is a histogram")].extra.histogram = Some(histogram);
     }
 
-    /// Gives the samples up to the time `last` this stamp, unless they have one.
+    /// Sets [`Details::stamp_ms`] for all samples at or before the time `last` that have no stamp
+    /// yet.
     pub fn stamp(&mut self, last: Timestamp, stamp_ms: i64) {
-        // Without a branch for each sample, because nearly always all are on time.
+        // A fold without an early exit has no branch per sample. That is faster, since nearly
+        // always no sample is late.
         if !self.all.iter().fold(false, |any, one| any | (one.timestamp <= last)) {
             return;
         }
@@ -337,7 +345,7 @@ impl Samples {
 /// A contiguous range of a [`Samples`] list.
 #[derive(Clone, Copy, Debug)]
 pub struct SampleRange<'a> {
-    /// The position of the first one in the list.
+    /// The position of the range's first sample in the whole list.
     first: u32,
     samples: &'a [Sample],
     extras: &'a [PositionedExtra],
@@ -365,8 +373,8 @@ impl<'a> SampleRange<'a> {
         self.extras.iter().map(|placed| &placed.extra)
     }
 
-    /// The prefix with at most `most` native histograms, each of which takes as long as many
-    /// floats.
+    /// The longest prefix of the range with at most `most` native histograms. This bounds the work
+    /// on a range, since one histogram takes as long to process as many floats.
     #[must_use]
     pub fn with_histograms(self, most: usize) -> Self {
         let mut histograms =

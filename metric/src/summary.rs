@@ -1,36 +1,40 @@
-//! What the usual range functions need of consecutive samples of a series (decision 0086).
+//! A summary of consecutive samples of a series, from which the usual range functions can be
+//! computed without the samples (decision 0086).
 
 use crate::is_stale;
 use crate::sums::finite_sum;
 
-/// With larger values, whether a window's sum overflows could depend on the order of additions.
+/// Samples with a larger magnitude get no summary. With them, whether a window's sum overflows
+/// could depend on the order of the additions.
 const MAGNITUDE_MAX: f64 = 1e100;
 
-/// Stands for consecutive floats of a series in a window that contains all of them. Stale markers
-/// count only in [`Self::stored`].
+/// Replaces consecutive float samples of a series, in a range window that contains all of them.
+/// Stale markers count only in [`Self::stored`].
 ///
-/// For the samples 3, 5, 1, 4 it has the `sum` 13 and the `drops` 5, so the counter has increased
-/// by `last - first + drops`, which is 6.
+/// The samples 3, 5, 1, 4 give the `sum` 13 and the `drops` 5, so the counter has increased by
+/// `last - first + drops`, which is 6.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Summary {
     pub first_ms: i64,
     pub last_ms: i64,
     pub first: f64,
     pub last: f64,
-    /// Of 0 and -0 the extremes have the earlier one.
+    /// If the samples have both 0 and -0, `min` and `max` use the earlier of the two.
     pub min: f64,
     pub max: f64,
     /// The sum, and its rounding error.
     pub sum: (f64, f64),
-    /// The sum of the values that a lower one follows.
+    /// The sum of the values just before each counter reset, that is, of the values that a lower
+    /// value follows.
     pub drops: f64,
-    /// At least one.
+    /// The number of samples without stale markers; at least 1.
     pub count: u32,
     pub stored: u32,
 }
 
 impl Summary {
-    /// `None` if there are only stale markers, or if a value is NaN, infinite or nearly so.
+    /// Summarizes the samples. `None` if there are only stale markers, or if a value is NaN or has
+    /// a magnitude above 1e100.
     ///
     /// # Panics
     /// If the numbers of times and values differ.

@@ -1,6 +1,6 @@
 //! Sums of floats that keep their rounding error.
 
-/// Sums that are added side by side.
+/// The number of partial sums that are computed in parallel, by SIMD.
 pub const LANES: usize = 4;
 
 /// The rounded sum of two floats, and exactly what the rounding omitted.

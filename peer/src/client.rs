@@ -1,8 +1,8 @@
 //! The client's end of a link.
 //!
-//! A request takes one of the slots of its lane, and a part of the lane's byte window. Both are
-//! released by its response or rejection. If the caller cancels a request, the server is notified,
-//! and the request keeps both until the server confirms.
+//! Each lane of a link limits the number and the bytes of its requests in progress. A request
+//! counts against both limits until its response or rejection arrives. If the caller cancels a
+//! request, the server is notified, and the request still counts until the server confirms.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ pub(crate) enum CallError {
         code: u8,
         text: String,
     },
-    /// The other end has noticed first that the time is over.
+    /// The server has noticed the request's timeout before this end has.
     TooLate,
     TooLong {
         bytes: usize,
@@ -74,7 +74,8 @@ impl Handshake<'_> {
     /// Performs the handshake with the node at the other end of `stream`.
     ///
     /// # Errors
-    /// Why there is no link.
+    /// The connection or TLS has failed, or the server is not the expected node, cluster or
+    /// version.
     pub(crate) async fn greet(
         &self,
         stream: TcpStream,
@@ -94,7 +95,8 @@ impl Handshake<'_> {
         let mut unfinished = EndOnDrop { connection: &connection, is_finished: false };
         let hello = Hello {
             me: self.me.clone(),
-            // With version 1 an outdated server responds, and is rejected with the upgrade steps.
+            // Offer version 1 too, although it is not supported. An outdated server then responds,
+            // and can be rejected with an error that has the upgrade steps.
             versions: 1..=*VERSIONS.end(),
             wanted: self.wanted,
             response_bytes_max: self.options.response_bytes_max as u64,
@@ -190,7 +192,7 @@ impl ClientLink {
         self.waiting.borrow().len()
     }
 
-    /// Bytes held: what waits to be sent, and a response that has come in part.
+    /// The bytes in memory: messages that wait to be sent, and a partly received response.
     pub(crate) fn held_bytes(&self) -> usize {
         self.connection.held_bytes()
     }
@@ -202,7 +204,7 @@ impl ClientLink {
     /// Receives responses until the link ends.
     pub(crate) async fn run(&self, incoming: Incoming) -> EndReason {
         let end = self.connection.run(incoming, |message| self.complete_request(message)).await;
-        // Their callers fail at once.
+        // Dropping the pending requests makes their callers fail at once.
         drop(std::mem::take(&mut *self.waiting.borrow_mut()));
         end
     }
@@ -262,7 +264,7 @@ impl ClientLink {
         let number = self.next.replace(self.next.get() + 1);
         self.waiting.borrow_mut().insert(number, PendingRequest { reply_to, _permit: permit });
 
-        // Rounded up, so that this end is the first to notice that the time is over.
+        // Rounded up, so that the client's timeout expires before the server's.
         let left = until.since(time::now()).as_micros().div_ceil(1000).max(1);
         let time_left_ms = u32::try_from(left).unwrap_or(u32::MAX);
         self.used.set(time::now());
@@ -272,9 +274,9 @@ impl ClientLink {
         });
         self.connection.send(Message { kind, number, time_left_ms, body });
 
-        let mut open = CancelOnDrop { client: self, kind, number, is_settled: false };
+        let mut open = CancelOnDrop { client: self, kind, number, has_ended: false };
         let response = reply.await;
-        open.is_settled = true;
+        open.has_ended = true;
         response.unwrap_or_else(|_| Err(CallError::Lost(self.reason())))
     }
 
@@ -287,7 +289,8 @@ impl ClientLink {
         update(&self.counts, |counts| counts.canceled += 1);
         let left = self.connection.withdraw(kind, number);
         if left != Withdrawn::Nothing {
-            // The server never got all of it, and will not respond.
+            // The server has not received the whole request and will not respond, so stop waiting
+            // for it.
             self.waiting.borrow_mut().remove(&number);
         }
         if left != Withdrawn::All {
@@ -301,12 +304,12 @@ struct CancelOnDrop<'a> {
     client: &'a ClientLink,
     kind: Kind,
     number: u64,
-    is_settled: bool,
+    has_ended: bool,
 }
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
-        if !self.is_settled {
+        if !self.has_ended {
             self.client.cancel(self.kind, self.number);
         }
     }

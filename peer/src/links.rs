@@ -1,9 +1,10 @@
 //! One core's links to the other nodes.
 //!
-//! Each node has a *main* link, for requests to the node as a whole. It is opened as soon as the
-//! node is known and opened again whenever it ends, so it tells who is up. Links to single cores
-//! are opened when they are first needed and only while the main one is up. So a large response on
-//! the one never delays an acknowledgment on the others.
+//! Each node has a *main* link, for requests to the node as a whole. The main link is opened as
+//! soon as the node is known and reopened whenever it ends, so its state tells whether the node is
+//! up. Links to single cores are opened when they are first needed, and only while the main link is
+//! up. With separate links, a large response on the main link never delays the acknowledgment of a
+//! write on a core's link.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -32,8 +33,9 @@ pub struct To<'a> {
     pub node: &'a str,
     /// One of the node's cores, for samples; `None` addresses the node as a whole.
     pub core: Option<u16>,
-    /// If set, the request fails unless the node runs in this incarnation. For requests that mean
-    /// something else after a restart, such as those with ordinals.
+    /// If set, the request fails if the node has restarted and no longer has this incarnation. This
+    /// is for requests that would mean something else after a restart, such as those with ordinals
+    /// of series.
     pub incarnation: Option<u64>,
     /// Which of the [`crate::LANES`] the request takes.
     pub lane: usize,
@@ -56,7 +58,7 @@ impl<'a> To<'a> {
 /// What is known of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerInfo {
-    /// The incarnation in which it ran when it was last heard of.
+    /// The incarnation (the id of the node's run) in its last handshake.
     pub incarnation: u64,
     /// The number of cores in that incarnation.
     pub cores: u16,
@@ -151,7 +153,7 @@ impl Link {
 }
 
 impl Links {
-    /// Links of this core to no node yet.
+    /// Creates this core's links, without any nodes yet.
     #[must_use]
     pub fn new(me: NodeIdentity, options: Options) -> Rc<Self> {
         let shared = Rc::new(Shared {
@@ -164,7 +166,7 @@ impl Links {
         Rc::new(Self { shared, nodes: RefCell::default() })
     }
 
-    /// Links to no node yet, with the identity, limits and TLS connector of these.
+    /// A new, empty set of links with the same identity, limits and TLS connector as this set.
     #[must_use]
     pub fn separate(&self) -> Rc<Self> {
         let links = Self::new(self.shared.me.clone(), self.shared.options);
@@ -239,7 +241,8 @@ impl Links {
         })
     }
 
-    /// Waits until each node was reached, or could not be. Until then it counts as down.
+    /// Waits until the attempt to connect to each node has succeeded or failed. A node counts as
+    /// down while it is being connected.
     pub async fn connection_attempted(&self) {
         let nodes: Vec<_> = self.nodes.borrow().values().cloned().collect();
         for node in nodes {
@@ -289,8 +292,8 @@ impl Links {
         counts
     }
 
-    /// Ends the link to a core that was not used for the longest time, if a new one needs its
-    /// place.
+    /// Makes room for a new link to `core` of `node` if the limit on links is reached, by closing
+    /// the link to a core that has been idle the longest. Fails if no link is idle.
     fn make_room(&self, node: &Node, core: Option<u16>) -> Result<(), LinkError> {
         let Some(core) = core else { return Ok(()) };
         let max = self.shared.options.links_max;
@@ -398,7 +401,8 @@ impl Node {
         let mut backoff = Backoff::new(options.retry_min, options.retry_max);
 
         while !self.wanted.is_closed() {
-            // By default a core's requests go to the core with its own number.
+            // Ask for the peer's core with the same number as this core, so that the main links
+            // spread over the peer's cores.
             let own = runtime::current_core().map_or(0, |core| core.0);
 
             match self.connect(TargetCore::Any(own)).await {
@@ -414,7 +418,8 @@ impl Node {
                         backoff.reset();
                     }
                     if matches!(end, EndReason::Closed | EndReason::Failed(_)) && !was_short {
-                        // Perhaps only the connection has ended. One attempt tells.
+                        // Only the connection may have failed, not the node. So reconnect once
+                        // before the node counts as down.
                         self.main.set(State::Connecting);
                         continue;
                     }
@@ -444,7 +449,8 @@ impl Node {
             Err(why) => {
                 update(&self.shared.counts, |counts| counts.not_connected += 1);
                 link.set(State::Down(why.to_string().into()));
-                // Until then, requests fail with the same reason.
+                // During this pause, requests fail at once with the same reason instead of
+                // reconnecting.
                 time::sleep(self.shared.options.retry_min).await;
             }
         }
@@ -459,7 +465,8 @@ impl Node {
 
     fn note_end(&self, core: &str, end: &EndReason) {
         update(&self.shared.counts, |counts| counts.ended.add(end));
-        // A peer that stops closes a link of every core, which is worth one line.
+        // A peer that stops closes the links of all our cores. Log that only once, for core 0's
+        // main link.
         let is_first = core.is_empty() && runtime::current_core().is_none_or(|own| own.0 == 0);
         if !self.wanted.is_closed() && (is_first || !matches!(end, EndReason::Closed)) {
             tracing::warn!(node = %self.name, reason = %end, "a link to another node has ended{core}");

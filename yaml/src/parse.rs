@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 
-/// What a node costs besides its text.
+/// The bytes that each node of the tree counts against [`Limits::bytes`], besides its text.
 pub const NODE_BYTES: usize = 64;
 
-/// The bytes that are parsed again for comments without a space before them.
+/// The most bytes that are parsed again in total. Each comment that lacks a space before its `#`
+/// makes the text be parsed once more.
 const REPEATED_BYTES_MAX: usize = 4 << 20;
 
-/// Aliases count against these as if they were copies.
+/// The limits on a document. An alias counts like a full copy of its anchor's value.
 #[derive(Clone, Copy)]
 pub struct Limits {
     pub depth: usize,
@@ -74,7 +75,9 @@ pub fn parse(file: &Path, text: &str, limits: Limits) -> Result<Document, Error>
     let mut text = Cow::Borrowed(text.trim_start_matches('\u{feff}'));
     let mut repeated_bytes = 0;
 
-    // Go's parser takes `[a]#comment`. Only an error tells such a place from one in a string.
+    // Go's parser accepts `[a]#comment`, but ours needs a space before the `#`. Only a parse error
+    // distinguishes such a comment from a `#` in a string. So insert a space at the error, and
+    // parse again.
     loop {
         let error = match parse_strictly(file, &text, limits) {
             Err(error) => error,
@@ -95,7 +98,8 @@ fn is_attached_comment(text: &str, offset: usize) -> bool {
 }
 
 fn parse_strictly(file: &Path, text: &str, limits: Limits) -> Result<Document, Error> {
-    // The parser limits consecutive comments that it reports, and whole rules get commented out.
+    // Do not emit comments: the parser limits how many consecutive ones it emits, and users comment
+    // out whole rules.
     let options = options! { emit_comments: false };
     let mut loader = Loader {
         file: file.into(),
@@ -107,8 +111,9 @@ fn parse_strictly(file: &Path, text: &str, limits: Limits) -> Result<Document, E
     loader.document()
 }
 
-/// Text from a web page may have a no-break space where YAML needs a space. Nobody can see it, and
-/// the parser often fails only on the next line.
+/// Adds a hint to a syntax error if an earlier line, or its own, has a no-break space where YAML
+/// needs a space. Text copied from a web page may have one. It is invisible, and the parser often
+/// fails only on the next line.
 fn no_break_space(text: &str, error: &Error) -> Option<Error> {
     let ErrorKind::Syntax(reason) = &error.kind else { return None };
     let has_one = |line: &str| {
@@ -146,7 +151,7 @@ impl Loader<'_> {
         Ok(Document { root, next_line: None })
     }
 
-    /// `None` at the end of a list, a map or the text.
+    /// Reads the next value with all its children. `None` at the end of a list, a map or the text.
     fn next_tree(&mut self, depth: usize) -> Result<Option<Tree>, Error> {
         let before = self.size;
         while let Some(event) = self.events.next() {

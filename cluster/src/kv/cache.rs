@@ -28,7 +28,8 @@ use crate::limits::STORE_BYTES_MAX;
 
 /// The shortest time between two writes of the file.
 const WRITTEN_EVERY: Duration = Duration::from_secs(1);
-/// Bytes at the start of the file that can change while the documents stay the same.
+/// The length of the file's header. The header can change while the documents stay the same, so it
+/// is ignored when deciding whether to write the file.
 const HEAD_BYTES: usize = 32;
 
 /// A store in an etcd with a copy on disk. Clones are handles to the same store.
@@ -115,8 +116,8 @@ impl CachedKv {
         image::encode(&self.etcd.content().table.borrow())
     }
 
-    /// Adopts the copy of another node if it has all changes of this one and more. Returns whether
-    /// it did.
+    /// Adopts another node's copy if it has all changes of this node's copy, and more. Returns
+    /// whether it was adopted.
     pub fn import(&self, bytes: &[u8]) -> Result<bool, Error> {
         Ok(self.etcd.advance(image::decode(Path::new("the copy of another node"), bytes)?))
     }
@@ -152,8 +153,9 @@ impl DiskCopy {
         let mut watch = Watch::new(&self.content, "");
         let mut revision = self.content.table.borrow().revision;
         while let m3_io::Either::Right(_) = m3_io::race(stop.closed(), watch.next()).await {
-            // A change that has come just before etcd failed is saved too. If etcd loses it, this
-            // file is what restores it.
+            // Skip the write only if etcd is unreachable and nothing has changed. A change that
+            // arrived just before etcd failed must be saved: if etcd loses it, this file is what
+            // restores it.
             let before = std::mem::replace(&mut revision, self.content.table.borrow().revision);
             if self.content.is_stale() && revision == before {
                 continue;

@@ -40,7 +40,7 @@ pub struct ReadPart {
 #[error("unable to satisfy consistency requirements: shards={shards}, err=[{}]", self.reason())]
 pub struct ConsistencyError {
     pub level: ReadLevel,
-    /// How many shards have too few.
+    /// The number of shards with too few reachable replicas.
     pub shards: u32,
     /// The number of owners of the first such shard; `reached` of them are reachable.
     pub owners: u32,
@@ -71,20 +71,22 @@ pub fn read_plan(
     read_plan_with(topology, level, local, is_up, PlanOptions::default())
 }
 
-/// How much a plan should avoid that a primary reads a replica: itself, or a second one.
+/// The cost for a primary (first argument) of reading a replica (second argument), which is the
+/// primary itself or a second replica. A plan prefers low costs.
 pub type Penalty<'a> = &'a dyn Fn(&str, &str) -> u32;
 
 #[derive(Clone, Copy, Default)]
 pub struct PlanOptions<'a> {
-    /// Only these shards, such as those of a part whose replica failed or is slow.
+    /// Plans only these shards, such as those of a part whose replica has failed or is slow.
     pub only: Option<&'a ShardSet>,
-    /// Each shard gets the replicas with the lowest sum. `None` is zero for all.
+    /// Each shard is read from the replicas with the lowest sum of penalties. `None` means no
+    /// penalties.
     pub penalty: Option<Penalty<'a>>,
     /// Whether the read gets as few parts as possible, preferably with this node as their primary.
     pub is_small: bool,
 }
 
-/// The primary's number first, then those of the seconds.
+/// Indexes of nodes in the topology: the primary first, then the second replicas.
 type ReplicaList = Vec<usize>;
 
 /// As [`read_plan`], with options.
@@ -165,8 +167,10 @@ pub fn read_plan_with(
     Ok(ReadPlan { parts: parts.collect(), not_met })
 }
 
-/// The best replica lists for shards with the replicas `reached`, at most one per primary. The
-/// shard number picks among them.
+/// The candidate replica lists for shards whose reachable replicas are `reached`. Each list has at
+/// most `wanted` replicas, and no two lists have the same primary. Only the lists with the lowest
+/// penalty are returned, and only the local node's if it can serve the shards alone. The caller
+/// picks one list by the shard's number.
 fn choices(
     reached: &[usize],
     wanted: u32,

@@ -106,7 +106,8 @@ pub(crate) fn decode_fields(
     Ok(HistogramSample { ms, start_ms, histogram: checked })
 }
 
-/// Keeps an element, unless there are too many already; then [`Histogram::check`] rejects them.
+/// Appends `element` unless the list already exceeds [`BUCKETS_MAX`]. That bounds the memory, and
+/// the one excess element gets the histogram rejected later.
 fn push<T>(list: &mut Vec<T>, element: T) {
     if list.len() <= BUCKETS_MAX {
         list.push(element);
@@ -214,8 +215,8 @@ pub fn merge_buckets(histogram: &mut Histogram, shift: i64) {
     for side in [&mut histogram.positive, &mut histogram.negative] {
         let mut coarse = Buckets::with_capacity(side.len());
         for (index, count) in side.iter() {
-            // Bucket `i` ends at 2^(i/2^schema), so a coarser bucket takes all those up to its
-            // own end.
+            // Bucket `i` ends at 2^(i/2^schema), so the new index is `i / 2^shift`, rounded up.
+            // With a shift of 1, buckets 1 and 2 become bucket 1, and 3 and 4 become 2.
             let index = i64::from(*index).saturating_sub(1) >> shift;
             let index = i32::try_from(index.saturating_add(1)).unwrap_or(i32::MAX);
             match coarse.last_mut() {
@@ -228,7 +229,8 @@ pub fn merge_buckets(histogram: &mut Histogram, shift: i64) {
     }
 }
 
-/// Encodes a message: with integer counts if all are integers and add up.
+/// Encodes a `Histogram` message. It has integer counts if all counts are integers and add up to
+/// the total, and otherwise floats.
 pub fn encode(ms: i64, histogram: &Histogram, out: &mut Vec<u8>) {
     let is_integral = histogram.is_of_integers();
     let count = |out: &mut Vec<u8>, number: u64, count: f64| {

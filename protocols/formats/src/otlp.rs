@@ -63,9 +63,9 @@ pub use writers::{Finding, Writers};
 
 /// Bytes of one point, or of a resource, in a request: its labels, its buckets and its exemplars.
 pub const POINT_BYTES_MAX: usize = 1 << 20;
-/// Time between two samples of `target_info`: half of the time that a query looks back.
+/// The time between two samples of `target_info`: half of PromQL's default lookback of 5 minutes.
 const TARGET_INFO_EVERY: Span = Span::from_s(150);
-/// Samples of `target_info` for one resource of a request; they reach back four hours.
+/// The most samples of `target_info` for one resource of a request. They cover about four hours.
 const TARGET_INFO_MAX: i64 = 100;
 
 /// The metric that has the attributes of resources.
@@ -169,7 +169,8 @@ fn malformed(why: impl std::fmt::Display) -> FormatError {
     FormatError::Message { message: "OTLP request", why, at: None }
 }
 
-/// The fields of a message that hold bytes; others are not needed above a point.
+/// The length-delimited fields of a message, with their numbers. Other fields are skipped: the
+/// messages that enclose the points need none.
 fn messages(frame: &[u8]) -> impl Iterator<Item = Result<(u64, &[u8]), FormatError>> {
     let mut reader = Reader::new(frame);
     std::iter::from_fn(move || {
@@ -205,10 +206,11 @@ struct Metric<'a> {
 /// How the points of a metric are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Temporality {
-    /// Also that of gauges and summaries.
+    /// Cumulative points. Gauges and summaries are stored this way too.
     Cumulative,
     LabeledDelta,
-    /// Each point is a counter that was reset at its start.
+    /// Deltas without the label of deltas. Each point is stored as a cumulative counter that was
+    /// reset at the point's start time.
     DeltaByStarts,
 }
 
@@ -223,25 +225,28 @@ struct Export<'a> {
     target: ResourceLabels,
     /// The current scope.
     scope: Scope,
-    /// The points that several scopes have.
+    /// The points that occur in several scopes of the request, and so need the scope's labels.
     shared: SharedPoints,
-    /// What resource and scope add to labels; empty until a point needs it.
+    /// A text that identifies the labels which the resource and the scope add, as an input to
+    /// fingerprints. Empty until a point needs it.
     context: String,
     /// The attribute state of the current point.
     attributes: Attributes,
-    /// Whether the current point gets the label of deltas.
+    /// Whether the current point gets the label `__temporality__="delta"`.
     has_delta_label: bool,
-    /// The current scope with its metrics.
+    /// The encoded `ScopeMetrics` that is being read: the current export.
     export: Bytes,
-    /// Where its deltas are stored within their milliseconds, once it has any.
+    /// The nanoseconds that are added to the timestamps of this export's deltas; `None` until its
+    /// first delta.
     export_offset: Option<Span>,
-    /// The cumulative points of the resource that are compared with earlier ones, by their keys.
+    /// The few cumulative points of the current resource that are checked for several writers,
+    /// sorted by key.
     counters: Vec<CounterPoint>,
     /// The labels of the current point.
     labels: CommonLabels,
     /// The first and last time of the resource's points.
     times: Option<(Timestamp, Timestamp)>,
-    /// Memory for the bound of a bucket.
+    /// A reused buffer for formatting the `le` label of a bucket.
     text: String,
 }
 
@@ -407,7 +412,8 @@ impl Export<'_> {
         Ok(())
     }
 
-    /// Decides how the points of the kind of data `number` are stored.
+    /// Decides how the points of a metric are stored, and notes that for the request's report.
+    /// `number` is the protobuf field of the metric's data, such as 7 for a sum.
     fn begin_temporality(&mut self, number: u64, data: &MetricData<'_>) -> Temporality {
         let Options { deltas, keeps_starts, converts_histograms, .. } = *self.options;
         let is_delta = matches!(number, 7 | 9 | 10) && data.temporality == TEMPORALITY_DELTA;
@@ -552,7 +558,7 @@ impl Export<'_> {
             }
         };
 
-        // Prometheus knows milliseconds only, and samples at whole ones take less room.
+        // Round down to milliseconds: Prometheus has no finer timestamps, and they take less space.
         let time = Timestamp::from_ms_saturating(exact.to_ms());
         if metric.temporality == Temporality::DeltaByStarts
             && !(1..time.to_ms()).contains(&start_ms)
@@ -576,10 +582,16 @@ impl Export<'_> {
         Ok(PointTime { time: time + offset, is_stale: flags & 1 == 1 })
     }
 
-    /// Where a delta is stored within its millisecond. Replicas may have equal resources and times,
-    /// so this depends on the whole export: a retry overwrites itself, and another export does not.
-    /// It is never zero, which marks the sum of a millisecond, and it must stay the same in later
-    /// releases. The series of an export have the same times, which block files store once.
+    /// The nanoseconds to add to the timestamps of the current export's deltas, from 1 to 999,999.
+    ///
+    /// Two replicas of an application may send equal resources and times. So the offset is a hash
+    /// of the whole export: a retry gets the same offset and overwrites itself, while another
+    /// export gets another offset and adds up. If an equal export is probably no retry, its arrival
+    /// time is hashed too.
+    ///
+    /// The offset is never zero, which marks the sum of a millisecond, and the hash must stay the
+    /// same in later releases. All series of an export get the same timestamps, which block files
+    /// store only once.
     fn offset_of_export(&mut self, first_point_ns: (u64, u64)) -> Span {
         *self.export_offset.get_or_insert_with(|| {
             self.sink.note_deltas();
@@ -593,7 +605,8 @@ impl Export<'_> {
 
     /// Adds a sample of the current point, whose series has the additional labels `own`.
     fn add(&mut self, when: PointTime, own: &[(&str, &str)], value: f64) -> Result<(), Rejection> {
-        // One writer of deltas does not end the series of all.
+        // Deltas get no stale marker: one writer's end must not end a series that several writers
+        // share.
         if when.is_stale && self.has_delta_label {
             return Ok(());
         }
@@ -602,7 +615,7 @@ impl Export<'_> {
         self.sink.add(&self.labels, own, when.time, value)
     }
 
-    /// Adds the series that describes the resource, over the time of its points.
+    /// Adds samples of `target_info` for the current resource, over the time range of its points.
     fn target_info(&mut self) -> Result<(), FormatError> {
         let Some((first, last)) = self.times else { return Ok(()) };
         if !self.target.info(&mut self.labels) {
@@ -619,7 +632,7 @@ impl Export<'_> {
             let when = PointTime { time, is_stale: false };
             match self.add(when, &[(METRIC_NAME, TARGET_INFO)], 1.0) {
                 Ok(()) => {}
-                // The points are stored without it.
+                // An invalid `target_info` is skipped. The resource's points are stored anyway.
                 Err(Rejection::Part(_)) => break,
                 Err(Rejection::Request(why)) => return Err(why),
             }

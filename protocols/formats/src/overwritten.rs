@@ -13,7 +13,8 @@ use m3_metric::labels::is_delta;
 use m3_metric::{Labels, RejectedSamples, Sample, WriteBatch};
 use std::hash::{BuildHasher, Hash};
 
-/// Counts the samples of `batch` that a later one overwrites. Several of one point count once.
+/// Counts the samples of `batch` that a later sample overwrites. Several samples of one OTLP point
+/// count once.
 pub fn find(batch: &WriteBatch, points: &Points) -> RejectedSamples {
     let mut found = RejectedSamples::default();
     let samples = batch.samples.as_slice();

@@ -13,7 +13,8 @@ pub struct CounterPoint {
     pub(crate) key: [u32; 3],
     pub(crate) start_ms: i64,
     pub(crate) time_ms: i64,
-    /// Zero for a sum that may fall.
+    /// The point's value or count. Zero for a sum that is not monotonic, so that its falls are
+    /// ignored.
     pub(crate) value: f64,
     pub(crate) is_summary: bool,
 }
@@ -23,7 +24,7 @@ pub struct CounterPoint {
 pub struct Points {
     starts: Vec<PointStart>,
     pub deltas: DeltaNotes,
-    /// A cumulative point of each resource, to find counters with several writers.
+    /// A few cumulative points of each resource, to find counters with several writers.
     pub counters: Vec<CounterPoint>,
 }
 
@@ -31,7 +32,8 @@ pub struct Points {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeltaNotes {
     pub are_rejected: bool,
-    /// Whether some are stored without their label, and so depend on their start timestamps.
+    /// Whether some deltas are stored without the label of deltas, so that their rates depend on
+    /// their start timestamps.
     pub are_by_starts: bool,
 }
 
@@ -39,7 +41,7 @@ pub struct DeltaNotes {
 struct PointStart {
     /// The position of the first sample.
     sample: usize,
-    /// Whether the samples belong to a point. Those that describe a resource do not.
+    /// Whether the samples belong to a point. Those of `target_info` do not.
     is_point: bool,
 }
 
@@ -71,7 +73,8 @@ impl Points {
     }
 
     fn of(&self, sample: usize) -> usize {
-        // Points without samples begin where the next one does.
+        // A point without samples has the same start as the next point, so take the last start at
+        // or before `sample`.
         self.starts.partition_point(|begin| begin.sample <= sample)
     }
 
@@ -115,8 +118,9 @@ impl PointTimes {
         }
     }
 
-    /// Converts a number of rejected samples, the newest or the oldest, into points. Returns
-    /// `samples` if the format has no points.
+    /// Converts a number of rejected samples into a number of points. The rejected samples are the
+    /// request's newest if `are_newest`, and otherwise its oldest. Returns `samples` if the format
+    /// has no points.
     #[must_use]
     pub fn rejected(&self, samples: u64, are_newest: bool) -> u64 {
         if self.0.is_empty() {

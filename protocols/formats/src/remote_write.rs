@@ -43,10 +43,10 @@ mod writer;
 /// The limit on the decoded size of a body's native histograms, as a multiple of its length.
 /// Decoded buckets hold absolute counts, the body only deltas.
 const CONTENT_GROWTH: usize = 4;
-/// Bytes of histograms and their labels in a body that is read by fingerprints. For more, memory
-/// has to be reserved first.
+/// The most bytes of histograms in a body that is read by fingerprints, without being decompressed
+/// in full. For more, memory has to be reserved first.
 pub(crate) const KNOWN_CONTENT_BYTES_MAX: usize = 4 << 20;
-/// Bytes of gathered labels and contents that are kept for the next body; a larger buffer is freed.
+/// The largest `gathered` buffer that is kept for the next body; a larger one is freed.
 const GATHERED_BYTES_KEPT: usize = 8 << 20;
 
 /// How to split a body into samples.
@@ -185,7 +185,8 @@ pub(crate) const fn malformed(why: &'static str, at: usize) -> FormatError {
     FormatError::Message { message, why: Cow::Borrowed(why), at: Some(at) }
 }
 
-/// Whether `span` consists of whole label fields. If so, the fast path's sample is correct.
+/// Whether `span` consists of whole label fields. If so, [`Mode::Fast`] has split its series
+/// correctly into labels and samples.
 #[must_use]
 pub fn is_label_fields(span: &[u8]) -> bool {
     let mut rest = span;
@@ -201,7 +202,8 @@ pub fn is_label_fields(span: &[u8]) -> bool {
 struct Tail<'a> {
     /// The length of the label fields.
     labels: usize,
-    /// The fields of all samples but the last. Backlogs and other sites send those.
+    /// The encoded fields of all samples but the last. Usually empty: only backlogs and other sites
+    /// send several samples of a series.
     earlier: &'a [u8],
     timestamp: Timestamp,
     value_bits: u64,
@@ -217,7 +219,8 @@ fn split_tail(frame: &[u8]) -> Option<Tail<'_>> {
     Some(Tail { labels, earlier: &frame[labels..last], timestamp, value_bits })
 }
 
-/// Takes a sample field with a time of six bytes, and with a value unless that is zero.
+/// Takes a sample from the front of `rest` if it has the usual encoding: a value, which is omitted
+/// if it is zero, and a timestamp of six bytes. Returns its time and the bits of its value.
 #[inline(always)]
 fn take_usual_sample(rest: &mut &[u8]) -> Option<(Timestamp, u64)> {
     let (value_bits, time) = match *rest {
@@ -242,7 +245,7 @@ fn last_sample(frame: &[u8]) -> Option<(usize, Timestamp, u64)> {
     const ZERO: usize = 9;
 
     let len = frame.len();
-    // A series without labels, or whose first field is another, is parsed strictly.
+    // A series that does not begin with a label is left to the strict parser.
     if len <= ZERO || frame[0] != 0x0a {
         return None;
     }

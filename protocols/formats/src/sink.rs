@@ -21,7 +21,8 @@ use m3_metric::{
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// A larger buffer of labels grows in larger steps, since each step copies it to fresh pages.
+/// Up to this size, the batch's buffer doubles when it grows. Beyond it, the buffer grows in larger
+/// steps, since each step copies it to fresh pages.
 const DOUBLED_BYTES_MAX: usize = 8 << 20;
 
 /// Rejects a body over the limit before it is read.
@@ -87,11 +88,12 @@ pub(crate) struct Sink<'a> {
     /// The details of the current samples.
     details: Details,
     naming: Naming<'a>,
-    /// The common part of the current samples' names; `None` if it is too long.
+    /// The fingerprint of the bytes that determine the current common labels; `None` if they are
+    /// too long.
     sent: Option<NamePart>,
-    /// Scratch buffer for the rest of a name.
+    /// Scratch buffer for encoding a sample's own labels, to fingerprint them.
     own_labels: Vec<u8>,
-    /// Bytes that were hashed into names. They count against the limit on labels.
+    /// The bytes that were hashed into fingerprints. They count against the limit on label bytes.
     named_bytes: usize,
 }
 
@@ -118,21 +120,23 @@ impl<'a> Sink<'a> {
         !matches!(self.naming, Naming::Names(_))
     }
 
-    /// Declares that `bytes` in `context` determine the common labels. Call it whenever they
-    /// change.
+    /// Declares that the request's `bytes`, together with `context`, determine the common labels of
+    /// the following samples, and fingerprints them. Call this whenever the common labels change.
     pub(crate) fn set_sent(&mut self, spelling: Spelling, context: &[u8], bytes: &[u8]) {
         if let Naming::Both(key) | Naming::Names(key) = self.naming {
             self.sent = NamePart::common(key, spelling, context, bytes);
         }
     }
 
-    /// The key of names, if samples need nothing but those.
+    /// The key for fingerprints, if samples are identified by fingerprints alone and need no
+    /// labels.
     pub(crate) const fn key_without_labels(&self) -> Option<&'a FingerprintKey> {
         if let Naming::Names(key) = self.naming { Some(key) } else { None }
     }
 
-    /// Adds samples without labels: each has the `common` part of its name, its own, and a value.
-    /// Adds none if that would exceed a limit.
+    /// Adds samples that have fingerprints but no labels. Each item of `all` has a sample's own
+    /// part of the fingerprint, which is combined with `common`, and its value. Returns `None`, and
+    /// adds nothing, if a limit would be exceeded.
     #[inline]
     pub(crate) fn add_named(
         &mut self,
@@ -200,8 +204,8 @@ impl<'a> Sink<'a> {
         Err(FormatError::HistogramsTooLarge.into())
     }
 
-    /// Adds an exemplar of the series with these labels. It is omitted where a sample would be
-    /// rejected.
+    /// Adds an exemplar of the series with these labels. The exemplar is silently omitted if the
+    /// labels are invalid, or the request has too many exemplars.
     pub(crate) fn add_exemplar(
         &mut self,
         common: &CommonLabels,
@@ -218,7 +222,8 @@ impl<'a> Sink<'a> {
         !self.batch.exemplars.is_full()
     }
 
-    /// Adds a series, which gets a sample.
+    /// Adds the labels or the fingerprint of a series to the batch. The caller must then add
+    /// exactly one sample.
     fn series(
         &mut self,
         common: &CommonLabels,
@@ -245,7 +250,8 @@ impl<'a> Sink<'a> {
         Ok(self.push_block()?)
     }
 
-    /// The name of the sample with the additional labels `own`; `None` if it is too long.
+    /// The fingerprint of the series with the current common labels and the labels `own`; `None` if
+    /// they are too long.
     fn name(&mut self, key: &FingerprintKey, own: &[(&str, &str)]) -> Option<NamePart> {
         if own.is_empty() {
             return self.sent;
@@ -352,7 +358,8 @@ impl CommonLabels {
     /// Sorts and validates the labels.
     pub(crate) fn seal(&mut self) -> Result<(), LabelError> {
         let Self { encoded, labels, sorted } = self;
-        // Before anything is sorted or quoted in an error.
+        // Check the limits first, so that oversized labels are neither sorted nor quoted in an
+        // error.
         if labels.len() > LABELS_PER_SERIES_MAX {
             return Err(LabelError::TooMany { count: labels.len(), max: LABELS_PER_SERIES_MAX });
         }
@@ -437,7 +444,7 @@ impl CommonLabels {
     }
 }
 
-/// Checks the lengths of a name and of a value that is not empty.
+/// Checks that a label's name is not empty, and that neither its name nor its value is too long.
 const fn check(name_bytes: usize, value_bytes: usize) -> Result<(), LabelError> {
     if name_bytes == 0 {
         return Err(LabelError::NameEmpty { index: 0 });

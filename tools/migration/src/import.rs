@@ -25,7 +25,7 @@ use writer::Writer;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub read: u64,
-    /// In a dry run, those that would be stored.
+    /// The samples that the node has stored, or would store in a dry run.
     pub stored: u64,
     pub rejected: RejectedSamples,
     /// Dropped by the node, since another replica of their HA pair is elected for their time.
@@ -36,7 +36,7 @@ pub struct Counts {
     pub discarded: u64,
     /// Hidden at once, since they are past the retention of their rule or tenant.
     pub hidden: u64,
-    /// Of the stored ones, those that are too old for the aggregator tier.
+    /// The stored samples that are too old for the aggregator tier to aggregate.
     pub unaggregated: u64,
 }
 
@@ -91,9 +91,9 @@ impl Import<'_> {
         result
     }
 
-    /// Sends what `checkpoint` does not cover. Unless `is_forced`, it stops before it sends a
-    /// sample that is too old for the node, or that does not fit into its `retentionSize`. `counts`
-    /// is also set if it fails.
+    /// Sends the samples that `checkpoint` does not cover yet. Unless `is_forced`, stops before it
+    /// sends a sample that is too old for the node, or that does not fit into the node's
+    /// `retentionSize`. `counts` is set even if the import fails.
     pub fn run(
         self,
         checkpoint: &mut Checkpoint,
@@ -148,13 +148,14 @@ struct SelectedPart {
     /// Its index for [`Source::read`].
     index: usize,
     part: Part,
-    /// The size of the selected parts before it, and that of all of them.
+    /// The total size of the selected parts before this part. `size_of_all` is that of all selected
+    /// parts.
     size_before: u64,
     size_of_all: u64,
 }
 
 impl SelectedPart {
-    /// The fraction of the import that is done when `size` of this part is.
+    /// The fraction of the whole import that is done once `size` of this part has been read.
     fn done(&self, size: u64) -> Option<f64> {
         let size = self.size_before.saturating_add(size.min(self.part.size));
         (self.size_of_all > 0).then(|| size as f64 / self.size_of_all as f64)

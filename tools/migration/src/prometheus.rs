@@ -40,7 +40,7 @@ const DELETION_MARK: &str = "deletion-mark.json";
 pub struct PrometheusSource {
     dir: PathBuf,
     blocks: Vec<Block>,
-    /// The last part.
+    /// The write-ahead log, which is the last part of the import, after the blocks.
     wal: Option<Wal>,
     skips_unreadable: bool,
 }
@@ -109,7 +109,8 @@ impl Source for PrometheusSource {
         let dirs = self.block_dirs(wal.is_some())?;
         let mut blocks = without_replaced(open_blocks(dirs, self.skips_unreadable, sink)?);
 
-        // The WAL begins where the blocks with all series end.
+        // Replay the WAL from the end of the newest complete block. A partial block has only some
+        // of the samples of its time range.
         let complete = blocks.iter().filter(|block| !block.meta.is_partial);
         let end_ms = complete.map(|block| block.meta.times_ms.end).max();
         self.wal = wal.map(|wal| wal.beginning_at(end_ms.unwrap_or(i64::MIN))).filter(|wal| {
@@ -120,7 +121,8 @@ impl Source for PrometheusSource {
             let times = &block.meta.times_ms;
             times.start <= *selection.times_ms.end() && times.end > *selection.times_ms.start()
         });
-        // A ULID begins with the time at which the block was written.
+        // Of blocks with the same start, the one written later is imported later: a ULID begins
+        // with the time of writing.
         blocks.sort_by_cached_key(|block| (block.meta.times_ms.start, block.meta.ulid.clone()));
         self.blocks = blocks;
         self.blocks
@@ -143,7 +145,8 @@ impl Source for PrometheusSource {
     }
 }
 
-/// The blocks with raw samples that are in use, with a warning for each kind of other block.
+/// Opens the blocks to import. Skips blocks that are marked for deletion, incomplete or
+/// downsampled, with one warning for each kind.
 fn open_blocks(
     dirs: Vec<PathBuf>,
     skips_unreadable: bool,
@@ -202,8 +205,8 @@ fn open_blocks(
     Ok(blocks)
 }
 
-/// Leaves out the blocks that were compacted into another one. They may still have samples that
-/// were deleted there.
+/// Leaves out the blocks that were compacted into another block. They may still have samples that
+/// the compaction has deleted.
 fn without_replaced(mut blocks: Vec<Block>) -> Vec<Block> {
     let metas = || blocks.iter().map(|block| &block.meta);
     let mut by_origin = HashMap::<_, Vec<_>>::new();

@@ -1,9 +1,9 @@
 //! The connection to etcd: one at a time, to whichever endpoint responds.
 //!
-//! A task maintains it. When it breaks or a member fails, the next endpoint is tried at once. After
-//! a failed round over all endpoints there is an exponential backoff with jitter, so that nodes do
-//! not all reconnect together. A call that finds no connection triggers a round. An endpoint with
-//! several addresses rotates through them.
+//! A task maintains the connection. When it breaks or a member fails, the next endpoint is tried at
+//! once. After a failed round over all endpoints there is an exponential backoff with jitter, so
+//! that nodes do not all reconnect together. A call that finds no connection triggers a round. If
+//! an endpoint's name has several addresses, they are used in rotation.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -23,7 +23,7 @@ use crate::Error;
 
 /// How long a call may take, with all its attempts.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long one member may take if there are others.
+/// How long a call waits for one member of etcd, if there are other members to try.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an endpoint has to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,7 +40,8 @@ const UNAUTHENTICATED_TEXTS: [&str; 3] = [
     "etcdserver: user name is empty",
 ];
 
-/// The response to a login before `etcdctl auth enable`. Clients get their passwords first.
+/// etcd's response to a login before `etcdctl auth enable`. It is no error, since operators give
+/// clients their passwords before they enable authentication.
 const AUTH_DISABLED: &str = "etcdserver: authentication is not enabled";
 
 /// Whether a call may be repeated if its outcome is unknown.
@@ -134,7 +135,7 @@ impl Link {
                         backoff.reset();
                         continue;
                     }
-                    // Accepting and hanging up is no better than not accepting.
+                    // A connection that ends at once counts as a failed attempt.
                 }
                 Err(failure) => {
                     self.set_reason(format!("{}: {failure}", endpoint.address));
@@ -199,8 +200,8 @@ impl Link {
         }
     }
 
-    /// The connection, unless it has closed. A closed one stays in place until the maintaining task
-    /// runs.
+    /// The connection, unless it has closed. A closed connection stays in `channel` until the task
+    /// that maintains it runs again.
     fn usable(&self) -> Option<Rc<Channel>> {
         self.channel.borrow().clone().filter(|channel| !channel.ended.is_closed())
     }
@@ -218,7 +219,8 @@ impl Link {
 
     /// Waits for a connection; fails once all endpoints have been tried since this call.
     async fn connected_soon(&self) -> Result<Rc<Channel>, Error> {
-        // The current round may have begun before.
+        // Wait for two rounds to fail: the current round may have tried some endpoints before this
+        // call.
         let last = self.rounds.get() + 2;
         loop {
             let changed = self.changed.notified();
@@ -276,7 +278,7 @@ impl Link {
                 last_status = Some(failure.to_string());
             }
             self.set_reason(failure.to_string());
-            // Another member may do better.
+            // Close the connection, so that the next attempt goes to another member.
             channel.ended.close();
             if may_be_done && repeat == Retry::Never {
                 return Err(Error::InDoubt { reason: failure.to_string() });
@@ -287,7 +289,8 @@ impl Link {
             sleep(PAUSE_MIN).await;
         }
 
-        // The deadline may have cut the last attempt short, which says nothing about the cause.
+        // Report an error from etcd or the connection in preference to a timeout. The deadline may
+        // have cut the last attempt short, which says nothing about the cause.
         if let Some(reason) = last_status.or(last_cause) {
             self.set_reason(reason);
         }
@@ -301,8 +304,8 @@ impl Link {
     }
 }
 
-/// Logs in. Returns the token for later calls; `None` if etcd has no authentication yet. Once it
-/// has, it rejects calls without a token, and the next connection logs in again.
+/// Logs in, and returns the token for later calls; `None` if authentication is not enabled in etcd.
+/// Once it is enabled, etcd rejects calls without a token, and the next connection logs in again.
 async fn authenticate(
     channel: &Channel,
     (name, password): (String, String),
@@ -321,7 +324,7 @@ fn is_among(text: &str, known: &[&str]) -> bool {
     known.iter().any(|known| text.starts_with(known))
 }
 
-/// Whether a status is transient: about the member rather than the request.
+/// Whether a gRPC status is transient: caused by the member of etcd rather than by the request.
 fn is_transient(status: u32) -> bool {
     [code::CANCELLED, code::DEADLINE_EXCEEDED, code::UNAVAILABLE, code::UNAUTHENTICATED]
         .contains(&status)

@@ -17,8 +17,9 @@ use std::hash::BuildHasher;
 const NAME: &str = "service.name";
 const NAMESPACE: &str = "service.namespace";
 const INSTANCE: &str = "service.instance.id";
-/// An attribute that every SDK gives its resource. Other resources with a process id, such as those
-/// of a Collector that observes all processes of a host, would start too many series.
+/// An attribute that every SDK gives its resource. Only resources with it get an `instance` from
+/// their host and process id. Others, such as those of a Collector that observes all processes of a
+/// host, would create too many series.
 const SDK: &str = "telemetry.sdk.name";
 /// The attributes that identify a process.
 const HOST: &str = "host.name";
@@ -148,9 +149,11 @@ impl ResourceLabels {
         self.identity.iter().any(|(own, _)| *own == name)
     }
 
-    /// Adds the resource's labels to those of a point, which take precedence over promoted ones.
+    /// Adds the resource's labels to those of a point. The point's own labels take precedence over
+    /// the resource's promoted attributes.
     fn finish(&self, labels: &mut CommonLabels) {
-        // The series is rejected if it has more, so they need not be compared.
+        // A series with more labels than the limit is rejected anyway, so further ones need not be
+        // added.
         for (name, value) in self.promoted.iter().take(LABELS_PER_SERIES_MAX + 1) {
             if !labels.has(name) && !self.is_identity(name) {
                 labels.push(name, value);
@@ -178,8 +181,8 @@ impl ResourceLabels {
     }
 }
 
-/// Checks the name of a resource's attribute. Where names keep their UTF-8, Prometheus lets
-/// `target_info` have any that is not empty.
+/// Checks the name of a resource's attribute as Prometheus does. If names are not escaped, an
+/// attribute that only goes into `target_info` may have any name that is not empty.
 fn check_of_resource(key: &str, options: &Options) -> Result<(), InvalidAttribute> {
     let translation = options.translation;
     let is_checked = translation.escapes || key.is_empty() || options.promotes(key);
@@ -189,8 +192,8 @@ fn check_of_resource(key: &str, options: &Options) -> Result<(), InvalidAttribut
     translation.check_label(key, &translation.label(key))
 }
 
-/// Attributes by the names of their labels. Several can have the same one, and then their values
-/// are joined, as in Prometheus.
+/// The attributes by their label names. If several attributes translate to the same name, such as
+/// `a.b` and `a_b`, their values are joined with `;`, as in Prometheus.
 fn joined(
     mut pairs: Vec<(&str, Cow<'_, str>)>,
     translation: Translation,

@@ -18,10 +18,10 @@ use prost::bytes::Bytes;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hasher};
 
-/// Most metrics of a request that are searched for shared points. Beyond that, overwritten samples
-/// are counted as in other formats.
+/// The most metrics of a request that are searched for points that several scopes share. A larger
+/// request is not searched, and its overwritten samples are counted as in other formats.
 const METRICS_MAX: usize = 1 << 16;
-/// Most points that are searched for shared ones.
+/// The most points of a request that are searched for points that several scopes share.
 const POINTS_MAX: usize = 1 << 20;
 
 /// A scope as labels.
@@ -84,10 +84,12 @@ impl Scope {
         Ok(scope)
     }
 
-    /// Whether an equal export is more likely to have new events than to be a retry, by the start
-    /// and time of a point. The count connector takes those from the first and last log of a batch,
-    /// so batches of equal size are equal if the clock of the logs is coarse. The StatsD receiver
-    /// exports each counter of each client by itself, all with the same times.
+    /// Whether this scope may send an export that equals an earlier one but has new events, and so
+    /// is no retry. The argument is the start and the time of the export's first delta.
+    ///
+    /// The Collector's count connector takes those times from the first and last log record of a
+    /// batch. If the records' clock is coarse, two batches of equal size give equal exports. The
+    /// StatsD receiver exports each counter of each client separately, all with the same times.
     pub(super) const fn may_repeat(&self, (start_ns, time_ns): (u64, u64)) -> bool {
         let unit_ns = if start_ns == time_ns { 1_000_000 } else { 1_000_000_000 };
         self.is_statsd_receiver || self.is_count_connector && time_ns.is_multiple_of(unit_ns)
@@ -128,8 +130,8 @@ impl SharedPoints {
         !self.points.is_empty() && self.points.contains(&self.point(self.metric(name), labels))
     }
 
-    /// Hashes a metric name, equally for names that differ only where Prometheus puts an
-    /// underscore.
+    /// Hashes a metric name. Names that differ only in characters that Prometheus turns into an
+    /// underscore, such as `a.b` and `a_b`, get the same hash.
     fn metric(&self, name: &str) -> u64 {
         let mut hasher = self.state.build_hasher();
         for word in names::words(name) {
@@ -156,8 +158,8 @@ fn name_of(metric: &[u8]) -> Result<&str, FormatError> {
 }
 
 impl Export<'_> {
-    /// Finds the points that several scopes of a request have. Nearly always a look at the metrics'
-    /// names tells that there are none.
+    /// Finds the points that occur in several scopes of a request. Usually the metric names alone
+    /// show that there are none, and no point is decoded.
     pub(super) fn shared_points(&mut self, request: &[u8]) -> Result<SharedPoints, FormatError> {
         let mut shared = SharedPoints::default();
         let mut frames = Vec::new();
@@ -170,8 +172,9 @@ impl Export<'_> {
                     if frames.len() >= METRICS_MAX {
                         return Ok(shared);
                     }
-                    // A scope that is split into several messages is still one scope, even if a
-                    // collector has not merged the messages of its resource.
+                    // Number the scopes by their labels, so that a scope that is split over several
+                    // messages counts once, even if those are under separate messages of the same
+                    // resource.
                     let next = scopes.len();
                     let number = *scopes
                         .entry(Scope::read(frame, self.options.translation)?)

@@ -1,4 +1,5 @@
-//! The series of a point: its name ([`crate::naming`]), and its labels if they are needed.
+//! Identifies the series of a point: by a fingerprint of its encoded attributes, which
+//! [`crate::naming`] calls its name, and by its labels if those are needed.
 
 use super::{Export, Metric, POINT_BYTES_MAX};
 use crate::naming::Spelling;
@@ -8,18 +9,20 @@ use m3_metric::labels::{DELTA, TEMPORALITY};
 use prost::bytes::Bytes;
 use std::ops::Range;
 
-/// How the attributes of a point are used.
+/// Whether the encoded attributes of a point give its fingerprint, and whether they are decoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Attributes {
-    /// Not for a name: the point is identified by its labels.
+    /// The attributes are decoded, and the fingerprint is computed from the resulting labels.
     Unnamed,
-    /// The attributes name the point.
+    /// The fingerprint is computed from the encoded attributes. They are also decoded, for the
+    /// labels.
     Named,
-    /// The attributes name the point, and are not decoded.
+    /// The fingerprint is computed from the encoded attributes, which are not decoded.
     Skipped,
 }
 
-/// The fields in which the points of a kind of data have their attributes and their exemplars.
+/// The protobuf fields of a point's attributes and exemplars. `data` is the field of the metric's
+/// data, such as 9 for a histogram.
 pub(super) const fn fields_of(data: u64) -> (u64, Option<u64>) {
     match data {
         9 => (9, Some(8)),
@@ -29,7 +32,8 @@ pub(super) const fn fields_of(data: u64) -> (u64, Option<u64>) {
     }
 }
 
-/// The range of a point's attributes, if they are contiguous, and whether it has exemplars.
+/// The byte range of a point's attributes, and whether the point has exemplars. `None` if the
+/// attributes are not contiguous, or the point is malformed.
 fn survey(data: u64, point: &[u8]) -> Option<(Range<usize>, bool)> {
     let (attributes, exemplars) = fields_of(data);
     let mut reader = Reader::new(point);
@@ -50,10 +54,11 @@ fn survey(data: u64, point: &[u8]) -> Option<(Range<usize>, bool)> {
 }
 
 impl Export<'_> {
-    /// Names a point by its attributes, if possible. Returns the parts that still have to be
-    /// decoded.
+    /// Fingerprints a point by its encoded attributes, if possible. Returns the parts of the point
+    /// that still have to be decoded; they omit the attributes if no labels are needed.
     pub(super) fn name_point<'p>(&mut self, data: u64, point: &'p [u8]) -> [&'p [u8]; 2] {
-        // Where scopes clash, labels also depend on the other points of the request.
+        // If several scopes share points, the attributes do not determine the labels: those also
+        // depend on the other points of the request.
         let may_name = self.shared.is_empty() && point.len() <= POINT_BYTES_MAX;
         let Some((span, has_exemplars)) = survey(data, point).filter(|_| may_name) else {
             self.attributes = Attributes::Unnamed;
@@ -77,7 +82,8 @@ impl Export<'_> {
         [&point[..span.start], &point[span.end..]]
     }
 
-    /// Makes the labels of the point that was named last.
+    /// Builds the labels of the point that was last passed to [`Self::name_point`], unless its
+    /// attributes were skipped.
     pub(super) fn label_point(
         &mut self,
         metric: &Metric<'_>,
@@ -89,7 +95,8 @@ impl Export<'_> {
 
         let always: &[_] = if self.options.promotes_scopes { self.scope.promoted() } else { &[] };
         self.target.labels_of(attributes, always, &mut self.labels)?;
-        // The deltas of several scopes add up, however their requests are batched.
+        // Shared points get their scope's labels, except for deltas. Those of several scopes add up
+        // in one series, regardless of how they were batched into requests.
         if !self.has_delta_label && self.shared.has(metric.sent, &self.labels) {
             self.target.labels_of(attributes, self.scope.labels(), &mut self.labels)?;
         }

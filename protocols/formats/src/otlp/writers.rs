@@ -1,10 +1,11 @@
 //! Finds cumulative counters that several processes write under one resource, and summaries that
 //! are not cumulative.
 //!
-//! A point says that its counter has existed from its start to its time. So two points of one
-//! series whose starts differ, and whose lifetimes overlap, have different writers. So has a
-//! counter that keeps falling without a new start. A few counters of each resource are compared:
-//! those with the least hashes, which replicas mostly agree on.
+//! A point says that its counter has existed from its start to its time. So if two points of one
+//! series have different starts and overlapping lifetimes, they come from different writers. A
+//! counter that keeps falling without a new start also has several writers. Only a few counters of
+//! each resource are compared: those with the lowest hashes, so that replicas of an application
+//! mostly have the same ones compared.
 #![warn(clippy::arithmetic_side_effects)]
 
 use super::series::fields_of;
@@ -15,27 +16,32 @@ use m3_metric::Timestamp;
 use m3_metric::family::MetricType;
 use m3_metric::murmur3::murmur3_32;
 
-/// The counters that a node remembers. A new one replaces the one in its place.
+/// The size of the hash table of counters that a node remembers. On a collision, the new counter
+/// replaces the old one.
 const WATCHED_MAX: usize = 16_384;
-/// The counters of one resource that are compared, and those of one request.
+/// The most counters of one resource that are compared. `SAMPLED_MAX` is the limit for a whole
+/// request.
 const SAMPLED_PER_RESOURCE: usize = 4;
 const SAMPLED_MAX: usize = 1024;
-/// Writers that overlap for less are taken for a rolling restart, unless the counter keeps falling.
+/// Two writers that overlap for less than this are taken for a rolling restart, unless the counter
+/// has fallen `FALLS_MIN` times.
 const OVERLAP_MIN_MS: i64 = 180_000;
 const FALLS_MIN: u32 = 6;
-/// Falls that are further apart are not counted together.
+/// The count of a counter's falls starts again after this long without a fall.
 const FALLS_WITHIN_MS: i64 = 600_000;
-/// Starts that are closer may be one writer's estimates of the same time.
+/// Start times that differ by less than this may be one writer's estimates of the same time.
 const START_ERROR_MS: u64 = 1500;
 const START_JITTER_MS: u64 = 10;
-/// A summary that begins at its previous point so many times in a row has not merely restarted.
+/// A summary is reported as delta if this many points in a row start at or after the time of the
+/// previous point. Fewer may be restarts of the process.
 const RESTARTS_MIN: u32 = 3;
 
 /// Why the rates of a series are wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
     SeveralWriters,
-    /// A summary has the count of each interval, and OTLP has no field that would say so.
+    /// A summary's count covers only its last interval instead of being cumulative. OTLP has no
+    /// field that would say so.
     DeltaSummary,
 }
 
@@ -43,13 +49,13 @@ pub enum Finding {
 struct Seen {
     key: [u32; 4],
     start_ms: i64,
-    /// The last start that was another one.
+    /// The most recent start time that differed from `start_ms`.
     other_start_ms: i64,
     time_ms: i64,
     value: f64,
     falls: u32,
     last_fall_ms: i64,
-    /// The points in a row that begin at the previous one.
+    /// How many points of a summary in a row have started at or after the previous point's time.
     restarts: u32,
 }
 
@@ -60,8 +66,8 @@ pub struct Writers {
 }
 
 impl Writers {
-    /// Remembers a point, and compares it with the last one of its series. `labels` is a hash of
-    /// those that its request adds.
+    /// Remembers a point, and compares it with the previous point of its series. `labels` is a hash
+    /// of the labels that the request adds to its series.
     pub fn compare(&mut self, point: &CounterPoint, labels: u32) -> Option<Finding> {
         let CounterPoint { key: [metric, attributes, resource], start_ms, time_ms, value, .. } =
             *point;
@@ -89,7 +95,8 @@ impl Writers {
         }
 
         let overlap_ms = old.time_ms.min(time_ms).saturating_sub(old.start_ms.max(start_ms));
-        // Replicas that count each interval overlap too, and giving them instances would not help.
+        // Skip summaries that look like deltas. Their replicas overlap too, but the advice to give
+        // each an `instance` would not help.
         if overlap_ms <= 0 || old.restarts > 0 {
             return None;
         }
@@ -106,7 +113,8 @@ impl Writers {
         new.other_start_ms = if starts_apart_ms > 0 { old.start_ms } else { old.other_start_ms };
         *place = Some(new);
 
-        // Estimates alternate too, but by a rounded second or by a few milliseconds.
+        // Two writers' start times alternate. So do one writer's estimates of its start, but only
+        // by whole seconds or by a few milliseconds.
         let alternates = start_ms == old.other_start_ms
             && starts_apart_ms > START_JITTER_MS
             && !starts_apart_ms.is_multiple_of(1000);
@@ -119,8 +127,9 @@ impl Writers {
 }
 
 impl Export<'_> {
-    /// Considers a point of the kind of data `data` as one of its resource that is compared.
-    /// `name` is a hash of its metric and scope.
+    /// Keeps `point` for the comparison of writers if its key is among the lowest of its resource.
+    /// `name` is a hash of the metric and the scope, and `data` is the protobuf field of the
+    /// metric's data.
     pub(super) fn sample_counter(
         &mut self,
         metric: &Metric<'_>,
@@ -155,7 +164,7 @@ impl Export<'_> {
         }
     }
 
-    /// Ends a resource.
+    /// At the end of a resource, adds its sampled counters to those of the request.
     pub(super) fn keep_counters(&mut self) {
         let kept = &mut self.read.points.counters;
         let room = SAMPLED_MAX.saturating_sub(kept.len());

@@ -14,9 +14,10 @@ pub(super) const HISTOGRAM: u64 = 4;
 /// The fields of start timestamps, as in version 2. Other receivers skip them.
 const SAMPLE_START: u64 = 3;
 const HISTOGRAM_START: u64 = 17;
-/// A field of a sample or histogram that is a sum of deltas, once for each of its points. It has a
-/// [`SAMPLE`] or a [`HISTOGRAM`], and then the nanoseconds in [`POINT_EXPORT`]. A node stores these
-/// in place of the sum, so the points of several sites add up, and a copy counts once.
+/// A field of our own in a sample or histogram that is a sum of deltas, repeated for each delta in
+/// the sum. It contains a [`SAMPLE`] or a [`HISTOGRAM`], and in [`POINT_EXPORT`] the nanoseconds
+/// that identify the delta's export. A receiving node stores the deltas instead of the sum. So
+/// deltas from several sites add up, and a delta that arrives twice counts once.
 pub(super) const POINT: u64 = 1000;
 pub(super) const POINT_EXPORT: u64 = 5;
 /// The bytes of a sample's field besides its timestamp.
@@ -48,7 +49,8 @@ pub fn append_floats(message: &mut Vec<u8>, labels: &[u8], times_ms: &[i64], val
         let end = message.len() + len;
         message.extend_from_slice(&field);
         message.truncate(end);
-        // Changed in the array, the byte would stall the wider loads that copy it.
+        // Clear the last varint byte's continuation bit after the copy. A one-byte store to the
+        // array would stall the wider loads that copy it.
         message[end - 1] &= 0x7f;
     }
 }
@@ -79,7 +81,8 @@ pub fn append_begun(
     put_bytes(message, SERIES, &series);
 }
 
-/// Appends a series of one sum of deltas, with the `points` that were added up.
+/// Appends a series with one sample that is a sum of deltas, together with the `points` that were
+/// added up.
 pub fn append_deltas(
     message: &mut Vec<u8>,
     labels: &[u8],
@@ -100,7 +103,8 @@ pub fn append_deltas(
     put_bytes(message, SERIES, &series);
 }
 
-/// The field of a series that has a sample, and its content.
+/// Encodes one float sample or histogram. Returns its field number in a `TimeSeries`, and its
+/// content.
 fn encode_one(
     (ms, start_ms): (i64, i64),
     value: f64,
@@ -129,7 +133,8 @@ pub(super) fn points_of(sample: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// A body that was made here without its native histograms, and the number of its floats.
+/// Removes the native histograms from a body that this module has made. Returns the new body and
+/// the number of its float samples.
 #[must_use]
 pub fn without_histograms(body: &[u8]) -> (Vec<u8>, u64) {
     let message = snap::raw::Decoder::new().decompress_vec(body).expect("the body was made here");
@@ -169,7 +174,7 @@ pub fn compress_into(message: &[u8], body: &mut Vec<u8>) {
 /// Two bodies, each with the number of its samples, and whether they have a series in common.
 pub type Halves = ([(Vec<u8>, u64); 2], bool);
 
-/// Divides a body that was made here; `None` if it has only one sample.
+/// Splits a body that this module has made into two halves; `None` if it has only one sample.
 #[must_use]
 pub fn split(body: &[u8]) -> Option<Halves> {
     let message = snap::raw::Decoder::new().decompress_vec(body).ok()?;

@@ -1,12 +1,13 @@
-//! Reads a body through a small window: time, value and fingerprint of every sample, no label
-//! bytes.
+//! Reads a body through a small window, and yields the time, value and fingerprint of every sample,
+//! but no label bytes.
 //!
-//! A decompressed request is larger than the near CPU cache, and a node that knows all of its
-//! series reads each byte only once. So it is decompressed into a [`Window`], where each series is
-//! read in place and overwritten later. Only the usual form of a body is read this way. Any other,
-//! and a corrupt one, is left to [`super::Decoder::decompress`] and its errors.
+//! A decompressed request is larger than the CPU's fastest caches, and a node that knows all of the
+//! request's series reads each byte only once. So the body is decompressed piece by piece into a
+//! [`Window`], where each series is read in place and overwritten later. Only a body of the usual
+//! form is read this way. Any other body, or a corrupt one, is left to
+//! [`super::Decoder::decompress`], which also reports the errors.
 //!
-//! A series with native histograms or exemplars is usual, too. The batch gets the bytes of the
+//! A series with native histograms or exemplars counts as usual. The batch gets the bytes of the
 //! histograms and the labels of the exemplars.
 //!
 //! Always holds: the result is the same as that of [`super::Mode::Fast`] for the same body.
@@ -25,7 +26,7 @@ use m3_metric::{
     Details, FingerprintKey, STALE_NAN_BITS, Sample, Timestamp, WriteBatch, fingerprint,
 };
 
-/// A longer series is left to the other decoder.
+/// A body with a longer series does not fit the window, and is decompressed in full instead.
 const SERIES_BYTES_MAX: usize = HISTORY - 16;
 
 /// Reads bodies, one after the other, through the same window.
@@ -35,8 +36,9 @@ pub(super) struct PackedReader {
 }
 
 impl PackedReader {
-    /// Reads the elements of a block of `declared` bytes into the batch's samples and fingerprints,
-    /// at most `samples_max`. `None` if any part of it is unusual.
+    /// Decompresses the `elements` of a snappy block, whose header has `declared` its decompressed
+    /// length, and adds at most `samples_max` samples and their fingerprints to the batch. `None`
+    /// if any part of the body is unusual or corrupt.
     pub(super) fn read(
         &mut self,
         elements: &[u8],
@@ -49,7 +51,7 @@ impl PackedReader {
         let content_max = CONTENT_GROWTH.saturating_mul(declared).min(KNOWN_CONTENT_BYTES_MAX);
         let mut pass = Pass { read: 0, key, samples_max, content_max };
 
-        // Bytes before the window.
+        // The decompressed bytes that have already left the window.
         let mut before = 0;
 
         loop {
@@ -77,7 +79,7 @@ struct Pass<'a> {
     key: &'a FingerprintKey,
     /// Most samples.
     samples_max: usize,
-    /// Bytes that the batch's buffer may get.
+    /// The most bytes of histograms that may be added to the batch's buffer.
     content_max: usize,
 }
 
@@ -102,7 +104,7 @@ impl Pass<'_> {
                 batch.samples.push(Sample { series, timestamp, value_bits });
                 batch.fingerprints.push(fingerprint);
             } else {
-                others(frame, self.key, batch)?;
+                read_histograms_and_exemplars(frame, self.key, batch)?;
                 let is_full = batch.samples.len() > self.samples_max;
                 if is_full || batch.buffer.len() > self.content_max {
                     return None;
@@ -116,7 +118,11 @@ impl Pass<'_> {
 
 /// Reads a series that has labels and then native histograms or exemplars, nothing else.
 #[cold]
-fn others(frame: &[u8], key: &FingerprintKey, batch: &mut WriteBatch) -> Option<()> {
+fn read_histograms_and_exemplars(
+    frame: &[u8],
+    key: &FingerprintKey,
+    batch: &mut WriteBatch,
+) -> Option<()> {
     let mut labels = 0;
     let mut fingerprint = None;
     let mut has_exemplar = false;
@@ -134,7 +140,7 @@ fn others(frame: &[u8], key: &FingerprintKey, batch: &mut WriteBatch) -> Option<
             }
             Field { number: 3, value: Value::Bytes(message) } => {
                 let labels_bytes = &frame[..labels];
-                if !has_exemplar && !is_good(labels_bytes) {
+                if !has_exemplar && !are_valid_labels(labels_bytes) {
                     return None;
                 }
                 has_exemplar = true;
@@ -145,7 +151,7 @@ fn others(frame: &[u8], key: &FingerprintKey, batch: &mut WriteBatch) -> Option<
             {
                 let labels_bytes = &frame[..labels];
                 if fingerprint.is_none() {
-                    if !is_good(labels_bytes) {
+                    if !are_valid_labels(labels_bytes) {
                         return None;
                     }
                     fingerprint = Some(key.fingerprint(labels_bytes)?);
@@ -174,12 +180,13 @@ fn others(frame: &[u8], key: &FingerprintKey, batch: &mut WriteBatch) -> Option<
 }
 
 /// Whether these are label fields that are valid for a series.
-fn is_good(labels: &[u8]) -> bool {
+fn are_valid_labels(labels: &[u8]) -> bool {
     labels.len() <= LABEL_BLOCK_BYTES_MAX && is_label_fields(labels)
 }
 
-/// Parses the tag and length of the series at the front of `bytes`: returns where its content
-/// begins, and its length. The inner value is `None` if there are too few bytes to tell.
+/// Parses the tag and the length of the series at the front of `bytes`, and returns the offset and
+/// the length of its content. `Some(None)` means that more bytes are needed; `None` means that this
+/// is no series, or one that is too long.
 #[inline(always)]
 fn header(bytes: &[u8]) -> Option<Option<(usize, usize)>> {
     const TAG: u8 = 0x0a;

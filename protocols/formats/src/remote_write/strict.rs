@@ -31,7 +31,7 @@ pub(super) struct Walk<'a> {
     pub(super) exemplars: &'a mut ExemplarBatch,
     /// Label fields that are not contiguous in the body, and the contents of histograms.
     pub(super) gathered: &'a mut Vec<u8>,
-    /// Bytes that may be gathered.
+    /// The limit on the length of `gathered`.
     pub(super) gathered_max: usize,
     /// What was seen so far.
     pub(super) contents: Contents,
@@ -93,7 +93,8 @@ impl Walk<'_> {
         self.contents
     }
 
-    /// The `len` label bytes at `offset` of the body followed by the gathered bytes.
+    /// The `len` label bytes at `offset`. Offsets beyond the body's end refer to the gathered
+    /// bytes.
     fn span(&self, offset: usize, len: usize) -> &[u8] {
         span_in(self.body, self.gathered, offset, len)
     }
@@ -102,7 +103,8 @@ impl Walk<'_> {
     fn series(&mut self, start: usize, frame: &[u8], mode: Mode) -> Result<(), FormatError> {
         if mode == Mode::Fast
             && let Some(Tail { labels, mut earlier, timestamp, value_bits }) = split_tail(frame)
-            // Bytes that are longer than labels can be should not be hashed.
+            // Labels above the limit take the strict path, which rejects them before they are
+            // hashed.
             && labels <= LABEL_BLOCK_BYTES_MAX
         {
             let series = series_at(start, labels);
@@ -129,8 +131,8 @@ impl Walk<'_> {
         Err(too_many_samples(self.samples_max))
     }
 
-    /// Takes a series that has labels and then only samples as clients write them, which is what
-    /// imports and backlogs consist of. Returns false, and takes nothing, for any other.
+    /// A faster path for a series that has labels and then only samples in the usual encoding, as
+    /// in imports and backlogs. For any other series it returns false and adds nothing.
     fn usual_series(&mut self, start: usize, frame: &[u8]) -> bool {
         let mut rest = frame;
         while rest.first() == Some(&0x0a) {
@@ -154,8 +156,8 @@ impl Walk<'_> {
         false
     }
 
-    /// Makes two passes, one to find the labels and one for the samples, which may precede the
-    /// labels.
+    /// Parses a series field by field. One pass finds the labels and a second reads the samples,
+    /// since samples may precede the labels.
     fn series_strictly(&mut self, start: usize, frame: &[u8]) -> Result<(), FormatError> {
         if self.usual_series(start, frame) {
             return Ok(());
@@ -205,7 +207,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Takes a delta that another site has forwarded, at the time at which that has stored it.
+    /// Adds a delta that another site has forwarded. Its timestamp gets the nanoseconds of its
+    /// export, and so equals the timestamp at that site.
     #[cold]
     fn point(&mut self, point: &[u8], offset: usize, labels: usize) -> Result<(), FormatError> {
         let before = self.samples.len();
@@ -275,8 +278,9 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// The position of the label fields of `frame`: in the body if they are contiguous there,
-    /// otherwise in the copy after it.
+    /// The offset and length of the label fields of `frame`. They are in the body if they are
+    /// contiguous there, and otherwise copied to the gathered bytes, whose offsets follow the
+    /// body's.
     fn labels(&mut self, start: usize, frame: &[u8]) -> Result<(usize, usize), FormatError> {
         let mut first = 0;
         let mut end = 0;
@@ -297,8 +301,8 @@ impl Walk<'_> {
             end = reader.position();
         }
 
-        // Bytes that are not a label message make the request malformed. A label that breaks a rule
-        // affects only its series, and the owner rejects that one.
+        // Bytes that are not a label message make the whole request malformed. A label that is
+        // merely invalid affects only its series, which is rejected later.
         let (offset, labels) =
             if together { (start + first, end - first) } else { self.gather(frame)? };
         if labels > LABEL_BLOCK_BYTES_MAX || is_label_fields(self.span(offset, labels)) {
@@ -346,10 +350,10 @@ impl Walk<'_> {
     }
 }
 
-/// The `len` bytes at `offset` of the body followed by the gathered bytes.
+/// The `len` bytes at `offset`. Offsets beyond the end of `body` refer to `gathered`.
 fn span_in<'a>(body: &'a [u8], gathered: &'a [u8], offset: usize, len: usize) -> &'a [u8] {
     match offset.checked_sub(body.len()) {
-        // An empty span at the body's very end could be in either.
+        // An empty span at the body's very end is taken from the body.
         Some(at) if len > 0 => &gathered[at..at + len],
         _ => &body[offset..offset + len],
     }

@@ -19,7 +19,8 @@ pub(super) struct Scan<'a> {
     labeler: Labeler<'a>,
     oldest_ms: i64,
     pub(super) size: Option<SizeCheck>,
-    /// The name of the part that is read, and the fractions done at its start and at its end.
+    /// The name and size of the part that is being read, and the fraction of the import that is
+    /// done at the part's start and at its end.
     part: (String, u64, Option<(f64, f64)>),
     shows_progress: bool,
 }
@@ -44,7 +45,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Reads the parts for which `is_needed` holds, given whether a sample was too old so far.
+    /// Reads the parts for which `is_needed` returns true. Its second argument says whether a
+    /// sample that is too old has been found so far.
     pub(super) fn read(
         &mut self,
         source: &mut dyn Source,
@@ -63,9 +65,10 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// Fails if a selected sample is too old, or if they do not fit. Reads only parts that can be
-    /// read twice, up to the first with an old sample. Without a size limit it skips those that
-    /// cannot have one.
+    /// Fails if a selected sample is too old for the node, or if the samples do not fit into its
+    /// `retentionSize`. Reads only parts that can be read twice, and stops after the first part
+    /// with a sample that is too old. If the node has no size limit, skips the parts that begin too
+    /// late to have such a sample.
     pub(super) fn check(
         &mut self,
         source: &mut dyn Source,
@@ -74,7 +77,8 @@ impl<'a> Scan<'a> {
         let limit_ms = self.target.oldest_ms;
         let start_ms = *self.selection.times_ms.start();
         let may_be_too_old = |selected: &SelectedPart| {
-            // Without a limit after 1970 it is not worth reading a file twice.
+            // Assume that a part with unknown times begins in 1970. It is then not read twice for a
+            // node that accepts samples of any age.
             let first_ms = selected.part.times_ms.as_ref().map_or(0, |times| *times.start());
             selected.part.version.is_some() && first_ms.max(start_ms) < limit_ms
         };
@@ -96,7 +100,7 @@ impl<'a> Scan<'a> {
         self.size.as_mut().map_or(Ok(()), SizeCheck::require_fit)
     }
 
-    /// What to do about samples that are too old, if there were any.
+    /// The advice for the user if samples were too old for the node; otherwise `None`.
     pub(super) fn advice(&self, parts: &[SelectedPart]) -> Option<String> {
         // Later parts were not read, and may begin earlier.
         let later = parts.iter().skip_while(|selected| selected.part.name != self.part.0).skip(1);
@@ -106,7 +110,8 @@ impl<'a> Scan<'a> {
         (self.oldest_ms < self.target.oldest_ms).then(|| self.target.advice(oldest_ms))
     }
 
-    /// Counts samples of a series, and has `measure` add them to the size if it is selected.
+    /// If the series is selected, counts its samples and calls `measure` to add them to the size
+    /// estimate.
     fn count(
         &mut self,
         labels: &[u8],

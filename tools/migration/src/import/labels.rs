@@ -1,4 +1,4 @@
-//! The labels that an import adds or removes, and the check that they merge none.
+//! The labels that an import adds or removes, and the check that this merges no two series.
 
 use super::Observer;
 use crate::MigrationError;
@@ -8,18 +8,20 @@ use std::hash::BuildHasher;
 
 #[derive(Clone, Debug, Default)]
 pub struct AddedLabels {
-    /// The node sets these, in place of a series' own values.
+    /// Labels that the node sets on every series, replacing a series' own values (`--label`).
     pub replacing: Vec<(String, String)>,
-    /// These are added to the series that lack them, as Prometheus' external labels are.
+    /// Labels that are added to the series that lack them, like Prometheus' external labels.
     pub external: Vec<(String, String)>,
-    /// These are removed first: with any value, or only with the given one.
+    /// Labels that are removed before any are added. With a value, only that value of the label is
+    /// removed.
     pub dropped: Vec<(String, Option<String>)>,
 }
 
-/// Adds the labels, and remembers what each series becomes.
+/// Adds and removes labels, and remembers the result for each series, to detect merges.
 pub(super) struct Labeler<'a> {
     added: &'a AddedLabels,
-    /// By the hash of a stored series, the first series that becomes it.
+    /// For the hash of each series as the node will store it: the first source series that maps to
+    /// it.
     sources: HashMap<u64, Hashes>,
 }
 
@@ -39,9 +41,9 @@ impl<'a> Labeler<'a> {
         Self { added, sources: HashMap::new() }
     }
 
-    /// The labels to send in place of `canonical`, if they differ. Fails if the node would store
-    /// the series in one with an earlier series. Where only an external label does that, it is a
-    /// warning: a series may have been given that label at some time.
+    /// The labels to send in place of `canonical`, or `None` if they are unchanged. Fails if the
+    /// node would merge this series with an earlier one. A merge that only an external label causes
+    /// is just a warning, since the same series may have been given that label at some point.
     pub(super) fn apply(
         &mut self,
         canonical: &[u8],

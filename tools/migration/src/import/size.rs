@@ -1,4 +1,4 @@
-//! Follows whether an import fits into the node's `retentionSize`.
+//! Tracks whether an import fits into the node's `retentionSize`.
 
 use super::{Observer, Target};
 use crate::MigrationError;
@@ -30,7 +30,7 @@ impl SizeCheck {
         self.estimate.add_histograms(labels, histograms);
     }
 
-    /// Fails if the samples so far are too many.
+    /// Fails if the samples read so far do not fit into the node's `retentionSize`.
     pub(super) fn require_fit(&mut self) -> Result<(), MigrationError> {
         if self.estimate.fit() != Fit::TooLarge {
             return Ok(());
@@ -44,7 +44,7 @@ impl SizeCheck {
         )))
     }
 
-    /// Warns once if the node will delete samples for those so far.
+    /// Warns, once, if the node will have to delete samples to make room for those read so far.
     pub(super) fn warn(&mut self, observer: &mut dyn Observer) {
         if !self.has_warned && self.estimate.fit() != Fit::Fits {
             self.has_warned = true;
@@ -52,7 +52,8 @@ impl SizeCheck {
         }
     }
 
-    /// Fails if the node has already deleted some of the samples, since the estimate may be wrong.
+    /// Fails if the node has already deleted some of the imported samples. This check follows the
+    /// import, since the size estimate may have been wrong.
     pub(super) fn require_kept(&self, target: &Target) -> Result<(), MigrationError> {
         let before_ms = target.ask_deleted_before_ms()?;
         let Some(before_ms) = before_ms.filter(|ms| self.estimate.oldest_ms() < *ms) else {

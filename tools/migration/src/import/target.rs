@@ -35,11 +35,12 @@ pub struct Target {
     retention_ms: i64,
     /// The node's clock when the import began.
     now_ms: i64,
-    /// The oldest time that the namespace accepted then.
+    /// The oldest timestamp that the namespace accepted when the import began.
     pub(super) oldest_ms: i64,
-    /// The time before which `retentionSize` had deleted all samples then.
+    /// The time before which `retentionSize` had deleted all samples when the import began.
     deleted_before_ms: Option<i64>,
-    /// What `retentionSize` left then; `None` without one, or if the node is too old to say.
+    /// The space that `retentionSize` left when the import began. `None` if the node has no limit,
+    /// or its release does not report this.
     pub(super) room: Option<Room>,
     /// How far ahead of its clock the node accepts samples.
     ahead_ms: i64,
@@ -47,7 +48,8 @@ pub struct Target {
     pub graphite_step_ms: Option<i64>,
     /// The labels that are added to each series.
     pub labels: AddedLabels,
-    /// Changes with anything that makes the node accept other samples, or lose those that it had.
+    /// A text that changes whenever the node would accept other samples, or has lost those that it
+    /// had. A checkpoint is valid only while this stays the same.
     pub identity: String,
 }
 
@@ -145,7 +147,8 @@ impl Target {
         }
 
         if self.has_cold_writes {
-            // The limit moves while the import runs.
+            // Suggest a start one to two hours after the limit, which advances while the import
+            // runs.
             let start = shown((self.oldest_ms.div_euclid(HOUR_MS) + 2) * HOUR_MS);
             text.push_str(&format!("\n  To leave them out, add --start {start}."));
         }
@@ -248,7 +251,8 @@ fn room_of(room: &Value) -> Option<Room> {
     })
 }
 
-/// The count and the last reason in the response to a write whose other samples are stored.
+/// The number of rejected samples and the last reason, if `response` says that only some samples of
+/// a write were rejected.
 fn rejected_in(response: &NodeResponse) -> Option<RejectedSamples> {
     if response.status != 400 || response.error_code() != Some(ErrorCode::SamplesRejected) {
         return None;

@@ -24,14 +24,16 @@ const SAVE_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Link {
     /// Bodies, each with the number of its samples.
     pub(super) requests: SyncSender<(Vec<u8>, u64)>,
-    /// Each returns its body, to be reused: the allocator would keep many freed ones resident.
+    /// The result of each request, with its body's buffer for reuse. Otherwise the allocator would
+    /// keep many freed buffers resident.
     pub(super) responses: Receiver<(Result<Counts, MigrationError>, Vec<u8>)>,
 }
 
-/// The samples between two positions.
+/// The samples of one request, and the position in the source after them.
 #[derive(Default)]
 struct Batch {
-    /// The selected part in which it ends, and how many samples of that part it reaches.
+    /// The selected part in which the batch ends. `samples_of_part` counts that part's samples up
+    /// to the batch's end.
     part: usize,
     samples_of_part: u64,
     /// The samples in its request.
@@ -42,11 +44,12 @@ struct Batch {
 
 pub(super) struct Writer<'a> {
     selection: &'a Selection<'a>,
-    /// The target, if a sample that is too old for it ends the import.
+    /// The target whose age limit is enforced: a sample that is too old for it ends the import.
+    /// `None` with `--force`.
     limit: Option<&'a Target>,
-    /// Of the samples that this run has added to requests.
+    /// The size estimate of the samples that this run has added to requests.
     pub(super) size: Option<SizeCheck>,
-    /// Whether a request that does not fit ends the import.
+    /// Whether the import ends when the samples no longer fit into the node's `retentionSize`.
     pub(super) must_fit: bool,
     labeler: Labeler<'a>,
     link: Link,
@@ -58,7 +61,7 @@ pub(super) struct Writer<'a> {
     spare: Vec<u8>,
     open: Batch,
     in_flight: Option<Batch>,
-    /// How far the node has responded.
+    /// The position in the source up to which the node has acknowledged the samples.
     done: Position,
     /// Samples at the start of the current part that an earlier run has sent.
     to_skip: u64,
@@ -123,7 +126,8 @@ impl<'a> Writer<'a> {
             Ok(())
         });
 
-        // What was read before a corrupt place is stored too, so that the counts add up.
+        // After a read error, still send the samples that were read before it, so that the counts
+        // add up.
         let sent = if self.has_failed { Ok(()) } else { self.flush().and_then(|()| self.wait()) };
         let result = read.and(sent);
         if result.is_err() {
@@ -205,15 +209,16 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Takes `count` samples from those that an earlier run has sent. Returns how many it took.
+    /// Skips up to `count` samples that an earlier run has already sent. Returns how many were
+    /// skipped.
     fn skip(&mut self, count: u64) -> u64 {
         let skipped = self.to_skip.min(count);
         self.to_skip -= skipped;
         skipped
     }
 
-    /// Adds the selected ones of a series' samples, by calling `append` and `measure` for ranges
-    /// of them.
+    /// Adds the selected samples of one series, in ranges of at most `at_once`. For each range it
+    /// calls `append` to encode the samples, and `measure` to add them to the size estimate.
     fn add<T>(
         &mut self,
         labels: &[u8],
@@ -299,7 +304,8 @@ impl Sink for Writer<'_> {
     }
 
     fn progress(&mut self, size: u64) {
-        // Skipping is fast, and would make the time left look short.
+        // Report no progress while skipping: that is fast, and would make the estimated time left
+        // too short.
         if let Some(selected) = self.parts.get(self.open.part).filter(|_| self.to_skip == 0) {
             let part = &selected.part.name;
             let done = selected.done(size);

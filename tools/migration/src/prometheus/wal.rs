@@ -1,10 +1,10 @@
 //! Reads the samples that are not in a block yet: those of the write-ahead log in `wal`, and those
 //! that have arrived out of order in `wbl`.
 //!
-//! It gives what Prometheus has after a restart. So it skips the samples in `wal` that are older
-//! than the end of the blocks, or than the last one of their series.
+//! The result is what Prometheus has after a restart. So samples in `wal` are skipped if they are
+//! before the end of the blocks, or not after the previous sample of their series.
 //!
-//! Always holds: the series and at most [`BUFFERED_BYTES_MAX`] of samples are in memory.
+//! Always holds: only the series and at most [`BUFFERED_BYTES_MAX`] of samples are in memory.
 
 mod record;
 mod segments;
@@ -17,13 +17,15 @@ use segments::{Records, Segment};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-/// A log has one sample of each series at a time. Collecting several saves repeating the labels.
+/// The most bytes of samples that are buffered and then grouped by series. The log interleaves the
+/// series, and without grouping their labels would be sent again for each sample.
 const BUFFERED_BYTES_MAX: usize = 32 << 20;
 
 type Times = Vec<RangeInclusive<i64>>;
 
-/// A series that has ended and returned has several ids, and a deletion names only one. A tombstone
-/// of all times is no deletion: it ends an id whose samples have moved into a block.
+/// The deleted time ranges, by series id and by labels. Both are needed, because a series that has
+/// ended and returned has several ids, and a tombstone names only one. A tombstone for all times
+/// applies only to its id: it is no deletion, but ends an id whose samples have moved into a block.
 #[derive(Default)]
 struct Deleted {
     by_id: HashMap<u64, Times>,
@@ -35,7 +37,7 @@ pub(super) struct Wal {
     dir: PathBuf,
     in_order: Vec<Segment>,
     out_of_order: Vec<Segment>,
-    /// The end of the blocks that have all series.
+    /// The end of the newest complete block. Earlier samples in `wal` are skipped.
     start_ms: i64,
 }
 
@@ -100,8 +102,8 @@ impl Wal {
         damage.map_or(Ok(()), Err)
     }
 
-    /// Calls `each` with the entries of the records that are `wanted`. Errors are left to the pass
-    /// for the samples.
+    /// Calls `each` with the entries of the `wanted` records in `wal`. Errors are ignored here,
+    /// since the later pass that reads the samples reports them.
     fn scan(&self, wanted: fn(&[u8]) -> bool, mut each: impl FnMut(Entry<'_>)) {
         for mut records in self.in_order.iter().flat_map(Records::open) {
             while let Ok(Some(record)) = records.next() {
@@ -112,11 +114,13 @@ impl Wal {
         }
     }
 
-    /// A tombstone follows the samples that it deletes, so it needs a pass of its own.
+    /// Collects all tombstones. That needs a pass of its own, since a tombstone follows the samples
+    /// that it deletes.
     fn read_tombstones(&self) -> Deleted {
         let mut deleted = Deleted::default();
         self.scan(record::has_tombstones, |entry| {
-            // The blocks reflect an older one, and its time may have been written again.
+            // Ignore a tombstone that ends before the WAL's start. The blocks already reflect it,
+            // and new samples may have been written to its range since.
             if let Entry::Tombstone { id, times_ms } = entry
                 && *times_ms.end() >= self.start_ms
             {
@@ -151,7 +155,7 @@ struct Replay<'a> {
     selection: &'a Selection<'a>,
     sink: &'a mut dyn Sink,
     deleted: Deleted,
-    /// `None` for those that are not selected.
+    /// The series by id; `None` for those that are not selected.
     series: HashMap<u64, Option<Box<Series>>>,
     has_unknown_series: bool,
     /// Samples with the ids of their series.
@@ -161,7 +165,8 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// `start_ms` is `None` for the log of samples that are out of order.
+    /// Replays one segment. Samples before `start_ms` are skipped; it is `None` for the
+    /// out-of-order log, where no sample is skipped for its order.
     fn read(&mut self, segment: &Segment, start_ms: Option<i64>) -> Result<(), MigrationError> {
         let mut records = Records::open(segment)?;
         while let Some(record) = records.next()? {

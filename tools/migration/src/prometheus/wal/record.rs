@@ -78,7 +78,7 @@ pub(super) fn decode<'a>(
     decoded.ok_or(Malformed(kind))
 }
 
-/// What is left of a record. A method returns `None` if that is too short.
+/// The unread rest of a record. Each method returns `None` if the rest is too short.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -103,7 +103,8 @@ impl<'a> Fields<'a> {
         Some(Entry::Tombstone { id: self.fixed()?, times_ms: self.signed()?..=self.signed()? })
     }
 
-    /// Ids and times are differences from those at the start of the record.
+    /// Reads a record of samples in version 1. Each sample's id and time are differences from the
+    /// base id and time at the start of the record.
     fn samples(
         &mut self,
         value: impl Fn(&mut Self) -> Option<Value>,
@@ -123,7 +124,8 @@ impl<'a> Fields<'a> {
         self.repeat(sample, each)
     }
 
-    /// An id is the difference from the previous one, and a time that from the first.
+    /// Reads a record of samples in version 2. Each id is a difference from the previous id, and
+    /// each time is a difference from the first sample's time.
     fn samples_with_starts(
         &mut self,
         value: impl Fn(&mut Self) -> Option<Value>,
@@ -135,7 +137,9 @@ impl<'a> Fields<'a> {
             id = id.wrapping_add_signed(fields.signed()?);
             let time_ms = fields.signed()?.wrapping_add(first_ms.unwrap_or(0));
 
-            // A marker of 0 or 1 stands for no start, or for that of the previous sample.
+            // Skip the start timestamp. The first sample always has one. Later samples have a
+            // marker byte: 0 means no start, 1 means the previous sample's start, and otherwise a
+            // start follows.
             if first_ms.is_none() || fields.bytes(1)?[0] > 1 {
                 fields.signed()?;
             }
@@ -154,7 +158,8 @@ impl<'a> Fields<'a> {
             true => Some(fields.unsigned()? as f64),
             false => fields.float(),
         };
-        // As in chunks, a hint of a reset is about a previous sample that may not be imported.
+        // Keep only the hint that this is a gauge. As in chunks, a reset hint refers to the
+        // previous sample, which may not be imported.
         let is_gauge = self.bytes(1)?[0] == 3;
         let schema = self.signed()?;
         let mut histogram = Histogram {
@@ -182,7 +187,8 @@ impl<'a> Fields<'a> {
         Some(Value::Histogram(Box::new(histogram)))
     }
 
-    /// An integer count is the difference from that of the previous bucket.
+    /// Reads the bucket counts for `spans`. Integer counts are encoded as differences from the
+    /// previous bucket's count.
     fn buckets(&mut self, spans: &Spans, is_integer: bool) -> Option<Buckets> {
         let mut before = 0_i64;
         let counts = self.list(|fields| {
@@ -207,7 +213,8 @@ impl<'a> Fields<'a> {
         counts.next().is_none().then_some(buckets)
     }
 
-    /// Each item takes at least a byte, so a wrong count fails before it takes much memory.
+    /// Reads a count and then that many items. Each item takes at least a byte, so a corrupt count
+    /// fails before much memory is allocated.
     fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         (0..self.unsigned()?).map(|_| item(self)).collect()
     }

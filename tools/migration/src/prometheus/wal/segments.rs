@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 
 const PAGE_BYTES: u64 = 32 << 10;
 const HEADER_BYTES: u64 = 7;
-/// Bytes of a record, compressed or not. One scrape of a million series has about half of that.
+/// The most bytes of a record, compressed or not. The record of one scrape of a million series has
+/// about half of that.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 const SNAPPY: u8 = 1 << 3;
 const ZSTD: u8 = 1 << 4;
@@ -22,9 +23,10 @@ const ZSTD: u8 = 1 << 4;
 pub(super) struct Segment {
     pub(super) path: PathBuf,
     pub(super) bytes: u64,
-    /// Whether it is the last of its log, which Prometheus may not have written to its end.
+    /// Whether this is the last segment of its log. Only there is an unfinished record no
+    /// corruption.
     pub(super) is_last: bool,
-    /// The number of a segment before it that is missing.
+    /// If segments are missing just before this one, the number of the first missing segment.
     missing: Option<u64>,
 }
 
@@ -36,8 +38,8 @@ impl Segment {
     }
 }
 
-/// The segments in a directory that are still needed, in order. The last checkpoint replaces those
-/// up to its number.
+/// The segments in a directory that are still needed, in order. The newest checkpoint replaces all
+/// segments up to its number.
 pub(super) fn list(dir: &Path) -> Result<Vec<Segment>, MigrationError> {
     let entries = match blocking::list_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -120,7 +122,8 @@ impl Records {
         Ok(Some(&self.decompressed))
     }
 
-    /// Joins the fragments of the next record, and returns the first byte of the last one.
+    /// Joins the fragments of the next record in `stored`. Returns the flags byte of the last
+    /// fragment, or `None` at the end of the segment.
     fn read_fragments(&mut self) -> Result<Option<u8>, MigrationError> {
         self.stored.clear();
         let mut has_begun = false;
@@ -153,7 +156,7 @@ impl Records {
             self.stored.extend_from_slice(data);
             self.at = at + HEADER_BYTES + len;
 
-            // The kinds are a whole record, and its first, a middle and its last fragment.
+            // The kinds: 1 is a whole record, 2 its first fragment, 3 a middle one and 4 the last.
             let kind = flags & 7;
             if !matches!((kind, has_begun), (1 | 2, false) | (3 | 4, true)) {
                 return Err(self
@@ -175,7 +178,9 @@ impl Records {
         if has_begun { self.end_early(self.record_at) } else { Ok(None) }
     }
 
-    /// Prometheus drops a record that it was writing when it was killed, and so does this.
+    /// Handles a record that the segment's end cuts off. In the last segment Prometheus was killed
+    /// while writing it, so it is dropped, as Prometheus does. In any other segment it is
+    /// corruption.
     fn end_early(&self, at: u64) -> Result<Option<u8>, MigrationError> {
         if self.is_last { Ok(None) } else { Err(self.file.corrupt(at, "a record does not end")) }
     }
